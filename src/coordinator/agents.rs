@@ -16,8 +16,8 @@ use super::seat::{self, Seat, Tenure, Term};
 use crate::cluster::MemberName;
 use crate::explain::{Code, Coded};
 use crate::report::{
-    ANSWER, Answer, Ask, MAX_BODY, MemberRole, REPORT, REQUEST, Registration, Reply, Report,
-    Request, VIEW,
+    ANSWER, Answer, Ask, Details, MAX_BODY, MemberRole, REPORT, REQUEST, Registration, Reply,
+    Report, Request, VIEW,
 };
 use crate::wire::{Connection, Incoming, Listener, Message, PeerRole, Receiver, Sender};
 
@@ -138,7 +138,7 @@ async fn tell_router(
             return over();
         }
         let view = view.borrow_and_update().clone();
-        if let Err(error) = sender.send_json(VIEW, &view.view).await {
+        if let Err(error) = sender.send_json(VIEW, &view.controls.with(&view.view)).await {
             return error.to_string();
         }
     }
@@ -193,7 +193,12 @@ impl Session {
                 let report: Report = message.json().map_err(|error| error.to_string())?;
                 let source = report.role == MemberRole::Source;
                 let news = source && (report.gone || report.serving) || report.reaches.is_some();
-                self.board.lock().report(&self.member, self.id, report, Instant::now());
+                let details = Details::of(&message)?;
+                {
+                    let mut board = self.board.lock();
+                    board.report(&self.member, self.id, report, Instant::now());
+                    board.details(&self.member, self.id, details);
+                }
                 if news {
                     self.board.alert();
                 }
@@ -267,7 +272,7 @@ impl Session {
             }
             view.doubted = board.doubted().map(str::to_owned);
         }
-        self.send(VIEW, &view).await
+        self.send(VIEW, &picture.controls.with(&view)).await
     }
 
     async fn send<T: serde::Serialize>(&mut self, kind: u8, body: &T) -> Result<(), String> {

@@ -12,7 +12,7 @@ use wal::{Incarnation, LogPoint, Lsn};
 use crate::cluster::{MemberName, Shipper, Voter};
 use crate::explain::{Code, Coded};
 use crate::lag::History;
-use crate::report::{Mark, MemberRole, Report};
+use crate::report::{Details, Mark, MemberRole, Report};
 
 /// A member whose newest report is older is not counted on: five reports are missing.
 pub const FRESH_FOR: Duration = Duration::from_secs(1);
@@ -43,6 +43,8 @@ pub struct Entry {
     pub incarnation: Option<Incarnation>,
     /// The newest report, and when it came.
     pub report: Option<(Instant, Report)>,
+    /// The details of that report.
+    pub(crate) details: Details,
 }
 
 impl Entry {
@@ -123,8 +125,9 @@ impl Board {
         // The same process on a new connection: what it last said is still the best that is known.
         let report =
             known.filter(|known| known.incarnation.is_none_or(|known| Some(known) == incarnation));
-        let report = report.and_then(|known| known.report);
-        let entry = Entry { connection, connected: true, incarnation, report };
+        let (report, details) =
+            report.map(|known| (known.report, known.details)).unwrap_or_default();
+        let entry = Entry { connection, connected: true, incarnation, report, details };
         self.members.insert(member, entry);
     }
 
@@ -154,6 +157,19 @@ impl Board {
             self.history.note(commit.lsn, now);
         }
         entry.report = Some((now, report));
+    }
+
+    /// The details of a report came in.
+    pub(crate) fn details(
+        &mut self,
+        member: &MemberName,
+        connection: ConnectionId,
+        details: Details,
+    ) {
+        let entry = self.members.get_mut(member);
+        if let Some(entry) = entry.filter(|entry| entry.connection == connection) {
+            entry.details = details;
+        }
     }
 
     /// One member, if it ever registered with this process.

@@ -15,10 +15,10 @@ use super::engine::{
 use super::failover::{Failover, Patience};
 use super::picture::Picture;
 use super::seat::Tenure;
-use super::store::{Error, Revision, Store};
+use super::store::{Document, DocumentStore, Error, Revision};
 use crate::cluster::{AckWhen, GrantId, MemberName};
 use crate::explain::{Code, Coded};
-use crate::report::{Ask, Knowledge, Reply};
+use crate::report::{Ask, Controls, Knowledge, Reply};
 use crate::wall_clock::Time;
 
 /// Requests that wait for the store's fsync. Each agent has one at a time, operators a few: more would
@@ -157,11 +157,14 @@ pub(super) struct Parts<S> {
     pub on_promoted: Option<String>,
     /// What the store knew when this process led last.
     pub known: Option<Knowledge>,
+    /// A new cluster starts in observe mode.
+    pub observe: bool,
 }
 
 /// Engine and store together.
 pub(super) struct Core<S> {
     engine: Engine,
+    controls: Controls,
     store: S,
     tenure: Tenure,
     revision: Option<Revision>,
@@ -173,14 +176,16 @@ pub(super) struct Core<S> {
     pub(super) on_promoted: Option<String>,
 }
 
-impl<S: Store> Core<S> {
+impl<S: DocumentStore> Core<S> {
     /// Loads or makes the cluster.
     pub(super) async fn start(
         parts: Parts<S>,
         settings: &Settings,
     ) -> Result<(Core<S>, CoreHandle), Error> {
-        let Parts { store, board, tenure, patience, on_promoted, known } = parts;
-        let (revision, stored): (_, Option<State>) = store.load().await?.unzip();
+        let Parts { store, board, tenure, patience, on_promoted, known, observe } = parts;
+        let (revision, document) = store.load_document().await?.unzip();
+        let (stored, controls) = document.map(|found| (found.state, found.controls)).unzip();
+        let controls = controls.unwrap_or(Controls { observe, ..Controls::default() });
         if let Some(known) = known {
             let lacks = match &stored {
                 Some(stored) => known.beyond(&stored.knowledge()),
@@ -198,8 +203,18 @@ impl<S: Store> Core<S> {
         let (picture, picture_receiver) = watch::channel(picture);
         let (sender, wishes) = mpsc::channel(INBOX);
         let failover = Failover::new(patience, Instant::now());
-        let mut core =
-            Core { engine, store, tenure, revision, board, wishes, picture, failover, on_promoted };
+        let mut core = Core {
+            engine,
+            controls,
+            store,
+            tenure,
+            revision,
+            board,
+            wishes,
+            picture,
+            failover,
+            on_promoted,
+        };
         core.carry_out(commands, Answering::Nobody).await?;
         core.publish();
         let epoch = core.engine.state().epoch().map(wal::Epoch::get);
@@ -324,9 +339,7 @@ impl<S: Store> Core<S> {
         for command in commands {
             self.check_tenure()?;
             match command {
-                Command::Save(state) => {
-                    self.revision = Some(self.store.compare_and_set(self.revision, &state).await?);
-                }
+                Command::Save(state) => self.save(*state).await?,
                 Command::Publish => self.publish(),
                 Command::Answer(_, reply) => {
                     note(&reply);
@@ -372,6 +385,23 @@ impl<S: Store> Core<S> {
         Ok(())
     }
 
+    async fn save(&mut self, state: State) -> Result<(), Error> {
+        let document = Document { state, controls: self.controls.clone() };
+        self.revision = Some(self.store.save_document(self.revision, &document).await?);
+        Ok(())
+    }
+
+    /// Stores changed controls, then publishes them.
+    pub(super) async fn set_controls(&mut self, controls: Controls) -> Result<(), Error> {
+        if controls != self.controls {
+            self.check_tenure()?;
+            self.controls = controls;
+            self.save(self.engine.state().clone()).await?;
+            self.publish();
+        }
+        Ok(())
+    }
+
     /// A process that was stopped for a while goes on where it was.
     pub(super) fn check_tenure(&self) -> Result<(), Error> {
         if self.tenure.holds() { Ok(()) } else { Err(Error::Deposed) }
@@ -379,7 +409,9 @@ impl<S: Store> Core<S> {
 
     pub(super) fn publish(&self) {
         let revision = self.revision.unwrap_or(0);
-        self.picture.send_replace(Arc::new(Picture::of(&self.engine, revision)));
+        let controls = self.controls.clone();
+        self.picture
+            .send_replace(Arc::new(Picture { controls, ..Picture::of(&self.engine, revision) }));
     }
 }
 

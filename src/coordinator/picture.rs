@@ -6,7 +6,7 @@ use super::engine::{Engine, Member, State};
 use crate::cluster::{MemberName, Voter};
 use crate::explain::Coded;
 use crate::quorum::explain::{Party, Setting};
-use crate::report::{Registration, View};
+use crate::report::{Controls, Registration, View};
 
 /// A copy, published after every change; readers never hold up the engine.
 #[derive(Debug, Clone)]
@@ -21,6 +21,8 @@ pub struct Picture {
     pub old: Option<Coded>,
     /// The view that agents have.
     pub view: View,
+    /// The controls that go with it.
+    pub(crate) controls: Controls,
 }
 
 impl Picture {
@@ -32,6 +34,7 @@ impl Picture {
             differences: engine.differences().to_vec(),
             old: engine.store_is_old(),
             view: engine.view(revision),
+            controls: Controls::default(),
         }
     }
 

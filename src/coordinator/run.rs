@@ -19,7 +19,7 @@ use super::engine::{Member, Settings};
 use super::failover::Patience;
 use super::http::{self, Api};
 use super::seat::{Seat, Tenure, Term};
-use super::store::{Configured, Error, Lease, Store};
+use super::store::{Configured, DocumentStore, Error, Lease};
 use super::{agents, core};
 use crate::cluster::{ErrorClass, causes};
 use crate::config::{CoordinatorConfig, Promote, StoreConfig};
@@ -58,6 +58,7 @@ pub struct Coordinator {
     door: Door,
     identity: Identity,
     store: Configured,
+    observe: bool,
 }
 
 impl Coordinator {
@@ -74,7 +75,12 @@ impl Coordinator {
             .await
             .map_err(|source| wire::Error::Bind { address: config.http.clone(), source })
             .context("coordinator.http")?;
-        Ok(Coordinator { config, agents, http, door, identity, store })
+        Ok(Coordinator { config, agents, http, door, identity, store, observe: false })
+    }
+
+    /// Has a new cluster start in observe mode. An existing one keeps its mode.
+    pub(crate) fn observing(self, observe: bool) -> Coordinator {
+        Coordinator { observe, ..self }
     }
 
     /// Where agents connect.
@@ -95,7 +101,7 @@ impl Coordinator {
     /// # Errors
     /// As [`run`].
     pub async fn run(self, renewals: Renewals, stop: CancellationToken) -> anyhow::Result<()> {
-        let Coordinator { config, agents, http, door, identity, store } = self;
+        let Coordinator { config, agents, http, door, identity, store, observe } = self;
         info!(agents = %agents.local_addr(), http = ?http.address().ok(), "listening");
         let parts = stop.child_token();
         let mut tasks: JoinSet<anyhow::Result<()>> = JoinSet::new();
@@ -113,7 +119,7 @@ impl Coordinator {
         let token = parts.clone();
         tasks.spawn(async move { Ok(agents::serve(agents, seats, token).await?) });
         let token = parts.clone();
-        tasks.spawn(async move { Ok(Turns { config, store, seat }.take(token).await?) });
+        tasks.spawn(async move { Ok(Turns { config, store, seat, observe }.take(token).await?) });
         let first = tasks.join_next().await;
         parts.cancel();
         let rest = async { while tasks.join_next().await.is_some() {} };
@@ -131,9 +137,11 @@ pub(super) struct Turns<S> {
     pub config: CoordinatorConfig,
     pub store: S,
     pub seat: watch::Sender<Seat>,
+    /// A new cluster starts in observe mode.
+    pub observe: bool,
 }
 
-impl<S: Store> Turns<S> {
+impl<S: DocumentStore> Turns<S> {
     /// Until `stop`, or until the store fails in a way that does not pass.
     pub async fn take(self, stop: CancellationToken) -> Result<(), Error> {
         let mut known = None;
@@ -196,6 +204,7 @@ impl<S: Store> Turns<S> {
             patience: patience(config),
             on_promoted: config.on_promoted.clone(),
             known: *known,
+            observe: self.observe,
         };
         let (core, handle) = Core::start(parts, &settings(config)).await?;
         let over = stop.child_token();

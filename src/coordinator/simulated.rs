@@ -13,7 +13,9 @@ use super::agents;
 use super::engine::{Replacing, State, Wanted};
 use super::run::Turns;
 use super::seat::Seat;
-use super::store::{Error, Leader, Lease, Revision, Store};
+use super::store::{
+    Document, DocumentStore, Error, Leader, Lease, Revision, Store, load_state, save_state,
+};
 use crate::config::CoordinatorConfig;
 use crate::wire::{Identity, Listener, PeerRole};
 
@@ -31,7 +33,7 @@ pub(crate) struct Shelf(Arc<Mutex<Inside>>);
 
 #[derive(Debug, Default)]
 struct Inside {
-    state: Option<(Revision, State)>,
+    state: Option<(Revision, Document)>,
     /// Who leads, and until when in the simulation's time.
     lease: Option<(Leader, Duration)>,
 }
@@ -43,7 +45,7 @@ impl Shelf {
 
     /// The last epoch that was granted.
     pub fn epoch(&self) -> Option<u32> {
-        self.inside().state.as_ref()?.1.epoch().map(wal::Epoch::get)
+        self.inside().state.as_ref()?.1.state.epoch().map(wal::Epoch::get)
     }
 }
 
@@ -132,14 +134,28 @@ impl Store for Client {
     }
 
     async fn load(&self) -> Result<Option<(Revision, State)>, Error> {
-        sleep(AWAY).await;
-        Ok(self.shelf.inside().state.clone())
+        load_state(self).await
     }
 
     async fn compare_and_set(
         &self,
         expected: Option<Revision>,
         state: &State,
+    ) -> Result<Revision, Error> {
+        save_state(self, expected, state).await
+    }
+}
+
+impl DocumentStore for Client {
+    async fn load_document(&self) -> Result<Option<(Revision, Document)>, Error> {
+        sleep(AWAY).await;
+        Ok(self.shelf.inside().state.clone())
+    }
+
+    async fn save_document(
+        &self,
+        expected: Option<Revision>,
+        document: &Document,
     ) -> Result<Revision, Error> {
         sleep(AWAY).await;
         let mut inside = self.shelf.inside();
@@ -152,7 +168,7 @@ impl Store for Client {
             return Err(Error::Conflict { expected, found });
         }
         let next = found.unwrap_or(0) + 1;
-        inside.state = Some((next, state.clone()));
+        inside.state = Some((next, document.clone()));
         Ok(next)
     }
 }
@@ -165,7 +181,7 @@ pub(crate) async fn run(config: CoordinatorConfig, shelf: Shelf, desk: Desk) -> 
     let (seat, seats) = watch::channel(Seat::Begins);
     let stop = CancellationToken::new();
     tokio::spawn(desk.ask(seats.clone()));
-    let turns = Turns { config, store: Client { shelf, me }, seat };
+    let turns = Turns { config, store: Client { shelf, me }, seat, observe: false };
     tokio::select! {
         ended = agents::serve(listener, seats, stop.clone()) => ended?,
         ended = turns.take(stop.clone()) => ended?,

@@ -7,13 +7,13 @@ use tracing::{error, info, warn};
 use super::core::{Answering, Core, SharedBoard};
 use super::engine::{Asker, Event, Switching};
 use super::failover::{Act, choose};
-use super::store::{Error, Store};
+use super::store::{DocumentStore, Error};
 use crate::cluster::MemberName;
 use crate::explain::{Code, Coded};
 use crate::report::{REACH_WITHIN, reachable};
 use crate::wall_clock::Time;
 
-impl<S: Store> Core<S> {
+impl<S: DocumentStore> Core<S> {
     /// Looks at the source, and acts.
     pub(super) async fn watch(&mut self) -> Result<(), Error> {
         self.check_tenure()?;

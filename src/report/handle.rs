@@ -7,7 +7,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use wal::{ClusterId, Incarnation, Lsn};
 
 use super::message::{Ask, Registration, Reply, Report};
-use super::{Consumer, ConsumerAsk, Error};
+use super::{Consumer, ConsumerAsk, Controls, Details, Error};
 use crate::cluster::{Grant, MemberName, Shipper};
 use crate::timestamp;
 
@@ -51,6 +51,8 @@ pub struct Handle {
     pub(super) asks: mpsc::Sender<Asking>,
     pub(super) report: watch::Sender<Option<Report>>,
     pub(super) registration: watch::Sender<Registration>,
+    pub(super) details: watch::Sender<Details>,
+    pub(super) controls: watch::Receiver<Controls>,
     pub(super) state: watch::Receiver<LinkState>,
 }
 
@@ -116,6 +118,21 @@ impl Handle {
     /// Leaves the newest report for the link to send; never waits, overwrites the one before.
     pub fn report(&self, report: Report) {
         self.report.send_replace(Some(report));
+    }
+
+    /// Changes the details that go with every report from now on.
+    pub(crate) fn details(&self, change: impl FnOnce(&mut Details)) {
+        self.details.send_modify(change);
+    }
+
+    /// The controls of the newest view; the defaults before the first.
+    pub(crate) fn controls(&self) -> Controls {
+        self.controls.borrow().clone()
+    }
+
+    /// A watch on [`Handle::controls`].
+    pub(crate) fn watch_controls(&self) -> watch::Receiver<Controls> {
+        self.controls.clone()
     }
 
     /// Registers again, as after the log folder was made. The name stays the one of the handshake.

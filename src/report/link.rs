@@ -15,6 +15,7 @@ use super::message::{
     ANSWER, Answer, Ask, KNOWN, MAX_BODY, MemberRole, REPORT, REQUEST, Registration, Reply, Report,
     Request, VIEW, View,
 };
+use super::{Controls, Details};
 use crate::backoff::Backoff;
 use crate::cluster::Shipper;
 use crate::explain::Code;
@@ -46,6 +47,8 @@ pub struct CoordinatorLink {
     report: watch::Receiver<Option<Report>>,
     registration: watch::Receiver<Registration>,
     view: watch::Sender<Option<View>>,
+    details: watch::Receiver<Details>,
+    controls: watch::Sender<Controls>,
     /// What an earlier process of this agent heard last.
     remembered: Option<View>,
     /// What this agent was granted last: as good as promised.
@@ -75,12 +78,16 @@ impl CoordinatorLink {
         let (registration_sender, registration) = watch::channel(registration);
         let (view, view_receiver) = watch::channel(None);
         let (state, state_receiver) = watch::channel(LinkState::Connecting { why: String::new() });
+        let (details_sender, details) = watch::channel(Details::default());
+        let (controls, controls_receiver) = watch::channel(Controls::default());
         let handle = Handle {
             member,
             coordinators: coordinators.clone(),
             asks: ask_sender,
             report: report_sender,
             registration: registration_sender,
+            details: details_sender,
+            controls: controls_receiver,
             state: state_receiver,
         };
         let link = CoordinatorLink {
@@ -90,6 +97,8 @@ impl CoordinatorLink {
             report,
             registration,
             view,
+            details,
+            controls,
             remembered: None,
             granted: None,
             state,
@@ -258,11 +267,14 @@ impl CoordinatorLink {
 
     /// Keeps the view; wakes nobody for a sign of life that says nothing new. An older one than those before
     /// would have the source go, and a rule forgotten that was committed under: its coordinator is left.
-    fn keep_view(&self, view: View) -> Option<End> {
+    fn keep_view(&self, view: View, controls: Controls) -> Option<End> {
         let lacks = self.heard().and_then(|heard| heard.beyond(&Knowledge::from(&view)));
         if let Some(lacks) = lacks {
             let why = format!("its store is an older copy: this member knows {lacks}");
             return Some(End::Refused(Code::STORE_OLD, why));
+        }
+        if *self.controls.borrow() != controls {
+            self.controls.send_replace(controls);
         }
         self.view.send_if_modified(|known| {
             let revision = view.revision;
@@ -308,7 +320,8 @@ impl Session<'_> {
                     if let Some(end) = self.take(&message, link)? {
                         if matches!(end, End::Refused(Code::RECOVER, _)) {
                             let known = link.view.borrow().clone().or(link.remembered.clone());
-                            self.send(KNOWN, &known).await?;
+                            let controls = link.controls.borrow().clone();
+                            self.send(KNOWN, &known.as_ref().map(|view| controls.with(view))).await?;
                         }
                         return Ok(end);
                     }
@@ -335,7 +348,8 @@ impl Session<'_> {
                 }
                 () = sleep_until(report_at), if self.registered => {
                     let report = link.newest_report();
-                    self.send(REPORT, &report).await?;
+                    let details = link.details.borrow().clone();
+                    self.send(REPORT, &details.with(&report)).await?;
                     sent_at = Instant::now();
                     report_at = sent_at + REPORT_EVERY_AT_LEAST;
                 }
@@ -352,7 +366,10 @@ impl Session<'_> {
         link: &mut CoordinatorLink,
     ) -> Result<Option<End>, String> {
         match message.kind {
-            VIEW => Ok(link.keep_view(message.json().map_err(|error| error.to_string())?)),
+            VIEW => {
+                let view = message.json().map_err(|error| error.to_string())?;
+                Ok(link.keep_view(view, Controls::of(message)?))
+            }
             ANSWER => {
                 let answer: Answer = message.json().map_err(|error| error.to_string())?;
                 Ok(self.answered(answer, link))

@@ -8,6 +8,8 @@
 //! Does not decide anything: what a report means is the coordinator's, what a view means the agent's.
 
 mod consumer;
+mod controls;
+mod details;
 mod error;
 mod handle;
 mod knowledge;
@@ -16,6 +18,8 @@ mod message;
 mod reach;
 
 pub use consumer::{Consumer, ConsumerAsk};
+pub(crate) use controls::Controls;
+pub(crate) use details::{Commits, Details, Probe};
 pub use error::Error;
 pub use handle::{Handle, LinkState};
 pub use knowledge::Knowledge;

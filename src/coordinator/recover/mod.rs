@@ -21,11 +21,11 @@ use tracing::{debug, info};
 use self::rebuild::{Told, rebuild};
 use super::engine::{Settings, State};
 use super::run::settings;
-use super::store::{Configured, Error, Lease, Store};
+use super::store::{Configured, Document, DocumentStore, Error, Lease, Store};
 use crate::cluster::{GrantId, MemberName};
 use crate::config::CoordinatorConfig;
 use crate::explain::{Code, Coded};
-use crate::report::{ANSWER, Answer, Ask, KNOWN, MAX_BODY, Reply, Request, View};
+use crate::report::{ANSWER, Answer, Ask, Controls, KNOWN, MAX_BODY, Reply, Request, View};
 use crate::wall_clock::Time;
 use crate::wire::{Identity, Incoming, Listener, PeerRole};
 
@@ -59,15 +59,15 @@ pub async fn recover(
         loop {
             lead(&store).await?;
             info!(agents = %listener.local_addr(), "asking the members");
-            let state = tokio::select! {
-                state = hear(&listener, &lost, &settings) => state?,
+            let document = tokio::select! {
+                document = hear(&listener, &lost, &settings) => document?,
                 () = lease_lost(&store) => {
                     info!("another coordinator may have led meanwhile: beginning anew");
                     continue;
                 }
             };
-            write(&store, &state).await?;
-            return anyhow::Ok(summary(&state, &lost));
+            write(&store, &document).await?;
+            return anyhow::Ok(summary(&document, &lost));
         }
     };
     let rebuilt = stop.run_until_cancelled(rebuilding).await;
@@ -112,17 +112,18 @@ async fn hear(
     listener: &Listener,
     lost: &BTreeSet<MemberName>,
     settings: &Settings,
-) -> Result<State, crate::wire::Error> {
+) -> Result<Document, crate::wire::Error> {
     let (tell, mut telling) = mpsc::channel(TOLD);
     let mut connections = JoinSet::new();
     let mut told: BTreeMap<MemberName, Told> = BTreeMap::new();
+    let mut controls = Controls { lost: lost.clone(), ..Controls::default() };
     let mut lacking = String::new();
     let (mut found, mut late) = (None, tokio::time::Instant::now());
     loop {
         tokio::select! {
             () = sleep_until(late), if found.is_some() => {
                 if let Some(state) = found.take() {
-                    return Ok(state);
+                    return Ok(Document { state, controls });
                 }
             }
             incoming = listener.accept() => {
@@ -130,7 +131,11 @@ async fn hear(
             }
             Some(_) = connections.join_next() => {}
             Some(one) = telling.recv() => {
-                let one: Told = one;
+                let (one, heard): (Told, Controls) = one;
+                // Where members disagree, the setting that rules out automatic failover wins.
+                controls.observe |= heard.observe;
+                controls.paused |= heard.paused;
+                controls.servers.extend(heard.servers);
                 info!(
                     member = %one.registration.member,
                     promised = ?one.registration.promised,
@@ -152,7 +157,7 @@ async fn hear(
     }
 }
 
-async fn connection(incoming: Incoming, tell: mpsc::Sender<Told>) {
+async fn connection(incoming: Incoming, tell: mpsc::Sender<(Told, Controls)>) {
     match timeout(TELLS_WITHIN, ask(incoming)).await {
         // Gone: it is over.
         Ok(Ok(told)) => drop(tell.send(told).await),
@@ -162,7 +167,7 @@ async fn connection(incoming: Incoming, tell: mpsc::Sender<Told>) {
 }
 
 /// A member registers; the refusal has it tell what it knows.
-async fn ask(incoming: Incoming) -> Result<Told, String> {
+async fn ask(incoming: Incoming) -> Result<(Told, Controls), String> {
     let words = |error: crate::wire::Error| error.to_string();
     let connection = Box::pin(incoming.handshake()).await.map_err(words)?;
     let peer = connection.peer().clone();
@@ -182,11 +187,13 @@ async fn ask(incoming: Incoming) -> Result<Told, String> {
         return Err("its version does not tell what it knows".to_owned());
     }
     let view: Option<View> = second.json().map_err(words)?;
-    Ok(Told { registration: *registration, view })
+    let controls = if view.is_some() { Controls::of(&second)? } else { Controls::default() };
+    Ok((Told { registration: *registration, view }, controls))
 }
 
 /// Over whatever older or empty state there is.
-async fn write(store: &Configured, state: &State) -> anyhow::Result<()> {
+async fn write(store: &Configured, document: &Document) -> anyhow::Result<()> {
+    let state = &document.state;
     let (revision, before) = store.load().await?.unzip();
     let known = before.filter(|before| before.cluster == state.cluster);
     let lacks_nothing = |known: &State| state.knowledge().beyond(&known.knowledge()).is_none();
@@ -197,11 +204,11 @@ async fn write(store: &Configured, state: &State) -> anyhow::Result<()> {
         );
         return Err(Coded::new(Code::RECOVER, text).into());
     }
-    store.compare_and_set(revision, state).await?;
+    store.save_document(revision, document).await?;
     Ok(())
 }
 
-fn summary(state: &State, lost: &BTreeSet<MemberName>) -> String {
+fn summary(Document { state, controls }: &Document, lost: &BTreeSet<MemberName>) -> String {
     let rules: Vec<String> = state.commit().iter().map(crate::quorum::rule::in_words).collect();
     let epoch = state.epoch().map_or_else(|| "none".to_owned(), |epoch| epoch.to_string());
     let members: Vec<&str> = state.members.iter().map(|member| member.name.as_str()).collect();
@@ -222,6 +229,11 @@ fn summary(state: &State, lost: &BTreeSet<MemberName>) -> String {
             state.source
         );
     }
+    text += &format!(
+        "\nProtection is {}, and automatic failover is {}, as the running agents last heard.",
+        if controls.observe { "off" } else { "on" },
+        if controls.paused { "paused" } else { "not paused" },
+    );
     if !lost.is_empty() {
         let lost: Vec<&str> = lost.iter().map(MemberName::as_str).collect();
         text += &format!(

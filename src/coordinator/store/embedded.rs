@@ -6,7 +6,9 @@ use std::sync::Arc;
 use redb::{Database, DatabaseError, ReadableDatabase, ReadableTable, TableDefinition};
 use tokio::time::Instant;
 
-use super::{Error, FOR_EVER, Lease, Revision, Store};
+use super::{
+    Document, DocumentStore, Error, FOR_EVER, Lease, Revision, Store, load_state, save_state,
+};
 use crate::coordinator::engine::State;
 
 /// The file in `data_dir`.
@@ -43,7 +45,7 @@ impl EmbeddedStore {
         Ok(EmbeddedStore { database, path })
     }
 
-    fn read(&self) -> Result<Option<(Revision, State)>, Error> {
+    fn read(&self) -> Result<Option<(Revision, Document)>, Error> {
         let failed = |error: redb::Error| database_error("read", &self.path, error);
         let transaction = self.database.begin_read().map_err(|error| failed(error.into()))?;
         let table = match transaction.open_table(TABLE) {
@@ -87,9 +89,7 @@ impl Store for EmbeddedStore {
     async fn release(&self) {}
 
     async fn load(&self) -> Result<Option<(Revision, State)>, Error> {
-        let store = self.clone();
-        let read = tokio::task::spawn_blocking(move || store.read());
-        read.await.map_err(|_| Error::BrokenOff)?
+        load_state(self).await
     }
 
     async fn compare_and_set(
@@ -97,7 +97,23 @@ impl Store for EmbeddedStore {
         expected: Option<Revision>,
         state: &State,
     ) -> Result<Revision, Error> {
-        let bytes = serde_json::to_vec(state)
+        save_state(self, expected, state).await
+    }
+}
+
+impl DocumentStore for EmbeddedStore {
+    async fn load_document(&self) -> Result<Option<(Revision, Document)>, Error> {
+        let store = self.clone();
+        let read = tokio::task::spawn_blocking(move || store.read());
+        read.await.map_err(|_| Error::BrokenOff)?
+    }
+
+    async fn save_document(
+        &self,
+        expected: Option<Revision>,
+        document: &Document,
+    ) -> Result<Revision, Error> {
+        let bytes = serde_json::to_vec(document)
             .map_err(|source| Error::Unreadable { path: self.path.clone(), source })?;
         let store = self.clone();
         let write = tokio::task::spawn_blocking(move || store.write(expected, &bytes));
@@ -143,6 +159,20 @@ mod tests {
         drop(store);
         let store = EmbeddedStore::open(&place).unwrap();
         assert_eq!(store.load().await.unwrap(), Some((2, state(2))));
+    }
+
+    #[tokio::test]
+    async fn a_store_without_controls_opens_and_a_state_write_keeps_them() {
+        let folder = tempfile::tempdir().unwrap();
+        let store = EmbeddedStore::open(folder.path()).unwrap();
+        store.write(None, &serde_json::to_vec(&state(1)).unwrap()).unwrap();
+        let (_, mut document) = store.load_document().await.unwrap().unwrap();
+        assert_eq!(document, Document { state: state(1), controls: Default::default() });
+        document.controls.paused = true;
+        store.save_document(Some(1), &document).await.unwrap();
+        store.compare_and_set(Some(2), &state(2)).await.unwrap();
+        let expected = Document { state: state(2), ..document };
+        assert_eq!(store.load_document().await.unwrap(), Some((3, expected)));
     }
 
     #[tokio::test]

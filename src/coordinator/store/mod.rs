@@ -7,6 +7,7 @@
 //! shorter than it is, so that its holder stops answering before another one begins.
 //! [`embedded`]: one file with one owner. [`etcd`]: for several.
 
+mod document;
 mod embedded;
 mod etcd;
 
@@ -22,6 +23,7 @@ use crate::config::{CoordinatorConfig, StoreConfig};
 use crate::coordinator::engine::State;
 use crate::explain::Code;
 
+pub(crate) use document::{Document, DocumentStore, load_state, save_state};
 pub use embedded::EmbeddedStore;
 pub use etcd::EtcdStore;
 
@@ -110,10 +112,7 @@ impl Store for Configured {
     }
 
     async fn load(&self) -> Result<Option<(Revision, State)>, Error> {
-        match self {
-            Configured::Embedded(store) => store.load().await,
-            Configured::Etcd(store) => store.load().await,
-        }
+        load_state(self).await
     }
 
     async fn compare_and_set(
@@ -121,10 +120,7 @@ impl Store for Configured {
         expected: Option<Revision>,
         state: &State,
     ) -> Result<Revision, Error> {
-        match self {
-            Configured::Embedded(store) => store.compare_and_set(expected, state).await,
-            Configured::Etcd(store) => store.compare_and_set(expected, state).await,
-        }
+        save_state(self, expected, state).await
     }
 }
 

@@ -18,7 +18,9 @@ use tokio::time::Instant;
 
 use self::answer::{Granted, Kept, KeyValue, Range, Transaction};
 use self::gateway::Gateway;
-use super::{Error, Leader, Lease, Revision, Store};
+use super::{
+    Document, DocumentStore, Error, Leader, Lease, Revision, Store, load_state, save_state,
+};
 use crate::config::EtcdConfig;
 use crate::coordinator::engine::State;
 
@@ -196,10 +198,7 @@ impl Store for EtcdStore {
     }
 
     async fn load(&self) -> Result<Option<(Revision, State)>, Error> {
-        let doing = "read the state";
-        let Some(found) = self.read(doing, &self.keys.state).await? else { return Ok(None) };
-        let revision = found.mod_revision.parse().map_err(|_| odd(doing))?;
-        Ok(Some((revision, self.decode(&found)?)))
+        load_state(self).await
     }
 
     async fn compare_and_set(
@@ -207,9 +206,26 @@ impl Store for EtcdStore {
         expected: Option<Revision>,
         state: &State,
     ) -> Result<Revision, Error> {
+        save_state(self, expected, state).await
+    }
+}
+
+impl DocumentStore for EtcdStore {
+    async fn load_document(&self) -> Result<Option<(Revision, Document)>, Error> {
+        let doing = "read the state";
+        let Some(found) = self.read(doing, &self.keys.state).await? else { return Ok(None) };
+        let revision = found.mod_revision.parse().map_err(|_| odd(doing))?;
+        Ok(Some((revision, self.decode(&found)?)))
+    }
+
+    async fn save_document(
+        &self,
+        expected: Option<Revision>,
+        document: &Document,
+    ) -> Result<Revision, Error> {
         let doing = "write the state";
         let held = self.held().clone().ok_or(Error::Deposed)?;
-        let text = serde_json::to_vec(state)
+        let text = serde_json::to_vec(document)
             .map_err(|source| Error::Unreadable { path: self.keys.name.clone(), source })?;
         let (keys, value) = (&self.keys, BASE64.encode(text));
         let before = expected.unwrap_or(0).to_string();

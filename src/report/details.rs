@@ -1,0 +1,73 @@
+//! What an agent reports beyond the public [`Report`].
+
+use serde::{Deserialize, Serialize};
+
+use super::Report;
+
+/// The `details` object of a report. Older builds send none.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Details {
+    /// At the source, once the agent has looked at its server.
+    pub commits: Option<Commits>,
+    /// At the source: the mark that `plimsoll release` left on its server.
+    pub released: Option<String>,
+    /// At the source: the agent keeps failing to start an epoch, for a cause on its own host.
+    pub cannot_start: bool,
+    /// The address of the doubted source (`View::doubted`), and what a login there has shown.
+    pub probe: Option<(String, Probe)>,
+}
+
+/// Whether the log has everything that the source's clients heard OK for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Commits {
+    /// It has: COMMITs wait for the quorum.
+    Protected,
+    /// COMMITs return without waiting, or did so and the log has not caught up yet.
+    Asynchronous,
+    /// The agent was stopped beside a running MySQL, which answers OK to waiting COMMITs at shutdown.
+    AgentStopped,
+}
+
+/// Whether a source's server can commit without its agent.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Probe {
+    /// It is writable, and semi-sync does not hold its COMMITs.
+    Unguarded,
+    /// Semi-sync is on, but COMMITs have returned in the last seconds.
+    Committing,
+    /// Semi-sync holds every COMMIT.
+    Holding,
+    /// It is read-only.
+    ReadOnly,
+    /// It accepts TCP connections and does not answer.
+    Frozen,
+    /// The login failed, and why.
+    Unknown(String),
+}
+
+impl Details {
+    /// The body of a report message.
+    pub fn with<'a>(&'a self, report: &'a Report) -> impl Serialize + Sync + 'a {
+        #[derive(Serialize)]
+        struct Body<'a> {
+            #[serde(flatten)]
+            report: &'a Report,
+            details: &'a Details,
+        }
+        Body { report, details: self }
+    }
+
+    /// The details in a report message.
+    pub fn of(message: &crate::wire::Message) -> Result<Details, String> {
+        #[derive(Deserialize)]
+        struct Body {
+            #[serde(default)]
+            details: Details,
+        }
+        let Body { details } = message.json().map_err(|error| error.to_string())?;
+        Ok(details)
+    }
+}
