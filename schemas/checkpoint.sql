@@ -71,6 +71,12 @@ CREATE TABLE IF NOT EXISTS plimsoll.canary (
   writes BIGINT UNSIGNED NOT NULL
 ) ENGINE=InnoDB;
 
+-- The mark of `plimsoll release`. The source's agent deletes it once the cluster is in observe mode.
+CREATE TABLE IF NOT EXISTS plimsoll.released (
+  server_id INT UNSIGNED NOT NULL PRIMARY KEY,
+  released_at DATETIME(6) NOT NULL
+) ENGINE=InnoDB;
+
 -- What writes over HTTP were answered that came with an Idempotency-Key. The one table here whose rows
 -- the applications' transactions write: they are replicated with the data, so that a retry finds them
 -- at any source. Routers remove old ones.

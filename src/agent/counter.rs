@@ -32,6 +32,8 @@ pub(super) enum FromStamper {
     Shipped(Shipped),
     /// The tail is connected: acknowledge there from now on, what was released before too.
     Connection(AckSender),
+    /// The dump connection is being replaced: close its sending half.
+    Disconnected,
     /// Commit needs these from now on (I6); say when it does.
     Configs(Vec<QuorumConfig>, oneshot::Sender<()>),
     /// Say when everything up to here is committed.
@@ -177,6 +179,7 @@ impl Counter {
                 // Whoever asked may be over.
                 let _ = done.send(());
             }
+            FromStamper::Disconnected => self.ack = None,
             FromStamper::Drained => self.drained = true,
             FromStamper::WhenCommitted(lsn, done) => self.await_commit.push((lsn, done)),
             FromStamper::WhenReleased(lsn, done) => self.await_release.push((lsn, done)),
@@ -259,6 +262,9 @@ impl Counter {
     /// connection: the stamper learns from its own half that this one is lost.
     async fn acknowledge(&mut self, position: BinlogPosition) {
         self.repeat = true;
+        if self.shared.let_go().semi_sync_off {
+            return;
+        }
         let Some(ack) = &mut self.ack else { return };
         match ack.acknowledge(&position).await {
             Ok(()) => {
@@ -284,7 +290,9 @@ impl Counter {
         let names: Vec<_> = behind.into_iter().map(|voter| voter.member).collect();
         let alarm = (!names.is_empty()).then(|| {
             let names: Vec<&str> = names.iter().map(|name| name.as_str()).collect();
-            let text = format!("COMMITs wait: the quorum lacks {}", names.join(", "));
+            let waits =
+                if self.shared.now().observing { "replication waits" } else { "COMMITs wait" };
+            let text = format!("{waits}: the quorum lacks {}", names.join(", "));
             Coded::new(Code::QUORUM_LACKS, text)
         });
         self.shared.alarm(Topic::Quorum, alarm);

@@ -78,7 +78,6 @@ pub(super) async fn drain(
     // It is a replica's still: nobody's COMMIT waits there, and none of ours may.
     server::disable_semi_sync(&mut session).await?;
     apply::name_applied(&mut session, parts.log.reader()).await?;
-    server::enable_semi_sync(&mut session).await?;
     let end = server::binlog_end(&mut session).await?;
     session.close().await;
     tracing::info!(through = %start, position = %end, "drained");

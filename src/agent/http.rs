@@ -30,6 +30,9 @@ use crate::wire;
 const WAIT_MAX: Duration = Duration::from_secs(60);
 const WAIT_DEFAULT: Duration = Duration::from_secs(1);
 
+/// In observe mode, how long a token waits for the log to catch up with the source.
+const CATCH_UP: Duration = Duration::from_secs(5);
+
 /// No wait is finished at the stop: whoever waits asks again.
 const LAST_ANSWERS: Duration = Duration::ZERO;
 
@@ -159,6 +162,11 @@ async fn token(State(parts): State<Parts>, asked: Result<Query<Of>, QueryRejecti
             return refuse(StatusCode::BAD_REQUEST, Code::HTTP_REQUEST, why);
         }
     }
+    if tokio::time::timeout(CATCH_UP, parts.catch_up.wait()).await.is_err() {
+        let why = "no token: COMMITs do not wait for the quorum, and the log has not caught up with the \
+                   source; see `plimsoll status`";
+        return refuse(StatusCode::SERVICE_UNAVAILABLE, Code::NO_TOKEN, why);
+    }
     let released = parts.shared.let_go().released;
     match released {
         Some(released) => {
@@ -210,9 +218,10 @@ async fn role(State(parts): State<Parts>, asked: Result<Query<Is>, QueryRejectio
     };
     let state = parts.shared.now();
     // One that was cut off does not know of its successor, but nothing is committed there any more.
-    let alive = state.role != MemberRole::Source || parts.shared.let_go().is_fresh();
+    let alive =
+        state.role != MemberRole::Source || state.observing || parts.shared.let_go().is_fresh();
     let right = state.role == is.unwrap_or(MemberRole::Source)
-        && state.serving
+        && (state.serving || state.observing && state.writable)
         && !state.gone
         && !state.stuck;
     let status = if right && alive { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };

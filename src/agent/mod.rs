@@ -13,7 +13,9 @@
 //! acknowledged `ack`'s.
 
 mod archiving;
+mod arming;
 mod attach;
+mod catch_up;
 mod counter;
 mod drain;
 mod error;
@@ -34,6 +36,7 @@ mod metrics;
 mod native;
 mod opener;
 mod persist;
+mod probe;
 mod protection;
 mod pulse;
 mod recompression;
@@ -45,6 +48,7 @@ mod restoring;
 mod resume;
 mod routers;
 mod showing;
+mod shutdown;
 #[cfg(test)]
 pub(crate) mod simulated;
 mod source;
@@ -71,6 +75,7 @@ use tokio_util::task::TaskTracker;
 use wal::Disk;
 
 pub use error::Error;
+pub(crate) use memory::load as last_view;
 pub use native::{Ask as NativeAsk, Done as NativeDone, Place as NativePlace};
 pub use tenure::Rewind;
 
@@ -86,6 +91,7 @@ use crate::timestamp::Server;
 use crate::token::{self, Token};
 use crate::wire::{Identity, PeerRole};
 use archiving::Archived;
+use catch_up::CatchUp;
 use hold::Hold;
 use keeping::HeldNow;
 use measuring::Measured;
@@ -106,6 +112,7 @@ struct Parts {
     view: watch::Receiver<Option<View>>,
     exporter: Exporter,
     shared: Shared,
+    catch_up: CatchUp,
     applied: AppliedWatch,
     committed: Committed,
     /// What keeps the log from becoming shorter.
@@ -138,8 +145,10 @@ impl Parts {
         timekeeping: Timekeeping,
         stop: &CancellationToken,
     ) -> Parts {
+        let shared = Shared::new(&config);
         Parts {
-            shared: Shared::new(&config),
+            catch_up: CatchUp::new(shared.clone()),
+            shared,
             custody: Custody::new(&config),
             feeds: Feeds::new(&config.data_dir.join("feeds"), stop.clone()),
             config,
@@ -198,6 +207,9 @@ pub async fn run(
     renewals: Renewals,
     stop: CancellationToken,
 ) -> anyhow::Result<()> {
+    // The source may have to keep shipping after it was told to stop.
+    let (told_to_stop, stop) = (stop, CancellationToken::new());
+    let _stops = stop.clone().drop_guard();
     let config = Arc::new(config);
     let identity = Identity::new(&config.cluster, PeerRole::Member, config.name.as_str())?;
     let exporter = Exporter::install()?;
@@ -209,7 +221,7 @@ pub async fn run(
     let doors = Doors { identity: identity.clone(), http: Some(door.clone()) };
     let (link, view) = member::link(&config, &identity, &Disk::system(), &tasks, &stop);
     let opened = tokio::select! {
-        () = stop.cancelled() => return Ok(()),
+        () = told_to_stop.cancelled() => return Ok(()),
         opened = member::open(&config, view.clone(), &stop) => opened?,
     };
     let (opened, archived) = opened;
@@ -231,6 +243,7 @@ pub async fn run(
     tasks.spawn(member::serve(listener, parts.clone(), stop.clone()));
     tasks.spawn(parts.doors.clone().follow(renewals, stop.clone()));
     start_upkeep(&parts, &tasks, &stop);
+    tokio::spawn(shutdown::run(parts.clone(), told_to_stop.clone(), stop.clone()));
     let role = tokio::spawn(play_role(parts, stop.clone()));
     let ended = tokio::select! {
         Ok(Err(error)) = time_ended => Err(error).context("the timestamp server has stopped"),
@@ -244,6 +257,7 @@ pub async fn run(
         },
     };
     stop.cancel();
+    told_to_stop.cancel();
     tasks.close();
     tasks.wait().await;
     ended
@@ -258,6 +272,7 @@ fn start_upkeep(parts: &Parts, tasks: &TaskTracker, stop: &CancellationToken) {
     tasks.spawn(state::tell_coordinator(parts.clone(), stop.clone()));
     tasks.spawn(keeping::keep(parts.clone(), stop.clone()));
     tasks.spawn(pulse::reach(parts.clone(), stop.clone()));
+    tasks.spawn(probe::run(parts.clone(), stop.clone()));
     tasks.spawn(measuring::watch(parts.clone(), stop.clone()));
 }
 

@@ -12,7 +12,7 @@ use wal::{BinlogPosition, Epoch, Lsn};
 
 use super::counter::{FromStamper, reaches};
 use super::tenure::Tenure;
-use super::{Error, Parts};
+use super::{Error, Parts, arming};
 use crate::apply;
 use crate::backoff::Backoff;
 use crate::cluster::{ErrorClass, causes};
@@ -49,7 +49,7 @@ pub(super) async fn open(
             }
         }
     }
-    parts.shared.change(|state| state.serving = true);
+    parts.shared.change(|state| (state.serving, state.cannot_start) = (true, false));
     parts.shared.phase(MemberRole::Source, "shipping");
     Ok(())
 }
@@ -64,6 +64,7 @@ async fn once(
     // While the quorum is away, SHOW MASTER STATUS would only pile up sessions that hang.
     reached.wait_for(Option::is_some).await.map_err(|_| Error::RoleTask)?;
     let mut session = Session::connect(server, CONNECT).await?;
+    arming::arm(parts, &mut session).await?;
     let last = if server::is_read_only(&mut session).await? {
         let end = server::binlog_end(&mut session).await?;
         let read = |reached: &Reached| reached.as_ref().is_some_and(|(at, _)| *at >= end);

@@ -3,7 +3,6 @@
 use std::io::ErrorKind;
 use std::time::Duration;
 
-use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
@@ -12,7 +11,7 @@ use super::Parts;
 use super::state::Shared;
 use crate::config::ServerConfig;
 use crate::explain::Code;
-use crate::report::{REACH_WITHIN, reachable};
+use crate::report::{finish_handshake, probe_pause, reachable};
 
 /// Between two tries of a port that refuses.
 const AGAIN: Duration = Duration::from_millis(50);
@@ -36,7 +35,12 @@ enum Door {
 }
 
 async fn knock(address: (&str, u16)) -> Door {
-    let greeted = async { TcpStream::connect(address).await?.read_u8().await };
+    let greeted = async {
+        let stream = TcpStream::connect(address).await?;
+        stream.peek(&mut [0]).await?;
+        finish_handshake(stream);
+        std::io::Result::Ok(())
+    };
     match timeout(ANSWER, greeted).await {
         Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => Door::Refuses,
         Ok(_) => Door::Speaks,
@@ -45,7 +49,7 @@ async fn knock(address: (&str, u16)) -> Door {
 }
 
 /// Tells when the source's server is gone, and when it is back. Looks only when a connection was lost: each
-/// look is a login that is broken off. A server that is full, slow or locked still greets; one that has not for
+/// look is a refused login. A server that is full, slow or locked still greets; one that has not for
 /// [`SILENT_FOR`] hangs.
 pub(super) async fn watch(server: ServerConfig, shared: Shared, stop: CancellationToken) {
     let address = (server.host.as_str(), server.port);
@@ -79,10 +83,12 @@ pub(super) async fn watch(server: ServerConfig, shared: Shared, stop: Cancellati
 /// Tries the port of a source whose agent is silent, as long as the coordinator asks for it.
 pub(super) async fn reach(parts: Parts, stop: CancellationToken) {
     let mut view = parts.view.clone();
+    let mut since = None;
     loop {
         let doubted = view.borrow_and_update().as_ref().and_then(|view| view.doubted.clone());
         let Some(address) = doubted else {
             parts.shared.change(|state| state.reaches = None);
+            since = None;
             tokio::select! {
                 () = stop.cancelled() => return,
                 changed = view.changed() => if changed.is_err() { return },
@@ -91,10 +97,11 @@ pub(super) async fn reach(parts: Parts, stop: CancellationToken) {
         };
         let reached = reachable(&address).await;
         parts.shared.change(|state| state.reaches = Some(reached));
+        let pause = probe_pause(since.get_or_insert_with(Instant::now).elapsed());
         tokio::select! {
             () = stop.cancelled() => return,
             changed = view.changed() => if changed.is_err() { return },
-            () = tokio::time::sleep(REACH_WITHIN * 2) => {}
+            () = tokio::time::sleep(pause) => {}
         }
     }
 }

@@ -233,6 +233,7 @@ impl Reign<'_> {
             self.change(self.configs.clone()).await?;
         }
         let mut view = self.parts.view.clone();
+        let mut state = self.parts.shared.watch();
         let mut heartbeat = tokio::time::interval(HEARTBEAT);
         heartbeat.set_missed_tick_behavior(MissedTickBehavior::Delay);
         heartbeat.reset();
@@ -266,6 +267,8 @@ impl Reign<'_> {
                     self.answer_closings().await?;
                     heartbeat.reset();
                 }
+                Ok(()) = state.changed() => self.follow_mode().await?,
+                () = self.parts.catch_up.position_wanted() => {}
                 () = tokio::time::sleep(LOOK), if self.reached.receiver_count() > 0 => {}
             }
             self.tell_opener();
@@ -411,6 +414,22 @@ impl Reign<'_> {
             return Err(error);
         }
         tracing::warn!(code = %error.code(), error = causes(&error), "the tail was lost");
+        self.reconnect().await
+    }
+
+    /// After `plimsoll protect on|off`: reconnects as a semi-synchronous or an ordinary replica.
+    async fn follow_mode(&mut self) -> Result<(), Error> {
+        let connected = self.opening.is_none() && self.draining.is_none();
+        if !connected || self.reader.acknowledges == self.parts.shared.now().acknowledges {
+            return Ok(());
+        }
+        self.intake.detach();
+        self.parts.shared.protect(|shield| shield.attached = false);
+        self.tell(FromStamper::Disconnected).await?;
+        self.reconnect().await
+    }
+
+    async fn reconnect(&mut self) -> Result<(), Error> {
         // The pieces of a transaction whose end is still to come are applied nowhere, so with
         // `ack = "applied"` never released; the dump begins in front of them anyway.
         let last = self.before.map_or(Lsn::FIRST, |point| point.lsn);
@@ -421,6 +440,7 @@ impl Reign<'_> {
     /// Connects as the semi-synchronous replica, once everything up to `lsn` is released: the server
     /// takes the position that is asked for as our ACK (I3).
     async fn open_when_released(&mut self, lsn: Lsn) -> Result<(), Error> {
+        self.reader.acknowledges = self.parts.shared.now().acknowledges;
         let (done, released) = oneshot::channel();
         self.tell(FromStamper::WhenReleased(lsn, done)).await?;
         #[cfg(test)]
@@ -449,11 +469,11 @@ impl Reign<'_> {
         let (tail, ack) = opened?;
         tracing::info!(position = %tail.position(), "tailing");
         self.intake.attach(tail);
-        if !self.reader.acknowledges {
-            return Ok(());
+        if self.reader.acknowledges {
+            self.parts.shared.protect(Shield::attach);
+            self.tell(FromStamper::Connection(ack)).await?;
         }
-        self.parts.shared.protect(Shield::attach);
-        self.tell(FromStamper::Connection(ack)).await
+        self.follow_mode().await
     }
 
     /// The session, for the next reign. `term` is cancelled: a task that holds it returns it.

@@ -16,7 +16,7 @@ use wal::Lsn;
 use super::http::refuse;
 use super::rejoin::{or_still_open, rejoin};
 use super::state::Topic;
-use super::{Error, Parts, fitness};
+use super::{Error, Parts, fitness, probe};
 use crate::apply::{self, Applied, Applier, ApplierOptions, ApplierState, At, Exit, Limits, Seen};
 use crate::backoff::Backoff;
 use crate::cluster::{ErrorClass, causes};
@@ -42,6 +42,8 @@ pub(super) async fn run(
     let (visible, watched) = watch::channel(None);
     let feeding = tokio::spawn(feed(parts.clone(), visible));
     let looking = tokio::spawn(fitness::look(parts.clone(), server.connection.clone()));
+    // Ends with this role's thread.
+    tokio::spawn(probe::check_login(parts.clone(), server.connection.clone()));
     while !stop.is_cancelled() {
         let follows = stop.run_until_cancelled(follows_again(&parts, &server)).await;
         if follows == Some(true) {

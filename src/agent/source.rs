@@ -17,7 +17,7 @@ use super::resume::{Resume, resume};
 use super::state::Topic;
 use super::tailing::Reader;
 use super::timekeeping::Timekeeping;
-use super::{Error, Parts, pulse, showing, stuck};
+use super::{Error, Parts, arming, pulse, showing, stuck};
 use crate::apply;
 use crate::backoff::Backoff;
 use crate::cluster::{AckWhen, ErrorClass, Grant, Voter, causes};
@@ -25,7 +25,7 @@ use crate::config::AgentServer;
 use crate::doctor::{self, Finding, Role, Verdict};
 use crate::explain::{Code, Coded};
 use crate::log::Standing;
-use crate::report::MemberRole;
+use crate::report::{Commits, MemberRole};
 use crate::server::{self, Session};
 use crate::ship::fence::Fencing;
 use crate::ship::{self, fetch, message};
@@ -38,6 +38,9 @@ const PAUSE_MAX: Duration = Duration::from_secs(2);
 /// After a reign that lasted so long the next one starts soon; one that ends at once, again and again,
 /// would only use up epochs.
 const STEADY: Duration = Duration::from_secs(10);
+
+/// After failing for so long the agent asks to be failed over.
+const GIVE_UP: Duration = Duration::from_millis(1500);
 
 /// A server that does not answer a connection attempt.
 const CONNECT: Duration = Duration::from_secs(5);
@@ -69,10 +72,11 @@ pub(super) async fn run(
     let timestamps = TimestampClient::new(rosters, Some(own), &parts.identity);
     let timestamps = timestamps.with_deadline(NO_TIMESTAMP);
     let mut pause = Backoff::new(PAUSE_MIN, PAUSE_MAX);
-    let mut sessions = None;
+    let (mut sessions, mut failing_since) = (None, None);
     // They end with this role's thread.
     tokio::spawn(stuck::watch(server.connection.clone(), parts.shared.clone()));
     tokio::spawn(showing::run(parts.clone(), server.connection.clone()));
+    tokio::spawn(arming::watch(parts.clone(), server.connection.clone()));
     let watching = stop.child_token();
     let _ends = watching.clone().drop_guard();
     tokio::spawn(pulse::watch(server.connection.clone(), parts.shared.clone(), watching));
@@ -84,9 +88,13 @@ pub(super) async fn run(
         };
         if started.elapsed() > STEADY {
             pause.reset();
+            failing_since = None;
         }
         let Err(error) = ended else { return Ok(()) };
         let text = causes(&error);
+        failing_since = is_local(&error).then(|| failing_since.unwrap_or_else(Instant::now));
+        let cannot_start = failing_since.is_some_and(|since| since.elapsed() >= GIVE_UP);
+        parts.shared.change(|state| state.cannot_start = cannot_start);
         parts.shared.suspect();
         if error.code() == Code::LOG_DAMAGED {
             parts.shared.damage_met();
@@ -97,9 +105,10 @@ pub(super) async fn run(
                 tracing::warn!(code = %error.code(), error = text, "the reign is over; starting another")
             }
             _ => {
-                let what = match parts.custody.grip() {
-                    Grip::Firm => "COMMITs wait",
-                    _ => "what is written does not get into the log",
+                let what = match parts.shared.now().commits {
+                    Some(Commits::Asynchronous) => "COMMITs do not wait, but nothing is replicated",
+                    Some(_) => "COMMITs wait",
+                    None => "nothing is replicated, and COMMITs wait if semi-sync is on",
                 };
                 let alarm = Coded::new(error.code(), format!("{what}: {text}"));
                 parts.shared.alarm(Topic::Source, Some(alarm));
@@ -122,6 +131,15 @@ pub(super) async fn run(
     }
 }
 
+/// Whether the cause is this member's own server, configuration or disk, and will not pass by itself.
+fn is_local(error: &Error) -> bool {
+    match error {
+        Error::Coordinator(_) | Error::Timestamp(_) => false,
+        Error::NotASource { .. } => true,
+        _ => error.class() == ErrorClass::Fatal || error.code() == Code::DISK_FULL,
+    }
+}
+
 /// One reign, from the first connection to its end. The sessions stay for the next one, whatever ends
 /// this one: their places could go to clients whose COMMITs wait for us.
 async fn one(
@@ -136,7 +154,7 @@ async fn one(
     let begun = begin(parts, server, &mut open.control).await;
     match begun {
         Ok(begun) => {
-            parts.shared.alarm(Topic::Source, loose(&begun));
+            parts.shared.alarm(Topic::Source, loose(parts));
             let open = (Some(open.control), open.guard);
             let ((control, guard), ended) = reign::run(parts, timestamps, begun, open, stop).await;
             *sessions = control.map(|control| Sessions { control, guard });
@@ -150,17 +168,18 @@ async fn one(
 }
 
 /// What a person must know where no COMMIT waits for this reign.
-fn loose(begun: &Begun) -> Option<Coded> {
+fn loose(parts: &Parts) -> Option<Coded> {
     let text = "the source is shipped, but its COMMITs wait for no quorum: `plimsoll attach` has them wait again, \
                 `plimsoll detach` hands the servers back; whichever it was has not come to its end";
-    (!begun.reader.acknowledges).then(|| Coded::new(Code::HANDED_BACK, text))
+    let loose = parts.custody.grip() == Grip::Loose && !parts.shared.now().acknowledges;
+    loose.then(|| Coded::new(Code::HANDED_BACK, text))
 }
 
 /// Everything before the reign's first record.
 async fn begin(parts: &Parts, server: &AgentServer, control: &mut Session) -> Result<Begun, Error> {
     applier_ended(parts, control).await?;
     takes_writes_itself(control).await?;
-    let (end, waits) = prepare(parts, control, server).await?;
+    let end = prepare(parts, control, server).await?;
     let identity = server::identity(control).await?;
     parts.shared.phase(MemberRole::Source, "waiting for an epoch");
     let mut grant = parts.link.grant(parts.log.incarnation()).await?;
@@ -177,8 +196,6 @@ async fn begin(parts: &Parts, server: &AgentServer, control: &mut Session) -> Re
         false => resume(standing.context.as_ref(), last.as_ref(), &identity.uuid)?,
     };
     let mut reader = Reader::new(server.clone(), identity.uuid.clone(), parts.replica_uuid());
-    // Whoever was a replica has COMMITs wait from when it has drained.
-    reader.acknowledges = waits || ascends;
     if parts.custody.grip() == Grip::Loose {
         // Replicas that go or come apply nothing: no COMMIT waits for that.
         grant.ack = AckWhen::Flushed;
@@ -281,28 +298,16 @@ async fn takes_writes_itself(control: &mut Session) -> Result<(), Error> {
     Err(Error::Native { why })
 }
 
-/// Makes the server a source, or says why it cannot be one.
+/// Checks that the server can be a source. Does not enable semi-sync: that comes last (I18).
 ///
 /// Gives the binlog's end, if COMMITs did not wait for ACKs yet: later, on MariaDB, the question for
-/// it waits behind COMMITs that nobody acknowledges before the answer is there. And whether they wait from here on.
+/// it waits behind COMMITs that nobody acknowledges before the answer is there.
 async fn prepare(
     parts: &Parts,
     control: &mut Session,
     server: &AgentServer,
-) -> Result<(Option<BinlogPosition>, bool), Error> {
-    let switches = parts.custody.switches().await;
-    let waited = server::semi_sync(control).await?.is_some_and(|now| now.enabled);
-    let end = match waited {
-        true => None,
-        false => Some(server::binlog_end(control).await?),
-    };
-    // Those that wait already have to be let go by their quorum, whatever was agreed (I3).
-    let waits = waited || parts.custody.grip() == Grip::Firm;
-    if waits {
-        server::enable_semi_sync(control).await?;
-    }
-    drop(switches);
-    server::create_schema(control).await?;
+) -> Result<Option<BinlogPosition>, Error> {
+    let gate = arming::inspect(parts, control).await?;
     // One acknowledging replica may be this agent's own: of a life that was killed, and the server has
     // not noticed yet. A foreign one is the second as soon as the tail is attached, and the guard raises
     // the alarm.
@@ -311,15 +316,25 @@ async fn prepare(
         .into_iter()
         .filter(|finding| finding.verdict <= Verdict::Warning)
         .partition(|finding| finding.refuses);
-    if !refused.is_empty() {
+    // Refusing a source that we protect already would leave its COMMITs waiting; the guard raises the alarm.
+    let keeps_going =
+        gate.holds() && !gate.read_only && parts.log.progress().borrow().flushed.is_some();
+    if !refused.is_empty() && !keeps_going {
         let (host, port) = (server.connection.host.clone(), server.connection.port);
         let problems: Vec<String> = refused.iter().map(Finding::sentence).collect();
         return Err(Error::NotASource { host, port, problems: problems.join(". ") });
     }
-    for finding in told {
+    for finding in refused.iter().chain(&told) {
         tracing::warn!(code = %Code::SOURCE_WARNING, problem = finding.sentence(), "source check");
     }
-    Ok((end, waits))
+    if parts.shared.now().acknowledges && gate.semi_sync.is_none() {
+        server::install_semi_sync(control).await?;
+    }
+    server::create_schema(control).await?;
+    Ok(match gate.enabled() {
+        true => None,
+        false => Some(server::binlog_end(control).await?),
+    })
 }
 
 /// Fences, chooses, fetches: this log then is the chosen one, flushed (I5 to I7).

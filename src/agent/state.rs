@@ -14,7 +14,7 @@ use super::Parts;
 use crate::cluster::MemberName;
 use crate::config::AgentConfig;
 use crate::explain::{Code, Coded};
-use crate::report::{Mark, MemberRole, Protection, Report};
+use crate::report::{Commits, Mark, MemberRole, Protection, Report};
 use crate::ship::serve::AppliedPoint;
 
 /// The phase of a member that has not been told its role.
@@ -132,6 +132,23 @@ pub(super) struct AgentState {
     /// At the source: what is known of its COMMITs' protection.
     #[serde(skip)]
     pub shield: Shield,
+    /// At the source: its COMMITs deliberately do not wait for the quorum, or not yet.
+    pub observing: bool,
+    /// At the source, once its server was inspected: whether the log has all that clients heard OK for.
+    #[serde(skip)]
+    pub commits: Option<Commits>,
+    /// At the source: its server was not read-only when it was last polled.
+    #[serde(skip)]
+    pub writable: bool,
+    /// At the source: the shipper is to connect as a semi-synchronous replica.
+    #[serde(skip)]
+    pub acknowledges: bool,
+    /// At the source: the mark of `plimsoll release`, as last read.
+    #[serde(skip)]
+    pub release_mark: Option<String>,
+    /// At the source: epochs keep failing, for a cause on this host.
+    #[serde(skip)]
+    pub cannot_start: bool,
 }
 
 /// What stands between a COMMIT and a return without the quorum (I3), in this reign.
@@ -161,13 +178,20 @@ impl AgentState {
         }
         let Shield { attached, looked, reasons } = &self.shield;
         let mut reasons = reasons.clone();
-        if !attached {
+        if self.observing && !self.acknowledges {
+            let text = "observe mode: COMMITs do not wait for the quorum, and there is no automatic \
+                        failover; `plimsoll protect on` turns both on";
+            reasons.insert(0, Coded::new(Code::OBSERVE_MODE, text));
+        } else if !attached {
             let text =
                 "the agent is not attached to the server as its semi-synchronous replica yet";
             let text = format!("{text}: {}", self.phase);
             reasons.insert(0, Coded::new(Code::UNPROTECTED_UNKNOWN, text));
         } else if !looked {
             let text = "the guard has not looked at the server yet";
+            reasons.push(Coded::new(Code::UNPROTECTED_UNKNOWN, text));
+        } else if reasons.is_empty() && self.commits == Some(Commits::Asynchronous) {
+            let text = "the log is catching up with COMMITs that did not wait for the quorum";
             reasons.push(Coded::new(Code::UNPROTECTED_UNKNOWN, text));
         }
         let protection =
@@ -190,6 +214,9 @@ pub(super) struct LetGo {
     /// When the server last sent a transaction, or a piece of one, in this reign; and its record.
     #[serde(skip)]
     pub received: Option<(Instant, Lsn)>,
+    /// The server reads no ACKs now, so they would only fill the socket.
+    #[serde(skip)]
+    pub semi_sync_off: bool,
 }
 
 /// Three heartbeats are missing.
@@ -254,6 +281,12 @@ impl Shared {
             former: false,
             goes_on: None,
             shield: Shield::default(),
+            observing: false,
+            writable: false,
+            commits: None,
+            acknowledges: true,
+            release_mark: None,
+            cannot_start: false,
         });
         let (let_go, damage, suspicion) = Default::default();
         Shared { state, let_go, damage, suspicion }
@@ -265,6 +298,11 @@ impl Shared {
 
     pub fn now(&self) -> AgentState {
         self.state.borrow().clone()
+    }
+
+    /// Whether the source's clients may have heard OK for transactions that the log lacks.
+    pub fn is_asynchronous(&self) -> bool {
+        self.state.borrow().commits == Some(Commits::Asynchronous)
     }
 
     /// What the source has let go so far.
@@ -343,6 +381,8 @@ impl Shared {
         self.change(|state| {
             (state.gone, state.stuck, state.unfit) = (false, false, None);
             (state.former, state.goes_on) = (false, None);
+            (state.observing, state.commits, state.acknowledges) = (false, None, true);
+            (state.release_mark, state.cannot_start, state.writable) = (None, false, false);
         });
         self.phase(MemberRole::Replica, UNDECIDED);
     }
@@ -439,6 +479,10 @@ fn report(parts: &Parts) -> Report {
     let (protection, reasons) = state.protection().unzip();
     let follows = state.role == MemberRole::Replica;
     let performance = parts.measured.figures(&progress, applied.filter(|_| follows));
+    parts.link.details(|details| {
+        (details.commits, details.cannot_start) = (state.commits, state.cannot_start);
+        details.released.clone_from(&state.release_mark);
+    });
     Report {
         role: state.role,
         shipper: progress.promised,

@@ -22,8 +22,10 @@ mod log;
 mod measure;
 mod member;
 mod promote;
+mod protect;
 mod quorum;
 mod recover;
+mod release;
 mod rewind;
 mod role;
 mod status;
@@ -79,6 +81,14 @@ enum Command {
     Switchover(switchover::Args),
     /// Make another member's server the source where that may lose writes.
     Promote(promote::Args),
+    /// Make COMMITs wait for the quorum (on), or only observe the source (off).
+    Protect(protect::Args),
+    /// Emergency exit: make the source writable without the cluster.
+    Release(release::Args),
+    /// Suspend automatic failover, for maintenance.
+    Pause(api::CoordinatorAddress),
+    /// Allow automatic failover again after `pause`.
+    Resume(api::CoordinatorAddress),
     /// Cut the binlog of a dead source before it starts again.
     Rewind(rewind::Args),
     /// Change who counts.
@@ -111,7 +121,9 @@ pub fn run(cli: Cli) -> Result<ExitCode, Coded> {
 
 fn carry_out(command: Command) -> anyhow::Result<ExitCode> {
     match command {
-        Command::Agent(args) => role::run(args, Config::into_agent, agent::run),
+        Command::Agent(args) => {
+            role::run(args, |file| Config::load(file)?.into_agent(), agent::run)
+        }
         Command::Coordinator(args) => recover::run(args),
         Command::Playground(args) => playground::run(args),
         Command::Doctor(args) => printed(doctor::run(args)),
@@ -122,13 +134,19 @@ fn carry_out(command: Command) -> anyhow::Result<ExitCode> {
         Command::Detach(args) => printed(detach::run(args)),
         Command::Switchover(args) => printed(switchover::run(args)),
         Command::Promote(args) => printed(promote::run(args)),
+        Command::Protect(args) => printed(protect::run(args)),
+        Command::Release(args) => printed(release::run(args)),
+        Command::Pause(args) => printed(protect::pause(args)),
+        Command::Resume(args) => printed(protect::resume(args)),
         Command::Rewind(args) => printed(rewind::run(args)),
         Command::Member(args) => printed(member::run(args)),
         Command::Quorum(args) => printed(quorum::run(args)),
         Command::Upgrade(args) => printed(upgrade::run(args)),
         Command::Verify(args) => printed(verify::run(args)),
         Command::Timestamp(args) => printed(timestamp::run(args)),
-        Command::Router(args) => role::run(args, Config::into_router, router::run),
+        Command::Router(args) => {
+            role::run(args, |file| Config::load(file)?.into_router(), router::run)
+        }
         Command::Log(args) => printed(log::run(args)),
         Command::Config(args) => printed(config::run(args)),
         Command::Explain(args) => printed(explain::run(args)),

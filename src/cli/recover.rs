@@ -1,11 +1,12 @@
 //! `plimsoll coordinator`: the role, and how its store is rebuilt.
 
 use std::io::Write;
+use std::path::Path;
 use std::process::ExitCode;
 
 use super::role;
 use crate::cluster::MemberName;
-use crate::config::Config;
+use crate::config::{self, Config, CoordinatorConfig};
 use crate::coordinator;
 
 /// Run the coordinator.
@@ -34,13 +35,25 @@ enum Verb {
 pub fn run(args: CoordinatorArgs) -> anyhow::Result<ExitCode> {
     let CoordinatorArgs { verb, role, lost } = args;
     let Some(Verb::Recover) = verb else {
-        return role::run(role, Config::into_coordinator, coordinator::run);
+        return role::run(role, load, |(config, observe), renewals, stop| async move {
+            coordinator::Coordinator::bind(config)
+                .await?
+                .observing(observe)
+                .run(renewals, stop)
+                .await
+        });
     };
     let lost = lost.into_iter().map(MemberName::new).collect::<Result<_, _>>()?;
-    role::run(role, Config::into_coordinator, |config, _, stop| async move {
+    role::run(role, load, |(config, _), _, stop| async move {
         if let Some(done) = coordinator::recover(config, lost, stop).await? {
             writeln!(std::io::stdout(), "{done}")?;
         }
         Ok(())
     })
+}
+
+/// The coordinator's table, and whether a new cluster starts in observe mode.
+fn load(file: &Path) -> Result<(CoordinatorConfig, bool), config::Error> {
+    let (config, observe) = Config::load_with_mode(file)?;
+    Ok((config.into_coordinator()?, observe))
 }

@@ -2,7 +2,7 @@
 
 use std::future::Future;
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
 
@@ -27,21 +27,21 @@ pub struct Args {
     log_json: bool,
 }
 
-/// Loads the configuration, picks the role's table, and runs `role` until it ends or a signal cancels
+/// Loads the role's configuration and runs `role` until it ends or a signal cancels
 /// its token.
 ///
 /// # Errors
 /// The configuration's, or the role's.
 pub fn run<C, R, F>(
     args: Args,
-    pick: fn(Config) -> Result<C, Error>,
+    load: fn(&Path) -> Result<C, Error>,
     role: R,
 ) -> anyhow::Result<ExitCode>
 where
     R: FnOnce(C, Renewals, CancellationToken) -> F,
     F: Future<Output = anyhow::Result<()>>,
 {
-    let config = pick(Config::load(&args.config)?)?;
+    let config = load(&args.config)?;
     start_log(args.log_json)?;
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
     let runtime = runtime.context("start the runtime")?;

@@ -5,7 +5,7 @@ use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use super::error::Problem;
-use super::raw::{RawCluster, RawConfig};
+use super::raw::{RawCluster, RawConfig, RawMode};
 use super::{
     AgentConfig, ClusterConfig, Config, CoordinatorConfig, Error, RouterConfig, Secret, TlsFiles,
     agent, coordinator, http, router,
@@ -97,9 +97,7 @@ impl Config {
     /// # Errors
     /// [`Error`] says file, key, what is wrong and the way out.
     pub fn load(path: &Path) -> Result<Config, Error> {
-        let text = std::fs::read_to_string(path)
-            .map_err(|source| Error::Read { file: path.to_owned(), source })?;
-        Config::parse(&text, path, &|name| std::env::var(name).ok())
+        Config::load_with_mode(path).map(|(config, _)| config)
     }
 
     /// [`Config::load`] with the text and the environment given.
@@ -108,12 +106,7 @@ impl Config {
         path: &Path,
         env: &dyn Fn(&str) -> Option<String>,
     ) -> Result<Config, Error> {
-        let raw: RawConfig = toml::from_str(text).map_err(|error| {
-            let start = error.span().map_or(0, |span| span.start);
-            let before = text.bytes().take(start).filter(|&byte| byte == b'\n').count();
-            let message = error.message().to_owned();
-            Error::Syntax { file: path.to_owned(), line: before + 1, message }
-        })?;
+        let raw = parse_raw(text, path)?;
         let folder = path.parent().unwrap_or(Path::new("")).to_owned();
         let files = Files { folder, env };
         validate(raw, path, &files).map_err(|(key, problem)| Error::Key {
@@ -121,6 +114,16 @@ impl Config {
             key,
             problem,
         })
+    }
+
+    /// As [`Config::load`], and whether `coordinator.initial_mode` is "observe". That is no field of the
+    /// public option structs, because a new one would break programs that construct them.
+    pub(crate) fn load_with_mode(path: &Path) -> Result<(Config, bool), Error> {
+        let text = std::fs::read_to_string(path)
+            .map_err(|source| Error::Read { file: path.to_owned(), source })?;
+        let config = Config::parse(&text, path, &|name| std::env::var(name).ok())?;
+        let table = parse_raw(&text, path)?.coordinator;
+        Ok((config, table.is_some_and(|table| table.initial_mode == RawMode::Observe)))
     }
 
     /// The agent's table.
@@ -146,6 +149,15 @@ impl Config {
     pub fn into_router(self) -> Result<RouterConfig, Error> {
         self.router.ok_or(Error::NoTable { file: self.path, table: "router" })
     }
+}
+
+fn parse_raw(text: &str, path: &Path) -> Result<RawConfig, Error> {
+    toml::from_str(text).map_err(|error| {
+        let start = error.span().map_or(0, |span| span.start);
+        let before = text.bytes().take(start).filter(|&byte| byte == b'\n').count();
+        let message = error.message().to_owned();
+        Error::Syntax { file: path.to_owned(), line: before + 1, message }
+    })
 }
 
 fn validate(raw: RawConfig, path: &Path, files: &Files) -> Result<Config, Fault> {

@@ -227,6 +227,10 @@ pub(super) struct RawCoordinator {
     pub timestamps: Option<usize>,
     /// All members, witnesses too.
     pub members: Vec<RawMember>,
+    /// The mode in which `plimsoll coordinator` starts a new cluster; `plimsoll protect on|off` changes it
+    /// later. Default: "protect".
+    #[serde(default)]
+    pub initial_mode: RawMode,
     /// Whether another member's server takes over by itself when the source's server or host dies:
     /// "auto", or "manual", where a person says `plimsoll switchover`. Default: "auto".
     #[serde(default)]
@@ -248,6 +252,17 @@ pub(super) struct RawCoordinator {
     /// A command for `sh -c`, run when a new source takes writes, with PLIMSOLL_SOURCE,
     /// PLIMSOLL_SOURCE_HOST, PLIMSOLL_SOURCE_PORT and PLIMSOLL_FORMER_SOURCE. Default: none.
     pub on_promoted: Option<String>,
+}
+
+/// Whether the source's COMMITs wait for the quorum.
+#[derive(Debug, Default, PartialEq, Eq, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum RawMode {
+    /// They wait, and a failed source can be replaced without loss.
+    #[default]
+    Protect,
+    /// They never wait, and there is no automatic failover.
+    Observe,
 }
 
 /// An etcd cluster, version 3.4 or later.

@@ -74,6 +74,10 @@ pub(super) enum Wish {
     Finalize {
         answer: oneshot::Sender<Finalizing>,
     },
+    Control {
+        change: fn(&mut Controls),
+        answer: oneshot::Sender<()>,
+    },
     /// `None`: whoever is the best.
     Switch {
         to: Option<MemberName>,
@@ -126,6 +130,13 @@ impl CoreHandle {
     pub(super) async fn switch(&self, to: Option<MemberName>) -> Option<Switching> {
         let (answer, answered) = oneshot::channel();
         self.wishes.send(Wish::Switch { to, answer }).await.ok()?;
+        answered.await.ok()
+    }
+
+    /// Changes the controls; durable on return. `None` when the coordinator is stopping.
+    pub(super) async fn control(&self, change: fn(&mut Controls)) -> Option<()> {
+        let (answer, answered) = oneshot::channel();
+        self.wishes.send(Wish::Control { change, answer }).await.ok()?;
         answered.await.ok()
     }
 
@@ -279,6 +290,12 @@ impl<S: DocumentStore> Core<S> {
                     let event = Event::AsksFinalize { asker: Asker(0) };
                     self.handle(event, Answering::Finalizer(answer)).await?;
                 }
+                Some(Wish::Control { change, answer }) => {
+                    let mut controls = self.controls.clone();
+                    change(&mut controls);
+                    self.set_controls(controls).await?;
+                    let _ = answer.send(());
+                }
                 Some(Wish::Switch { to, answer }) => self.switch(to, answer).await?,
             }
         }
@@ -394,6 +411,8 @@ impl<S: DocumentStore> Core<S> {
     /// Stores changed controls, then publishes them.
     pub(super) async fn set_controls(&mut self, controls: Controls) -> Result<(), Error> {
         if controls != self.controls {
+            let Controls { observe, paused, unprotected, .. } = &controls;
+            info!(observe, paused, ?unprotected, "controls changed");
             self.check_tenure()?;
             self.controls = controls;
             self.save(self.engine.state().clone()).await?;

@@ -2,6 +2,7 @@
 //!
 //! `GET /v1/status`, `GET /v1/replica?after=TOKEN`, `GET /v1/throttle?max_lag=1s`,
 //! `GET /v1/quorum`, `GET /v1/successors`, `POST /v1/switchover?to=NAME`, `GET` and `POST /v1/promote?to=NAME&here=NAMES`,
+//! `POST /v1/protect/on`, `POST /v1/protect/off`, `POST /v1/pause`, `POST /v1/resume`,
 //! `POST /v1/members/NAME/add?listen=HOST:PORT&witness=BOOL&domain=NAME`, `POST /v1/members/NAME/remove`,
 //! `POST /v1/members/NAME/replace`, `POST /v1/quorum?tolerate=T&domains=D&weighted=BOOL`, `POST /v1/quorum/degrade`, `POST /v1/timestamps/NAME/replace?with=NAME`, `GET /v1/timestamps`, `POST /v1/upgrade/finalize`, `GET /metrics`, `GET /healthz`. Errors are
 //! `{"error": …, "code": …}`.
@@ -29,6 +30,7 @@ use super::delays::Delays;
 use super::engine::{Finalizing, Member, Replacing, Switching, Wanted};
 use super::failover::choose::{self, Candidate};
 use super::failover::forced::{self, Outlook};
+use super::failover::veto;
 use super::metrics::Metrics;
 use super::routing;
 use super::seat::{self, Seat, Term};
@@ -41,6 +43,7 @@ use crate::http::{BoundedListener, Door, MaxLag};
 use crate::quorum::explain::explain;
 use crate::quorum::weights::Weighing;
 use crate::renewal::Doors;
+use crate::report::Controls;
 use crate::wall_clock::Time;
 
 /// No request has a body that means anything.
@@ -138,6 +141,10 @@ pub(super) async fn serve(
         .route("/v1/successors", get(successors))
         .route("/v1/switchover", post(switchover))
         .route("/v1/promote", get(outlook).post(promote))
+        .route("/v1/protect/on", post(protect_on))
+        .route("/v1/protect/off", post(|api| control(api, |now| now.observe = true)))
+        .route("/v1/pause", post(|api| control(api, |now| now.paused = true)))
+        .route("/v1/resume", post(|api| control(api, |now| now.paused = false)))
         .route("/metrics", get(metrics))
         .route("/healthz", get(|| async { "ok\n" }))
         .fallback(|| async { error(StatusCode::NOT_FOUND, Code::HTTP_REQUEST, "no such path") })
@@ -424,8 +431,40 @@ fn look_ahead(api: &Leading, To { to }: To) -> Result<Outlook, Coded> {
     let to = to.map(MemberName::new).transpose();
     let to = to.map_err(|bad| Coded::new(Code::WRONG_MEMBER, bad.to_string()))?;
     let (picture, wall) = (api.core.picture(), Time::now().micros());
+    if let Some(veto) = veto::manual(&picture, &api.board.lock(), Instant::now()) {
+        return Err(veto);
+    }
     forced::outlook(&picture, &api.board.lock(), to, Instant::now(), wall)
         .map_err(|why| Coded::new(Code::SWITCHOVER, why))
+}
+
+async fn protect_on(api: Leading) -> Response {
+    let waiting_for = api.status().waiting_for;
+    if !waiting_for.is_empty() {
+        let text = format!(
+            "COMMITs would wait for {}: start the missing agents, then run this again",
+            waiting_for.join(", ")
+        );
+        return error(StatusCode::CONFLICT, Code::QUORUM_LACKS, &text);
+    }
+    control(api, |now| (now.observe, now.protect_requests) = (false, now.protect_requests + 1))
+        .await
+}
+
+async fn control(api: Leading, change: fn(&mut Controls)) -> Response {
+    if let Some(old) = &api.core.picture().old {
+        return error(StatusCode::CONFLICT, old.code, &old.text);
+    }
+    if api.core.control(change).await.is_none() {
+        return error(
+            StatusCode::SERVICE_UNAVAILABLE,
+            Code::STOPPING,
+            "the coordinator is stopping",
+        );
+    }
+    let Controls { observe, paused, .. } = api.core.picture().controls;
+    let mode = if observe { "observe" } else { "protect" };
+    Json(json!({"mode": mode, "paused": paused})).into_response()
 }
 
 async fn finalize(api: Leading) -> Response {

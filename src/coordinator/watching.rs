@@ -6,11 +6,11 @@ use tracing::{error, info, warn};
 
 use super::core::{Answering, Core, SharedBoard};
 use super::engine::{Asker, Event, Switching};
-use super::failover::{Act, choose};
+use super::failover::{Act, choose, veto};
 use super::store::{DocumentStore, Error};
 use crate::cluster::MemberName;
 use crate::explain::{Code, Coded};
-use crate::report::{REACH_WITHIN, reachable};
+use crate::report::{probe_pause, reachable};
 use crate::wall_clock::Time;
 
 impl<S: DocumentStore> Core<S> {
@@ -29,6 +29,8 @@ impl<S: DocumentStore> Core<S> {
             self.handle(Event::Loose(loose), Answering::Nobody).await?;
             self.publish();
         }
+        let controls = veto::record(&self.picture.borrow(), &self.board.lock(), Instant::now());
+        self.set_controls(controls).await?;
         let acts = {
             let picture = self.picture.borrow();
             self.failover.look(&picture, &self.board.lock(), Instant::now(), wall)
@@ -59,7 +61,7 @@ impl<S: DocumentStore> Core<S> {
                     self.board.lock().tell(trouble);
                 }
                 Act::Move { to, why } => {
-                    info!(%to, why, "the source is to make room for a better one");
+                    info!(%to, why, "starting a switchover");
                     let event = Event::AsksSwitchover { asker: Asker(0), to, now: wall };
                     self.handle(event, Answering::Nobody).await?;
                 }
@@ -110,12 +112,21 @@ impl<S: DocumentStore> Core<S> {
         };
         let to = wanted.member.clone();
         if dead {
+            if let Some(veto) = self.veto() {
+                let _ = answer.send(Switching::Refused(veto));
+                return Ok(());
+            }
             self.handle(Event::Succeeds { to: to.clone(), now: wall }, Answering::Nobody).await?;
             let _ = answer.send(Switching::Started { from, to });
             return Ok(());
         }
         let event = Event::AsksSwitchover { asker: Asker(0), to, now: wall };
         self.handle(event, Answering::Switcher(answer)).await
+    }
+
+    /// Why an operator may not replace the source now.
+    pub(super) fn veto(&self) -> Option<Coded> {
+        veto::manual(&self.picture.borrow(), &self.board.lock(), Instant::now())
     }
 
     /// Routers have the view; everybody else is told by the operator's own command.
@@ -139,6 +150,7 @@ impl<S: DocumentStore> Core<S> {
 }
 
 async fn try_port(address: String, board: SharedBoard) {
+    let doubted = Instant::now();
     loop {
         let began = Instant::now();
         let reached = reachable(&address).await;
@@ -150,6 +162,6 @@ async fn try_port(address: String, board: SharedBoard) {
             board.tried(reached, Instant::now());
         }
         board.alert();
-        tokio::time::sleep((REACH_WITHIN * 2).saturating_sub(began.elapsed())).await;
+        tokio::time::sleep(probe_pause(doubted.elapsed()).saturating_sub(began.elapsed())).await;
     }
 }

@@ -165,6 +165,15 @@ impl Connection {
             let address = format!("{}:{port}", server.host);
             Error::Unreachable { address, source }
         })?;
+        Self::over(stream, server, manner).await
+    }
+
+    /// Logs in on a stream that is connected already.
+    pub(crate) async fn over(
+        stream: Box<dyn Stream>,
+        server: &ServerConfig,
+        manner: &Manner,
+    ) -> Result<Connection, Error> {
         let mut connection = Connection {
             stream,
             packets: PacketBuffer::new(LOGIN_PACKET_BYTES),

@@ -25,6 +25,8 @@ pub(crate) struct Controls {
     pub servers: BTreeMap<MemberName, String>,
     /// Members declared lost with `coordinator recover --lost` that have not registered since.
     pub lost: BTreeSet<MemberName>,
+    /// Whether the source runs the event scheduler, as last reported.
+    pub event_scheduler: Option<bool>,
     /// At an agent: the source named by the view that these controls came with.
     #[serde(skip)]
     pub source: Option<MemberName>,

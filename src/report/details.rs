@@ -14,6 +14,10 @@ pub(crate) struct Details {
     pub released: Option<String>,
     /// At the source: the agent keeps failing to start an epoch, for a cause on its own host.
     pub cannot_start: bool,
+    /// At the source: its host is shutting down, and it asks for a switchover.
+    pub host_stopping: bool,
+    /// At the source: whether its server runs the event scheduler.
+    pub event_scheduler: Option<bool>,
     /// The address of the doubted source (`View::doubted`), and what a login there has shown.
     pub probe: Option<(String, Probe)>,
 }

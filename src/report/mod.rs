@@ -30,3 +30,4 @@ pub use message::{
     VIEW, View,
 };
 pub use reach::reachable;
+pub(crate) use reach::{finish_handshake, probe_pause};

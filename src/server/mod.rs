@@ -12,25 +12,30 @@
 //! Does not: read the binlog (tail), apply anything (apply), decide who is source (agent).
 
 mod binlog_end;
+mod commit_gate;
 mod error;
 mod family;
 mod gtid_state;
 mod identity;
 mod mode;
 mod native;
+mod release;
 mod schema;
 mod semi_sync;
 mod session;
 mod variables;
 
 pub use binlog_end::{binlog_end, first_binlog_file};
+pub(crate) use commit_gate::CommitGate;
 pub use error::Error;
 pub use family::Family;
 pub use gtid_state::{executed_gtids, gtids_before, gtids_in_use, reset_binlog, stand_at};
 pub use identity::{ServerIdentity, identity};
 pub use mode::{hold_writes, is_read_only, let_write, make_replica, set_read_only};
 pub use native::{Native, Upstream, native, replicate, resume, stop_replicating, withdraw};
+pub(crate) use release::{clear_release_mark, release_mark, write_release_mark};
 pub use schema::create_schema;
+pub(crate) use semi_sync::install_semi_sync;
 pub use semi_sync::{SemiSync, disable_semi_sync, enable_semi_sync, leave_semi_sync, semi_sync};
 pub use session::{Row, Session, options, quote, quote_bytes, quote_name, text};
 pub use variables::Variables;

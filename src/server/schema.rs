@@ -5,6 +5,9 @@ use super::{Error, Session};
 /// The documented statements themselves, so that page and server cannot differ.
 const SCHEMA: &str = include_str!("../../schemas/checkpoint.sql");
 
+const EXISTING: &str =
+    "SELECT table_name FROM information_schema.tables WHERE table_schema = 'plimsoll'";
+
 /// Creates the `plimsoll` schema and its tables where they do not exist yet, with the session's
 /// binlog off: it belongs to this server alone, and must not wait for an ACK.
 ///
@@ -12,11 +15,22 @@ const SCHEMA: &str = include_str!("../../schemas/checkpoint.sql");
 /// [`Error::Privilege`]; as [`Session::execute`].
 pub async fn create_schema(session: &mut Session) -> Result<(), Error> {
     session.without_binlog().await?;
+    // CREATE ... IF NOT EXISTS waits for a backup's DDL lock even where there is nothing to create.
+    let existing = session.rows(EXISTING).await?;
+    let exists = |table: &str| existing.iter().any(|row| super::text(row, 0) == table);
+    if tables().all(exists) {
+        return Ok(());
+    }
     // In one packet: a new source does this before it is open.
     let done = session.execute(statements(SCHEMA).join(";")).await;
     done.map(drop).map_err(|error| {
         error.or_privilege("create its schema plimsoll", "CREATE, SELECT, INSERT, UPDATE, DELETE")
     })
+}
+
+fn tables() -> impl Iterator<Item = &'static str> {
+    let named = SCHEMA.split("CREATE TABLE IF NOT EXISTS plimsoll.").skip(1);
+    named.filter_map(|rest| rest.split_whitespace().next())
 }
 
 /// The statements of a script: comment lines dropped, split at `;`.
@@ -35,6 +49,7 @@ mod tests {
     fn every_statement_can_be_run_again() {
         let all = statements(SCHEMA);
         assert!(all.len() >= 5, "{all:?}");
+        assert_eq!(tables().count(), all.len() - 1, "all but CREATE DATABASE");
         for statement in all {
             assert!(statement.starts_with("CREATE "), "{statement}");
             assert!(statement.contains("IF NOT EXISTS"), "{statement}");

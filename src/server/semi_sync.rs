@@ -129,6 +129,14 @@ pub async fn enable_semi_sync(session: &mut Session) -> Result<(), Error> {
     Ok(())
 }
 
+/// Installs MySQL's plugin if it is missing, and leaves semi-sync disabled.
+pub(crate) async fn install_semi_sync(session: &mut Session) -> Result<(), Error> {
+    if known(session).await?.is_none() {
+        install(session).await?;
+    }
+    Ok(())
+}
+
 /// Lets COMMITs of a *replica* that writes its own binlog return: nobody acknowledges them there.
 ///
 /// # Errors

@@ -23,6 +23,11 @@ impl Reign<'_> {
             self.duties.spawn(server.clone().open_when_committed(parts, epoch, reached, counter));
             return Ok(());
         }
+        self.duties.spawn(self.parts.catch_up.clone().serve(
+            self.reader.server.connection.clone(),
+            self.reached.clone(),
+            self.to_counter.clone(),
+        ));
         self.duties.spawn(opener::open(
             self.parts.clone(),
             self.reader.server.connection.clone(),

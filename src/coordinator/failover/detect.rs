@@ -2,8 +2,8 @@
 //!
 //! The agent beside the server sees its process end and says so at once: its port then refuses
 //! connections, which a server that is full, slow or locked does not. Of a host that is gone nothing is
-//! heard; an agent that is gone alone shows by its server's port, which somebody still reaches. Where nobody
-//! knows the port, because the coordinator was started after that host had died, time alone tells.
+//! heard; an agent that is gone alone shows by its server's port, which somebody still reaches. Whether
+//! a failed source may be replaced is `veto`'s decision.
 
 use std::fmt;
 use std::time::Duration;
@@ -23,6 +23,8 @@ pub struct Seen {
     pub reached: Option<bool>,
     /// A successor that does not open its server, although its quorum is there.
     pub stuck: bool,
+    /// Its agent runs, and says that it cannot start an epoch.
+    pub cannot_start: bool,
 }
 
 /// What one thinks of the source.
@@ -47,6 +49,8 @@ pub enum Cause {
     Agent,
     /// It was to take over and does not open.
     Stuck,
+    /// Its agent runs, but cannot start an epoch.
+    CannotStart,
 }
 
 impl fmt::Display for Cause {
@@ -56,7 +60,8 @@ impl fmt::Display for Cause {
                 "its server takes no connections or commits nothing: it has ended or hangs"
             }
             Cause::Host => "neither its agent nor its server answers anybody",
-            Cause::Agent => "its agent stays away, so COMMITs wait there",
+            Cause::Agent => "its agent stays away",
+            Cause::CannotStart => "its agent cannot start an epoch",
             Cause::Stuck => "it was to take over and does not open its server",
         })
     }
@@ -72,6 +77,9 @@ pub fn detect(seen: &Seen, patience: &Patience) -> Sight {
     }
     if seen.stuck {
         return Sight::Dead(Cause::Stuck);
+    }
+    if seen.cannot_start {
+        return Sight::Dead(Cause::CannotStart);
     }
     if seen.silence < patience.silence {
         return Sight::Well;
@@ -94,8 +102,14 @@ mod tests {
     fn each_death_has_its_own_patience() {
         let patience = Patience::default();
         let ms = Duration::from_millis;
-        let seen =
-            |gone, silence, reached| Seen { gone, silence, still: silence, reached, stuck: false };
+        let seen = |gone, silence, reached| Seen {
+            gone,
+            silence,
+            still: silence,
+            reached,
+            stuck: false,
+            cannot_start: false,
+        };
         for (seen, sight) in [
             (seen(false, ms(599), None), Sight::Well),
             (seen(true, ms(0), None), Sight::Dead(Cause::Server)),

@@ -3,13 +3,14 @@
 //! The steps of a change of source, each in a file: **detect** ([`detect`]) and **choose** ([`choose`])
 //! here; the successor's agent then **fences** (`ship/fence.rs`), **fetches** the greatest log
 //! (`ship/fetch.rs`), **drains** (`agent/drain.rs`) and **opens** (`agent/opener.rs`); views **route**
-//! (`coordinator/engine/view.rs`); the old source **rejoins** (`agent/rejoin.rs`). Nothing here is needed to be
-//! safe: a source that was given up too early is fenced, and loses nothing that it acknowledged.
+//! (`coordinator/engine/view.rs`); the old source **rejoins** (`agent/rejoin.rs`). A protected source that was
+//! given up too early is fenced and loses nothing; [`veto`] keeps any other from being replaced.
 
 pub mod choose;
 pub mod detect;
 pub mod forced;
 mod rebalance;
+pub(super) mod veto;
 
 use std::time::Duration;
 
@@ -126,7 +127,14 @@ impl Failover {
             self.told.clone_from(&trouble);
             acts.push(Act::Tell(trouble));
         }
-        if self.patience.rebalance && self.patience.automatic && sight == Sight::Well && !nothing {
+        let manual =
+            !self.patience.automatic || picture.controls.paused || picture.controls.observe;
+        if manual || sight != Sight::Well || nothing {
+            return acts;
+        }
+        if veto::of_source(picture, board, now).is_some_and(|source| source.host_stopping) {
+            acts.extend(evacuate(picture, board, now, wall));
+        } else if self.patience.rebalance {
             let ranking = choose::rank(picture, board, now, wall);
             let delays = Delays::new(picture, board, now);
             let better = self.rebalance.look(picture, &delays, &ranking, (now, wall));
@@ -169,7 +177,11 @@ impl Failover {
             // That a connection ended is a word of its own.
             silence: if connected { silence } else { silence.max(self.patience.silence) },
             still: now.duration_since(board.grew().unwrap_or(self.began)),
-            reached: asked.and_then(|asked| board.reached_by(source, asked, now)),
+            // A host that starts together with this coordinator gets the time to register.
+            reached: asked
+                .filter(|_| entry.is_some() || self.has_heard_all(now))
+                .and_then(|asked| board.reached_by(source, asked, now)),
+            cannot_start: veto::of_source(picture, board, now).is_some_and(|now| now.cannot_start),
             stuck: since.is_some_and(|since| since > open_within(&picture.state.falls, wall))
                 && said.is_some_and(|report| !report.serving && report.waiting_for.is_empty()),
         }
@@ -200,6 +212,9 @@ impl Failover {
                  start its agent"
             );
             return Some(Coded::new(Code::NO_SUCCESSOR, text));
+        }
+        if let Some(veto) = veto::automatic(cause, picture, board, now) {
+            return Some(veto);
         }
         let why = format!("the source {source} is given up: {cause}");
         if !self.patience.automatic {
@@ -234,10 +249,18 @@ impl Failover {
     }
 }
 
-/// Where the source's server is, as its agent said to this process.
+/// Where the source's server is, as its agent last said.
 fn address(picture: &Picture) -> Option<String> {
-    let server = picture.registered.get(&picture.state.source)?.server.as_ref()?;
-    Some(format!("{}:{}", server.host, server.port))
+    picture.controls.servers.get(&picture.state.source).cloned()
+}
+
+/// A switchover away from a host that shuts down, if a successor is ready.
+fn evacuate(picture: &Picture, board: &Board, now: Instant, wall: i64) -> Option<Act> {
+    let settled = picture.state.succession.as_ref().is_none_or(|known| known.step == Step::Open);
+    let best = choose::rank(picture, board, now, wall).into_iter().next()?;
+    let possible = settled && best.why_not.is_none() && unfenced(picture, board, now).is_none();
+    let why = "the source's host is shutting down".to_owned();
+    possible.then_some(Act::Move { to: best.member, why })
 }
 
 /// Between a fall and now; a clock that was set back since says at least that they are apart.

@@ -1,0 +1,135 @@
+//! `plimsoll release`: the emergency exit. Makes a source writable without the rest of the cluster.
+
+use std::io::Write;
+use std::path::PathBuf;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use anyhow::Context;
+use tokio::time::timeout;
+
+use super::confirm::confirmed;
+use crate::apply::{self, Role};
+use crate::cluster::MemberName;
+use crate::config::{AgentConfig, Config, ServerConfig};
+use crate::explain::{Code, Coded};
+use crate::report::{MAX_BODY, View};
+use crate::server::{self, CommitGate, Session};
+use crate::wire::{self, Identity, PeerRole};
+
+/// For each statement.
+const ANSWER: Duration = Duration::from_secs(5);
+/// For the steps that the release can do without.
+const BRIEFLY: Duration = Duration::from_secs(1);
+
+/// Emergency exit: make the source writable without the cluster. Needs only the server.
+#[derive(Debug, clap::Args)]
+pub struct Args {
+    /// The configuration file of the source's agent.
+    #[arg(long, value_name = "FILE")]
+    config: PathBuf,
+    /// Do not ask.
+    #[arg(long)]
+    yes: bool,
+    /// Release the server even if it is a replica or another server was promoted.
+    #[arg(long)]
+    force: bool,
+}
+
+/// Releases the server. Safe to repeat.
+pub fn run(args: Args) -> anyhow::Result<ExitCode> {
+    let agent = Config::load(&args.config)?.into_agent()?;
+    let name = &agent.name;
+    let server = &agent
+        .server
+        .as_ref()
+        .with_context(|| {
+            let text =
+                format!("{name} is a witness: use the configuration file of the source's agent");
+            Coded::new(Code::WRONG_MEMBER, text)
+        })?
+        .connection;
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let mut session = runtime.block_on(Session::connect(server, ANSWER))?;
+    let mut out = std::io::stdout();
+    writeln!(
+        out,
+        "Releasing {name} ({}:{}) switches semi-sync and read_only off. You give up:\n\
+         - quorum durability: waiting and later COMMITs return OK and exist only on this server until they \
+         are shipped;\n\
+         - automatic failover, until you run `plimsoll protect on`.\n\
+         Make sure that no other server has been promoted.",
+        server.host, server.port
+    )?;
+    if !args.yes && !confirmed("Release it?")? {
+        writeln!(out, "nothing was changed")?;
+        return Ok(ExitCode::FAILURE);
+    }
+    // After the question: a failover may have happened while it was open.
+    if !args.force {
+        runtime.block_on(check_is_source(&agent, &mut session))?;
+    }
+    runtime.block_on(release(server, session))?;
+    writeln!(
+        out,
+        "{name} is writable, and its COMMITs do not wait. When the cluster is back, it keeps this source and \
+         catches up in observe mode; keep the binlogs until then.\n\
+         If the server's option file sets read_only or enables semi-sync, a restart brings that back."
+    )?;
+    Ok(ExitCode::SUCCESS)
+}
+
+async fn check_is_source(agent: &AgentConfig, session: &mut Session) -> anyhow::Result<()> {
+    let name = &agent.name;
+    // Without a readable checkpoint no agent has made it a replica.
+    let role = apply::read_checkpoint(session).await.ok().flatten().map(|found| found.role);
+    let why = match source(agent).await {
+        Some(source) if source != *name => format!("the cluster's source is {source}"),
+        _ if matches!(role, Some(Role::Replica)) => "it is a replica".to_owned(),
+        _ => return Ok(()),
+    };
+    let text = format!(
+        "{name} was not released: {why}, so it may lack committed transactions and two servers could take \
+         writes. Release the source instead, or pass --force if the source is lost for good"
+    );
+    Err(Coded::new(Code::RELEASE, text).into())
+}
+
+/// The source according to a coordinator, or else to what the agent heard last.
+async fn source(agent: &AgentConfig) -> Option<MemberName> {
+    for address in &agent.coordinators {
+        let asking = async {
+            let identity = Identity::new(&agent.cluster, PeerRole::Router, "release").ok()?;
+            let connection = wire::connect(address, &identity, PeerRole::Coordinator, BRIEFLY);
+            let (_sender, receiver) = connection.await.ok()?.split();
+            receiver.with_limit(MAX_BODY).next().await.ok()??.json::<View>().ok()
+        };
+        if let Ok(Some(view)) = timeout(BRIEFLY, Box::pin(asking)).await {
+            return Some(view.source);
+        }
+    }
+    crate::agent::last_view(&wal::Disk::system(), &agent.data_dir).map(|view| view.source)
+}
+
+async fn release(server: &ServerConfig, mut session: Session) -> anyhow::Result<()> {
+    // The mark first, so that no agent enables semi-sync again. But a backup lock that queues behind
+    // waiting COMMITs blocks it, and so does super_read_only: then it is written afterwards.
+    session.execute(format!("SET SESSION lock_wait_timeout={}", BRIEFLY.as_secs())).await?;
+    let marked = server::write_release_mark(&mut session).await;
+    if matches!(marked, Err(server::Error::Deadline { .. } | server::Error::Lost { .. })) {
+        session = Session::connect(server, ANSWER).await?;
+    }
+    CommitGate::read(&mut session).await?.force_off(&mut session).await?;
+    if server::is_read_only(&mut session).await? {
+        server::set_read_only(&mut session, false).await?;
+    }
+    if marked.is_err() {
+        server::write_release_mark(&mut session).await.with_context(|| {
+            let text = "COMMITs no longer wait, but the mark was not written: run this again, or a \
+                        returning agent enables semi-sync once it has caught up";
+            Coded::new(Code::RELEASE, text)
+        })?;
+    }
+    session.close().await;
+    Ok(())
+}

@@ -1,0 +1,32 @@
+//! The mark that `plimsoll release` leaves on a source: the row in `plimsoll.released`.
+
+use super::{Error, Session};
+
+/// No such database; no such table.
+const MISSING: [u16; 2] = [1049, 1146];
+
+/// When this server was released, if the cluster has not taken note of that yet. A row that came
+/// with a backup of another server does not count.
+pub(crate) async fn release_mark(session: &mut Session) -> Result<Option<String>, Error> {
+    let sql = "SELECT released_at FROM plimsoll.released WHERE server_id = @@GLOBAL.server_id";
+    match session.value(sql).await {
+        Err(error) if error.number().is_some_and(|number| MISSING.contains(&number)) => Ok(None),
+        found => found.map_err(|error| error.or_privilege("read its schema plimsoll", "SELECT")),
+    }
+}
+
+/// Writes the mark, outside the binlog.
+pub(crate) async fn write_release_mark(session: &mut Session) -> Result<(), Error> {
+    super::create_schema(session).await?;
+    let sql = "REPLACE INTO plimsoll.released VALUES (@@GLOBAL.server_id, UTC_TIMESTAMP(6))";
+    session.execute(sql).await.map(drop)
+}
+
+/// Deletes the mark if there is one, outside the binlog.
+pub(crate) async fn clear_release_mark(session: &mut Session) -> Result<(), Error> {
+    if release_mark(session).await?.is_some() {
+        session.without_binlog().await?;
+        session.execute("DELETE FROM plimsoll.released").await?;
+    }
+    Ok(())
+}
