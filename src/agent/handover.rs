@@ -10,6 +10,7 @@ use wal::Lsn;
 
 use super::counter::{FromStamper, reaches};
 use super::opener::Reached;
+use super::readiness::Target;
 use super::rejoin::prepared;
 use super::{Error, Parts, replica};
 use crate::backoff::Backoff;
@@ -34,13 +35,11 @@ pub(super) async fn hand_over(
     reached: watch::Receiver<Reached>,
     counter: mpsc::Sender<FromStamper>,
 ) -> Result<(), Error> {
-    let why_not = match close(&server, reached, &counter).await {
-        Ok(()) => None,
-        Err(error) => Some(causes(&error)),
-    };
+    parts.link.details(|details| details.switchover_refused = None);
+    let why_not = close_if_target_is_ready(&parts, &server, reached, &counter).await.err();
     if let Some(why) = &why_not {
-        tracing::info!(why, "the server could not be closed; it goes on as the source");
-        open_again(&server).await;
+        tracing::info!(why, "the switchover is refused; this server stays the source");
+        parts.link.details(|details| details.switchover_refused = Some(why.clone()));
     }
     let mut pause = Backoff::new(PAUSE_MIN, PAUSE_MAX);
     loop {
@@ -57,6 +56,25 @@ pub(super) async fn hand_over(
             }
         }
     }
+}
+
+/// On an error the server is writable.
+async fn close_if_target_is_ready(
+    parts: &Parts,
+    server: &ServerConfig,
+    reached: watch::Receiver<Reached>,
+    counter: &mpsc::Sender<FromStamper>,
+) -> Result<(), String> {
+    let name = parts.view.borrow().as_ref().and_then(|view| view.handover.clone());
+    let mut target = Target::prepare(parts, name.ok_or("the switchover was called off")?).await?;
+    let closed = match close(server, reached, counter).await {
+        Ok(()) => target.confirm(parts).await,
+        Err(error) => Err(format!("it could not be closed: {}", causes(&error))),
+    };
+    if closed.is_err() {
+        open_again(server).await;
+    }
+    closed
 }
 
 async fn close(

@@ -63,6 +63,8 @@ pub(super) async fn serve(
         .route("/v1/adopt", post(super::replica::adopt))
         .route("/v1/native", post(super::native::native))
         .route("/v1/verify", post(super::verify_http::verify))
+        .route("/v1/eligibility/verified", post(super::eligibility::http::verified))
+        .route("/v1/eligibility/accept", post(super::eligibility::http::accept))
         .route("/v1/changes", get(feed_http::changes))
         .route("/v1/consumers", get(feed_http::list))
         .route("/v1/consumers/{name}", post(feed_http::acknowledge).delete(feed_http::remove))
@@ -120,7 +122,7 @@ async fn status(State(parts): State<Parts>) -> Json<Status> {
     let state = parts.shared.now();
     let (protection, reasons) = state.protection().unzip();
     Json(Status {
-        state,
+        state: AgentState { serving: state.serves_reads(), ..state },
         let_go: parts.shared.let_go().clone(),
         protection,
         reasons: reasons.unwrap_or_default(),
@@ -221,7 +223,7 @@ async fn role(State(parts): State<Parts>, asked: Result<Query<Is>, QueryRejectio
     let alive =
         state.role != MemberRole::Source || state.observing || parts.shared.let_go().is_fresh();
     let right = state.role == is.unwrap_or(MemberRole::Source)
-        && (state.serving || state.observing && state.writable)
+        && (state.serves_reads() || state.observing && state.writable)
         && !state.gone
         && !state.stuck;
     let status = if right && alive { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
@@ -262,11 +264,18 @@ async fn wait(State(parts): State<Parts>, asked: Result<Query<Wait>, QueryReject
         applied.is_some_and(|(_, timestamp)| timestamp >= token.timestamp)
     };
     let deadline = Instant::now() + patience;
+    // A new replica is in doubt for a moment only. The outcome is read below.
+    let _ = timeout_at(deadline, parts.shared.watch().wait_for(|state| state.in_doubt().is_none()))
+        .await;
     let waited = timeout_at(deadline, applied.wait_for(reached)).await;
     let found = match &waited {
         Ok(Ok(found)) => **found,
         _ => parts.applied.now(),
     };
+    if let Some(Coded { code, text }) = parts.shared.watch().borrow().in_doubt() {
+        let why = format!("{} serves no reads: {text}", parts.config.name);
+        return refuse(StatusCode::SERVICE_UNAVAILABLE, *code, why);
+    }
     let place = json!({
         "applied": found.map(|(lsn, _)| lsn),
         "applied_timestamp": found.map(|(_, timestamp)| timestamp),

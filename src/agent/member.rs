@@ -10,7 +10,7 @@ use tokio_util::task::TaskTracker;
 use wal::{Disk, Incarnation, Log, LogOptions};
 
 use super::archiving::Archived;
-use super::{Parts, memory, restoring, routers};
+use super::{Parts, inquiry, memory, restoring, routers};
 use crate::archive::Archive;
 use crate::cluster::{LogFormats, causes};
 use crate::config::AgentConfig;
@@ -19,6 +19,7 @@ use crate::log::{Error, LogHandle, LogService, Progress, PromiseFile};
 use crate::report::{
     CoordinatorLink, Handle, Knowledge, LogIdentity, Registration, ServerAddress, View,
 };
+use crate::ship::message::kind;
 use crate::ship::serve;
 use crate::timestamp::Standing;
 use crate::wire::{Connection, Identity, Listener, PeerRole};
@@ -208,7 +209,13 @@ pub(super) async fn serve(listener: Listener, parts: Parts, stop: CancellationTo
                 }
                 Some(Ok(member)) => match member.hand_to(parts.log.runtime()) {
                     Ok((connection, runtime)) => {
-                        let answering = answer(connection, place, parts, stop);
+                        let answering = answer(
+                            connection,
+                            place,
+                            parts,
+                            tokio::runtime::Handle::current(),
+                            stop,
+                        );
                         answered.spawn_on(answering, &runtime);
                         return;
                     }
@@ -244,10 +251,31 @@ async fn answer(
     connection: Connection,
     _place: OwnedSemaphorePermit,
     parts: Parts,
+    common: tokio::runtime::Handle,
     stop: CancellationToken,
 ) {
+    let peer = connection.peer().name.clone();
+    let mut halves = serve::halves(connection);
+    let ended = |error: crate::wire::Error| {
+        tracing::info!(error = %causes(&error), "a member's connection ended");
+    };
+    let first = stop.run_until_cancelled(halves.1.next()).await;
+    let Ok(Some(Some(first))) = first.transpose().map_err(ended) else { return };
+    if first.kind == kind::INQUIRY {
+        let serving = inquiry::serve(halves, first, &parts, &common);
+        if let Some(Err(error)) = stop.run_until_cancelled(serving).await {
+            ended(error);
+        }
+        return;
+    }
     let applied = parts.applied.watch();
-    let serving = serve::serve(connection, &parts.config.name, parts.log.clone(), applied);
+    let serving = serve::serve_from(
+        Some(first),
+        (peer, halves),
+        &parts.config.name,
+        parts.log.clone(),
+        applied,
+    );
     if let Some(Err(error)) = stop.run_until_cancelled(serving).await {
         if error.code() == Code::LOG_DAMAGED {
             parts.shared.damage_met();

@@ -41,7 +41,7 @@ fn set_log(parts: &Parts) {
 }
 
 fn set_state(parts: &Parts, state: &AgentState) {
-    gauge!(names::SERVING).set(flag(state.serving));
+    gauge!(names::SERVING).set(flag(state.serves_reads()));
     if let Some((protection, _)) = state.protection() {
         gauge!(names::PROTECTED).set(flag(protection == Protection::Protected));
     }
@@ -51,7 +51,7 @@ fn set_state(parts: &Parts, state: &AgentState) {
         gauge!(names::LAG).set(lag.as_secs_f64());
     }
     gauge!(names::ALARMS).set(state.alarms.len() as f64);
-    for topic in Topic::ALL {
+    for topic in Topic::ALL.into_iter().chain(Topic::OF_CHECKS) {
         let on = flag(state.alarms.contains_key(&topic));
         gauge!(names::ALARM, "topic" => topic.name()).set(on);
     }

@@ -15,9 +15,11 @@
 mod archiving;
 mod arming;
 mod attach;
+mod blocked;
 mod catch_up;
 mod counter;
 mod drain;
+mod eligibility;
 mod error;
 mod feed_catalog;
 mod feed_http;
@@ -26,8 +28,10 @@ mod guard;
 mod handover;
 mod hold;
 mod http;
+mod inquiry;
 mod intake;
 mod keeping;
+mod locks;
 mod measuring;
 mod member;
 mod memory;
@@ -36,9 +40,11 @@ mod metrics;
 mod native;
 mod opener;
 mod persist;
+mod position;
 mod probe;
 mod protection;
 mod pulse;
+mod readiness;
 mod recompression;
 mod reign;
 mod rejoin;
@@ -74,9 +80,12 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use wal::Disk;
 
+pub(crate) use eligibility::{Inventory, Verified};
 pub use error::Error;
+pub(crate) use inquiry::Inquiry;
 pub(crate) use memory::load as last_view;
 pub use native::{Ask as NativeAsk, Done as NativeDone, Place as NativePlace};
+pub(crate) use readiness::Readiness;
 pub use tenure::Rewind;
 
 use crate::config::AgentConfig;
@@ -92,6 +101,7 @@ use crate::token::{self, Token};
 use crate::wire::{Identity, PeerRole};
 use archiving::Archived;
 use catch_up::CatchUp;
+use eligibility::Eligibility;
 use hold::Hold;
 use keeping::HeldNow;
 use measuring::Measured;
@@ -128,6 +138,7 @@ struct Parts {
     /// Holds the applier back.
     hold: Hold,
     verifications: Verifications,
+    eligibility: Eligibility,
     feeds: Feeds,
     /// For routers.
     freshness: Freshness,
@@ -166,6 +177,7 @@ impl Parts {
             acks: Arc::default(),
             hold: Hold::default(),
             verifications: Verifications::default(),
+            eligibility: Eligibility::default(),
             freshness: Freshness::default(),
             timekeeping,
             measured: Measured::default(),
@@ -239,6 +251,7 @@ pub async fn run(
         Timekeeping { server, rosters: roster },
         &stop,
     );
+    eligibility::start(&parts, &tasks, &stop)?;
     tasks.spawn(http::serve(http, door, parts.clone(), stop.clone()));
     tasks.spawn(member::serve(listener, parts.clone(), stop.clone()));
     tasks.spawn(parts.doors.clone().follow(renewals, stop.clone()));
@@ -273,6 +286,7 @@ fn start_upkeep(parts: &Parts, tasks: &TaskTracker, stop: &CancellationToken) {
     tasks.spawn(keeping::keep(parts.clone(), stop.clone()));
     tasks.spawn(pulse::reach(parts.clone(), stop.clone()));
     tasks.spawn(probe::run(parts.clone(), stop.clone()));
+    tasks.spawn(position::report(parts.clone(), stop.clone()));
     tasks.spawn(measuring::watch(parts.clone(), stop.clone()));
 }
 

@@ -13,10 +13,11 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use wal::Lsn;
 
+use super::eligibility::Event;
 use super::http::refuse;
 use super::rejoin::{or_still_open, rejoin};
 use super::state::Topic;
-use super::{Error, Parts, fitness, probe};
+use super::{Error, Parts, blocked, fitness, probe};
 use crate::apply::{self, Applied, Applier, ApplierOptions, ApplierState, At, Exit, Limits, Seen};
 use crate::backoff::Backoff;
 use crate::cluster::{ErrorClass, causes};
@@ -44,9 +45,12 @@ pub(super) async fn run(
     let looking = tokio::spawn(fitness::look(parts.clone(), server.connection.clone()));
     // Ends with this role's thread.
     tokio::spawn(probe::check_login(parts.clone(), server.connection.clone()));
+    tokio::spawn(blocked::watch(parts.clone(), server.connection.clone()));
     while !stop.is_cancelled() {
         let follows = stop.run_until_cancelled(follows_again(&parts, &server)).await;
         if follows == Some(true) {
+            // From here on a local write is errant, and one made while the agent was down is known.
+            stop.run_until_cancelled(parts.eligibility.notify(Event::Check)).await;
             let exit = apply_until_stopped(&parts, &server, watched.clone(), &stop).await;
             if matches!(exit, Exit::Failed(apply::Error::FormerSource { .. })) {
                 // It was away when it was asked.
@@ -186,6 +190,14 @@ fn tell(parts: &Parts, applied: &Applied, told: &mut Option<(ApplierState, bool)
     parts.shared.change(|state| state.serving = serving);
 }
 
+/// Gives the applier's session a moment to end at the server.
+async fn applier_ended(server: &AgentServer) -> Result<(), crate::server::Error> {
+    let mut session = crate::server::Session::connect(&server.connection, CONNECT).await?;
+    session.execute("DO GET_LOCK('plimsoll.applier', 3), RELEASE_LOCK('plimsoll.applier')").await?;
+    session.close().await;
+    Ok(())
+}
+
 /// How long an adoption waits to hear from the epoch's shipper what is committed.
 const KNOWN_SOON: Duration = Duration::from_secs(10);
 
@@ -226,9 +238,16 @@ pub(super) async fn adopt(
         // The refusal that follows says that nothing is committed here yet.
         Err(_) => None,
     };
+    // A running applier refuses adoption, but a replica with findings is expected to be restored under it.
+    let restored = parts.shared.now().in_doubt().is_some();
+    let _applier_off = restored.then(|| parts.custody.keep_off());
+    if restored && let Err(error) = applier_ended(server).await {
+        return refuse(StatusCode::CONFLICT, error.code(), causes(&error));
+    }
     let (reader, me) = (parts.log.reader(), &parts.config.name);
     match Box::pin(apply::adopt(reader, &server.connection, me, visible, at)).await {
         Ok(lsn) => {
+            parts.eligibility.notify(Event::Adopted).await;
             parts.adopted.notify_one();
             Json(json!({ "lsn": lsn })).into_response()
         }

@@ -147,7 +147,7 @@ fn standing(parts: &Parts, answers: u64) -> Standing {
     let (source, serving) = {
         let state = parts.shared.watch();
         let state = state.borrow();
-        (state.role == MemberRole::Source, state.serving)
+        (state.role == MemberRole::Source, state.serves_reads())
     };
     let shows = parts.freshness.shown.now();
     let epoch = parts.log.progress().borrow().promised.map(|shipper| shipper.epoch);

@@ -11,6 +11,7 @@ use tokio_util::sync::CancellationToken;
 use wal::{BinlogPosition, Epoch, Lsn, Timestamp};
 
 use super::Parts;
+use super::eligibility::Decision;
 use crate::cluster::MemberName;
 use crate::config::AgentConfig;
 use crate::explain::{Code, Coded};
@@ -48,10 +49,17 @@ pub(super) enum Topic {
     Room,
     /// The log does not get into the archive.
     Archive,
+    /// Findings exclude the replica from promotion.
+    Eligibility,
+    /// A lock blocks writes at the replica.
+    Blocked,
 }
 
 impl Topic {
-    /// All, for metrics.
+    /// Raised by the checks of a replica.
+    pub const OF_CHECKS: [Topic; 2] = [Topic::Eligibility, Topic::Blocked];
+
+    /// All others.
     pub const ALL: [Topic; 12] = [
         Topic::Protection,
         Topic::Source,
@@ -96,6 +104,8 @@ impl Topic {
             Topic::Log => "log",
             Topic::Room => "room",
             Topic::Archive => "archive",
+            Topic::Eligibility => "eligibility",
+            Topic::Blocked => "blocked",
         }
     }
 }
@@ -112,7 +122,7 @@ pub(super) struct AgentState {
     pub waiting_for: Vec<MemberName>,
     /// Members whose connection is not in order.
     pub peers: BTreeMap<MemberName, String>,
-    /// The server answers, and may serve reads.
+    /// The server is writable as the source, or applies as a replica. See [`AgentState::serves_reads`].
     pub serving: bool,
     /// At the source: the server takes no connections.
     pub gone: bool,
@@ -120,6 +130,12 @@ pub(super) struct AgentState {
     pub stuck: bool,
     /// At a replica: why its server could not be the source.
     pub unfit: Option<Coded>,
+    /// At a replica: the findings against its data.
+    #[serde(skip)]
+    pub eligibility: Decision,
+    /// The lock that keeps the server from taking writes, and its holder.
+    #[serde(skip)]
+    pub locked: Option<String>,
     /// Whether a doubted source's server answers here.
     #[serde(skip)]
     pub reaches: Option<bool>,
@@ -170,6 +186,16 @@ impl Shield {
 }
 
 impl AgentState {
+    /// Why this replica's data must not be read.
+    pub fn in_doubt(&self) -> Option<&Coded> {
+        self.eligibility.unreadable().filter(|_| self.role == MemberRole::Replica)
+    }
+
+    /// Whether reads may be sent to the server.
+    pub fn serves_reads(&self) -> bool {
+        self.serving && self.in_doubt().is_none()
+    }
+
     /// Whether COMMITs at this member's server depend on the quorum alone, and why not; `None` where
     /// it takes no writes.
     pub fn protection(&self) -> Option<(Protection, Vec<Coded>)> {
@@ -277,6 +303,8 @@ impl Shared {
             gone: false,
             stuck: false,
             unfit: None,
+            eligibility: Decision::default(),
+            locked: None,
             reaches: None,
             former: false,
             goes_on: None,
@@ -366,6 +394,7 @@ impl Shared {
         self.change(|state| {
             state.serving = false;
             state.shield = Shield::default();
+            state.locked = None;
             state.waiting_for.clear();
             state.peers.clear();
         });
@@ -375,6 +404,7 @@ impl Shared {
     pub fn role_over(&self) {
         self.reign_over();
         *self.let_go() = LetGo::default();
+        self.alarm(Topic::Blocked, None);
         for topic in Topic::ALL.iter().filter(|topic| !Topic::OF_THE_LOG.contains(topic)) {
             self.alarm(*topic, None);
         }
@@ -479,7 +509,14 @@ fn report(parts: &Parts) -> Report {
     let (protection, reasons) = state.protection().unzip();
     let follows = state.role == MemberRole::Replica;
     let performance = parts.measured.figures(&progress, applied.filter(|_| follows));
+    let writable = state.role == MemberRole::Source && state.serving;
+    let log_stalled =
+        writable && parts.shared.let_go().at.is_some_and(|at| at.elapsed() >= FRESH_FOR);
     parts.link.details(|details| {
+        details.findings.clone_from(&state.eligibility.reasons);
+        details.locked.clone_from(&state.locked);
+        (details.log_stalled, details.dump_lost) =
+            (log_stalled, writable && !state.shield.attached);
         (details.commits, details.cannot_start) = (state.commits, state.cannot_start);
         details.released.clone_from(&state.release_mark);
     });
@@ -491,7 +528,7 @@ fn report(parts: &Parts) -> Report {
         applied: applied.map(mark),
         commit,
         matched_committed: matched,
-        serving: state.serving,
+        serving: state.serves_reads(),
         waiting_for: state.waiting_for,
         state: state.phase,
         alarms,

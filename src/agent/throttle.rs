@@ -73,7 +73,9 @@ pub(super) async fn throttle(State(parts): State<Parts>, Query(asked): Query<Max
     let lag = lag(&parts);
     let seconds = lag.map(|lag| lag.as_secs_f64());
     let why = match lag {
-        _ if !state.serving => Some(format!("{} serves no reads: {}", state.name, state.phase)),
+        _ if !state.serves_reads() => {
+            Some(format!("{} serves no reads: {}", state.name, state.phase))
+        }
         None => Some(format!("{} has not heard from the source yet", state.name)),
         Some(lag) if lag > max_lag => {
             Some(format!("{} lags {:.1} s", state.name, lag.as_secs_f64()))

@@ -10,13 +10,15 @@ use tokio::time::Instant;
 use wal::Lsn;
 
 use super::Parts;
+use super::eligibility::Event;
 use super::hold::Hold;
-use super::state::Topic;
 use crate::config::{AgentServer, ServerConfig};
 use crate::explain::Code;
-use crate::report::MemberRole;
+use crate::report::{MemberRole, Protection};
 use crate::server::{Family, Session};
-use crate::verify::{Error, Place, Reading, UpTo, place, same_data, settle, snapshot};
+use crate::verify::{
+    Error, Place, Reading, UpTo, place, place_of_gtids, same_data, settle, snapshot, unheld,
+};
 
 /// Nobody asks for so long: everything is given back.
 const LEASE: Duration = Duration::from_secs(15);
@@ -24,9 +26,11 @@ const LEASE: Duration = Duration::from_secs(15);
 /// One statement: a digest of a large table without a key.
 const STATEMENT_MAX: Duration = Duration::from_secs(3600);
 
-/// How often a snapshot is tried at the source, and the pause between: under load MySQL rests at
+/// How long a snapshot is tried at the source, and the pause between: under load MySQL rests at
 /// some ACKs only, and a replica may be told of a commit before its source shows it.
-const TRIES: u32 = 100;
+const SEARCH_MAX: Duration = Duration::from_secs(60);
+/// Attempts that may hold ACKs back; later ones never do.
+const HELD_TRIES: u32 = 100;
 const PAUSE: Duration = Duration::from_millis(20);
 
 /// A server that does not answer holds no COMMIT longer than this.
@@ -127,6 +131,7 @@ pub(super) async fn hold(parts: &Parts, id: &str) -> Result<Option<Lsn>, Error> 
     let member = parts.config.name.as_str();
     role(parts, MemberRole::Replica, "only a replica's applier can be held")?;
     parts.verifications.begin(id, member, &parts.hold)?;
+    parts.eligibility.notify(Event::Verifying(id.to_owned())).await;
     parts.verifications.renew_and(id, member, || parts.hold.here())?;
     let held = parts.hold.held_at().await;
     held.ok_or_else(|| not_in_order(parts, "its applier must be running"))
@@ -139,26 +144,27 @@ pub(super) async fn source_snapshot(
     behind: Option<Lsn>,
 ) -> Result<Lsn, Error> {
     let server = role(parts, MemberRole::Source, "it must be the source")?;
-    if let Some(alarm) = parts.shared.now().alarms.get(&Topic::Protection) {
-        let wanted = "a snapshot's place is known only while commits wait for the quorum alone";
-        let (member, found) = (parts.config.name.to_string(), alarm.text.clone());
-        return Err(Error::Role { member, found, wanted });
-    }
     let slot = parts.verifications.begin(id, parts.config.name.as_str(), &parts.hold)?;
     let mut session = reading_session(&server.connection).await?;
     snapshot::check_mysql(&mut session).await?;
     let mut why = "the log had no record of it";
-    for _ in 0..TRIES {
+    let deadline = Instant::now() + SEARCH_MAX;
+    for attempt in (0..).take_while(|_| Instant::now() < deadline) {
+        parts.verifications.renew(id, parts.config.name.as_str())?;
+        let written = parts.log.reader().written().map(|written| written.lsn);
         let found = match session.family() {
             Family::Mariadb => mariadb(parts, &mut session).await?,
-            Family::Mysql => mysql(parts, &mut session).await?,
+            Family::Mysql if attempt < HELD_TRIES && holds_commits(parts) => {
+                mysql(parts, &mut session).await?
+            }
+            Family::Mysql => mysql_unheld(parts, &mut session).await?,
         };
         match found {
             None => why = "the server did not come to rest",
             Some(found) => {
                 // No transaction lies between the two: the data is the same at both.
                 let at = Some(found.lsn).max(behind).unwrap_or(found.lsn);
-                if found.next.is_none_or(|next| at < next) {
+                if found.next.map_or(written >= behind, |next| at < next) {
                     *slot.lock().await = Some(Reading::begin(session).await?);
                     return Ok(at);
                 }
@@ -170,13 +176,39 @@ pub(super) async fn source_snapshot(
     Err(Error::NoMoment { why })
 }
 
+/// Whether nothing becomes visible at the server without this agent's ACK.
+fn holds_commits(parts: &Parts) -> bool {
+    parts.shared.now().protection().is_some_and(|(now, _)| now == Protection::Protected)
+}
+
+/// Waits until this member's log has all that the server has committed. In observe mode the server is ahead.
+async fn logged(parts: &Parts) -> Result<Lsn, Error> {
+    let logged = async {
+        // Without a quorum, asking MariaDB for its position would hang.
+        parts.shared.let_go().is_fresh().then_some(())?;
+        parts.catch_up.wait_always().await;
+        let lsn = parts.shared.let_go().released?.lsn;
+        parts.log.written().wait_for(|written| *written >= Some(lsn)).await.ok()?;
+        Some(lsn)
+    };
+    let logged = tokio::time::timeout(SEARCH_MAX, logged).await.ok().flatten();
+    logged.ok_or(Error::NoMoment { why: "the log did not catch up with the binlog" })
+}
+
 async fn mariadb(parts: &Parts, session: &mut Session) -> Result<Option<Place>, Error> {
     let position = snapshot::open_mariadb(session).await?;
-    let Some(found) = find(parts, UpTo::Position(position.clone()), None).await? else {
-        return Ok(None);
-    };
-    let proved = snapshot::nothing_between(session, &found, &position).await?;
-    Ok(Some(found).filter(|_| proved))
+    logged(parts).await?;
+    find(parts, UpTo::Position(position), None).await
+}
+
+async fn mysql_unheld(parts: &Parts, session: &mut Session) -> Result<Option<Place>, Error> {
+    tokio::time::sleep(unheld::PAUSE).await;
+    let Some(executed) = unheld::open(session).await? else { return Ok(None) };
+    let through = logged(parts).await?;
+    let reader = parts.log.reader().clone();
+    let found =
+        tokio::task::spawn_blocking(move || place_of_gtids(&reader, &executed, through)).await;
+    found.map_err(|_| Error::Answer("reading the log"))?
 }
 
 async fn mysql(parts: &Parts, session: &mut Session) -> Result<Option<Place>, Error> {
@@ -242,6 +274,10 @@ pub(super) async fn replica_snapshot(
 /// Waits until the server shows what the log holds up to `at`. A transaction in pieces that goes on behind
 /// `at` holds nothing up: its beginning is applied, and shown to nobody.
 async fn shows(parts: &Parts, at: Lsn) -> Result<(), Error> {
+    // A log that ends before `at` cannot tell what is still to come.
+    if parts.log.visible().wait_for(|visible| *visible >= Some(at)).await.is_err() {
+        return Err(Error::Answer("reading the log"));
+    }
     let mut applied = parts.applied.watch();
     loop {
         let now = applied.borrow_and_update().map(|(lsn, _)| lsn);

@@ -7,6 +7,7 @@
 //!
 //! Does not: decide anything. What a verb does stands in its part.
 
+mod accept;
 mod adopt;
 mod agents;
 mod api;
@@ -77,6 +78,8 @@ enum Command {
     Detach(detach::Args),
     /// Prove that replicas equal the source.
     Verify(verify::Args),
+    /// Override the findings that exclude a replica from promotion and reads.
+    Accept(accept::Args),
     /// Make another member's server the source.
     Switchover(switchover::Args),
     /// Make another member's server the source where that may lose writes.
@@ -129,6 +132,7 @@ fn carry_out(command: Command) -> anyhow::Result<ExitCode> {
         Command::Doctor(args) => printed(doctor::run(args)),
         Command::Status(args) => printed(status::run(args)),
         Command::Tail(args) => printed(tail::run(args)),
+        Command::Accept(args) => printed(accept::run(args)),
         Command::Adopt(args) => printed(adopt::run(args)),
         Command::Attach(args) => printed(attach::run(args)),
         Command::Detach(args) => printed(detach::run(args)),

@@ -5,10 +5,14 @@ use std::io::{IsTerminal, Write};
 use std::process::ExitCode;
 use std::time::Duration;
 
+use serde::Deserialize;
+
 use super::api::{Api, CoordinatorAddress};
 use super::failure::coded;
 use crate::cluster::AckWhen;
-use crate::coordinator::{Candidate, MemberStatus, Status, successor_lines};
+use crate::coordinator::{
+    Candidate, Extras, MemberExtras, MemberStatus, Mode, Status, successor_lines,
+};
 use crate::explain::{Code, Coded};
 use crate::report::Protection;
 
@@ -81,7 +85,19 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
 }
 
 fn table(api: &Api, colours: bool) -> anyhow::Result<String> {
-    Ok(render(&api.get_json("/v1/status")?, colours))
+    let (status, extras) = fetch(api)?;
+    Ok(render(&status, &extras, colours))
+}
+
+/// The whole of `/v1/status`.
+pub(super) fn fetch(api: &Api) -> anyhow::Result<(Status, Extras)> {
+    let body: serde_json::Value = api.get_json("/v1/status")?;
+    let both =
+        Status::deserialize(&body).and_then(|status| Ok((status, Extras::deserialize(&body)?)));
+    both.map_err(|error| {
+        let text = format!("{} did not answer with a coordinator's status: {error}", api.address());
+        Coded::new(Code::NOT_A_COORDINATOR, text).into()
+    })
 }
 
 const RED: &str = "\x1b[1;31m";
@@ -89,7 +105,7 @@ const GREEN: &str = "\x1b[32m";
 const PLAIN: &str = "\x1b[0m";
 
 /// Alarms on top, then the cluster, then a line for each member. ASCII; no colours unless asked for.
-fn render(status: &Status, colours: bool) -> String {
+fn render(status: &Status, extras: &Extras, colours: bool) -> String {
     let paint = |colour: &'static str| if colours { (colour, PLAIN) } else { ("", "") };
     let mut out = String::new();
     let (state, colour) = match (status.healthy, status.alarms.is_empty()) {
@@ -105,7 +121,7 @@ fn render(status: &Status, colours: bool) -> String {
         let _ = writeln!(out, "  {on}ALARM {}{off} {}", alarm.code, clean(&alarm.text));
     }
     let _ = writeln!(out);
-    for (label, text) in facts(status) {
+    for (label, text) in facts(status, extras.mode).into_iter().chain(failover(status, extras)) {
         let _ = writeln!(out, "{label:<12} {}", clean(&text));
     }
     let _ = writeln!(out);
@@ -126,16 +142,66 @@ fn render(status: &Status, colours: bool) -> String {
         }
         let _ = writeln!(out, "{on}{}{off}", line.trim_end());
     }
-    out
+    out + &positions(status, extras)
 }
 
-fn facts(status: &Status) -> Vec<(&'static str, String)> {
+/// The mode, and whether a dead source would be replaced. An older coordinator does not say.
+fn failover(status: &Status, extras: &Extras) -> Vec<(&'static str, String)> {
+    let Some(automatic) = extras.automatic_failover else { return Vec::new() };
+    let mode = match extras.mode {
+        Mode::Protect => "protect",
+        Mode::Observe => "observe: COMMITs do not wait for the quorum",
+    };
+    let failover = match (extras.mode, extras.paused) {
+        (Mode::Observe, true) => {
+            "no automatic failover in observe mode, and paused; turn it on with `plimsoll protect on` and `plimsoll resume`"
+        }
+        (Mode::Observe, false) => {
+            "no automatic failover in observe mode; turn it on with `plimsoll protect on`"
+        }
+        (Mode::Protect, true) => "paused: no automatic failover; turn it on with `plimsoll resume`",
+        _ if !automatic => {
+            "no automatic failover; turn it on with promote = \"auto\" in [coordinator]"
+        }
+        _ if extras.members.iter().any(|member| member.promotable) => "automatic",
+        _ => &format!("automatic, but no replica could replace {} now", status.source),
+    };
+    vec![("mode", mode.to_owned()), ("failover", failover.to_owned())]
+}
+
+/// A second table: each member's GTID and binlog position, and whether it could be promoted.
+fn positions(status: &Status, extras: &Extras) -> String {
+    if extras.automatic_failover.is_none() {
+        return String::new();
+    }
+    let row = |(member, more): (&MemberStatus, &MemberExtras)| {
+        let promotable = match (&more.not_promotable, &more.blocked) {
+            _ if member.name == status.source || member.role == "witness" => "-".to_owned(),
+            (Some(why), _) => format!("no: {why}"),
+            (None, Some(lock)) => format!("last choice: {lock}"),
+            (None, None) => "yes".to_owned(),
+        };
+        let [gtid, position] =
+            [&more.gtid, &more.position].map(|text| text.as_deref().unwrap_or("-"));
+        [member.name.as_str(), gtid, position, &promotable].map(clean)
+    };
+    let mut rows = vec![["MEMBER", "GTID", "SOURCE POSITION", "PROMOTABLE"].map(str::to_owned)];
+    rows.extend(status.members.iter().zip(&extras.members).map(row));
+    let [a, b, c] =
+        [0, 1, 2].map(|column| rows.iter().map(|row| row[column].len()).max().unwrap_or(0));
+    rows.iter().fold("\n".to_owned(), |out, [name, gtid, position, promotable]| {
+        out + &format!("{name:a$}  {gtid:b$}  {position:c$}  {promotable}\n")
+    })
+}
+
+fn facts(status: &Status, mode: Mode) -> Vec<(&'static str, String)> {
     let epoch = match (status.epoch, status.complete) {
         (None, _) => "none yet".to_owned(),
         (Some(epoch), true) => format!("{epoch}"),
         (Some(epoch), false) => format!("{epoch}, not complete"),
     };
     let ack = match status.ack {
+        _ if mode == Mode::Observe => "COMMIT does not wait for that",
         AckWhen::Flushed => "COMMIT returns when committed",
         AckWhen::Applied => "COMMIT returns when committed and applied",
     };
@@ -332,18 +398,33 @@ s1      source   counts       1000     1000     1000    0      -  127.0.0.1:3306
 s2      replica  counts         20       20       20  980  1.2 s  127.0.0.1:3306  well
 s3      witness  counts          -        -        -    -      -  -               gone (waited for)
 ";
-        assert_eq!(render(&example(), false), expected);
+        assert_eq!(render(&example(), &Extras::default(), false), expected);
+    }
+
+    #[test]
+    fn a_cluster_without_automatic_failover_says_how_to_turn_it_on() {
+        for (mode, paused, fix) in [
+            (Mode::Observe, false, "`plimsoll protect on`"),
+            (Mode::Protect, true, "`plimsoll resume`"),
+            (Mode::Protect, false, "promote = \"auto\""),
+        ] {
+            let extras =
+                Extras { mode, paused, automatic_failover: Some(false), ..Extras::default() };
+            let text = render(&example(), &extras, false);
+            assert!(text.contains("no automatic failover") && text.contains(fix), "{text}");
+        }
     }
 
     #[test]
     fn colours_only_where_asked_for() {
-        let coloured = render(&example(), true);
+        let coloured = render(&example(), &Extras::default(), true);
         assert!(coloured.contains(RED) && coloured.contains(PLAIN));
-        assert!(!render(&example(), false).contains('\x1b'));
+        assert!(!render(&example(), &Extras::default(), false).contains('\x1b'));
         let mut well = example();
         (well.healthy, well.alarms, well.waiting_for) = (true, Vec::new(), Vec::new());
         assert!(
-            render(&well, true).starts_with("cluster orders: \x1b[32mhealthy\x1b[0m\n\nsource")
+            render(&well, &Extras::default(), true)
+                .starts_with("cluster orders: \x1b[32mhealthy\x1b[0m\n\nsource")
         );
     }
 }

@@ -71,9 +71,7 @@ pub(super) fn opens(
                 return Ok(ExitCode::SUCCESS);
             }
             if status.source == from && from != to && !status.handing_over {
-                let text = format!(
-                    "{from} could not be closed and stays the source; its agent's log says why"
-                );
+                let text = format!("{from} stays the source: {}", refusal(api));
                 return Err(Coded::new(Code::SWITCHOVER, text).into());
             }
         }
@@ -87,6 +85,17 @@ pub(super) fn opens(
         }
         std::thread::sleep(EVERY);
     }
+}
+
+/// Why the source called the switchover off. The reason comes with its agent's next report.
+fn refusal(api: &Api) -> String {
+    let reason = (0..10).find_map(|_| {
+        std::thread::sleep(EVERY * 5);
+        super::status::fetch(api).ok()?.1.switchover_refused
+    });
+    super::status::clean(
+        reason.as_deref().unwrap_or("it could not be closed; its agent's log says why"),
+    )
 }
 
 fn say(text: &str) -> std::io::Result<()> {

@@ -20,8 +20,6 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::Context;
-
 use self::ledger::Ledger;
 use self::member::{Failure, Member};
 use self::progress::Progress;
@@ -40,7 +38,8 @@ const ROUNDS: usize = 4;
 const BETWEEN: Duration = Duration::from_secs(1);
 
 /// Prove that replicas equal the source at one record of the log, table by table. Exits with 0 if all
-/// is equal, with 1 if something differs or could not be verified.
+/// is equal, with 1 if something differs or could not be verified. A replica that differs is excluded
+/// from promotion and reads until it is verified equal.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     #[command(flatten)]
@@ -88,20 +87,43 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     for round in 1..=ROUNDS {
         let wanted = replicas.iter().filter(|replica| ledger.wants(&replica.name));
         let wanted = wanted.cloned().collect();
-        one_round(&args, &source, wanted, &mut ledger, &mut progress).with_context(|| {
-            format!("NOT PROVEN: source {} cannot be verified now", source.name)
-        })?;
+        if let Err(error) = one_round(&args, &source, wanted, &mut ledger, &mut progress) {
+            // Differences that earlier rounds found still count.
+            record(&replicas, &ledger, false);
+            return Err(
+                error.context(format!("NOT PROVEN: source {} cannot be verified now", source.name))
+            );
+        }
         if round == ROUNDS || ledger.settled() {
             break;
         }
         std::thread::sleep(BETWEEN);
     }
     progress.end();
+    record(&replicas, &ledger, args.tables.is_empty());
     let report = ledger.report(source.name);
     let text = if args.json { serde_json::to_string(&report)? + "\n" } else { report.text() };
     std::io::stdout().write_all(text.as_bytes())?;
     let equal = report.outcome == Outcome::Equal;
     Ok(if equal { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+/// Tells each replica's agent its result.
+fn record(replicas: &[Member], ledger: &Ledger, whole: bool) {
+    for replica in replicas {
+        let Some(run) = ledger.verified(&replica.name, whole) else { continue };
+        let (name, differs) = (&replica.name, !run.different.is_empty());
+        match replica.record(run) {
+            Ok(_) if differs => {
+                eprintln!("{name} is excluded from promotion and reads ({})", Code::FOUND_DIFFERENT)
+            }
+            Ok(_) => {}
+            Err(why) => eprintln!(
+                "warning: the result does not change whether {name} may be promoted: {}",
+                why.error
+            ),
+        }
+    }
 }
 
 /// One snapshot at each, and everything compared in it that is not known yet.

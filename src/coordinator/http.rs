@@ -32,9 +32,10 @@ use super::failover::choose::{self, Candidate};
 use super::failover::forced::{self, Outlook};
 use super::failover::veto;
 use super::metrics::Metrics;
+use super::picture::Picture;
 use super::routing;
 use super::seat::{self, Seat, Term};
-use super::status::{Status, status};
+use super::status::{Extras, Status, status};
 use super::throttle::throttle;
 use crate::cluster::{DomainName, MemberName};
 use crate::config::check_address;
@@ -106,8 +107,12 @@ impl Deref for Leading {
 
 impl Leading {
     fn status(&self) -> Status {
-        let (api, picture) = (&self.api, self.core.picture());
-        let mut status = status(&api.name, &picture, &self.board.lock(), Instant::now());
+        self.status_of(&self.core.picture())
+    }
+
+    fn status_of(&self, picture: &Picture) -> Status {
+        let api = &self.api;
+        let mut status = status(&api.name, picture, &self.board.lock(), Instant::now());
         status.certificates = api.doors.certificates();
         status.alarms.extend(api.doors.warnings());
         status
@@ -153,8 +158,10 @@ pub(super) async fn serve(
     crate::http::serve(listener, door, router, LAST_ANSWERS, stop).await
 }
 
-async fn get_status(api: Leading) -> Json<Status> {
-    Json(api.status())
+async fn get_status(api: Leading) -> Json<serde_json::Value> {
+    let picture = api.core.picture();
+    let extras = Extras::of(&picture, &api.board.lock(), api.api.automatic, Instant::now());
+    Json(extras.with(&api.status_of(&picture)))
 }
 
 /// Also where another one leads.

@@ -38,3 +38,4 @@ pub use run::{Coordinator, run};
 pub use status::{
     ConsumerStatus, MemberStatus, ServerStatus, Status, TimestampServerStatus, TimestampStatus,
 };
+pub(crate) use status::{Extras, MemberExtras, Mode};

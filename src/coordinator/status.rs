@@ -17,9 +17,11 @@ use crate::report::{Consumer, Protection};
 use crate::wall_clock::Time;
 
 mod findings;
+mod full;
 mod member;
 mod timestamps;
 
+pub(crate) use full::{Extras, MemberExtras, Mode};
 pub use timestamps::{TimestampServerStatus, TimestampStatus};
 
 /// The cluster at one moment.
@@ -29,7 +31,7 @@ pub struct Status {
     pub cluster: String,
     /// Its name, from the configuration.
     pub name: String,
-    /// An epoch is complete, its source reports, and a quorum is there: commits can go on.
+    /// The source is writable, a quorum is there, and nothing is known to make COMMITs wait.
     pub healthy: bool,
     /// Whether a COMMIT at the source returns only when the quorum has it, as the source's agent says.
     pub protection: Protection,
@@ -153,14 +155,6 @@ pub struct ServerStatus {
     /// `mysql` or `mariadb`; left out while the agent has not said.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub family: Option<String>,
-}
-
-#[cfg(test)]
-/// The JSON schema of `/v1/status`, as `schemas/status.schema.json` has it.
-pub fn schema() -> String {
-    let schema = schemars::schema_for!(Status);
-    // A schema is plain JSON: it always has a text.
-    serde_json::to_string_pretty(&schema).unwrap_or_default() + "\n"
 }
 
 /// The status of now.

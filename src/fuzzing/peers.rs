@@ -17,7 +17,7 @@ use crate::tail::stream::dumped;
 use crate::timestamp::message as timestamp;
 use crate::wire::hello::Hello;
 use crate::wire::{Message, Receiver};
-use crate::{freshness, log, report, ship, verify};
+use crate::{agent, freshness, log, report, ship, verify};
 
 /// The largest packet taken here.
 const PACKET_MAX: usize = 1 << 16;
@@ -87,6 +87,11 @@ fn read_message(message: &Message) {
         kind::PROMISED | kind::ATTACHED => json::<ship::message::Standing>(message),
         kind::REFUSED => json::<log::Refusal>(message),
         kind::FETCH => json::<ship::message::Fetch>(message),
+        kind::INQUIRY => json::<agent::Inquiry>(message),
+        kind::ANSWER => {
+            json::<agent::Inventory>(message);
+            json::<agent::Readiness>(message);
+        }
         kind::FRAME => super::frame(body),
         kind::APPEND => append(body),
         kind::REPORT => {
@@ -113,6 +118,7 @@ fn read_message(message: &Message) {
             // Over HTTP, and so without a kind.
             let _ = message.json::<verify::Request>();
             let _ = message.json::<verify::Refusal>();
+            json::<agent::Verified>(message);
         }
     }
 }

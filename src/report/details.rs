@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::Report;
+use crate::explain::Coded;
 
 /// The `details` object of a report. Older builds send none.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -14,6 +15,20 @@ pub(crate) struct Details {
     pub released: Option<String>,
     /// At the source: the agent keeps failing to start an epoch, for a cause on its own host.
     pub cannot_start: bool,
+    /// At a replica: the findings that exclude it from promotion.
+    pub findings: Vec<Coded>,
+    /// The lock that keeps the server from taking writes, and its holder.
+    pub locked: Option<String>,
+    /// At a writable source: not even heartbeats are committed.
+    pub log_stalled: bool,
+    /// At a writable source: the agent is not connected as its semi-synchronous replica.
+    pub dump_lost: bool,
+    /// At the source: why it called off the last switchover.
+    pub switchover_refused: Option<String>,
+    /// The GTID of the last transaction that the member has.
+    pub gtid: Option<String>,
+    /// How far that is in the source's binlog, as `file:position`.
+    pub position: Option<String>,
     /// At the source: its host is shutting down, and it asks for a switchover.
     pub host_stopping: bool,
     /// At the source: whether its server runs the event scheduler.

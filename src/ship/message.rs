@@ -42,6 +42,10 @@ pub mod kind {
     pub const BEGIN: u8 = 42;
     /// Empty: it does.
     pub const BEGUN: u8 = 43;
+    /// JSON: a question to the agent about its server. Such a connection carries nothing else.
+    pub(crate) const INQUIRY: u8 = 44;
+    /// JSON: the answer.
+    pub(crate) const ANSWER: u8 = 45;
 }
 
 /// A request in the name of a shipper.

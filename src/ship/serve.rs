@@ -22,12 +22,27 @@ pub async fn serve(
     connection: Connection,
     me: &MemberName,
     log: LogHandle,
+    applied: watch::Receiver<AppliedPoint>,
+) -> Result<(), Error> {
+    let peer = connection.peer().name.clone();
+    serve_from(None, (peer, halves(connection)), me, log, applied).await
+}
+
+/// A member's connection, with its limits.
+pub(crate) fn halves(connection: Connection) -> (wire::Sender, wire::Receiver) {
+    let (to, from) = connection.split();
+    (to.with_deadline(patience(message::LIMIT)), from.with_limit(message::LIMIT))
+}
+
+/// As [`serve`], where the caller has read the `first` message already.
+pub(crate) async fn serve_from(
+    first: Option<Message>,
+    (peer, (to, mut from)): (String, (wire::Sender, wire::Receiver)),
+    me: &MemberName,
+    log: LogHandle,
     mut applied: watch::Receiver<AppliedPoint>,
 ) -> Result<(), Error> {
-    let peer = MemberName::new(connection.peer().name.clone()).unwrap_or_else(|_| me.clone());
-    let (to, from) = connection.split();
-    let to = to.with_deadline(patience(message::LIMIT));
-    let mut from = from.with_limit(message::LIMIT);
+    let peer = MemberName::new(peer).unwrap_or_else(|_| me.clone());
     let (refusals, mut refused) = mpsc::channel(1);
     let voter = Voter { member: me.clone(), incarnation: log.incarnation() };
     let mut progress = log.progress();
@@ -41,6 +56,9 @@ pub async fn serve(
         applied_at_once: false,
         reported: None,
     };
+    if let Some(first) = first {
+        member.handle(first).await?;
+    }
     let mut tick = interval(KEEP_ALIVE);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {

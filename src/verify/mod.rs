@@ -28,6 +28,7 @@ mod place;
 mod reading;
 mod select;
 pub mod snapshot;
+pub(crate) mod unheld;
 
 pub use compare::{ObjectDifference, Presence, compare};
 pub use error::Error;
@@ -37,5 +38,6 @@ pub use message::{
     Ask, Catalog, Chunk, Column, Held, Nothing, Object, ObjectKind, Refusal, Request, RowPrint,
     Rows, Snapshot, Table, TableName,
 };
+pub(crate) use place::place_of_gtids;
 pub use place::{Place, UpTo, place, same_data};
 pub use reading::{Reading, settle};

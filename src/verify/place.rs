@@ -3,6 +3,7 @@
 use wal::{BinlogPosition, Body, Cursor, Frame, Gtid, LogReader, Lsn, Record};
 
 use super::Error;
+use crate::binlog::MysqlGtidSet;
 
 /// Records that are looked at first, from the log's end; doubled until the place is among them.
 const LOOK: u64 = 512;
@@ -38,6 +39,24 @@ pub struct Place {
 /// # Errors
 /// Reading the log.
 pub fn place(reader: &LogReader, up_to: &UpTo, hint: Option<Lsn>) -> Result<Option<Place>, Error> {
+    search(reader, up_to, None, hint)
+}
+
+/// As [`place`], for a snapshot that shows exactly `executed`, none of it after the record `through`.
+pub(crate) fn place_of_gtids(
+    reader: &LogReader,
+    executed: &MysqlGtidSet,
+    through: Lsn,
+) -> Result<Option<Place>, Error> {
+    search(reader, &UpTo::Lsn(through), Some(executed), None)
+}
+
+fn search(
+    reader: &LogReader,
+    up_to: &UpTo,
+    executed: Option<&MysqlGtidSet>,
+    hint: Option<Lsn>,
+) -> Result<Option<Place>, Error> {
     let (Some(first), Some(last)) = (reader.first_lsn(), reader.written()) else {
         return Ok(None);
     };
@@ -49,7 +68,7 @@ pub fn place(reader: &LogReader, up_to: &UpTo, hint: Option<Lsn>) -> Result<Opti
     loop {
         let from = Lsn::new(last.lsn.get().saturating_sub(look)).unwrap_or(first);
         let from = hint.unwrap_or(from).max(first);
-        let mut search = Search::new(up_to);
+        let mut search = Search { executed, ..Search::new(up_to) };
         let mut cursor: Cursor = reader.cursor(from)?;
         while search.going
             && let Some(frame) = cursor.next_frame(last.lsn)?
@@ -84,6 +103,8 @@ pub fn same_data(reader: &LogReader, applied: Lsn, at: Lsn) -> Result<bool, Erro
 
 struct Search<'a> {
     up_to: &'a UpTo,
+    /// Transactions outside this set are not shown either.
+    executed: Option<&'a MysqlGtidSet>,
     found: Option<Place>,
     next: Option<Lsn>,
     torn: bool,
@@ -92,7 +113,7 @@ struct Search<'a> {
 
 impl Search<'_> {
     fn new(up_to: &UpTo) -> Search<'_> {
-        Search { up_to, found: None, next: None, torn: false, going: true }
+        Search { up_to, executed: None, found: None, next: None, torn: false, going: true }
     }
 
     fn frame(&mut self, frame: &Frame, epoch: wal::Epoch) -> Result<(), Error> {
@@ -121,7 +142,7 @@ impl Search<'_> {
             UpTo::Lsn(lsn) => record.lsn <= *lsn,
             UpTo::Position(position) => end <= position,
         };
-        if shown {
+        if shown && self.executed.zip(gtid.as_ref()).is_none_or(|(set, gtid)| set.contains(gtid)) {
             let (end, gtid) = (end.clone(), gtid.clone());
             self.found = Some(Place { lsn: record.lsn, end, gtid, next: None });
             return;

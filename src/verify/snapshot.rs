@@ -16,7 +16,7 @@ use crate::server::{self, Family, Session, quote};
 const REST_MAX: Duration = Duration::from_millis(30);
 const LOOK: Duration = Duration::from_millis(1);
 
-const OPEN: &str = "START TRANSACTION WITH CONSISTENT SNAPSHOT, READ ONLY";
+pub(super) const OPEN: &str = "START TRANSACTION WITH CONSISTENT SNAPSHOT, READ ONLY";
 
 /// Opens a snapshot, wherever it stands; ends one that was open.
 ///

@@ -10,6 +10,7 @@ mod connections;
 mod coordinators;
 mod coverage;
 mod doctor;
+mod eligibility;
 mod failover;
 mod fleet;
 mod former;

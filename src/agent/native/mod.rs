@@ -126,7 +126,7 @@ pub(super) struct Custody {
 }
 
 /// Lets the applier begin again when it is dropped.
-struct KeptOff<'a>(&'a Custody);
+pub(super) struct KeptOff<'a>(&'a Custody);
 
 impl Drop for KeptOff<'_> {
     fn drop(&mut self) {
@@ -166,7 +166,7 @@ impl Custody {
         }
     }
 
-    fn keep_off(&self) -> KeptOff<'_> {
+    pub fn keep_off(&self) -> KeptOff<'_> {
         self.off.send_replace(true);
         KeptOff(self)
     }

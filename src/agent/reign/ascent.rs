@@ -7,7 +7,7 @@ use super::Reign;
 use crate::agent::counter::FromStamper;
 use crate::agent::drain::drain;
 use crate::agent::tailing::From;
-use crate::agent::{Error, handover, opener};
+use crate::agent::{Error, eligibility, handover, opener};
 use crate::report::{MemberRole, View};
 use crate::tail::StartAt;
 
@@ -28,6 +28,8 @@ impl Reign<'_> {
             self.reached.clone(),
             self.to_counter.clone(),
         ));
+        let server = self.reader.server.connection.clone();
+        self.duties.spawn(eligibility::publish(self.parts.clone(), server));
         self.duties.spawn(opener::open(
             self.parts.clone(),
             self.reader.server.connection.clone(),

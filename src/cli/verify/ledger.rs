@@ -7,6 +7,7 @@ use wal::Lsn;
 
 use super::member::Failure;
 use super::report::{DefinitionReport, Report, TableReport};
+use crate::agent::Verified;
 use crate::verify::{ObjectDifference, Table, TableName};
 
 /// What is known of a table at a replica.
@@ -36,6 +37,10 @@ pub(super) struct Found {
     pub replica_rows: u64,
     pub rows: Vec<String>,
     pub more_rows: usize,
+    /// More rows may differ than `rows` names.
+    pub truncated: bool,
+    /// The comparison stopped at the end of `range`, before the end of the table.
+    pub stopped_early: bool,
 }
 
 impl Verdict {
@@ -150,6 +155,27 @@ impl Ledger {
 
     fn done(&self, at: &AtReplica) -> bool {
         at.lost.is_some() || (self.broken.is_none() && at.settled())
+    }
+
+    /// What the replica's agent is to remember. `whole`: the run was not limited to some tables.
+    pub fn verified(&self, replica: &str, whole: bool) -> Option<Verified> {
+        let at = self.replicas.get(replica)?;
+        let complete = whole && at.lost.is_none() && self.done(at);
+        let mut run = Verified { complete, ..Verified::default() };
+        let confirmed = at.now.iter().filter(|difference| at.before.contains(difference));
+        run.different.extend(confirmed.map(|one| format!("{} {}", one.kind, one.name)));
+        for (table, verdict) in &at.tables {
+            let name = format!("table {table}");
+            match verdict {
+                Verdict::Equal { .. } | Verdict::EqualLoosely { .. } => run.equal.extend([name]),
+                Verdict::Different(_) => run.different.extend([name]),
+                Verdict::Unproven { .. } => run.complete = false,
+            }
+        }
+        if run.complete {
+            run.equal.clear();
+        }
+        (run != Verified::default()).then_some(run)
     }
 
     pub fn report(&self, source: String) -> Report {
@@ -275,6 +301,8 @@ mod tests {
             replica_rows: 2,
             rows: vec![],
             more_rows: 0,
+            truncated: true,
+            stopped_early: false,
         };
         let different = Verdict::Different(found);
         assert!(matches!(different.anchored(&loose), Verdict::Unproven { again: true, .. }));

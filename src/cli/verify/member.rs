@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use serde::de::DeserializeOwned;
 
+use crate::agent::Verified;
 use crate::cluster::causes;
 use crate::explain::Code;
 use crate::http::{Answer, Client};
@@ -43,8 +44,21 @@ impl Member {
 
     pub fn ask<A: DeserializeOwned>(&self, ask: Ask) -> Result<A, Failure> {
         let request = Request { id: self.id.clone(), ask };
-        let within = within(&request.ask);
-        let posted = self.client.post_within(&self.http, "/v1/verify", Some(&request), within);
+        self.post("/v1/verify", &request, within(&request.ask))
+    }
+
+    /// Has a replica's agent store the result, which decides about promotion and reads.
+    pub fn record(&self, run: Verified) -> Result<Nothing, Failure> {
+        self.post("/v1/eligibility/verified", &Verified { id: self.id.clone(), ..run }, SOON)
+    }
+
+    fn post<A: DeserializeOwned>(
+        &self,
+        path: &str,
+        body: &impl serde::Serialize,
+        within: Duration,
+    ) -> Result<A, Failure> {
+        let posted = self.client.post_within(&self.http, path, Some(body), within);
         let Answer { status, text } = posted.map_err(|error| Refusal {
             error: format!("the agent of {}: {}", self.name, causes(&error)),
             code: Code::PEER_UNREACHABLE,

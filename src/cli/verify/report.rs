@@ -120,6 +120,15 @@ impl Report {
                 if found.more_rows > 0 {
                     let _ = writeln!(rows, "    and {} rows more", found.more_rows);
                 }
+                if found.stopped_early {
+                    rows.push_str("    the list is cut short: rows after this key range were not compared, and more may differ\n");
+                } else if found.rows.is_empty() {
+                    rows.push_str(
+                        "    rows are not listed: the table has no key that tells them apart\n",
+                    );
+                } else if found.truncated {
+                    rows.push_str("    the list is cut short\n");
+                }
                 write!(
                     out,
                     "DIFFERENT {replica}: table {table}, {}: {here} rows at the source, {there} at \

@@ -140,7 +140,10 @@ fn found(table: &Table, difference: Difference) -> Found {
             }
         }
     };
+    let stopped_early = range.through.is_some();
     Found {
+        truncated: stopped_early || more > 0 || rows.is_empty(),
+        stopped_early,
         range: Shown(&range, &table.key).to_string(),
         source_rows,
         replica_rows,

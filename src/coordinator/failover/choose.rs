@@ -2,6 +2,7 @@
 //!
 //! Eligible first: it counts (I16), has a server that applies without an error, and that server could be
 //! a source. Any such one is safe, because the successor adopts the greatest log whoever it is (I7).
+//! Findings against its data (`agent/eligibility`) exclude a replica; one that a lock blocks ranks last.
 //! Then who is writable soonest: what it has still to apply, by the pace that its agent has seen
 //! ([`crate::performance`]), and how fast its server answers. Then who fell less as source, where a COMMIT would take least, and the name. Where
 //! nobody is eligible, also a server that was the source before this one and waits to follow: only a source can tell
@@ -55,16 +56,22 @@ pub struct Candidate {
 
 impl Candidate {
     /// The least is the best; what is equal here is left to the next.
-    fn merits(&self) -> [f64; 4] {
+    fn merits(&self, board: &Board) -> [f64; 5] {
         #[expect(clippy::cast_precision_loss, reason = "an estimate")]
         let commit = self.commit_us.map_or(f64::MAX, |micros| micros as f64);
         [
             f64::from(u8::from(self.why_not.is_some())),
+            f64::from(u8::from(lock(&self.member, board).is_some())),
             steps(self.seconds, NOISE_SECONDS),
             (self.falls * 10.0).round(),
             steps(commit, NOISE_MICROS),
         ]
     }
+}
+
+/// The lock that keeps the member's server from taking writes.
+fn lock<'a>(member: &MemberName, board: &'a Board) -> Option<&'a String> {
+    board.member(member)?.details.locked.as_ref()
 }
 
 fn steps(value: f64, noise: f64) -> f64 {
@@ -89,7 +96,7 @@ pub fn rank(picture: &Picture, board: &Board, now: Instant, wall: i64) -> Vec<Ca
         all = candidates(true);
     }
     all.sort_by(|one, other| {
-        let (ours, theirs) = (one.merits(), other.merits());
+        let (ours, theirs) = (one.merits(board), other.merits(board));
         let merits = ours.iter().zip(&theirs).map(|(one, other)| one.total_cmp(other));
         merits.fold(Ordering::Equal, Ordering::then).then(one.member.cmp(&other.member))
     });
@@ -142,6 +149,7 @@ fn candidate(
         }
         _ => (0.0, None),
     };
+    let doubt = lock(&member.name, board).cloned().or(doubt);
     let answer = report.and_then(|report| report.performance.answer_us).unwrap_or(0);
     let seconds = seconds + QUESTIONS * millis(answer) / 1000.0;
     let falls = falls(&picture.state.falls, &member.name, wall);
@@ -200,6 +208,9 @@ pub(super) fn not_ready(
     let Some((_, report)) = entry.and_then(|entry| entry.report.as_ref()) else {
         return Some("its agent does not report".to_owned());
     };
+    if let Some(finding) = entry.and_then(|entry| entry.details.findings.first()) {
+        return Some(format!("{} ({})", finding.text, finding.code));
+    }
     let ready = report.serving || former && report.former;
     if report.role != MemberRole::Replica || !ready {
         return Some(format!("its server does not follow: {}", report.state));

@@ -5,12 +5,12 @@ use tokio::time::Instant;
 use super::member::standing;
 use super::{ConsumerStatus, MemberStatus, TimestampStatus};
 use crate::cluster::{MemberName, Voter};
-use crate::coordinator::board::Board;
+use crate::coordinator::board::{Board, Entry};
 use crate::coordinator::delays::{WEIGH_ANEW, outweighed};
 use crate::coordinator::picture::Picture;
 use crate::explain::{Code, Coded};
 use crate::quorum::rule::{self, Missing};
-use crate::report::MemberRole;
+use crate::report::{Commits, MemberRole};
 use crate::wall_clock::Time;
 
 /// A consumer acknowledges every few seconds, also where nothing happens.
@@ -33,7 +33,7 @@ pub(super) fn look(
     let mut found = Findings::default();
     found.bootstrap(picture);
     let missing = missing(picture, board, now);
-    found.quorum(missing.as_ref());
+    found.quorum(missing.as_ref(), picture.controls.observe);
     found.alarms.extend(board.trouble().cloned());
     found.epoch(picture);
     found.degraded(picture);
@@ -51,7 +51,8 @@ pub(super) fn look(
     // one that was just named the source still says how it serves as a replica.
     let report = source.and_then(|entry| entry.report.as_ref()).map(|(_, report)| report);
     let writable = report.is_some_and(|one| one.role == MemberRole::Source && one.serving);
-    found.healthy = quorum && complete && writable && picture.old.is_none();
+    let stalled = source.filter(|_| writable).is_some_and(|source| found.stall(picture, source));
+    found.healthy = quorum && complete && writable && !stalled && picture.old.is_none();
     found
 }
 
@@ -91,9 +92,36 @@ impl Findings {
         self.alarms.extend(picture.old.clone());
     }
 
-    fn quorum(&mut self, missing: Option<&Missing>) {
+    /// Whether COMMITs wait at a writable source, or its log stands still. Adds an alarm unless the
+    /// source has raised one.
+    fn stall(&mut self, picture: &Picture, source: &Entry) -> bool {
+        const ALARMS: [Code; 3] = [Code::QUORUM_LACKS, Code::NO_TIMESTAMP, Code::COMMITS_STUCK];
+        let (Some((_, report)), details) = (&source.report, &source.details) else { return false };
+        if !report.waiting_for.is_empty()
+            || report.alarms.iter().any(|one| ALARMS.contains(&one.code))
+        {
+            return true;
+        }
+        let asynchronous = picture.controls.observe
+            || picture.state.loose
+            || details.commits == Some(Commits::Asynchronous);
+        let why = match &details.locked {
+            _ if report.gone => "the server is down or commits nothing",
+            Some(lock) => lock,
+            None if details.log_stalled => "nothing has been committed to the log for 3 s",
+            None if details.dump_lost && !asynchronous => {
+                "COMMITs wait: the agent has lost its binlog connection"
+            }
+            None => return false,
+        };
+        self.alarms.insert(0, Coded::new(Code::SOURCE_STALLED, why).of(&picture.state.source));
+        true
+    }
+
+    fn quorum(&mut self, missing: Option<&Missing>, observe: bool) {
         let Some(missing) = missing else { return };
-        self.alarm(Code::QUORUM_LACKS, format!("quorum lost: commits wait for {missing}"));
+        let who = if observe { "replicas" } else { "commits" };
+        self.alarm(Code::QUORUM_LACKS, format!("quorum lost: {who} wait for {missing}"));
         missing.of.iter().for_each(|voter| self.waits_for(voter.member.as_str()));
     }
 

@@ -2,15 +2,18 @@ use std::time::Duration;
 
 use wal::{ClusterId, Epoch, Incarnation, LogPoint, Lsn, Timestamp};
 
+use super::full::schema;
 use super::*;
 use crate::cluster::{ConsumerName, GrantId, LogFormats, MemberName, Rule, Shipper, Voter};
 use crate::coordinator::board::ConnectionId;
 use crate::coordinator::engine::{Asker, Engine, Event, Member, Settings, Wanted};
+use crate::coordinator::failover::choose;
 use crate::coordinator::routing::{Nearest, Route, routes};
 use crate::explain::{Code, Coded};
 use crate::quorum::weights::Weighing;
 use crate::report::{
-    ConsumerAsk, LogIdentity, Mark, MemberRole, Protection, Registration, Report, ServerAddress,
+    Commits, ConsumerAsk, Details, LogIdentity, Mark, MemberRole, Protection, Registration, Report,
+    ServerAddress,
 };
 
 const CLUSTER: ClusterId = ClusterId::from_bytes([9; 16]);
@@ -288,4 +291,50 @@ fn weights_from_before_a_change_of_source_are_named() {
     assert!(!old(&rig));
     rig.engine.handle(Event::Succeeds { to: name("s2"), now: 1 });
     assert!(old(&rig));
+}
+
+#[test]
+fn a_cluster_whose_commits_wait_is_not_healthy() {
+    let causes: [fn(&mut Report, &mut Details); 7] = [
+        |report, _| report.alarms.push(Coded::new(Code::QUORUM_LACKS, "full log disks")),
+        |report, _| report.alarms.push(Coded::new(Code::NO_TIMESTAMP, "no timestamps")),
+        |report, _| report.alarms.push(Coded::new(Code::COMMITS_STUCK, "no events")),
+        |report, _| report.gone = true,
+        |_, details| details.dump_lost = true,
+        |_, details| details.log_stalled = true,
+        |_, details| details.locked = Some("a backup lock".to_owned()),
+    ];
+    let status_with = |cause: fn(&mut Report, &mut Details)| {
+        let mut rig = Rig::well();
+        let (_, mut report) = rig.board.member(&name("s1")).unwrap().report.clone().unwrap();
+        let mut details = Details::default();
+        cause(&mut report, &mut details);
+        rig.board.report(&name("s1"), ConnectionId(1), report, rig.now);
+        rig.board.details(&name("s1"), ConnectionId(1), details);
+        rig.status()
+    };
+    for status in causes.map(status_with) {
+        assert!(!status.healthy && status.alarms.len() == 1, "{:?}", status.alarms);
+    }
+    let observed = status_with(|_, details| {
+        (details.dump_lost, details.commits) = (true, Some(Commits::Asynchronous));
+    });
+    assert!(observed.healthy, "no COMMIT waits for the agent");
+}
+
+#[test]
+fn a_blocked_replica_ranks_last_and_one_with_findings_is_not_promotable() {
+    let mut rig = Rig::well();
+    let best = |rig: &Rig| choose::rank(&rig.picture(), &rig.board, rig.now, 0).remove(0).member;
+    assert_eq!(best(&rig), name("s2"));
+    let locked = Details { locked: Some("a lock".to_owned()), ..Details::default() };
+    rig.board.details(&name("s2"), ConnectionId(1), locked);
+    assert_eq!(best(&rig), name("s3"));
+    let findings = vec![Coded::new(Code::ACCOUNTS_MISSING, "no accounts")];
+    rig.board.details(&name("s3"), ConnectionId(1), Details { findings, ..Details::default() });
+    assert_eq!(best(&rig), name("s2"));
+    let body = Extras::of(&rig.picture(), &rig.board, true, rig.now).with(&rig.status());
+    assert_eq!(body["members"][1]["blocked"], "a lock");
+    assert_eq!(body["members"][2]["not_promotable"], "no accounts (PLM534)");
+    assert_eq!(serde_json::from_value::<Status>(body).unwrap(), rig.status());
 }
