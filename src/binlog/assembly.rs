@@ -53,7 +53,8 @@ pub struct AssemblerOptions {
 /// Keeps position, layout and the open transaction. After an error it must not be used again.
 ///
 /// Offsets are counted by adding lengths, since events carry only 32 bits of them, and compared with
-/// what each event says: a lost event is [`Error::Gap`], not a silent skip (I9).
+/// what each event says: a lost event is [`Error::Gap`], not a silent skip (I9). MariaDB 11.4 and later
+/// write `end_log_pos` 0 inside a transaction; its last event has a position, which checks the sum.
 #[derive(Debug)]
 pub struct Assembler {
     options: AssemblerOptions,
@@ -139,7 +140,7 @@ impl Assembler {
         match header.kind {
             EventKind::ROTATE => self.rotate(header, body),
             EventKind::HEARTBEAT | EventKind::HEARTBEAT_V2 => self.heartbeat(header, body),
-            _ if is_artificial(header) => self.control(header, body),
+            _ if self.is_artificial(header) => self.control(header, body),
             EventKind::STOP
             | EventKind::PREVIOUS_GTIDS
             | EventKind::GTID_LIST
@@ -160,7 +161,7 @@ impl Assembler {
     ) -> Result<Option<Assembled>, Error> {
         let description = FormatDescription::decode(raw)?;
         // A dump that starts inside a file gets a copy of the file's first event, without a place.
-        if !is_artificial(header) {
+        if !self.is_artificial(header) {
             self.advance(header)?;
         }
         self.checksum = description.checksum;
@@ -177,7 +178,7 @@ impl Assembler {
 
     fn rotate(&mut self, header: &EventHeader, body: &[u8]) -> Result<Option<Assembled>, Error> {
         let next = Rotate::decode(body)?.next;
-        if !is_artificial(header) {
+        if !self.is_artificial(header) {
             self.advance(header)?;
             if self.group.is_some() {
                 return Err(self.out_of_place(header.kind, "stands inside a transaction"));
@@ -316,11 +317,28 @@ impl Assembler {
         })
     }
 
+    /// Whether the dump thread generated the event, so that it takes no space in the file.
+    fn is_artificial(&self, header: &EventHeader) -> bool {
+        if header.flags.has(EventFlags::ARTIFICIAL) {
+            return true;
+        }
+        if header.log_pos != 0 {
+            return false;
+        }
+        // A real event that ends at a multiple of 4 GiB has position 0, too.
+        let wraps = (self.position.offset + u64::from(header.event_len)) as u32 == 0;
+        match header.kind {
+            EventKind::FORMAT_DESCRIPTION | EventKind::START_ENCRYPTION => true,
+            EventKind::ROTATE | EventKind::GTID_LIST => !wraps,
+            kind => !(wraps || self.group.is_some() || kind.begins_transaction()),
+        }
+    }
+
     /// Moves behind the event; where it starts.
     fn advance(&mut self, header: &EventHeader) -> Result<u64, Error> {
         let len = u64::from(header.event_len);
         let mut end = self.position.offset + len;
-        if end as u32 != header.log_pos {
+        if header.log_pos != 0 && end as u32 != header.log_pos {
             if !self.options.may_skip || self.group.is_some() {
                 let (position, kind) = (self.position.clone(), header.kind);
                 return Err(Error::Gap { position, kind, log_pos: header.log_pos, expected: end });
@@ -349,11 +367,6 @@ fn outside(header: &EventHeader, at: Place<'_>) -> Result<Option<Assembled>, Err
         Some(_) => Err(Error::OutOfPlace { position, kind: header.kind, place }),
         None => Ok(None),
     }
-}
-
-/// In no file: made up by the dump thread.
-fn is_artificial(header: &EventHeader) -> bool {
-    header.log_pos == 0 || header.flags.has(EventFlags::ARTIFICIAL)
 }
 
 /// The least offset from `from` on whose low 32 bits are `low`.

@@ -36,7 +36,7 @@ impl Rotate {
 pub struct Heartbeat {
     /// File of the dump; v2 may leave it out.
     pub file: Option<String>,
-    /// Offset of the dump, 64 bits (v2).
+    /// Offset of the dump, 64 bits (v2, and MariaDB past 4 GiB).
     pub offset: Option<u64>,
     /// Low 32 bits of the offset (v1).
     pub offset_low: Option<u32>,
@@ -50,6 +50,13 @@ impl Heartbeat {
     pub fn decode(header: &EventHeader, body: &[u8]) -> Result<Heartbeat, Error> {
         let mut reader = Reader::new(body, "HEARTBEAT");
         if header.kind != EventKind::HEARTBEAT_V2 {
+            // Past 4 GiB, MariaDB puts a 64-bit offset before the name. Its top byte is zero, which no
+            // file name contains.
+            if header.log_pos == 0 && body.get(7) == Some(&0) {
+                let offset = Some(reader.u64()?);
+                let file = text(&reader, reader.rest())?;
+                return Ok(Heartbeat { file, offset, offset_low: None });
+            }
             let file = text(&reader, body)?;
             return Ok(Heartbeat { file, offset: None, offset_low: Some(header.log_pos) });
         }

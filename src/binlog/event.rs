@@ -56,7 +56,8 @@ pub struct EventHeader {
     pub server_id: u32,
     /// Length of the whole event: header, body, checksum.
     pub event_len: u32,
-    /// Low 32 bits of the offset behind the event; 0 in most artificial ones.
+    /// Low 32 bits of the offset behind the event; 0 in most artificial ones, and inside a transaction
+    /// on MariaDB 11.4 and later.
     pub log_pos: u32,
     /// Flags.
     pub flags: EventFlags,

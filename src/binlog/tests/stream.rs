@@ -305,3 +305,59 @@ fn a_large_transaction_of_rows_comes_in_pieces_of_whole_events() {
         assert!(end.gtid.is_some());
     }
 }
+
+#[test]
+fn events_without_end_log_pos_are_counted_and_a_lost_one_is_noticed() {
+    let (start, all) = enlarged(&MARIADB, 3, 0);
+    let end = start.offset + all.concat().len() as u64;
+    for lose_one in [false, true] {
+        let mut assembler = dump(false);
+        assembler.push(&rotate("bin.000002", start.offset), false).unwrap();
+        assembler.push(&artificial_format(&MARIADB), false).unwrap();
+        let [gtid, inner @ .., commit] = &all[..] else { panic!("{all:?}") };
+        assembler.push(gtid, false).unwrap();
+        for event in &inner[..inner.len() - usize::from(lose_one)] {
+            let event = changed(&Event::new(event.clone()).unwrap(), |raw| raw[13..17].fill(0));
+            assert_eq!(assembler.push(&event, false).unwrap(), None);
+        }
+        match (assembler.push(commit, false), lose_one) {
+            (Ok(Some(Assembled::Transaction(found, _))), false) => {
+                assert_eq!((found.end.offset, events(&found.events).count()), (end, all.len()));
+            }
+            (Err(Error::Gap { .. }), true) => {}
+            other => panic!("{other:?}"),
+        }
+    }
+}
+
+#[test]
+fn any_event_may_end_exactly_at_4_gib() {
+    for captured in [MYSQL, MARIADB] {
+        let (_, all) = enlarged(&captured, 1, 0);
+        for before in 1..=all.len() {
+            let mut end = (1 << 32) - all[..before].concat().len() as u64;
+            let mut assembler = dump(false);
+            assembler.push(&rotate("bin.000002", end), false).unwrap();
+            assembler.push(&artificial_format(&captured), false).unwrap();
+            let mut said = None;
+            for event in &all {
+                end += event.len() as u64;
+                let moved = changed(&Event::new(event.clone()).unwrap(), |raw| {
+                    raw[13..17].copy_from_slice(&(end as u32).to_le_bytes());
+                });
+                said = assembler.push(&moved, false).unwrap();
+            }
+            let Some(Assembled::Transaction(found, _)) = said else { panic!("{said:?}") };
+            assert_eq!(found.end.offset, end);
+        }
+    }
+}
+
+#[test]
+fn a_mariadb_heartbeat_past_4_gib_has_a_64_bit_offset() {
+    let position = BinlogPosition::new("bin.000002", (5 << 32) + 0xfffe);
+    let body = [&position.offset.to_le_bytes(), position.file.as_bytes()].concat();
+    let (mut assembler, _) = started(&MARIADB, 5, true);
+    let said = assembler.push(&made(EventKind::HEARTBEAT, 0, 0, &body), false).unwrap();
+    assert_eq!(said, Some(Assembled::Heartbeat { position }));
+}
