@@ -61,8 +61,14 @@ impl Guard {
     }
 
     async fn look(&mut self, shared: &Shared) -> Result<(), Error> {
+        let observing = shared.now().observing;
         let variables = Variables::global(&mut self.session).await?;
         let status = Variables::semi_sync_status(&mut self.session).await?;
+        if shared.now().observing != observing {
+            // The answers may be from either side of the switch.
+            self.memory.forget_commits();
+            return Ok(());
+        }
         let let_go = shared.let_go().clone();
         let acknowledged = let_go.acknowledged.map(|position| position.to_string());
         let told = self.memory.look(&Look {
@@ -72,6 +78,7 @@ impl Guard {
             acknowledged: acknowledged.as_deref(),
             released: let_go.released.map(|released| released.lsn),
             now: Instant::now(),
+            observing,
         });
         metrics::counter!(crate::metrics::UNACKNOWLEDGED_COMMITS).increment(told.passed);
         shared.alarm(Topic::Protection, alarm(&told.reasons));

@@ -25,6 +25,8 @@ pub(super) struct Look<'a> {
     /// The record that was released last. It grows each second while the quorum is there.
     pub released: Option<Lsn>,
     pub now: Instant,
+    /// Semi-sync is off on purpose.
+    pub observing: bool,
 }
 
 /// What is to be told after a look.
@@ -75,7 +77,17 @@ impl Memory {
             told.reasons.push(Coded::new(Code::UNPROTECTED_RESET, text));
         }
         told.stuck = self.stuck(semi_sync.map_or(0, |now| now.waiting), look);
+        if look.observing {
+            self.forget_commits();
+            told.reasons.retain(|reason| reason.code == Code::UNPROTECTED_RESET);
+            return Told { reasons: told.reasons, ..Told::default() };
+        }
         told
+    }
+
+    /// COMMITs that passed or waited so far are no reason for an alarm.
+    pub fn forget_commits(&mut self) {
+        (self.passed, self.grew, self.waits) = (None, None, None);
     }
 
     /// COMMITs that passed our last ACK (I3). The first look, and one after the counter began anew,
@@ -142,6 +154,7 @@ mod tests {
     struct Rig {
         memory: Memory,
         start: Instant,
+        observing: bool,
         variables: Vec<(&'static str, String)>,
         status: Vec<(&'static str, String)>,
     }
@@ -166,7 +179,13 @@ mod tests {
                 pairs.iter().map(|(name, value)| (*name, (*value).to_owned())).collect()
             };
             let (variables, status) = (own(&variables), own(&status));
-            Rig { memory: Memory::default(), start: Instant::now(), variables, status }
+            Rig {
+                memory: Memory::default(),
+                start: Instant::now(),
+                observing: false,
+                variables,
+                status,
+            }
         }
 
         fn set(&mut self, name: &'static str, value: &str) {
@@ -189,6 +208,7 @@ mod tests {
                 acknowledged: Some(acknowledged),
                 released: Lsn::new(released),
                 now: self.start + Duration::from_secs(seconds),
+                observing: self.observing,
             })
         }
     }
@@ -238,6 +258,21 @@ mod tests {
         // A restarted server counts from 0.
         rig.set("rpl_semi_sync_master_no_tx", "0");
         assert_eq!(rig.look(41, "bin.1:4", 9), Told::default());
+    }
+
+    #[test]
+    fn observe_mode_reports_only_a_reset() {
+        let mut rig = Rig::new();
+        rig.look(0, "bin.1:4", 5);
+        for (observing, enabled, passed) in [(true, "OFF", "5"), (false, "ON", "9")] {
+            rig.observing = observing;
+            rig.set("rpl_semi_sync_master_enabled", enabled);
+            rig.set("rpl_semi_sync_master_no_tx", passed);
+            assert_eq!(rig.look(1, "bin.1:4", 6), Told::default());
+        }
+        rig.observing = true;
+        rig.set("gtid_binlog_pos", "");
+        assert_eq!(rig.look(2, "bin.1:4", 7).reasons[0].code, Code::UNPROTECTED_RESET);
     }
 
     #[test]
