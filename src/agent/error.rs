@@ -74,18 +74,17 @@ pub enum Error {
     /// Another server is the source, and clients may still write to this one.
     #[error(
         "another server is the source now, and this one still takes clients ({waiting} COMMITs wait \
-         there, which nobody will acknowledge): end its process with SIGKILL and start it read-only, \
-         as `agent.server.on_fenced` could do"
+         there, which nobody will acknowledge)"
     )]
     StillOpen {
         /// Sessions whose COMMIT waits.
         waiting: u64,
     },
-    /// A former source has what no quorum had, and it cannot be undone.
+    /// A former source has what no quorum had, and it is not undone automatically.
     #[error(
         "this server was the source, and its binlog goes on where its part of the log ends, at {end}: with \
-         {what}. That is not undone: {why}. Rebuild the server from a backup of another one, then \
-         `plimsoll adopt --replica NAME --at GTID|FILE:POS`"
+         {what}. That is not undone: {why}. Run `plimsoll rejoin --replica NAME` to see the \
+         transactions and to replay or drop them"
     )]
     Ahead {
         /// The log's end in its binlog.
@@ -107,7 +106,7 @@ pub enum Error {
         /// What is missing, and what to do.
         why: String,
     },
-    /// The note that this server was opened cannot be taken away.
+    /// A file of rejoin in the agent's `data_dir` cannot be written or removed.
     #[error("the agent's folder cannot be written")]
     Tenure(#[source] std::io::Error),
     /// A newer reign was promised.

@@ -60,6 +60,7 @@ pub(super) async fn serve(
         .route("/v1/throttle", get(super::throttle::throttle))
         .route("/v1/role", get(role))
         .route("/v1/rewind", get(super::tenure::rewind))
+        .route("/v1/rejoin", post(super::held_tail::answer))
         .route("/v1/adopt", post(super::replica::adopt))
         .route("/v1/native", post(super::native::native))
         .route("/v1/verify", post(super::verify_http::verify))

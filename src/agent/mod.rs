@@ -17,15 +17,20 @@ mod arming;
 mod attach;
 mod blocked;
 mod catch_up;
+mod binlog_backup;
+mod commit_watch;
 mod counter;
 mod drain;
 mod eligibility;
 mod error;
+pub(crate) mod evidence;
 mod feed_catalog;
 mod feed_http;
+mod fence;
 mod fitness;
 mod guard;
 mod handover;
+pub(crate) mod held_tail;
 mod hold;
 mod http;
 mod inquiry;
@@ -48,6 +53,7 @@ mod readiness;
 mod recompression;
 mod reign;
 mod rejoin;
+pub(crate) mod replay;
 mod replica;
 mod retention;
 mod restoring;
@@ -87,6 +93,7 @@ pub(crate) use memory::load as last_view;
 pub use native::{Ask as NativeAsk, Done as NativeDone, Place as NativePlace};
 pub(crate) use readiness::Readiness;
 pub use tenure::Rewind;
+pub(crate) use tenure::RewindAnswer;
 
 use crate::config::AgentConfig;
 use crate::feed::Feeds;
@@ -131,6 +138,7 @@ struct Parts {
     archived: Option<Archived>,
     /// Somebody has declared where the replica stands: a stopped applier begins anew.
     adopted: Arc<Notify>,
+    held_tail: held_tail::Slot,
     /// Whether the server is ours, or its own replication's.
     custody: Custody,
     /// Who holds it, holds the ACKs back: for milliseconds only.
@@ -174,6 +182,7 @@ impl Parts {
             held: HeldNow::default(),
             archived,
             adopted: Arc::default(),
+            held_tail: held_tail::Slot::default(),
             acks: Arc::default(),
             hold: Hold::default(),
             verifications: Verifications::default(),
@@ -281,6 +290,7 @@ fn start_upkeep(parts: &Parts, tasks: &TaskTracker, stop: &CancellationToken) {
     tasks.spawn(parts.committed.clone().follow(parts.log.progress(), stop.clone()));
     recompression::start(parts, tasks, stop);
     archiving::start(parts, tasks, stop);
+    tasks.spawn(commit_watch::run(parts.clone(), stop.clone()));
     tasks.spawn(mending::run(parts.clone(), stop.clone()));
     tasks.spawn(state::tell_coordinator(parts.clone(), stop.clone()));
     tasks.spawn(keeping::keep(parts.clone(), stop.clone()));

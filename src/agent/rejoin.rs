@@ -2,8 +2,8 @@
 //!
 //! Its checkpoint says "source of E from P0". The log says where the last reign of that server ended in
 //! its binlog, once the start of the next one is committed; where its binlog ends there too, everything up
-//! to that record is in it, and nothing else. What is beyond was never acknowledged by us, and is on no other
-//! server: it is undone (`undo`), unless its binlog was cut before it started (`plimsoll rewind`).
+//! to that record is in it, and nothing else. What is beyond, its tail, is on no other server: `undo` removes
+//! it or holds it for an operator, unless `plimsoll rewind` cut it before the server started.
 
 use tokio::sync::watch;
 use wal::{Body, Epoch, EpochStart, LogReader, Lsn, SourceContext, Timestamp};
@@ -46,6 +46,7 @@ pub(super) async fn rejoin(
     let found = apply::read_checkpoint(&mut session).await?;
     let found = found.filter(|found| found.cluster == cluster.to_string());
     let Some(Role::Source { epoch, position }) = found.map(|found| found.role) else {
+        parts.held_tail.send_replace(None);
         // It may have been rebuilt since it was the source, or never been opened.
         return Tenure::end(&parts.config).map(|()| false).map_err(Error::Tenure);
     };
@@ -63,14 +64,13 @@ pub(super) async fn rejoin(
     server::make_replica(&mut session).await?;
     let mut reader = Reader::new(server.clone(), identity.uuid, parts.replica_uuid());
     if apply::undone_up_to(&mut session).await?.is_none() {
-        if let Some(what) = prepared(&mut session).await? {
-            let why = "only its own XA COMMIT or XA ROLLBACK ends it".to_owned();
-            return Err(Error::Ahead { end: position.clone(), what, why });
-        }
         let from = behind(parts.log.reader(), &end.context)?;
         let rest = reader.rest(&from).await?;
         if !rest.is_empty() {
-            undo(parts, server, (began, position), rest).await?;
+            Box::pin(undo(parts, server, (began, position), rest)).await?;
+        } else if let Some(what) = prepared(&mut session).await? {
+            let why = "only its own XA COMMIT or XA ROLLBACK ends it".to_owned();
+            return Err(Error::Ahead { end: position.clone(), what, why });
         }
     }
     let undone = apply::undone_up_to(&mut session).await?;
@@ -84,7 +84,9 @@ pub(super) async fn rejoin(
     if undone.is_some() {
         apply::finish_undo(&server.connection).await?;
     }
+    server::clear_release_mark(&mut session).await?;
     apply::place(&mut session, cluster, &parts.config.name, Some(end.last)).await?;
+    parts.held_tail.send_replace(None);
     tracing::info!(lsn = %end.last.0, position = %end.context.position,
         "this server was the source; it follows again");
     Ok(undone.is_some())
@@ -104,13 +106,15 @@ pub(super) async fn or_still_open(parts: &Parts, server: &AgentServer, error: Er
     error
 }
 
-/// No client may write there.
+/// The server is read-only, and no COMMIT of a privileged account waits there.
 async fn closed(session: &mut Session) -> Result<(), Error> {
-    if server::is_read_only(session).await? {
-        return Ok(());
-    }
     let waiting = server::semi_sync(session).await?.map_or(0, |now| now.waiting);
-    Err(Error::StillOpen { waiting })
+    // FLUSH STATUS while sessions wait makes the counter run below zero.
+    let idle = waiting == 0 || i32::try_from(waiting).is_err();
+    match idle && server::is_read_only(session).await? {
+        true => Ok(()),
+        false => Err(Error::StillOpen { waiting }),
+    }
 }
 
 /// A prepared XA transaction at the server, if there is one.

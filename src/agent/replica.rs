@@ -14,6 +14,7 @@ use tokio_util::sync::CancellationToken;
 use wal::Lsn;
 
 use super::eligibility::Event;
+use super::fence::fence;
 use super::http::refuse;
 use super::rejoin::{or_still_open, rejoin};
 use super::state::Topic;
@@ -77,7 +78,7 @@ pub(super) async fn run(
 /// that does not answer is the applier's to wait for.
 async fn follows_again(parts: &Parts, server: &AgentServer) -> bool {
     let mut pause = Backoff::new(PAUSE_MIN, PAUSE_MAX);
-    let mut asked = false;
+    let (mut hook, mut unfenced) = (server.on_fenced.clone(), None);
     loop {
         let rejoined = match rejoin(parts, server, parts.log.visible()).await {
             Err(error) => Err(or_still_open(parts, server, error).await),
@@ -90,17 +91,17 @@ async fn follows_again(parts: &Parts, server: &AgentServer) -> bool {
             }
             Err(error) => error,
         };
-        let (code, text) = (error.code(), causes(&error));
+        let (code, mut text) = (error.code(), causes(&error));
+        if let Some(why) = unfenced.take().filter(|_| code == Code::FORMER_OPEN) {
+            text = format!("{text}. The agent has not fenced it: {why}");
+        }
         parts.shared.phase(MemberRole::Replica, "waiting to follow again");
         parts.shared.alarm(Topic::Applier, Some(Coded::new(code, text)));
         if error.class() == ErrorClass::Fatal {
             return false;
         }
-        let command = server.on_fenced.as_ref().filter(|_| code == Code::FORMER_OPEN && !asked);
-        if let Some(command) = command {
-            asked = true;
-            let environment = vec![("PLIMSOLL_MEMBER", parts.config.name.to_string())];
-            crate::hook::run("on_fenced", command.clone(), environment).await;
+        if code == Code::FORMER_OPEN {
+            unfenced = Box::pin(fence(parts, server, &mut hook)).await.err();
         }
         pause.wait().await;
     }

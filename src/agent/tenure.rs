@@ -2,7 +2,7 @@
 //!
 //! A server that starts after a crash commits whatever its binlog holds, also what was on its way to the
 //! quorum and is on no other server. Cut in front of that while it is down, its binlog makes the engine roll
-//! it back instead, and the server follows at once (`plimsoll rewind`). That its server was opened is noted
+//! back what was only prepared, and the server follows at once (`plimsoll rewind`). That its server was opened is noted
 //! beside the log until it follows again: nobody can ask a server that is down.
 
 use std::path::Path;
@@ -16,6 +16,7 @@ use tokio::time::Instant;
 use wal::{BinlogPosition, Disk, Epoch};
 
 use super::Parts;
+use super::evidence::Evidence;
 use super::http::refuse;
 use super::rejoin::{Reigns, end_of};
 use crate::cluster::causes;
@@ -38,6 +39,14 @@ pub struct Rewind {
     pub end: Option<BinlogPosition>,
 }
 
+/// The whole answer: `plimsoll rewind` needs the evidence to tell what the engine will roll back.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct RewindAnswer {
+    #[serde(flatten)]
+    pub rewind: Rewind,
+    pub evidence: Option<Evidence>,
+}
+
 impl Tenure {
     /// Notes it, durably; before the server is opened.
     pub fn begin(&self, config: &AgentConfig) -> Result<(), wal::Error> {
@@ -47,6 +56,7 @@ impl Tenure {
 
     /// It is over; said before the server's checkpoint says so: a binlog that grows again is never cut.
     pub fn end(config: &AgentConfig) -> std::io::Result<()> {
+        Evidence::remove(&config.data_dir)?;
         match std::fs::remove_file(config.data_dir.join(FILE)) {
             Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(error),
             _ => std::fs::File::open(&config.data_dir)?.sync_all(),
@@ -74,7 +84,9 @@ pub(super) async fn rewind(State(parts): State<Parts>) -> Response {
         .map(|visible| end_of(parts.log.reader(), tenure.epoch, &tenure.server_uuid, visible));
     match reigns.transpose() {
         Ok(Some(Reigns::Over(end))) => {
-            Json(Rewind { end: end.map(|end| end.context.position) }).into_response()
+            let rewind = Rewind { end: end.map(|end| end.context.position) };
+            let evidence = Some(Evidence::of_epoch(&parts, tenure.epoch));
+            Json(RewindAnswer { rewind, evidence }).into_response()
         }
         // It goes on as the source: what is on its way is shipped.
         Ok(_) if source.as_ref() == Some(&parts.config.name) => {

@@ -1,89 +1,175 @@
-//! What a former source has beyond the log is taken back there, and kept in files.
+//! Undoes a former source's tail, or holds it for an operator. Either way it is first saved in files.
 //!
-//! Nobody was told by us that it is committed, and no other server has it: so the server can follow as if it
-//! had never been, where its binlog says enough to undo it (`apply/undo`). Where not, the server stays out.
+//! It is undone if no client heard OK for it (`evidence`) and its binlog says enough to undo it (`apply/undo`).
 
-use std::collections::BTreeMap;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use wal::{BinlogPosition, Epoch, Gtid, LogReader};
 
+use super::evidence::{Evidence, Findings};
+use super::held_tail::{HeldTail, PAGE, Summary};
+use super::rejoin::prepared;
 use super::tailing::Rest;
-use super::{Error, Parts, feed_catalog, undone};
+use super::undone::Special;
+use super::{Error, Parts, binlog_backup, commit_watch, feed_catalog, replay, undone};
 use crate::apply::{self, Obstacle, Undo};
+use crate::binlog::FormatDescription;
+use crate::binlog::commit::commits;
 use crate::cluster::{ErrorClass, causes};
 use crate::config::AgentServer;
 use crate::explain::Code;
+use crate::server::committed::crashed_after;
 use crate::server::{self, Session};
 
 /// A question about foreign keys goes through all tables of a MariaDB.
 const WITHIN: Duration = Duration::from_secs(60);
 
-/// Takes back what the server's binlog has behind `end`, where its reign of `epoch` ended in the log.
+/// Undoes what the server's binlog has after `end`, where its `epoch` ended in the log.
 ///
 /// # Errors
-/// [`Error::Ahead`]: it cannot be taken back. Others may pass; then nothing has changed, or all of it.
+/// [`Error::Ahead`]: the tail is held. Others may pass; then nothing has changed, or all of it.
 pub(super) async fn undo(
     parts: &Parts,
     server: &AgentServer,
     (epoch, end): (Epoch, &BinlogPosition),
     rest: Rest,
 ) -> Result<(), Error> {
-    let what = rest.to_string();
-    let done = take_back(parts, server, (epoch, end), rest).await;
-    let file = done.map_err(|error| match error.class() {
-        ErrorClass::Fatal => {
-            let (end, what) = (end.clone(), what.clone());
-            Error::Ahead { end, what, why: causes(&error) }
-        }
-        _ => error,
-    })?;
-    tracing::warn!(code = %Code::UNDONE, what, behind = %end, kept_in = %file.display(),
-        "undone: no quorum had it");
-    Ok(())
-}
-
-async fn take_back(
-    parts: &Parts,
-    server: &AgentServer,
-    (epoch, end): (Epoch, &BinlogPosition),
-    rest: Rest,
-) -> Result<PathBuf, Error> {
-    if let Some(obstacle) = rest.obstacle {
-        return Err(apply::Error::from(obstacle).into());
-    }
     let mut session = Session::connect(&server.connection, WITHIN).await?;
     // In the binlog, but not in the tables yet.
     let waiting = server::semi_sync(&mut session).await?.map_or(0, |now| now.waiting);
     if waiting > 0 {
         return Err(Error::StillOpen { waiting });
     }
-    let gtids: Vec<Gtid> = rest.transactions.iter().filter_map(|one| one.gtid.clone()).collect();
-    if let Some(known) = acknowledged(parts.log.reader().clone(), &gtids).await? {
-        return Err(apply::Error::from(Obstacle::Acknowledged(known)).into());
+    let mut special = Special::new();
+    for table in undone::tables(&rest) {
+        let listed = feed_catalog::listed(&mut session, &table.0, &table.1).await?;
+        special.insert(table, listed);
     }
-    let undo = Undo::of(rest.format.clone(), &rest.transactions)?;
-    undo.check(&mut session).await?;
-    let before = match gtids.is_empty() {
-        true => None,
-        false => Some(server::gtids_before(&mut session, end, &gtids).await?),
+    let mut tail = FormerTail { parts, session, epoch, end, rest: Arc::new(rest), special };
+    let doubt = tail.doubt().await?;
+    let outcome = match tail.plan().await {
+        Ok(undo) if doubt.is_none() => tail.take_back(server, &undo).await,
+        planned => planned.map(drop),
     };
-    let mut special = BTreeMap::new();
-    for table in undo.tables() {
-        let text = |name: &[u8]| String::from_utf8_lossy(name).into_owned();
-        let key = (text(&table.database), text(&table.table));
-        let listed = feed_catalog::listed(&mut session, &key.0, &key.1).await?;
-        special.insert(key, listed);
+    let obstacle = match outcome {
+        Ok(()) if doubt.is_none() => return Ok(()),
+        Ok(()) => None,
+        Err(error) if error.class() == ErrorClass::Fatal => Some(causes(&error)),
+        Err(error) => return Err(error),
+    };
+    let heard = doubt.as_ref().map(|why| format!("clients may have heard OK ({why})"));
+    let why = heard.into_iter().chain(obstacle.clone()).collect::<Vec<_>>().join("; ");
+    tail.hold(doubt, obstacle).await?;
+    Err(Error::Ahead { end: end.clone(), what: tail.rest.to_string(), why })
+}
+
+struct FormerTail<'a> {
+    parts: &'a Parts,
+    session: Session,
+    epoch: Epoch,
+    end: &'a BinlogPosition,
+    rest: Arc<Rest>,
+    special: Special,
+}
+
+impl FormerTail<'_> {
+    fn up_to(&self) -> BinlogPosition {
+        self.rest.transactions.last().map_or(self.end, |last| &last.end).clone()
     }
-    let up_to = rest.transactions.last().map_or(end, |last| &last.end).clone();
-    let file = parts.config.data_dir.join(format!("undone-of-epoch-{epoch}.sql"));
-    let kept = file.clone();
-    let keeping = tokio::task::spawn_blocking(move || undone::keep(&kept, &rest, special));
-    keeping.await.map_err(|_| Error::RoleTask)?.map_err(crate::log::Error::Log)?;
-    undo.run(&server.connection, &up_to, before.as_deref()).await?;
-    session.close().await;
-    Ok(file)
+
+    fn gtids(&self) -> Vec<Gtid> {
+        self.rest.transactions.iter().filter_map(|one| one.gtid.clone()).collect()
+    }
+
+    /// Why a client may have heard OK for it.
+    async fn doubt(&mut self) -> Result<Option<String>, Error> {
+        if self.rest.obstacle.is_some() {
+            return Ok(Some("only its beginning was read; the binlog has the rest".to_owned()));
+        }
+        let format = FormatDescription::decode(&self.rest.format).map_err(apply::Error::from)?;
+        let (mut tail, up_to) = (Vec::new(), self.up_to());
+        for one in &self.rest.transactions {
+            let found = commits(&one.events, &one.start, format.checksum);
+            tail.extend(found.map_err(apply::Error::from)?);
+        }
+        let found = Findings {
+            end: self.end,
+            tail: &tail,
+            crashed: crashed_after(&mut self.session, &up_to).await?,
+            outlived: commit_watch::outlived(&mut self.session).await?,
+            released: server::release_mark(&mut self.session).await?.is_some(),
+        };
+        Ok(Evidence::of_epoch(self.parts, self.epoch).objection(&found).map(str::to_owned))
+    }
+
+    /// The inverse row events; a fatal error if there are none.
+    async fn plan(&mut self) -> Result<Undo, Error> {
+        let known = acknowledged(self.parts.log.reader().clone(), &self.gtids()).await?;
+        let xa = prepared(&mut self.session).await?.map(Obstacle::NoRows);
+        let obstacle = self.rest.obstacle.clone().or(known.map(Obstacle::Acknowledged)).or(xa);
+        if let Some(obstacle) = obstacle {
+            return Err(apply::Error::from(obstacle).into());
+        }
+        let undo = Undo::of(self.rest.format.clone(), &self.rest.transactions)?;
+        undo.check(&mut self.session).await?;
+        Ok(undo)
+    }
+
+    async fn take_back(&mut self, server: &AgentServer, undo: &Undo) -> Result<(), Error> {
+        let (file, _) = self.save("undone").await?;
+        let (gtids, mut before) = (self.gtids(), None);
+        // Only a reset of the binlog takes GTIDs back.
+        if !gtids.is_empty() {
+            // The file in which the log ends may be purged.
+            let start = self.rest.transactions.first().map_or(self.end, |first| &first.start);
+            before = Some(server::gtids_before(&mut self.session, start, &gtids).await?);
+            let copying = binlog_backup::back_up(self.parts, server, &mut self.session, self.epoch);
+            let folder = Box::pin(copying).await?;
+            tracing::info!(folder = %folder.display(), "copied the server's binlogs");
+        }
+        undo.run(&server.connection, &self.up_to(), before.as_deref()).await?;
+        tracing::warn!(code = %Code::UNDONE, what = %self.rest, behind = %self.end,
+            kept_in = %file.display(), "undone: no quorum had it");
+        Ok(())
+    }
+
+    /// Offers it to `plimsoll rejoin`.
+    async fn hold(
+        &mut self,
+        doubt: Option<String>,
+        cannot_undo: Option<String>,
+    ) -> Result<(), Error> {
+        let (file, sql) = self.save("held").await?;
+        let (rest, special) = (self.rest.clone(), self.special.clone());
+        let steps = tokio::task::spawn_blocking(move || replay::steps(&rest, special));
+        let steps = steps.await.map_err(|_| Error::RoleTask)?;
+        let summary = Summary {
+            id: format!("{} {} {}", self.parts.log.cluster(), self.epoch, self.up_to()),
+            from: self.end.clone(),
+            up_to: self.up_to(),
+            transactions: self.rest.transactions.len(),
+            doubt,
+            cannot_undo,
+            cannot_replay: steps.as_ref().err().map(|error| format!("{error:#}")),
+            file,
+            sql: String::from_utf8_lossy(sql.get(..PAGE).unwrap_or(&sql)).into_owned(),
+            sql_truncated: sql.len() > PAGE,
+        };
+        let held = HeldTail { summary, steps: steps.unwrap_or_default() };
+        self.parts.held_tail.send_replace(Some(Arc::new(held)));
+        Ok(())
+    }
+
+    /// Returns the SQL file and its content.
+    async fn save(&mut self, state: &str) -> Result<(PathBuf, Vec<u8>), Error> {
+        let file = self.parts.config.data_dir.join(format!("{state}-of-epoch-{}.sql", self.epoch));
+        let (path, rest, special) = (file.clone(), self.rest.clone(), self.special.clone());
+        let saving = tokio::task::spawn_blocking(move || undone::keep(&path, &rest, special));
+        let saved = saving.await.map_err(|_| Error::RoleTask)?;
+        Ok((file, saved.map_err(|error| Error::Tenure(std::io::Error::other(error)))?))
+    }
 }
 
 /// The first of `gtids` that the log has.

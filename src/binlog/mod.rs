@@ -13,6 +13,7 @@
 
 mod assembly;
 mod assembly_group;
+pub(crate) mod commit;
 mod compressed;
 mod control;
 mod error;

@@ -107,7 +107,7 @@ fn check_appliers(status: &Status, leave: &[&MemberStatus], needed: usize) -> Re
     Err(Coded::new(Code::NATIVE_REFUSED, text))
 }
 
-fn address(source: &MemberStatus, given: Option<&str>) -> anyhow::Result<(String, u16)> {
+pub(super) fn address(source: &MemberStatus, given: Option<&str>) -> anyhow::Result<(String, u16)> {
     let Some(given) = given else {
         let server = source.server.as_ref().ok_or_else(|| {
             let text = "where the source's server is was not said yet: give --source HOST:PORT";

@@ -26,6 +26,7 @@ mod promote;
 mod protect;
 mod quorum;
 mod recover;
+mod rejoin;
 mod release;
 mod rewind;
 mod role;
@@ -94,6 +95,8 @@ enum Command {
     Resume(api::CoordinatorAddress),
     /// Cut the binlog of a dead source before it starts again.
     Rewind(rewind::Args),
+    /// Show, replay or drop the transactions that keep a former source out.
+    Rejoin(rejoin::Args),
     /// Change who counts.
     Member(member::Args),
     /// Say what the rule survives and what it costs, or change it.
@@ -142,6 +145,7 @@ fn carry_out(command: Command) -> anyhow::Result<ExitCode> {
         Command::Release(args) => printed(release::run(args)),
         Command::Pause(args) => printed(protect::pause(args)),
         Command::Resume(args) => printed(protect::resume(args)),
+        Command::Rejoin(args) => printed(rejoin::run(args)),
         Command::Rewind(args) => printed(rewind::run(args)),
         Command::Member(args) => printed(member::run(args)),
         Command::Quorum(args) => printed(quorum::run(args)),

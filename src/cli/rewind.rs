@@ -7,10 +7,14 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
+use bytes::Bytes;
 use serde::Deserialize;
 use wal::BinlogPosition;
 
-use crate::agent::Rewind;
+use crate::agent::RewindAnswer;
+use crate::agent::evidence::{Evidence, Findings};
+use crate::binlog::commit::commits;
+use crate::binlog::{self, FormatDescription};
 use crate::explain::{Code, Coded};
 use crate::http::{Answer, Client, Credentials};
 
@@ -24,11 +28,15 @@ const MAGIC: [u8; 4] = [0xfe, b'b', b'i', b'n'];
 const FLAGS: usize = MAGIC.len() + 17;
 /// `LOG_EVENT_BINLOG_IN_USE_F`: set until the server has closed the file.
 const IN_USE: u8 = 1;
+/// The format description lies within this many bytes.
+const HEAD: u64 = 1024;
+/// The longest tail that is read and cut (I14).
+const TAIL_MAX: u64 = 256 << 20;
 
-/// Before a server that died as the source starts again: cut from its binlog what reached no quorum, so that
-/// the server rolls it back and follows by itself. What is cut is kept beside it. Changes nothing where the
-/// server goes on as the source, was a replica, or was shut down in good order. The server must not run: put it
-/// in front of its start (`ExecStartPre=-`).
+/// Before a crashed source starts again: cut the transactions that reached no quorum from its binlog, so that
+/// the engine rolls them back. Cuts only row changes in transactional tables, and only if the agent saw them
+/// wait until the crash; otherwise it changes nothing and says why. What is cut is kept beside the binlog. The
+/// server must not run: put it in front of its start (`ExecStartPre=-`).
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// HTTP address of the agent beside the server.
@@ -57,22 +65,22 @@ struct Refusal {
 pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     let client = Client::new(&args.credentials, WITHIN)?;
     let until = Instant::now() + Duration::from_secs(args.wait);
-    let end = loop {
+    let RewindAnswer { rewind, evidence } = loop {
         match ask(&client, &args.agent) {
-            Ok(Rewind { end }) => break end,
+            Ok(answer) => break answer,
             Err(error) if Instant::now() >= until => return Err(error),
             Err(_) => std::thread::sleep(EVERY),
         }
     };
-    let said = match end {
+    let said = match rewind.end {
         None => "the binlog stays as it is".to_owned(),
-        Some(end) => cut(&args.binlog_index, &end)?,
+        Some(end) => cut(&args.binlog_index, &end, evidence.as_ref())?,
     };
     writeln!(io::stdout(), "{said}")?;
     Ok(ExitCode::SUCCESS)
 }
 
-fn ask(client: &Client, agent: &str) -> anyhow::Result<Rewind> {
+fn ask(client: &Client, agent: &str) -> anyhow::Result<RewindAnswer> {
     let Answer { status, text } = client.get(agent, "/v1/rewind").with_context(|| {
         let text = format!("ask the agent at {agent}: is it running?");
         Coded::new(Code::PEER_UNREACHABLE, text)
@@ -89,7 +97,7 @@ fn ask(client: &Client, agent: &str) -> anyhow::Result<Rewind> {
 
 /// Cuts the newest file where a crash has left more in it; says what became of it. Left alone it is always
 /// safe: then the agent finds what the server has beyond the log.
-fn cut(index: &Path, end: &BinlogPosition) -> anyhow::Result<String> {
+fn cut(index: &Path, end: &BinlogPosition, evidence: Option<&Evidence>) -> anyhow::Result<String> {
     let wrong = |text: String| Coded::new(Code::REWIND, text);
     let list = fs::read_to_string(index).with_context(|| format!("read {}", index.display()))?;
     let newest = list.lines().rfind(|line| !line.trim().is_empty());
@@ -104,8 +112,8 @@ fn cut(index: &Path, end: &BinlogPosition) -> anyhow::Result<String> {
         ));
     }
     let mut file = File::options().read(true).write(true).open(&path)?;
-    let mut start = [0; FLAGS + 1];
-    file.read_exact(&mut start)?;
+    let mut start = Vec::new();
+    (&file).take(HEAD).read_to_end(&mut start)?;
     ensure!(
         start.starts_with(&MAGIC),
         wrong(format!("{} is encrypted, or no binlog", path.display()))
@@ -116,69 +124,146 @@ fn cut(index: &Path, end: &BinlogPosition) -> anyhow::Result<String> {
         return Ok(format!("the binlog ends at {end}, as it must"));
     }
     // The engine has committed all that is in it, and would not look there again.
-    if start.last().is_some_and(|flags| flags & IN_USE == 0) {
+    if start.get(FLAGS).is_some_and(|flags| flags & IN_USE == 0) {
         return Ok(format!(
             "the server was shut down in good order: what its binlog has behind {end} is in its tables too, \
              so nothing is cut, and the agent says whether the server can follow"
         ));
     }
+    let mut tail = Vec::new();
+    file.seek(SeekFrom::Start(end.offset))?;
+    (&file).take(TAIL_MAX + 1).read_to_end(&mut tail)?;
+    let (head, tail) = (Bytes::from(start).slice(MAGIC.len()..), Bytes::from(tail));
+    if let Some(why) = objection(&head, &tail, end, evidence) {
+        return Ok(format!(
+            "the binlog stays as it is, because the engine might not roll back what follows {end}: {why}. \
+             The agent says whether the server can follow"
+        ));
+    }
     let kept = folder.join(format!("{name}.cut-at-{}", end.offset));
     let mut copy = File::create(&kept).with_context(|| format!("make {}", kept.display()))?;
-    file.seek(SeekFrom::Start(end.offset))?;
-    io::copy(&mut file, &mut copy)?;
+    copy.write_all(&tail)?;
     copy.sync_all()?;
+    File::open(Path::new(".").join(folder))?.sync_all()?;
     file.set_len(end.offset)?;
     file.sync_all()?;
-    File::open(folder)?.sync_all()?;
     let bytes = length - end.offset;
     Ok(format!("{bytes} bytes behind {end} reached no quorum: cut, and kept in {}", kept.display()))
+}
+
+/// Why `tail`, which follows `end` in a crashed file whose events begin with `head`, must not be cut.
+fn objection<'a>(
+    head: &Bytes,
+    tail: &Bytes,
+    end: &BinlogPosition,
+    evidence: Option<&'a Evidence>,
+) -> Option<&'a str> {
+    if tail.len() as u64 > TAIL_MAX {
+        return Some("it is too large to check");
+    }
+    let read = || {
+        let format = FormatDescription::decode(&binlog::events(head).next()?.ok()?.raw).ok()?;
+        binlog::events(tail).try_for_each(|event| event?.verify(format.checksum)).ok()?;
+        binlog::begins_transaction(tail).ok()?.then(|| commits(tail, end, format.checksum).ok())?
+    };
+    let Some(tail) = read() else { return Some("it is not whole, unencrypted transactions") };
+    if !tail.iter().all(|commit| commit.two_phase) {
+        return Some("it has DDL, XA, non-transactional changes or other events than plain rows");
+    }
+    match evidence {
+        // A release switches semi-sync off, which the evidence shows.
+        Some(evidence @ (Evidence::ServerEnded { .. } | Evidence::Missing(_))) => evidence
+            .objection(&Findings {
+                end,
+                tail: &tail,
+                crashed: true,
+                outlived: None,
+                released: false,
+            }),
+        _ => Some("the agent did not see these transactions wait until the crash"),
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::binlog::{Checksum, EventKind};
+    use crate::server::committed::Committed;
 
-    /// Both families begin a file so (MySQL 9.7, MariaDB 10.11, there also an encrypted one); the last byte
-    /// says that it was not closed.
-    const CRASHED: [u8; FLAGS + 1] = [
-        0xfe, b'b', b'i', b'n', 0xa3, 0xad, 0x28, 0x6b, 0x0f, 7, 0, 0, 0, 0xfc, 0, 0, 0, 0, 1, 0,
-        0, 1,
-    ];
+    const MYSQL: &[u8] = include_bytes!("../../tests/corpus/binlog/mysql-9.7.bin");
+    const MARIADB: &[u8] = include_bytes!("../../tests/corpus/binlog/mariadb-10.11.bin");
+    const NEWEST: &str = "binlog.000002";
 
-    #[test]
-    fn only_the_newest_file_is_cut_and_nothing_is_thrown_away() {
-        let folder = tempfile::tempdir().unwrap();
-        let index = folder.path().join("binlog.index");
-        fs::write(&index, "./binlog.000001\n./binlog.000002\n").unwrap();
-        let newest = folder.path().join("binlog.000002");
-        let text = [&CRASHED[..], b"committed", b"on its way"].concat();
-        fs::write(&newest, &text).unwrap();
-        let at = |file: &str, offset| BinlogPosition::new(file, offset);
-        assert!(cut(&index, &at("binlog.000001", 31)).unwrap().contains("stays as it is"));
-        assert!(cut(&index, &at("binlog.000002", 99)).is_err(), "shorter than the log");
-        assert_eq!(fs::read(&newest).unwrap(), text);
-        let said = cut(&index, &at("binlog.000002", 31)).unwrap();
-        assert!(said.starts_with("10 bytes behind binlog.000002:31"), "{said}");
-        let kept = folder.path().join("binlog.000002.cut-at-31");
-        assert_eq!(fs::read(kept).unwrap(), b"on its way");
-        assert_eq!(fs::read(&newest).unwrap(), text[..31]);
-        assert!(cut(&index, &at("binlog.000002", 31)).unwrap().contains("as it must"));
-        fs::write(&newest, b"xxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxx").unwrap();
-        assert!(cut(&index, &at("binlog.000002", 31)).is_err(), "no binlog");
+    fn at(offset: usize) -> BinlogPosition {
+        BinlogPosition::new(NEWEST, offset as u64)
     }
 
-    /// No recovery follows, so the engine would keep what the binlog has lost.
-    #[test]
-    fn what_was_closed_in_good_order_is_not_cut() {
+    fn watched(committed: usize) -> Evidence {
+        Evidence::ServerEnded { baseline: Committed::UpTo(at(committed)) }
+    }
+
+    /// The file as a crash after each transaction leaves it, and where that transaction starts.
+    fn crashes(corpus: &'static [u8]) -> Vec<(Vec<u8>, usize)> {
+        let all = commits(&Bytes::from_static(&corpus[4..]), &at(4), Checksum::Crc32).unwrap();
+        let crash = |pair: &[binlog::commit::Commit]| {
+            let mut file = corpus[..pair[1].end.offset as usize].to_vec();
+            file[FLAGS] |= IN_USE;
+            (file, pair[0].end.offset as usize)
+        };
+        all.windows(2).map(crash).collect()
+    }
+
+    /// What `cut` says, and whether it has cut. Checks that no byte is lost.
+    fn rewind(file: &[u8], end: &BinlogPosition, evidence: Option<&Evidence>) -> (String, bool) {
         let folder = tempfile::tempdir().unwrap();
-        let index = folder.path().join("binlog.index");
-        fs::write(&index, "./binlog.000001\n").unwrap();
-        let mut text = [&CRASHED[..], b"committed", b"let through"].concat();
-        text[FLAGS] = 0;
-        let newest = folder.path().join("binlog.000001");
-        fs::write(&newest, &text).unwrap();
-        let said = cut(&index, &BinlogPosition::new("binlog.000001", 31)).unwrap();
-        assert!(said.contains("in good order"), "{said}");
-        assert_eq!(fs::read(&newest).unwrap(), text);
+        let (index, newest) = (folder.path().join("binlog.index"), folder.path().join(NEWEST));
+        fs::write(&index, "./binlog.000001\n./binlog.000002\n").unwrap();
+        fs::write(&newest, file).unwrap();
+        let said = cut(&index, end, evidence).unwrap_or_else(|error| format!("error: {error}"));
+        let kept = fs::read(folder.path().join(format!("{NEWEST}.cut-at-{}", end.offset)));
+        let (left, kept) = (fs::read(newest).unwrap(), kept.unwrap_or_default());
+        assert_eq!([&left[..], &kept].concat(), file);
+        assert!(kept.is_empty() || left.len() as u64 == end.offset);
+        (said, !kept.is_empty())
+    }
+
+    #[test]
+    fn ddl_xa_and_non_transactional_changes_are_not_cut() {
+        for corpus in [MYSQL, MARIADB] {
+            let mut outcomes = Vec::new();
+            for (file, start) in crashes(corpus) {
+                let tail = Bytes::copy_from_slice(&file[start..]);
+                let last = binlog::events(&tail).last().unwrap().unwrap().header.kind;
+                let creates = String::from_utf8_lossy(&tail).contains("CREATE TABLE");
+                let (said, is_cut) = rewind(&file, &at(start), Some(&watched(start)));
+                assert!(!is_cut || last == EventKind::XID && !creates, "{start}: {said}");
+                outcomes.push(is_cut);
+            }
+            assert!(outcomes.contains(&true) && outcomes.contains(&false), "{outcomes:?}");
+        }
+    }
+
+    #[test]
+    fn rows_are_cut_only_if_they_waited_until_a_crash_in_the_newest_file() {
+        let seen = watched(4);
+        let rows = |(file, start): &(Vec<u8>, usize)| rewind(file, &at(*start), Some(&seen)).1;
+        let (file, start) = crashes(MARIADB).into_iter().find(rows).unwrap();
+        let mut closed = file.clone();
+        closed[FLAGS] = 0;
+        let fenced = Evidence::Fenced { before: Committed::UpTo(at(4)), after: None };
+        for (file, end, evidence, why) in [
+            (&file[..], at(start), None, "did not see"),
+            (&file, at(start), Some(&fenced), "did not see"),
+            (&file, at(start), Some(&watched(file.len())), "had committed"),
+            (&closed, at(start), Some(&seen), "in good order"),
+            (&file[..file.len() - 1], at(start), Some(&seen), "not whole"),
+            (&file, BinlogPosition::new("binlog.000001", 31), Some(&seen), "goes on in"),
+            (&file, at(file.len()), Some(&seen), "as it must"),
+            (&file, at(file.len() + 1), Some(&seen), "error: "),
+            (&[b'x'; 40], at(31), Some(&seen), "error: "),
+        ] {
+            let (said, is_cut) = rewind(file, &end, evidence);
+            assert!(!is_cut && said.contains(why), "{why}: {said}");
+        }
     }
 }

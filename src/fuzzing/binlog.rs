@@ -257,6 +257,10 @@ fn dump(bytes: &[u8], may_skip: bool) {
 fn whole(transaction: &wal::Transaction) {
     assert!(transaction.events.len() <= TRANSACTION_MAX);
     assert!(!transaction.events.is_empty());
+    if let Ok(found) = commit::commits(&transaction.events, &transaction.start, Checksum::Crc32) {
+        assert!(found.len() <= 1, "one transaction has one GTID event");
+        commit::could_all_wait(&found);
+    }
     for event in events(&transaction.events) {
         let event = event.expect("a transaction is whole events");
         read_event(&event, Checksum::Crc32);

@@ -13,6 +13,7 @@
 
 mod binlog_end;
 mod commit_gate;
+pub(crate) mod committed;
 mod error;
 mod family;
 mod gtid_state;

@@ -53,6 +53,12 @@ pub(super) enum Fault {
     Disk(usize),
     /// An operator wants COMMITs to survive the loss of so many members.
     Rule(usize),
+    /// The machine reboots: its server answers OK to the COMMITs that wait, as MySQL does, then the agent ends.
+    Shutdown(usize),
+    /// Waiting queries are killed at every server, which answers OK as MariaDB does.
+    KillQuery,
+    /// Somebody switches semi-sync off at this member's server.
+    SemiSyncOff(usize),
     /// All wall clocks are wrong by so many seconds.
     Clock(i64),
 }
@@ -63,7 +69,7 @@ pub(super) fn next(random: &mut Random, layout: Layout, may_lose_disk: bool) -> 
     let (one, other) = (random.below(machines), random.below(machines - 1));
     let other = if other < one { other } else { other + 1 };
     let member = random.below(members);
-    let fault = match random.below(54) {
+    let fault = match random.below(64) {
         0..=9 => Fault::Power(member),
         10..=17 => Fault::Process(one),
         18..=19 => Fault::Process(members + random.below(machines - members)),
@@ -75,6 +81,9 @@ pub(super) fn next(random: &mut Random, layout: Layout, may_lose_disk: bool) -> 
         37..=41 => Fault::Rule(random.below(3)),
         42..=46 => Fault::OneWay(one, other),
         47..=51 => Fault::Alone(member),
+        52..=55 => return (Fault::Shutdown(member), random.millis(5, 40)),
+        56..=58 => Fault::KillQuery,
+        59..=61 => Fault::SemiSyncOff(member),
         _ => Fault::Clock(random.below(7200) as i64 - 3600),
     };
     (fault, random.millis(100, 3000))

@@ -87,6 +87,10 @@ fn nothing_acknowledged_is_lost_whatever_fails() {
     let (writes, epochs, faults) =
         (sum(|one| one.acknowledged), sum(|one| one.epochs), sum(|one| one.faults));
     println!("{count} worlds: {writes} writes acknowledged, {epochs} epochs, {faults} faults");
+    let (held, unnoticed) = (sum(|one| one.held), sum(|one| one.unnoticed));
+    println!(
+        "OK without an ACK, and not in the log: {held} held, {unnoticed} right before a crash"
+    );
     assert_eq!(count - sound.len() as u64, 0, "so many were broken");
     assert!(count < SEEDS || writes.min(epochs).min(faults) as u64 > count, "too little happened");
 }
@@ -100,7 +104,7 @@ fn a_seed_runs_the_same_each_time() {
 
 #[test]
 fn planted_faults_are_found() {
-    for planted in [Planted::HastyServer, Planted::LyingDisk] {
+    for planted in [Planted::HastyServer, Planted::LyingDisk, Planted::BlindRejoin] {
         let found = (0..1000).find_map(|seed| World::new(seed, planted).run().err());
         let found = found.unwrap_or_else(|| panic!("{planted:?} was not found"));
         println!("{planted:?}: {found}");

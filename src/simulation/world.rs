@@ -43,6 +43,8 @@ pub(super) enum Planted {
     HastyServer,
     /// Disks say that they have fsynced, and have not.
     LyingDisk,
+    /// Rejoin undoes every tail, also one that clients heard OK for.
+    BlindRejoin,
 }
 
 /// What happened in a world without a violation.
@@ -51,6 +53,10 @@ pub(super) struct Seen {
     pub acknowledged: usize,
     pub epochs: usize,
     pub faults: usize,
+    /// Writes that returned without an ACK and missed the log: rejoin held them for an operator.
+    pub held: usize,
+    /// Such writes that were undone, because the server crashed before the agent's next sample.
+    pub unnoticed: usize,
     /// Of all rows, and of the ledger with every time in it: the same seed gives the same.
     checksum: u32,
 }
@@ -144,7 +150,8 @@ impl World {
         let (shelf, desk, ledger) = (Shelf::default(), Desk::default(), Ledger::default());
         let mut machines = Vec::new();
         for index in 0..layout.members {
-            let server = Server::new(&layout.machine(index), planted == Planted::HastyServer);
+            let mut server = Server::new(&layout.machine(index), planted == Planted::HastyServer);
+            server.blind_rejoin = planted == Planted::BlindRejoin;
             let server = layout.has_server(index).then_some(server);
             let disk = disk(Platter::default(), planted);
             let known = Machine { disk: Arc::new(Mutex::new(disk)), server };
@@ -193,8 +200,11 @@ impl World {
                 next = self.sim.elapsed() + self.random.millis(10, apart);
             }
         }
-        for (_, fault) in std::mem::take(&mut self.open) {
-            self.mend(fault);
+        // The end of a shutdown is another fault.
+        while !self.open.is_empty() {
+            for (_, fault) in std::mem::take(&mut self.open) {
+                self.mend(fault);
+            }
         }
         clock::jump(0);
         self.recover()?;
@@ -236,16 +246,39 @@ impl World {
         };
         check::agree(&all)?;
         let rows = all.into_iter().next().map(|(_, rows)| rows).unwrap_or_default();
-        let ledger = std::mem::take(&mut self.ledger.pages().acknowledged);
+        let mut ledger = std::mem::take(&mut self.ledger.pages().acknowledged);
+        let mut excuse = |by: fn(&Server, u64) -> bool| {
+            let excused = |number| self.servers().any(|server| by(server, number));
+            ledger.extract_if(.., |one| !rows.contains(&one.number) && excused(one.number)).count()
+        };
+        let (held, unnoticed) = (excuse(Server::has_held), excuse(Server::crashed_right_after));
         check::kept(&ledger, &rows)?;
         let epochs = self.shelf.epoch().unwrap_or(0) as usize;
         let checksum = crc32fast::hash(format!("{ledger:?} {rows:?}").as_bytes());
-        Ok(Seen { acknowledged: ledger.len(), epochs, faults: self.faults, checksum })
+        Ok(Seen {
+            acknowledged: ledger.len(),
+            epochs,
+            faults: self.faults,
+            held,
+            unnoticed,
+            checksum,
+        })
+    }
+
+    fn servers(&self) -> impl Iterator<Item = &Server> {
+        self.machines.iter().filter_map(|machine| machine.server.as_ref())
+    }
+
+    /// Does nothing on a machine without a server.
+    fn at_server(&self, machine: usize, act: impl Fn(&Server)) {
+        self.machines.get(machine).iter().flat_map(|machine| &machine.server).for_each(act);
     }
 
     fn rows(&self, which: impl Fn(&Server) -> bool) -> Vec<(String, Vec<u64>)> {
-        let servers = self.machines.iter().filter_map(|machine| machine.server.as_ref());
-        servers.filter(|one| which(one)).map(|one| (one.uuid.to_string(), one.rows())).collect()
+        self.servers()
+            .filter(|one| which(one))
+            .map(|one| (one.uuid.to_string(), one.rows()))
+            .collect()
     }
 
     fn step(&mut self) -> Result<(), String> {
@@ -278,7 +311,13 @@ impl World {
                 self.sim.crash(name(one));
                 self.lose_power(one);
             }
-            Fault::Process(one) => self.sim.crash(name(one)),
+            Fault::Process(one) => {
+                self.sim.crash(name(one));
+                self.at_server(one, Server::outlive_agent);
+            }
+            Fault::Shutdown(one) => self.at_server(one, Server::shut_down),
+            Fault::KillQuery => self.servers().for_each(Server::kill_query),
+            Fault::SemiSyncOff(one) => self.at_server(one, |server| server.set_semi_sync(false)),
             Fault::Parted(one, other) => self.sim.hold(name(one), name(other)),
             Fault::OneWay(from, to) => {
                 self.sim.hold(name(from), name(to));
@@ -337,7 +376,12 @@ impl World {
                 self.sim.bounce(name(one));
             }
             Fault::Full(one) => self.machines[one].disk().set_space(None),
-            Fault::Rule(_) => {}
+            Fault::Shutdown(one) => {
+                let down = self.random.millis(100, 3000);
+                self.begin(Fault::Process(one), down);
+            }
+            Fault::SemiSyncOff(one) => self.at_server(one, |server| server.set_semi_sync(true)),
+            Fault::Rule(_) | Fault::KillQuery => {}
             Fault::Clock(_) => clock::jump(0),
         }
     }
@@ -363,7 +407,7 @@ impl World {
         let after = disk(after, self.planted);
         machine.replace(after);
         if let Some(server) = &machine.server {
-            server.restart();
+            server.crash();
         }
     }
 }

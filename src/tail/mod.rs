@@ -11,6 +11,7 @@
 //! `backoff`, since a new connection may mean a new epoch), switch semi-sync on (`server`).
 
 mod ack;
+pub(crate) mod copy;
 mod error;
 mod options;
 mod session;

@@ -3,6 +3,8 @@
 
 use std::time::Duration;
 
+use serde_json::{Value, json};
+
 use super::failover::{follows, succeeded, verb};
 use crate::support::playground::exists;
 use crate::support::{
@@ -10,7 +12,7 @@ use crate::support::{
 };
 
 on_both_families!(
-    what_a_shutdown_let_through_is_undone,
+    what_a_shutdown_let_through_is_held_until_dropped,
     a_ddl_that_a_shutdown_let_through_is_named,
     it_takes_over_from_its_successor,
 );
@@ -21,12 +23,24 @@ const TABLE: [&str; 2] =
     ["CREATE DATABASE d", "CREATE TABLE d.t (id INT PRIMARY KEY) ENGINE=InnoDB"];
 
 /// Returns when the server takes writes, by the coordinator's word too.
-async fn is_source(play: &Playground, name: &str) -> Result<()> {
+pub async fn is_source(play: &Playground, name: &str) -> Result<()> {
     wait::until("the next source is open", SOON, async || {
         let status = http::json(&play.coordinator()?, "/v1/status").await?;
         ensure!(status["source"] == name, "{}", status["alarms"]);
         let closed = sql::number(&play.server(name)?, "SELECT @@GLOBAL.read_only").await?;
         ensure!(closed == 0, "{name} is closed");
+        Ok(())
+    })
+    .await
+}
+
+/// Returns when the server stays out with an alarm that says `why`.
+pub async fn is_held(play: &Playground, name: &str, why: &str) -> Result<()> {
+    wait::until("it stays out", SOON, async || {
+        let status = http::json(&play.server(name)?.agent.http, "/v1/status").await?;
+        ensure!(status["serving"] == false, "it follows: {status}");
+        let status = status.to_string();
+        ensure!(status.contains("PLM744") && status.contains(why), "{status}");
         Ok(())
     })
     .await
@@ -96,8 +110,9 @@ const LET_THROUGH: [&[&str]; 2] = [
     ],
 ];
 
-/// It is in the tables of the former source, and nowhere else: that follows without it, and can be the source again.
-async fn what_a_shutdown_let_through_is_undone(family: Family) -> Result<()> {
+/// It is in the tables of the former source, and nowhere else. Once an operator drops it, that server follows
+/// without it, and can be the source again.
+async fn what_a_shutdown_let_through_is_held_until_dropped(family: Family) -> Result<()> {
     let play = Playground::start_with(family, &["--promote", "auto"]).await?;
     let source = play.source()?;
     sql::run(&source, &TABLE).await?;
@@ -105,6 +120,13 @@ async fn what_a_shutdown_let_through_is_undone(family: Family) -> Result<()> {
     compare::all_equal(&play).await?;
     let names = sql::gtids(&source, family).await?;
     shut_down_under(&play, &LET_THROUGH).await?;
+    is_held(&play, "s1", "may have heard OK").await?;
+    let (agent, show) = (play.server("s1")?.agent.http, json!({ "do": "show" }));
+    let tail: Value = serde_json::from_str(&http::post(&agent, "/v1/rejoin", show).await?.1)?;
+    for (id, expected) in [(&json!("another tail"), 409), (&tail["id"], 200)] {
+        let answer = http::post(&agent, "/v1/rejoin", json!({ "do": "drop", "id": id })).await?;
+        ensure!(answer.0 == expected, "{answer:?}");
+    }
     // Wherever that finds it, it is undone once.
     for pause in [100, 300, 500] {
         tokio::time::sleep(Duration::from_millis(pause)).await;
@@ -140,14 +162,10 @@ async fn a_ddl_that_a_shutdown_let_through_is_named(family: Family) -> Result<()
     sql::run(&play.source()?, &TABLE).await?;
     compare::all_equal(&play).await?;
     shut_down_under(&play, &[&["CREATE TABLE d.unknown (id INT PRIMARY KEY)"]]).await?;
-    wait::until("it stays out", SOON, async || {
-        let status = http::json(&play.server("s1")?.agent.http, "/v1/status").await?;
-        ensure!(status["serving"] == false, "it follows: {status}");
-        let status = status.to_string();
-        ensure!(status.contains("PLM744") && status.contains("CREATE TABLE d.unknown"), "{status}");
-        Ok(())
-    })
-    .await?;
+    is_held(&play, "s1", "CREATE TABLE d.unknown").await?;
+    let dropped = verb(&play, &["rejoin", "--replica", "s1", "--drop", "--yes"]).await;
+    let refused = dropped.err().context("DDL cannot be dropped")?.to_string();
+    ensure!(refused.contains("cannot be undone") && refused.contains("PLM780"), "{refused}");
     ensure!(
         sql::number(&play.server("s1")?, "SELECT COUNT(*) FROM d.unknown").await? == 0,
         "it is there"
@@ -155,7 +173,7 @@ async fn a_ddl_that_a_shutdown_let_through_is_named(family: Family) -> Result<()
     play.end().await
 }
 
-async fn ready_names_the_source(play: &Playground) -> Result<()> {
+pub async fn ready_names_the_source(play: &Playground) -> Result<()> {
     wait::until("the ready file names the source", SOON, async || {
         let said = http::json(&play.coordinator()?, "/v1/status").await?;
         ensure!(said["source"] == play.source()?.name, "not yet");

@@ -28,6 +28,7 @@ mod playground;
 mod query;
 mod recompression;
 mod refusals;
+mod rejoin;
 mod repair;
 mod replica_binlog;
 mod resume;

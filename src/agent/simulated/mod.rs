@@ -5,6 +5,7 @@
 
 mod events;
 mod node;
+mod probe;
 mod server;
 
 pub(crate) use events::number;

@@ -24,7 +24,7 @@ use crate::config::AgentConfig;
 use crate::log::LogService;
 use crate::metrics::Exporter;
 use crate::renewal::Doors;
-use crate::report::MemberRole;
+use crate::report::{Commits, MemberRole};
 use crate::tail::StartAt;
 use crate::timestamp::{self, TimestampClient};
 use crate::wire::{Identity, PeerRole};
@@ -53,6 +53,9 @@ pub(crate) async fn run(host: Host) -> anyhow::Result<()> {
         tasks.spawn(server.clone().serve(listener));
         let listener = TcpListener::bind(("0.0.0.0", CLIENTS)).await?;
         tasks.spawn(server.clone().serve_clients(listener));
+        // An agent that starts beside a running server has missed some of its life.
+        server.outlive_agent();
+        tasks.spawn(server.clone().watch_commits());
     }
     let listener = member::bind(&config.listen, identity.clone()).await?;
     let (link, view) = member::link(&config, &identity, &disk, &tasks, &stop);
@@ -82,6 +85,9 @@ pub(crate) async fn run(host: Host) -> anyhow::Result<()> {
     );
     tasks.spawn(member::serve(listener, parts.clone(), stop.clone()));
     tasks.spawn(state::tell_coordinator(parts.clone(), stop.clone()));
+    if server.is_some() {
+        tasks.spawn(super::probe::run(parts.clone()));
+    }
     tasks.spawn(pulse::reach(parts.clone(), stop.clone()));
     tokio::select! {
         ended = keeping_time => ended?,
@@ -140,6 +146,8 @@ async fn one(
     timestamps: &TimestampClient,
     stop: &CancellationToken,
 ) -> Result<(), Error> {
+    // Semi-sync that is off goes unreported, so that failovers leave tails for rejoin to judge.
+    parts.shared.change(|state| state.commits = Some(Commits::Protected));
     let grant = parts.link.grant(parts.log.incarnation()).await?;
     let standing = source::adopt(parts, &grant).await?;
     let last = source::last_transaction(parts, standing.context.as_ref())?;
@@ -245,10 +253,10 @@ impl Applied {
 }
 
 /// Applies what is visible. A former source follows once a later epoch has said what of its own counts; one
-/// that still takes writes is killed first.
+/// that still takes writes is fenced first.
 async fn follow(parts: Parts, server: Server, stop: CancellationToken) -> Result<(), Error> {
     if server.is_open() {
-        server.restart();
+        server.fence();
     }
     let (mut visible, mut applied) = (parts.log.visible(), Applied::default());
     loop {

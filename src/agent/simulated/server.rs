@@ -1,5 +1,7 @@
 //! A server: its binlog, its rows, COMMITs that wait for an ACK, and the dump that an agent asks for.
 
+mod bypass;
+
 use std::collections::VecDeque;
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -38,6 +40,8 @@ pub(crate) struct Server {
     pub uuid: Arc<str>,
     /// A planted fault: COMMITs wait for nobody.
     pub hasty: bool,
+    /// A planted fault: rejoin undoes every tail.
+    pub blind_rejoin: bool,
 }
 
 #[derive(Debug)]
@@ -51,6 +55,7 @@ struct State {
     read_only: bool,
     /// The epoch in which it was opened last, unless it has followed since.
     reign: Option<u32>,
+    bypass: bypass::Bypass,
 }
 
 #[derive(Debug)]
@@ -71,6 +76,7 @@ impl Server {
             rows: Vec::new(),
             read_only: true,
             reign: None,
+            bypass: bypass::Bypass::default(),
         };
         let first = BinlogPosition::FIRST_OFFSET + events::format_description().len() as u64;
         Server {
@@ -78,6 +84,7 @@ impl Server {
             end: watch::Sender::new(first),
             uuid: format!("uuid of {name}").into(),
             hasty,
+            blind_rejoin: false,
         }
     }
 
@@ -116,6 +123,8 @@ impl Server {
             state.waiting.push_back((end, done));
             if self.hasty {
                 state.release(end);
+            } else if state.bypass.semi_sync_off {
+                state.release_without_ack();
             }
             self.end.send_replace(end);
             released
@@ -125,7 +134,7 @@ impl Server {
 
     /// Its process died, and another one has recovered: what is in the binlog is committed, whoever has
     /// acknowledged it.
-    pub fn restart(&self) {
+    fn restart(&self) {
         let mut state = self.state();
         state.waiting.clear();
         state.release(u64::MAX);
@@ -139,6 +148,7 @@ impl Server {
     pub fn open(&self, epoch: u32) {
         let mut state = self.state();
         (state.read_only, state.reign) = (false, Some(epoch));
+        state.opened();
     }
 
     /// The epoch in which it was opened last, unless it has followed since.
@@ -149,6 +159,9 @@ impl Server {
     /// As a replica: it has `all`, in this order. What else a former source had is undone.
     pub fn apply(&self, all: &[u64]) {
         let mut state = self.state();
+        if state.reign.is_some() && !self.blind_rejoin {
+            state.judge_tail(all);
+        }
         state.rows = all.to_vec();
         state.reign = None;
     }
@@ -160,6 +173,10 @@ impl Server {
             let server = self.clone();
             tokio::spawn(async move {
                 while let Ok(number) = stream.read_u64().await {
+                    if number == super::probe::QUESTION {
+                        let unguarded = server.is_open() && server.state().bypass.semi_sync_off;
+                        return drop(stream.write_u64(unguarded.into()).await);
+                    }
                     // The connection ends where its COMMIT did not return.
                     if server.commit(number).await.is_err()
                         || stream.write_u64(number).await.is_err()

@@ -1,0 +1,225 @@
+//! Disconnects the clients of a deposed source and makes it read-only, without telling any of them OK.
+//!
+//! A COMMIT that waits for an ACK is in the binlog and cannot be rolled back. It can only be released, and
+//! one release frees its whole commit group. So every socket is closed before anything is released:
+//!
+//! 1. Request the global read lock. While the request waits, no new write statement starts.
+//! 2. `KILL CONNECTION` all clients but the one that waits for the ACK. The others are queued behind it.
+//! 3. Note what the engine has committed: clients can have heard OK for that and nothing else.
+//! 4. Kill the waiting one. MariaDB releases the queue now, MySQL when semi-sync is switched off.
+//! 5. The lock is granted; set `read_only`.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+use tokio_util::task::AbortOnDropHandle;
+
+use super::evidence::Evidence;
+use super::replica::CONNECT;
+use super::{Error, Parts};
+use crate::cluster::causes;
+use crate::config::{AgentServer, ServerConfig};
+use crate::explain::Code;
+use crate::server::committed::Committed;
+use crate::server::{self, Family, Session, text};
+
+const POLL: Duration = Duration::from_millis(10);
+/// Running statements get this long to reach their COMMIT, if none waits yet.
+const SETTLE: Duration = Duration::from_secs(1);
+/// Killed sessions get this long to end.
+const DRAIN: Duration = Duration::from_secs(5);
+/// One packet, so that the server becomes read-only even if the agent dies meanwhile.
+const LOCK: &str = "SET SESSION lock_wait_timeout=86400; FLUSH LOCAL TABLES WITH READ LOCK; SET GLOBAL read_only=1";
+const UNKNOWN_THREAD: u16 = 1094;
+const KILL_DENIED: u16 = 1095;
+
+/// Fences the server, then runs `hook` (`on_fenced`) and takes it. Leaves a released server alone.
+///
+/// # Errors
+/// Why the server is not fenced, for the alarm.
+pub(super) async fn fence(
+    parts: &Parts,
+    server: &AgentServer,
+    hook: &mut Option<String>,
+) -> Result<(), String> {
+    let released = async {
+        let mut session = Session::connect(&server.connection, CONNECT).await?;
+        server::release_mark(&mut session).await
+    };
+    match released.await {
+        Ok(Some(_)) => return Err("`plimsoll release` was run there".to_owned()),
+        // A server whose disk hangs cannot read the mark, and commits nothing either.
+        Ok(None) | Err(server::Error::Deadline { .. }) => {}
+        Err(error) => return Err(causes(&error)),
+    }
+    // Lives until the hook has run: its lock request keeps writers out of a server that hangs.
+    let mut fence = Fence::request_lock(&server.connection).await;
+    let done = match &mut fence {
+        Ok(fence) => fence.close(parts).await.map_err(|error| causes(&error)),
+        Err(error) => Err(causes(&*error)),
+    };
+    if let Some(command) = hook.take() {
+        let environment = vec![("PLIMSOLL_MEMBER", parts.config.name.to_string())];
+        crate::hook::run("on_fenced", command, environment).await;
+    }
+    if done.is_err()
+        && let Ok(fence) = fence
+    {
+        fence.abandon(parts).await;
+    }
+    done
+}
+
+struct Fence {
+    control: Session,
+    /// Returns the session when it holds the lock.
+    lock: AbortOnDropHandle<Result<Session, server::Error>>,
+    lock_id: u32,
+    killed: BTreeSet<u64>,
+}
+
+/// A row of the process list.
+struct Client {
+    id: u64,
+    waits_for_ack: bool,
+    /// It has no transaction, so it cannot commit one before the lock is released.
+    harmless: bool,
+}
+
+impl Fence {
+    async fn request_lock(server: &ServerConfig) -> Result<Fence, server::Error> {
+        let control = Session::connect(server, CONNECT).await?;
+        let mut session = Session::connect(server, CONNECT).await?;
+        let lock_id = session.id();
+        let lock = AbortOnDropHandle::new(tokio::spawn(async move {
+            session.execute_unbounded(LOCK).await.map(|_| session)
+        }));
+        Ok(Fence { control, lock, lock_id, killed: BTreeSet::new() })
+    }
+
+    async fn close(&mut self, parts: &Parts) -> Result<(), Error> {
+        let locked = self.settle().await?;
+        let waiting = self.kill_all_but_waiting().await?;
+        let now = Committed::read(&mut self.control).await?;
+        let before = match Evidence::load(&parts.config.data_dir) {
+            // Nothing was committed since an earlier fence.
+            Evidence::Fenced { before, after: Some(after) } if after == now => before,
+            _ => now,
+        };
+        for client in &waiting {
+            self.kill(client).await?;
+        }
+        record(parts, Evidence::Fenced { before: before.clone(), after: None }).await;
+        let mut locked = match locked {
+            Some(session) => session,
+            None => self.drain().await?,
+        };
+        let after = Some(Committed::read(&mut self.control).await?);
+        record(parts, Evidence::Fenced { before, after }).await;
+        // Clients that came meanwhile wait for the lock, and have passed the check of `read_only`.
+        self.kill_all_but_waiting().await?;
+        server::let_write(&mut locked).await?;
+        tracing::warn!(code = %Code::FORMER_OPEN, connections = self.killed.len(),
+            "closed the client connections of the deposed source and made it read-only");
+        Ok(())
+    }
+
+    /// Waits until the lock is granted, or its request is queued at the server.
+    async fn settle(&mut self) -> Result<Option<Session>, Error> {
+        let queued = format!(
+            "SELECT 1 FROM information_schema.PROCESSLIST WHERE ID={} AND STATE LIKE 'Waiting for%'",
+            self.lock_id
+        );
+        let began = Instant::now();
+        while !self.lock.is_finished() && began.elapsed() < DRAIN {
+            if self.control.value(&queued).await?.is_some()
+                && (began.elapsed() > SETTLE
+                    || self.clients().await?.iter().any(|client| client.waits_for_ack))
+            {
+                return Ok(None);
+            }
+            sleep(POLL).await;
+        }
+        self.locked().await.map(Some)
+    }
+
+    async fn locked(&mut self) -> Result<Session, Error> {
+        let late = server::Error::Deadline { what: "the global read lock".into(), waited: DRAIN };
+        let locked = tokio::time::timeout(DRAIN, &mut self.lock).await.map_err(|_| late)?;
+        Ok(locked.map_err(|_| Error::RoleTask)??)
+    }
+
+    /// Lets the COMMITs of the disconnected clients finish.
+    async fn drain(&mut self) -> Result<Session, Error> {
+        let semi_sync = server::semi_sync(&mut self.control).await?;
+        let mysql = self.control.family() == Family::Mysql;
+        let Some(semi_sync) = semi_sync.filter(|now| now.enabled && mysql) else {
+            return self.locked().await;
+        };
+        self.control.execute(format!("SET GLOBAL {}=0", semi_sync.switch)).await?;
+        let locked = self.locked().await;
+        // `read_only` does not stop privileged accounts.
+        self.control.execute(format!("SET GLOBAL {}=1", semi_sync.switch)).await?;
+        locked
+    }
+
+    /// Withdraws the lock request, and with it the evidence if the server still runs.
+    async fn abandon(mut self, parts: &Parts) {
+        if self.control.ping().await.is_ok() {
+            record(parts, Evidence::Missing("it could not be fenced".into())).await;
+            // The session may have ended already.
+            let _ = self.control.execute(format!("KILL CONNECTION {}", self.lock_id)).await;
+        }
+    }
+
+    /// Returns the clients that wait for an ACK.
+    async fn kill_all_but_waiting(&mut self) -> Result<Vec<Client>, server::Error> {
+        let (waiting, others): (Vec<_>, Vec<_>) =
+            self.clients().await?.into_iter().partition(|client| client.waits_for_ack);
+        for client in &others {
+            self.kill(client).await?;
+        }
+        Ok(waiting)
+    }
+
+    /// INNODB_TRX fails without the PROCESS privilege, where the process list would just be incomplete.
+    async fn clients(&mut self) -> Result<Vec<Client>, server::Error> {
+        let sql = format!(
+            "SELECT ID, STATE LIKE '%semi-sync ACK%', COMMAND='Sleep' AND trx_id IS NULL \
+             FROM information_schema.PROCESSLIST \
+             LEFT JOIN information_schema.INNODB_TRX ON trx_mysql_thread_id=ID \
+             WHERE ID NOT IN (CONNECTION_ID(), {}) AND COMMAND NOT LIKE 'Binlog Dump%' \
+             AND COMMAND<>'Daemon' AND USER NOT IN ('system user', 'unauthenticated user')",
+            self.lock_id
+        );
+        let client = |row: &server::Row| {
+            let unread = |_| server::Error::Answer { what: "PROCESSLIST", found: text(row, 0) };
+            let id = text(row, 0).parse().map_err(unread)?;
+            Ok(Client { id, waits_for_ack: text(row, 1) == "1", harmless: text(row, 2) == "1" })
+        };
+        self.control.rows(sql).await?.iter().map(client).collect()
+    }
+
+    async fn kill(&mut self, client: &Client) -> Result<(), server::Error> {
+        match self.control.execute(format!("KILL CONNECTION {}", client.id)).await {
+            Ok(_) => drop(self.killed.insert(client.id)),
+            Err(error) if error.number() == Some(UNKNOWN_THREAD) => {}
+            Err(error) if error.number() == Some(KILL_DENIED) && client.harmless => {}
+            Err(server::Error::Server { code: KILL_DENIED, message, .. }) => {
+                let privileges = "CONNECTION ADMIN (MySQL: CONNECTION_ADMIN and SYSTEM_USER)";
+                let what = "close a client's connection";
+                return Err(server::Error::Privilege { what, privileges, message });
+            }
+            Err(error) => return Err(error),
+        }
+        Ok(())
+    }
+}
+
+/// A full disk must not keep clients hanging. Without evidence the tail waits for an operator.
+async fn record(parts: &Parts, evidence: Evidence) {
+    if let Err(error) = evidence.store(parts).await {
+        tracing::info!(error = causes(&error), "the fence could not be recorded");
+    }
+}

@@ -1,0 +1,125 @@
+//! `plimsoll rejoin`: shows the transactions that keep a former source out, and replays or drops them.
+
+mod replay;
+
+use std::io::{Write, stdout};
+use std::process::ExitCode;
+use std::time::{Duration, Instant};
+
+use super::agents::Agents;
+use super::api::CoordinatorAddress;
+use super::confirm::confirmed;
+use crate::agent::held_tail::{Request, Summary};
+use crate::agent::replay::Step;
+use crate::coordinator::MemberStatus;
+use crate::explain::{Code, Coded};
+
+const PATH: &str = "/v1/rejoin";
+/// For a request, and for the agent to undo the transactions.
+const WITHIN: Duration = Duration::from_secs(60);
+const POLL: Duration = Duration::from_millis(100);
+
+/// Show the transactions that a former source has and the cluster lacks (PLM744). Changes nothing without
+/// --replay or --drop. Both keep the transactions and the server's binlogs in the agent's data_dir.
+#[derive(Debug, clap::Args)]
+pub struct Args {
+    #[command(flatten)]
+    coordinator: CoordinatorAddress,
+    /// The former source.
+    #[arg(long, value_name = "NAME")]
+    replica: String,
+    /// Repeat them at the current source, all or none, then let the former source rejoin.
+    #[arg(long, conflicts_with = "drop", requires_all = ["user", "password_file"])]
+    replay: bool,
+    /// Undo them at the former source and let it rejoin. The cluster will not have them.
+    #[arg(long)]
+    drop: bool,
+    /// Do not ask for confirmation.
+    #[arg(long)]
+    yes: bool,
+    #[command(flatten)]
+    login: replay::Login,
+}
+
+/// Runs the subcommand.
+///
+/// # Errors
+/// The agent or the source does not answer; the transactions cannot be replayed or undone.
+pub fn run(args: Args) -> anyhow::Result<ExitCode> {
+    let agents = Agents::of(args.coordinator, WITHIN)?;
+    let (member, name) = (agents.with_server(&args.replica)?, &args.replica);
+    let Some(tail) = agents.post::<Option<Summary>>(member, PATH, &Request::Show)? else {
+        writeln!(stdout(), "{name} has no transactions that wait for a decision")?;
+        return Ok(ExitCode::SUCCESS);
+    };
+    show(name, &tail)?;
+    let source = &agents.status.source;
+    let question = match (args.replay, args.drop) {
+        (true, _) => format!("Repeat these transactions at {source}?"),
+        (_, true) => "Drop these transactions? The cluster will not have them.".to_owned(),
+        _ => return Ok(ExitCode::SUCCESS),
+    };
+    if let Some(why) = tail.cannot_replay.as_ref().filter(|_| args.replay) {
+        return Err(refused(format!("cannot replay: {why}. Repeat the transactions by hand")));
+    }
+    if !args.yes && !confirmed(&question)? {
+        return Err(refused("not confirmed, so nothing was changed; --yes confirms".to_owned()));
+    }
+    if args.replay {
+        let steps = steps(&agents, member, &tail)?;
+        match replay::run(&args.login, agents.with_server(source)?, &tail.id, &steps)? {
+            true => writeln!(stdout(), "replayed {} row changes at {source}", steps.len())?,
+            false => writeln!(stdout(), "an earlier run has replayed them already")?,
+        }
+    }
+    agents.post::<()>(member, PATH, &Request::Drop { id: tail.id })?;
+    let until = Instant::now() + WITHIN;
+    while agents.post::<Option<Summary>>(member, PATH, &Request::Show)?.is_some() {
+        if Instant::now() > until {
+            return Err(refused(format!(
+                "the decision is stored, but {name} has not rejoined yet: see `plimsoll status`"
+            )));
+        }
+        std::thread::sleep(POLL);
+    }
+    writeln!(stdout(), "{name} has rejoined")?;
+    Ok(ExitCode::SUCCESS)
+}
+
+fn refused(text: String) -> anyhow::Error {
+    Coded::new(Code::REJOIN_REFUSED, text).into()
+}
+
+fn show(name: &str, tail: &Summary) -> std::io::Result<()> {
+    let Summary { sql, transactions, from, up_to, file, .. } = tail;
+    let mut out = stdout();
+    writeln!(out, "{sql}")?;
+    if tail.sql_truncated {
+        writeln!(out, "-- cut short here; the file named below has the rest\n")?;
+    }
+    writeln!(out, "Transactions that only {name} has: {transactions}, from {from} to {up_to}.")?;
+    writeln!(out, "Its agent has saved them in {file:?}.")?;
+    if let Some(why) = &tail.doubt {
+        writeln!(out, "Clients may have heard OK for them: {why}.")?;
+    }
+    match &tail.cannot_replay {
+        Some(why) => writeln!(out, "--replay is not possible: {why}.")?,
+        None => writeln!(out, "--replay repeats them at the source.")?,
+    }
+    match &tail.cannot_undo {
+        Some(why) => writeln!(out, "{name} must be rebuilt (PLM744): {why}."),
+        None => writeln!(out, "--drop discards them."),
+    }
+}
+
+fn steps(agents: &Agents, member: &MemberStatus, tail: &Summary) -> anyhow::Result<Vec<Step>> {
+    let mut steps = Vec::new();
+    loop {
+        let request = Request::Steps { id: tail.id.clone(), skip: steps.len() };
+        let page: Vec<Step> = agents.post(member, PATH, &request)?;
+        if page.is_empty() {
+            return Ok(steps);
+        }
+        steps.extend(page);
+    }
+}
