@@ -22,6 +22,10 @@ pub(super) struct Start {
     /// Server family.
     #[arg(long, value_enum, required = true)]
     server: Option<ServerFamily>,
+    /// Server version: 10.11 or 11.8 for MariaDB; 8.0, 8.4 or 9 for MySQL. `cargo xtask servers` installs them.
+    /// Default: the machine's MariaDB, or the distribution's MySQL.
+    #[arg(long, value_name = "VERSION")]
+    pub server_version: Option<String>,
     /// Servers beside the source.
     #[arg(long, default_value_t = 2, value_name = "N")]
     pub replicas: usize,

@@ -80,7 +80,7 @@ struct Cluster {
 
 impl Cluster {
     fn plan(start: &Start, folder: &Folder) -> Result<Cluster> {
-        let installation = Installation::find(start.server())?;
+        let installation = Installation::find(start.server(), start.server_version.as_deref())?;
         let mut reserved = Reserved::default();
         let layout = Layout::plan(start, folder.path(), &mut reserved)?;
         let program = std::env::current_exe().context("find our own program")?;

@@ -33,6 +33,8 @@ pub struct Installation {
     pub version: String,
     /// Where servers and templates are kept.
     pub cache: PathBuf,
+    /// The folder that holds its `bin`; `None` for the default installation.
+    prefix: Option<PathBuf>,
     /// Program and first arguments that start the server.
     start: Vec<PathBuf>,
     /// Option-file lines without which this installation does not run.
@@ -40,22 +42,60 @@ pub struct Installation {
 }
 
 impl Installation {
-    /// Finds the family's programs.
+    /// Finds the flavor's default installation, or the one that matches `version` (`8.4`, `9`, `11.8.3`).
     ///
     /// # Errors
-    /// They are not there: says how to get them.
-    pub fn find(family: ServerFamily) -> Result<Installation> {
+    /// It is not installed: names the versions that are, and how to get more.
+    pub fn find(family: ServerFamily, version: Option<&str>) -> Result<Installation> {
         let cache = cache_dir()?;
-        let (start, mut needs) = match family {
-            ServerFamily::Mariadb => (vec![find_program("mariadbd")?], Vec::new()),
-            ServerFamily::Mysql => private_root(&cache.join("mysql"))?,
+        let Some(wanted) = version else { return Installation::at(family, &cache, None) };
+        let prefixes = prefixes(family, &cache);
+        let candidates = std::iter::once(None).chain(prefixes.into_iter().map(Some));
+        let mut others = Vec::new();
+        for prefix in candidates {
+            match Installation::at(family, &cache, prefix) {
+                Ok(found) if is_version(&found.version, wanted) => return Ok(found),
+                Ok(found) => others.push(found.version),
+                Err(error) => others.push(format!("an unusable one ({error:#})")),
+            }
+        }
+        let name = family.name();
+        bail!(
+            "--server-version {wanted:?}: no such {name} is installed; found {}. `cargo xtask servers` \
+             installs the supported versions; unpack any other into {}/{name}-VERSION",
+            others.join(", "),
+            cache.display()
+        )
+    }
+
+    fn at(family: ServerFamily, cache: &Path, prefix: Option<PathBuf>) -> Result<Installation> {
+        let (start, mut needs) = match (family, &prefix) {
+            (ServerFamily::Mariadb, None) => (vec![find_program("mariadbd")?], Vec::new()),
+            (ServerFamily::Mysql, None) => private_root(&cache.join("mysql"))?,
+            (ServerFamily::Mariadb, Some(prefix)) => (vec![server_in(family, prefix)], Vec::new()),
+            (ServerFamily::Mysql, Some(prefix)) => {
+                let needs = ["secure-file-priv=", "loose-mysqlx=OFF"].map(str::to_owned);
+                (vec![server_in(family, prefix)], needs.into())
+            }
         };
         if runs_as_root() {
             needs.push("user=root".to_owned());
         }
-        let mut found = Installation { family, version: String::new(), cache, start, needs };
+        let (version, cache) = (String::new(), cache.to_owned());
+        let mut found = Installation { family, version, cache, prefix, start, needs };
         found.version = found.ask_version()?;
         Ok(found)
+    }
+
+    /// Another program of this installation.
+    ///
+    /// # Errors
+    /// The installation lacks it.
+    pub fn program(&self, name: &str) -> Result<PathBuf> {
+        let Some(prefix) = &self.prefix else { return find_program(name) };
+        let places = ["bin", "scripts"].map(|folder| prefix.join(folder).join(name));
+        let found = places.into_iter().find(|file| file.is_file());
+        found.with_context(|| format!("{} has no bin/{name}", prefix.display()))
     }
 
     /// The server program, not yet with any option.
@@ -77,6 +117,30 @@ impl Installation {
             format!("{program} tells no version ({}): {}", said.status, error.trim())
         })
     }
+}
+
+fn server_in(family: ServerFamily, prefix: &Path) -> PathBuf {
+    prefix.join(match family {
+        ServerFamily::Mariadb => "bin/mariadbd",
+        ServerFamily::Mysql => "bin/mysqld",
+    })
+}
+
+/// The cache's `FLAVOR-VERSION` folders that hold a server, the highest name first.
+fn prefixes(family: ServerFamily, cache: &Path) -> Vec<PathBuf> {
+    let start = format!("{}-", family.name());
+    let entries = std::fs::read_dir(cache).into_iter().flatten().flatten();
+    let named = entries.filter(|entry| entry.file_name().to_string_lossy().starts_with(&start));
+    let mut found: Vec<PathBuf> = named.map(|entry| entry.path()).collect();
+    found.retain(|prefix| server_in(family, prefix).is_file());
+    found.sort_by(|one, other| other.cmp(one));
+    found
+}
+
+/// Whether `version` starts with the whole numbers of `wanted`. `9.x` means `9`.
+fn is_version(version: &str, wanted: &str) -> bool {
+    let rest = version.strip_prefix(wanted.strip_suffix(".x").unwrap_or(wanted));
+    rest.is_some_and(|rest| rest.is_empty() || rest.starts_with(['.', '-']))
 }
 
 /// A program of the machine, also where only root's PATH would look.
@@ -137,4 +201,19 @@ fn private_root(root: &Path) -> Result<(Vec<PathBuf>, Vec<String>)> {
 fn runs_as_root() -> bool {
     // SAFETY: geteuid takes nothing, touches no memory and cannot fail.
     unsafe { libc::geteuid() == 0 }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::is_version;
+
+    #[test]
+    fn a_version_matches_by_whole_numbers() {
+        for wanted in ["10", "10.x", "10.11", "10.11.19"] {
+            assert!(is_version("10.11.19-MariaDB", wanted), "{wanted}");
+        }
+        for wanted in ["", "1", "10.", "10.1", "10.11.1", "11", ".x"] {
+            assert!(!is_version("10.11.19-MariaDB", wanted), "{wanted}");
+        }
+    }
 }

@@ -6,7 +6,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result, bail};
 
-use super::installation::{Installation, ServerFamily, find_program};
+use super::installation::{Installation, ServerFamily};
 use super::settings;
 
 /// Grows whenever the way a template is made changes.
@@ -52,7 +52,7 @@ fn initialise(installation: &Installation, options: &Path, data: &Path) -> Resul
     let data = format!("--datadir={}", data.display());
     match installation.family {
         ServerFamily::Mariadb => {
-            let mut command = Command::new(find_program("mariadb-install-db")?);
+            let mut command = Command::new(installation.program("mariadb-install-db")?);
             command.args([&options, &data]);
             // Nobody logs in as root: the accounts of the playground are made at the first start.
             command.args(["--auth-root-authentication-method=socket", "--skip-test-db"]);

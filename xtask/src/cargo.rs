@@ -16,8 +16,17 @@ pub fn workspace() -> PathBuf {
 /// # Errors
 /// It cannot be started, or ends with anything but 0.
 pub fn run(arguments: &[&str]) -> Result<()> {
-    println!("$ cargo {}", arguments.join(" "));
-    let status = command().args(arguments).status().context("cannot start cargo")?;
+    run_with(&[], arguments)
+}
+
+/// As [`run`], with these environment variables.
+///
+/// # Errors
+/// As [`run`].
+pub fn run_with(variables: &[(&str, &str)], arguments: &[&str]) -> Result<()> {
+    let shown: String = variables.iter().map(|(name, value)| format!("{name}={value} ")).collect();
+    println!("$ {shown}cargo {}", arguments.join(" "));
+    let status = command().envs(variables.iter().copied()).args(arguments).status().context("cannot start cargo")?;
     if !status.success() {
         bail!("cargo {} ended with {status}", arguments.join(" "));
     }

@@ -27,7 +27,7 @@ struct Arguments {
 
 #[derive(Subcommand)]
 enum Verb {
-    /// Install what is missing: both server families, without containers, and what the build needs.
+    /// Install what is missing: every supported server version, without containers, and what the build needs.
     Servers,
     /// Format, lints, and every test; the last lines are cargo test's own.
     Test(test::Args),
@@ -49,7 +49,7 @@ enum Verb {
 
 fn main() -> ExitCode {
     let done: Result<()> = match Arguments::parse().verb {
-        Verb::Servers => servers::install(servers::Mysql::Wanted),
+        Verb::Servers => servers::install(servers::Mysql::Wanted).and_then(|()| servers::versions::install().map(drop)),
         Verb::Test(args) => test::run(&args),
         Verb::Timestamps(args) => timestamps::run(&args),
         Verb::Chaos(args) => chaos::run(&args),

@@ -50,7 +50,7 @@ pub fn install(cache: &Path) -> Result<()> {
 }
 
 /// Has `make` fill a folder, if it does not hold what is `wanted`.
-fn once(
+pub(super) fn once(
     cache: &Path,
     name: &str,
     wanted: &str,
@@ -62,7 +62,7 @@ fn once(
         println!("{name}: in place ({})", place.display());
         return Ok(());
     }
-    println!("{name}: fetching libraries into {}", place.display());
+    println!("{name}: installing into {}", place.display());
     make(&place, &cache.join(format!("{name}.log")))?;
     std::fs::write(&mark, wanted).with_context(|| format!("write {}", mark.display()))
 }

@@ -6,8 +6,10 @@
 
 mod apt;
 mod libraries;
+mod mariadb;
 mod mysql;
 mod router;
+pub mod versions;
 
 use std::path::PathBuf;
 use std::process::Command;

@@ -99,7 +99,7 @@ pub fn from_own_packages(cache: &Path) -> Result<()> {
     finish(cache, &building)
 }
 
-fn place(cache: &Path) -> PathBuf {
+pub(super) fn place(cache: &Path) -> PathBuf {
     cache.join("mysql")
 }
 
@@ -141,7 +141,7 @@ fn finish(cache: &Path, building: &Path) -> Result<()> {
     Ok(())
 }
 
-fn version(root: &Path) -> Result<String> {
+pub(super) fn version(root: &Path) -> Result<String> {
     let (loader, libraries) = loader(root)?;
     let server = root.join(SERVER);
     let arguments = ["--library-path", &libraries, path(&server)?, "--no-defaults", "--version"];

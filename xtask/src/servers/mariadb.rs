@@ -1,0 +1,90 @@
+//! MariaDB of another Debian suite, unpacked without root and without running any package script.
+//!
+//! `root/` holds the packages with all their libraries. `bin/` holds scripts that run the programs through
+//! that root's dynamic loader, so the folder works like an unpacked binary distribution.
+
+use std::fs;
+use std::os::unix::fs::{PermissionsExt, symlink};
+use std::path::Path;
+use std::process::Command;
+
+use anyhow::{Context, Result};
+
+use crate::shell::run_quietly;
+
+const PACKAGES: [&str; 2] = ["mariadb-server-core", "mariadb-client-core"];
+const KEYRING: &str = "/usr/share/keyrings/debian-archive-keyring.gpg";
+
+/// Starts each script. Debian 12 keeps the loader in `lib`, later suites in `usr/lib`.
+const PREAMBLE: &str = r#"#!/bin/sh
+base=$(dirname "$(dirname "$(readlink -f "$0")")")
+root=$base/root
+lib=lib/$(uname -m)-linux-gnu
+for loader in "$root/$lib"/ld-linux* "$root/usr/$lib"/ld-linux*; do [ -e "$loader" ] && break; done
+for share in "$base/share/mariadb" "$base/share/mysql"; do [ -d "$share/english" ] && break; done
+run() { exec "$loader" --library-path "$root/usr/$lib:$root/$lib" "$@"; }
+"#;
+
+/// Name and last line of each script. `--defaults-file` must stay the first argument.
+const SCRIPTS: [(&str, &str); 3] = [
+    (
+        "mariadbd",
+        r#"run "$root/usr/sbin/mariadbd" "$@" --lc-messages-dir="$share" --character-sets-dir="$share/charsets" --plugin-dir="$root/usr/lib/mysql/plugin""#,
+    ),
+    ("my_print_defaults", r#"run "$root/usr/bin/my_print_defaults" "$@""#),
+    (
+        "mariadb-install-db",
+        r#"exec "$root/usr/bin/mariadb-install-db" "$@" --basedir="$base" --force"#,
+    ),
+];
+
+/// Fills `place` from `suite` at `mirror`.
+pub fn unpack(mirror: &str, suite: &str, place: &Path, log: &Path) -> Result<()> {
+    let place = std::path::absolute(place)?;
+    let (apt, root, bin) = (place.join("apt"), place.join("root"), place.join("bin"));
+    if apt.exists() || root.exists() {
+        fs::remove_dir_all(&place).context("remove an unfinished installation")?;
+    }
+    download(mirror, suite, &apt, log)
+        .with_context(|| format!("cannot fetch MariaDB from Debian {suite}"))?;
+    for entry in fs::read_dir(apt.join("archives"))? {
+        let package = entry?.path();
+        if package.extension().is_some_and(|ending| ending == "deb") {
+            run_quietly(Command::new("dpkg-deb").arg("-x").arg(&package).arg(&root), log)?;
+        }
+    }
+    fs::remove_dir_all(&apt)?;
+    symlink("root/usr/share", place.join("share"))?;
+    fs::create_dir(&bin)?;
+    for (name, line) in SCRIPTS {
+        fs::write(bin.join(name), format!("{PREAMBLE}{line}\n"))?;
+        fs::set_permissions(bin.join(name), fs::Permissions::from_mode(0o755))?;
+    }
+    run_quietly(Command::new(bin.join("mariadbd")).args(["--no-defaults", "--version"]), log)
+}
+
+/// Runs apt with package lists of its own in `state`, as on a machine where nothing is installed.
+fn download(mirror: &str, suite: &str, state: &Path, log: &Path) -> Result<()> {
+    for folder in ["lists/partial", "archives/partial", "empty"] {
+        fs::create_dir_all(state.join(folder))?;
+    }
+    fs::write(state.join("status"), "")?;
+    let source = format!("deb [signed-by={KEYRING}] {mirror} {suite} main\n");
+    fs::write(state.join("sources.list"), source)?;
+    let apt = |arguments: &[&str]| {
+        let mut command = Command::new("apt-get");
+        for (option, path) in [
+            ("Etc::SourceList", "sources.list"),
+            ("Etc::SourceParts", "empty"),
+            ("Etc::PreferencesParts", "empty"),
+            ("State", ""),
+            ("State::status", "status"),
+            ("Cache", ""),
+        ] {
+            command.arg("-o").arg(format!("Dir::{option}={}", state.join(path).display()));
+        }
+        run_quietly(command.args(["-o", "Acquire::Languages=none"]).args(arguments), log)
+    };
+    apt(&["update"])?;
+    apt(&[&["install", "-y", "--download-only", "--no-install-recommends"], &PACKAGES[..]].concat())
+}
