@@ -295,7 +295,7 @@ impl Archive {
             Ok(_) => true,
             Err(object_store::Error::AlreadyExists { .. }) => false,
             // Without conditions: whoever overwrites it does so with the same records.
-            Err(object_store::Error::NotImplemented { .. }) => {
+            Err(error) if requests::lacks_conditional_put(&error) => {
                 put(PutMode::Overwrite).await.map_err(failed())?;
                 true
             }

@@ -16,7 +16,7 @@ use object_store::client::{
 use object_store::{ClientConfigKey, ClientOptions};
 use rustls::crypto::ring::default_provider;
 use tokio::sync::oneshot;
-use ureq::http::{Request, Response};
+use ureq::http::{Method, Request, Response, StatusCode};
 use ureq::tls::{Certificate, RootCerts, TlsConfig};
 
 use super::BYTES_MAX;
@@ -30,6 +30,21 @@ const STALLED: Duration = Duration::from_secs(30);
 const ANSWER: Duration = Duration::from_secs(60);
 /// Over all: whoever takes longer for one object is of no use as an archive.
 const OVER_ALL: Duration = Duration::from_secs(1800);
+
+/// Headers that make a PUT conditional: of S3 and Azure, and of Google Cloud Storage.
+const CONDITIONS: [&str; 2] = ["if-none-match", "x-goog-if-generation-match"];
+
+#[derive(Debug, thiserror::Error)]
+#[error("the storage answers a conditional PUT with 501 Not Implemented")]
+struct NoConditionalPut;
+
+/// Whether a conditional PUT failed because conditions are switched off or the storage has none.
+pub(super) fn lacks_conditional_put(error: &object_store::Error) -> bool {
+    let first: &(dyn std::error::Error + 'static) = error;
+    let mut causes = std::iter::successors(Some(first), |error| error.source());
+    matches!(error, object_store::Error::NotImplemented { .. })
+        || causes.any(|cause| cause.is::<NoConditionalPut>())
+}
 
 /// Makes clients for `object_store`.
 #[derive(Debug, Clone)]
@@ -78,6 +93,7 @@ impl HttpService for Service {
         let (parts, body) = request.into_parts();
         let body = to_bytes(Body::new(body), usize::MAX).await;
         let body = body.map_err(|error| HttpError::new(HttpErrorKind::Unknown, error))?;
+        let conditional = parts.method == Method::PUT && CONDITIONS.iter().any(|name| parts.headers.contains_key(*name));
         let (answer, answered) = oneshot::channel();
         let agent = self.0.clone();
         let asking = move || {
@@ -92,7 +108,12 @@ impl HttpService for Service {
         thread.map_err(|error| HttpError::new(HttpErrorKind::Unknown, error))?;
         let answered = answered.await;
         let answered = answered.map_err(|error| HttpError::new(HttpErrorKind::Unknown, error))?;
-        answered.map_err(|error| HttpError::new(kind(&error), error))
+        let response = answered.map_err(|error| HttpError::new(kind(&error), error))?;
+        if conditional && response.status() == StatusCode::NOT_IMPLEMENTED {
+            // `object_store` would upload again, as after any 5xx, and then hide the status in a private type.
+            return Err(HttpError::new(HttpErrorKind::Unknown, NoConditionalPut));
+        }
+        Ok(response)
     }
 }
 

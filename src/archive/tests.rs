@@ -266,3 +266,38 @@ fn a_folder_that_is_not_there_is_not_taken_for_an_empty_one() {
     fs::create_dir(&mount).unwrap();
     assert!(place.upload(&archive, &log.reader()).unwrap() > 0);
 }
+
+#[test]
+fn a_storage_that_answers_501_to_a_conditional_put_gets_a_plain_one() {
+    use axum::http::{HeaderMap, StatusCode};
+
+    let place = Place::new();
+    let uploads: Arc<Mutex<Vec<(bool, Bytes)>>> = Arc::default();
+    let (written, read) = (uploads.clone(), uploads.clone());
+    let headers = [("etag", "\"1\""), ("last-modified", "Thu, 01 Jan 2026 00:00:00 GMT")];
+    let put = move |asked: HeaderMap, body: Bytes| async move {
+        let conditional = asked.contains_key("if-none-match");
+        written.lock().unwrap().push((conditional, body));
+        (if conditional { StatusCode::NOT_IMPLEMENTED } else { StatusCode::OK }, headers)
+    };
+    let get = move || async move { (headers, read.lock().unwrap().last().unwrap().1.clone()) };
+    let storage = axum::Router::new().route("/{*name}", axum::routing::put(put).get(get));
+    let listener = place.runtime.block_on(tokio::net::TcpListener::bind("127.0.0.1:0")).unwrap();
+    let endpoint = format!("http://{}", listener.local_addr().unwrap());
+    place.runtime.spawn(async { axum::serve(listener, storage).await });
+
+    let mut config = ArchiveConfig::of("s3://bucket/log").unwrap();
+    let options = [
+        ("AWS_ENDPOINT", endpoint.as_str()),
+        ("AWS_ALLOW_HTTP", "true"),
+        ("AWS_ACCESS_KEY_ID", "test"),
+        ("AWS_SECRET_ACCESS_KEY", "test"),
+    ];
+    config.options = options.map(|(name, value)| (name.to_owned(), crate::config::Secret::new(value))).into();
+    let log = place.log("log", &[(1, 3), (2, 1)]);
+    let through = sealed(&log.reader()).unwrap();
+    let parcel = log.reader().parcel(Lsn::FIRST, through, PARCEL_RAW, LEVEL, |_| true).unwrap().unwrap();
+    assert!(place.runtime.block_on(Archive::new(&config, CLUSTER).put(&parcel)).unwrap());
+    let bytes = parcel.bytes();
+    assert_eq!(*uploads.lock().unwrap(), [(true, bytes.clone()), (false, bytes.clone())]);
+}

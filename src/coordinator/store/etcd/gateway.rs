@@ -18,6 +18,8 @@ use crate::http::client_tls;
 const ANSWER: Duration = Duration::from_secs(1);
 /// The state of 100 members is 60 KiB, and a third more as base64.
 const ANSWER_MAX: u64 = 4 << 20;
+/// Characters of an error text that are shown: a proxy may answer with a whole page.
+const SHOWN_MAX: usize = 300;
 
 /// Asks etcd.
 #[derive(Debug)]
@@ -32,6 +34,7 @@ pub(super) struct Gateway {
 }
 
 /// Why a node gave no good answer.
+#[derive(Debug, PartialEq, Eq)]
 enum Refusal {
     /// Another one may give it.
     Node(String),
@@ -39,12 +42,6 @@ enum Refusal {
     Token,
     /// They all would say so.
     Final(String),
-}
-
-#[derive(Deserialize)]
-struct Told {
-    #[serde(default)]
-    error: String,
 }
 
 #[derive(Deserialize)]
@@ -147,19 +144,67 @@ impl Gateway {
             let text = text.map_err(node)?;
             return serde_json::from_str(&text).map_err(|_| Refusal::Node("no JSON".to_owned()));
         }
-        let told = text.ok().and_then(|text| {
-            // Behind an error etcd sends a line that is no JSON.
-            serde_json::Deserializer::from_str(&text).into_iter::<Told>().next()?.ok()
-        });
-        let told = told.map_or_else(|| format!("status {status}"), |told| told.error);
-        Err(match status {
-            401 if token.is_some() => Refusal::Token,
-            // Users or roles have changed since it was given. Said as a bad request.
-            400 if token.is_some() && told.contains("revision of auth store is old") => {
-                Refusal::Token
-            }
-            500.. => Refusal::Node(told),
-            _ => Refusal::Final(told),
-        })
+        Err(refusal(status, &text.unwrap_or_default(), token.is_some()))
+    }
+}
+
+/// Classifies an error response.
+fn refusal(status: u16, body: &str, sent_token: bool) -> Refusal {
+    let told = error_text(status, body);
+    match status {
+        401 if sent_token => Refusal::Token,
+        // Users or roles have changed since the token was issued.
+        _ if sent_token && told.contains("revision of auth store is old") => Refusal::Token,
+        400 if told.contains("CommonName of client") => Refusal::Final(format!(
+            "{told}. With authentication enabled, etcd's HTTP gateway refuses a client certificate that has \
+             a Common Name (CN): issue coordinator.etcd.cert without a CN, and log in with \
+             coordinator.etcd.user and password_file"
+        )),
+        500.. => Refusal::Node(told),
+        _ => Refusal::Final(told),
+    }
+}
+
+/// etcd 3.6 says `message`, earlier versions `error`, and streaming calls nest one in the other. Refusals
+/// in front of the gateway are plain text.
+fn error_text(status: u16, body: &str) -> String {
+    // A line that is no JSON may follow the object.
+    let json = serde_json::Deserializer::from_str(body).into_iter::<Value>().next();
+    let json = json.and_then(Result::ok).unwrap_or_default();
+    let fields = [&json["message"], &json["error"], &json["error"]["message"]];
+    let told = fields.into_iter().filter_map(Value::as_str).find(|text| !text.is_empty());
+    let shown = |text: &str| text.trim().chars().take(SHOWN_MAX).collect::<String>();
+    told.map_or_else(|| format!("status {status}: {:?}", shown(body)), shown)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn errors_of_every_etcd_version_are_read() {
+        let stale = "etcdserver: revision of auth store is old";
+        for body in [
+            format!("{}\ntrailer", json!({"error": stale, "code": 3})),
+            json!({"code": 3, "message": stale}).to_string(),
+            json!({"error": {"code": 3, "message": stale}}).to_string(),
+        ] {
+            assert_eq!(refusal(400, &body, true), Refusal::Token, "{body}");
+            assert_eq!(refusal(400, &body, false), Refusal::Final(stale.to_owned()));
+            assert_eq!(refusal(503, &body, false), Refusal::Node(stale.to_owned()));
+        }
+    }
+
+    #[test]
+    fn plain_text_is_quoted_and_bounded() {
+        assert_eq!(error_text(404, "404 page not found\n"), r#"status 404: "404 page not found""#);
+        assert!(error_text(502, &"x".repeat(10_000)).len() < 2 * SHOWN_MAX);
+    }
+
+    #[test]
+    fn a_certificate_with_a_common_name_is_explained() {
+        let body = "CommonName of client sending a request against gateway will be ignored and not used as expected\n";
+        let Refusal::Final(text) = refusal(400, body, false) else { panic!("every node says so") };
+        assert!(text.contains("without a CN"), "{text}");
     }
 }
