@@ -28,6 +28,8 @@ pub struct Case {
     pub name: &'static str,
     /// Which servers know it.
     pub on: &'static [Family],
+    /// The first version that knows it.
+    pub since: (u32, u32),
     pub sql: &'static [&'static str],
     /// Types that the source's binlog must hold afterwards.
     pub events: &'static [EventKind],
@@ -45,7 +47,7 @@ impl Case {
         sql: &'static [&'static str],
     ) -> Case {
         let outcome = Outcome::Applied;
-        Case { name, on, sql, events: &[], columns: &[], outcome, remark: "" }
+        Case { name, on, since: (0, 0), sql, events: &[], columns: &[], outcome, remark: "" }
     }
 
     pub const fn stops(
@@ -64,6 +66,10 @@ impl Case {
     pub const fn columns(self, columns: &'static [u8]) -> Case {
         Case { columns, ..self }
     }
+
+    pub const fn since(self, major: u32, minor: u32) -> Case {
+ Case { since: (major, minor), ..self }
+}
 
     pub const fn remark(self, remark: &'static str) -> Case {
         Case { remark, ..self }

@@ -171,7 +171,7 @@ pub const CASES: &[Case] = &[
             "UPDATE t SET v = TO_VECTOR('[0,0,0]') WHERE id = 2",
         ],
     )
-    .columns(&[242]),
+    .since(9, 0).columns(&[242]),
     Case::applied(
         "UUID, INET4, INET6",
         MARIADB,

@@ -68,11 +68,18 @@ pub async fn unprotect(server: &Server, family: Family) -> Result<()> {
     run(server, &[off]).await
 }
 
+/// Major and minor version.
+pub async fn version(server: &Server) -> Result<(u32, u32)> {
+    let text: String = rows(server, "SELECT VERSION()").await?.pop().context("no version")?;
+    let mut numbers = text.split('.').map_while(|number| number.parse().ok());
+    numbers.next().zip(numbers.next()).context(text.clone())
+}
+
 /// The binlog's end, `FILE:POS`.
 pub async fn binlog_end(server: &Server, family: Family) -> Result<String> {
     let show = match family {
-        Family::Mariadb => "SHOW MASTER STATUS",
-        Family::Mysql => "SHOW BINARY LOG STATUS",
+        Family::Mysql if version(server).await? >= (8, 2) => "SHOW BINARY LOG STATUS",
+        _ => "SHOW MASTER STATUS",
     };
     let row: mysql_async::Row = rows(server, show).await?.pop().context("no binlog")?;
     let file: String = row.get(0).context("no file")?;

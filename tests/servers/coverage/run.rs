@@ -29,7 +29,8 @@ pub async fn applied(family: Family, cases: &[Case], told: Told) -> Result<()> {
     let source = play.source()?;
     let version: String = sql::rows(&source, "SELECT VERSION()").await?.pop().context("a row")?;
     page::ran_on(family, version.split('-').next().unwrap_or_default())?;
-    for case in cases.iter().filter(|case| case.runs_on(family)) {
+    let version = sql::version(&source).await?;
+    for case in cases.iter().filter(|case| case.runs_on(family) && case.since <= version) {
         ensure!(case.outcome == Outcome::Applied, "{}: not for this test", case.name);
         written(&play, family, case).await.with_context(|| format!("case {:?}", case.name))?;
     }
