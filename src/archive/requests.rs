@@ -93,7 +93,8 @@ impl HttpService for Service {
         let (parts, body) = request.into_parts();
         let body = to_bytes(Body::new(body), usize::MAX).await;
         let body = body.map_err(|error| HttpError::new(HttpErrorKind::Unknown, error))?;
-        let conditional = parts.method == Method::PUT && CONDITIONS.iter().any(|name| parts.headers.contains_key(*name));
+        let conditional = parts.method == Method::PUT
+            && CONDITIONS.iter().any(|name| parts.headers.contains_key(*name));
         let (answer, answered) = oneshot::channel();
         let agent = self.0.clone();
         let asking = move || {

@@ -293,10 +293,12 @@ fn a_storage_that_answers_501_to_a_conditional_put_gets_a_plain_one() {
         ("AWS_ACCESS_KEY_ID", "test"),
         ("AWS_SECRET_ACCESS_KEY", "test"),
     ];
-    config.options = options.map(|(name, value)| (name.to_owned(), crate::config::Secret::new(value))).into();
+    config.options =
+        options.map(|(name, value)| (name.to_owned(), crate::config::Secret::new(value))).into();
     let log = place.log("log", &[(1, 3), (2, 1)]);
     let through = sealed(&log.reader()).unwrap();
-    let parcel = log.reader().parcel(Lsn::FIRST, through, PARCEL_RAW, LEVEL, |_| true).unwrap().unwrap();
+    let parcel =
+        log.reader().parcel(Lsn::FIRST, through, PARCEL_RAW, LEVEL, |_| true).unwrap().unwrap();
     assert!(place.runtime.block_on(Archive::new(&config, CLUSTER).put(&parcel)).unwrap());
     let bytes = parcel.bytes();
     assert_eq!(*uploads.lock().unwrap(), [(true, bytes.clone()), (false, bytes.clone())]);

@@ -60,6 +60,9 @@ pub(super) struct Start {
     /// `restart` starts the other processes, when they are wanted.
     #[arg(long)]
     pub bare: bool,
+    /// Start in observe mode: COMMITs do not wait for the quorum until `plimsoll protect on`.
+    #[arg(long)]
+    pub observe: bool,
     /// A line for the option file of every server, after our own.
     #[arg(long, value_name = "NAME=VALUE")]
     pub server_option: Vec<String>,

@@ -33,6 +33,8 @@ pub struct Layout {
     pub promote: String,
     /// Only the servers are started; the other processes find their files, too, and wait for a restart.
     pub bare: bool,
+    /// The cluster starts in observe mode.
+    pub observe: bool,
     /// Lines for every server's option file.
     pub server_options: Vec<String>,
     /// Lines for every agent's `[agent]` table.
@@ -142,6 +144,7 @@ impl Layout {
             ack: start.ack,
             promote: start.promote.clone(),
             bare: start.bare,
+            observe: start.observe,
             server_options: start.server_option.clone(),
             agent_options: start.agent_option.clone(),
             servers,

@@ -80,10 +80,11 @@ pub fn coordinator(layout: &Layout, own: &Coordinator) -> String {
     let timestamps = layout.timestamps.map_or_else(String::new, |n| format!("timestamps = {n}\n"));
     format!(
         "{cluster}{OPEN}[coordinator]\n{store}\nlisten = {listen}\nhttp = {http}\n\
-         source = {source}\ntolerate = 1\nack = \"{ack}\"\n{timestamps}\
+         source = {source}\ntolerate = 1\nack = \"{ack}\"\n{timestamps}{mode}\
          promote = \"{promote}\"\nmembers = [\n{members}]\n",
         cluster = cluster(),
         promote = layout.promote,
+        mode = if layout.observe { "initial_mode = \"observe\"\n" } else { "" },
         listen = quoted(&own.listen.to_string()),
         http = quoted(&own.http.to_string()),
         source = quoted(&layout.servers[0].agent.member),

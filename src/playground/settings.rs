@@ -76,7 +76,7 @@ pub fn options(layout: &Layout, server: &Server, installation: &Installation) ->
         "[mysqld]\n{needs}\ndatadir={data}\ntmpdir={temporary}\nserver-id={number}\n\
          bind-address={address}\nport={port}\n\
          {fallback}={fallback_port}\n{COMMON}{family}{semi_sync}{open}{added}\n",
-        semi_sync = if layout.bare { "" } else { semi_sync },
+        semi_sync = if layout.bare || layout.observe { "" } else { semi_sync },
         open = if layout.bare && server.number == 1 { "read_only=OFF\n" } else { "" },
         needs = installation.needs.join("\n"),
         data = layout.home(&server.name).display(),

@@ -68,8 +68,8 @@ impl Case {
     }
 
     pub const fn since(self, major: u32, minor: u32) -> Case {
- Case { since: (major, minor), ..self }
-}
+        Case { since: (major, minor), ..self }
+    }
 
     pub const fn remark(self, remark: &'static str) -> Case {
         Case { remark, ..self }

@@ -219,7 +219,8 @@ pub const CASES: &[Case] = &[
             "INSERT INTO t VALUES (2, 2)",
         ],
     )
-    .since(8, 3).events(&[E::ANONYMOUS_GTID, E::GTID_TAGGED]),
+    .since(8, 3)
+    .events(&[E::ANONYMOUS_GTID, E::GTID_TAGGED]),
 ];
 
 const DML: &[&str] = &[

@@ -136,7 +136,9 @@ impl Playground {
             // A test that kills the source's server mostly wants the same one back.
             command.args(["--promote", "manual"]);
         }
-        if let Ok(version) = std::env::var("PLIMSOLL_TEST_VERSION") && !arguments.contains(&"--server-version") {
+        if let Ok(version) = std::env::var("PLIMSOLL_TEST_VERSION")
+            && !arguments.contains(&"--server-version")
+        {
             command.args(["--server-version", &version]);
         }
         command.arg("--dir").arg(home.path().join("play"));

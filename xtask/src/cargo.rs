@@ -26,7 +26,11 @@ pub fn run(arguments: &[&str]) -> Result<()> {
 pub fn run_with(variables: &[(&str, &str)], arguments: &[&str]) -> Result<()> {
     let shown: String = variables.iter().map(|(name, value)| format!("{name}={value} ")).collect();
     println!("$ {shown}cargo {}", arguments.join(" "));
-    let status = command().envs(variables.iter().copied()).args(arguments).status().context("cannot start cargo")?;
+    let status = command()
+        .envs(variables.iter().copied())
+        .args(arguments)
+        .status()
+        .context("cannot start cargo")?;
     if !status.success() {
         bail!("cargo {} ended with {status}", arguments.join(" "));
     }

@@ -49,7 +49,8 @@ enum Verb {
 
 fn main() -> ExitCode {
     let done: Result<()> = match Arguments::parse().verb {
-        Verb::Servers => servers::install(servers::Mysql::Wanted).and_then(|()| servers::versions::install().map(drop)),
+        Verb::Servers => servers::install(servers::Mysql::Wanted)
+            .and_then(|()| servers::versions::install().map(drop)),
         Verb::Test(args) => test::run(&args),
         Verb::Timestamps(args) => timestamps::run(&args),
         Verb::Chaos(args) => chaos::run(&args),

@@ -55,6 +55,7 @@ pub fn unpack(mirror: &str, suite: &str, place: &Path, log: &Path) -> Result<()>
     }
     fs::remove_dir_all(&apt)?;
     symlink("root/usr/share", place.join("share"))?;
+    symlink("bin", place.join("sbin"))?;
     fs::create_dir(&bin)?;
     for (name, line) in SCRIPTS {
         fs::write(bin.join(name), format!("{PREAMBLE}{line}\n"))?;
