@@ -16,6 +16,8 @@ pub const LOG_BYTES: &str = "plimsoll_log_bytes";
 pub const LOG_HELD_BYTES: &str = "plimsoll_log_held_bytes";
 /// Age of the oldest of those.
 pub const LOG_HELD_SECONDS: &str = "plimsoll_log_held_age_seconds";
+/// Bytes that are free on the log's disk.
+pub(crate) const LOG_DISK_FREE: &str = "plimsoll_log_disk_free_bytes";
 /// 1 while the log's disk is full.
 pub const LOG_NO_ROOM: &str = "plimsoll_log_no_room";
 /// Segments that were compressed again since the start.

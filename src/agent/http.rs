@@ -63,6 +63,7 @@ pub(super) async fn serve(
         .route("/v1/rejoin", post(super::held_tail::answer))
         .route("/v1/adopt", post(super::replica::adopt))
         .route("/v1/native", post(super::native::native))
+        .route("/v1/native/check", post(super::replication_account::check))
         .route("/v1/verify", post(super::verify_http::verify))
         .route("/v1/eligibility/verified", post(super::eligibility::http::verified))
         .route("/v1/eligibility/accept", post(super::eligibility::http::accept))

@@ -1,5 +1,5 @@
 //! Looks after the log's files, away from the log's thread: no COMMIT waits for it. Writes indexes,
-//! and removes what `retention` says may go.
+//! keeps the disk's reserve, warns of a filling disk, and removes what `retention` says may go.
 
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -18,6 +18,8 @@ use crate::cluster::causes;
 use crate::config::Keep;
 use crate::explain::{Code, Coded};
 use crate::feed::{self, Unfinished};
+use crate::log::commit_mark::CommitMark;
+use crate::log::reserve::Reserve;
 use crate::report::{Consumer, LinkState, MemberRole};
 
 /// How often. A segment takes longer to fill on most disks, and a quarter of a second to read.
@@ -58,7 +60,10 @@ pub(super) async fn keep(parts: Parts, stop: CancellationToken) {
             () = stop.cancelled() => return,
             _ = due.tick() => {}
         }
-        let done = async { index(&parts).await.and(trim(&parts, &mut unfinished).await) };
+        let done = async {
+            let prepared = prepare_for_full_disk(&parts).await;
+            prepared.and(index(&parts).await).and(trim(&parts, &mut unfinished).await)
+        };
         let failed = tokio::select! {
             () = stop.cancelled() => return,
             done = done => done.err(),
@@ -69,6 +74,23 @@ pub(super) async fn keep(parts: Parts, stop: CancellationToken) {
         }
         said = failed;
     }
+}
+
+fn recovery_files(parts: &Parts) -> (Reserve, CommitMark) {
+    let folder = &parts.config.data_dir;
+    (Reserve::new(folder, parts.config.segment_bytes), CommitMark::new(parts.log.clone(), folder))
+}
+
+/// Keeps what a member needs to delete segments from a full disk, also where no retention is configured yet.
+async fn prepare_for_full_disk(parts: &Parts) -> Result<(), Coded> {
+    let ((reserve, mark), folder) = (recovery_files(parts), parts.config.data_dir.clone());
+    blocking(move || {
+        if let Err(error) = reserve.adjust(wal::free_bytes(&folder)?) {
+            tracing::debug!(%error, "the disk reserve could not be resized");
+        }
+        mark.advance()
+    })
+    .await
 }
 
 /// Without its index, `find` reads a segment: nothing but time depends on it.
@@ -91,27 +113,38 @@ async fn blocking<T: Send + 'static, E: Into<feed::Error> + Send + 'static>(
 }
 
 async fn trim(parts: &Parts, unfinished: &mut Unfinished) -> Result<(), Coded> {
-    let limits = parts.config.keep;
-    if limits == Keep::default() {
-        return Ok(());
+    let (mut limits, segment_bytes) = (parts.config.keep, parts.config.segment_bytes);
+    if parts.log.progress().borrow().no_room {
+        // A smaller `keep_free` would be met while no new segment fits.
+        limits.free = limits.free.map(|free| free.max(2 * segment_bytes));
     }
-    let reader = parts.log.reader().clone();
-    let mut facts = blocking(move || look(&reader, limits)).await?;
-    facts.holders = holders(parts);
+    let (reserve, mark) = recovery_files(parts);
+    let (reader, known) = (parts.log.reader().clone(), mark.clone());
+    let (mut facts, committed) =
+        blocking(move || look(&reader, limits).map(|facts| (facts, known.committed()))).await?;
+    if let Some(free) = facts.free {
+        metrics::gauge!(crate::metrics::LOG_DISK_FREE).set(free as f64);
+    }
+    facts.holders = holders(parts, committed);
     // Asks the server only where it matters.
     if retention::decide(&facts).remove > 0 {
         facts.holders.extend(own_needs(parts).await?);
         facts.holders.extend(prepared_for_consumers(parts, &facts, unfinished).await?);
     }
     let decision = retention::decide(&facts);
-    tell(parts, &decision);
+    tell(parts, &decision, retention::is_filling(&facts, &decision, segment_bytes));
     let Some(last) = decision.remove.checked_sub(1).and_then(|index| facts.sealed.get(index))
     else {
         return Ok(());
     };
-    let (log, through) = (parts.log.clone(), last.last);
+    let through = last.last;
     let removed = blocking(move || {
-        let removal = log.remove_before(through.next())?;
+        let removal = match mark.remove_before(through.next()) {
+            Err(wal::Error::Full { .. }) if reserve.spend() => {
+                mark.remove_before(through.next())?
+            }
+            removal => removal?,
+        };
         let (segments, bytes) = (removal.segments(), removal.bytes());
         removal.finish()?;
         Ok::<_, wal::Error>((segments, bytes))
@@ -129,7 +162,10 @@ fn look(reader: &LogReader, limits: Keep) -> Result<Facts, wal::Error> {
     for (index, segment) in segments.iter().enumerate() {
         match segment.last_lsn.filter(|_| index + 1 < segments.len()) {
             Some(last) => {
-                sealed.push(Sealed { last, bytes: segment.bytes, age: age(&segment.path) });
+                // An unlimited log may have very many files, whose age decides nothing.
+                let age =
+                    if limits == Keep::default() { Duration::ZERO } else { age(&segment.path) };
+                sealed.push(Sealed { last, bytes: segment.bytes, age });
             }
             None => newest_bytes = segment.bytes,
         }
@@ -147,10 +183,9 @@ fn age(path: &Path) -> Duration {
 }
 
 /// Who needs the log from where on, as far as this process knows it by itself.
-fn holders(parts: &Parts) -> Vec<Holder> {
+fn holders(parts: &Parts, committed: Option<Lsn>) -> Vec<Holder> {
     let me = parts.config.name.to_string();
-    let visible = parts.log.progress().borrow().visible;
-    let mut holders = vec![Holder { kind: Kind::Visible, name: me.clone(), lsn: visible }];
+    let mut holders = vec![Holder { kind: Kind::Visible, name: me.clone(), lsn: committed }];
     if parts.config.server.is_some() && parts.shared.now().role == MemberRole::Replica {
         let applied = parts.applied.now().map(|(lsn, _)| lsn.next());
         holders.push(Holder { kind: Kind::Applier, name: me, lsn: applied });
@@ -252,7 +287,7 @@ async fn own_needs(parts: &Parts) -> Result<Vec<Holder>, Coded> {
 }
 
 /// To status, metrics and alarms.
-fn tell(parts: &Parts, decision: &Decision) {
+fn tell(parts: &Parts, decision: &Decision, filling: bool) {
     *parts.held.lock() = Held {
         held_by: decision.held_by.clone(),
         held_bytes: decision.held_bytes,
@@ -273,5 +308,10 @@ fn tell(parts: &Parts, decision: &Decision) {
         );
         Coded::new(Code::LOG_DISK_LOW, text)
     });
-    parts.shared.alarm(Topic::Room, alarm);
+    let warning = filling.then(|| {
+        let text = "the log's disk is filling up, and COMMITs wait once too few members have space: add space, or \
+                    bound the log with agent.keep_bytes and agent.keep_free";
+        Coded::new(Code::LOG_DISK_FILLING, text)
+    });
+    parts.shared.alarm(Topic::Room, alarm.or(warning));
 }

@@ -176,6 +176,25 @@ pub fn decide(facts: &Facts) -> Decision {
     }
 }
 
+/// Fewer segments than this fit on a disk that is about to be full.
+const LAST_SEGMENTS: u64 = 4;
+
+/// Whether to warn, given `decision`: only a few more segments fit, or the log has taken 80 % of the space
+/// available to it and no limit is going to stop it.
+pub(super) fn is_filling(facts: &Facts, decision: &Decision, segment_bytes: u64) -> bool {
+    let Some(free) = facts.free else { return false };
+    let bytes = |segments: &[Sealed]| segments.iter().map(|one| one.bytes).sum::<u64>();
+    let (removed, kept) = facts.sealed.split_at(decision.remove);
+    let (free, used) = (free.saturating_add(bytes(removed)), bytes(kept) + facts.newest_bytes);
+    let margin = LAST_SEGMENTS * segment_bytes;
+    if let Some(wanted) = facts.limits.free {
+        return free < margin.min(wanted);
+    }
+    let fits = facts.limits.bytes.is_some_and(|limit| limit.saturating_sub(used) + margin <= free);
+    let bounded = fits && decision.held_by.is_empty();
+    free < margin || (free < used / 4 && !bounded)
+}
+
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
@@ -302,6 +321,26 @@ mod tests {
         let decision = decide(&facts(limits, &[(Kind::Member, 25)], 0));
         assert_eq!((decision.remove, decision.held_bytes), (2, 400));
         assert_eq!(decision.held_age, Duration::from_secs(3600 * 8));
+    }
+
+    #[test]
+    fn a_filling_disk_is_reported_unless_a_limit_stops_the_log_in_time() {
+        let none = Keep::default();
+        let bytes = |limit| Keep { bytes: Some(limit), ..none };
+        // The log has 1100 bytes.
+        for (limits, needed, free, filling) in [
+            (none, 101, 300, false),
+            (none, 101, 250, true),
+            (bytes(1200), 101, 250, false),
+            (bytes(5000), 101, 250, true),
+            (bytes(500), 1, 250, true),
+            (bytes(500), 101, 0, false),
+            (bytes(1100), 101, 30, true),
+            (Keep { free: Some(100), ..none }, 101, 90, false),
+        ] {
+            let facts = facts(limits, &[(Kind::Member, needed)], free);
+            assert_eq!(is_filling(&facts, &decide(&facts), 10), filling, "{limits:?} {free}");
+        }
     }
 
     fn kind() -> impl Strategy<Value = Kind> {

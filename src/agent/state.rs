@@ -49,6 +49,8 @@ pub(super) enum Topic {
     Room,
     /// The log does not get into the archive.
     Archive,
+    /// The server has a binlog or replication filter.
+    Filters,
     /// Findings exclude the replica from promotion.
     Eligibility,
     /// A lock blocks writes at the replica.
@@ -60,7 +62,7 @@ impl Topic {
     pub const OF_CHECKS: [Topic; 2] = [Topic::Eligibility, Topic::Blocked];
 
     /// All others.
-    pub const ALL: [Topic; 12] = [
+    pub const ALL: [Topic; 13] = [
         Topic::Protection,
         Topic::Source,
         Topic::Binlog,
@@ -73,10 +75,11 @@ impl Topic {
         Topic::Log,
         Topic::Room,
         Topic::Archive,
+        Topic::Filters,
     ];
 
-    /// Of the log: whoever raises them goes on through every role.
-    const OF_THE_LOG: [Topic; 3] = [Topic::Log, Topic::Room, Topic::Archive];
+    /// Of the log, and the filters: whoever raises them goes on through every role.
+    const OF_THE_LOG: [Topic; 4] = [Topic::Log, Topic::Room, Topic::Archive, Topic::Filters];
 
     /// Who raises them, and would clear them, lives no longer than a reign.
     const OF_A_REIGN: [Topic; 7] = [
@@ -104,6 +107,7 @@ impl Topic {
             Topic::Log => "log",
             Topic::Room => "room",
             Topic::Archive => "archive",
+            Topic::Filters => "filters",
             Topic::Eligibility => "eligibility",
             Topic::Blocked => "blocked",
         }
@@ -204,6 +208,7 @@ impl AgentState {
         }
         let Shield { attached, looked, reasons } = &self.shield;
         let mut reasons = reasons.clone();
+        reasons.extend(self.alarms.get(&Topic::Filters).cloned());
         if self.observing && !self.acknowledges {
             let text = "observe mode: COMMITs do not wait for the quorum, and there is no automatic \
                         failover; `plimsoll protect on` turns both on";
@@ -535,7 +540,9 @@ fn report(parts: &Parts) -> Report {
         protection,
         reasons: reasons.unwrap_or_default(),
         gone: state.gone || state.stuck,
-        unfit: state.unfit,
+        unfit: state
+            .unfit
+            .or_else(|| state.alarms.get(&Topic::Filters).filter(|_| follows).cloned()),
         reaches: state.reaches,
         former: state.former,
         performance,

@@ -37,6 +37,9 @@ pub struct Args {
     /// Hand back this replica only, and go on with the rest. Can be given again.
     #[arg(long, value_name = "NAME")]
     replica: Vec<String>,
+    /// Do not try the account from each replica's agent first. For when only the servers can log in with it.
+    #[arg(long)]
+    skip_account_check: bool,
 }
 
 /// Runs the verb.
@@ -63,6 +66,9 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
             .with_context(|| format!("hand back {}", member.name))?;
         Ok(writeln!(std::io::stdout(), "{}", done.done)?)
     };
+    if !args.skip_account_check {
+        replicas.iter().try_for_each(|replica| check_account(&agents, replica, &upstream))?;
+    }
     let all = args.replica.is_empty();
     if all {
         // First: whatever was acknowledged by then is in each replica that goes.
@@ -90,6 +96,25 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
         writeln!(std::io::stdout(), "{next}")?;
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// Runs before anything changes: a wrong account would leave the source unprotected and no replica detached.
+fn check_account(
+    agents: &Agents,
+    replica: &MemberStatus,
+    upstream: &Upstream,
+) -> anyhow::Result<()> {
+    let checked = agents.post::<Done>(replica, "/v1/native/check", upstream);
+    let code =
+        checked.as_ref().err().and_then(|error| error.downcast_ref::<Coded>()).map(|why| why.code);
+    if code == Some(Code::HTTP_REQUEST) {
+        eprintln!("warning: the agent of {} is too old to check the account", replica.name);
+        return Ok(());
+    }
+    checked.map(drop).with_context(|| {
+        let name = &replica.name;
+        format!("nothing was changed: the account check at {name} failed (--skip-account-check omits it)")
+    })
 }
 
 /// With `ack = "applied"` a COMMIT would wait for ever where too few servers of the cluster are left that apply.

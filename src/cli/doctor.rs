@@ -1,22 +1,27 @@
 //! `plimsoll doctor`: is a server as the cluster needs it?
 
+mod fix;
+
 use std::io::Write;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Context, bail};
 use serde::Serialize;
 
-use super::confirm::confirmed;
 use super::status::clean;
+use crate::apply;
 use crate::config::{Config, ServerConfig};
 use crate::doctor::{self, Examined, Facts, Finding, Mend, Role, Verdict};
-use crate::explain::{Code, Coded};
+use crate::explain::Code;
 use crate::server::{self, Session};
 
 /// A server that does not answer a login or a question. Listing the tables of a large one takes time.
 const PATIENCE: Duration = Duration::from_secs(60);
+/// A server notices a dead agent when a second heartbeat cannot be sent.
+const DEAD_AGENT_NOTICED: Duration = Duration::from_secs(3);
+const AGENT_CONNECT: Duration = Duration::from_secs(1);
 
 /// Check a server, line by line: good, wrong with the statements that mend it, or impossible. Changes
 /// nothing without --fix. Exits with 0 if nothing is wrong (warnings do not count), 1 otherwise.
@@ -26,11 +31,12 @@ pub struct Args {
     /// each other (server_id, max_allowed_packet).
     #[arg(long = "config", value_name = "FILE", required = true)]
     configs: Vec<PathBuf>,
-    /// What the server is to be. Default: a replica if it is read-only now, otherwise a source.
+    /// What the server is to be. Default: a source if it is writable or was last the cluster's source,
+    /// otherwise a replica.
     #[arg(long)]
     role: Option<Role>,
     /// Show the statements that mend it, ask, and run them; write the lines for its option file beside
-    /// the configuration file, as plimsoll-NAME.cnf.
+    /// the configuration file, as plimsoll-NAME.cnf, keeping those of earlier runs.
     #[arg(long)]
     fix: bool,
     /// Do not ask.
@@ -49,8 +55,9 @@ struct Report {
     role: Role,
     version: String,
     findings: Vec<Finding>,
+    /// `None` for an unsupported version.
     #[serde(skip)]
-    facts: Facts,
+    facts: Option<Facts>,
 }
 
 /// All of it, as `--json` prints it.
@@ -83,7 +90,9 @@ async fn doctor(args: &Args, configs: &[Config]) -> anyhow::Result<ExitCode> {
             show(&found)?;
         }
         for (report, config) in found.servers.iter().zip(configs) {
-            fix(args, report, config).await.with_context(|| format!("mend {}", report.member))?;
+            Box::pin(fix::fix(args, report, config))
+                .await
+                .with_context(|| format!("mend {}", report.member))?;
         }
         found = examine(args, configs).await?;
     }
@@ -102,14 +111,11 @@ fn has_mend(finding: &Finding) -> bool {
 async fn examine(args: &Args, configs: &[Config]) -> anyhow::Result<Reports> {
     let mut servers = Vec::new();
     for config in configs {
-        let (member, server) = server_of(config)?;
-        let report = examine_one(args.role, member, server).await;
-        let at = || format!("look at {}:{}, the server of {member}", server.host, server.port);
-        servers.push(report.with_context(at)?);
+        servers.push(examine_one(args.role, config).await?);
     }
     let examined: Vec<Examined> = servers
         .iter()
-        .map(|report| Examined { name: &report.server, facts: &report.facts })
+        .filter_map(|report| Some(Examined { name: &report.server, facts: report.facts.as_ref()? }))
         .collect();
     let members = doctor::members(&examined);
     let sound =
@@ -126,67 +132,64 @@ fn server_of(config: &Config) -> anyhow::Result<(&str, &ServerConfig)> {
     Ok((agent.name.as_str(), &server.connection))
 }
 
-async fn examine_one(
-    role: Option<Role>,
-    member: &str,
-    server: &ServerConfig,
-) -> Result<Report, server::Error> {
-    let mut session = Session::connect(server, PATIENCE).await?;
-    let role = match role {
-        Some(role) => role,
-        None if server::is_read_only(&mut session).await? => Role::Replica,
-        None => Role::Source,
+async fn examine_one(role: Option<Role>, config: &Config) -> anyhow::Result<Report> {
+    let (member, server) = server_of(config)?;
+    let address = format!("{}:{}", server.host, server.port);
+    let (role, version, findings, facts) = match Box::pin(ask(role, config, member, server)).await {
+        Ok((facts, findings)) => {
+            (facts.role, format!("{} {}", facts.family, facts.version), findings, Some(facts))
+        }
+        Err(ref error @ server::Error::Answer { ref found, .. })
+            if error.code() == Code::SERVER_VERSION =>
+        {
+            let refused = Finding::new("version", Verdict::Impossible, error.to_string());
+            (role.unwrap_or(Role::Source), found.clone(), vec![refused.code(error.code())], None)
+        }
+        Err(error) => {
+            return Err(error).context(format!("look at {address}, the server of {member}"));
+        }
     };
-    let facts = doctor::facts(&mut session, server, role).await?;
-    let inventory = doctor::inventory(&mut session, server).await?;
-    session.close().await;
-    let findings = doctor::all(&facts, &inventory);
-    Ok(Report {
-        member: member.to_owned(),
-        server: format!("{}:{}", server.host, server.port),
-        role,
-        version: format!("{} {}", facts.family, facts.version),
-        findings,
-        facts,
-    })
+    Ok(Report { member: member.to_owned(), server: address, role, version, findings, facts })
 }
 
-async fn fix(args: &Args, report: &Report, config: &Config) -> anyhow::Result<()> {
-    let (member, server) = server_of(config)?;
-    // What is shown is for a person; with --json, standard output is for a program.
-    let mut out = std::io::stderr();
-    let statements = doctor::statements(&report.findings);
-    if report.role == Role::Replica && report.facts.own_clients > 0 {
-        // `read_only` would hang behind COMMITs that wait, and refuse those to come.
-        let text = format!(
-            "an agent ships the binlog of {member} now: it is a source; leave --role out, or say source"
-        );
-        return Err(Coded::new(Code::WRONG_MEMBER, text).into());
+async fn ask(
+    role: Option<Role>,
+    config: &Config,
+    member: &str,
+    server: &ServerConfig,
+) -> Result<(Facts, Vec<Finding>), server::Error> {
+    let mut session = Session::connect(server, PATIENCE).await?;
+    // A server that no agent has seen has no such table.
+    let checkpoint = apply::read_checkpoint(&mut session).await.ok().flatten();
+    let was_source = checkpoint.is_some_and(|found| found.role != apply::Role::Replica);
+    let role = match role {
+        Some(role) => role,
+        None if !was_source && server::is_read_only(&mut session).await? => Role::Replica,
+        None => Role::Source,
+    };
+    let attached = server::semi_sync(&mut session).await?.is_some_and(|now| now.clients > 0);
+    let agent_is_away = was_source && !agent_listens(config).await;
+    if attached && agent_is_away {
+        tokio::time::sleep(DEAD_AGENT_NOTICED).await;
     }
-    if !statements.is_empty() {
-        writeln!(out, "{member}: these statements mend it:")?;
-        for statement in &statements {
-            writeln!(out, "    {statement};")?;
-        }
-        if !args.yes && !confirmed(&format!("Run them at the server of {member}?"))? {
-            return Ok(());
-        }
-        let mut session = Session::connect(server, PATIENCE).await?;
-        doctor::run(&mut session, &statements).await?;
-        session.close().await;
-        writeln!(out, "{member}: done")?;
+    let change = fix::format_change(config, member);
+    let (facts, mut findings) = doctor::examine(&mut session, server, role, change).await?;
+    session.close().await;
+    let will_observe = Config::load_with_mode(&config.path).is_ok_and(|(_, observe)| observe);
+    if will_observe && !was_source && role == Role::Source {
+        // An observed source must not depend on its agent after a restart.
+        findings.retain(|finding| finding.topic != "read_only");
     }
-    if let Some(text) = doctor::option_file(&report.findings) {
-        let folder = config.path.parent().unwrap_or(Path::new(""));
-        let path = std::path::absolute(folder.join(format!("plimsoll-{member}.cnf")))?;
-        std::fs::write(&path, text).with_context(|| format!("write {}", path.display()))?;
-        let path = path.display();
-        writeln!(
-            out,
-            "{member}: for the next start of the server, add to its option file: !include {path}"
-        )?;
+    if agent_is_away && role == Role::Source {
+        findings.extend(doctor::read_only_source(&facts));
     }
-    Ok(())
+    Ok((facts, findings))
+}
+
+async fn agent_listens(config: &Config) -> bool {
+    let Some(agent) = &config.agent else { return false };
+    let connect = tokio::net::TcpStream::connect(agent.http.as_str());
+    matches!(tokio::time::timeout(AGENT_CONNECT, connect).await, Ok(Ok(_)))
 }
 
 fn show(found: &Reports) -> std::io::Result<()> {

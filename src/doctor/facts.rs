@@ -37,6 +37,18 @@ pub struct Facts {
     pub own_clients: u32,
 }
 
+impl Facts {
+    /// An agent reads the binlog.
+    pub(crate) fn is_captured(&self) -> bool {
+        self.readers.iter().any(|reader| reader.ours)
+    }
+
+    /// An agent reads the binlog and no COMMIT waits for it, as in observe mode.
+    pub(super) fn is_observed(&self) -> bool {
+        self.role == Role::Source && self.is_captured() && self.own_clients == 0
+    }
+}
+
 /// A variable's value after the server's next start.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum AfterRestart {

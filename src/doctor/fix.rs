@@ -2,7 +2,7 @@
 
 use super::Error;
 use super::finding::{Finding, Mend};
-use crate::server::{SemiSync, Session, Variables};
+use crate::server::Session;
 
 /// Every statement that `--fix` would run, in order.
 pub fn statements(findings: &[Finding]) -> Vec<&str> {
@@ -13,7 +13,7 @@ pub fn statements(findings: &[Finding]) -> Vec<&str> {
     run.flatten().map(String::as_str).collect()
 }
 
-/// Runs them, out of the server's binlog. None while a COMMIT waits: a changed checksum rotates the
+/// Runs them, out of the server's binlog. None while COMMITs are stalled: a changed checksum rotates the
 /// binlog, which would hang.
 ///
 /// # Errors
@@ -21,9 +21,7 @@ pub fn statements(findings: &[Finding]) -> Vec<&str> {
 pub async fn run(session: &mut Session, statements: &[&str]) -> Result<(), Error> {
     session.without_binlog().await?;
     for statement in statements {
-        let variables = Variables::global(session).await?;
-        let status = Variables::semi_sync_status(session).await?;
-        let waiting = SemiSync::of(&variables, &status).map_or(0, |now| now.waiting);
+        let waiting = super::waiting::stalled(session).await?;
         if waiting > 0 {
             return Err(Error::Waiting { waiting });
         }
@@ -35,13 +33,34 @@ pub async fn run(session: &mut Session, statements: &[&str]) -> Result<(), Error
 
 /// The text of an option file with every line that a finding asks for; `None` if there is none.
 pub fn option_file(findings: &[Finding]) -> Option<String> {
-    let lines: Vec<&str> =
-        findings.iter().filter_map(|finding| finding.option.as_deref()).collect();
-    if lines.is_empty() {
+    merged_option_file("", findings)
+}
+
+/// As [`option_file`], keeping every line of `existing` that no finding replaces.
+pub(crate) fn merged_option_file(existing: &str, findings: &[Finding]) -> Option<String> {
+    let options = findings.iter().filter_map(|finding| finding.option.as_deref());
+    let wanted: Vec<&str> = options.flat_map(str::lines).collect();
+    if wanted.is_empty() {
         return None;
     }
-    let lines = lines.join("\n");
-    Some(format!(
-        "# made by plimsoll doctor; include it in the server's option file\n[mysqld]\n{lines}\n"
-    ))
+    let name = |line: &str| line.split('=').next().unwrap_or(line).trim().replace('-', "_");
+    let mut lines: Vec<&str> = existing.lines().collect();
+    if lines.is_empty() {
+        lines.push("# made by plimsoll doctor; include it in the server's option file");
+    }
+    if lines.iter().map(|line| line.trim()).rfind(|line| line.starts_with('[')) != Some("[mysqld]")
+    {
+        lines.push("[mysqld]");
+    }
+    for new in wanted {
+        let mut last_group =
+            lines.iter_mut().rev().take_while(|line| !line.trim().starts_with('['));
+        match last_group.find(|line| name(line) == name(new)) {
+            Some(old) if new.contains('=') => *old = new,
+            // `log_bin=NAME` says more than `log_bin`.
+            Some(_) => {}
+            None => lines.push(new),
+        }
+    }
+    Some(lines.join("\n") + "\n")
 }

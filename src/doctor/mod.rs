@@ -8,28 +8,37 @@
 //! them (pure); `fix` runs statements, where a person has said so.
 //!
 //! Invariants: a probe changes nothing and never waits behind COMMITs that wait for an ACK. No statement
-//! here makes a source read-only, switches semi-sync off or restarts anything (I3). A server's own
+//! here makes a running source read-only or its COMMITs wait, switches semi-sync off or
+//! restarts anything (I3). A server's own
 //! files are read, never written.
 //!
 //! Does not: decide what an agent does about a finding.
 
 mod checks;
+mod connections;
 mod error;
+mod examine;
 mod facts;
+pub(crate) mod filters;
 mod finding;
 mod fix;
 mod probe;
 mod settings;
+mod waiting;
 
 #[cfg(test)]
 mod tests;
 
 pub use checks::{Examined, all, members, quick};
+pub(crate) use connections::FormatChange;
 pub use error::Error;
+pub(crate) use examine::examine;
 pub use facts::{Account, AfterRestart, Facts, Inventory, Listing, Reader, Role};
 pub use finding::{Finding, Mend, Verdict, sound};
+pub(crate) use fix::merged_option_file;
 pub use fix::{option_file, run, statements};
 pub use probe::{facts, inventory};
+pub(crate) use waiting::read_only_source;
 
 use crate::explain::{Code, Coded};
 use crate::server::{Family, Variables};

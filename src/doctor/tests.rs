@@ -286,3 +286,57 @@ fn an_old_version_is_a_warning() {
         assert_eq!(all(&facts, &account(&[]))[0].verdict, verdict, "{version}");
     }
 }
+
+#[test]
+fn the_option_file_keeps_earlier_lines() {
+    let mut facts = source(Family::Mariadb);
+    set(&mut facts, "sync_binlog", "0");
+    set(&mut facts, "log_bin", "OFF");
+    let found = quick(&facts);
+    for (before, after) in [
+        (
+            "[mysqld]\nlog-bin=own\nsync-binlog = 9\n# own\na=1",
+            "[mysqld]\nlog-bin=own\nsync_binlog=1\n# own\na=1\n",
+        ),
+        (
+            "[mysqld]\na=1\n[client]\n",
+            "[mysqld]\na=1\n[client]\n[mysqld]\nlog_bin\nsync_binlog=1\n",
+        ),
+    ] {
+        assert_eq!(merged_option_file(before, &found).unwrap(), after);
+        assert_eq!(merged_option_file(after, &found).unwrap(), after);
+    }
+}
+
+#[test]
+fn no_fix_makes_commits_wait_and_no_semi_sync_setting_refuses() {
+    for role in [Role::Source, Role::Replica] {
+        for (enabled, own_clients) in [("ON", 0), ("ON", 1), ("OFF", 0), ("OFF", 1)] {
+            let mut facts = Facts { role, own_clients, ..source(Family::Mariadb) };
+            set(&mut facts, "rpl_semi_sync_master_enabled", enabled);
+            set(&mut facts, "rpl_semi_sync_master_timeout", "10000");
+            set(&mut facts, "rpl_semi_sync_master_wait_point", "AFTER_COMMIT");
+            set(&mut facts, "rpl_semi_sync_master_wait_no_slave", "OFF");
+            let found = quick(&facts);
+            assert!(!statements(&found).concat().contains("semi_sync"), "{found:#?}");
+            assert!(found.iter().all(|finding| !finding.refuses && finding.option.is_none()));
+        }
+    }
+}
+
+#[test]
+fn an_observed_source_is_not_made_to_start_read_only() {
+    let mut facts = Facts { own_clients: 0, ..source(Family::Mysql) };
+    set(&mut facts, "rpl_semi_sync_source_enabled", "OFF");
+    facts.after_restart.insert("read_only".to_owned(), AfterRestart::Value("OFF".to_owned()));
+    assert_eq!(not_good(quick(&facts)), []);
+}
+
+#[test]
+fn a_binlog_number_near_its_rollover_is_a_warning() {
+    let files = ["", "a.b.000001", "a.b.990000", "b.999999", "b.1000000"];
+    assert_eq!(
+        files.map(|file| checks::binlog_number(file).is_some()),
+        [false, false, true, true, false]
+    );
+}

@@ -10,11 +10,13 @@
 //! Does not know the quorum, the network or the source; does not decide what is committed.
 
 mod append;
+pub(crate) mod commit_mark;
 mod error;
 mod gate;
 mod handle;
 pub mod history;
 pub(crate) mod promise;
+pub(crate) mod reserve;
 mod service;
 
 #[cfg(test)]

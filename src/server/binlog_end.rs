@@ -25,7 +25,7 @@ pub async fn binlog_end(session: &mut Session) -> Result<BinlogPosition, Error> 
 }
 
 /// The status row: file, offset, … MySQL renamed the statement; MariaDB keeps the old spelling.
-async fn status(session: &mut Session) -> Result<Row, Error> {
+pub(crate) async fn status(session: &mut Session) -> Result<Row, Error> {
     let spellings: &[&str] = match session.family() {
         Family::Mysql => &["SHOW BINARY LOG STATUS", "SHOW MASTER STATUS"],
         Family::Mariadb => &["SHOW MASTER STATUS", "SHOW BINLOG STATUS"],

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use super::version;
 use crate::cluster::ErrorClass;
 use crate::explain::Code;
 
@@ -134,8 +135,8 @@ pub enum Error {
     /// The server writes no binlog.
     #[error("the server writes no binlog: start it with --log-bin (and binlog_format=ROW)")]
     NoBinlog,
-    /// An answer that does not look as it must.
-    #[error("the server's answer to {what} is not understood: {found:?}")]
+    /// An answer that does not look as it must, or that names an unsupported version.
+    #[error("{}", version::answer_text(what, found))]
     Answer {
         /// What was asked.
         what: &'static str,
@@ -197,6 +198,7 @@ impl Error {
                 Code::NATIVE_REFUSED
             }
             Error::NoBinlog => Code::NOT_A_SOURCE,
+            Error::Answer { what: version::UNSUPPORTED, .. } => Code::SERVER_VERSION,
             Error::Answer { .. } | Error::Driver { .. } => Code::SERVER_ANSWER,
         }
     }

@@ -6,7 +6,7 @@
 //!
 //! Invariants: whatever the agent writes on a server is written with the session's binlog off, so
 //! that it never waits for an ACK that nobody gives yet and never makes a transaction of its own.
-//! Nothing is decided from version numbers, which mean different things in the two families and
+//! Only `version` decides from version numbers, which mean different things in the two families and
 //! change their scheme: the server is asked what it knows. No session that may wait is killed (I3).
 //!
 //! Does not: read the binlog (tail), apply anything (apply), decide who is source (agent).
@@ -25,7 +25,9 @@ mod schema;
 mod semi_sync;
 mod session;
 mod variables;
+pub(crate) mod version;
 
+pub(crate) use binlog_end::status as binlog_status;
 pub use binlog_end::{binlog_end, first_binlog_file};
 pub(crate) use commit_gate::CommitGate;
 pub use error::Error;

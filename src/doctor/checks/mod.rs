@@ -13,6 +13,7 @@ use super::finding::Finding;
 
 pub use members::{Examined, members};
 pub(super) use readers::semi_sync;
+pub(super) use server::binlog_number;
 pub(super) use settings::demanded;
 
 /// What an agent looks at before a reign: settings, running and kept, and who reads the binlog.

@@ -13,20 +13,29 @@ pub(in super::super) fn semi_sync(
 ) -> Option<Finding> {
     let topic = "semi_sync";
     let Some(now) = SemiSync::of(variables, status) else {
+        if own_clients == 0 {
+            let what = "the semi-sync plugin is not loaded; the agent installs it before it arms semi-sync";
+            return Some(Finding::new(topic, Verdict::Note, what));
+        }
         let what = "the server has no semi-sync plugin: COMMITs return without the quorum";
         let wrong = Finding::new(topic, Verdict::Wrong, what).code(Code::UNPROTECTED_NO_PLUGIN);
         return Some(wrong.by_hand("restart the agent: it installs the plugin"));
     };
     let own = own_clients;
     if !now.enabled && own == 0 {
-        let what = "semi-sync is off; the agent switches it on before its first epoch";
+        let what =
+            "semi-sync is off; the agent arms it once it ships to a quorum, except in observe mode";
         return Some(Finding::new(topic, Verdict::Note, what));
     }
     if !now.enabled {
         let what = "semi-sync is off: COMMITs return without the quorum";
-        let set = format!("SET GLOBAL {}=ON", now.switch);
+        // Never for `--fix`: without a quorum it would hold every COMMIT.
+        let set = format!(
+            "`plimsoll protect on`, or while the quorum is up: SET GLOBAL {}=ON;",
+            now.switch
+        );
         return Some(
-            Finding::new(topic, Verdict::Wrong, what).code(Code::UNPROTECTED_OFF).run([set]),
+            Finding::new(topic, Verdict::Wrong, what).code(Code::UNPROTECTED_OFF).by_hand(set),
         );
     }
     if !now.active {

@@ -27,7 +27,7 @@ fn privileged_events(inventory: &Inventory) -> Finding {
     );
     let way_out = "give them a definer without SUPER, CONNECTION_ADMIN or READ_ONLY ADMIN, or keep \
                    event_scheduler=OFF in the option files of all servers and switch it on at the \
-                   source by hand";
+                   source once, with SET GLOBAL: the agents carry that over restarts and failovers";
     Finding::new(topic, Verdict::Warning, what).by_hand(way_out)
 }
 

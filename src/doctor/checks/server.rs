@@ -2,30 +2,30 @@
 
 use super::super::facts::{Facts, Inventory};
 use super::super::finding::{Finding, Verdict};
+use crate::server::version::{SUPPORTED, Support, numbers, support};
 use crate::server::{Family, SemiSync};
-
-/// The oldest that was tried, and said to work.
-const TRIED: [(Family, (u32, u32)); 2] = [(Family::Mariadb, (10, 11)), (Family::Mysql, (8, 4))];
 
 /// An agent that is away longer than the binlog is kept loses its place.
 const KEPT_SECONDS: f64 = 86_400.0;
 
 pub(super) fn version(facts: &Facts) -> Finding {
     let what = format!("{} {}", facts.family, facts.version);
-    let found = numbers(&facts.version);
-    match TRIED.into_iter().find(|(family, _)| *family == facts.family) {
-        Some((_, least)) if found.is_some_and(|found| found < least) => {
-            let (major, minor) = least;
-            let what = format!("{what} is older than {major}.{minor}, with which this was tried");
-            Finding::new("version", Verdict::Warning, what)
-        }
-        _ => Finding::good("version", what),
-    }
+    let (verdict, word) = match support(facts.family, &facts.version) {
+        Support::Supported => return Finding::good("version", what),
+        Support::Untested => (Verdict::Warning, "untested"),
+        Support::Refused => (Verdict::Impossible, "unsupported"),
+    };
+    Finding::new("version", verdict, format!("{what} is {word}. Supported: {SUPPORTED}"))
 }
 
-fn numbers(version: &str) -> Option<(u32, u32)> {
-    let mut parts = version.split(|letter: char| !letter.is_ascii_digit());
-    Some((parts.next()?.parse().ok()?, parts.next()?.parse().ok()?))
+/// Warns before the number of the current binlog `file` gets a seventh digit.
+pub(in super::super) fn binlog_number(file: &str) -> Option<Finding> {
+    let number: u32 = file.rsplit_once('.')?.1.parse().ok()?;
+    let what = format!(
+        "the current binlog is {file:?}: semi-sync compares binlog names as text and stops waiting after .999999"
+    );
+    let finding = Finding::new("binlog_number", Verdict::Warning, what);
+    (990_000..=999_999).contains(&number).then(|| finding.by_hand("see `plimsoll explain PLM256`"))
 }
 
 pub(super) fn server_id(facts: &Facts) -> Option<Finding> {
@@ -57,6 +57,10 @@ pub(super) fn plugin(facts: &Facts) -> Option<Finding> {
     }
     let what = "the server has no semi-synchronous replication: COMMIT cannot wait for the quorum";
     Some(match facts.family {
+        Family::Mysql if numbers(&facts.version).is_some_and(|found| found < (8, 0, 26)) => {
+            Finding::new(topic, Verdict::Wrong, what)
+                .run(["INSTALL PLUGIN rpl_semi_sync_master SONAME 'semisync_master.so'"])
+        }
         Family::Mysql => Finding::new(topic, Verdict::Wrong, what)
             .run(["INSTALL PLUGIN rpl_semi_sync_source SONAME 'semisync_source.so'"]),
         Family::Mariadb => Finding::new(topic, Verdict::Impossible, what)

@@ -1,6 +1,6 @@
 //! The table of settings, held against running values and those after a restart.
 
-use super::super::facts::{AfterRestart, Facts};
+use super::super::facts::{AfterRestart, Facts, Role};
 use super::super::finding::{Finding, Verdict};
 use super::super::settings::{AtSource, How, SETTINGS, Setting};
 use crate::server::{Family, Variables};
@@ -27,7 +27,13 @@ fn one(setting: &Setting, facts: &Facts) -> Option<Finding> {
     let (name, value) = facts.variables.first(setting.names)?;
     let counts = setting.running.is_none_or(|role| role == facts.role);
     if counts && !setting.right.holds(value) {
-        return Some(running(setting, name, value, facts.family));
+        let wrong = running(setting, name, value, facts.family);
+        let guarded = setting.at_source == AtSource::Guarded;
+        return Some(if guarded { semi_sync_setting(setting, value, facts, wrong) } else { wrong });
+    }
+    if name == "read_only" && facts.is_observed() {
+        let what = "an observed source need not start read-only; run doctor again after `plimsoll protect on`";
+        return Some(Finding::new(name, Verdict::Note, what));
     }
     if !counts && !setting.kept {
         return None;
@@ -49,6 +55,24 @@ fn one(setting: &Setting, facts: &Facts) -> Option<Finding> {
         _ if counts => Finding::good(name, format!("{name} is {}", shown(value))),
         _ => Finding::good(name, format!("{name} will be {} after a restart", setting.wanted)),
     })
+}
+
+/// These settings decide how long COMMITs wait, and the agent sets them when it arms semi-sync. `--fix` only
+/// restores a replica's own startup value: anywhere else it could hang the application.
+fn semi_sync_setting(setting: &Setting, value: &str, facts: &Facts, wrong: Finding) -> Finding {
+    let name = wrong.topic;
+    let right_at_start = matches!(facts.after_restart.get(name), Some(AfterRestart::Value(after)) if setting.right.holds(after));
+    match facts.role {
+        Role::Replica if right_at_start => wrong,
+        Role::Source if facts.own_clients > 0 => wrong.by_hand(format!(
+            "if the cluster protects this source and has its quorum: SET GLOBAL {name}={};",
+            setting.wanted
+        )),
+        _ => {
+            let what = format!("{name} is {value}; the agent sets it when it arms semi-sync");
+            Finding::new(name, Verdict::Note, what)
+        }
+    }
 }
 
 /// The running value is wrong.
@@ -88,8 +112,13 @@ fn keep(setting: &Setting, name: &str, family: Family, mut finding: Finding) -> 
 }
 
 fn line(setting: &Setting, name: &str) -> String {
-    // Its value would be a file name.
-    if name == "log_bin" { name.to_owned() } else { format!("{name}={}", setting.wanted) }
+    match name {
+        // Its value would be a file name.
+        "log_bin" => name.to_owned(),
+        // MySQL does not start with the second line alone.
+        "gtid_mode" => "enforce_gtid_consistency=ON\ngtid_mode=ON".to_owned(),
+        _ => format!("{name}={}", setting.wanted),
+    }
 }
 
 fn shown(value: &str) -> &str {

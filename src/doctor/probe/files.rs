@@ -3,9 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::Read;
+use std::path::{Path, PathBuf};
 
 /// A longer one is no option file.
 const FILE_BYTES_MAX: u64 = 1 << 20;
+/// Files read for one option file with its includes; more means a cycle.
+const FILES_MAX: usize = 100;
 
 /// What the files say, by variable.
 pub(super) struct OptionFiles {
@@ -43,11 +46,44 @@ pub(super) fn read(paths: impl Iterator<Item = String>) -> OptionFiles {
     if paths.is_empty() {
         return OptionFiles::unseen();
     }
-    let texts: Option<Vec<String>> = paths.iter().map(|path| text(path)).collect();
+    let texts: Option<Vec<String>> =
+        paths.iter().map(|path| with_includes(Path::new(path), &mut 0)).collect();
     OptionFiles { values: texts.map(|texts| values(&texts)) }
 }
 
-fn text(path: &str) -> Option<String> {
+/// The file's text, with each `!include` and `!includedir` replaced by the text it names.
+fn with_includes(path: &Path, count: &mut usize) -> Option<String> {
+    *count += 1;
+    let own = text(path).filter(|_| *count <= FILES_MAX)?;
+    let (mut all, mut group) = (String::new(), "[]");
+    for line in own.lines().map(str::trim) {
+        if line.starts_with('[') {
+            group = line;
+        }
+        all += &format!("{line}\n");
+        for file in included(line) {
+            all += &format!("{}{group}\n", with_includes(&file, count)?);
+        }
+    }
+    Some(all)
+}
+
+fn included(line: &str) -> Vec<PathBuf> {
+    let mut files: Vec<PathBuf> = match line.split_once(char::is_whitespace) {
+        Some(("!include", file)) => vec![file.trim().into()],
+        Some(("!includedir", folder)) => {
+            let entries = std::fs::read_dir(folder.trim()).into_iter().flatten().flatten();
+            let files = entries.map(|entry| entry.path());
+            files.filter(|file| file.extension().is_some_and(|ending| ending == "cnf")).collect()
+        }
+        _ => Vec::new(),
+    };
+    files.retain(|file| file.is_file());
+    files.sort();
+    files
+}
+
+fn text(path: &Path) -> Option<String> {
     let mut bytes = Vec::new();
     File::open(path).ok()?.take(FILE_BYTES_MAX).read_to_end(&mut bytes).ok()?;
     Some(String::from_utf8_lossy(&bytes).into_owned())
@@ -128,6 +164,19 @@ mod tests {
         ]);
         assert_eq!(found.value("read_only", Some("OFF")), None);
         assert_eq!(found.value("sync_binlog", None).as_deref(), Some("1"));
+    }
+
+    #[test]
+    fn includes_are_followed_in_order_and_a_cycle_says_nothing() {
+        let folder = tempfile::tempdir().unwrap();
+        let (main, more) = (folder.path().join("main"), folder.path().join("more.cnf"));
+        let text = format!("[mysqld]\na=0\n!includedir {}\nb=2\n", folder.path().display());
+        std::fs::write(&main, text).unwrap();
+        std::fs::write(&more, "[mysqld]\na=1\nb=1\n[client]").unwrap();
+        let value = |name| read([main.display().to_string()].into_iter()).value(name, None);
+        assert_eq!([value("a").unwrap(), value("b").unwrap()], ["1", "2"]);
+        std::fs::write(&more, format!("!include {}", main.display())).unwrap();
+        assert_eq!(value("a"), None);
     }
 
     #[test]

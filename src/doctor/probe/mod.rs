@@ -10,7 +10,7 @@ mod tables;
 
 use super::facts::{Facts, Inventory, Role};
 use crate::config::ServerConfig;
-use crate::server::{Error, Session, Variables};
+use crate::server::{Error, SemiSync, Session, Variables};
 
 /// What an agent looks at before a reign; quick.
 ///
@@ -25,7 +25,9 @@ pub async fn facts(
     let status = Variables::semi_sync_status(session).await?;
     let after_restart = settings::after_restart(session, server, &variables).await?;
     let readers = readers::readers(session, &server.user).await?;
-    let own_clients = u32::from(readers.iter().any(|reader| reader.ours));
+    // An observing agent reads the binlog as an asynchronous replica.
+    let attached = SemiSync::of(&variables, &status).is_some_and(|now| now.clients > 0);
+    let own_clients = u32::from(attached && readers.iter().any(|reader| reader.ours));
     Ok(Facts {
         role,
         family: session.family(),

@@ -7,12 +7,12 @@
 use std::collections::BTreeMap;
 
 use super::super::facts::AfterRestart;
-use super::super::settings::SETTINGS;
+use super::super::settings::{How, SETTINGS};
 use super::files;
 use crate::config::ServerConfig;
 use crate::server::{Error, Family, Session, Variables, text};
 
-/// By name, for every setting that is to be kept and that the server knows.
+/// By name, for every setting that the server knows.
 pub(super) async fn after_restart(
     session: &mut Session,
     server: &ServerConfig,
@@ -27,14 +27,19 @@ pub(super) async fn after_restart(
         true => files::read(origins.values().filter_map(|origin| origin.file.clone())),
         false => files::OptionFiles::unseen(),
     };
-    let kept = SETTINGS.iter().filter(|setting| setting.kept);
-    let known = kept.filter_map(|setting| Some((setting, variables.first(setting.names)?)));
+    let known =
+        SETTINGS.iter().filter_map(|setting| Some((setting, variables.first(setting.names)?)));
     Ok(known
         .filter_map(|(setting, (name, running))| {
             let origin = origins.get(name)?;
             let after = match persisted.get(name) {
                 Some(value) => AfterRestart::Value(value.clone()),
-                None if !origin.at_run_time => AfterRestart::Value(running.to_owned()),
+                None if !origin.at_run_time => {
+                    // The files may have been edited since the start.
+                    let comparable = !origin.on_command_line && matches!(setting.mend, How::Set);
+                    let in_files = files.value(name, None).filter(|_| comparable);
+                    AfterRestart::Value(in_files.unwrap_or_else(|| running.to_owned()))
+                }
                 None => files
                     .value(name, origin.default.as_deref().or(setting.mysql_default))
                     .map_or(AfterRestart::Unknown, AfterRestart::Value),
@@ -46,6 +51,7 @@ pub(super) async fn after_restart(
 
 struct Origin {
     at_run_time: bool,
+    on_command_line: bool,
     file: Option<String>,
     /// What it is where no option says anything.
     default: Option<String>,
@@ -76,7 +82,10 @@ async fn origins(session: &mut Session) -> Result<BTreeMap<String, Origin>, Erro
         .map(|row| {
             let file = Some(text(row, 2)).filter(|path| !path.is_empty());
             let default = Some(text(row, 3)).filter(|value| !value.is_empty());
-            let origin = Origin { at_run_time: text(row, 1) == run_time, file, default };
+            let source = text(row, 1);
+            let (at_run_time, on_command_line) =
+                (source == run_time, source.starts_with("COMMAND"));
+            let origin = Origin { at_run_time, on_command_line, file, default };
             (text(row, 0).to_ascii_lowercase(), origin)
         })
         .collect())

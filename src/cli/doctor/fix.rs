@@ -1,0 +1,124 @@
+//! `plimsoll doctor --fix`: runs statements until none is left, and keeps its files beside the configuration.
+
+use std::io::{ErrorKind, Write};
+use std::path::{Path, PathBuf};
+
+use anyhow::Context;
+
+use super::{Args, PATIENCE, Report, examine_one, has_mend, server_of};
+use crate::cli::confirm::confirmed;
+use crate::config::Config;
+use crate::doctor::{self, Facts, Finding, FormatChange, Role};
+use crate::explain::{Code, Coded};
+use crate::server::Session;
+
+/// Fixes one server. Writes to standard error: with `--json`, standard output is for a program.
+pub(super) async fn fix(args: &Args, report: &Report, config: &Config) -> anyhow::Result<()> {
+    let member = &report.member;
+    let mut out = std::io::stderr();
+    if report.role == Role::Replica && report.facts.as_ref().is_some_and(Facts::is_captured) {
+        // `read_only` would hang behind COMMITs that wait, and refuse those to come.
+        let text = format!(
+            "an agent ships the binlog of {member} now: it is a source; leave --role out, or say source"
+        );
+        return Err(Coded::new(Code::WRONG_MEMBER, text).into());
+    }
+    announce_read_only(report)?;
+    let file = std::path::absolute(beside(config, member, "cnf"))?;
+    let mut findings = report.findings.clone();
+    let (mut done, mut written) = (Vec::new(), false);
+    // One fix can reveal the next: a plugin brings settings of its own. No statement runs twice.
+    loop {
+        let all = doctor::statements(&findings).into_iter().map(str::to_owned);
+        let statements: Vec<String> = all.filter(|statement| !done.contains(statement)).collect();
+        if !statements.is_empty() && !agreed(args, member, &statements)? {
+            break;
+        }
+        // First: should a later statement fail, the next run no longer finds what the earlier ones fixed.
+        written |= add_options(&file, &findings)?;
+        if statements.is_empty() {
+            break;
+        }
+        run(config, &statements).await?;
+        writeln!(out, "{member}: done")?;
+        done.extend(statements);
+        findings = examine_one(Some(report.role), config).await?.findings;
+    }
+    if written {
+        let file = file.display();
+        writeln!(
+            out,
+            "{member}: for the next start of the server, add to its option file: !include {file}"
+        )?;
+    }
+    Ok(())
+}
+
+fn announce_read_only(report: &Report) -> std::io::Result<()> {
+    let persists = |finding: &Finding| finding.topic == "read_only" && has_mend(finding);
+    if report.role != Role::Source || !report.findings.iter().any(persists) {
+        return Ok(());
+    }
+    writeln!(
+        std::io::stderr(),
+        "{}: ATTENTION: with this fix the server stays writable now, but is read-only after each restart until its \
+         agent or `plimsoll release --config FILE` makes it writable. Protection needs that; observe mode does not. \
+         To undo it: RESET PERSIST read_only (MySQL), or remove read_only from the included file (MariaDB)",
+        report.member
+    )
+}
+
+fn agreed(args: &Args, member: &str, statements: &[String]) -> anyhow::Result<bool> {
+    let mut out = std::io::stderr();
+    writeln!(out, "{member}: these statements fix it:")?;
+    for statement in statements {
+        writeln!(out, "    {statement};")?;
+    }
+    Ok(args.yes || confirmed(&format!("Run them at the server of {member}?"))?)
+}
+
+async fn run(config: &Config, statements: &[String]) -> anyhow::Result<()> {
+    let (member, server) = server_of(config)?;
+    let mut session = Session::connect(server, PATIENCE).await?;
+    for statement in statements {
+        doctor::run(&mut session, &[statement]).await?;
+        if statement.ends_with(" binlog_format=ROW") && !statement.contains("PERSIST_ONLY") {
+            session.close().await;
+            session = Session::connect(server, PATIENCE).await?;
+            let change = serde_json::to_vec(&FormatChange::before(&mut session).await?)?;
+            let file = beside(config, member, "json");
+            if let Err(error) = std::fs::write(&file, change) {
+                writeln!(
+                    std::io::stderr(),
+                    "{member}: cannot write {file:?} ({error}), so connections with the old binlog_format may go \
+                     unnamed: reconnect all clients"
+                )?;
+            }
+        }
+    }
+    session.close().await;
+    Ok(())
+}
+
+/// When an earlier run changed `binlog_format`, if one did.
+pub(super) fn format_change(config: &Config, member: &str) -> Option<FormatChange> {
+    serde_json::from_slice(&std::fs::read(beside(config, member, "json")).ok()?).ok()
+}
+
+/// Adds the findings' lines to `file`; `false` if they have none.
+fn add_options(file: &Path, findings: &[Finding]) -> anyhow::Result<bool> {
+    let existing = match std::fs::read_to_string(file) {
+        Err(error) if error.kind() == ErrorKind::NotFound => String::new(),
+        read => read.with_context(|| format!("read {}", file.display()))?,
+    };
+    let Some(text) = doctor::merged_option_file(&existing, findings) else { return Ok(false) };
+    if text != existing {
+        // In place: the server must keep its permission to read the file.
+        std::fs::write(file, text).with_context(|| format!("write {}", file.display()))?;
+    }
+    Ok(true)
+}
+
+fn beside(config: &Config, member: &str, ending: &str) -> PathBuf {
+    config.path.with_file_name(format!("plimsoll-{member}.{ending}"))
+}
