@@ -2,6 +2,11 @@
 
 use std::collections::BTreeSet;
 
+use crate::binlog::QueryEvent;
+
+/// Flag of a QUERY event: its database is the statement's object, which may not exist, and not a default.
+const SUPPRESS_USE: u16 = 0x8;
+
 /// A piece of a statement's text.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Token<'a> {
@@ -32,7 +37,7 @@ fn tokens(sql: &[u8]) -> Vec<(usize, Token<'_>)> {
                 at += len;
             }
             b'#' => at += line(rest),
-            b'-' if rest.starts_with(b"-- ") => at += line(rest),
+            b'-' if matches!(rest, [_, b'-', ..=b' ', ..]) => at += line(rest),
             b'/' if rest.starts_with(b"/*!") || rest.starts_with(b"/*M!") => at += 3,
             b'/' if rest.starts_with(b"/*") => {
                 at += find(rest, b"*/").map_or(rest.len(), |end| end + 2);
@@ -121,6 +126,20 @@ pub fn changes_rows(sql: &[u8]) -> bool {
             .contains(&word.as_slice())
     });
     first == b"CREATE" && table && !other && rest.iter().any(|word| word == b"SELECT")
+}
+
+/// Whether the event's database must be the default database when the statement runs. `flags` are the event's.
+///
+/// ALTER DATABASE may omit the name, yet both flavors log it with [`SUPPRESS_USE`].
+pub(crate) fn uses_database(flags: u16, query: &QueryEvent<'_>) -> bool {
+    !query.database.is_empty() && (flags & SUPPRESS_USE == 0 || alters_database(query.text))
+}
+
+fn alters_database(sql: &[u8]) -> bool {
+    // Not only at the start: MariaDB logs a `SET STATEMENT ... FOR` prefix.
+    let all: Vec<Vec<u8>> = words(sql).map(|(_, word)| word).collect();
+    all.windows(2)
+        .any(|pair| pair[0] == b"ALTER" && matches!(&pair[1][..], b"DATABASE" | b"SCHEMA"))
 }
 
 /// Whether it may make or change a scheduled event.
@@ -262,6 +281,19 @@ mod tests {
         );
         assert_eq!(said("create role r"), "create role r WITH ADMIN `root`@`localhost`");
         assert_eq!(said("create view v as select 1"), "create view v as select 1");
+    }
+
+    #[test]
+    fn alter_database_is_recognized() {
+        for (sql, alters) in [
+            ("alter database character set cp1251", true),
+            ("--\tit's\n/*!40100 ALTER SCHEMA COLLATE latin1_bin */", true),
+            ("SET STATEMENT lock_wait_timeout=1 FOR ALTER DATABASE COMMENT 'x'", true),
+            ("CREATE DATABASE d COMMENT 'alter database'", false),
+            ("DROP DATABASE d", false),
+        ] {
+            assert_eq!(alters_database(sql.as_bytes()), alters, "{sql}");
+        }
     }
 
     #[test]

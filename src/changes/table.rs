@@ -72,6 +72,9 @@ pub struct Column {
     pub(super) verbatim: bool,
 }
 
+const YEAR: u8 = 13;
+/// MySQL counts it among the columns that have a character set.
+const VECTOR: u8 = 242;
 const ENUM: u8 = 247;
 const SET: u8 = 248;
 const GEOMETRY: u8 = 255;
@@ -109,7 +112,7 @@ impl Table {
         signs(&mut columns, &metadata);
         let is_text = |code| match code {
             GEOMETRY => dialect.mariadb,
-            code => matches!(code, 15 | 140 | 141 | 249..=254),
+            code => matches!(code, 15 | 140 | 141 | VECTOR | 249..=254),
         };
         charsets(&mut columns, &metadata, (DEFAULT_CHARSET, COLUMN_CHARSET), is_text)?;
         let kinds = (ENUM_SET_DEFAULT_CHARSET, ENUM_SET_COLUMN_CHARSET);
@@ -144,10 +147,10 @@ impl Table {
     }
 }
 
-/// One bit for each column of a number, highest first.
+/// One bit for each numeric column, highest first. Both flavors count YEAR as numeric, but not BIT.
 fn signs(columns: &mut [Column], metadata: &TableMetadata<'_>) {
     let Some(bits) = metadata.unsigned else { return };
-    let is_number = |column: &&mut Column| matches!(column.kind.code, 1..=5 | 8 | 9 | 246);
+    let is_number = |column: &&mut Column| matches!(column.kind.code, 0..=5 | 8 | 9 | YEAR | 246);
     for (index, column) in columns.iter_mut().filter(is_number).enumerate() {
         column.unsigned = bits.get(index / 8).is_some_and(|byte| byte << (index % 8) & 0x80 != 0);
     }

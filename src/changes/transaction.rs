@@ -112,6 +112,11 @@ impl std::fmt::Debug for More {
 }
 
 impl Changes {
+    /// The same changes, for a chunked transaction of another class such as CREATE TABLE ... SELECT.
+    pub(crate) fn with_class(self, class: TransactionClass) -> Changes {
+        Changes { class, ..self }
+    }
+
     /// Of a whole transaction in a binlog of that dialect.
     ///
     /// # Errors
