@@ -24,6 +24,9 @@ pub fn command(bytes: &[u8]) {
         if let Some(id) = payload.get_mut(1..5) {
             id.copy_from_slice(&[1, 0, 0, 0]);
         }
+        all.note_bulk(1, &payload);
+        let bulk = all.get(1, "fuzzing").expect("it was added").bulk_with_types(&payload);
+        assert!(bulk.len() >= payload.len());
         let Ok(execution) = all.execution(&payload, attributes) else { continue };
         let statement = all.get(1, "fuzzing").expect("it was added");
         let sent = statement.execute(&payload, &execution, 7);

@@ -28,6 +28,7 @@ mod face;
 mod listener;
 pub(crate) mod ok;
 mod own;
+mod parse_context;
 mod pipe;
 mod places;
 mod prepared;

@@ -346,6 +346,7 @@ impl Session {
     pub(super) fn note_variables(&mut self, outcome: &Outcome) {
         for (name, value) in &outcome.variables {
             self.facts.told(name, value);
+            self.state.reported(name, value);
         }
     }
 
@@ -368,7 +369,11 @@ impl Session {
         let source = (at_home && waits).then_some((&self.shared.fleet, target));
         let mut own = match errand.statement {
             Some(id) => {
-                Some(of_statement(server, &mut self.statements, id, command, errand).await?)
+                let session = (&self.state, &*client);
+                Some(
+                    of_statement(server, &mut self.statements, session, id, command, errand)
+                        .await?,
+                )
             }
             None => None,
         };

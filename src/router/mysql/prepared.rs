@@ -4,20 +4,25 @@ use bytes::{Bytes, BytesMut};
 
 use super::answer::Expected;
 use super::backend::Backend;
-use super::command::{Command, STMT_PREPARE, Side};
+use super::client::Client;
+use super::command::{Command, STMT_BULK_EXECUTE, STMT_PREPARE, Side};
 use super::error::Error;
 use super::exchange::{Failure, Outcome};
 use super::places::Errand;
 use super::session::{Session, Stopped};
-use super::statements::{ConnectionNumber, Statements, id_of, rename};
+use super::state::State;
+use super::statements::{ConnectionNumber, Statement, Statements, id_of, rename};
 use crate::protocol;
 use crate::router::fleet::Target;
 use crate::router::level::Wish;
-use crate::router::statement::{Place, Trace};
+use crate::router::statement::{Place, Trace, is_local};
+use crate::server::Family;
 
 impl Session {
     /// `COM_STMT_PREPARE`: where it would run, too.
     pub(super) async fn prepare(&mut self, command: &mut Command) -> Result<(), Stopped> {
+        // Drivers send EXECUTE of -1 without waiting: if this fails, that must run nothing.
+        self.statements.forget_latest();
         let sql = Bytes::copy_from_slice(command.payload().get(1..).unwrap_or_default());
         let limit = super::command::HELD_MAX;
         if !command.held {
@@ -33,7 +38,11 @@ impl Session {
             _ => self.at_home(command, &errand).await?,
         };
         if let (Some((id, parameters)), Some(number)) = (outcome.prepared, self.last_number()) {
-            self.statements.add(sql, parameters, (number, id));
+            self.statements.add_in(self.state.parse_context(), sql, parameters, (number, id));
+        }
+        if self.facts.family == Family::Mysql {
+            // Only MariaDB knows the id -1.
+            self.statements.forget_latest();
         }
         Ok(())
     }
@@ -45,6 +54,7 @@ impl Session {
         let id = id_of(command.payload()).map_err(|_| Error::Malformed { what: "an execution" })?;
         let statement = self.statements.get(id, "mysqld_stmt_execute")?;
         let (sql, sent_ahead) = (statement.sql.clone(), statement.has_long_data);
+        let local = statement.context.database.as_deref().is_some_and(is_local);
         let only_at = statement.at.filter(|_| sent_ahead);
         let said = statement.wish(command.payload(), &execution, command.held);
         statement.has_long_data = false;
@@ -56,7 +66,7 @@ impl Session {
         // A cursor is read later, and what was sent ahead lies at home.
         let bound = has_cursor || sent_ahead || !command.held;
         match verdict.place {
-            Place::Read if !bound => {
+            Place::Read if !bound && !local => {
                 self.at_reader(command, &errand, &verdict.wish).await?;
             }
             Place::Last if !bound => {
@@ -85,6 +95,7 @@ impl Session {
     /// `COM_STMT_BULK_EXECUTE`, of MariaDB: many rows of parameters.
     pub(super) async fn bulk_execute(&mut self, command: &mut Command) -> Result<(), Stopped> {
         let id = self.known(command, "mysqld_stmt_bulk_execute")?;
+        self.statements.note_bulk(id, command.payload());
         let (statement, trace) = (Some(id), Trace::Unknown);
         let errand = Errand { statement, trace, ..Errand::new(Expected::Results) };
         let outcome = self.at_home(command, &errand).await?;
@@ -112,7 +123,13 @@ impl Session {
         let errand = Errand { only_at, ..Errand::new(Expected::One) };
         let server = self.backends.iter_mut().find(|backend| backend.target == target);
         let server = server.ok_or(Stopped::Gone)?;
-        let prepared = of_statement(server, &mut self.statements, id, command, &errand).await;
+        let session = (&self.state, &self.client);
+        let prepared =
+            of_statement(server, &mut self.statements, session, id, command, &errand).await;
+        if let Err(Failure::NotRun(_)) = prepared {
+            self.forget(&target);
+            return Ok(false);
+        }
         let Ok(mut own) = prepared else { return Ok(false) };
         server.pipe.put(&own.bytes);
         let passed = own.pass_rest(&mut self.client.pipe, Some(&mut server.pipe)).await;
@@ -182,6 +199,7 @@ impl Session {
 pub(super) async fn of_statement(
     server: &mut Backend,
     statements: &mut Statements,
+    session: (&State, &Client),
     id: u32,
     command: &mut Command,
     errand: &Errand,
@@ -191,14 +209,11 @@ pub(super) async fn of_statement(
     if errand.only_at.is_some_and(|number| number != server.number) {
         return Err(gone());
     }
+    let moved = statement.at != Some(server.number);
     let there = match statement.id_at(server.number) {
         Some(there) => there,
         None => {
-            let prepare = [&[STMT_PREPARE], &statement.sql[..]].concat();
-            let there = server.prepare(&prepare).await.map_err(|error| match error {
-                protocol::Error::Server { .. } => Failure::Unprepared(error),
-                lost => Failure::NotRun(lost),
-            })?;
+            let there = prepare_again(server, statement, session).await?;
             statement.prepared(server.number, there);
             there
         }
@@ -207,12 +222,40 @@ pub(super) async fn of_statement(
     let payload = match &errand.execution {
         Some(execution) => statement.execute(command.payload(), execution, there),
         None => {
-            let mut payload = BytesMut::from(command.payload());
+            let mut payload = match command.payload() {
+                bulk @ [STMT_BULK_EXECUTE, ..] if moved => statement.bulk_with_types(bulk),
+                other => BytesMut::from(other),
+            };
             rename(&mut payload, there);
             payload
         }
     };
     command.with(&payload).ok_or_else(gone)
+}
+
+/// Prepares a statement on another connection so that it means what it meant at first; gives its id there.
+async fn prepare_again(
+    server: &mut Backend,
+    statement: &Statement,
+    (state, client): (&State, &Client),
+) -> Result<u32, Failure> {
+    let keeps_login = !state.was_reset() || server.greeting.is_mariadb();
+    let collation = keeps_login.then_some(client.manner.collation);
+    let switch =
+        statement.context.switch(&state.parse_context(), collation, client.has_attributes());
+    let switch = switch.ok_or_else(|| Failure::Unprepared(unknown_statement()))?;
+    let prepared = match server.run(&switch.before).await {
+        Ok(_) => server.prepare(&[&[STMT_PREPARE], &statement.sql[..]].concat()).await,
+        Err(error) => Err(error),
+    };
+    let prepared = match prepared {
+        Ok(id) => Ok(id),
+        Err(refused @ protocol::Error::Server { .. }) => Err(Failure::Unprepared(refused)),
+        Err(lost) => return Err(Failure::NotRun(lost)),
+    };
+    // A connection that cannot be switched back is closed.
+    server.run(&switch.after).await.map_err(Failure::NotRun)?;
+    prepared
 }
 
 /// As a server would say it of a statement that it does not know.

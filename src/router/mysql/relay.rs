@@ -54,7 +54,8 @@ impl Stop {
 
     /// Whether the server takes no writes now. The same number also stands for other options.
     pub fn is_closed(&self) -> bool {
-        let option = b"read-only option";
+        // Only the option's name is the same under every `lc_messages`.
+        let option = b"-read-only";
         self.error_number() == 1290 && self.packet.windows(option.len()).any(|part| part == option)
     }
 }

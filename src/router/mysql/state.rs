@@ -1,5 +1,6 @@
 //! What a session has set, to be repeated on each connection before the session uses it. [pure]
 
+use super::parse_context::{CHARSET_SETTINGS, ParseContext};
 use crate::router::statement::Setting;
 
 /// Settings in the order in which they were last said, and the default database.
@@ -12,6 +13,9 @@ pub struct State {
     /// `COM_SET_OPTION`: whether several statements may come in one packet.
     option: (u64, Option<[u8; 2]>),
     was_reset: bool,
+    /// As the servers last reported them.
+    sql_mode: Option<String>,
+    charset: Option<String>,
 }
 
 /// Servers have some hundred variables, whose values are short.
@@ -37,7 +41,8 @@ impl State {
     pub fn reset(&mut self) {
         let version = self.version + 1;
         let database = (version, self.database.1.take());
-        *self = State { version, database, was_reset: true, ..State::default() };
+        let (sql_mode, charset) = (self.sql_mode.take(), self.charset.take());
+        *self = State { version, database, sql_mode, charset, was_reset: true, ..State::default() };
     }
 
     /// Whether a new connection has to be reset, too. A reset is not a login: MySQL goes over to its own
@@ -49,6 +54,27 @@ impl State {
     /// The default database.
     pub fn database(&self) -> Option<&[u8]> {
         self.database.1.as_deref()
+    }
+
+    /// A server has reported a variable's new value.
+    pub fn reported(&mut self, name: &str, value: &str) {
+        match name {
+            "sql_mode" => self.sql_mode = Some(value.to_owned()),
+            "character_set_client" => self.charset = Some(value.to_owned()),
+            _ => {}
+        }
+    }
+
+    /// How a statement that is prepared now is parsed.
+    pub fn parse_context(&self) -> ParseContext {
+        let settings = self.settings.iter().map(|(_, setting)| setting);
+        let charsets = settings.filter(|setting| CHARSET_SETTINGS.contains(&setting.name.as_str()));
+        ParseContext {
+            database: self.database.1.clone(),
+            sql_mode: self.sql_mode.clone(),
+            charset: self.charset.clone(),
+            charset_settings: charsets.flat_map(|one| [b",", &one.sql[..]].concat()).collect(),
+        }
     }
 
     /// Whether these can be kept, too.

@@ -9,6 +9,7 @@ use bytes::{Bytes, BytesMut};
 
 use super::attributes;
 use super::error::Error;
+use super::parse_context::ParseContext;
 use crate::binlog::reader::Reader;
 use crate::router::level::Wish;
 
@@ -18,6 +19,10 @@ const STATEMENTS_MAX: usize = 16 << 20;
 const LAST: u32 = u32::MAX;
 const CURSORS: u8 = 0x07;
 const COUNTED: u8 = 0x08;
+/// `COM_STMT_BULK_EXECUTE`: where its flags stand, the flag for "types follow", and where they do.
+const BULK_FLAGS_AT: usize = 5;
+const BULK_HAS_TYPES: u8 = 0x80;
+const BULK_TYPES_AT: usize = 7;
 
 /// Which of a session's connections: none has the number of another before it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -28,6 +33,8 @@ pub struct ConnectionNumber(pub u32);
 pub struct Statements {
     all: HashMap<u32, Statement>,
     last: u32,
+    /// What [`LAST`] means: nothing after a failed prepare.
+    latest: Option<u32>,
     bytes: usize,
 }
 
@@ -36,6 +43,8 @@ pub struct Statements {
 pub struct Statement {
     /// The text, behind the command's first byte.
     pub sql: Bytes,
+    /// In which the client prepared it.
+    pub context: ParseContext,
     parameters: u16,
     /// Its ids where it is prepared.
     ids: Vec<(ConnectionNumber, u32)>,
@@ -65,10 +74,23 @@ impl Statements {
 
     /// A server has just prepared a statement, and the client knows it as [`Statements::next_id`].
     pub fn add(&mut self, sql: Bytes, parameters: u16, id: (ConnectionNumber, u32)) {
-        self.bytes += sql.len();
+        self.add_in(ParseContext::default(), sql, parameters, id);
+    }
+
+    /// As [`Statements::add`], for a session that has a database or settings.
+    pub fn add_in(
+        &mut self,
+        context: ParseContext,
+        sql: Bytes,
+        parameters: u16,
+        id: (ConnectionNumber, u32),
+    ) {
+        self.bytes += sql.len() + context.bytes();
         self.last = self.next_id();
+        self.latest = Some(self.last);
         let statement = Statement {
             sql,
+            context,
             parameters,
             ids: vec![id],
             types: Vec::new(),
@@ -78,9 +100,14 @@ impl Statements {
         self.all.insert(self.last, statement);
     }
 
+    /// The id -1 names no statement until the next one is added.
+    pub fn forget_latest(&mut self) {
+        self.latest = None;
+    }
+
     /// The id that the client means.
     pub fn meant(&self, id: u32) -> u32 {
-        if id == LAST { self.last } else { id }
+        self.latest.filter(|_| id == LAST).unwrap_or(id)
     }
 
     /// The statement of this id.
@@ -95,13 +122,13 @@ impl Statements {
     /// Forgets it; gives where it is prepared.
     pub fn close(&mut self, id: u32) -> Vec<(ConnectionNumber, u32)> {
         let Some(statement) = self.all.remove(&self.meant(id)) else { return Vec::new() };
-        self.bytes -= statement.sql.len() + statement.types.len();
+        self.bytes -= statement.sql.len() + statement.types.len() + statement.context.bytes();
         statement.ids
     }
 
-    /// Forgets all of them.
+    /// Forgets all of them. Ids are not reused, so a stale one never runs another statement.
     pub fn clear(&mut self) {
-        *self = Statements::default();
+        *self = Statements { last: self.last, ..Statements::default() };
     }
 
     /// Reads an execution, and keeps its parameters' types.
@@ -119,6 +146,18 @@ impl Statements {
             self.room_for(0)?;
         }
         Ok(read)
+    }
+
+    /// Keeps the parameter types of a `COM_STMT_BULK_EXECUTE` that has them.
+    pub fn note_bulk(&mut self, id: u32, payload: &[u8]) {
+        let Ok(statement) = self.get(id, "") else { return };
+        let end = BULK_TYPES_AT + 2 * usize::from(statement.parameters);
+        if let Some(types) = payload.get(BULK_TYPES_AT..end)
+            && payload[BULK_FLAGS_AT] & BULK_HAS_TYPES != 0
+        {
+            let before = std::mem::replace(&mut statement.types, types.to_vec());
+            self.bytes = self.bytes + types.len() - before.len();
+        }
     }
 }
 
@@ -160,6 +199,20 @@ impl Statement {
         let all = all.ok().filter(|_| whole && !self.has_long_data);
         let what = "an attribute plimsoll_… with a long parameter; say it in a comment of the SQL";
         Ok(attributes::wish(all.ok_or(Error::Malformed { what })?)?)
+    }
+
+    /// A `COM_STMT_BULK_EXECUTE` with the types in it: a new connection has not seen them.
+    pub fn bulk_with_types(&self, payload: &[u8]) -> BytesMut {
+        match payload.split_at_checked(BULK_TYPES_AT) {
+            Some((head, rows))
+                if head[BULK_FLAGS_AT] & BULK_HAS_TYPES == 0 && !self.types.is_empty() =>
+            {
+                let mut packet = BytesMut::from(&[head, &self.types, rows].concat()[..]);
+                packet[BULK_FLAGS_AT] |= BULK_HAS_TYPES;
+                packet
+            }
+            _ => BytesMut::from(payload),
+        }
     }
 
     /// The execution's packet for a server that knows the statement as `id`, with the types in it.
@@ -299,6 +352,29 @@ mod tests {
         statement.sent_ahead(false);
         assert!(![Some(HERE), Some(THERE)].contains(&statement.at) && statement.has_long_data);
         assert_eq!(statement.id_at(HERE), None, "a part is there still");
+    }
+
+    #[test]
+    fn a_stale_id_names_no_other_statement() {
+        let mut all = Statements::default();
+        all.add(Bytes::from_static(b"a"), 0, (HERE, 1));
+        all.forget_latest();
+        assert!(all.get(LAST, "").is_err() && all.close(LAST).is_empty());
+        assert!(all.get(1, "").is_ok());
+        all.clear();
+        all.add(Bytes::from_static(b"b"), 0, (HERE, 2));
+        assert!(all.get(1, "").is_err() && all.get(2, "").is_ok());
+    }
+
+    #[test]
+    fn bulk_types_are_repeated() {
+        let mut all = Statements::default();
+        all.add(Bytes::from_static(b"DO ?"), 1, (HERE, 1));
+        let typed = b"\xfa\x01\0\0\0\x80\0\x01\0\0\x07";
+        (0..=typed.len()).for_each(|end| all.note_bulk(1, &typed[..end]));
+        let statement = all.get(1, "").unwrap();
+        assert_eq!(statement.bulk_with_types(b"\xfa\x01\0\0\0\0\0\0\x07"), typed[..]);
+        assert_eq!(statement.bulk_with_types(typed), typed[..]);
     }
 
     #[test]

@@ -19,7 +19,10 @@ fn needed(mariadb: bool) -> impl Iterator<Item = &'static str> {
 /// What a session's connection is told first: to say what the router needs, beside what it says by itself.
 pub fn first(mariadb: bool) -> String {
     let gtids = if mariadb { "" } else { "session_track_gtids='OWN_GTID', " };
-    format!("SET SESSION {gtids}session_track_state_change=ON, {}", with_needed("SESSION", mariadb))
+    format!(
+        "SET SESSION {gtids}session_track_state_change=ON, session_track_schema=ON, {}",
+        with_needed("SESSION", mariadb)
+    )
 }
 
 /// The variables of a scope, and ours: MySQL refuses a name that stands there twice.
