@@ -15,6 +15,7 @@ use super::Error;
 use super::feed::Work;
 use super::schedule::{Item, Kind, Mark, Step};
 use super::worker::Worker;
+use crate::server::session_state::LOCK_WAITS;
 
 /// So long may its rows be locked while no quorum is heard of.
 const OPEN_MAX: Duration = Duration::from_millis(200);
@@ -23,7 +24,6 @@ const OPEN_MAX: Duration = Duration::from_millis(200);
 const PAUSE: Duration = Duration::from_secs(10);
 /// It never waits long for somebody's lock: what it waits for may be void meanwhile.
 const WAIT_LITTLE: &str = "SET lock_wait_timeout=1,innodb_lock_wait_timeout=1";
-const WAIT_AS_EVER: &str = "SET lock_wait_timeout=DEFAULT,innodb_lock_wait_timeout=DEFAULT";
 
 /// Executed in the server transaction that is open.
 pub(super) struct Early {
@@ -86,7 +86,7 @@ impl Worker<'_> {
     pub async fn take_back(&mut self) -> Result<(), Error> {
         self.early = None;
         self.early_from = Instant::now() + PAUSE;
-        self.session.execute(format!("ROLLBACK;{WAIT_AS_EVER}")).await?;
+        self.session.execute(format!("ROLLBACK;SET {LOCK_WAITS}")).await?;
         Ok(())
     }
 
@@ -104,7 +104,7 @@ impl Worker<'_> {
         let rest = items.split_off(early.marks.len());
         if let Some(mark) = early.marks.last() {
             self.parts.shown.may_show(mark.timestamp);
-            self.session.execute_unbounded(format!("COMMIT;{WAIT_AS_EVER}")).await?;
+            self.session.execute_unbounded(format!("COMMIT;SET {LOCK_WAITS}")).await?;
             self.reached(*mark);
         }
         Ok(match rest.last() {

@@ -94,11 +94,9 @@ impl Standing {
             server::disable_semi_sync(&mut session).await?;
         }
         session.execute(context::ROWS).await?;
-        let calm = match session.family() {
-            Family::Mariadb => "SET wait_timeout=31536000,max_statement_time=0",
-            Family::Mysql => "SET wait_timeout=31536000,gtid_next='AUTOMATIC'",
-        };
-        session.execute(calm).await?;
+        if session.family() == Family::Mysql {
+            session.execute(server::session_state::MYSQL_APPLIER).await?;
+        }
         let limit = session.value("SELECT @@max_allowed_packet").await?.unwrap_or_default();
         let limit = limit.parse().map_err(|_| server::Error::Answer {
             what: "@@max_allowed_packet",

@@ -24,6 +24,7 @@ mod release;
 mod schema;
 mod semi_sync;
 mod session;
+pub(crate) mod session_state;
 mod variables;
 pub(crate) mod version;
 

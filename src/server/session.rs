@@ -6,7 +6,7 @@ use std::time::Duration;
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, OptsBuilder, SslOpts, Value};
 
-use super::{Error, Family, Variables};
+use super::{Error, Family, Variables, session_state};
 use crate::config::{ServerConfig, TlsMode};
 
 /// A row as the server's text protocol gives it: bytes, or NULL.
@@ -18,8 +18,13 @@ const TOO_MANY_CONNECTIONS: u16 = 1040;
 const LOGIN_REFUSED: [u16; 5] = [1045, 1524, 1698, 3118, 1862];
 /// A dead peer is noticed although nothing is sent.
 const KEEPALIVE: Duration = Duration::from_secs(30);
+/// The protocol's limit. The server enforces its own `max_allowed_packet`.
+const PACKET_MAX: usize = 1 << 30;
+/// In seconds. The driver uses it in pools only.
+const UNPOOLED_IDLE: usize = 28_800;
 
-/// A logged-in session. One statement (or one packet of statements) at a time.
+/// A logged-in session, whose state depends neither on global variables nor on `init_connect`.
+/// One statement (or one packet of statements) at a time.
 ///
 /// After [`Error::Lost`] or [`Error::Deadline`] it is of no more use.
 #[derive(Debug)]
@@ -54,12 +59,17 @@ impl Session {
     ) -> Result<Session, Error> {
         let what = || format!("a login at {}:{port}", config.host);
         let conn = within(deadline, what, async {
-            Conn::new(options(config, port)).await.map_err(|e| connect_error(config, port, e))
+            // With both given, the driver runs no query before the session state is set.
+            let options = options(config, port).max_allowed_packet(Some(PACKET_MAX));
+            Conn::new(options.wait_timeout(Some(UNPOOLED_IDLE)))
+                .await
+                .map_err(|e| connect_error(config, port, e))
         })
         .await?;
         let id = conn.id();
         let mut session =
             Session { conn, family: Family::Mysql, version: String::new(), id, deadline };
+        session.execute(session_state::internal()).await?;
         let row = session.row("SELECT @@version, @@version_comment").await?;
         session.version = text(&row, 0);
         session.family = Family::detect(&session.version, &text(&row, 1));

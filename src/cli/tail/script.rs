@@ -14,6 +14,7 @@ use serde::Deserialize;
 
 use crate::cluster::ConsumerName;
 use crate::feed::sql::SESSION;
+use crate::server::session_state;
 use crate::verify::TableName;
 
 /// What is looked at in a line of a feed in SQL.
@@ -103,7 +104,7 @@ impl Script {
     pub fn begin(&mut self, out: &mut impl Write) -> io::Result<()> {
         if !self.begun {
             self.begun = true;
-            writeln!(out, "/*!\\C utf8mb4 */;\n{SESSION};")?;
+            writeln!(out, "/*!\\C utf8mb4 */;\n{};\n{SESSION};", session_state::internal())?;
             self.place.iter().try_for_each(|place| place.create(out))?;
         }
         Ok(())

@@ -10,7 +10,7 @@ use tokio::time::{Instant, timeout_at};
 use super::Error;
 use crate::config::QueryConfig;
 use crate::router::fleet::Target;
-use crate::server::options;
+use crate::server::{options, session_state};
 
 /// A connection that nobody has used for so long is closed.
 const IDLE: Duration = Duration::from_secs(60);
@@ -43,7 +43,7 @@ impl Pools {
     }
 
     /// A connection in the state that every request finds: UTC, utf8mb4, a strict `sql_mode` that does not
-    /// depend on the server, no transaction.
+    /// depend on the server, autocommit, no transaction.
     ///
     /// # Errors
     /// [`Error::Connection`], [`Error::Server`]; [`Error::Full`] at `deadline`.
@@ -77,27 +77,18 @@ impl Pools {
             // Only what a statement may have left is reset: `Conn::reset_connection`.
             .with_reset_connection(false);
         let server = self.config.server(target.host.clone(), target.port);
+        let setup = session_state::application(
+            access == Access::Read,
+            self.config.max_statement,
+            SERVER_IDLE,
+        );
         let options = options(&server, target.port)
             .db_name(self.config.database.clone())
             .pool_opts(pool)
             .stmt_cache_size(STATEMENTS)
             .max_allowed_packet(Some(ROW_MAX))
             .wait_timeout(Some(SERVER_IDLE))
-            .setup(vec![self.setup(access)]);
+            .setup(vec![setup]);
         Pool::new(options)
-    }
-
-    /// One statement for both families, each of which skips the other's comment.
-    fn setup(&self, access: Access) -> String {
-        let limit = self.config.max_statement;
-        let read_only = u8::from(access == Access::Read);
-        format!(
-            "SET time_zone = '+00:00', wait_timeout = {SERVER_IDLE}, sql_mode = 'STRICT_TRANS_TABLES,\
-             ERROR_FOR_DIVISION_BY_ZERO,NO_ENGINE_SUBSTITUTION' \
-             /*!50708 , max_execution_time = {}, SESSION transaction_read_only = {read_only} */ \
-             /*M! , max_statement_time = {}, SESSION tx_read_only = {read_only} */",
-            limit.as_millis(),
-            limit.as_secs_f64()
-        )
     }
 }
