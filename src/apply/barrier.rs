@@ -23,8 +23,6 @@ const NO_SUCH_DATABASE: u16 = 1049;
 const NO_SUCH_TABLE: u16 = 1051;
 /// Syntax error.
 const SYNTAX: u16 = 1064;
-/// Flag of a QUERY event: the statement does not depend on the default database.
-const SUPPRESS_USE: u16 = 0x8;
 
 /// A statement with all that it ran under.
 struct Statement<'a> {
@@ -74,7 +72,7 @@ impl Worker<'_> {
         let query = QueryEvent::decode(event.body(self.format.checksum)?)?;
         let vars = query.session()?;
         let text = statement::with_invoker(query.text, vars.invoker);
-        let uses_database = event.header.flags.0 & SUPPRESS_USE == 0 && !query.database.is_empty();
+        let uses_database = statement::uses_database(event.header.flags.0, &query);
         Ok(Statement { query, vars, seconds: event.header.timestamp, uses_database, text })
     }
 

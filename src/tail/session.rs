@@ -57,6 +57,7 @@ fn statements(options: &TailOptions, mariadb: bool) -> Vec<String> {
     let uuid: String =
         options.replica_uuid.chars().filter(|c| c.is_ascii_alphanumeric() || *c == '-').collect();
     let mut statements = vec![
+        crate::server::session_state::variables(),
         "SET @master_binlog_checksum='CRC32', @source_binlog_checksum='CRC32'".to_owned(),
         format!("SET @master_heartbeat_period={period}, @source_heartbeat_period={period}"),
         format!("SET @slave_uuid='{uuid}', @replica_uuid='{uuid}'"),

@@ -6,9 +6,6 @@ use crate::binlog::{Event, QueryEvent, QueryRole};
 use crate::changes::{Dialect, charset_of_collation};
 use crate::server::{Family, quote_name};
 
-/// Flag of a QUERY event: the statement does not depend on the default database.
-const SUPPRESS_USE: u16 = 0x8;
-
 /// What MySQL puts behind a CREATE TABLE whose rows follow.
 const GROUP: &[u8] = b" START TRANSACTION";
 
@@ -58,7 +55,7 @@ pub fn say(event: &Event, dialect: Dialect, without_triggers: bool) -> Result<Sa
         parts.iter().for_each(|part| sql.extend_from_slice(part));
         sql.extend_from_slice(format!("{end}\n").as_bytes());
     };
-    let uses_database = event.header.flags.0 & SUPPRESS_USE == 0 && !query.database.is_empty();
+    let uses_database = statement::uses_database(event.header.flags.0, &query);
     if uses_database {
         add(&[b"USE ", &quote_name(query.database)]);
     }
