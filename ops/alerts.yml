@@ -79,6 +79,22 @@ groups:
           summary: "The replica at {{ $labels.instance }} does not apply; its log goes on"
           action: "the alarm in plimsoll status has LSN, table and the server's words"
 
+      - alert: PlimsollReplicaExcluded
+        expr: plimsoll_alarm{topic="eligibility"} == 1
+        for: 1m
+        labels: { severity: page }
+        annotations:
+          summary: "The replica at {{ $labels.instance }} differs from the source and cannot be promoted"
+          action: "plimsoll status names the finding; see plimsoll explain for its code"
+
+      - alert: PlimsollReplicaBlocked
+        expr: plimsoll_alarm{topic="blocked"} == 1
+        for: 30m
+        labels: { severity: ticket }
+        annotations:
+          summary: "A lock blocks writes at the replica at {{ $labels.instance }}"
+          action: "plimsoll status names the session that holds it"
+
       - alert: PlimsollLag
         expr: plimsoll_lag_seconds > 30
         for: 2m

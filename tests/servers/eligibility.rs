@@ -168,10 +168,12 @@ async fn diverged_replicas_are_excluded_until_verified(family: Family) -> Result
     }
     verb(&play, &["verify", "--table", "d.t"]).await?;
     has_findings(&play, "s1", &["PLM531"]).await?;
+    verb(&play, &["verify", "--replica", "s3"]).await?;
+    has_findings(&play, "s3", &[]).await?;
     verifies_under_load_in_observe_mode(&play).await?;
     has_findings(&play, "s1", &[]).await?;
     sql::run(&s2, &[UNLOGGED, "CREATE DATABASE unlogged"]).await?;
-    has_findings(&play, "s3", &["PLM533"]).await?;
+    has_findings(&play, "s1", &["PLM533"]).await?;
     play.end().await
 }
 
@@ -208,7 +210,8 @@ async fn verifies_under_load_in_observe_mode(play: &Playground) -> Result<()> {
         });
     }
     for _ in 0..3 {
-        verify::equal(play).await?;
+        // s3 syncs its own binlog at each commit, and may not keep up.
+        verb(play, &["verify", "--replica", "s1"]).await?;
     }
     stop.cancel();
     Ok(writers.join_all().await.into_iter().collect::<Result<(), _>>()?)

@@ -125,8 +125,10 @@ async fn it_becomes_the_source_while_it_applies(family: Family) -> Result<()> {
         Ok(())
     })
     .await?;
-    failover::verb(&play, &["switchover", "--to", "s2", "--wait", "1"]).await.ok();
+    // A live source refuses to hand over to a blocked replica.
+    play.signal("s1", Signal::Kill).await?;
     wait::until("its agent is the source's", SOON, async || {
+        failover::verb(&play, &["switchover", "--to", "s2", "--wait", "1"]).await.ok();
         let status = http::json(&s2.agent.http, "/v1/status").await?;
         ensure!(status["role"] == "source", "{status}");
         Ok(())
@@ -141,6 +143,8 @@ async fn it_becomes_the_source_while_it_applies(family: Family) -> Result<()> {
     })
     .await?;
     sql::run(&s2, &["INSERT INTO k.t VALUES (2, 2)"]).await?;
+    play.restart("s1").await?;
+    failover::follows(&play, "s1").await?;
     compare::all_equal(&play).await?;
     play.end().await
 }

@@ -40,7 +40,7 @@ async fn record(parts: &Parts, event: Event) -> Response {
     }
     let (before, after) = (state.eligibility.reasons, parts.shared.now().eligibility.reasons);
     if before != after {
-        tracing::info!(?before, ?after, "an operator's command changed the findings");
+        tracing::info!(remaining = after.len(), "an operator's command changed the findings");
     }
     Json(json!({ "before": before, "after": after })).into_response()
 }
