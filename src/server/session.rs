@@ -73,6 +73,7 @@ impl Session {
         let row = session.row("SELECT @@version, @@version_comment").await?;
         session.version = text(&row, 0);
         session.family = Family::detect(&session.version, &text(&row, 1));
+        super::version::admit(session.family, &session.version)?;
         Ok(session)
     }
 

@@ -43,7 +43,7 @@ pub(crate) fn numbers(version: &str) -> Option<(u32, u32, u32)> {
     Some((next()?, next()?, next()?))
 }
 
-/// Every session calls this before its first other statement, so a refused server is never changed.
+/// Every session calls this before it is handed out, so a refused server is never changed.
 pub(super) fn admit(family: Family, version: &str) -> Result<(), Error> {
     match support(family, version) {
         Support::Refused => Err(Error::Answer {

@@ -50,7 +50,7 @@ async fn run(play: &Playground, servers: &[&str], arguments: &[&str]) -> Result<
 }
 
 /// Exit code, standard output, standard error.
-async fn ran(
+pub async fn ran(
     play: &Playground,
     servers: &[&str],
     arguments: &[&str],
@@ -234,10 +234,10 @@ async fn the_least_privileges_are_enough_for_a_source(family: Family) -> Result<
     let mend = missing_privileges(&play).await?;
     let statements = mend.strip_prefix("as an administrator: ").context("no statements")?;
     sql::run(&source, &statements.split("; ").collect::<Vec<_>>()).await?;
-    let (code, text) = run(&play, &["s1"], &["--role", "source"]).await?;
-    ensure!(code == 0 && !text.contains("which a source's agent does not need"), "{text}");
     play.restart("s1-agent").await?;
     protected(&source, SOON).await?;
+    let (code, text) = run(&play, &["s1"], &["--role", "source"]).await?;
+    ensure!(code == 0 && !text.contains("which a source's agent does not need"), "{text}");
     sql::run(&source, &["CREATE DATABASE p"]).await?;
     compare::all_equal(&play).await?;
     play.end().await
@@ -283,10 +283,10 @@ async fn rights_through_roles_are_followed(family: Family) -> Result<()> {
     let statements = mend.strip_prefix("as an administrator: ").context("no statements")?;
     let statements = statements.replace("'plimsoll'@'%'", "mate");
     sql::run(&source, &statements.split("; ").collect::<Vec<_>>()).await?;
-    let (code, text) = run(&play, &["s1"], &["--role", "source"]).await?;
-    ensure!(code == 0 && !text.contains("which a source's agent does not need"), "{text}");
     play.restart("s1-agent").await?;
     protected(&source, SOON).await?;
+    let (code, text) = run(&play, &["s1"], &["--role", "source"]).await?;
+    ensure!(code == 0 && !text.contains("which a source's agent does not need"), "{text}");
 
     let powers = match family {
         Family::Mariadb => "GRANT READ_ONLY ADMIN ON *.* TO bosun",

@@ -2,6 +2,7 @@
 
 mod adopt;
 mod alerts;
+mod all_disks_full;
 mod appliers;
 mod archive;
 mod changes;
@@ -10,6 +11,7 @@ mod connections;
 mod coordinators;
 mod coverage;
 mod doctor;
+mod doctor_safety;
 mod eligibility;
 mod failover;
 mod fleet;
@@ -42,4 +44,5 @@ mod tail;
 mod throttle;
 mod tokens;
 mod verify;
+mod versions;
 mod waits;

@@ -20,6 +20,7 @@ async fn there_and_back(family: Family) -> Result<()> {
     let source = play.source()?;
     let ledger = Ledger::start_following(&source, &play.ready()?.servers, 4).await?;
     ledger.grows(100, SOON).await?;
+    bad_accounts_change_nothing(&play).await?;
     let password = play.dir().join("replication-password");
     std::fs::write(&password, &source.password)?;
     let password = password.to_string_lossy().into_owned();
@@ -59,6 +60,27 @@ async fn there_and_back(family: Family) -> Result<()> {
     })
     .await?;
     finish(play, ledger).await
+}
+
+async fn bad_accounts_change_nothing(play: &Playground) -> Result<()> {
+    let (source, long) = (play.source()?, "x".repeat(100));
+    let accounts = format!("CREATE USER plain IDENTIFIED BY 'plain', wordy IDENTIFIED BY '{long}'");
+    sql::run(&source, &[&accounts, "GRANT REPLICATION SLAVE ON *.* TO wordy"]).await?;
+    let file = play.dir().join("bad-password").to_string_lossy().into_owned();
+    for (user, password, reason) in [
+        ("wordy", "mistyped", "Access denied"),
+        ("plain", "plain", "grant it REPLICATION SLAVE"),
+        ("wordy", &long, "passwords of at most"),
+    ] {
+        std::fs::write(&file, password)?;
+        let refused = verb(play, &["detach", "--user", user, "--password-file", &file]).await;
+        let said = refused.err().context("detach took a bad account")?.to_string();
+        ensure!(said.contains(reason) && said.contains("nothing was changed"), "{said}");
+        let switches: Vec<(String, String)> =
+            sql::rows(&source, "SHOW GLOBAL VARIABLES LIKE 'rpl_semi_sync%enabled'").await?;
+        ensure!(switches.iter().any(|(_, value)| value == "ON"), "{switches:?}");
+    }
+    Ok(())
 }
 
 /// Returns when a native replica has executed what the other one has now.
