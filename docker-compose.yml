@@ -204,6 +204,9 @@ configs:
       [agent]
       name = "source"
       data_dir = "/var/lib/plimsoll/agent"
+      keep_age = "168h"
+      keep_bytes = "100GiB"
+      keep_free = "1GiB"
       listen = "agent-source:7001"
       http = "agent-source:7002"
       coordinators = ["coordinator:7100"]
@@ -227,6 +230,9 @@ configs:
       [agent]
       name = "replica-1"
       data_dir = "/var/lib/plimsoll/agent"
+      keep_age = "168h"
+      keep_bytes = "100GiB"
+      keep_free = "1GiB"
       listen = "agent-replica-1:7001"
       http = "agent-replica-1:7002"
       coordinators = ["coordinator:7100"]
@@ -250,6 +256,9 @@ configs:
       [agent]
       name = "replica-2"
       data_dir = "/var/lib/plimsoll/agent"
+      keep_age = "168h"
+      keep_bytes = "100GiB"
+      keep_free = "1GiB"
       listen = "agent-replica-2:7001"
       http = "agent-replica-2:7002"
       coordinators = ["coordinator:7100"]

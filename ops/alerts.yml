@@ -135,6 +135,14 @@ groups:
         annotations:
           summary: "The log at {{ $labels.instance }} will pass 100 GB within a week"
 
+      - alert: PlimsollLogDiskFilling
+        expr: plimsoll_alarm{topic="room"} == 1
+        for: 5m
+        labels: { severity: page }
+        annotations:
+          summary: "The log disk at {{ $labels.instance }} is filling up"
+          action: "add space or set agent.keep_bytes; see plimsoll explain PLM450"
+
       - alert: PlimsollLogHeld
         # A member that is away, a replica whose applier stopped: its disk is not the one that fills.
         expr: plimsoll_log_held_bytes > 10e9
