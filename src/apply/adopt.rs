@@ -148,6 +148,8 @@ struct Search<'a> {
     begun: bool,
     /// The log's first record, where it does not name the transaction before it.
     beginning: Option<Place>,
+    /// The first chunk of the latest chunked transaction.
+    first_chunk: Option<Lsn>,
 }
 
 impl<'a> Search<'a> {
@@ -163,6 +165,7 @@ impl<'a> Search<'a> {
             last,
             begun: false,
             beginning: None,
+            first_chunk: None,
         }
     }
 
@@ -173,13 +176,17 @@ impl<'a> Search<'a> {
     fn record(&mut self, record: &Record) -> Result<(), Error> {
         match &record.body {
             Body::Transaction(transaction) | Body::ChunkEnd(transaction) => {
-                self.xa(record.lsn, transaction)?;
+                let chunked = matches!(record.body, Body::ChunkEnd(_));
+                let first = self.first_chunk.take().filter(|_| chunked);
+                self.xa(first.unwrap_or(record.lsn), transaction)?;
                 // A log whose oldest part was removed: the next epoch is not its beginning.
                 self.begun = true;
                 let name = transaction.gtid.as_ref();
                 match self.at {
                     At::Position(wanted) if *wanted == transaction.end => self.hit(record)?,
                     At::Position(_) => {}
+                    // MariaDB gives an INCIDENT no GTID.
+                    At::Gtids(GtidSet::Mariadb(_)) if name.is_none() => {}
                     At::Gtids(set) => {
                         let name = name.ok_or_else(|| self.none("the source has no GTIDs"))?;
                         history::is_same(set, name)?;
@@ -227,6 +234,9 @@ impl<'a> Search<'a> {
             }
             Body::FormatDescription { event, .. } => {
                 self.format = Some(Format::new(record.lsn, event.clone())?);
+            }
+            Body::Chunk(events) if crate::binlog::begins_transaction(events)? => {
+                self.first_chunk = Some(record.lsn);
             }
             Body::Chunk(_) | Body::Heartbeat { .. } | Body::Membership(_) => {}
         }

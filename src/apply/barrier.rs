@@ -10,7 +10,6 @@ use wal::TransactionClass;
 use super::batch::named;
 use super::feed::Apply;
 use super::intent::{self, Intent, Step};
-use super::packet;
 use super::schedule::Mark;
 use super::worker::Worker;
 use super::{Error, checkpoint, context, fingerprint, statement};
@@ -258,10 +257,8 @@ impl Worker<'_> {
         };
         self.session.execute(begin).await?;
         self.session.execute_unbounded(&statement.text).await?;
-        let parts = apply.changes.parts.iter();
-        for packet in packet::packets("", parts, "COMMIT", self.checksum(), self.limit) {
-            self.session.execute_unbounded(packet).await?;
-        }
+        self.send_rows(&apply.changes).await?;
+        self.session.execute_unbounded("COMMIT").await?;
         self.unnamed().await
     }
 }

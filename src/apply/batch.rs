@@ -76,6 +76,18 @@ impl Worker<'_> {
         if let Some(intent) = &self.intent {
             return Err(Error::StrayIntent { intent: intent.lsn.get(), next: mark.lsn });
         }
+        if let [apply] = applies
+            && apply.changes.first_chunk.is_some()
+            && !matches!(apply.class, TransactionClass::XaPrepare | TransactionClass::XaRollback)
+        {
+            let (mut begin, end) = self.frame(applies);
+            begin.extend(also.map(str::to_owned).into_iter().chain(own_statement(apply)));
+            begin.push(checkpoint::advance(&mark, self.format.lsn, Some(origin)));
+            self.send(vec![begin.join(";").into_bytes()], begin.len() - 1).await?;
+            self.send_rows(&apply.changes).await?;
+            self.session.execute_unbounded(end).await?;
+            return Ok(());
+        }
         let (packets, checkpoint_at) = self.packets(mark, applies, also, origin);
         self.send(packets, checkpoint_at).await
     }
@@ -93,7 +105,8 @@ impl Worker<'_> {
         let checkpoint_at = begin.len();
         begin.push(checkpoint::advance(&mark, self.format.lsn, Some(origin)));
         let begin = begin.join(";") + ";";
-        let own: Vec<Vec<Part>> = applies.iter().map(|apply| own_parts(apply)).collect();
+        let part = |sql: String| Part::Statement(sql.into_bytes());
+        let own: Vec<_> = applies.iter().map(|apply| own_statement(apply).map(part)).collect();
         let parts = applies.iter().zip(&own);
         let parts = parts.flat_map(|(apply, own)| apply.changes.parts.iter().chain(own));
         (packet::packets(&begin, parts, end, self.checksum(), self.limit), checkpoint_at)
@@ -194,11 +207,9 @@ impl Worker<'_> {
                 return Err(Error::Ambiguous);
             }
             let (begin, end) = self.frame(&[apply]);
-            let begin = begin.join(";") + ";";
-            let parts = apply.changes.parts.iter();
-            for packet in packet::packets(&begin, parts, end, self.checksum(), self.limit) {
-                self.session.execute_unbounded(packet).await?;
-            }
+            self.session.execute_unbounded(begin.join(";")).await?;
+            self.send_rows(&apply.changes).await?;
+            self.session.execute_unbounded(end).await?;
         }
         self.finish(mark, apply).await
     }
@@ -249,21 +260,21 @@ fn is_xa_commit(item: &Item<Work>) -> bool {
     apply_of(item).is_some_and(|(_, apply)| apply.class == TransactionClass::XaCommit)
 }
 
-/// Our own statements about an XA transaction.
-fn own_parts(apply: &Apply) -> Vec<Part> {
+/// Our own statement about an XA transaction.
+fn own_statement(apply: &Apply) -> Option<String> {
     let xid = || quote_bytes(apply.changes.xid.as_deref().unwrap_or_default().as_bytes());
     let sql = match apply.class {
         TransactionClass::XaPrepare => format!(
             "REPLACE INTO plimsoll.xa_parked (xid, lsn) VALUES ({}, {})",
             xid(),
-            apply.place.lsn
+            apply.changes.first_chunk.unwrap_or(apply.place.lsn)
         ),
         TransactionClass::XaCommit | TransactionClass::XaRollback => {
             format!("DELETE FROM plimsoll.xa_parked WHERE xid = {}", xid())
         }
-        _ => return Vec::new(),
+        _ => return None,
     };
-    vec![Part::Statement(sql.into_bytes())]
+    Some(sql)
 }
 
 /// Statements that give what follows the source's name, and switch this server's binlog on.

@@ -5,7 +5,7 @@
 //! else stops the stream (I9).
 
 use bytes::Bytes;
-use wal::{Transaction, TransactionClass};
+use wal::{Lsn, Transaction, TransactionClass};
 
 use super::join::Group;
 use super::packet::{self, PacketLimit, Part};
@@ -47,9 +47,25 @@ pub struct Changes {
     /// The XA transaction it prepares, commits or rolls back, as in the source's own statements:
     /// `x'6964',x'',1`.
     pub xid: Option<String>,
+    /// The rows are not in `parts`, but in the log's chunks from this record on (`replay`).
+    pub first_chunk: Option<Lsn>,
 }
 
 impl Changes {
+    /// Of a transaction whose rows stay in the log.
+    pub fn in_log(first_chunk: Lsn) -> Changes {
+        Changes { first_chunk: Some(first_chunk), ..Changes::default() }
+    }
+
+    /// Takes over everything but the rows from one more chunk.
+    pub fn note(&mut self, chunk: Changes) {
+        self.tables.extend(chunk.tables);
+        self.tables.sort();
+        self.tables.dedup();
+        self.statement = self.statement.take().or(chunk.statement);
+        self.xid = chunk.xid.or(self.xid.take());
+    }
+
     /// Bytes as sent.
     pub fn len(&self) -> usize {
         self.parts.iter().map(Part::len).sum()
@@ -230,6 +246,10 @@ impl Walk {
 
     fn so_far(&mut self, savepoints: bool, limit: PacketLimit) -> Result<Changes, Error> {
         let mut found = std::mem::take(&mut self.found);
+        if found.statement.is_some() {
+            // Later chunks may hold only rows.
+            self.class = TransactionClass::Rows;
+        }
         let mut groups = Vec::new();
         for piece in self.pieces.drain(..) {
             match piece {

@@ -21,7 +21,7 @@ use super::packet::PacketLimit;
 use super::pieces::Run;
 use super::schedule::{Item, Kind, Mark};
 use super::{Error, Format, early};
-use crate::binlog::FormatDescription;
+use crate::binlog::{FormatDescription, Opening};
 
 /// Items of one frame go on together, but no more than this: what they become may be far larger.
 const PORTION_BYTES: usize = 1 << 20;
@@ -298,12 +298,17 @@ impl Feed {
 
     /// Its place at the source is not known yet: where it ends stands in the record that ends it.
     fn piece(&mut self, mark: Mark, events: &Bytes) -> Result<Item<Work>, Error> {
-        let begun = Run::begun_by(events, &self.format)?;
+        let begun = Run::begun_by(mark.lsn, events, &self.format)?;
         let begins = begun.is_some();
         self.run = begun.or(self.run.take());
         let run = self.run.as_mut().ok_or_else(|| without_beginning(mark))?;
         let mut place = place_of(mark, run.gtid.clone(), None);
-        let changes = run.piece(events, self.options.limit).map_err(|error| error.at(&place))?;
+        let mut changes =
+            run.piece(events, self.options.limit).map_err(|error| error.at(&place))?;
+        if let Some(deferred) = &mut run.deferred {
+            deferred.note(changes);
+            changes = deferred.clone();
+        }
         place.tables = changes.tables.iter().map(|table| table.display()).collect();
         let origin = Origin { gtid: run.gtid.clone(), end: BinlogPosition::new("", 0) };
         let (class, bytes) = (TransactionClass::Rows, changes.len());
@@ -312,10 +317,15 @@ impl Feed {
     }
 
     fn last_piece(&mut self, mark: Mark, transaction: &Transaction) -> Result<Item<Work>, Error> {
-        let run = self.run.take().ok_or_else(|| without_beginning(mark))?;
+        let mut run = self.run.take().ok_or_else(|| without_beginning(mark))?;
+        let deferred = run.deferred.take();
         let mut place = place_of(mark, transaction.gtid.clone(), Some(transaction.start.clone()));
         let changes = run.last(&transaction.events, self.options.limit);
-        let changes = changes.map_err(|error| error.at(&place))?;
+        let mut changes = changes.map_err(|error| error.at(&place))?;
+        if let Some(mut deferred) = deferred {
+            deferred.note(changes);
+            changes = deferred;
+        }
         place.tables = changes.tables.iter().map(|table| table.display()).collect();
         Ok(item_of(mark, Kind::LastPiece, transaction, changes, place))
     }
@@ -344,7 +354,7 @@ fn without_beginning(mark: Mark) -> Error {
     Error::NotApplicable { what }
 }
 
-/// Reads one prepared XA transaction again, for its XA COMMIT.
+/// Reads one prepared XA transaction again, for its XA COMMIT. `lsn` is its record or first chunk.
 ///
 /// # Errors
 /// [`Error::UnknownXa`] if the record is no such transaction; [`Error::Log`].
@@ -365,6 +375,11 @@ pub fn parked(
         {
             let changes = changes(&transaction, &format, limit)?;
             Ok((format, Arc::new(changes)))
+        }
+        Some(Body::Chunk(events))
+            if Opening::of(&events, format.checksum)? == Opening::Xa(xid.to_owned()) =>
+        {
+            Ok((format, Arc::new(Changes::in_log(lsn))))
         }
         _ => Err(Error::UnknownXa { xid: xid.to_owned() }),
     }

@@ -2,11 +2,12 @@
 //!
 //! A ROLLBACK must undo it, so its tables have transactions; others stop the replica.
 
+use wal::TransactionClass;
+
 use super::Error;
 use super::checkpoint;
-use super::feed::Apply;
-use super::packet;
-use super::schedule::Mark;
+use super::feed::{Apply, Work};
+use super::schedule::{Item, Kind, Mark};
 use super::worker::Worker;
 use crate::binlog::PIECE_BYTES;
 use crate::server::Family;
@@ -14,11 +15,18 @@ use crate::server::Family;
 impl Worker<'_> {
     /// The next piece; `begins` if it is the first.
     pub async fn piece(&mut self, mark: Mark, apply: &Apply, begins: bool) -> Result<(), Error> {
+        if apply.changes.first_chunk.is_some() {
+            // Its rows are read again later (`replay`).
+            return Ok(());
+        }
         self.rows_of_piece(mark, apply, begins).await.map_err(|error| error.at(&apply.place))
     }
 
     /// The last piece, the checkpoint, and the COMMIT.
     pub async fn last_piece(&mut self, mark: Mark, apply: &Apply) -> Result<(), Error> {
+        if apply.changes.first_chunk.is_some() {
+            return self.deferred(mark, apply).await;
+        }
         let done = async {
             self.rows_of_piece(mark, apply, false).await?;
             let sql = checkpoint::advance(&mark, self.format.lsn, Some(&apply.origin));
@@ -30,6 +38,15 @@ impl Worker<'_> {
             Ok(())
         };
         done.await.map_err(|error| error.at(&apply.place))
+    }
+
+    /// Nothing of it was executed yet: it is applied like a whole transaction of its class.
+    async fn deferred(&mut self, mark: Mark, apply: &Apply) -> Result<(), Error> {
+        if apply.class == TransactionClass::CreateSelect {
+            return self.barrier(mark, apply).await;
+        }
+        let work = Work::Apply(Box::new(apply.clone()));
+        self.batch(vec![Item { mark, kind: Kind::Single, bytes: 0, work }]).await
     }
 
     /// The source never committed what was begun.
@@ -66,12 +83,6 @@ impl Worker<'_> {
             let (begin, _) = self.frame(&[apply]);
             self.session.execute_unbounded(begin.join(";")).await?;
         }
-        let parts = apply.changes.parts.iter();
-        for packet in packet::packets("", parts, "", self.checksum(), self.limit) {
-            if !packet.is_empty() {
-                self.session.execute_unbounded(packet).await?;
-            }
-        }
-        Ok(())
+        self.send_rows(&apply.changes).await
     }
 }

@@ -35,6 +35,7 @@ mod names;
 mod packet;
 mod parked;
 mod pieces;
+mod replay;
 mod rest;
 mod schedule;
 mod service;

@@ -14,7 +14,7 @@ use wal::{LogReader, Lsn};
 
 use super::checkpoint::{self, Role};
 use super::packet::{self, PacketLimit};
-use super::{Error, context, feed};
+use super::{Error, context, feed, replay};
 use crate::config::ServerConfig;
 use crate::server::{self, Family, Row, Session, quote_bytes};
 
@@ -119,19 +119,17 @@ async fn prepare(
         what: "@@max_allowed_packet",
         found: limit.clone(),
     })?;
-    let (reader, limit, id) = (reader.clone(), PacketLimit::new(limit), xid.to_owned());
-    let read = tokio::task::spawn_blocking(move || feed::parked(&reader, lsn, &id, limit));
+    let (log, limit, id) = (reader.clone(), PacketLimit::new(limit), xid.to_owned());
+    let read = tokio::task::spawn_blocking(move || feed::parked(&log, lsn, &id, limit));
     let (format, changes) = read.await.map_err(|_| Error::ReaderGone)??;
     session.execute(context::ROWS).await?;
     session.execute(packet::format_statement(&format.event)).await?;
     if session.family() == Family::Mysql {
         session.execute("SET gtid_next='AUTOMATIC'").await?;
     }
-    let (begin, end) = (format!("XA START {xid};"), format!("XA END {xid};XA PREPARE {xid}"));
-    let checksum = !format.checksum.is_empty();
-    for packet in packet::packets(&begin, changes.parts.iter(), &end, checksum, limit) {
-        session.execute_unbounded(packet).await?;
-    }
+    session.execute(format!("XA START {xid}")).await?;
+    replay::send_rows(&mut session, reader, &changes, &format, limit).await?;
+    session.execute_unbounded(format!("XA END {xid};XA PREPARE {xid}")).await?;
     session.close().await;
     Ok(())
 }

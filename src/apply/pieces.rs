@@ -5,12 +5,12 @@
 //! connection, or a new one, reads such a transaction again from its beginning.
 
 use bytes::Bytes;
-use wal::{Gtid, TransactionClass};
+use wal::{Gtid, Lsn, TransactionClass};
 
 use super::changes::{Changes, Walk};
 use super::packet::PacketLimit;
 use super::{Error, Format};
-use crate::binlog::{Event, EventKind, MariadbGtidEvent, MysqlGtidEvent, events};
+use crate::binlog::{Event, EventKind, MariadbGtidEvent, MysqlGtidEvent, Opening, events};
 
 /// An open run: what the events so far leave to know for those to come.
 #[derive(Debug)]
@@ -18,17 +18,26 @@ pub(super) struct Run {
     walk: Walk,
     /// The transaction's name.
     pub gtid: Option<Gtid>,
+    /// For XA and CREATE TABLE … SELECT, whose rows are applied later (`replay`): everything else that
+    /// the chunks so far have said.
+    pub deferred: Option<Changes>,
 }
 
 impl Run {
-    /// A new run, if `piece` begins one.
+    /// A new run, if `piece`, the record `lsn`, begins one.
     ///
     /// # Errors
     /// [`Error::Binlog`].
-    pub fn begun_by(piece: &Bytes, format: &Format) -> Result<Option<Run>, Error> {
+    pub fn begun_by(lsn: Lsn, piece: &Bytes, format: &Format) -> Result<Option<Run>, Error> {
         let Some(first) = events(piece).next().transpose()? else { return Ok(None) };
         let Some(gtid) = name(&first, format)? else { return Ok(None) };
-        Ok(Some(Run { walk: Walk::new(format, TransactionClass::Rows), gtid }))
+        let class = match Opening::of(piece, format.checksum)? {
+            Opening::Rows => TransactionClass::Rows,
+            Opening::CreateSelect => TransactionClass::CreateSelect,
+            Opening::Xa(_) => TransactionClass::XaPrepare,
+        };
+        let deferred = (class != TransactionClass::Rows).then(|| Changes::in_log(lsn));
+        Ok(Some(Run { walk: Walk::new(format, class), gtid, deferred }))
     }
 
     /// What the next piece does.

@@ -6,7 +6,7 @@ use wal::{BinlogPosition, Transaction};
 use super::assembly_group::{Group, Place, Step, refuse_or_keep};
 use super::event::{body_of, check_len, verify_crc};
 use super::{
-    Checksum, Error, EventFlags, EventHeader, EventKind, FormatDescription, Heartbeat,
+    Checksum, Error, EventFlags, EventHeader, EventKind, FormatDescription, GtidState, Heartbeat,
     MysqlGtidSet, Rotate,
 };
 
@@ -64,7 +64,21 @@ pub struct Assembler {
     group: Option<Group>,
     /// Events of the open transaction.
     buffer: BytesMut,
+    /// See [`Assembler::capture`].
+    capturing: bool,
+    /// The server may still be leaving out transactions before the first one of this dump.
+    seeking: bool,
+    /// The current file was read from its start and has had no transaction.
+    in_header: bool,
+    /// The GTIDs of all earlier files, from the header of the current one.
+    previous_gtids: Option<GtidState>,
 }
+
+/// No server sends a larger event: the upper limit of `max_allowed_packet`.
+pub(crate) const EVENT_MAX: usize = 1 << 30;
+
+/// A transaction that is kept whole must fit in a frame, with room to spare.
+const WHOLE_MAX: usize = wal::MAX_FRAME_RAW as usize / 2;
 
 /// A transaction of rows goes on in pieces of about this size (I14).
 pub const PIECE_BYTES: usize = 1 << 20;
@@ -82,8 +96,27 @@ impl Assembler {
             format: None,
             group: None,
             buffer: BytesMut::new(),
+            capturing: false,
+            seeking: options.may_skip,
+            in_header: false,
+            previous_gtids: None,
             options,
         }
+    }
+
+    /// Reads for the log, where an error would hold every COMMIT at the source:
+    /// - A transaction over `max_transaction_bytes` is chunked instead of refused. Its first piece holds
+    ///   all that was buffered; see [`super::take_chunk`].
+    /// - An INCIDENT is passed on in a transaction, for appliers and feeds to stop at.
+    /// - The end of each file's header is reported as [`Assembled::FormatDescription`], so that the
+    ///   logged position leaves files that may be purged.
+    pub(crate) fn capture(&mut self) {
+        self.capturing = true;
+    }
+
+    /// The GTIDs of all earlier files, once the current file's header has been read.
+    pub(crate) fn previous_gtids(&self) -> Option<&GtidState> {
+        self.previous_gtids.as_ref()
     }
 
     /// The raw format description in force; `None` until the stream brought one.
@@ -147,10 +180,20 @@ impl Assembler {
             | EventKind::BINLOG_CHECKPOINT
             | EventKind::START_ENCRYPTION => {
                 self.advance(header)?;
-                self.control(header, body)
+                self.control(header, body)?;
+                Ok(self.header_end(header.kind))
             }
             _ => self.change(header, raw, crc, wants_ack),
         }
+    }
+
+    /// MySQL's header ends with PREVIOUS_GTIDS, MariaDB's with a BINLOG_CHECKPOINT. A second checkpoint
+    /// follows when crash recovery no longer needs the file before.
+    fn header_end(&self, kind: EventKind) -> Option<Assembled> {
+        let ends = matches!(kind, EventKind::PREVIOUS_GTIDS | EventKind::BINLOG_CHECKPOINT);
+        let reported = ends && self.capturing && self.in_header && !self.seeking;
+        let event = self.format.clone().filter(|_| reported)?;
+        Some(Assembled::FormatDescription { position: self.position.clone(), event })
     }
 
     /// Layout of what follows; verified by its own CRC32.
@@ -163,6 +206,7 @@ impl Assembler {
         // A dump that starts inside a file gets a copy of the file's first event, without a place.
         if !self.is_artificial(header) {
             self.advance(header)?;
+            (self.in_header, self.previous_gtids) = (true, None);
         }
         self.checksum = description.checksum;
         let event = Bytes::copy_from_slice(raw);
@@ -217,8 +261,13 @@ impl Assembler {
     /// Events that change nothing: their content is only checked.
     fn control(&mut self, header: &EventHeader, body: &[u8]) -> Result<Option<Assembled>, Error> {
         match header.kind {
-            EventKind::PREVIOUS_GTIDS => drop(MysqlGtidSet::decode(body)?),
-            EventKind::GTID_LIST => drop(super::GtidList::decode(body)?),
+            EventKind::PREVIOUS_GTIDS => {
+                self.previous_gtids = Some(MysqlGtidSet::decode(body)?.into());
+            }
+            EventKind::GTID_LIST => {
+                self.previous_gtids =
+                    Some(super::GtidList::decode(body)?.gtids.into_iter().collect());
+            }
             // Of the file only: the dump sends what follows decrypted, as the CRC32s prove.
             EventKind::START_ENCRYPTION if self.checksum == Checksum::Crc32 => {}
             EventKind::START_ENCRYPTION => {
@@ -244,7 +293,9 @@ impl Assembler {
         let start = self.advance(header)?;
         let body = body_of(raw, self.checksum)?;
         let place = Place { file: &self.position.file, offset: start };
+        let incident = self.capturing && header.kind == EventKind::INCIDENT;
         let step = match &mut self.group {
+            group if incident => group.get_or_insert_with(|| Group::bare(header, place)).incident(),
             None => {
                 let Some(group) = Group::open(header, body, place)? else {
                     return outside(header, place);
@@ -253,14 +304,16 @@ impl Assembler {
                 Step::More
             }
             Some(group) => {
-                let limit = self.options.max_transaction_bytes as u64;
-                group.step(header, raw, self.checksum, (place, limit))?
+                let limit =
+                    if self.capturing { EVENT_MAX } else { self.options.max_transaction_bytes };
+                group.step(header, raw, self.checksum, (place, limit as u64))?
             }
         };
+        (self.in_header, self.seeking) = (false, false);
         // Of what goes on in pieces, only the next event is held.
         let in_pieces = self.group.as_ref().is_some_and(Group::is_divisible);
         let held = if in_pieces { 0 } else { self.buffer.len() };
-        if held + raw.len() > self.options.max_transaction_bytes {
+        if !self.capturing && held + raw.len() > self.options.max_transaction_bytes {
             let start = place.position();
             let start = self.group.take().map_or(start, |group| group.start);
             let limit = self.options.max_transaction_bytes;
@@ -269,7 +322,7 @@ impl Assembler {
         self.buffer.extend_from_slice(raw);
         if let Some(group) = &mut self.group {
             group.wants_ack |= wants_ack;
-            if group.in_pieces && !group.is_divisible() {
+            if !self.capturing && group.in_pieces && !group.is_divisible() {
                 let reason = "it stands behind rows of its transaction, which have gone on already";
                 return Err(self.unsupported(header.kind, reason));
             }
@@ -282,8 +335,10 @@ impl Assembler {
 
     /// The events so far, where they are enough for a piece.
     fn piece(&mut self) -> Option<Assembled> {
-        let group = self.group.as_mut().filter(|group| group.is_divisible())?;
-        if self.buffer.len() < PIECE_BYTES {
+        let group = self.group.as_mut()?;
+        let over_limit = self.buffer.len() > self.options.max_transaction_bytes.min(WHOLE_MAX);
+        let chunked = group.is_divisible() || group.in_pieces || self.capturing && over_limit;
+        if !chunked || self.buffer.len() < PIECE_BYTES {
             return None;
         }
         group.in_pieces = true;

@@ -57,6 +57,8 @@ pub(super) struct Group {
     /// Its statement is the first half of a two-phase ALTER (MariaDB), or undoes one: it changes
     /// nothing, the second half says the statement again.
     announces: bool,
+    /// Its size in bytes, as MySQL's GTID event declares it; 0 if unknown.
+    length: u64,
 }
 
 impl Group {
@@ -67,12 +69,13 @@ impl Group {
         start: Place<'_>,
     ) -> Result<Option<Group>, Error> {
         let seconds = i64::from(header.timestamp) * 1_000_000;
-        let mut announces = false;
+        let (mut announces, mut length) = (false, 0);
         let (gtid, commit_micros, class, ending) = match header.kind {
             EventKind::GTID | EventKind::ANONYMOUS_GTID | EventKind::GTID_TAGGED => {
                 let event = MysqlGtidEvent::decode(header, body)?;
                 let micros = i64::try_from(event.immediate_commit_micros).ok();
                 let micros = micros.filter(|&micros| micros > 0).unwrap_or(seconds);
+                length = event.transaction_length;
                 (event.gtid, micros, TransactionClass::Rows, Ending::Undecided)
             }
             EventKind::MARIADB_GTID => {
@@ -83,17 +86,28 @@ impl Group {
             }
             _ => return Ok(None),
         };
-        let start = start.position();
-        Ok(Some(Group {
-            start,
-            gtid,
-            commit_micros,
-            class,
+        let bare = Group::bare(header, start);
+        Ok(Some(Group { gtid, commit_micros, class, ending, announces, length, ..bare }))
+    }
+
+    /// A group without a GTID event, as MariaDB writes an INCIDENT.
+    pub fn bare(header: &EventHeader, start: Place<'_>) -> Group {
+        Group {
+            start: start.position(),
+            gtid: None,
+            commit_micros: i64::from(header.timestamp) * 1_000_000,
+            class: TransactionClass::Rows,
             wants_ack: false,
             in_pieces: false,
-            ending,
-            announces,
-        }))
+            ending: Ending::Statement,
+            announces: false,
+            length: 0,
+        }
+    }
+
+    /// Takes an INCIDENT event, which ends a group that has no BEGIN.
+    pub fn incident(&self) -> Step {
+        if self.ending == Ending::Commit { Step::More } else { Step::Done }
     }
 
     /// Whether its events can go on before its last one has come: what it is must be known, and
@@ -112,7 +126,15 @@ impl Group {
     ) -> Result<Step, Error> {
         let body = body_of(raw, checksum)?;
         match header.kind {
-            EventKind::QUERY => self.query(header.kind, QueryEvent::decode(body)?.role(), at),
+            EventKind::QUERY => {
+                let last = at.offset + raw.len() as u64 - self.start.offset == self.length;
+                let role = match QueryEvent::decode(body)?.role() {
+                    // The words START TRANSACTION stood in a trailing comment.
+                    QueryRole::CreateTableStart if last => QueryRole::CreateTable,
+                    role => role,
+                };
+                self.query(header.kind, role, at)
+            }
             EventKind::QUERY_COMPRESSED => {
                 let event = Event::new(Bytes::copy_from_slice(raw))?;
                 let event = expand_compressed(&event, checksum, limit)?;
@@ -121,7 +143,7 @@ impl Group {
             }
             EventKind::XID => self.end_of_commit(header.kind, at),
             EventKind::XA_PREPARE => self.xa_prepared(body, at),
-            EventKind::TRANSACTION_PAYLOAD => self.payload(raw, checksum, (at, limit)),
+            EventKind::TRANSACTION_PAYLOAD => self.payload(raw, checksum, at),
             EventKind::EXECUTE_LOAD_QUERY if self.ending == Ending::Statement => Ok(Step::Done),
             kind if kind.is_rows() => self.rows(kind, body, at),
             _ => refuse_or_keep(header, at).map(|()| Step::More),
@@ -181,12 +203,7 @@ impl Group {
 
     /// The whole rest of the transaction; its first event tells what it is. Only an XA transaction
     /// is opened for that, since its last event tells whether it is parked.
-    fn payload(
-        &mut self,
-        raw: &[u8],
-        checksum: Checksum,
-        (at, limit): (Place<'_>, u64),
-    ) -> Result<Step, Error> {
+    fn payload(&mut self, raw: &[u8], checksum: Checksum, at: Place<'_>) -> Result<Step, Error> {
         let kind = EventKind::TRANSACTION_PAYLOAD;
         if self.ending != Ending::Undecided {
             return Err(out_of_place(kind, at, "stands inside a transaction"));
@@ -201,7 +218,7 @@ impl Group {
             QueryRole::CreateTableStart => Ok(self.done(TransactionClass::CreateSelect)),
             QueryRole::XaStart => {
                 self.ending = Ending::Commit;
-                self.xa_payload(raw, checksum, (at, limit))
+                self.xa_payload(raw, checksum, at)
             }
             _ => {
                 let reason = "it does not start with BEGIN";
@@ -210,17 +227,8 @@ impl Group {
         }
     }
 
-    fn xa_payload(
-        &mut self,
-        raw: &[u8],
-        checksum: Checksum,
-        (at, limit): (Place<'_>, u64),
-    ) -> Result<Step, Error> {
-        let unpacked = Payload::decode(body_of(raw, checksum)?)?.unpack(limit)?;
-        let mut last = None;
-        for inner in super::events(&Bytes::from(unpacked)) {
-            last = Some(inner?);
-        }
+    fn xa_payload(&mut self, raw: &[u8], checksum: Checksum, at: Place<'_>) -> Result<Step, Error> {
+        let last = Payload::decode(body_of(raw, checksum)?)?.last_event()?;
         match last.filter(|last| last.header.kind == EventKind::XA_PREPARE) {
             Some(last) => self.xa_prepared(last.body(Checksum::None)?, at),
             None => {

@@ -14,6 +14,7 @@
 mod assembly;
 mod assembly_group;
 pub(crate) mod commit;
+mod chunk;
 mod compressed;
 mod control;
 mod error;
@@ -34,13 +35,16 @@ mod xid;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use assembly::EVENT_MAX;
 pub use assembly::{Assembled, Assembler, AssemblerOptions, PIECE_BYTES};
+pub(crate) use chunk::{Opening, take_chunk};
 pub use compressed::{expand_compressed, is_compressed};
 pub use control::{GtidList, Heartbeat, Rotate, XaPrepare, Xid};
 pub use error::Error;
 pub use event::{Checksum, Event, EventFlags, EventHeader, Events, begins_transaction, events};
 pub use format_description::FormatDescription;
 pub use gtid_event::{MariadbGtidEvent, MariadbXid, MysqlGtidEvent};
+pub(crate) use gtid_set::GtidState;
 pub use gtid_set::{BadGtidSet, GtidSet, MariadbGtidList, MysqlGtidSet};
 pub use inverse::inverse;
 pub use kind::EventKind;

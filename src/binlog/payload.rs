@@ -96,8 +96,30 @@ impl<'a> Payload<'a> {
         Event::new(Bytes::from(raw))
     }
 
+    /// The last event inside, if it is as short as one that ends a transaction. Memory does not depend
+    /// on the payload's size.
+    pub(crate) fn last_event(&self) -> Result<Option<Event>, Error> {
+        let fail = |source| Error::Decompress { what: WHAT, source };
+        let mut reader = self.open()?.take(self.uncompressed);
+        let mut raw = Vec::new();
+        while reader.limit() > 0 {
+            raw.resize(EventHeader::LEN, 0);
+            reader.read_exact(&mut raw).map_err(fail)?;
+            let len = EventHeader::decode(&raw)?.event_len as usize;
+            let body = len.checked_sub(EventHeader::LEN).ok_or(Error::Malformed { what: WHAT })?;
+            let mut body = reader.by_ref().take(body as u64);
+            if len <= FIRST_EVENT_MAX {
+                body.read_to_end(&mut raw).map_err(fail)?;
+            } else {
+                std::io::copy(&mut body, &mut std::io::sink()).map_err(fail)?;
+                raw.clear();
+            }
+        }
+        (!raw.is_empty()).then(|| Event::new(raw.into())).transpose()
+    }
+
     /// All events inside, without checksums.
-    pub(super) fn unpack(&self, limit: u64) -> Result<Vec<u8>, Error> {
+    fn unpack(&self, limit: u64) -> Result<Vec<u8>, Error> {
         if self.uncompressed > limit {
             return Err(Error::TooLarge { what: WHAT, bytes: self.uncompressed, limit });
         }

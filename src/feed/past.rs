@@ -8,10 +8,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use tokio::runtime::Handle;
-use wal::{Incarnation, Log, LogOptions, LogReader, Lsn};
+use wal::{Body, Incarnation, Log, LogOptions, LogReader, Lsn};
 
 use super::Error;
-use crate::archive::Archive;
+use crate::archive::{self, Archive};
 
 /// A parcel or two; what does not fit begins another.
 const SEGMENT: LogOptions = LogOptions { segment_bytes: 16 << 20 };
@@ -101,6 +101,39 @@ impl Past {
             last = Some(frame.last().lsn);
         }
         Ok(last)
+    }
+
+    /// Fetches the rest of the transaction that begins at `first` and ends before `visible`.
+    ///
+    /// # Errors
+    /// Those of [`Past::more`].
+    pub fn complete(
+        &mut self,
+        runtime: &Handle,
+        local: &LogReader,
+        first: Lsn,
+        visible: Lsn,
+    ) -> Result<(), Error> {
+        let mut next = first;
+        loop {
+            let through = match self.more(runtime, next) {
+                Err(gap @ Error::Archive(archive::Error::Gap { .. })) => {
+                    self.join(local, Some(visible))?.ok_or(gap)?
+                }
+                through => through?,
+            };
+            let mut cursor = self.reader().cursor(next)?;
+            while let Some(frame) = cursor.next_frame(through)? {
+                let ends = |record: &wal::Record| {
+                    record.lsn >= first
+                        && matches!(record.body, Body::Transaction(_) | Body::ChunkEnd(_))
+                };
+                if frame.records()?.iter().any(ends) {
+                    return Ok(());
+                }
+            }
+            next = through.next();
+        }
     }
 
     /// Lets go what lies before `keep`, by whole segments.

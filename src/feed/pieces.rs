@@ -53,7 +53,11 @@ impl Iterator for Pieces {
             self.next = record.lsn.next();
             match record.body {
                 Body::Chunk(events) => return Some(Ok(events)),
-                Body::ChunkEnd(transaction) => return Some(Ok(transaction.events)),
+                Body::ChunkEnd(transaction) => {
+                    // An XA COMMIT knows only that the last chunk comes before it.
+                    self.end = record.lsn;
+                    return Some(Ok(transaction.events));
+                }
                 _ => {}
             }
         }

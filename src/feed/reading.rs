@@ -317,11 +317,20 @@ impl Reading {
                     self.run = Some(lsn);
                 }
             }
+            Body::ChunkEnd(one) if one.class == TransactionClass::XaPrepare => {
+                let dialect = self.dialect.ok_or(wal::Error::NoFormat(lsn))?;
+                match self.run.take() {
+                    Some(first) => self.prepared.note(first, one, dialect)?,
+                    // The feed began after its first chunk, which XA COMMIT will search for.
+                    None => self.prepared.forget(lsn, one, dialect)?,
+                }
+            }
             Body::ChunkEnd(one) => {
                 let told = self.out.count;
                 let dialect = self.dialect.ok_or(wal::Error::NoFormat(lsn))?;
                 let pieces = pieces(&self.reader, self.run.take(), lsn)?;
-                if self.lines(&token, lsn, one, Changes::in_pieces(dialect, pieces))?.is_err() {
+                let changes = Changes::in_pieces(dialect, pieces).with_class(one.class);
+                if self.lines(&token, lsn, one, changes)?.is_err() {
                     return Ok(Err(Gone));
                 }
                 self.passed = (self.out.count == told).then_some((token, lsn));
@@ -349,7 +358,11 @@ impl Reading {
             TransactionClass::XaRollback => return self.prepared.forget(lsn, one, dialect).map(Ok),
             TransactionClass::XaCommit => {
                 match self.prepared.commit(&self.reader, lsn, one, dialect) {
-                    Err(Error::NotPrepared { xid, .. }) => self.prepared_before(lsn, xid)?,
+                    Err(Error::NotPrepared { xid, .. }) => {
+                        // Chunks are read from `_past` while the lines are sent.
+                        let (changes, _past) = self.prepared_before(lsn, xid)?;
+                        return self.lines(token, lsn, one, changes);
+                    }
                     changes => changes?,
                 }
             }
@@ -362,19 +375,21 @@ impl Reading {
 
     /// The changes of an XA transaction whose XA PREPARE lies in front of what is read here: looked for
     /// in the archive, the newest parcel first.
-    fn prepared_before(&self, lsn: Lsn, xid: String) -> Result<Changes, Error> {
+    fn prepared_before(&self, lsn: Lsn, xid: String) -> Result<(Changes, Past), Error> {
         let mut first = self.reader.first_lsn();
         while let (Some(older), Some(last)) = (&self.older, first.and_then(Lsn::previous)) {
             if self.stop.is_cancelled() {
                 return Err(STOPPING);
             }
-            let past = match older.open(last) {
+            let mut past = match older.open(last) {
                 Err(Error::Archive(archive::Error::Gap { .. })) => break,
                 past => past?,
             };
             let reader = past.reader();
             if let Some(at) = search(&reader, last.next(), &xid)? {
-                return changes_at(&reader, at, lsn, xid);
+                let visible = self.visible.borrow().unwrap_or(lsn);
+                past.complete(&older.runtime, &self.local, at, visible)?;
+                return Ok((changes_at(&reader, at, lsn, xid)?, past));
             }
             first = reader.first_lsn();
         }

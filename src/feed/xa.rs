@@ -4,10 +4,11 @@ use std::collections::HashMap;
 
 use wal::{Body, LogReader, Lsn, Record, Transaction, TransactionClass};
 
-use super::Error;
+use super::{Error, pieces};
+use crate::binlog::{Opening, begins_transaction};
 use crate::changes::{self, Changes, Dialect};
 
-/// Where each prepared transaction stands, by its id. As many as the source has open.
+/// Where each prepared transaction or its first chunk stands, by its id. As many as the source has open.
 #[derive(Debug, Default)]
 pub struct Prepared(HashMap<String, Lsn>);
 
@@ -56,11 +57,14 @@ impl Prepared {
 /// The changes that the XA PREPARE at `at` holds, for the XA COMMIT at `lsn`.
 pub fn changes_at(reader: &LogReader, at: Lsn, lsn: Lsn, xid: String) -> Result<Changes, Error> {
     let record = reader.record_at(at)?;
-    let Some(Body::Transaction(prepared)) = record.map(|record| record.body) else {
-        return Err(Error::NotPrepared { lsn, xid });
-    };
-    let dialect = dialect_at(reader, at)?;
-    Changes::of(&prepared, dialect).map_err(|source| Error::Changes { lsn, source })
+    match record.map(|record| record.body) {
+        Some(Body::Transaction(prepared)) => Changes::of(&prepared, dialect_at(reader, at)?)
+            .map_err(|source| Error::Changes { lsn, source }),
+        Some(Body::Chunk(_)) => {
+            Ok(Changes::in_pieces(dialect_at(reader, at)?, pieces(reader, Some(at), lsn)?))
+        }
+        _ => Err(Error::NotPrepared { lsn, xid }),
+    }
 }
 
 /// The XA transactions that are prepared and not ended where a consumer stands: their changes are fed at
@@ -68,6 +72,8 @@ pub fn changes_at(reader: &LogReader, at: Lsn, lsn: Lsn, xid: String) -> Result<
 #[derive(Debug, Default)]
 pub struct Unfinished {
     open: HashMap<String, Lsn>,
+    /// The first chunk of an XA transaction whose last chunk has not been read.
+    chunked: Option<Lsn>,
     /// Read up to here.
     through: Option<Lsn>,
 }
@@ -96,7 +102,7 @@ impl Unfinished {
     }
 
     fn first(&self, last: Lsn) -> Option<Lsn> {
-        self.open.values().copied().filter(|&lsn| lsn <= last).min()
+        self.open.values().copied().chain(self.chunked).filter(|&lsn| lsn <= last).min()
     }
 
     fn read(&mut self, reader: &LogReader, to: Lsn) -> Result<(), Error> {
@@ -115,7 +121,21 @@ impl Unfinished {
     }
 
     fn record(&mut self, reader: &LogReader, record: &Record) -> Result<(), Error> {
-        let Body::Transaction(one) = &record.body else { return Ok(()) };
+        let (one, first) = match &record.body {
+            Body::Transaction(one) => (one, record.lsn),
+            Body::ChunkEnd(one) => (one, self.chunked.unwrap_or(record.lsn)),
+            Body::EpochStart(_) => {
+                self.chunked = None;
+                return Ok(());
+            }
+            _ => {
+                if started(reader, record)?.is_some() {
+                    self.chunked = Some(record.lsn);
+                }
+                return Ok(());
+            }
+        };
+        self.chunked = None;
         let ends = match one.class {
             TransactionClass::XaPrepare => false,
             TransactionClass::XaCommit | TransactionClass::XaRollback => true,
@@ -125,7 +145,7 @@ impl Unfinished {
         let Some(xid) = xid(record.lsn, one, dialect)? else { return Ok(()) };
         match ends {
             true => self.open.remove(&xid),
-            false => self.open.insert(xid, record.lsn),
+            false => self.open.insert(xid, first),
         };
         Ok(())
     }
@@ -133,6 +153,24 @@ impl Unfinished {
 
 fn xid(lsn: Lsn, one: &Transaction, dialect: Dialect) -> Result<Option<String>, Error> {
     changes::xid(one, dialect.checksum).map_err(|source| Error::Changes { lsn, source })
+}
+
+/// The xid, if the record is a whole XA PREPARE or the first chunk of an XA transaction.
+fn started(reader: &LogReader, record: &Record) -> Result<Option<String>, Error> {
+    let lsn = record.lsn;
+    let wrong = |error| Error::Changes { lsn, source: changes::Error::Binlog(error) };
+    match &record.body {
+        Body::Transaction(one) if one.class == TransactionClass::XaPrepare => {
+            xid(lsn, one, dialect_at(reader, lsn)?)
+        }
+        Body::Chunk(events) if begins_transaction(events).map_err(wrong)? => {
+            match Opening::of(events, dialect_at(reader, lsn)?.checksum).map_err(wrong)? {
+                Opening::Xa(xid) => Ok(Some(xid)),
+                Opening::Rows | Opening::CreateSelect => Ok(None),
+            }
+        }
+        _ => Ok(None),
+    }
 }
 
 /// How the events of a record are to be read.
@@ -149,13 +187,8 @@ pub fn search(reader: &LogReader, end: Lsn, xid: &str) -> Result<Option<Lsn>, Er
     let mut found = None;
     while let Some(frame) = cursor.next_frame(end)? {
         for record in frame.records()?.into_iter().take_while(|record| record.lsn < end) {
-            if let Body::Transaction(one) = &record.body
-                && one.class == TransactionClass::XaPrepare
-            {
-                let dialect = dialect_at(reader, record.lsn)?;
-                if self::xid(record.lsn, one, dialect)?.as_deref() == Some(xid) {
-                    found = Some(record.lsn);
-                }
+            if started(reader, &record)?.as_deref() == Some(xid) {
+                found = Some(record.lsn);
             }
         }
     }

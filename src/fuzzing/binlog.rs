@@ -63,6 +63,9 @@ pub fn read_event(event: &Event, checksum: Checksum) {
     let _ = MariadbGtidEvent::decode(&event.header, body);
     let _ = MysqlGtidSet::decode(body);
     let _ = Payload::decode(body).and_then(|payload| payload.first_event());
+    let small = Payload::decode(body).ok().filter(|payload| payload.uncompressed <= EXPANDED_MAX);
+    let _ = small.map(|payload| payload.last_event());
+    let _ = crate::binlog::Opening::of(&event.raw, checksum);
     if let Ok(expanded) = expand_compressed(event, checksum, EXPANDED_MAX) {
         assert!(expanded.raw.len() <= event.raw.len() + EXPANDED_MAX as usize);
     }
@@ -276,6 +279,9 @@ pub fn gtid_set(bytes: &[u8]) {
     }
     let _ = GtidList::decode(bytes);
     let Ok(text) = std::str::from_utf8(bytes) else { return };
+    if let Ok(state) = text.parse::<crate::binlog::GtidState>() {
+        assert_eq!(state.to_string().parse(), Ok(state));
+    }
     if let Ok(gtid) = text.parse::<Gtid>() {
         assert_eq!(gtid.to_string().parse().as_ref(), Ok(&gtid));
         for mut set in

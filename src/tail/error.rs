@@ -101,6 +101,14 @@ const REFUSALS: [(&str, DumpRefusal); 15] = [
 const ER_BINLOG: [u16; 2] = [1236, 1373];
 
 impl Error {
+    /// A refusal by the server, with our own finding after its message.
+    pub(crate) fn with_note(mut self, note: &str) -> Error {
+        if let Error::Connection(protocol::Error::Server { message, .. }) = &mut self {
+            *message = format!("{message} ({note})");
+        }
+        self
+    }
+
     /// Why the dump was refused; `None` if it is no such error.
     pub fn refusal(&self) -> Option<DumpRefusal> {
         let Error::Connection(protocol::Error::Server { code, message, .. }) = self else {

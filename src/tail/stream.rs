@@ -10,7 +10,9 @@ use wal::BinlogPosition;
 
 use super::ack::SEMI_SYNC_MARK;
 use super::{AckSender, Error, StartAt, TailOptions, session};
-use crate::binlog::{Assembled, Assembler, AssemblerOptions, Checksum};
+use crate::binlog::{
+    Assembled, Assembler, AssemblerOptions, Checksum, EVENT_MAX, GtidState, take_chunk,
+};
 use crate::protocol;
 use crate::protocol::login::{Connection, Manner, ReadHalf};
 use crate::protocol::packets::{PacketBuffer, refused};
@@ -32,6 +34,8 @@ pub struct Tail {
     options: TailOptions,
     version: String,
     last_heard: Instant,
+    /// Events of the open transaction that are still to be handed out in chunks.
+    unchunked: Bytes,
 }
 
 impl std::fmt::Debug for Tail {
@@ -80,7 +84,15 @@ impl Tail {
         packets.set_limit(options.max_transaction_bytes.saturating_add(PACKET_MARGIN));
         let (reader, writer) = stream.halves();
         let last_heard = Instant::now();
-        let mut tail = Tail { reader, packets, assembler, options, version, last_heard };
+        let mut tail = Tail {
+            reader,
+            packets,
+            assembler,
+            options,
+            version,
+            last_heard,
+            unchunked: Bytes::new(),
+        };
         let what = "the server's search for the start of the dump";
         let after = tail.options.find_start;
         match timeout(after, tail.until_format_description()).await {
@@ -99,6 +111,38 @@ impl Tail {
                     let read = self.reader.read_buf(self.packets.room()).await;
                     self.heard(read)?;
                 }
+            }
+        }
+        Ok(())
+    }
+
+    /// Reads for the log from here on; see [`Assembler::capture`].
+    pub(crate) fn capture(&mut self) {
+        self.assembler.capture();
+        self.packets.set_limit(EVENT_MAX + PACKET_MARGIN);
+    }
+
+    /// Discards events up to `position`; `false` if no event ends there.
+    pub(crate) async fn skip_to(&mut self, position: &BinlogPosition) -> Result<bool, Error> {
+        self.skip_until(|assembler| assembler.position() >= position).await?;
+        Ok(self.position() == position)
+    }
+
+    /// Reads the header of the file at whose start the dump began: the GTIDs of all earlier files.
+    pub(crate) async fn previous_gtids(&mut self) -> Result<Option<GtidState>, Error> {
+        self.skip_until(|assembler| assembler.previous_gtids().is_some()).await?;
+        Ok(self.assembler.previous_gtids().cloned())
+    }
+
+    /// Discards events until `done`, or to the end of the file.
+    async fn skip_until(&mut self, done: impl Fn(&Assembler) -> bool) -> Result<(), Error> {
+        while !done(&self.assembler) {
+            let Some(packet) = self.packets.next()? else {
+                self.read().await?;
+                continue;
+            };
+            if let Some(Tailed::Heartbeat { .. } | Tailed::Rotated(_)) = self.event(&packet)? {
+                break;
             }
         }
         Ok(())
@@ -128,15 +172,17 @@ impl Tail {
             if let Some(tailed) = self.take_buffered()? {
                 return Ok(tailed);
             }
-            // Polled before the clock: what came while nobody called counts as heard.
-            let deadline = self.last_heard + self.options.silence;
-            let read = self.reader.read_buf(self.packets.room());
-            match timeout_at(deadline, read).await {
-                Ok(read) => self.heard(read)?,
-                Err(_) => {
-                    return Err(Error::Silent { after: self.options.silence });
-                }
-            }
+            self.read().await?;
+        }
+    }
+
+    async fn read(&mut self) -> Result<(), Error> {
+        // Polled before the clock: what came while nobody called counts as heard.
+        let deadline = self.last_heard + self.options.silence;
+        let read = self.reader.read_buf(self.packets.room());
+        match timeout_at(deadline, read).await {
+            Ok(read) => self.heard(read),
+            Err(_) => Err(Error::Silent { after: self.options.silence }),
         }
     }
 
@@ -158,12 +204,15 @@ impl Tail {
     }
 
     fn take_buffered(&mut self) -> Result<Option<Tailed>, Error> {
-        while let Some(packet) = self.packets.next()? {
-            if let Some(tailed) = self.event(&packet)? {
-                return Ok(Some(tailed));
+        while self.unchunked.is_empty() {
+            let Some(packet) = self.packets.next()? else { return Ok(None) };
+            match self.event(&packet)? {
+                Some(Tailed::Piece(events)) => self.unchunked = events,
+                Some(tailed) => return Ok(Some(tailed)),
+                None => {}
             }
         }
-        Ok(None)
+        Ok(Some(Tailed::Piece(take_chunk(&mut self.unchunked)?)))
     }
 
     /// Reads what lies in the socket. The waker is of no use to anyone: the next `next` sets its own.

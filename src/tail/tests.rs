@@ -277,3 +277,17 @@ async fn hostile_greetings_are_refused() {
         assert_eq!(connected.unwrap_err().class(), ErrorClass::Reconnect);
     }
 }
+
+#[tokio::test]
+async fn skipping_ends_at_the_position_only_if_an_event_does() {
+    let end = 4 + events()[..8].concat().len() as u64;
+    for (offset, found) in [(end, true), (end - 1, false)] {
+        let (mut tail, _acks, mut server) = connected().await;
+        for raw in &events()[1..20] {
+            server.event(raw, false).await;
+        }
+        assert_eq!(tail.skip_to(&BinlogPosition::new("bin.000002", offset)).await.unwrap(), found);
+        let Tailed::Transaction(next, _) = tail.next().await.unwrap() else { panic!() };
+        assert_eq!(next.start.offset, end);
+    }
+}

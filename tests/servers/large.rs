@@ -150,7 +150,7 @@ async fn pieces(server: &Server) -> Result<usize> {
 }
 
 /// How many lines of the log's dump have `what` in them.
-async fn dumped(server: &Server, how: &[&str], what: &str) -> Result<usize> {
+pub async fn dumped(server: &Server, how: &[&str], what: &str) -> Result<usize> {
     let mut dump = tokio::process::Command::new(PLIMSOLL);
     dump.args(["log", "dump", "--json"]).args(how).arg(&server.agent.log);
     let done = dump.output().await?;

@@ -198,7 +198,7 @@ async fn restarts(family: Family, killed: &[&str]) -> Result<()> {
 }
 
 /// Sessions whose COMMIT waits for an ACK.
-async fn waiting(server: &Server) -> Result<u64> {
+pub async fn waiting(server: &Server) -> Result<u64> {
     let query = "SHOW GLOBAL STATUS LIKE 'Rpl_semi_sync_%_wait_sessions'";
     let rows: Vec<(String, String)> = sql::rows(server, query).await?;
     let (_, number) = rows.first().context("no semi-sync")?;

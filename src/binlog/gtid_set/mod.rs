@@ -5,6 +5,7 @@
 
 mod mariadb;
 mod mysql;
+mod state;
 #[cfg(test)]
 mod tests;
 
@@ -13,6 +14,7 @@ use std::str::FromStr;
 
 pub use mariadb::MariadbGtidList;
 pub use mysql::{Interval, MysqlGtidSet};
+pub(crate) use state::GtidState;
 use wal::Gtid;
 
 /// A set of either family.

@@ -97,7 +97,8 @@ impl Printer {
     ) -> Result<Changes, feed::Error> {
         let lsn = record.lsn;
         if matches!(record.body, Body::ChunkEnd(_)) {
-            return Ok(Changes::in_pieces(dialect, feed::pieces(&self.reader, None, lsn)?));
+            return Ok(Changes::in_pieces(dialect, feed::pieces(&self.reader, None, lsn)?)
+                .with_class(one.class));
         }
         Changes::of(one, dialect).map_err(|source| feed::Error::Changes { lsn, source })
     }
