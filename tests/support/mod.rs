@@ -5,6 +5,7 @@ pub mod compare;
 pub mod http;
 pub mod ledger;
 pub mod network;
+pub mod operator;
 pub mod playground;
 pub mod random;
 pub mod schema;

@@ -10,6 +10,9 @@ pub struct Args {
     /// So many on both families together, with three members and with five. As root also cut cables and full disks.
     #[arg(long, default_value_t = 200)]
     faults: usize,
+    /// Operator actions (reboots, purges, backups, release...) on both flavors together. 0 leaves them out.
+    #[arg(long, default_value_t = 300)]
+    actions: usize,
     /// The same faults as a run that has printed this.
     #[arg(long)]
     seed: Option<u64>,
@@ -22,9 +25,18 @@ pub struct Args {
 /// Something acknowledged was lost, doubled or torn; writes did not come back; or something could not be done.
 pub fn run(args: &Args) -> Result<()> {
     servers::install(servers::Mysql::Wanted)?;
+    // One cluster at a time for the actions, whose write stalls are limited.
+    plan(args, "nothing_is_lost", ("PLIMSOLL_TEST_FAULTS", args.faults), "2")?;
+    plan(args, "operator::", ("PLIMSOLL_TEST_ACTIONS", args.actions), "1")
+}
+
+fn plan(args: &Args, tests: &str, (variable, count): (&str, usize), threads: &str) -> Result<()> {
+    if count == 0 {
+        return Ok(());
+    }
     let mut command = cargo::command();
-    command.args(["test", "--test", "main", "--", "--nocapture", "servers::chaos::"]);
-    command.env("PLIMSOLL_TEST_FAULTS", args.faults.to_string());
+    command.args(["test", "--test", "main", "--", "--nocapture", "--test-threads", threads]);
+    command.arg(format!("servers::chaos::{tests}")).env(variable, count.to_string());
     if let Some(seed) = args.seed {
         command.env("PLIMSOLL_TEST_SEED", seed.to_string());
     }

@@ -1,5 +1,6 @@
 mod injected;
 mod merits;
+mod vetoes;
 
 use wal::{ClusterId, Epoch, Incarnation, LogPoint, Lsn, Timestamp};
 
@@ -7,7 +8,9 @@ use super::*;
 use crate::cluster::{AckWhen, GrantId, LogFormats, Rule};
 use crate::coordinator::board::ConnectionId;
 use crate::coordinator::engine::{Asker, Engine, Event, Member, Settings, State, Wanted};
-use crate::report::{LogIdentity, Mark, Registration, Report, ServerAddress};
+use crate::report::{
+    Commits, Controls, Details, LogIdentity, Mark, Probe, Registration, Report, ServerAddress,
+};
 
 const CLUSTER: ClusterId = ClusterId::from_bytes([9; 16]);
 const LIFE: Incarnation = Incarnation::from_bytes([1; 16]);
@@ -20,6 +23,7 @@ fn name(text: &str) -> MemberName {
 /// s1 (source), s2 and s3 with servers, w1 a witness; all well, an epoch complete.
 struct Rig {
     engine: Engine,
+    controls: Controls,
     board: Board,
     failover: Failover,
     now: Instant,
@@ -53,7 +57,8 @@ impl Rig {
         let failover = Failover::new(patience, now);
         let board = Board::default();
         let (wall, grants, tail) = (100 * SECOND, 0, None);
-        let mut rig = Rig { engine, board, failover, now, wall, grants, tail };
+        let mut rig =
+            Rig { engine, controls: Controls::default(), board, failover, now, wall, grants, tail };
         ["s1", "s2", "s3", "w1"].iter().for_each(|member| rig.register(member));
         rig.reign("s1");
         let voter = Voter { member: name("s1"), incarnation: LIFE };
@@ -138,7 +143,10 @@ impl Rig {
 
     /// Looks, and carries out what concerns the engine.
     fn look(&mut self) -> Vec<Act> {
-        let picture = Picture::of(&self.engine, 1);
+        let mut picture =
+            Picture { controls: self.controls.clone(), ..Picture::of(&self.engine, 1) };
+        self.controls = veto::record(&picture, &self.board, self.now);
+        picture.controls = self.controls.clone();
         let acts = self.failover.look(&picture, &self.board, self.now, self.wall);
         for act in &acts {
             match act {
@@ -198,6 +206,7 @@ fn a_silent_host_is_given_up_only_when_nobody_reaches_its_server() {
     rig.board.tried(false, rig.now);
     assert_eq!(rig.promoted(), None, "the others have not tried yet");
     others(&mut rig, Some(true));
+    rig.probed(Probe::Holding);
     rig.later(9000);
     others(&mut rig, Some(true));
     assert_eq!(rig.promoted(), None, "its agent may come back");
@@ -280,6 +289,7 @@ fn the_ranking_gives_its_reasons() {
 #[test]
 fn a_coordinator_that_never_met_the_source_gives_it_time_to_register_and_no_more() {
     let mut rig = Rig::new(Patience { agent_grace: Duration::ZERO, ..Patience::default() });
+    rig.look();
     rig.restart(&["s2", "s3", "w1"]);
     let others = |rig: &mut Rig| {
         rig.report("s2", MemberRole::Replica, 1000, |_| {});
@@ -289,10 +299,12 @@ fn a_coordinator_that_never_met_the_source_gives_it_time_to_register_and_no_more
     others(&mut rig);
     rig.later(9900);
     others(&mut rig);
+    rig.look();
+    rig.board.tried(false, rig.now);
     assert_eq!(rig.promoted(), None, "it may live");
-    rig.later(200);
+    rig.later(1200);
     others(&mut rig);
-    assert!(rig.promoted().is_some(), "nobody knows where its server was");
+    assert!(rig.promoted().is_some(), "its server does not answer at the stored address");
 }
 
 /// What was committed is not known then, until the next source says so.

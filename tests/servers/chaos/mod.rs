@@ -10,6 +10,7 @@
 mod bank;
 mod faults;
 mod lists;
+mod operator;
 mod plan;
 mod session;
 

@@ -1,0 +1,84 @@
+use super::*;
+
+impl Rig {
+    pub(super) fn details(&mut self, member: &str, details: Details) {
+        self.board.details(&name(member), ConnectionId(1), details);
+    }
+
+    pub(super) fn probed(&mut self, probe: Probe) {
+        let probe = Some(("s1:3306".to_owned(), probe));
+        self.details("s2", Details { probe, ..Details::default() });
+    }
+
+    /// The agent of s1 stays away beyond `agent_grace`; says whether that leads to a promotion.
+    fn without_agent(&mut self, reaches: bool, probe: Probe) -> bool {
+        self.board.gone(&name("s1"), ConnectionId(1));
+        self.look();
+        self.later(11_000);
+        for member in ["s2", "s3"] {
+            self.report(member, MemberRole::Replica, 1000, |now| now.reaches = Some(reaches));
+        }
+        self.report("w1", MemberRole::Witness, 0, |now| now.reaches = Some(reaches));
+        self.probed(probe);
+        self.promoted().is_some()
+    }
+}
+
+fn refused() -> Probe {
+    Probe::Unknown("refused".to_owned())
+}
+
+#[test]
+fn a_source_is_replaced_only_on_evidence_that_the_log_has_its_commits() {
+    for (commits, reaches, probe, promoted) in [
+        (Commits::Protected, true, Probe::Holding, true),
+        (Commits::Protected, true, Probe::ReadOnly, true),
+        (Commits::Protected, true, Probe::Frozen, true),
+        (Commits::Protected, false, refused(), true),
+        (Commits::Protected, true, Probe::Unguarded, false),
+        (Commits::Protected, true, Probe::Committing, false),
+        (Commits::Protected, true, refused(), false),
+        (Commits::Asynchronous, true, Probe::Holding, false),
+        (Commits::Asynchronous, false, refused(), false),
+        (Commits::AgentStopped, true, Probe::Holding, true),
+        (Commits::AgentStopped, true, Probe::ReadOnly, false),
+        (Commits::AgentStopped, false, refused(), false),
+    ] {
+        let mut rig = Rig::new(Patience::default());
+        rig.details("s1", Details { commits: Some(commits), ..Details::default() });
+        rig.look();
+        let case = format!("{commits:?} {reaches} {probe:?}");
+        assert_eq!(rig.without_agent(reaches, probe), promoted, "{case}");
+    }
+}
+
+#[test]
+fn a_source_that_was_seen_unguarded_is_not_replaced_when_it_dies() {
+    let mut rig = Rig::new(Patience::default());
+    assert!(!rig.without_agent(true, Probe::Unguarded));
+    rig.restart(&["s2", "s3", "w1"]);
+    assert!(!rig.without_agent(false, refused()));
+}
+
+#[test]
+fn observe_mode_and_a_pause_rule_out_automatic_failover() {
+    for (observe, paused, words) in
+        [(true, false, "observe mode"), (false, true, "plimsoll resume")]
+    {
+        let mut rig = Rig::new(Patience::default());
+        (rig.controls.observe, rig.controls.paused) = (observe, paused);
+        rig.report("s1", MemberRole::Source, 1000, |report| report.gone = true);
+        assert!(rig.trouble().unwrap().contains(words));
+        assert_eq!(rig.engine.state().source, name("s1"));
+    }
+}
+
+#[test]
+fn a_release_mark_switches_to_observe_mode_once() {
+    let mut rig = Rig::new(Patience::default());
+    rig.details("s1", Details { released: Some("noon".to_owned()), ..Details::default() });
+    rig.look();
+    assert!(std::mem::take(&mut rig.controls.observe));
+    rig.look();
+    assert!(!rig.controls.observe, "`protect on` holds although the mark is still reported");
+}

@@ -1,0 +1,80 @@
+//! An operator's ordinary day: reboots, restarts, purges, backups and mode changes, while clients write.
+//!
+//! Nothing acknowledged is lost, no two servers commit, and writes do not stall.
+//! `PLIMSOLL_TEST_ACTIONS=300` runs so many actions on both flavors together (`cargo xtask chaos --actions`).
+
+mod actions;
+mod watch;
+
+use std::time::Duration;
+
+use self::actions::ACTIONS;
+use self::watch::Watch;
+use super::{Clients, SOON, WITHIN, whole};
+use crate::servers::router::changes::as_an_application;
+use crate::support::playground::Server;
+use crate::support::random::Choices;
+use crate::support::{Context, Family, Playground, Result, ensure, operator, run_within, sql};
+
+const WANTED: &str = "PLIMSOLL_TEST_ACTIONS";
+/// The longest write stall that the full run allows.
+const STALL: Duration = Duration::from_secs(5);
+
+#[test]
+fn no_action_harms_mariadb() {
+    run_within(WITHIN, Family::Mariadb, no_action_harms);
+}
+
+#[test]
+fn no_action_harms_mysql() {
+    run_within(WITHIN, Family::Mysql, no_action_harms);
+}
+
+async fn no_action_harms(family: Family) -> Result<()> {
+    let wanted = std::env::var(WANTED).ok().map(|text| text.parse::<usize>()).transpose()?;
+    let count = wanted.map_or(ACTIONS.len(), |wanted| wanted.div_ceil(2));
+    // Beside other tests, a stall of seconds says nothing; one that does not end still fails.
+    let allowed = if wanted.is_some() { STALL } else { SOON };
+    let mut random = Choices::new(&format!("operator on {family}"));
+    let play = Playground::start_with(family, &["--promote", "auto", "--routers", "1"]).await?;
+    let source = play.source()?;
+    let account = format!("CREATE USER dba IDENTIFIED BY '{}'", source.password);
+    sql::run(&source, &[&account, "GRANT ALL ON *.* TO dba"]).await?;
+    as_an_application(&source, family).await?;
+    let clients = Clients::start(&play, &mut random).await?;
+    let watch = Watch::start(&play).await?;
+    let (mut round, mut longest) = (Vec::new(), Duration::ZERO);
+    for number in 1..=count {
+        if round.is_empty() {
+            round = shuffled(ACTIONS.to_vec(), &mut random);
+        }
+        let action = round.pop().context("no action")?;
+        let step = async {
+            watch.reset_stall();
+            Box::pin(actions::run(action, &play, family, &watch, &mut random)).await?;
+            operator::protected(&play, "").await?;
+            whole(&play).await?;
+            clients.ledger.grows(20, SOON).await?;
+            watch.one_server_at_a_time()
+        };
+        step.await.with_context(|| format!("action {number}, {action:?}"))?;
+        let stall = watch.stall();
+        println!("{family}: action {number}: {action:?}, longest stall {stall:.1?}");
+        longest = longest.max(stall);
+    }
+    watch.check(&play).await?;
+    clients.check(&play).await?;
+    println!("{family}: {count} actions, longest stall {longest:.1?}");
+    ensure!(longest <= allowed, "writes stalled for {longest:?}");
+    play.end().await
+}
+
+fn shuffled<T>(mut items: Vec<T>, random: &mut Choices) -> Vec<T> {
+    items.sort_by_cached_key(|_| random.pick(0..u64::MAX));
+    items
+}
+
+/// The operator's own account at this server.
+fn as_dba(server: Server) -> Server {
+    Server { user: "dba".to_owned(), ..server }
+}

@@ -1,0 +1,50 @@
+//! A MySQL source answers OK to waiting COMMITs when it shuts down. None is lost, in any stop order.
+
+use std::os::unix::fs::PermissionsExt;
+use std::process::Command;
+
+use super::protection::has_all;
+use crate::support::ledger::Ledger;
+use crate::support::operator::{SOON, alarm, protected, start, stop};
+use crate::support::playground::PLIMSOLL;
+use crate::support::{Family, Playground, Result, Signal, ensure, run};
+
+#[test]
+fn no_stop_order_loses_a_commit() {
+    run(Family::Mysql, stop_in_every_order);
+}
+
+async fn stop_in_every_order(family: Family) -> Result<()> {
+    let bin = tempfile::tempdir()?;
+    let mut command = Command::new(PLIMSOLL);
+    command.env("PATH", format!("{}:{}", bin.path().display(), std::env::var("PATH")?));
+    let play = Playground::start_by(command, family, &["--promote", "auto"]).await?;
+    let ledger = Ledger::start_following(&play.source()?, &play.ready()?.servers, 8).await?;
+    ledger.grows(100, SOON).await?;
+
+    // The agent first, then the server: the cluster waits for the only copy of those COMMITs.
+    stop(&play, &["s1-agent"], Signal::Terminate).await?;
+    stop(&play, &["s1"], Signal::Terminate).await?;
+    alarm(&play, "PLM760", "agent was stopped first").await?;
+    start(&play, &["s1-agent", "s1"]).await?;
+    ensure!(protected(&play, "").await? == "s1");
+    ledger.grows(100, SOON).await?;
+
+    // The agent first, while systemd shuts the host down: a switchover.
+    let systemctl = bin.path().join("systemctl");
+    std::fs::write(&systemctl, "#!/bin/sh\necho stopping\nexit 1\n")?;
+    std::fs::set_permissions(&systemctl, std::fs::Permissions::from_mode(0o755))?;
+    stop(&play, &["s1-agent"], Signal::Terminate).await?;
+    std::fs::remove_file(&systemctl)?;
+    let second = protected(&play, "s1").await?;
+    ensure!(!play.words("coordinator-1").contains("promoting another source"), "it was a failover");
+    start(&play, &["s1-agent"]).await?;
+    ledger.grows(100, SOON).await?;
+
+    // Both at once: the agent ships until the server is done.
+    stop(&play, &[&format!("{second}-agent"), &second], Signal::Terminate).await?;
+    let third = protected(&play, &second).await?;
+    ledger.grows(100, SOON).await?;
+    has_all(&play, &third, &ledger.stop().await?).await?;
+    play.end().await
+}

@@ -1,0 +1,89 @@
+//! What an operator types and looks at.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use serde_json::Value;
+
+use super::playground::{PLIMSOLL, exists};
+use super::{Context, Playground, Result, Signal, ensure, http, wait};
+
+/// Far longer than any step takes on a busy machine.
+pub const SOON: Duration = Duration::from_secs(60);
+
+/// Runs `plimsoll`; gives its output, which is the error's text if it fails.
+pub async fn plimsoll(arguments: &[&str]) -> Result<String> {
+    let done = tokio::process::Command::new(PLIMSOLL).args(arguments).output().await?;
+    let said = String::from_utf8_lossy(&[done.stdout, done.stderr].concat()).into_owned();
+    ensure!(done.status.success(), "plimsoll {arguments:?}: {said}");
+    Ok(said)
+}
+
+/// Runs a subcommand that takes `--coordinator`.
+pub async fn order(play: &Playground, arguments: &[&str]) -> Result<String> {
+    plimsoll(&[arguments, &["--coordinator", &play.coordinator()?]].concat()).await
+}
+
+/// `plimsoll release` of this server.
+pub async fn release(play: &Playground, server: &str) -> Result<String> {
+    let file = config(play, &format!("{server}-agent"));
+    plimsoll(&["release", "--yes", "--config", &file.to_string_lossy()]).await
+}
+
+/// The configuration file of a process.
+pub fn config(play: &Playground, process: &str) -> PathBuf {
+    play.dir().join("conf").join(format!("{process}.toml"))
+}
+
+/// Replaces text in the configuration file of a process.
+pub fn edit(play: &Playground, process: &str, from: &str, to: &str) -> Result<()> {
+    let text = std::fs::read_to_string(config(play, process))?;
+    ensure!(text.contains(from), "no {from:?} in {text}");
+    Ok(std::fs::write(config(play, process), text.replace(from, to))?)
+}
+
+/// Waits for a cluster status that `fits`.
+pub async fn status(play: &Playground, what: &str, fits: impl Fn(&Value) -> bool) -> Result<Value> {
+    wait::until(what, SOON, async || {
+        let status = http::json(&play.coordinator()?, "/v1/status").await?;
+        ensure!(fits(&status), "{status}");
+        Ok(status)
+    })
+    .await
+}
+
+/// Waits for an alarm with this code and these words.
+pub async fn alarm(play: &Playground, code: &str, words: &str) -> Result<Value> {
+    let fits = |one: &Value| one["code"] == code && one["text"].to_string().contains(words);
+    status(play, code, |now| now["alarms"].as_array().is_some_and(|all| all.iter().any(fits))).await
+}
+
+/// Waits until a server other than `but` is the healthy, protected source; gives its name.
+pub async fn protected(play: &Playground, but: &str) -> Result<String> {
+    let fits = |now: &Value| {
+        now["healthy"] == true && now["protection"] == "protected" && now["source"] != but
+    };
+    let now = status(play, "a protected source", fits).await?;
+    Ok(now["source"].as_str().context("no source")?.to_owned())
+}
+
+/// Signals the processes at once, and waits until all have ended.
+pub async fn stop(play: &Playground, names: &[&str], signal: Signal) -> Result<()> {
+    let pids = names.iter().map(|name| play.pid_of(name)).collect::<Result<Vec<_>>>()?;
+    for pid in &pids {
+        super::playground::send(*pid, signal)?;
+    }
+    wait::until("the processes end", SOON, async || {
+        ensure!(!pids.iter().any(|pid| exists(*pid)), "one of {names:?} still runs");
+        Ok(())
+    })
+    .await
+}
+
+/// Starts or restarts the processes, in this order.
+pub async fn start(play: &Playground, names: &[&str]) -> Result<()> {
+    for name in names {
+        play.restart(name).await?;
+    }
+    Ok(())
+}
