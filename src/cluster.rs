@@ -333,7 +333,10 @@ impl From<wal::ErrorClass> for ErrorClass {
 /// server is where the agent is.
 pub fn reachable<'a>(server: &'a str, agent: &'a str) -> &'a str {
     let loopback = |host: &str| {
-        host == "localhost" || host.parse().is_ok_and(|ip: std::net::IpAddr| ip.is_loopback())
+        host.eq_ignore_ascii_case("localhost")
+            || host.parse().is_ok_and(|ip: std::net::IpAddr| {
+                ip.to_canonical().is_loopback() || ip.is_unspecified()
+            })
     };
     let agent = agent.rsplit_once(':').map_or(agent, |(host, _)| host);
     let agent = agent.trim_start_matches('[').trim_end_matches(']');

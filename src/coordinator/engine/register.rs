@@ -8,13 +8,21 @@ use crate::explain::{Code, Coded};
 use crate::report::{Knowledge, Registration, Reply};
 
 impl Engine {
-    pub(super) fn register(&mut self, asker: Asker, registration: Registration) -> Vec<Command> {
+    pub(super) fn register(
+        &mut self,
+        asker: Asker,
+        mut registration: Registration,
+    ) -> Vec<Command> {
         let member = registration.member.clone();
-        if self.state.member(&member).is_none() {
+        let Some(configured) = self.state.member(&member) else {
             let text = format!(
                 "{member} is no member of this cluster: count it in with `plimsoll member add {member}`"
             );
             return refused(asker, Coded::new(Code::NOT_A_MEMBER, text));
+        };
+        // Resolved once for status, routes, hooks and probes, which are all used on other hosts.
+        if let Some(server) = &mut registration.server {
+            server.host = crate::cluster::reachable(&server.host, &configured.listen).to_owned();
         }
         if let Some(log) = registration.log.filter(|log| log.cluster != self.state.cluster) {
             let text = format!(

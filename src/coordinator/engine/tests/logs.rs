@@ -55,3 +55,20 @@ fn a_shortened_log_never_counts_again() {
     rig.register_with(registration(1, 1, Some(point(2, 20))));
     assert!(rig.replace(1)[0].starts_with("refused: s2 still has the log"), "it came back");
 }
+
+#[test]
+fn a_server_on_loopback_is_registered_under_its_agents_host() {
+    let mut rig = Rig::three();
+    for (host, expected) in
+        [("127.0.0.1", "h2"), ("LocalHost", "h2"), ("0.0.0.0", "h2"), ("db", "db")]
+    {
+        let server = crate::report::ServerAddress {
+            host: host.to_owned(),
+            port: 3306,
+            family: None,
+            uuid: None,
+        };
+        rig.register_with(Registration { server: Some(server), ..registration(1, 1, None) });
+        assert_eq!(rig.engine.registered()[&name(1)].server.as_ref().unwrap().host, expected);
+    }
+}
