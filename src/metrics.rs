@@ -156,6 +156,14 @@ impl Exporter {
         Exporter(PrometheusBuilder::new().build_recorder().handle())
     }
 
+    /// The counters and histograms, and the gauges that `set` sets now. A gauge of a former role or a removed
+    /// member disappears instead of keeping its last value.
+    pub(crate) fn render_with(&self, set: impl FnOnce()) -> String {
+        let gauges = PrometheusBuilder::new().build_recorder();
+        metrics::with_local_recorder(&gauges, set);
+        self.render() + &gauges.handle().render()
+    }
+
     /// The Prometheus text format.
     pub fn render(&self) -> String {
         self.0.render()

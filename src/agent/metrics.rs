@@ -11,14 +11,16 @@ use crate::metrics as names;
 use crate::report::{MemberRole, Protection};
 
 pub(super) async fn metrics(State(parts): State<Parts>) -> Response {
-    let state = parts.shared.now();
-    set_log(&parts);
-    set_state(&parts, &state);
+    parts.exporter.render_with(|| set_gauges(&parts)).into_response()
+}
+
+fn set_gauges(parts: &Parts) {
+    set_log(parts);
+    set_state(parts, &parts.shared.now());
     for certificate in parts.doors.certificates() {
         let left = certificate.seconds_left as f64;
         gauge!(names::CERTIFICATE_EXPIRY, "key" => certificate.key).set(left);
     }
-    parts.exporter.render().into_response()
 }
 
 fn set_log(parts: &Parts) {

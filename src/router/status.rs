@@ -60,6 +60,11 @@ async fn status(State(watched): State<Arc<Watched>>) -> Json<Status> {
 }
 
 async fn metrics(State(watched): State<Arc<Watched>>) -> Response {
+    let text = watched.exporter.render_with(|| set_gauges(&watched));
+    ([(header::CONTENT_TYPE, "text/plain; version=0.0.4")], text).into_response()
+}
+
+fn set_gauges(watched: &Watched) {
     gauge!(names::ROUTER_SESSIONS).set(watched.sessions.count() as f64);
     for server in watched.fleet.status() {
         let set = |metric: &'static str, value: f64| {
@@ -76,6 +81,4 @@ async fn metrics(State(watched): State<Arc<Watched>>) -> Response {
         let left = certificate.seconds_left as f64;
         gauge!(names::CERTIFICATE_EXPIRY, "key" => certificate.key).set(left);
     }
-    let text = watched.exporter.render();
-    ([(header::CONTENT_TYPE, "text/plain; version=0.0.4")], text).into_response()
 }
