@@ -191,6 +191,7 @@ impl Watcher {
             if mode == Mode::Protect {
                 self.protect(&mut session, &gate).await?;
             }
+            super::event_scheduler::record(&self.parts, &mut session).await?;
             let mark = self.parts.shared.now().release_mark;
             if mark.is_some() && mark == self.parts.link.controls().released {
                 server::clear_release_mark(&mut session).await?;

@@ -12,7 +12,7 @@ use super::counter::{FromStamper, reaches};
 use super::opener::Reached;
 use super::readiness::Target;
 use super::rejoin::prepared;
-use super::{Error, Parts, replica};
+use super::{Error, Parts, event_scheduler, replica};
 use crate::backoff::Backoff;
 use crate::cluster::{Shipper, causes};
 use crate::config::ServerConfig;
@@ -51,7 +51,7 @@ pub(super) async fn hand_over(
             Err(report::Error::NoAnswer { .. }) => pause.wait().await,
             Err(error) => {
                 tracing::info!(error = causes(&error), "the switchover was called off");
-                open_again(&server).await;
+                open_again(&parts, &server).await;
                 return Ok(());
             }
         }
@@ -72,7 +72,7 @@ async fn close_if_target_is_ready(
         Err(error) => Err(format!("it could not be closed: {}", causes(&error))),
     };
     if closed.is_err() {
-        open_again(server).await;
+        open_again(parts, server).await;
     }
     closed
 }
@@ -92,6 +92,8 @@ async fn close(
         }
         return Err(error.into());
     }
+    // Events with a privileged definer ignore read_only.
+    event_scheduler::switch(&mut session, false).await;
     // Closed, it could not end it, nor follow with it.
     if let Some(what) = prepared(&mut session).await? {
         return Err(Error::Prepared { what });
@@ -106,12 +108,12 @@ async fn close(
     Ok(())
 }
 
-async fn open_again(server: &ServerConfig) {
+async fn open_again(parts: &Parts, server: &ServerConfig) {
     let mut pause = Backoff::new(PAUSE_MIN, PAUSE_MAX);
     loop {
         let opened = async {
             let mut session = Session::connect(server, replica::CONNECT).await?;
-            server::set_read_only(&mut session, false).await
+            event_scheduler::make_writable(parts, &mut session).await
         };
         match opened.await {
             Ok(()) => return,

@@ -12,7 +12,7 @@ use wal::{BinlogPosition, Epoch, Lsn};
 
 use super::counter::{FromStamper, reaches};
 use super::tenure::Tenure;
-use super::{Error, Parts, arming};
+use super::{Error, Parts, arming, event_scheduler};
 use crate::apply;
 use crate::backoff::Backoff;
 use crate::cluster::{ErrorClass, causes};
@@ -78,6 +78,7 @@ async fn once(
     let server_uuid = server::identity(&mut session).await?.uuid;
     let noted = Tenure { epoch: *epoch, server_uuid }.begin(&parts.config);
     noted.map_err(crate::log::Error::Log)?;
+    event_scheduler::take_over(&mut session).await?;
     // I8: before it is opened, its checkpoint says what it is.
     let (cluster, me) = (parts.log.cluster(), &parts.config.name);
     apply::mark_source(&mut session, cluster, me, *epoch, from).await?;
@@ -86,6 +87,6 @@ async fn once(
     if prepared > 0 {
         tracing::info!(prepared, "XA transactions of the former source are prepared here");
     }
-    server::set_read_only(&mut session, false).await?;
+    event_scheduler::make_writable(parts, &mut session).await?;
     Ok(())
 }

@@ -319,7 +319,8 @@ impl Reign<'_> {
     /// Stamps `bodies` and hands them to the log and to every member; gives the last one's number.
     async fn ship(&mut self, bodies: Vec<Body>) -> Result<Lsn, Error> {
         let timestamps = self.close(bodies.len()).await?;
-        let named = closing::named(&bodies, &timestamps, self.before);
+        // Before they can be acknowledged: routers are sent their GTIDs at that moment.
+        self.parts.freshness.names.add(closing::named(&bodies, &timestamps, self.before));
         let mut last = self.before.map_or(Lsn::FIRST, |point| point.lsn);
         for Stamped { frame, shipped } in self.stamp(bodies, timestamps).await? {
             last = shipped.last;
@@ -329,7 +330,6 @@ impl Reign<'_> {
             let turn = self.own_log.take(before, frame).await?;
             self.own_log_turned(turn).await?;
         }
-        self.parts.freshness.names.add(named);
         Ok(last)
     }
 

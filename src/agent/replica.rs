@@ -42,6 +42,11 @@ pub(super) async fn run(
 ) -> Result<(), Error> {
     parts.shared.phase(MemberRole::Replica, "following");
     let (visible, watched) = watch::channel(None);
+    // It ends with this role's thread.
+    tokio::spawn(super::event_scheduler::stop_at_former_source(
+        parts.clone(),
+        server.connection.clone(),
+    ));
     let feeding = tokio::spawn(feed(parts.clone(), visible));
     let looking = tokio::spawn(fitness::look(parts.clone(), server.connection.clone()));
     // Ends with this role's thread.

@@ -5,19 +5,20 @@
 use std::time::Duration;
 
 use tokio::task::{JoinSet, spawn_blocking};
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep_until, timeout};
 use wal::{Epoch, Find, Gtid, Timestamp};
 
 use super::Parts;
+use super::confirming::Confirming;
 use crate::freshness::message::{
-    self, NAMES_MAX, Server, Standing, decode_find, decode_number, encode_answer, encode_names,
-    kind,
+    self, CommitMode, Description, NAMES_MAX, Server, Standing, decode_find, decode_number,
+    encode_answer, encode_names, kind,
 };
 use crate::report::MemberRole;
 use crate::wire::{Connection, Error, Message, Sender};
 
-/// Changes within so short a time are told together. Under load a router is told a thousand times a
-/// second at most, and nobody who makes a change wakes this task in between.
+/// Changes of the standing within so short a time are sent together. Committed GTIDs go out at once,
+/// because clients' OKs wait for them.
 const PAUSE: Duration = Duration::from_millis(1);
 /// A sign of life.
 const ALIVE: Duration = Duration::from_millis(250);
@@ -25,6 +26,8 @@ const ALIVE: Duration = Duration::from_millis(250);
 const PATIENCE: Duration = Duration::from_secs(2);
 /// Questions of one router under way; the next ones wait in its connection.
 const ASKS_MAX: usize = 64;
+/// A question that waits for the quorum gives up its slot after this. The router asks again.
+const ANSWER_WITHIN: Duration = Duration::from_secs(5);
 
 /// The answer to a question: its kind, its number, and the timestamp.
 type Answer = (u8, u64, Option<Timestamp>);
@@ -36,17 +39,23 @@ pub(super) async fn serve(connection: Connection, parts: Parts) -> Result<(), Er
     let (to, from) = connection.split();
     let mut from = from.with_limit(message::LIMIT);
     let at = Server { host: server.connection.host.clone(), port: server.connection.port };
-    let mut to = to.with_deadline(PATIENCE);
-    to.send_json(kind::SERVER, &at).await?;
+    let to = to.with_deadline(PATIENCE);
     let mut shows = parts.freshness.shown.watch();
-    let mut names = parts.freshness.names.watch();
+    let mut acknowledged = parts.applied.watch();
     let mut state = parts.shared.watch();
-    let mut telling = Telling { to, peer, named: 0, said: None };
+    let mut telling = Telling {
+        to,
+        peer,
+        at,
+        mode: None,
+        named: 0,
+        said: None,
+        confirming: Confirming::default(),
+    };
     let mut answers: JoinSet<Answer> = JoinSet::new();
     loop {
         shows.borrow_and_update();
-        names.borrow_and_update();
-        state.borrow_and_update();
+        let source = state.borrow_and_update().role == MemberRole::Source;
         telling.changes(&parts).await?;
         let (told, alive) = (Instant::now() + PAUSE, Instant::now() + ALIVE);
         loop {
@@ -54,12 +63,12 @@ pub(super) async fn serve(connection: Connection, parts: Parts) -> Result<(), Er
                 sleep_until(told).await;
                 tokio::select! {
                     _ = shows.changed() => {}
-                    _ = names.changed() => {}
                     _ = state.changed() => {}
                 }
             };
             tokio::select! {
                 () = changed => break,
+                Ok(()) = acknowledged.changed(), if source => telling.commits(&parts).await?,
                 () = sleep_until(alive) => {
                     telling.said = None;
                     break;
@@ -83,20 +92,41 @@ struct Telling {
     /// How many transactions were named.
     named: u64,
     said: Option<Standing>,
+    at: Server,
+    /// As last sent.
+    mode: Option<CommitMode>,
+    confirming: Confirming,
 }
 
 impl Telling {
-    /// Names first: who learns that a COMMIT is shown may ask for its timestamp.
-    async fn changes(&mut self, parts: &Parts) -> Result<(), Error> {
+    /// Sends the GTIDs that the quorum has, and no others: the router takes them as proof (I4).
+    async fn commits(&mut self, parts: &Parts) -> Result<(), Error> {
+        let released = parts.shared.let_go().released.map(|released| released.lsn);
         loop {
-            let (names, named) = parts.freshness.names.behind(self.named, NAMES_MAX);
+            let (names, named) =
+                parts
+                    .freshness
+                    .names
+                    .behind_while(self.named, NAMES_MAX, |named| Some(named.lsn) <= released);
             if named == self.named {
-                break;
+                return Ok(());
             }
             self.named = named;
             self.to.send(kind::NAMED, &[&encode_names(&names)]).await?;
         }
+    }
+
+    /// The standing comes last: the router interprets it by the other two.
+    async fn changes(&mut self, parts: &Parts) -> Result<(), Error> {
         let standing = standing(parts, 0);
+        let commits = Some(commit_mode(parts));
+        if self.mode != commits {
+            (self.mode, self.said) = (commits, None);
+            self.to
+                .send_json(kind::SERVER, &Description { server: self.at.clone(), commits })
+                .await?;
+        }
+        self.commits(parts).await?;
         if self.said != Some(standing) {
             self.said = Some(standing);
             self.to.send(kind::STANDING, &[&standing.encode()]).await?;
@@ -118,8 +148,15 @@ impl Telling {
                 return self.to.send(kind::STANDING, &[&standing]).await;
             }
             (kind::CLOSE, Some(number), _) if source => {
-                let closed = parts.freshness.closings.ask();
-                answers.spawn(async move { (kind::CLOSED, number, closed.await.ok()) });
+                let parts = parts.clone();
+                answers.spawn(async move { (kind::CLOSED, number, close(&parts).await) });
+            }
+            (kind::CONFIRM, Some(number), _) => {
+                let (parts, confirming) = (parts.clone(), self.confirming.clone());
+                answers.spawn(async move {
+                    let confirmed = timeout(ANSWER_WITHIN, confirming.confirm(&parts)).await;
+                    (kind::FOUND, number, confirmed.ok().flatten())
+                });
             }
             (kind::CLOSE, Some(number), _) => {
                 return self.to.send(kind::CLOSED, &[&encode_answer(number, None)]).await;
@@ -142,6 +179,21 @@ impl Telling {
     }
 }
 
+/// A timestamp later than that of every COMMIT that has returned, even one that did not wait for the log.
+async fn close(parts: &Parts) -> Option<Timestamp> {
+    let closing = async {
+        parts.catch_up.wait().await;
+        parts.freshness.closings.ask().await.ok()
+    };
+    timeout(ANSWER_WITHIN, closing).await.ok()?
+}
+
+fn commit_mode(parts: &Parts) -> CommitMode {
+    let state = parts.shared.watch();
+    let state = state.borrow();
+    CommitMode { observing: state.observing, stalled: !state.waiting_for.is_empty() }
+}
+
 /// What this member's server is and shows now.
 fn standing(parts: &Parts, answers: u64) -> Standing {
     let (source, serving) = {
@@ -152,7 +204,12 @@ fn standing(parts: &Parts, answers: u64) -> Standing {
     let shows = parts.freshness.shown.now();
     let epoch = parts.log.progress().borrow().promised.map(|shipper| shipper.epoch);
     // After the life: a ceiling is never too low for the life that it is said with.
-    let ceiling = parts.freshness.shown.ceiling();
+    // A source whose COMMITs do not wait may show more than the log has.
+    let ceiling = if source && parts.shared.is_asynchronous() {
+        None
+    } else {
+        parts.freshness.shown.ceiling()
+    };
     Standing { answers, source, serving, epoch, life: shows.life, up_to: shows.up_to, ceiling }
 }
 

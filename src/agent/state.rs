@@ -154,6 +154,9 @@ pub(super) struct AgentState {
     pub shield: Shield,
     /// At the source: its COMMITs deliberately do not wait for the quorum, or not yet.
     pub observing: bool,
+    /// At the source: whether the event scheduler ran when the server was last seen writable.
+    #[serde(skip)]
+    pub event_scheduler: Option<bool>,
     /// At the source, once its server was inspected: whether the log has all that clients heard OK for.
     #[serde(skip)]
     pub commits: Option<Commits>,
@@ -315,6 +318,7 @@ impl Shared {
             goes_on: None,
             shield: Shield::default(),
             observing: false,
+            event_scheduler: None,
             writable: false,
             commits: None,
             acknowledges: true,
@@ -416,6 +420,7 @@ impl Shared {
         self.change(|state| {
             (state.gone, state.stuck, state.unfit) = (false, false, None);
             (state.former, state.goes_on) = (false, None);
+            state.event_scheduler = None;
             (state.observing, state.commits, state.acknowledges) = (false, None, true);
             (state.release_mark, state.cannot_start, state.writable) = (None, false, false);
         });
@@ -523,6 +528,7 @@ fn report(parts: &Parts) -> Report {
         (details.log_stalled, details.dump_lost) =
             (log_stalled, writable && !state.shield.attached);
         (details.commits, details.cannot_start) = (state.commits, state.cannot_start);
+        details.event_scheduler = state.event_scheduler;
         details.released.clone_from(&state.release_mark);
     });
     Report {

@@ -90,8 +90,11 @@ impl Standing {
             Some(found) => found.replica_of(parts.reader.cluster())?,
         };
         server::make_replica(&mut session).await?;
-        if parts.options.replica_binlog {
-            server::disable_semi_sync(&mut session).await?;
+        // Nobody acknowledges here, so any local statement that is logged, even FLUSH, would hang.
+        match server::disable_semi_sync(&mut session).await {
+            // That COMMIT must not hear OK (I3), and an applier without a binlog is not held up by it.
+            Err(server::Error::Waiting { .. }) if !parts.options.replica_binlog => {}
+            done => done?,
         }
         session.execute(context::ROWS).await?;
         if session.family() == Family::Mysql {

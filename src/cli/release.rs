@@ -123,6 +123,7 @@ async fn release(server: &ServerConfig, mut session: Session) -> anyhow::Result<
     if server::is_read_only(&mut session).await? {
         server::set_read_only(&mut session, false).await?;
     }
+    server::signal_release(&mut session).await?;
     if marked.is_err() {
         server::write_release_mark(&mut session).await.with_context(|| {
             let text = "COMMITs no longer wait, but the mark was not written: run this again, or a \

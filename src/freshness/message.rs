@@ -23,7 +23,7 @@ pub mod kind {
     pub const SERVER: u8 = 96;
     /// [`super::Standing`]: unasked, and to an ask.
     pub const STANDING: u8 = 97;
-    /// [`super::encode_names`]: transactions that are being committed.
+    /// [`super::encode_names`]: transactions that the quorum has.
     pub const NAMED: u8 = 98;
     /// A number: say where you stand now.
     pub const ASK: u8 = 99;
@@ -37,6 +37,28 @@ pub mod kind {
     pub const FOUND: u8 = 103;
     /// A timestamp: find out whether the server shows everything up to it.
     pub const SHOW: u8 = 104;
+    /// A number: does the quorum have all that the server has committed? Answered by [`FOUND`].
+    pub(crate) const CONFIRM: u8 = 105;
+}
+
+/// The body of [`kind::SERVER`]. Sent again whenever it changes.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Description {
+    #[serde(flatten)]
+    pub server: Server,
+    /// `None` from an older agent, which cannot confirm commits.
+    #[serde(default)]
+    pub commits: Option<CommitMode>,
+}
+
+/// How a member's server commits.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct CommitMode {
+    /// By the operator's choice, COMMITs wait for no quorum.
+    pub observing: bool,
+    /// The log lacks its quorum or its timestamps.
+    pub stalled: bool,
 }
 
 /// Where the agent reaches its server.

@@ -1,7 +1,7 @@
 //! What agents tell routers, so that a read with a fresh replica asks nobody.
 //!
 //! In, at an agent: what its server shows, and at the source the name and the timestamp of each
-//! transaction that is shipped. Out: messages to each router that is connected (`schemas/wire.md`,
+//! transaction that the quorum has. Out: messages to each router that is connected (`schemas/wire.md`,
 //! "Router messages"), and a router's questions to the shipper ([`Closings`]).
 //!
 //! `message` has the bytes; `names` the source's newest transactions by name; `closings` those who wait
@@ -15,6 +15,7 @@
 pub mod closings;
 pub mod message;
 pub mod names;
+pub(crate) mod own_gtid;
 pub mod shown;
 
 pub use closings::Closings;

@@ -71,10 +71,21 @@ impl Names {
     /// What was added behind the first `seen`, as far as it is still here and not more than `most`; and
     /// what `seen` is then.
     pub fn behind(&self, seen: u64, most: usize) -> (Vec<(Timestamp, Gtid)>, u64) {
+        self.behind_while(seen, most, |_| true)
+    }
+
+    /// As [`Names::behind`], up to the first transaction that is not `ready`.
+    pub(crate) fn behind_while(
+        &self,
+        seen: u64,
+        most: usize,
+        ready: impl Fn(&Named) -> bool,
+    ) -> (Vec<(Timestamp, Gtid)>, u64) {
         let ring = self.ring();
         let count = *self.0.count.borrow();
         let new = usize::try_from(count.saturating_sub(seen)).unwrap_or(usize::MAX).min(ring.len());
-        let taken = new.min(most);
+        let taken =
+            ring.range(ring.len() - new..).take(most).take_while(|named| ready(named)).count();
         let names = ring.range(ring.len() - new..).take(taken);
         let names =
             names.filter_map(|named| Some((named.timestamp, named.gtid.clone()?))).collect();
@@ -125,6 +136,16 @@ mod tests {
         let (second, seen) = names.behind(seen, 3);
         assert_eq!((numbers(&second), seen), (vec![4, 5], 5));
         assert_eq!(names.behind(seen, 3).0, []);
+    }
+
+    #[test]
+    fn uncommitted_transactions_are_held_back() {
+        let names = Names::default();
+        names.add((1..=5).map(named).collect());
+        let (first, seen) = names.behind_while(0, 9, |named| named.lsn.get() <= 4);
+        assert_eq!((numbers(&first), seen), (vec![1, 2], 2));
+        assert_eq!(names.behind_while(seen, 9, |_| false), (vec![], 2));
+        assert_eq!(numbers(&names.behind(seen, 9).0), [3, 4, 5]);
     }
 
     #[test]

@@ -9,6 +9,7 @@ pub mod fleet;
 pub mod level;
 pub mod mysql;
 pub mod query;
+mod release_probe;
 pub mod statement;
 mod status;
 
@@ -38,6 +39,7 @@ pub async fn run(
     let query = config.query.clone();
     let door = query.as_ref().map(|query| Door::new(&query.access)).transpose()?;
     let doors = Doors { identity, http: door.clone() };
+    let probe = release_probe::run(config.clone(), fleet.clone());
     let front = mysql::Front::bind(config, fleet.clone()).await?;
     let http = match query.zip(door) {
         Some((query, door)) => {
@@ -53,6 +55,7 @@ pub async fn run(
     let serving = stop.child_token();
     let following = tokio::spawn(doors.follow(renewals, serving.clone()));
     let answering = http.map(|http| tokio::spawn(http.serve(serving.clone())));
+    tokio::spawn(serving.clone().run_until_cancelled_owned(probe));
     front.serve(stop).await;
     serving.cancel();
     if let Some(answering) = answering {

@@ -21,6 +21,7 @@ mod identity;
 mod mode;
 mod native;
 mod release;
+pub(crate) mod scheduled_events;
 mod schema;
 mod semi_sync;
 mod session;
@@ -37,7 +38,9 @@ pub use gtid_state::{executed_gtids, gtids_before, gtids_in_use, reset_binlog, s
 pub use identity::{ServerIdentity, identity};
 pub use mode::{hold_writes, is_read_only, let_write, make_replica, set_read_only};
 pub use native::{Native, Upstream, native, replicate, resume, stop_replicating, withdraw};
-pub(crate) use release::{clear_release_mark, release_mark, write_release_mark};
+pub(crate) use release::{
+    clear_release_mark, is_released, release_mark, signal_release, write_release_mark,
+};
 pub use schema::create_schema;
 pub(crate) use semi_sync::install_semi_sync;
 pub use semi_sync::{SemiSync, disable_semi_sync, enable_semi_sync, leave_semi_sync, semi_sync};

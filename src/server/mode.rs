@@ -1,6 +1,6 @@
 //! Whether a server takes writes.
 
-use super::{Error, Family, Session, Variables};
+use super::{Error, Family, Session, Variables, scheduled_events};
 
 const ADMIN: &str = "SUPER (MySQL: SYSTEM_VARIABLES_ADMIN and CONNECTION_ADMIN; \
                      MariaDB: READ_ONLY ADMIN)";
@@ -64,22 +64,17 @@ pub async fn is_read_only(session: &mut Session) -> Result<bool, Error> {
     Ok(sets[0].iter().any(|name| found.is_on(name)))
 }
 
-/// Makes a server what a replica must be: `read_only`, and its event scheduler off, so that nothing
-/// but the applier writes. Idempotent; sets only what differs.
+/// Makes a server what a replica must be: `read_only`, its event scheduler off and its events disabled, so
+/// that nothing but the applier writes. Idempotent; sets only what differs.
 ///
 /// # Errors
 /// As [`set_read_only`].
 pub async fn make_replica(session: &mut Session) -> Result<(), Error> {
-    let sets: [&[&str]; 2] =
-        [&["read_only", "event_scheduler", "super_read_only"], &["read_only", "event_scheduler"]];
+    let sets: [&[&str]; 2] = [&["read_only", "super_read_only"], &["read_only"]];
     let variables = Variables::first_known(session, &sets).await?.unwrap_or_default();
     if !variables.is_on("read_only") || variables.is_on("super_read_only") {
         set_read_only(session, true).await?;
     }
-    // DISABLED (by an option of the server) cannot be changed, and need not be.
-    if variables.is_on("event_scheduler") {
-        let done = session.execute("SET GLOBAL event_scheduler=OFF").await;
-        done.map_err(|error| error.or_privilege("switch the event scheduler off", ADMIN))?;
-    }
-    Ok(())
+    scheduled_events::set_scheduler(session, false).await?;
+    scheduled_events::suspend(session).await
 }

@@ -33,6 +33,8 @@ pub(super) enum Ask {
     Close(oneshot::Sender<Option<Timestamp>>),
     /// When was it committed? `None`: not in this log.
     Find(Gtid, oneshot::Sender<Option<Timestamp>>),
+    /// Does the quorum have all that the server has committed? `None`: not known.
+    Confirm(oneshot::Sender<Option<Timestamp>>),
     /// Does the server show this? Answered by a standing.
     Show(Timestamp),
 }
@@ -103,7 +105,7 @@ impl Link {
         match *which {
             kind::SERVER => {
                 let server = message.json().map_err(|error| error.to_string())?;
-                self.shared.change(|state, _| state.picture.placed(&self.name, &server));
+                self.shared.change(|state, _| state.picture.described(&self.name, &server));
             }
             kind::STANDING => {
                 let standing = Standing::decode(body.clone()).ok_or_else(bad)?;
@@ -152,6 +154,10 @@ async fn send(
         Ask::Find(gtid, asker) => {
             waiting.insert(number, Waiting::Timestamp(asker));
             to.send(kind::FIND, &[&encode_find(number, &gtid)]).await
+        }
+        Ask::Confirm(asker) => {
+            waiting.insert(number, Waiting::Timestamp(asker));
+            to.send(kind::CONFIRM, &[&plain]).await
         }
         Ask::Show(timestamp) => to.send(kind::SHOW, &[&timestamp.bits().to_le_bytes()]).await,
     }

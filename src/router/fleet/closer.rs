@@ -17,6 +17,8 @@ const PACE: Duration = Duration::from_millis(1);
 const SHARED_MAX: u32 = 4;
 /// An agent that does not answer within this is asked anew: there may be another source.
 const ANSWER_WITHIN: Duration = Duration::from_millis(500);
+/// In observe mode the agent first waits for the log to catch up with the server.
+const CAUGHT_UP_WITHIN: Duration = Duration::from_secs(5);
 /// Between looks for a source.
 const PAUSE: Duration = Duration::from_millis(5);
 
@@ -43,7 +45,8 @@ async fn close(shared: Arc<Shared>) {
         };
         let (answer, answered) = oneshot::channel();
         let sent = source.asks.try_send(Ask::Close(answer)).is_ok();
-        match timeout(ANSWER_WITHIN, answered).await {
+        let observed = shared.state().picture.observed.source().is_some();
+        match timeout(if observed { CAUGHT_UP_WITHIN } else { ANSWER_WITHIN }, answered).await {
             Ok(Ok(Some(timestamp))) if sent => {
                 shared.change(|state, _| state.closed.note(asked, timestamp));
             }

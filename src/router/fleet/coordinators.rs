@@ -15,7 +15,7 @@ use super::agents::{ASKS, Link};
 use super::server::Server;
 use crate::backoff::Backoff;
 use crate::cluster::MemberName;
-use crate::report::{MAX_BODY, VIEW, View};
+use crate::report::{Controls, MAX_BODY, VIEW, View};
 use crate::wire::{self, Identity, PeerRole};
 
 /// A handshake that takes longer is tried elsewhere.
@@ -69,7 +69,9 @@ impl Following {
             }
             let view: View = message.json().map_err(|error| error.to_string())?;
             pause.reset();
+            let (source, controls) = (view.source.clone(), Controls::of(&message)?);
             self.take(view, stop);
+            self.shared.change(|state, _| state.picture.controlled(&source, &controls));
         }
     }
 

@@ -40,14 +40,19 @@
 //! elsewhere, the first one's agent is asked what its server may have shown at most ([`Seen`]): pushed
 //! knowledge would do for less, but never for more. If it cannot say, a timestamp is closed.
 //!
+//! *In observe mode* a COMMIT returns before it has a timestamp. The agent then closes H only after the log has
+//! caught up with the server, and gives no ceiling for the source.
+//!
 //! Does not: connect to servers, know sessions or SQL, or decide who is source.
 
 mod agents;
 mod closed;
 mod closer;
+mod confirm;
 mod coordinators;
 mod error;
 mod names;
+mod observed;
 mod picture;
 mod reading;
 mod search;
@@ -66,6 +71,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use wal::{Gtid, Timestamp};
 
+pub(crate) use confirm::Commit;
 pub use error::Unserved;
 pub use reading::Reading;
 pub use search::Need;
@@ -193,14 +199,35 @@ impl Fleet {
     ///
     /// # Errors
     /// [`Unserved::NoSource`] during a change of source, and while its agent is silent: COMMITs would
-    /// wait there.
+    /// wait there, except in observe mode.
     pub fn source(&self) -> Result<Target, Unserved> {
         let (state, now) = (self.shared.state(), Instant::now());
         if state.picture.cluster.is_none() {
             return Err(state.picture.unknown(now));
         }
         let source = state.picture.source(now).and_then(|known| known.target.clone());
+        let source = source.or_else(|| Some(state.picture.observed_source()?.target));
         source.ok_or_else(|| Unserved::NoSource { why: state.picture.told(now) })
+    }
+
+    /// Whether the source's COMMITs wait for no quorum, by the operator's choice.
+    pub(crate) fn is_observing(&self) -> bool {
+        self.shared.state().picture.observed.source().is_some()
+    }
+
+    /// Whether writes go on that cannot reach the log now, so that waiting for their tokens is in vain.
+    pub(crate) fn log_is_stalled(&self) -> bool {
+        self.shared.state().picture.log_is_stalled(Instant::now())
+    }
+
+    /// The server that should take writes while none does, and whether observe mode is wanted there.
+    pub(crate) fn unavailable_source(&self) -> Option<(Target, bool)> {
+        self.shared.state().picture.unavailable_source(Instant::now())
+    }
+
+    /// That server was found writable, in observe mode or released.
+    pub(crate) fn use_without_agent(&self, target: &Target) {
+        self.shared.change(|state, _| state.picture.observed.probed(&target.name));
     }
 
     /// Every server, for an operator.

@@ -1,4 +1,4 @@
-//! The newest transactions by name, as the source's agent tells them. [pure]
+//! The newest transactions that the quorum has, as the source's agent tells them. [pure]
 
 use std::collections::{HashMap, VecDeque};
 
@@ -33,6 +33,10 @@ impl Names {
                 self.times.remove(&oldest);
             }
         }
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.times.is_empty()
     }
 
     pub fn get(&self, gtid: &Gtid) -> Option<Timestamp> {

@@ -13,11 +13,13 @@ use tokio::time::Instant;
 use wal::{ClusterId, Epoch, Timestamp};
 
 use super::Unserved;
-use super::server::{Server, Sight, Target};
+use super::observed::Observed;
+use super::server::{NO_LIFE, Server, Sight, Target};
 use super::status::{Role, ServerStatus};
 use crate::cluster::{MemberName, reachable};
-use crate::freshness::message::{self, Standing};
+use crate::freshness::message::{self, CommitMode, Description, Standing};
 use crate::lag::History;
+use crate::report::Controls;
 use crate::token::GivenUp;
 
 /// An agent says something each quarter of a second: eight words are missing.
@@ -45,12 +47,23 @@ pub(super) struct Known {
     /// found out. Of this life.
     pub returned: Option<(u64, Timestamp)>,
     pub avoided: Option<Instant>,
+    /// `None` while an older agent is connected, or was last.
+    commits: Option<CommitMode>,
 }
 
 impl Known {
     pub fn new(server: Arc<Server>, listen: String, now: Instant) -> Known {
         let (target, said, returned, avoided) = (None, None, None, None);
-        Known { server, listen, target, said, heard: now, returned, avoided }
+        Known {
+            server,
+            listen,
+            target,
+            said,
+            heard: now,
+            returned,
+            avoided,
+            commits: Some(CommitMode::default()),
+        }
     }
 
     /// The agent's word, while it is good.
@@ -62,8 +75,15 @@ impl Known {
     /// Whether anything may go there at all.
     pub fn usable(&self, now: Instant) -> Option<&Standing> {
         let standing = self.standing(now).filter(|standing| standing.serving)?;
-        let avoided = self.avoided.is_some_and(|at| now.duration_since(at) < AVOIDED_FOR);
-        (!avoided && self.target.is_some()).then_some(standing)
+        (!self.is_avoided(now) && self.target.is_some()).then_some(standing)
+    }
+
+    fn is_avoided(&self, now: Instant) -> bool {
+        self.avoided.is_some_and(|at| now.duration_since(at) < AVOIDED_FOR)
+    }
+
+    fn is_observing(&self) -> bool {
+        self.commits.is_some_and(|mode| mode.observing)
     }
 
     fn is_replica(&self, now: Instant) -> bool {
@@ -143,6 +163,7 @@ pub(super) struct Picture {
     /// Tokens of these writes are refused.
     pub given_up: Vec<GivenUp>,
     pub servers: BTreeMap<MemberName, Known>,
+    pub observed: Observed,
     /// When the first server was heard to show what.
     shown: History<Timestamp>,
     /// Who is asked for all this, and since when: for errors.
@@ -155,7 +176,16 @@ impl Picture {
     pub fn new(coordinators: String, now: Instant) -> Picture {
         let (servers, shown) = (BTreeMap::new(), History::default());
         let given_up = Vec::new();
-        Picture { cluster: None, epoch: None, given_up, servers, shown, coordinators, since: now }
+        Picture {
+            cluster: None,
+            epoch: None,
+            given_up,
+            servers,
+            observed: Observed::default(),
+            shown,
+            coordinators,
+            since: now,
+        }
     }
 
     /// A member with a server, whose agent listens at `listen`.
@@ -176,6 +206,63 @@ impl Picture {
         known.target = Some(Target { name: known.server.name.clone(), host, port: at.port });
     }
 
+    /// An agent has described its server.
+    pub fn described(&mut self, name: &MemberName, description: &Description) {
+        self.placed(name, &description.server);
+        if let Some(known) = self.servers.get_mut(name) {
+            known.commits = description.commits;
+        }
+    }
+
+    /// A view has come. It has the source's address for a router that never heard that member's agent.
+    pub fn controlled(&mut self, source: &MemberName, controls: &Controls) {
+        self.observed.view(source, controls.observe);
+        if self.servers.get(source).is_some_and(|known| known.target.is_none())
+            && let Some((host, port)) =
+                controls.servers.get(source).and_then(|at| at.rsplit_once(':'))
+            && let Ok(port) = port.parse()
+        {
+            self.placed(
+                source,
+                &message::Server { host: host.trim_matches(['[', ']']).to_owned(), port },
+            );
+        }
+    }
+
+    /// Whether commits at this member's server must be confirmed, and can be.
+    pub fn confirms_at(&self, name: &MemberName) -> bool {
+        let exempt = |known: &Known| known.commits.is_none() || known.is_observing();
+        self.observed.source() != Some(name) && !self.servers.get(name).is_some_and(exempt)
+    }
+
+    /// The source, if it may be used whatever its agent does.
+    pub fn observed_source(&self) -> Option<Found> {
+        let known = self.servers.get(self.observed.source()?)?;
+        let (server, target) = (known.server.clone(), known.target.clone()?);
+        Some(Found { server, target, life: NO_LIFE, source: true })
+    }
+
+    /// Whether a read there has just failed.
+    pub fn is_avoided(&self, found: &Found, now: Instant) -> bool {
+        self.servers.get(&found.target.name).is_none_or(|known| known.is_avoided(now))
+    }
+
+    /// Whether the source takes writes that cannot reach the log now.
+    pub fn log_is_stalled(&self, now: Instant) -> bool {
+        let stalled = |known: &Known| known.commits.is_some_and(|mode| mode.stalled);
+        self.observed.source().is_some() && self.source(now).is_none_or(stalled)
+    }
+
+    /// The view's source while nobody takes writes, and whether observe mode is known to be wanted there.
+    pub fn unavailable_source(&self, now: Instant) -> Option<(Target, bool)> {
+        let name = self.observed.named.as_ref()?;
+        let known = self.servers.get(name)?;
+        let replaced = self.shipper(now).is_some_and(|other| other.server.name != *name);
+        let available = self.source(now).is_some() || self.observed.source().is_some();
+        let target = known.target.clone().filter(|_| !replaced && !available)?;
+        Some((target, self.observed.ordered || known.is_observing()))
+    }
+
     /// An agent has said where it stands; says whether anything is new.
     pub fn said(&mut self, name: &MemberName, standing: Standing, now: Instant) -> bool {
         self.epoch = self.epoch.max(standing.epoch);
@@ -185,6 +272,9 @@ impl Picture {
             standing.up_to.filter(|up_to| self.shown.passed(Some(*up_to)).is_none())
         {
             self.shown.note(up_to, now);
+        }
+        if standing.epoch == self.epoch {
+            self.observed.heard(name, &standing, known.is_observing());
         }
         let before = known.standing(now).copied();
         known.heard = now;
@@ -209,6 +299,7 @@ impl Picture {
     pub fn lost(&mut self, name: &MemberName) {
         if let Some(known) = self.servers.get_mut(name) {
             known.said = None;
+            known.commits = known.commits.map(|_| CommitMode::default());
         }
     }
 

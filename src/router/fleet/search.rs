@@ -185,7 +185,14 @@ impl Search {
         {
             return Ok(found);
         }
-        let source = source.ok_or(None)?;
+        let Some(source) = source else {
+            // Without its agent nothing is known of what it shows.
+            let any = floor.is_none() && source_too && picture.log_is_stalled(now);
+            return picture
+                .observed_source()
+                .filter(|found| any && !picture.is_avoided(found, now))
+                .ok_or(None);
+        };
         let shown = source.fresh(floor, now);
         shown.ok_or_else(|| floor.map(|floor| Wish::Show(source.server.clone(), floor)))
     }

@@ -1,7 +1,7 @@
 //! One server, as those who read there see it: where it is, how busy, how fast.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::time::Duration;
 
 use tokio::sync::mpsc;
@@ -29,6 +29,8 @@ pub(super) struct Server {
     pub name: MemberName,
     /// To the link with its agent.
     pub asks: mpsc::Sender<Ask>,
+    /// The last commit there was not confirmed by the quorum.
+    pub has_unconfirmed: AtomicBool,
     /// Reads under way.
     busy: AtomicU32,
     /// What a read took lately, in nanoseconds: an average in which each counts an eighth.
@@ -37,7 +39,13 @@ pub(super) struct Server {
 
 impl Server {
     pub fn new(name: MemberName, asks: mpsc::Sender<Ask>) -> Server {
-        Server { name, asks, busy: AtomicU32::new(0), took: AtomicU64::new(0) }
+        Server {
+            name,
+            asks,
+            has_unconfirmed: AtomicBool::new(false),
+            busy: AtomicU32::new(0),
+            took: AtomicU64::new(0),
+        }
     }
 
     /// One without an agent, for tests.

@@ -191,7 +191,7 @@ impl Backend {
             match stop.kind {
                 Kind::Ok => outcome.note(&OkPacket::read(&stop.packet)?),
                 Kind::Failed => failed = refused(&stop.packet, "setting the session up"),
-                Kind::Prepared(_) | Kind::WantsFile => {}
+                Kind::End(_) | Kind::Prepared(_) | Kind::WantsFile => {}
             }
         }
         Ok(failed)
@@ -210,7 +210,7 @@ impl Backend {
             match stop.kind {
                 Kind::Prepared(here) => id = Some(here),
                 Kind::Failed => return Err(refused(&stop.packet, during).unwrap_or(STRANGE)),
-                Kind::Ok | Kind::WantsFile => {}
+                Kind::Ok | Kind::End(_) | Kind::WantsFile => {}
             }
         }
         id.ok_or(STRANGE)

@@ -23,7 +23,7 @@ pub struct Client {
     /// How its sessions at the servers are to be.
     pub manner: Manner,
     pub wants: Wants,
-    fleet: Fleet,
+    pub fleet: Fleet,
 }
 
 /// A write is done when its token is looked for: who asked for one does not wait for ever.
@@ -62,6 +62,9 @@ impl Client {
     /// The token of what was just committed at `target`, if the client wants to be told.
     pub async fn token_of(&self, outcome: &Outcome, target: &Target) -> Option<String> {
         let gtid = outcome.gtid.as_ref().filter(|_| self.wants.changes && self.wants.timestamp)?;
+        if self.fleet.log_is_stalled() {
+            return None;
+        }
         let token = self.fleet.written(gtid, target, Instant::now() + TOKEN_WITHIN).await;
         // The next read that needs it asks again, and says what is wrong.
         token.ok().map(|token| token.to_string())

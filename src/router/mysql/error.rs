@@ -60,9 +60,10 @@ pub enum Error {
         #[source]
         source: protocol::Error,
     },
-    /// The connection was lost while the statement ran.
+    /// The connection was lost while the statement ran, or its commit was not confirmed.
     #[error(
-        "the connection to {server} was lost while the statement ran: it may have taken effect, or not"
+        "the connection to {server} was lost while the statement ran, or the quorum did not confirm its commit: it may \
+         have taken effect, or not"
     )]
     Uncertain {
         /// Its name.

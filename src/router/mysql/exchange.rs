@@ -6,6 +6,7 @@ use super::answer::Expected;
 use super::backend::Backend;
 use super::client::Client;
 use super::command::{self, Command, Side};
+use super::commits::Effect;
 use super::ok::{Change, LAST_GTID, OkPacket, Status};
 use super::relay::{Broken, Kind, Relay, Source, Stop};
 use super::statements::rename;
@@ -13,6 +14,7 @@ use super::tracking::TIMESTAMP;
 use crate::binlog::reader::Reader;
 use crate::cluster::causes;
 use crate::protocol::Error;
+use crate::router::fleet::Commit;
 
 /// What a command has led to, as far as the session must know.
 #[derive(Debug, Default)]
@@ -44,7 +46,7 @@ pub enum Failure {
     Client,
     /// The command did not reach the server whole: it did not run.
     NotRun(Error),
-    /// It may have run.
+    /// It may have run: the connection was lost, or the quorum has not confirmed its commit.
     Lost {
         /// The sequence number of an error that can still be told; `None` within a packet.
         next: Option<u8>,
@@ -70,6 +72,10 @@ pub struct Exchange<'a> {
     pub new_id: u32,
     /// Whether the server is waited for only while it is the source.
     pub source: Option<Source<'a>>,
+    /// `None` on a connection that cannot write.
+    pub effect: Option<Effect>,
+    /// A transaction was open before the current result.
+    pub in_transaction: bool,
 }
 
 impl Exchange<'_> {
@@ -128,13 +134,17 @@ impl Exchange<'_> {
                 // It was read before.
                 let broken = |_| Failure::Lost { next: Some(sequence), silent: false };
                 let ok = OkPacket::read(&packet).map_err(broken)?;
+                let earlier = outcome.gtid.take();
                 outcome.note(&ok);
+                self.confirm(outcome.gtid.as_deref(), true, ok.status, sequence).await?;
+                outcome.gtid = outcome.gtid.take().or(earlier);
                 let mut told = BytesMut::new();
                 let token = self.client.token_of(outcome, &self.server.target).await;
                 let more = token.iter().map(|token| (TIMESTAMP, token.as_str()));
                 ok.write(&mut told, self.client.wants, &more.collect::<Vec<_>>());
                 packet = told;
             }
+            Kind::End(status) => self.confirm_eof(status, sequence, outcome).await?,
             Kind::Prepared(id) => {
                 outcome.prepared = Some((id, parameters(&packet)));
                 rename(&mut packet, self.new_id);
@@ -159,6 +169,50 @@ impl Exchange<'_> {
         }
         self.client.pipe.put_packet(sequence, &packet);
         Ok(())
+    }
+
+    /// An EOF packet has no room for a GTID. MariaDB reports it with the next OK, which a ping provides.
+    async fn confirm_eof(
+        &mut self,
+        status: Status,
+        sequence: u8,
+        outcome: &mut Outcome,
+    ) -> Result<(), Failure> {
+        let asks = self.may_have_committed(status)
+            && !status.more_results()
+            && self.server.greeting.is_mariadb();
+        let earlier = outcome.gtid.take();
+        let tracked = asks && self.server.ask_what_changed(outcome).await.is_ok();
+        self.confirm(outcome.gtid.as_deref(), tracked, status, sequence).await?;
+        outcome.gtid = outcome.gtid.take().or(earlier);
+        Ok(())
+    }
+
+    fn may_have_committed(&self, status: Status) -> bool {
+        self.effect.is_some_and(|effect| {
+            effect.may_have_committed(self.in_transaction, status.in_transaction())
+        })
+    }
+
+    /// Holds the end of a result back until the quorum has what it committed. `tracked`: the server had a way to
+    /// report a GTID.
+    async fn confirm(
+        &mut self,
+        gtid: Option<&[u8]>,
+        tracked: bool,
+        status: Status,
+        sequence: u8,
+    ) -> Result<(), Failure> {
+        let possible = self.may_have_committed(status);
+        self.in_transaction = status.in_transaction();
+        let (fleet, target) = (&self.client.fleet, &self.server.target);
+        let commit = match gtid {
+            Some(gtid) if self.effect.is_some() => Commit::reported(gtid),
+            _ if !possible || tracked && fleet.trusts_missing_gtid(target) => return Ok(()),
+            _ => Commit::Unidentified,
+        };
+        let confirmed = fleet.confirm(&commit, target).await;
+        confirmed.then_some(()).ok_or(Failure::Lost { next: Some(sequence), silent: false })
     }
 }
 

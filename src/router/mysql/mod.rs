@@ -10,7 +10,7 @@
 //!
 //! Invariants: a session's memory is bounded, whatever passes through it ([`command::HELD_MAX`],
 //! [`pipe`], [`statements`]); a slow side slows the other down; a command that is not known is an error,
-//! never OK; what may have run is never given twice, unless it certainly only read.
+//! never OK; no commit is acknowledged before the quorum has confirmed it; what may have run is never given twice, unless it certainly only read.
 //!
 //! Does not: judge SQL (`statement`), know who is fresh (`fleet`), or change an answer but for what the
 //! client did not ask to be told.
@@ -20,6 +20,7 @@ pub(crate) mod attributes;
 mod backend;
 mod client;
 mod command;
+mod commits;
 pub(crate) mod door;
 mod doubt;
 mod error;

@@ -12,6 +12,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::answer::Expected;
 use super::backend::{Backend, LOGIN_WITHIN};
 use super::command::Command;
+use super::commits::Effect;
 use super::error::Error;
 use super::exchange::{Exchange, Failure, Outcome};
 use super::prepared::of_statement;
@@ -41,22 +42,32 @@ pub struct Errand {
     pub trace: Trace,
     /// It may wait for its COMMIT, which a source that was replaced never answers.
     pub may_write: bool,
+    pub effect: Effect,
 }
 
 impl Errand {
     /// Of a command that says all by itself.
     pub fn new(expected: Expected) -> Errand {
         let (statement, execution, only_at) = (None, None, None);
-        Errand { expected, statement, execution, only_at, trace: Trace::None, may_write: true }
+        Errand {
+            expected,
+            statement,
+            execution,
+            only_at,
+            trace: Trace::None,
+            may_write: true,
+            effect: Effect::None,
+        }
     }
 
     /// With what is known of its SQL.
     pub fn judged(self, place: &Place) -> Errand {
+        let effect = Effect::of(place);
         match place {
             Place::Source { why, trace } => {
-                Errand { trace: *trace, may_write: why.may_write(), ..self }
+                Errand { trace: *trace, may_write: why.may_write(), effect, ..self }
             }
-            _ => self,
+            _ => Errand { effect, ..self },
         }
     }
 }
@@ -378,7 +389,17 @@ impl Session {
             None => None,
         };
         self.shared.sessions.runs(client.id, Some((target.clone(), server.greeting.session)));
-        let exchange = Exchange { client, server, expected: errand.expected, new_id, source };
+        let effect = at_home.then_some(errand.effect);
+        let in_transaction = self.facts.transaction != Transaction::None;
+        let exchange = Exchange {
+            client,
+            server,
+            expected: errand.expected,
+            new_id,
+            source,
+            effect,
+            in_transaction,
+        };
         let outcome = exchange.run(own.as_mut().unwrap_or(command)).await;
         if let Some(own) = own {
             command.go_on_behind(&own);

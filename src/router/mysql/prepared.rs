@@ -6,6 +6,7 @@ use super::answer::Expected;
 use super::backend::Backend;
 use super::client::Client;
 use super::command::{Command, STMT_BULK_EXECUTE, STMT_PREPARE, Side};
+use super::commits::Effect;
 use super::error::Error;
 use super::exchange::{Failure, Outcome};
 use super::places::Errand;
@@ -97,7 +98,8 @@ impl Session {
         let id = self.known(command, "mysqld_stmt_bulk_execute")?;
         self.statements.note_bulk(id, command.payload());
         let (statement, trace) = (Some(id), Trace::Unknown);
-        let errand = Errand { statement, trace, ..Errand::new(Expected::Results) };
+        let errand =
+            Errand { statement, trace, effect: Effect::Writes, ..Errand::new(Expected::Results) };
         let outcome = self.at_home(command, &errand).await?;
         self.leave(trace, &outcome);
         Ok(())

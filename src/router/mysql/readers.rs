@@ -26,12 +26,23 @@ impl Session {
         errand: &Errand,
         wish: &Wish,
     ) -> Result<Outcome, Stopped> {
-        let deadline = self.deadline(wish);
+        let mut deadline = self.deadline(wish);
         let fleet = self.shared.fleet.clone();
+        // In observe mode an application must not depend on the log keeping up.
+        let falls_back = fleet.is_observing() && self.reads.source_suffices(wish);
+        if falls_back {
+            if fleet.log_is_stalled() {
+                return self.at_home(command, errand).await;
+            }
+            deadline = deadline.min(Instant::now() + SOON);
+        }
         let (need, seen) = self.reads.need(wish, &fleet, deadline).await?;
         let shows_all = need == Need::Strong || self.reads.shows_all(wish);
         loop {
-            let reading = find(&fleet, need, &seen, deadline).await?;
+            let reading = match find(&fleet, need, &seen, deadline).await {
+                Err(_) if falls_back => return self.at_home(command, errand).await,
+                found => found?,
+            };
             let target = reading.target.clone();
             // Also at the source, until the session writes: then what is lost can be read again.
             let to_read = !reading.source || self.home.is_none();

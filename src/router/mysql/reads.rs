@@ -94,6 +94,14 @@ impl Reads {
         matches!(wish.level.unwrap_or(self.level()), Level::Session | Level::Strong)
     }
 
+    /// Whether the session's own connection at the source satisfies this read without any proof.
+    pub fn source_suffices(&self, wish: &Wish) -> bool {
+        let level = wish.level.unwrap_or(self.level());
+        matches!(level, Level::Session | Level::Eventual)
+            && self.given.is_none()
+            && wish.after.is_none()
+    }
+
     /// What the next read must see, and what it must not be older than.
     ///
     /// # Errors

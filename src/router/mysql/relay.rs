@@ -65,6 +65,8 @@ impl Stop {
 pub enum Kind {
     /// An OK packet, also in the place of an EOF.
     Ok,
+    /// An EOF packet that ends a result.
+    End(Status),
     /// A statement was prepared, under this id.
     Prepared(u32),
     /// The server waits for a file's contents.
@@ -195,7 +197,10 @@ impl<'a> Relay<'a> {
             Seen::Part => return Ok(None),
             Seen::End(status) => {
                 self.status = Some(status);
-                return Ok(None);
+                if self.answer.is_at_rows() {
+                    return Ok(None);
+                }
+                Kind::End(status)
             }
             Seen::Ok(_) => Kind::Ok,
             Seen::Prepared(id) => Kind::Prepared(id),

@@ -51,8 +51,8 @@ pub enum Error {
     Connection(#[source] Box<mysql_async::Error>),
     /// It broke under a statement that may have changed something.
     #[error(
-        "the connection to {server} broke under the statement: it may have run, or not. Look, or send it with \
-         an Idempotency-Key the next time: then the same request can be repeated"
+        "the connection to {server} broke under the statement, or the quorum did not confirm its commit: it may have \
+         run, or not. Look, or send it with an Idempotency-Key the next time: then the same request can be repeated"
     )]
     Unknown {
         /// Where it ran.

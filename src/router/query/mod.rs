@@ -14,6 +14,7 @@
 
 mod answer;
 mod ask;
+mod durable;
 mod error;
 mod once;
 mod pools;

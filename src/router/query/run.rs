@@ -12,7 +12,7 @@ use super::once::{self, ANSWER_MAX, Claim};
 use super::pools::Access;
 use super::transactions::{Home, Open};
 use super::{Api, Error};
-use crate::router::fleet::{Need, Reading, Seen, Target};
+use crate::router::fleet::{Commit, Need, Reading, Seen, Target};
 use crate::router::level::{BadWish, Level, Wish};
 use crate::router::statement::{Facts, Place, classify};
 use crate::server::Family;
@@ -69,7 +69,7 @@ impl Api {
     }
 
     /// Whose functions there are: asked once.
-    async fn family(&self) -> Result<Family, Error> {
+    pub(super) async fn family(&self) -> Result<Family, Error> {
         let ask = async || {
             let deadline = Instant::now() + self.config.max_wait;
             let reading = self.fleet.reader(Need::Any, &Seen::default(), deadline).await?;
@@ -142,7 +142,7 @@ impl Api {
         let done = run(&mut conn, ask, page).await;
         release(conn, &done).await;
         done?;
-        Ok(self.token_of(&reading.seen()).await)
+        Ok(self.token_at(&reading.target, &reading.seen()).await)
     }
 
     /// Runs a statement that may write, at the source, once.
@@ -157,13 +157,17 @@ impl Api {
             // It may leave anything.
             conn.reset_connection(true);
             page.begin(&target.name, None);
+            let writing = async {
+                run(&mut conn, ask, page).await?;
+                self.durable(&mut conn, &target).await
+            };
             let done = tokio::select! {
-                done = run(&mut conn, ask, page) => done,
+                done = writing => done,
                 () = self.fleet.replaced(&target) => Err(Error::Unknown { server: target.name.to_string() }),
             };
             release(conn, &done).await;
             match done {
-                Ok(()) => return Ok(self.token_of(&self.fleet.saw(&target)).await),
+                Ok(()) => return Ok(self.token_at(&target, &self.fleet.saw(&target)).await),
                 Err(error)
                     if is_read_only(&error)
                         && ask.is_refused_whole()
@@ -205,14 +209,14 @@ impl Api {
             let (target, mut conn) = self.at_source(deadline).await?;
             page.begin(&target.name, None);
             let done = tokio::select! {
-                done = once(&mut conn, ask, key) => done,
+                done = self.once(&mut conn, &target, ask, key) => done,
                 () = self.fleet.replaced(&target) => Err(Error::Unknown { server: target.name.to_string() }),
             };
             release(conn, &done).await;
             match done {
                 Ok(answer) => {
                     page.repeat(&answer);
-                    return Ok(self.token_of(&self.fleet.saw(&target)).await);
+                    return Ok(self.token_at(&target, &self.fleet.saw(&target)).await);
                 }
                 Err(Error::Connection(_) | Error::Unknown { .. }) if Instant::now() < deadline => {
                     sleep(PAUSE).await;
@@ -310,10 +314,11 @@ impl Api {
         };
         match (committing.await, home) {
             (Ok(()), Home::Reader(reading)) => {
-                Ok((reading.target.clone(), self.token_of(&reading.seen()).await))
+                Ok((reading.target.clone(), self.token_at(&reading.target, &reading.seen()).await))
             }
             (Ok(()), Home::Source(target)) => {
-                let token = self.token_of(&self.fleet.saw(&target)).await;
+                self.durable(&mut conn, &target).await?;
+                let token = self.token_at(&target, &self.fleet.saw(&target)).await;
                 Ok((target, token))
             }
             (Err(Error::Connection(_)), Home::Source(target)) => {
@@ -327,11 +332,40 @@ impl Api {
         let deadline = Instant::now() + self.config.max_wait;
         let (target, mut conn) = self.at_source(deadline).await?;
         let found = once::answered(&mut conn, key).await?;
-        let token = self.token_of(&self.fleet.saw(&target)).await;
+        if found.is_some() {
+            self.confirmed(&Commit::Unidentified, &target).await?;
+        }
+        let token = self.token_at(&target, &self.fleet.saw(&target)).await;
         Ok(found.map(|_| (target, token)))
     }
 
-    async fn token_of(&self, seen: &Seen) -> Option<Token> {
+    /// Runs the statement and stores its answer, or gives the one that is stored.
+    async fn once(
+        &self,
+        conn: &mut Conn,
+        target: &Target,
+        ask: &Ask,
+        key: &Key,
+    ) -> Result<Vec<u8>, Error> {
+        if let Claim::Answered(answer) = once::claim(conn, key).await? {
+            // The first attempt may be visible without the quorum having it.
+            self.confirmed(&Commit::Unidentified, target).await?;
+            return Ok(answer);
+        }
+        let mut page = Page::in_memory(ANSWER_MAX);
+        run(conn, ask, &mut page).await?;
+        let answer = page.into_text();
+        once::commit(conn, key, &answer).await?;
+        self.durable(conn, target).await?;
+        Ok(answer)
+    }
+
+    /// The token of what was written or read at `target`; none while the log cannot follow an observed source.
+    async fn token_at(&self, target: &Target, seen: &Seen) -> Option<Token> {
+        if self.fleet.log_is_stalled() && self.fleet.source().is_ok_and(|source| source == *target)
+        {
+            return None;
+        }
         self.fleet.token_of(seen, soon()).await.ok().flatten()
     }
 }
@@ -355,19 +389,9 @@ fn soon() -> Instant {
 async fn run(conn: &mut Conn, ask: &Ask, page: &mut Page) -> Result<(), Error> {
     let result = conn.exec_iter(ask.sql.as_str(), ask.params.clone()).await;
     let mut result = result.map_err(Error::driver)?;
-    page.tell(&mut result).await
-}
-
-/// Runs the statement and stores its answer, or gives the one that is stored.
-async fn once(conn: &mut Conn, ask: &Ask, key: &Key) -> Result<Vec<u8>, Error> {
-    if let Claim::Answered(answer) = once::claim(conn, key).await? {
-        return Ok(answer);
-    }
-    let mut page = Page::in_memory(ANSWER_MAX);
-    run(conn, ask, &mut page).await?;
-    let answer = page.into_text();
-    once::commit(conn, key, &answer).await?;
-    Ok(answer)
+    page.tell(&mut result).await?;
+    // The driver holds back an error that follows a complete result of a CALL.
+    result.drop_result().await.map_err(Error::driver)
 }
 
 /// The server does not write, and has changed nothing.
