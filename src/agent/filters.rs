@@ -34,7 +34,7 @@ pub(super) async fn watch(parts: Parts, stop: CancellationToken) {
             if let Ok(Ok(session)) =
                 timeout(CONNECT, Session::connect(&server, STATEMENT_TIMEOUT)).await
             {
-                let Err(error) = in_session(&parts, session).await;
+                let Err(error) = in_session(&parts, &server, session).await;
                 tracing::debug!(error = causes(&error), "the server's filters are not known");
             }
             sleep(EVERY).await;
@@ -43,11 +43,16 @@ pub(super) async fn watch(parts: Parts, stop: CancellationToken) {
     stop.run_until_cancelled(Box::pin(watching)).await;
 }
 
-async fn in_session(parts: &Parts, mut session: Session) -> Result<Infallible, server::Error> {
+async fn in_session(
+    parts: &Parts,
+    server: &ServerConfig,
+    mut session: Session,
+) -> Result<Infallible, server::Error> {
     // These change only with a restart, which ends the session.
     let binlog = filters::of_binlog(&server::binlog_status(&mut session).await?);
+    let hidden = filters::hidden(&mut session, server).await?;
     loop {
-        let replication = filters::of_replication(&mut session).await?;
+        let replication = [filters::of_replication(&mut session).await?, hidden.clone()].concat();
         let is_source = parts.shared.now().role == MemberRole::Source;
         let role = if is_source { Role::Source } else { Role::Replica };
         let found = filters::findings(role, &binlog, &replication);

@@ -57,7 +57,8 @@ async fn binlog_and_filters(
         found.push(Finding::new("binlog_filter", Verdict::Warning, what));
         Vec::new()
     });
-    let replication = filters::of_replication(session).await?;
+    let mut replication = filters::of_replication(session).await?;
+    replication.extend(filters::hidden(session, server).await?);
     found.extend(filters::findings(role, &filters::of_binlog(&status), &replication));
     found.extend(checks::binlog_number(&text(&status, 0)));
     Ok(found)

@@ -2,8 +2,20 @@
 
 use super::facts::Role;
 use super::finding::{Finding, Verdict};
+use super::probe;
+use crate::config::ServerConfig;
 use crate::explain::Code;
 use crate::server::{Error, Family, Row, Session, text};
+
+const REPLICATION_FILTERS: [&str; 7] = [
+    "replicate_do_db",
+    "replicate_ignore_db",
+    "replicate_do_table",
+    "replicate_ignore_table",
+    "replicate_wild_do_table",
+    "replicate_wild_ignore_table",
+    "replicate_rewrite_db",
+];
 
 /// The binlog filters in a row of SHOW MASTER STATUS, as `option="value"`.
 pub(crate) fn of_binlog(status: &Row) -> Vec<String> {
@@ -29,6 +41,21 @@ pub(crate) async fn of_replication(session: &mut Session) -> Result<Vec<String>,
         rows => rows?,
     };
     Ok(rows.iter().filter_map(|row| option(&text(row, 0), &text(row, 1))).collect())
+}
+
+/// The replication filters that [`of_replication`] misses: MySQL shows none while its Performance Schema is
+/// off. They are taken from its option files.
+pub(crate) async fn hidden(
+    session: &mut Session,
+    server: &ServerConfig,
+) -> Result<Vec<String>, Error> {
+    if session.family() == Family::Mariadb
+        || session.value("SELECT @@performance_schema").await?.as_deref() == Some("1")
+    {
+        return Ok(Vec::new());
+    }
+    let found = probe::in_option_files(session, server, &REPLICATION_FILTERS).await?;
+    Ok(found.iter().filter_map(|(name, value)| option(&name, &value)).collect())
 }
 
 fn option(name: &str, value: &str) -> Option<String> {

@@ -53,6 +53,13 @@ async fn a_server_in_use_is_fixed_and_diagnosed(family: Family) -> Result<()> {
     ensure!(sql::number(&source, "SELECT @@read_only").await? == 0, "the source is read-only");
     let write = sql::run(&source, &["CREATE DATABASE d"]);
     tokio::time::timeout(SOON, write).await.context("a COMMIT waits after --fix")??;
+    let filter = match family {
+        Family::Mariadb => "SET GLOBAL replicate_do_db='d'",
+        Family::Mysql => "CHANGE REPLICATION FILTER REPLICATE_DO_DB=(d)",
+    };
+    sql::run(&source, &[filter]).await?;
+    let (code, text) = doctor(&play, &[]).await?;
+    ensure!(code == 0 && text.contains("replicate-do-db"), "only a warning at a source: {text}");
     an_absent_agent_is_wrong(&play, family).await?;
     play.end().await
 }

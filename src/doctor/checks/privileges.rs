@@ -2,7 +2,7 @@
 
 use super::super::facts::{Account, Facts, Role};
 use super::super::finding::{Finding, Verdict};
-use crate::server::Family;
+use crate::server::{Family, version};
 
 /// Something the agent does, and the privileges each of which is enough for it.
 struct Need {
@@ -116,9 +116,13 @@ fn missing(facts: &Facts, account: &Account) -> Vec<(&'static str, &'static str)
     let apply: &[Need] = if facts.role == Role::Replica { &APPLY } else { &[] };
     let needs = SOURCE.iter().chain(apply);
     let here = needs.filter(|need| need.family.is_none_or(|family| family == facts.family));
+    // It replaced SET_USER_ID in MySQL 8.2.
+    let known = |name: &&&str| {
+        **name != "SET_ANY_DEFINER" || version::numbers(&facts.version) >= Some((8, 2, 0))
+    };
     let mut missing: Vec<_> = here
         .filter(|need| !need.any_of.iter().any(|name| account.may(name)))
-        .filter_map(|need| Some((*need.any_of.first()?, need.what)))
+        .filter_map(|need| Some((*need.any_of.iter().find(known)?, need.what)))
         .collect();
     if facts.role == Role::Replica {
         let repeated = REPEATED.into_iter().filter(|name| !account.may(name));

@@ -8,6 +8,8 @@ mod replication;
 mod settings;
 mod tables;
 
+pub(super) use settings::in_option_files;
+
 use super::facts::{Facts, Inventory, Role};
 use crate::config::ServerConfig;
 use crate::server::{Error, SemiSync, Session, Variables};

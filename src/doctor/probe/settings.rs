@@ -23,10 +23,7 @@ pub(super) async fn after_restart(
         Family::Mysql => persisted(session).await?,
         Family::Mariadb => BTreeMap::new(),
     };
-    let files = match is_here(&server.host) {
-        true => files::read(origins.values().filter_map(|origin| origin.file.clone())),
-        false => files::OptionFiles::unseen(),
-    };
+    let files = files_of(&origins, server);
     let known =
         SETTINGS.iter().filter_map(|setting| Some((setting, variables.first(setting.names)?)));
     Ok(known
@@ -47,6 +44,25 @@ pub(super) async fn after_restart(
             Some((name.to_owned(), after))
         })
         .collect())
+}
+
+/// Those of `names` that the server's option files set, with their values, as far as the files can be read.
+pub(in super::super) async fn in_option_files(
+    session: &mut Session,
+    server: &ServerConfig,
+    names: &[&str],
+) -> Result<Variables, Error> {
+    let files = files_of(&origins(session).await?, server);
+    Ok(names.iter().filter_map(|name| Some((*name, files.value(name, None)?))).collect())
+}
+
+fn files_of(origins: &BTreeMap<String, Origin>, server: &ServerConfig) -> files::OptionFiles {
+    // MySQL's persisted variables are read by SQL: their file is in the data folder, closed to other users.
+    let paths = origins.values().filter_map(|origin| origin.file.clone());
+    match is_here(&server.host) {
+        true => files::read(paths.filter(|path| !path.ends_with("mysqld-auto.cnf"))),
+        false => files::OptionFiles::unseen(),
+    }
 }
 
 struct Origin {

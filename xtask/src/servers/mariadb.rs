@@ -13,6 +13,8 @@ use anyhow::{Context, Result};
 use crate::shell::run_quietly;
 
 const PACKAGES: [&str; 2] = ["mariadb-server-core", "mariadb-client-core"];
+/// Has the plugins. Its dependencies, Perl and Galera among them, are not needed.
+const PLUGINS: &str = "mariadb-server";
 const KEYRING: &str = "/usr/share/keyrings/debian-archive-keyring.gpg";
 
 /// Starts each script. Debian 12 keeps the loader in `lib`, later suites in `usr/lib`.
@@ -74,6 +76,7 @@ fn download(mirror: &str, suite: &str, state: &Path, log: &Path) -> Result<()> {
     fs::write(state.join("sources.list"), source)?;
     let apt = |arguments: &[&str]| {
         let mut command = Command::new("apt-get");
+        command.current_dir(state.join("archives"));
         for (option, path) in [
             ("Etc::SourceList", "sources.list"),
             ("Etc::SourceParts", "empty"),
@@ -87,5 +90,6 @@ fn download(mirror: &str, suite: &str, state: &Path, log: &Path) -> Result<()> {
         run_quietly(command.args(["-o", "Acquire::Languages=none"]).args(arguments), log)
     };
     apt(&["update"])?;
+    apt(&["download", PLUGINS])?;
     apt(&[&["install", "-y", "--download-only", "--no-install-recommends"], &PACKAGES[..]].concat())
 }
