@@ -231,6 +231,13 @@ impl Cluster {
             return Ok(view::log_in(layout, server.listen).await?.disconnect().await?);
         }
         if let Some((agent, _)) = layout.agent(name) {
+            let mut started =
+                layout.coordinators.iter().filter_map(|one| self.children.get(&one.process));
+            let alone = started.all(|process| process.ended().is_some());
+            if alone && !agent.data_dir(layout).join("log").exists() {
+                // A new agent answers HTTP only once a coordinator has told it its cluster.
+                return view::listens(agent.http).await;
+            }
             return view::status(agent.http).await.map(drop);
         }
         if let Some(router) = layout.routers.iter().find(|router| router.process == name) {
