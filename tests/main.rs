@@ -3,6 +3,7 @@
 //!
 //! `PLIMSOLL_TEST_FAMILY=mariadb|mysql` restricts the families, `PLIMSOLL_TEST_SEED=N` repeats a run's
 //! random choices, `PLIMSOLL_TEST_KEEP=1` leaves the folders of failed clusters behind.
+//! `PLIMSOLL_TEST_VERSION=8.4` runs one flavor's tests on that server version.
 
 mod support;
 

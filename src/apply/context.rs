@@ -112,7 +112,10 @@ fn mariadb(vars: &StatusVars<'_>, flags: u32, sql: &mut String) {
     if flags & INSERT_HISTORY != 0 {
         sql.push_str(",system_versioning_insert_history=1");
     }
-    if !vars.character_set_collations.is_empty() {
+    if vars.character_set_collations.is_empty() {
+        // Otherwise MariaDB 11 would use its own default, or that of the statement before.
+        sql.push_str(" /*M!110202 ,character_set_collations='' */");
+    } else {
         let ids: Vec<String> =
             vars.character_set_collations.iter().map(|(_, id)| id.to_string()).collect();
         let _ = write!(

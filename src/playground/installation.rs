@@ -74,7 +74,10 @@ impl Installation {
             (ServerFamily::Mysql, None) => private_root(&cache.join("mysql"))?,
             (ServerFamily::Mariadb, Some(prefix)) => (vec![server_in(family, prefix)], Vec::new()),
             (ServerFamily::Mysql, Some(prefix)) => {
-                let needs = ["secure-file-priv=", "loose-mysqlx=OFF"].map(str::to_owned);
+                // conda-forge's builds default to utf8mb3, unlike stock MySQL.
+                let needs =
+                    ["secure-file-priv=", "loose-mysqlx=OFF", "character-set-server=utf8mb4"]
+                        .map(str::to_owned);
                 (vec![server_in(family, prefix)], needs.into())
             }
         };

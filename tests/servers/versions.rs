@@ -52,6 +52,14 @@ async fn types_failover_verify(family: Family, series: &str) -> Result<()> {
     for case in known.filter(|case| case.name != "A BLOB of 20 MB") {
         written(&play, family, case).await.with_context(|| format!("case {:?}", case.name))?;
     }
+    // MariaDB 11 picks a character set's collation by a session variable; `verify` compares the results.
+    let collations = [
+        "CREATE DATABASE c",
+        "CREATE TABLE c.new (t CHAR(1) CHARACTER SET utf8mb4 PRIMARY KEY)",
+        "SET @unused=0 /*M!110202 , character_set_collations='' */",
+        "CREATE TABLE c.old (t CHAR(1) CHARACTER SET utf8mb4 PRIMARY KEY)",
+    ];
+    sql::run(&source, &collations).await?;
     let ledger = Ledger::start_following(&source, &play.ready()?.servers, 2).await?;
     ledger.grows(20, SOON).await?;
     play.signal("s1", Signal::Kill).await?;
