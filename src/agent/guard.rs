@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use tokio_util::sync::CancellationToken;
 
 use super::protection::{Look, Memory};
+use super::rollover::{Detector, Sample};
 use super::state::{Shared, Topic};
 use crate::config::ServerConfig;
 use crate::explain::{Code, Coded};
@@ -18,6 +19,7 @@ const CONNECT: Duration = Duration::from_secs(5);
 pub(super) struct Guard {
     session: Session,
     memory: Memory,
+    rollover: Detector,
 }
 
 impl Guard {
@@ -26,8 +28,10 @@ impl Guard {
     /// # Errors
     /// As [`Session::connect`].
     pub async fn connect(server: &ServerConfig) -> Result<Guard, Error> {
-        let session = Session::connect(server, CONNECT).await?;
-        Ok(Guard { session, memory: Memory::default() })
+        let mut session = Session::connect(server, CONNECT).await?;
+        let status = Variables::semi_sync_status(&mut session).await?;
+        let rollover = Detector::new(Sample::new(&status, None));
+        Ok(Guard { session, memory: Memory::default(), rollover })
     }
 
     /// Watches until `stop`; gives itself back, for the next reign.
@@ -70,8 +74,8 @@ impl Guard {
             return Ok(());
         }
         let let_go = shared.let_go().clone();
-        let acknowledged = let_go.acknowledged.map(|position| position.to_string());
-        let told = self.memory.look(&Look {
+        let acknowledged = let_go.acknowledged.as_ref().map(|position| position.to_string());
+        let mut told = self.memory.look(&Look {
             family: self.session.family(),
             variables: &variables,
             status: &status,
@@ -80,6 +84,13 @@ impl Guard {
             now: Instant::now(),
             observing,
         });
+        let (file, sample) =
+            (shared.let_go().file.take(), Sample::new(&status, let_go.acknowledged));
+        match observing || file.switched_off {
+            // Switching semi-sync off is the fix for a rollover.
+            true => self.rollover = Detector::new(sample),
+            false => told.reasons.extend(self.rollover.check(&file, sample)),
+        }
         metrics::counter!(crate::metrics::UNACKNOWLEDGED_COMMITS).increment(told.passed);
         shared.alarm(Topic::Protection, alarm(&told.reasons));
         shared.alarm(Topic::Binlog, told.stuck);

@@ -221,6 +221,7 @@ struct Reign<'a> {
 impl Reign<'_> {
     async fn run(&mut self, start: EpochStart, ascends: bool) -> Result<(), Error> {
         let position = start.position.clone();
+        self.parts.shared.let_go().file = super::rollover::CurrentFile::new(&position.file);
         self.begin_freshness();
         let first = self.ship(vec![Body::EpochStart(start)]).await?;
         self.complete_when_committed(first).await?;
@@ -300,9 +301,11 @@ impl Reign<'_> {
                     bodies.push(Body::ChunkEnd(transaction));
                 }
                 Tailed::FormatDescription { position, event } => {
+                    self.from.pass_header(&position, &event);
                     bodies.push(Body::FormatDescription { position, event });
                 }
-                Tailed::Heartbeat { .. } | Tailed::Rotated(_) => {}
+                Tailed::Rotated(next) => self.reads_file(&next.file),
+                Tailed::Heartbeat { .. } => {}
             }
             if bytes < BATCH_BYTES && bodies.len() < BATCH_COUNT {
                 next = self.intake.try_next();
@@ -314,6 +317,15 @@ impl Reign<'_> {
         let last = self.ship(bodies).await?;
         self.parts.shared.let_go().received = Some((Instant::now(), last));
         Ok(true)
+    }
+
+    /// Tells the guard which binlog file is read, and warns before its number rolls over.
+    fn reads_file(&self, file: &str) {
+        self.parts.shared.let_go().file.rotate(file, self.reader.acknowledges);
+        if let Some(rotations_left) = super::rollover::rotations_left(file) {
+            tracing::warn!(code = %Code::ROLLOVER_NEAR, file, rotations_left,
+                "semi-sync will stop waiting when the binlog file number gains a digit");
+        }
     }
 
     /// Stamps `bodies` and hands them to the log and to every member; gives the last one's number.
@@ -468,6 +480,7 @@ impl Reign<'_> {
         self.control = control;
         let (tail, ack) = opened?;
         tracing::info!(position = %tail.position(), "tailing");
+        self.reads_file(&tail.position().file);
         self.intake.attach(tail);
         if self.reader.acknowledges {
             self.parts.shared.protect(Shield::attach);

@@ -8,7 +8,6 @@
 use tokio::sync::watch;
 use wal::{Body, Epoch, EpochStart, LogReader, Lsn, SourceContext, Timestamp};
 
-use super::resume::Known;
 use super::tailing::{From, Reader};
 use super::tenure::Tenure;
 use super::undo::undo;
@@ -62,7 +61,8 @@ pub(super) async fn rejoin(
     // It may have been opened while that was decided; and its own events must not write any more.
     closed(&mut session).await?;
     server::make_replica(&mut session).await?;
-    let mut reader = Reader::new(server.clone(), identity.uuid, parts.replica_uuid());
+    let mut reader =
+        Reader::new(server.clone(), identity.uuid, parts.replica_uuid()).with_log(parts);
     if apply::undone_up_to(&mut session).await?.is_none() {
         let from = behind(parts.log.reader(), &end.context)?;
         let rest = reader.rest(&from).await?;
@@ -195,9 +195,7 @@ fn behind(reader: &LogReader, context: &SourceContext) -> Result<From, Error> {
     let Some((lsn, _)) = &context.last_transaction else { return Ok(here()) };
     let record = reader.record_at(*lsn).map_err(crate::ship::Error::Read)?;
     Ok(match record.map(|record| record.body) {
-        Some(Body::Transaction(last) | Body::ChunkEnd(last)) => {
-            From { start: StartAt::Position(last.start.clone()), known: Some(Known::of(&last)) }
-        }
+        Some(Body::Transaction(last) | Body::ChunkEnd(last)) => From::log_end(context, &last),
         _ => here(),
     })
 }

@@ -1,7 +1,8 @@
 //! Where a shipper goes on in its server's binlog. [pure]
 //!
 //! Home of I17's first half: it resumes at *this server's* last position in the log, and the last
-//! logged transaction is read once more and compared, because a RESET reuses names.
+//! logged transaction is read once more and compared, because a RESET reuses names. Where the
+//! binlog has rotated since, the header of the new file is compared instead: the old one may be purged.
 
 use wal::{BinlogPosition, Gtid, SourceContext, Transaction};
 
@@ -25,13 +26,17 @@ pub(super) enum Resume {
     },
 }
 
-/// The last logged transaction, as it must stand in the binlog.
+/// The last logged transaction or file header, as it must stand in the binlog.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Known {
     pub end: BinlogPosition,
+    /// Of the last logged transaction.
     pub gtid: Option<Gtid>,
-    /// CRC32 of its last event.
+    /// CRC32 of the transaction's last event, or of the header's format description, which holds the
+    /// time when the file was created.
     pub end_crc: u32,
+    /// A file header ends at `end`.
+    pub header: bool,
 }
 
 /// Decides from the adopted log's context, its last transaction of that server, and who is here.
@@ -53,17 +58,37 @@ pub(super) fn resume(
     let end = context.position.clone();
     Ok(match last {
         Some(last) => {
-            Resume::Behind { from: last.start.clone(), known: Some(Known::of(last)), end }
+            let (from, known) = Known::at_log_end(context, last);
+            Resume::Behind { from, known: Some(known), end }
         }
         None => Resume::Behind { from: end.clone(), known: None, end },
     })
+}
+
+/// The first event of the file that holds `position`.
+pub(super) fn file_start(position: &BinlogPosition) -> BinlogPosition {
+    BinlogPosition::new(position.file.clone(), BinlogPosition::FIRST_OFFSET)
 }
 
 impl Known {
     /// How `last` must stand there.
     pub(super) fn of(last: &Transaction) -> Known {
         let (end, gtid) = (last.end.clone(), last.gtid.clone());
-        Known { end, gtid, end_crc: last.end_crc }
+        Known { end, gtid, end_crc: last.end_crc, header: false }
+    }
+
+    /// What the log ends with, and where that starts.
+    pub(super) fn at_log_end(
+        context: &SourceContext,
+        last: &Transaction,
+    ) -> (BinlogPosition, Known) {
+        match context.end_crc.filter(|_| context.position.file != last.end.file) {
+            Some(end_crc) => {
+                let (end, gtid) = (context.position.clone(), last.gtid.clone());
+                (file_start(&end), Known { end, gtid, end_crc, header: true })
+            }
+            None => (last.start.clone(), Known::of(last)),
+        }
     }
 
     /// Compares what the server has there; `Some` says what is different.
@@ -137,6 +162,15 @@ mod tests {
         for other in [other_gtid, other_end, other_crc] {
             assert!(known.differs(&other).is_some());
         }
+    }
+
+    #[test]
+    fn after_a_rotation_only_the_new_file_is_needed() {
+        let end = BinlogPosition::new("bin.000003", 330);
+        let context = SourceContext { position: end.clone(), end_crc: Some(7), ..context() };
+        let known = Some(Known { end: end.clone(), gtid: found().gtid, end_crc: 7, header: true });
+        let expected = Resume::Behind { from: BinlogPosition::new("bin.000003", 4), known, end };
+        assert_eq!(resume(Some(&context), Some(&found()), "uuid-1").unwrap(), expected);
     }
 
     #[test]

@@ -195,7 +195,8 @@ async fn begin(parts: &Parts, server: &AgentServer, control: &mut Session) -> Re
         true => Resume::At(server::binlog_end(control).await?),
         false => resume(standing.context.as_ref(), last.as_ref(), &identity.uuid)?,
     };
-    let mut reader = Reader::new(server.clone(), identity.uuid.clone(), parts.replica_uuid());
+    let mut reader =
+        Reader::new(server.clone(), identity.uuid.clone(), parts.replica_uuid()).with_log(parts);
     if parts.custody.grip() == Grip::Loose {
         // Replicas that go or come apply nothing: no COMMIT waits for that.
         grant.ack = AckWhen::Flushed;

@@ -248,6 +248,9 @@ pub(super) struct LetGo {
     /// When the server last sent a transaction, or a piece of one, in this reign; and its record.
     #[serde(skip)]
     pub received: Option<(Instant, Lsn)>,
+    /// The binlog file that capture reads.
+    #[serde(skip)]
+    pub file: super::rollover::CurrentFile,
     /// The server reads no ACKs now, so they would only fill the socket.
     #[serde(skip)]
     pub semi_sync_off: bool,

@@ -3,12 +3,13 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use wal::{BinlogPosition, Transaction};
+use wal::{BinlogPosition, SourceContext, Transaction};
 
-use super::Error;
-use super::resume::{Known, Resume};
+use super::purge::{Refusal, ShippedLog};
+use super::resume::{Known, Resume, file_start};
+use super::{Error, Parts};
 use crate::apply::Obstacle;
-use crate::binlog::GtidSet;
+use crate::binlog::{FormatDescription, GtidSet};
 use crate::config::{AgentServer, StartAt as ConfiguredStart};
 use crate::server::{self, Session};
 use crate::tail::{self, AckSender, DumpRefusal, StartAt, Tail, TailOptions, Tailed};
@@ -30,7 +31,7 @@ const REST_MAX: usize = 64 << 20;
 #[derive(Debug, Clone)]
 pub(super) struct From {
     pub start: StartAt,
-    /// The first transaction that comes must be this one; it is in the log, and skipped.
+    /// The transaction or file header that comes first must be this one; it is in the log, and skipped.
     pub known: Option<Known>,
 }
 
@@ -40,6 +41,23 @@ impl From {
         let known = Known::of(last);
         From { start: StartAt::Position(last.start.clone()), known: Some(known) }
     }
+
+    /// At the end of a log whose last transaction is `last`.
+    pub fn log_end(context: &SourceContext, last: &Transaction) -> From {
+        let (start, known) = Known::at_log_end(context, last);
+        From { start: StartAt::Position(start), known: Some(known) }
+    }
+
+    /// Moves on to `end`, in the header of the file with this format description.
+    pub fn pass_header(&mut self, end: &BinlogPosition, format: &[u8]) {
+        let gtid = self.known.take().and_then(|known| known.gtid);
+        self.known = Some(Known { end: end.clone(), gtid, end_crc: crc_of(format), header: true });
+        self.start = StartAt::Position(file_start(end));
+    }
+}
+
+fn crc_of(event: &[u8]) -> u32 {
+    event.last_chunk().map_or(0, |crc| u32::from_le_bytes(*crc))
 }
 
 /// What a binlog has behind a place.
@@ -94,6 +112,8 @@ pub(super) struct Reader {
     pub acknowledges: bool,
     /// The `server_id` in place of the configured one, once that one was found stuck.
     other_id: Option<u32>,
+    /// Without it, a purged file is always an error.
+    log: Option<ShippedLog>,
     /// A server of the simulation: it speaks the replication protocol and no SQL.
     #[cfg(test)]
     pub simulated: Option<super::simulated::Server>,
@@ -107,9 +127,15 @@ impl Reader {
             replica_uuid,
             acknowledges: true,
             other_id: None,
+            log: None,
             #[cfg(test)]
             simulated: None,
         }
+    }
+
+    /// Lets the reader skip purged binlog files whose transactions are all in this member's log.
+    pub fn with_log(self, parts: &Parts) -> Reader {
+        Reader { log: Some(ShippedLog::of(parts)), ..self }
     }
 
     /// Looks, as an ordinary replica, whether the binlog goes on where the log ends.
@@ -126,7 +152,7 @@ impl Reader {
         resume: &Resume,
         end: Option<BinlogPosition>,
     ) -> Result<Proved, Error> {
-        let from = match resume {
+        let mut from = match resume {
             Resume::Behind { from, known: Some(known), .. } => {
                 From { start: StartAt::Position(from.clone()), known: Some(known.clone()) }
             }
@@ -142,7 +168,10 @@ impl Reader {
             Resume::First => From { start: first(&self.server, session, end).await?, known: None },
             Resume::At(end) => From { start: StartAt::Position(end.clone()), known: None },
         };
-        let (tail, _) = self.connect(&from, false).await?;
+        let (tail, _) = match resume {
+            Resume::Behind { .. } => self.connect_past_purged(&mut from, false).await?,
+            Resume::First | Resume::At(_) => self.connect(&from, false).await?,
+        };
         let position = match (resume, &from.start) {
             (Resume::Behind { end, .. } | Resume::At(end), _) => end.clone(),
             (Resume::First, StartAt::Position(position)) => position.clone(),
@@ -157,7 +186,7 @@ impl Reader {
     /// # Errors
     /// As [`Reader::prove`].
     pub async fn open(&mut self, from: &From) -> Result<(Tail, AckSender), Error> {
-        self.connect(from, self.acknowledges).await
+        self.connect_past_purged(&mut from.clone(), self.acknowledges).await
     }
 
     /// Everything behind `from`, read as an ordinary replica.
@@ -167,7 +196,7 @@ impl Reader {
     pub async fn rest(&mut self, from: &From) -> Result<Rest, Error> {
         // The server says with a heartbeat that there is nothing more.
         self.server.heartbeat = END_SAID_WITHIN;
-        let (mut tail, _) = self.connect(from, false).await?;
+        let (mut tail, _) = self.connect_past_purged(&mut from.clone(), false).await?;
         let format = tail.format_description().clone();
         let mut rest = Rest { format, transactions: Vec::new(), obstacle: None };
         let (mut pieces, mut bytes, mut upgraded) = (Vec::new(), 0, false);
@@ -180,7 +209,9 @@ impl Reader {
                     rest.format = event;
                 }
                 // An upgrade alone is nothing that has to be undone.
-                Tailed::FormatDescription { .. } => upgraded = true,
+                Tailed::FormatDescription { event, .. } => {
+                    upgraded |= !FormatDescription::same_layout(&rest.format, &event);
+                }
                 _ if upgraded => rest.obstacle = Some(Obstacle::TwoVersions),
                 Tailed::Piece(events) => {
                     bytes += events.len();
@@ -211,9 +242,90 @@ impl Reader {
     /// As [`Reader::prove`].
     pub async fn since(&mut self, end: &BinlogPosition) -> Result<Option<Rest>, Error> {
         let from = From { start: StartAt::Position(end.clone()), known: None };
-        match self.rest(&from).await {
+        let mut reader = Reader { log: None, ..self.clone() };
+        match reader.rest(&from).await {
             Err(Error::Tail(error)) if is_gone(&error) => Ok(None),
             rest => rest.map(|rest| Some(rest).filter(|rest| !rest.is_empty())),
+        }
+    }
+
+    /// As [`Reader::connect`]. If the file is purged and nothing unshipped went with it, moves `from` to
+    /// the server's oldest file. As an ACK, that position covers no further transaction (I3).
+    async fn connect_past_purged(
+        &mut self,
+        from: &mut From,
+        semi_sync: bool,
+    ) -> Result<(Tail, AckSender), Error> {
+        let missing = match self.connect(from, semi_sync).await {
+            Err(Error::Tail(error)) if error.refusal() == Some(DumpRefusal::FileMissing) => error,
+            other => return other,
+        };
+        let (Some(log), StartAt::Position(wanted)) = (self.log.clone(), &from.start) else {
+            return Err(self.refused(from, missing));
+        };
+        let oldest = StartAt::Position(BinlogPosition::new("", BinlogPosition::FIRST_OFFSET));
+        let (mut tail, _) = self.dump(&oldest, false).await?;
+        let oldest = file_start(tail.position());
+        let purged = tail.previous_gtids().await?;
+        drop(tail);
+        // Purging only removes files from the front.
+        let Some(purged) = purged.filter(|_| oldest > *wanted) else {
+            return Err(self.refused(from, missing));
+        };
+        let last = from.known.as_ref().and_then(|known| known.gtid.clone());
+        let evidence = log.evidence(&self.server.connection, &self.uuid, last).await?;
+        match (evidence.allows(&purged), &from.known) {
+            (Ok(()), _) => {}
+            (Err(reset @ Refusal::Reset(_)), Some(known)) => {
+                return Err(known.lost(&self.uuid, reset.to_string()));
+            }
+            (Err(refusal), _) => {
+                let note = format!("the log ends in {:?}, and {refusal}", wanted.file);
+                return Err(missing.with_note(&note).into());
+            }
+        }
+        tracing::info!(from = %wanted, to = %oldest, "skipping purged binlog files that were shipped");
+        *from = From { start: StartAt::Position(oldest), known: None };
+        self.connect(from, semi_sync).await
+    }
+
+    /// Starts a dump and checks what `from` knows. A missing file is left to the caller to judge.
+    async fn connect(&mut self, from: &From, semi_sync: bool) -> Result<(Tail, AckSender), Error> {
+        let (mut tail, ack) = match self.dump(&from.start, semi_sync).await {
+            Err(error) if error.refusal() == Some(DumpRefusal::FileMissing) => {
+                return Err(error.into());
+            }
+            dumped => dumped.map_err(|error| self.refused(from, error))?,
+        };
+        let Some(known) = &from.known else { return Ok((tail, ack)) };
+        match difference(&mut tail, known).await.map_err(|error| self.refused(from, error))? {
+            Some(difference) => Err(known.lost(&self.uuid, difference)),
+            None => Ok((tail, ack)),
+        }
+    }
+
+    fn refused(&self, from: &From, error: tail::Error) -> Error {
+        match from.known.as_ref().filter(|_| is_gone(&error)) {
+            Some(known) => known.lost(&self.uuid, format!("the server says: {error}")),
+            None => Error::Tail(error),
+        }
+    }
+
+    /// Starts a dump at any position. The dump command has 32 bits for the offset, so a larger one is
+    /// reached by reading the file from its start.
+    async fn dump(
+        &mut self,
+        start: &StartAt,
+        semi_sync: bool,
+    ) -> Result<(Tail, AckSender), tail::Error> {
+        let far = match start {
+            StartAt::Position(position) if u32::try_from(position.offset).is_err() => position,
+            _ => return self.register(start, semi_sync).await,
+        };
+        let (mut tail, ack) = self.register(&StartAt::Position(file_start(far)), semi_sync).await?;
+        match tail.skip_to(far).await? {
+            true => Ok((tail, ack)),
+            false => Err(tail::Error::OffsetTooLarge { offset: far.offset }),
         }
     }
 
@@ -223,30 +335,25 @@ impl Reader {
     /// MariaDB first ends the dump that an id had before, and waits for that. A dump that ended right
     /// after it had begun never ends there (10.11: its `Ack_receiver` overlooks a replica that came
     /// and went while it slept), until a semi-synchronous replica of another id comes.
-    async fn connect(&mut self, from: &From, semi_sync: bool) -> Result<(Tail, AckSender), Error> {
-        let mut connected = Box::pin(Tail::connect(self.options(from, semi_sync))).await;
+    async fn register(
+        &mut self,
+        start: &StartAt,
+        semi_sync: bool,
+    ) -> Result<(Tail, AckSender), tail::Error> {
+        let mut connected = Box::pin(Tail::connect(self.options(start, semi_sync))).await;
         if is_stuck(&connected) && self.other_id.is_none() {
             let other = *self.other_id.insert(rand::random_range(1 << 31..=u32::MAX));
             tracing::info!(server_id = other, "the dump does not begin; trying another id");
-            connected = Box::pin(Tail::connect(self.options(from, semi_sync))).await;
+            connected = Box::pin(Tail::connect(self.options(start, semi_sync))).await;
         }
-        let Some(known) = &from.known else { return Ok(connected?) };
-        let gone = |error: tail::Error| match is_gone(&error) {
-            true => known.lost(&self.uuid, format!("the server says: {error}")),
-            false => Error::Tail(error),
-        };
-        let (mut tail, ack) = connected.map_err(gone)?;
-        let ends = || known.lost(&self.uuid, "its binlog ends before that".to_owned());
-        let found = first_transaction(&mut tail).await.map_err(gone)?.ok_or_else(ends)?;
-        match known.differs(&found) {
-            Some(difference) => Err(known.lost(&self.uuid, difference)),
-            None => Ok((tail, ack)),
-        }
+        let (mut tail, ack) = connected?;
+        tail.capture();
+        Ok((tail, ack))
     }
 
-    fn options(&self, from: &From, semi_sync: bool) -> TailOptions {
+    fn options(&self, start: &StartAt, semi_sync: bool) -> TailOptions {
         let server = &self.server;
-        let (connection, start) = (server.connection.clone(), from.start.clone());
+        let (connection, start) = (server.connection.clone(), start.clone());
         let id = self.other_id.unwrap_or(server.server_id);
         let mut options = TailOptions::new(connection, id, &self.replica_uuid, start);
         options.semi_sync = semi_sync;
@@ -271,7 +378,20 @@ fn is_gone(error: &tail::Error) -> bool {
     matches!(
         error.refusal(),
         Some(DumpRefusal::FileMissing | DumpRefusal::BeyondEnd | DumpRefusal::NotAnEvent)
-    )
+    ) || matches!(error, tail::Error::OffsetTooLarge { .. })
+}
+
+/// Reads past what `known` describes; `Some` says how the binlog differs from it.
+async fn difference(tail: &mut Tail, known: &Known) -> Result<Option<String>, tail::Error> {
+    if known.header {
+        let same =
+            crc_of(tail.format_description()) == known.end_crc && tail.skip_to(&known.end).await?;
+        return Ok((!same).then(|| "its binlog file of that name is a different one".to_owned()));
+    }
+    Ok(match first_transaction(tail).await? {
+        Some(found) => known.differs(&found),
+        None => Some("its binlog ends before that".to_owned()),
+    })
 }
 
 /// The first transaction that comes; `None` if the server says first that there is nothing more, or

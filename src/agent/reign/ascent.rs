@@ -6,6 +6,7 @@ use wal::{BinlogPosition, Body, Lsn};
 use super::Reign;
 use crate::agent::counter::FromStamper;
 use crate::agent::drain::drain;
+use crate::agent::gtid_baseline::Saver;
 use crate::agent::tailing::From;
 use crate::agent::{Error, eligibility, handover, opener};
 use crate::report::{MemberRole, View};
@@ -30,6 +31,14 @@ impl Reign<'_> {
         ));
         let server = self.reader.server.connection.clone();
         self.duties.spawn(eligibility::publish(self.parts.clone(), server));
+        let saver = Saver {
+            parts: self.parts.clone(),
+            reader: self.reader.clone(),
+            epoch: self.grant.shipper.epoch,
+            reached: self.reached.clone(),
+            counter: self.to_counter.clone(),
+        };
+        self.duties.spawn(saver.run());
         self.duties.spawn(opener::open(
             self.parts.clone(),
             self.reader.server.connection.clone(),
