@@ -73,7 +73,7 @@ pub struct AgentServer {
     pub start: StartAt,
     /// Silence after which the source sends a heartbeat. Default: 1 s.
     pub heartbeat: Duration,
-    /// Largest event, and largest transaction of those that do not go on in pieces. Default: 256 MiB.
+    /// Size from which XA and CREATE TABLE … SELECT are shipped in chunks. Default: 256 MiB.
     pub max_transaction_bytes: u64,
     /// Run by `sh -c` when another server has become the source and this one still holds clients:
     /// ends its process at once and starts it read-only. Default: nothing; an alarm says so.

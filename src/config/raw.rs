@@ -171,9 +171,9 @@ pub(super) struct RawServer {
     /// Silence of the source after which it sends a heartbeat. Default: "1s".
     #[serde(default = "heartbeat")]
     pub heartbeat: DurationText,
-    /// Largest event, and largest transaction of those that are held in memory as a whole (DDL, XA,
-    /// and what the server itself compressed as a whole); others go on in pieces. A larger one stops
-    /// the stream. Default: "256MiB".
+    /// Largest XA transaction or CREATE TABLE ... SELECT that is held in memory and logged whole.
+    /// Larger ones are shipped in chunks, as ordinary transactions are from 1 MiB on.
+    /// Default: "256MiB".
     #[serde(default = "max_transaction")]
     pub max_transaction: SizeText,
     /// A command for `sh -c`, run when this server was the source, is so no longer, and still holds

@@ -91,9 +91,6 @@ fn refused_by_name() {
                 Err(error) => {
                     let said = error.to_string();
                     assert!(said.contains(&name) && said.contains("bin.000002:"), "{said}");
-                    if let Fate::StopsStream(reason) = row.mysql {
-                        assert!(said.contains(reason), "{said}");
-                    }
                 }
             }
         }

@@ -15,8 +15,6 @@ pub enum Fate {
     Checked,
     /// The replicas stop with this in their alarm.
     Stops(&'static str),
-    /// The whole stream stops with this.
-    StopsStream(&'static str),
     /// A server of this family does not write it.
     Never,
 }
@@ -54,7 +52,7 @@ const fn foreign(kind: EventKind) -> Row {
 }
 
 pub const ROWS: &[Row] = {
-    use Fate::{Applied, Checked, Never, StopsStream, Whole};
+    use Fate::{Applied, Checked, Never, Whole};
     &[
         foreign(EventKind::START_V3),
         row(EventKind::QUERY, Applied, Applied),
@@ -81,12 +79,8 @@ pub const ROWS: &[Row] = {
         row(EventKind::WRITE_ROWS_V1, Applied, Never),
         row(EventKind::UPDATE_ROWS_V1, Applied, Never),
         row(EventKind::DELETE_ROWS_V1, Applied, Never),
-        row(
-            EventKind::INCIDENT,
-            StopsStream("the server lost events here"),
-            StopsStream("the server lost events here"),
-        )
-        .shown_in("refused_by_name"),
+        row(EventKind::INCIDENT, Fate::Stops("PLM504"), Fate::Stops("PLM504"))
+            .shown_in("no_statement_stops_capture"),
         row(EventKind::HEARTBEAT, Checked, Never).shown_in("the_replication_client"),
         foreign(EventKind::IGNORABLE),
         row(EventKind::ROWS_QUERY, Never, Whole),

@@ -82,7 +82,6 @@ fn word(fate: Fate, foreign: bool) -> String {
         Fate::Whole => "passed whole".to_owned(),
         Fate::Checked => "checked".to_owned(),
         Fate::Stops(alarm) => format!("stops: {alarm}"),
-        Fate::StopsStream(alarm) => format!("stops the stream: PLM301, “{alarm}”"),
         Fate::Never if foreign => "refused".to_owned(),
         Fate::Never => "–".to_owned(),
     }

@@ -142,7 +142,7 @@ pub async fn written(play: &Playground, family: Family, case: &Case) -> Result<(
     }
     for row in ROWS.iter().filter(|row| seen.events.contains(&row.kind)) {
         ensure!(row.fate(family) != Fate::Never, "{family} does write {}", row.kind);
-        let stops = matches!(row.fate(family), Fate::Stops(_) | Fate::StopsStream(_));
+        let stops = matches!(row.fate(family), Fate::Stops(_));
         ensure!(!stops || case.outcome != Outcome::Applied, "{} was written", row.kind);
     }
     Ok(())
