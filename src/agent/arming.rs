@@ -9,6 +9,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::native::Grip;
+use super::quiesced::LastSession;
 use super::replica::CONNECT;
 use super::state::Topic;
 use super::{Error, Parts};
@@ -161,11 +162,18 @@ pub(super) async fn watch(parts: Parts, server: ServerConfig) {
     // The admin port has few slots, and ACKs do not depend on this session.
     let server = ServerConfig { fallback_port: None, ..server };
     let requests = parts.link.controls().protect_requests;
-    let mut watcher = Watcher { parts, requests, requested: None };
+    let mut watcher = Watcher { parts, requests, requested: None, last: None };
     loop {
         sleep(POLL).await;
         let Err(error) = watcher.poll(&server).await;
         tracing::debug!(error = causes(&error), "cannot follow the protection mode");
+        if let Some(last) = watcher.last.take()
+            && last.server_has_quiesced(&server).await
+        {
+            tracing::info!("the server is shutting down and commits nothing more");
+            // Once the dump has ended, `pulse` decides.
+            watcher.parts.shared.change(|state| state.gone |= state.shield.attached);
+        }
     }
 }
 
@@ -175,6 +183,8 @@ struct Watcher {
     requests: u64,
     /// When it was seen, until it is carried out.
     requested: Option<Instant>,
+    /// For when the polling session is lost.
+    last: Option<LastSession>,
 }
 
 impl Watcher {
@@ -186,6 +196,7 @@ impl Watcher {
             return Err(Error::RoleTask);
         }
         let mut session = Session::connect(server, CONNECT).await?;
+        self.last = LastSession::open(session.family(), server).await;
         loop {
             let (mode, gate) = self.follow(&mut session).await?;
             if mode == Mode::Protect {

@@ -53,6 +53,7 @@ mod position;
 mod probe;
 mod protection;
 mod pulse;
+mod quiesced;
 mod purge;
 mod readiness;
 mod recompression;

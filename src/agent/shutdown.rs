@@ -50,7 +50,9 @@ async fn prepare(parts: &Parts) {
             Ok(session) if session.family() == Family::Mariadb => return session.close().await,
             Err(server::Error::Connect { .. } | server::Error::Lost { .. }) => {
                 tracing::info!("the server is shutting down: shipping until it is done");
-                if !until(parts, SERVER_SHUTDOWN, |state| !state.shield.attached).await {
+                if !until(parts, SERVER_SHUTDOWN, |state| !state.shield.attached || state.gone)
+                    .await
+                {
                     return record_stop(parts).await;
                 }
             }

@@ -309,6 +309,7 @@ async fn prepare(
     server: &AgentServer,
 ) -> Result<Option<BinlogPosition>, Error> {
     let gate = arming::inspect(parts, control).await?;
+    let acknowledges = parts.shared.now().acknowledges;
     // One acknowledging replica may be this agent's own: of a life that was killed, and the server has
     // not noticed yet. A foreign one is the second as soon as the tail is attached, and the guard raises
     // the alarm.
@@ -316,7 +317,8 @@ async fn prepare(
     let (refused, told): (Vec<Finding>, Vec<Finding>) = doctor::quick(&facts)
         .into_iter()
         .filter(|finding| finding.verdict <= Verdict::Warning)
-        .partition(|finding| finding.refuses);
+        // Native semi-synchronous replicas are in the way only of an agent that acknowledges.
+        .partition(|finding| finding.refuses && (acknowledges || finding.topic != "semi_sync"));
     // Refusing a source that we protect already would leave its COMMITs waiting; the guard raises the alarm.
     let keeps_going =
         gate.holds() && !gate.read_only && parts.log.progress().borrow().flushed.is_some();
@@ -328,7 +330,7 @@ async fn prepare(
     for finding in refused.iter().chain(&told) {
         tracing::warn!(code = %Code::SOURCE_WARNING, problem = finding.sentence(), "source check");
     }
-    if parts.shared.now().acknowledges && gate.semi_sync.is_none() {
+    if acknowledges && gate.semi_sync.is_none() {
         server::install_semi_sync(control).await?;
     }
     server::create_schema(control).await?;
