@@ -65,7 +65,8 @@ CREATE TABLE IF NOT EXISTS plimsoll.identity (
   server_id INT UNSIGNED NOT NULL
 ) ENGINE=InnoDB;
 
--- At a source that sends nothing, written every few seconds: whether the server can still commit. One row.
+-- At a source that sends nothing, written every few seconds: whether the server can still commit (id 1).
+-- With id 2, `writes` is the id of the last commit watch that this server outlived (docs/rejoin.md).
 CREATE TABLE IF NOT EXISTS plimsoll.canary (
   id TINYINT UNSIGNED NOT NULL PRIMARY KEY,
   writes BIGINT UNSIGNED NOT NULL

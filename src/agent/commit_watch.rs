@@ -98,8 +98,11 @@ async fn watch(
         () = stop.cancelled() => false,
     };
     let ended = may_have_crashed
-        && Session::connect(server, LAPSE).await.is_err_and(|error| is_down(&error))
-        && sampled.elapsed() < LAPSE;
+        && Session::connect(server, LAPSE).await.is_err_and(|error| is_down(&error));
+    if ended && sampled.elapsed() >= LAPSE {
+        // Too late to have seen it: the dead man's switch decides.
+        return Ok(());
+    }
     let last = match Evidence::load(&parts.config.data_dir) {
         Evidence::Watching { baseline, .. } if ended => Evidence::ServerEnded { baseline },
         _ => Evidence::Missing(UNWATCHED.into()),

@@ -177,8 +177,8 @@ pub(super) struct RawServer {
     #[serde(default = "max_transaction")]
     pub max_transaction: SizeText,
     /// A command for `sh -c`, run when this server was the source, is so no longer, and still holds
-    /// clients: it must end the server with SIGKILL and start it read-only. Default: none, a person is
-    /// called.
+    /// clients: after the agent has tried to disconnect them. For a server that hangs, it should end it
+    /// with SIGKILL and start it read-only. Default: none.
     pub on_fenced: Option<String>,
 }
 

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use anyhow::Error;
 
 use crate::support::ledger::Ledger;
-use crate::support::playground::{PLIMSOLL, Server};
+use crate::support::playground::{PLIMSOLL, Server, send};
 use crate::support::{
     Context, Family, Playground, Result, Signal, compare, ensure, http, on_both_families, sql, wait,
 };
@@ -139,9 +139,12 @@ async fn the_sources_server_is_killed(family: Family) -> Result<()> {
 async fn server_and_agent_are_killed_together(family: Family) -> Result<()> {
     let (play, ledger) = started(family).await?;
     let killed = Instant::now();
-    for name in ["s1-agent", "s1"] {
-        play.signal(name, Signal::Kill).await?;
-    }
+    // As in a power loss: the server must not outlive its agent, however slowly that exits.
+    let agent = play.pid_of("s1-agent")?;
+    send(agent, Signal::Stop)?;
+    send(play.pid_of("s1")?, Signal::Kill)?;
+    send(agent, Signal::Kill)?;
+    succeeded(&play, "s1").await?;
     ledger.grows(1, SOON).await?;
     println!("writable again after {:?}", killed.elapsed());
     play.restart("s1-agent").await?;

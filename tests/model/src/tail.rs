@@ -1,5 +1,5 @@
 //! A source that answers OK without our ACK: at a shutdown, at a KILL, and while semi-sync is off. Such a
-//! transaction may be missing from the log after a failover. Rejoin must never undo it by itself (I18).
+//! transaction may be missing from the log after a failover. Rejoin must never undo it by itself (I20).
 //!
 //! The quorum is one step, as [`Protocol`](crate::Protocol) justifies. All waiting COMMITs are one commit
 //! group. One assumption is about time: see [`Tail::sudden_crash`].
@@ -241,7 +241,7 @@ impl Model for Tail {
     }
 }
 
-const KEPT: &str = "rejoin undoes nothing that a client heard OK for (I18)";
+const KEPT: &str = "rejoin undoes nothing that a client heard OK for (I20)";
 const SILENT: &str = "fencing a server tells no client OK (I3)";
 const ONE_WRITER: &str = "no promotion past a source that commits without us";
 

@@ -139,6 +139,12 @@ async fn whole(play: &Playground) -> Result<()> {
     wait::until("everybody is back", SOON, async || {
         let status = http::json(&play.coordinator()?, "/v1/status").await?;
         let members = status["members"].as_array().context("members")?;
+        // The final checks show that no client had heard OK for what is dropped here.
+        for held in members.iter().filter(|one| one["alarms"].to_string().contains("PLM744")) {
+            println!("  dropping a held tail: {}", held["alarms"]);
+            let name = held["name"].as_str().context("a name")?;
+            super::failover::verb(play, &["rejoin", "--replica", name, "--drop", "--yes"]).await?;
+        }
         let live = members.iter().all(|member| member["live"] == true);
         ensure!(status["healthy"] == true && live, "{status}");
         ensure!(status["source"] == play.source()?.name, "the ready file is older");
