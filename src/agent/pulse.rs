@@ -58,6 +58,7 @@ pub(super) async fn watch(server: ServerConfig, shared: Shared, stop: Cancellati
             () = stop.cancelled() => return,
             () = shared.suspicion() => {}
         }
+        flushed_to_quorum(&shared).await;
         let mut silent: Option<Instant> = None;
         while !stop.is_cancelled() {
             let began = Instant::now();
@@ -77,6 +78,19 @@ pub(super) async fn watch(server: ServerConfig, shared: Shared, stop: Cancellati
             }
             tokio::time::sleep(AGAIN).await;
         }
+    }
+}
+
+/// Gives what the server sent last a moment to reach the quorum: at a shutdown, clients may have heard OK for it.
+async fn flushed_to_quorum(shared: &Shared) {
+    let began = Instant::now();
+    let in_flight = || {
+        let now = shared.let_go();
+        now.is_fresh()
+            && now.received.map(|(_, lsn)| lsn) > now.released.map(|released| released.lsn)
+    };
+    while in_flight() && began.elapsed() < ANSWER {
+        tokio::time::sleep(Duration::from_millis(1)).await;
     }
 }
 

@@ -1,6 +1,6 @@
 //! What the source's agent does between SIGTERM and its exit.
 //!
-//! A MySQL that shuts down without its semi-synchronous replica answers OK to every waiting COMMIT. So
+//! A server that shuts down answers OK to waiting COMMITs: MySQL to all, MariaDB to some. So
 //! the agent hands the source over if the host is shutting down, and keeps shipping if the server is. If
 //! the server keeps running, the agent has the coordinator record that before it exits (I19).
 
@@ -12,7 +12,7 @@ use tokio_util::sync::CancellationToken;
 use super::Parts;
 use super::state::AgentState;
 use crate::report::{Commits, LinkState, MemberRole};
-use crate::server::{self, Family, Session};
+use crate::server::{self, Session};
 
 /// A server that was signalled together with the agent has closed its port by then.
 const SIGNAL_SKEW: Duration = Duration::from_millis(500);
@@ -47,7 +47,6 @@ async fn prepare(parts: &Parts) {
     until(parts, SIGNAL_SKEW, |state| !protects(state)).await;
     if protects(&parts.shared.now()) {
         match Session::connect(&server.connection, ANSWER).await {
-            Ok(session) if session.family() == Family::Mariadb => return session.close().await,
             Err(server::Error::Connect { .. } | server::Error::Lost { .. }) => {
                 tracing::info!("the server is shutting down: shipping until it is done");
                 if !until(parts, SERVER_SHUTDOWN, |state| !state.shield.attached || state.gone)

@@ -21,7 +21,7 @@ use super::{Error, Parts, arming, pulse, showing, stuck};
 use crate::apply;
 use crate::backoff::Backoff;
 use crate::cluster::{AckWhen, ErrorClass, Grant, Voter, causes};
-use crate::config::AgentServer;
+use crate::config::{AgentServer, StartAt};
 use crate::doctor::{self, Finding, Role, Verdict};
 use crate::explain::{Code, Coded};
 use crate::log::Standing;
@@ -201,7 +201,8 @@ async fn begin(parts: &Parts, server: &AgentServer, control: &mut Session) -> Re
         // Replicas that go or come apply nothing: no COMMIT waits for that.
         grant.ack = AckWhen::Flushed;
     }
-    let proved = reader.prove(control, &resume, end).await?;
+    let proved = reader.prove(control, &resume, end).await;
+    let proved = proved.map_err(|error| name_bad_start(error, &resume, server))?;
     let context = standing.context.as_ref();
     let start = EpochStart {
         member: parts.config.name.to_string(),
@@ -213,6 +214,27 @@ async fn begin(parts: &Parts, server: &AgentServer, control: &mut Session) -> Re
         format_description: proved.format_description,
     };
     Ok(Begun { grant, standing, start, reader, from: proved.from, ascends })
+}
+
+/// At the first start, a dump that the server refuses means a wrong `start`.
+fn name_bad_start(error: Error, resume: &Resume, server: &AgentServer) -> Error {
+    let refused = *resume == Resume::First
+        && matches!(&error, Error::Tail(error) if error.refusal().is_some());
+    let start = match &server.start {
+        StartAt::Position(position) if refused => position.to_string(),
+        StartAt::Gtid(gtids) if refused => gtids.clone(),
+        _ => return error,
+    };
+    let problems = format!(
+        "its binlog does not have agent.server.start = {start:?} ({}). Compare it with SHOW BINARY LOGS, \
+         correct it, and restart the agent",
+        causes(&error)
+    );
+    Error::NotASource {
+        host: server.connection.host.clone(),
+        port: server.connection.port,
+        problems,
+    }
 }
 
 /// Whether the server may lack some of the log: its checkpoint says that it applies, or that it was the

@@ -45,7 +45,7 @@ pub(crate) enum Commits {
     Protected,
     /// COMMITs return without waiting, or did so and the log has not caught up yet.
     Asynchronous,
-    /// The agent was stopped beside a running MySQL, which answers OK to waiting COMMITs at shutdown.
+    /// The agent was stopped beside a running server, which can answer OK to waiting COMMITs at shutdown.
     AgentStopped,
 }
 

@@ -1,4 +1,4 @@
-//! A MySQL source answers OK to waiting COMMITs when it shuts down. None is lost, in any stop order.
+//! A source can answer OK to waiting COMMITs when it shuts down. None is lost, in any stop order.
 
 use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
@@ -7,14 +7,11 @@ use super::protection::has_all;
 use crate::support::ledger::Ledger;
 use crate::support::operator::{SOON, alarm, protected, start, stop};
 use crate::support::playground::PLIMSOLL;
-use crate::support::{Family, Playground, Result, Signal, ensure, run};
+use crate::support::{Family, Playground, Result, Signal, ensure, on_both_families};
 
-#[test]
-fn no_stop_order_loses_a_commit() {
-    run(Family::Mysql, stop_in_every_order);
-}
+on_both_families!(no_stop_order_loses_a_commit);
 
-async fn stop_in_every_order(family: Family) -> Result<()> {
+async fn no_stop_order_loses_a_commit(family: Family) -> Result<()> {
     let bin = tempfile::tempdir()?;
     let mut command = Command::new(PLIMSOLL);
     command.env("PATH", format!("{}:{}", bin.path().display(), std::env::var("PATH")?));

@@ -100,7 +100,7 @@ pub(super) fn automatic(
         _ if controls.observe => "the cluster is in observe mode".to_owned(),
         Commits::Asynchronous => "its COMMITs did not wait for the quorum".to_owned(),
         Commits::AgentStopped if !probes.contains(&&Probe::Holding) || cause != Cause::Agent => {
-            "its agent was stopped first, and MySQL answers OK to waiting COMMITs when it shuts down".to_owned()
+            "its agent was stopped first, and a server can answer OK to waiting COMMITs when it shuts down".to_owned()
         }
         _ => {
             let inspected = of_source(picture, board, now).is_some_and(|now| now.commits.is_some());
