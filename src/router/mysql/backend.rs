@@ -37,6 +37,8 @@ pub struct Backend {
     pub read_only: bool,
     /// How many SETs its session has run that are known here. The server counts them, too.
     pub sets: u32,
+    /// The server has been seen to report changes of this session, so it reports its GTIDs too.
+    pub tracks: bool,
     deprecates_eof: bool,
 }
 
@@ -82,10 +84,12 @@ impl Backend {
                 repeated: 0,
                 read_only: false,
                 sets: 0,
+                tracks: false,
                 deprecates_eof: capabilities.contains(CapabilityFlags::CLIENT_DEPRECATE_EOF),
             };
             let attributes = capabilities.contains(CapabilityFlags::CLIENT_QUERY_ATTRIBUTES);
             let outcome = backend.track(attributes).await?;
+            backend.tracks = !outcome.variables.is_empty();
             Ok((backend, outcome))
         };
         match timeout(LOGIN_WITHIN, Box::pin(opening)).await {

@@ -136,7 +136,8 @@ impl Exchange<'_> {
                 let ok = OkPacket::read(&packet).map_err(broken)?;
                 let earlier = outcome.gtid.take();
                 outcome.note(&ok);
-                self.confirm(outcome.gtid.as_deref(), true, ok.status, sequence).await?;
+                self.confirm(outcome.gtid.as_deref(), self.server.tracks, ok.status, sequence)
+                    .await?;
                 outcome.gtid = outcome.gtid.take().or(earlier);
                 let mut told = BytesMut::new();
                 let token = self.client.token_of(outcome, &self.server.target).await;
@@ -144,7 +145,8 @@ impl Exchange<'_> {
                 ok.write(&mut told, self.client.wants, &more.collect::<Vec<_>>());
                 packet = told;
             }
-            Kind::End(status) => self.confirm_eof(status, sequence, outcome).await?,
+            // An EOF packet has no room for a GTID.
+            Kind::End(status) => self.confirm(None, false, status, sequence).await?,
             Kind::Prepared(id) => {
                 outcome.prepared = Some((id, parameters(&packet)));
                 rename(&mut packet, self.new_id);
@@ -171,29 +173,6 @@ impl Exchange<'_> {
         Ok(())
     }
 
-    /// An EOF packet has no room for a GTID. MariaDB reports it with the next OK, which a ping provides.
-    async fn confirm_eof(
-        &mut self,
-        status: Status,
-        sequence: u8,
-        outcome: &mut Outcome,
-    ) -> Result<(), Failure> {
-        let asks = self.may_have_committed(status)
-            && !status.more_results()
-            && self.server.greeting.is_mariadb();
-        let earlier = outcome.gtid.take();
-        let tracked = asks && self.server.ask_what_changed(outcome).await.is_ok();
-        self.confirm(outcome.gtid.as_deref(), tracked, status, sequence).await?;
-        outcome.gtid = outcome.gtid.take().or(earlier);
-        Ok(())
-    }
-
-    fn may_have_committed(&self, status: Status) -> bool {
-        self.effect.is_some_and(|effect| {
-            effect.may_have_committed(self.in_transaction, status.in_transaction())
-        })
-    }
-
     /// Holds the end of a result back until the quorum has what it committed. `tracked`: the server had a way to
     /// report a GTID.
     async fn confirm(
@@ -203,8 +182,10 @@ impl Exchange<'_> {
         status: Status,
         sequence: u8,
     ) -> Result<(), Failure> {
-        let possible = self.may_have_committed(status);
-        self.in_transaction = status.in_transaction();
+        let before = std::mem::replace(&mut self.in_transaction, status.in_transaction());
+        let possible = self
+            .effect
+            .is_some_and(|effect| effect.may_have_committed(before, self.in_transaction));
         let (fleet, target) = (&self.client.fleet, &self.server.target);
         let commit = match gtid {
             Some(gtid) if self.effect.is_some() => Commit::reported(gtid),
