@@ -10,7 +10,7 @@ use self::model::Model;
 use super::coverage::run;
 use plimsoll::binlog::EventKind;
 
-use crate::coverage::case::MYSQL;
+use crate::coverage::case::{BOTH, MYSQL};
 use crate::coverage::{Case, changes, switches, types};
 use crate::support::playground::PLIMSOLL;
 use crate::support::{Context, Family, Playground, Result, compare, ensure, on_both_families, sql};
@@ -45,15 +45,31 @@ const PARTIAL_JSON: Case = Case::applied(
 )
 .events(&[EventKind::PARTIAL_UPDATE_ROWS]);
 
+/// Signs and character sets are listed for some column types only: a type that is miscounted shifts them.
+const COLUMN_ORDER: Case = Case::applied(
+    "Columns after other types",
+    BOTH,
+    &[
+        "CREATE TABLE t (id INT PRIMARY KEY, y YEAR, b BIT(3), d DATE, ts TIMESTAMP NULL, e ENUM('x'), \
+         s SET('x'), j JSON, g GEOMETRY, /*!90000 v VECTOR(2), */ i INT, u INT UNSIGNED, \
+         l VARCHAR(9) CHARACTER SET latin1, m VARCHAR(9) CHARACTER SET utf8mb4, k TINYINT)",
+        "INSERT INTO t (id, y, i, u, l, m, k) VALUES (1, 2020, -5, 4000000000, 'é', 'ü', -1)",
+    ],
+);
+
 /// Every column type: the rows that the changes add up to are those that the server has.
 async fn values_are_those_of_the_server(family: Family) -> Result<()> {
     let play = Playground::start(family).await?;
     let told = |case: &&Case| case.name != NOT_ON_THE_WIRE;
     let forms = switches::CASES.iter().chain(changes::CASES);
     let forms = forms.filter(|case| FORMS.contains(&case.name));
-    let cases: Vec<_> =
-        types::CASES.iter().filter(told).chain(forms).chain([&PARTIAL_JSON]).collect();
-    ensure!(cases.len() == types::CASES.len() + FORMS.len(), "{} cases", cases.len());
+    let cases: Vec<_> = types::CASES
+        .iter()
+        .filter(told)
+        .chain(forms)
+        .chain([&PARTIAL_JSON, &COLUMN_ORDER])
+        .collect();
+    ensure!(cases.len() == types::CASES.len() + FORMS.len() + 1, "{} cases", cases.len());
     let cases: Vec<_> = cases.into_iter().filter(|case| case.runs_on(family)).collect();
     for case in &cases {
         run::written(&play, family, case).await.with_context(|| case.name.to_owned())?;

@@ -3,7 +3,9 @@
 mod answers;
 pub mod changes;
 pub mod clients;
+mod commits;
 mod hidden;
+mod session_state;
 mod hostile;
 mod orm;
 mod sqlx;

@@ -1,0 +1,182 @@
+//! The router acknowledges only what the quorum has, unless the operator has chosen otherwise; and a prepared
+//! statement means the same on every connection.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use mysql_async::prelude::Queryable;
+use mysql_async::{Conn, Error};
+use serde_json::json;
+
+use super::clients::{python, run, script};
+use super::connect;
+use crate::servers::failover::verb;
+use crate::support::playground::{PLIMSOLL, Router};
+use crate::support::{
+    Context, Family, Playground, Result, Signal, compare, ensure, http, on_both_families, sql, wait,
+};
+
+on_both_families!(an_ok_needs_the_quorum, observe_mode_needs_no_agent);
+
+const SOON: Duration = Duration::from_secs(60);
+
+async fn start(family: Family) -> Result<Playground> {
+    let arguments = ["--replicas", "1", "--witnesses", "1", "--routers", "1"];
+    let play = Playground::start_with(family, &arguments).await?;
+    let setup = [
+        "CREATE DATABASE d",
+        "CREATE TABLE d.t (id INT PRIMARY KEY)",
+        "CREATE FUNCTION d.put(n INT) RETURNS INT DETERMINISTIC BEGIN INSERT INTO d.t VALUES (n); RETURN n; END",
+        "CREATE PROCEDURE d.put_and_say(n INT) BEGIN INSERT INTO d.t VALUES (n); SELECT n; END",
+    ];
+    sql::run(&play.source()?, &setup).await?;
+    compare::caught_up(&play).await?;
+    Ok(play)
+}
+
+/// Every way to commit, with ids from `base` on. The last statement of each commits.
+fn writes(base: u32) -> Vec<Vec<String>> {
+    let all: [&[&str]; 8] = [
+        &["INSERT INTO d.t VALUES (#)"],
+        &["BEGIN", "INSERT INTO d.t VALUES (#)", "COMMIT AND CHAIN"],
+        &["SET autocommit=0", "INSERT INTO d.t VALUES (#)", "SET autocommit=1"],
+        &["SELECT d.put(#)"],
+        &["CALL d.put_and_say(#)"],
+        &["CREATE TABLE d.t# (id INT PRIMARY KEY)"],
+        &["XA START '#'", "INSERT INTO d.t VALUES (#)", "XA END '#'", "XA PREPARE '#'"],
+        &["XA START '#'", "INSERT INTO d.t VALUES (#)", "XA END '#'", "XA COMMIT '#' ONE PHASE"],
+    ];
+    let numbered = |(id, write): (u32, &[&str])| {
+        write.iter().map(|sql| sql.replace('#', &id.to_string())).collect()
+    };
+    (base..).zip(all).map(numbered).collect()
+}
+
+/// Whether the client heard OK, as opposed to "outcome unknown".
+async fn acknowledged(router: &Router, statements: &[String]) -> Result<bool> {
+    let mut conn = connect(router).await?;
+    let (last, before) = statements.split_last().context("a statement")?;
+    for statement in before {
+        conn.query_drop(statement).await.with_context(|| statement.clone())?;
+    }
+    // The first result is enough for a client to believe it.
+    match async { conn.query_iter(last).await?.collect::<mysql_async::Row>().await }.await {
+        Err(Error::Server(error)) if error.state == "08007" => Ok(false),
+        done => done.map(|_| true).with_context(|| last.clone()),
+    }
+}
+
+/// Writes in every way at once, and checks what each client hears.
+async fn all_hear(router: &Router, base: u32, ok: bool) -> Result<()> {
+    let all = writes(base);
+    let mut old_protocol = python()?;
+    old_protocol.arg(script("commits.py")).args([&router.host, &router.user]);
+    old_protocol
+        .args([router.port.to_string(), (base + 20).to_string()])
+        .env("CLIENT_PASSWORD", &router.password);
+    let insert = json!({ "sql": "INSERT INTO d.t VALUES (?)", "params": [base + 30] });
+    let (heard, said, answer) = tokio::join!(
+        join_all(all.iter().map(|write| acknowledged(router, write))),
+        run(old_protocol, b""),
+        http::post(&router.http, "/v1/query", insert),
+    );
+    let heard = heard.into_iter().collect::<Result<Vec<bool>>>()?;
+    let wrong: Vec<_> = all.iter().zip(heard).filter(|(_, heard)| *heard != ok).collect();
+    let (said, answer) = (said?, answer?);
+    let (words, status) = if ok { ("ok ok ok\n", 200) } else { ("1105 1105 1105\n", 502) };
+    ensure!(
+        wrong.is_empty() && said.starts_with(words) && answer.0 == status,
+        "{wrong:?}; {said}; {answer:?}"
+    );
+    Ok(())
+}
+
+async fn an_ok_needs_the_quorum(family: Family) -> Result<()> {
+    let play = start(family).await?;
+    let (source, router) = (play.source()?, play.router()?);
+    all_hear(&router, 100, true).await?;
+    for name in ["s2-agent", "witness-1"] {
+        play.signal(name, Signal::Kill).await?;
+    }
+    let mut cancelled = connect(&router).await?;
+    let kill = format!("KILL QUERY {}", cancelled.id());
+    let cancelled =
+        tokio::spawn(async move { cancelled.query_drop("INSERT INTO d.t VALUES (1)").await });
+    let look = "SELECT COUNT(*) FROM information_schema.processlist WHERE state LIKE 'Waiting for semi-sync ACK%'";
+    wait::until("the INSERT waits", SOON, async || {
+        ensure!(sql::number(&source, look).await? == 1, "not yet");
+        Ok(())
+    })
+    .await?;
+    connect(&router).await?.query_drop(kill).await?;
+    sql::unprotect(&source, family).await?;
+    all_hear(&router, 200, false).await?;
+    let heard = cancelled.await?;
+    ensure!(matches!(&heard, Err(Error::Server(error)) if error.state == "08007"), "{heard:?}");
+    let retry = ["INSERT IGNORE INTO d.t VALUES (1)".to_owned()];
+    ensure!(!acknowledged(&router, &retry).await?, "a retry vouches for the first attempt");
+
+    // Nobody is left to tell the router of the release.
+    for name in ["s1-agent", "coordinator-1"] {
+        play.signal(name, Signal::Kill).await?;
+    }
+    let mut release = tokio::process::Command::new(PLIMSOLL);
+    release.args(["release", "--yes", "--config"]).arg(play.dir().join("conf/s1-agent.toml"));
+    let released = release.output().await?;
+    ensure!(released.status.success(), "{released:?}");
+    wait::until("the router takes writes", SOON, async || {
+        ensure!(acknowledged(&router, &retry).await?, "not confirmed");
+        Ok(())
+    })
+    .await?;
+    all_hear(&router, 300, true).await?;
+    play.end().await
+}
+
+async fn observe_mode_needs_no_agent(family: Family) -> Result<()> {
+    let play = start(family).await?;
+    let (source, router) = (play.source()?, play.router()?);
+    statements_keep_their_meaning(connect(&router).await?).await?;
+    verb(&play, &["protect", "off"]).await?;
+    let (mut conn, mut direct) = (connect(&router).await?, sql::connect(&source).await?);
+    for id in 1..=60 {
+        let (writer, level) =
+            if id % 2 == 0 { (&mut conn, "session") } else { (&mut direct, "strong") };
+        writer.query_drop(format!("INSERT INTO d.t VALUES ({id})")).await?;
+        let read = format!("SELECT /* plimsoll: consistency={level} */ COUNT(*) FROM d.t");
+        ensure!(conn.query_first(read).await? == Some(id), "a {level} read misses row {id}");
+    }
+    for name in ["s1-agent", "s2-agent", "witness-1", "coordinator-1"] {
+        play.signal(name, Signal::Kill).await?;
+    }
+    conn.query_drop("INSERT INTO d.t VALUES (61)").await?;
+    ensure!(conn.query_first("SELECT COUNT(*) FROM d.t").await? == Some(61), "its own write");
+    all_hear(&router, 100, true).await?;
+    play.end().await
+}
+
+/// A read is prepared at the replica, and again at the source when a transaction executes it.
+async fn statements_keep_their_meaning(mut conn: Conn) -> Result<()> {
+    for name in ["b", "a"] {
+        conn.query_drop(format!("CREATE DATABASE {name}")).await?;
+        conn.query_drop(format!("USE {name}")).await?;
+        conn.query_drop(format!("CREATE TABLE t AS SELECT '{name}' AS v")).await?;
+    }
+    let read = "SELECT v, \"v\", CHAR_LENGTH('é') FROM t";
+    wait::until("reads go to the replica", SOON, async || {
+        conn.query_drop(read).await?;
+        let status: Vec<(String, String)> = conn.query("SHOW PLIMSOLL STATUS").await?;
+        ensure!(status.contains(&("last_statement_at".into(), "s2".into())), "{status:?}");
+        Ok(())
+    })
+    .await?;
+    let prepared = conn.prep(read).await?;
+    for change in ["USE b", "SET sql_mode='ANSI_QUOTES'", "SET NAMES latin1", "BEGIN"] {
+        conn.query_drop(change).await?;
+    }
+    let old: Option<(String, String, u8)> = conn.exec_first(&prepared, ()).await?;
+    ensure!(old == Some(("a".into(), "v".into(), 1)), "as prepared: {old:?}");
+    let new: Option<(String, String, u8)> = conn.query_first(read).await?;
+    ensure!(new == Some(("b".into(), "b".into(), 2)), "the session afterwards: {new:?}");
+    Ok(conn.disconnect().await?)
+}
