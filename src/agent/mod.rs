@@ -248,6 +248,7 @@ pub async fn run(
     let http = http::bind(&config.http, door.clone()).await?;
     let listener = member::bind(&config.listen, identity.clone()).await?;
     let doors = Doors { identity: identity.clone(), http: Some(door.clone()) };
+    tokio::spawn(log_unsupported_server(config.clone()));
     let (link, view) = member::link(&config, &identity, &Disk::system(), &tasks, &stop);
     let opened = tokio::select! {
         () = told_to_stop.cancelled() => return Ok(()),
@@ -291,6 +292,21 @@ pub async fn run(
     tasks.close();
     tasks.wait().await;
     ended
+}
+
+/// Names an unsupported version at once: the roles, which refuse it too, start only after a coordinator answers.
+async fn log_unsupported_server(config: Arc<AgentConfig>) {
+    let Some(server) = &config.server else { return };
+    // The spare port's few connections are for shipping.
+    let server = crate::config::ServerConfig { fallback_port: None, ..server.connection.clone() };
+    match crate::server::Session::connect(&server, replica::CONNECT).await {
+        Ok(session) => session.close().await,
+        Err(error) if error.code() == crate::explain::Code::SERVER_VERSION => {
+            tracing::error!(code = %error.code(), %error, "the server is refused");
+        }
+        // The roles report every other error.
+        Err(_) => {}
+    }
 }
 
 /// What a member does whatever its role.
