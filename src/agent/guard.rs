@@ -12,6 +12,8 @@ use crate::explain::{Code, Coded};
 use crate::server::{Error, Session, Variables};
 
 const PERIOD: Duration = Duration::from_secs(1);
+/// With these, every COMMIT can return before the quorum has it although semi-sync is on.
+const BYPASSES: [Code; 2] = [Code::UNPROTECTED_ROLLOVER, Code::UNPROTECTED_FOREIGN_ACK];
 const CONNECT: Duration = Duration::from_secs(5);
 
 /// A session of its own, which asks each second and must not wait behind another, and what was seen so
@@ -93,6 +95,8 @@ impl Guard {
         }
         metrics::counter!(crate::metrics::UNACKNOWLEDGED_COMMITS).increment(told.passed);
         shared.alarm(Topic::Protection, alarm(&told.reasons));
+        let bypassed = told.reasons.iter().any(|reason| BYPASSES.contains(&reason.code));
+        shared.change(|state| state.bypassed = bypassed);
         shared.alarm(Topic::Binlog, told.stuck);
         shared.protect(|shield| {
             shield.looked = true;

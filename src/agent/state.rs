@@ -163,6 +163,9 @@ pub(super) struct AgentState {
     /// At the source: its server was not read-only when it was last polled.
     #[serde(skip)]
     pub writable: bool,
+    /// At the source: at the guard's last check, semi-sync was on but did not wait for our ACKs.
+    #[serde(skip)]
+    pub bypassed: bool,
     /// At the source: the shipper is to connect as a semi-synchronous replica.
     #[serde(skip)]
     pub acknowledges: bool,
@@ -321,6 +324,7 @@ impl Shared {
             goes_on: None,
             shield: Shield::default(),
             observing: false,
+            bypassed: false,
             event_scheduler: None,
             writable: false,
             commits: None,
@@ -425,6 +429,7 @@ impl Shared {
             (state.former, state.goes_on) = (false, None);
             state.event_scheduler = None;
             (state.observing, state.commits, state.acknowledges) = (false, None, true);
+            state.bypassed = false;
             (state.release_mark, state.cannot_start, state.writable) = (None, false, false);
         });
         self.phase(MemberRole::Replica, UNDECIDED);
@@ -530,7 +535,8 @@ fn report(parts: &Parts) -> Report {
         details.locked.clone_from(&state.locked);
         (details.log_stalled, details.dump_lost) =
             (log_stalled, writable && !state.shield.attached);
-        (details.commits, details.cannot_start) = (state.commits, state.cannot_start);
+        details.commits = if state.bypassed { Some(Commits::Asynchronous) } else { state.commits };
+        details.cannot_start = state.cannot_start;
         details.event_scheduler = state.event_scheduler;
         details.released.clone_from(&state.release_mark);
     });

@@ -118,7 +118,7 @@ async fn what_a_source_has_told_is_gone_when_it_is_a_replica() {
     };
     let now = state.wait_for(replica).await.unwrap().clone();
     let alarms: Vec<Topic> = now.alarms.keys().copied().collect();
-    let expected = [Topic::Applier, Topic::Log, Topic::Room, Topic::Archive];
+    let expected = [Topic::Applier, Topic::Log, Topic::Room, Topic::Archive, Topic::Filters];
     assert_eq!(alarms, expected, "its server is away; the log is as it was");
     assert_ne!(now.alarms[&Topic::Applier].text, "as it was");
     assert_eq!((now.serving, now.waiting_for.len(), now.peers.len()), (false, 0, 0));
@@ -140,7 +140,7 @@ async fn what_a_reign_has_told_is_gone_while_none_follows() {
     let alarms: Vec<Topic> = now.alarms.keys().copied().collect();
     assert_eq!(
         alarms,
-        [Topic::Source, Topic::Applier, Topic::Log, Topic::Room, Topic::Archive],
+        [Topic::Source, Topic::Applier, Topic::Log, Topic::Room, Topic::Archive, Topic::Filters],
         "a reign raises none"
     );
     assert_eq!(now.protection().unwrap().0, Protection::Unprotected);

@@ -360,6 +360,7 @@ fn an_older_store_decides_nothing() {
 fn a_source_that_ships_is_not_replaced_because_only_the_coordinator_does_not_hear_it() {
     let mut rig = Rig::new(Patience::default());
     rig.board.gone(&name("s1"), ConnectionId(1));
+    rig.probed(Probe::Holding);
     let mut second = |committed: u64| {
         rig.later(1000);
         let commit = Lsn::new(committed).map(|lsn| Mark { lsn, timestamp: None });
