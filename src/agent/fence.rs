@@ -59,6 +59,9 @@ pub(super) async fn fence(
         Ok(fence) => fence.close(parts).await.map_err(|error| causes(&error)),
         Err(error) => Err(causes(&*error)),
     };
+    if let Err(why) = &done {
+        tracing::info!(why, "the deposed source could not be fenced");
+    }
     if let Some(command) = hook.take() {
         let environment = vec![("PLIMSOLL_MEMBER", parts.config.name.to_string())];
         crate::hook::run("on_fenced", command, environment).await;
@@ -75,7 +78,7 @@ struct Fence {
     control: Session,
     /// Returns the session when it holds the lock.
     lock: AbortOnDropHandle<Result<Session, server::Error>>,
-    lock_id: u32,
+    lock_id: u64,
     killed: BTreeSet<u64>,
 }
 
@@ -83,15 +86,17 @@ struct Fence {
 struct Client {
     id: u64,
     waits_for_ack: bool,
-    /// It has no transaction, so it cannot commit one before the lock is released.
-    harmless: bool,
+    waits_for_lock: bool,
+    idle: bool,
 }
 
 impl Fence {
     async fn request_lock(server: &ServerConfig) -> Result<Fence, server::Error> {
-        let control = Session::connect(server, CONNECT).await?;
+        let mut control = Session::connect(server, CONNECT).await?;
+        // Fails without the PROCESS privilege, where the process list would just be incomplete.
+        control.rows("SHOW ENGINE INNODB MUTEX").await?;
         let mut session = Session::connect(server, CONNECT).await?;
-        let lock_id = session.id();
+        let lock_id = session.id().into();
         let lock = AbortOnDropHandle::new(tokio::spawn(async move {
             session.execute_unbounded(LOCK).await.map(|_| session)
         }));
@@ -127,15 +132,12 @@ impl Fence {
 
     /// Waits until the lock is granted, or its request is queued at the server.
     async fn settle(&mut self) -> Result<Option<Session>, Error> {
-        let queued = format!(
-            "SELECT 1 FROM information_schema.PROCESSLIST WHERE ID={} AND STATE LIKE 'Waiting for%'",
-            self.lock_id
-        );
         let began = Instant::now();
         while !self.lock.is_finished() && began.elapsed() < DRAIN {
-            if self.control.value(&queued).await?.is_some()
-                && (began.elapsed() > SETTLE
-                    || self.clients().await?.iter().any(|client| client.waits_for_ack))
+            let all = self.clients().await?;
+            let request = all.iter().find(|one| one.id == self.lock_id && !one.idle);
+            let blocked = all.iter().any(|client| client.waits_for_ack);
+            if request.is_some_and(|own| own.waits_for_lock && blocked || began.elapsed() > SETTLE)
             {
                 return Ok(None);
             }
@@ -177,35 +179,47 @@ impl Fence {
     async fn kill_all_but_waiting(&mut self) -> Result<Vec<Client>, server::Error> {
         let (waiting, others): (Vec<_>, Vec<_>) =
             self.clients().await?.into_iter().partition(|client| client.waits_for_ack);
-        for client in &others {
+        let own = [self.lock_id, self.control.id().into()];
+        for client in others.iter().filter(|client| !own.contains(&client.id)) {
             self.kill(client).await?;
         }
         Ok(waiting)
     }
 
-    /// INNODB_TRX fails without the PROCESS privilege, where the process list would just be incomplete.
+    /// Not from `information_schema`: that needs a temporary table, and the server's disk may hang.
     async fn clients(&mut self) -> Result<Vec<Client>, server::Error> {
-        let sql = format!(
-            "SELECT ID, STATE LIKE '%semi-sync ACK%', COMMAND='Sleep' AND trx_id IS NULL \
-             FROM information_schema.PROCESSLIST \
-             LEFT JOIN information_schema.INNODB_TRX ON trx_mysql_thread_id=ID \
-             WHERE ID NOT IN (CONNECTION_ID(), {}) AND COMMAND NOT LIKE 'Binlog Dump%' \
-             AND COMMAND<>'Daemon' AND USER NOT IN ('system user', 'unauthenticated user')",
-            self.lock_id
-        );
-        let client = |row: &server::Row| {
-            let unread = |_| server::Error::Answer { what: "PROCESSLIST", found: text(row, 0) };
-            let id = text(row, 0).parse().map_err(unread)?;
-            Ok(Client { id, waits_for_ack: text(row, 1) == "1", harmless: text(row, 2) == "1" })
-        };
-        self.control.rows(sql).await?.iter().map(client).collect()
+        let mut clients = Vec::new();
+        for row in self.control.rows("SHOW PROCESSLIST").await? {
+            let [id, user, command, state] = [0, 1, 4, 6].map(|column| text(&row, column));
+            let internal = command == "Daemon" || command.starts_with("Binlog Dump");
+            if internal || matches!(&*user, "system user" | "unauthenticated user") {
+                continue;
+            }
+            let unread = |_| server::Error::Answer { what: "SHOW PROCESSLIST", found: id.clone() };
+            clients.push(Client {
+                id: id.parse().map_err(unread)?,
+                waits_for_ack: state.contains("semi-sync ACK"),
+                waits_for_lock: state.starts_with("Waiting for"),
+                idle: command == "Sleep",
+            });
+        }
+        Ok(clients)
+    }
+
+    /// An idle client without a transaction cannot commit before the lock is released.
+    async fn is_harmless(&mut self, client: &Client) -> Result<bool, server::Error> {
+        let id = client.id;
+        let sql =
+            format!("SELECT 1 FROM information_schema.INNODB_TRX WHERE trx_mysql_thread_id={id}");
+        Ok(client.idle && self.control.value(sql).await?.is_none())
     }
 
     async fn kill(&mut self, client: &Client) -> Result<(), server::Error> {
         match self.control.execute(format!("KILL CONNECTION {}", client.id)).await {
             Ok(_) => drop(self.killed.insert(client.id)),
             Err(error) if error.number() == Some(UNKNOWN_THREAD) => {}
-            Err(error) if error.number() == Some(KILL_DENIED) && client.harmless => {}
+            Err(error)
+                if error.number() == Some(KILL_DENIED) && self.is_harmless(client).await? => {}
             Err(server::Error::Server { code: KILL_DENIED, message, .. }) => {
                 let privileges = "CONNECTION ADMIN (MySQL: CONNECTION_ADMIN and SYSTEM_USER)";
                 let what = "close a client's connection";

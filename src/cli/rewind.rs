@@ -133,6 +133,10 @@ fn cut(index: &Path, end: &BinlogPosition, evidence: Option<&Evidence>) -> anyho
     let mut tail = Vec::new();
     file.seek(SeekFrom::Start(end.offset))?;
     (&file).take(TAIL_MAX + 1).read_to_end(&mut tail)?;
+    // The format description's checksum is that of the closed file.
+    if let Some(flags) = start.get_mut(FLAGS) {
+        *flags &= !IN_USE;
+    }
     let (head, tail) = (Bytes::from(start).slice(MAGIC.len()..), Bytes::from(tail));
     if let Some(why) = objection(&head, &tail, end, evidence) {
         return Ok(format!(
