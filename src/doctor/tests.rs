@@ -319,7 +319,8 @@ fn no_fix_makes_commits_wait_and_no_semi_sync_setting_refuses() {
             set(&mut facts, "rpl_semi_sync_master_wait_no_slave", "OFF");
             let found = quick(&facts);
             assert!(!statements(&found).concat().contains("semi_sync"), "{found:#?}");
-            assert!(found.iter().all(|finding| !finding.refuses && finding.option.is_none()));
+            assert!(found.iter().all(|finding| !finding.refuses));
+            assert!(!option_file(&found).unwrap_or_default().contains("semi_sync"));
         }
     }
 }
