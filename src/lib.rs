@@ -1,7 +1,7 @@
 //! Plimsoll: a replication log shipper beside an unmodified MySQL or MariaDB master.
 //!
 //! The folders in the order of a transaction's way. ARCHITECTURE.md has the picture, the invariants
-//! I1-I17 and the layering: a part imports only what stands above it here.
+//! I1-I20 and the layering: a part imports only what stands above it here.
 
 pub mod backoff;
 mod blocking;

@@ -58,9 +58,10 @@ pub(super) async fn inspect(parts: &Parts, session: &mut Session) -> Result<Comm
     let recorded = parts.link.controls().commits_at(&parts.config.name);
     let mode = mode(parts);
     let behind = log_may_be_behind(mode, &gate, recorded) || parts.shared.is_asynchronous();
+    let intended = mode != Mode::Protect || parts.log.progress().borrow().flushed.is_none();
     parts.shared.change(|state| {
         state.commits = Some(if behind { Commits::Asynchronous } else { Commits::Protected });
-        state.observing = behind && !gate.holds();
+        state.observing = behind && !gate.holds() && (intended || state.observing);
     });
     parts.shared.let_go().semi_sync_off = !gate.enabled();
     switch_to(parts, session, mode, &gate).await?;
@@ -118,6 +119,16 @@ async fn read_mark(parts: &Parts, session: &mut Session) -> Result<(), Error> {
 pub(super) async fn arm(parts: &Parts, session: &mut Session) -> Result<(), Error> {
     while mode(parts) == Mode::Protect && !try_arm(parts, session).await? {
         sleep(POLL).await;
+    }
+    Ok(())
+}
+
+/// Holds the COMMITs of a protected source that has lost acknowledged data: they would fork its history.
+pub(super) async fn hold_diverged(parts: &Parts, session: &mut Session) -> Result<(), Error> {
+    let _switching = parts.custody.switches().await;
+    read_mark(parts, session).await?;
+    if mode(parts) == Mode::Protect && !parts.shared.now().observing {
+        server::enable_semi_sync(session).await?;
     }
     Ok(())
 }

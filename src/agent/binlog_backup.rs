@@ -51,7 +51,7 @@ pub(super) async fn back_up(
     let connection = server.connection.clone();
     // The server would first wait for the end of an earlier dump with the same id.
     let id = rand::random_range(1 << 31..=u32::MAX);
-    let mut options = TailOptions::new(connection, id, &parts.replica_uuid(), start);
+    let mut options = TailOptions::new(connection, id, parts.replica_uuid(), start);
     options.heartbeat = HEARTBEAT;
     let mut dump = Box::pin(RawDump::connect(options)).await?;
     let ((events, received), into) = (mpsc::channel(QUEUE), folder.clone());

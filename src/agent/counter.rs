@@ -291,7 +291,7 @@ impl Counter {
         let alarm = (!names.is_empty()).then(|| {
             let names: Vec<&str> = names.iter().map(|name| name.as_str()).collect();
             let waits =
-                if self.shared.now().observing { "replication waits" } else { "COMMITs wait" };
+                if self.shared.is_asynchronous() { "replication waits" } else { "COMMITs wait" };
             let text = format!("{waits}: the quorum lacks {}", names.join(", "));
             Coded::new(Code::QUORUM_LACKS, text)
         });

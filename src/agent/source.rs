@@ -106,7 +106,7 @@ pub(super) async fn run(
             }
             _ => {
                 let what = match parts.shared.now().commits {
-                    Some(Commits::Asynchronous) => "COMMITs do not wait, but nothing is replicated",
+                    Some(Commits::Asynchronous) => "nothing is replicated",
                     Some(_) => "COMMITs wait",
                     None => "nothing is replicated, and COMMITs wait if semi-sync is on",
                 };
@@ -202,6 +202,9 @@ async fn begin(parts: &Parts, server: &AgentServer, control: &mut Session) -> Re
         grant.ack = AckWhen::Flushed;
     }
     let proved = reader.prove(control, &resume, end).await;
+    if matches!(proved, Err(Error::LostItsTail { .. })) {
+        arming::hold_diverged(parts, control).await?;
+    }
     let proved = proved.map_err(|error| name_bad_start(error, &resume, server))?;
     let context = standing.context.as_ref();
     let start = EpochStart {

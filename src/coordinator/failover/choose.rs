@@ -19,6 +19,7 @@ use crate::coordinator::board::Board;
 use crate::coordinator::delays::{Delays, millis};
 use crate::coordinator::engine::{Fall, Member};
 use crate::coordinator::picture::Picture;
+use crate::explain::Code;
 use crate::performance::Performance;
 use crate::report::{MemberRole, Standing};
 
@@ -210,6 +211,9 @@ pub(super) fn not_ready(
     };
     if let Some(finding) = entry.and_then(|entry| entry.details.findings.first()) {
         return Some(format!("{} ({})", finding.text, finding.code));
+    }
+    if report.alarms.iter().any(|alarm| alarm.code == Code::DISK_FULL) {
+        return Some("its log disk is full, so it cannot start an epoch".to_owned());
     }
     let ready = report.serving || former && report.former;
     if report.role != MemberRole::Replica || !ready {

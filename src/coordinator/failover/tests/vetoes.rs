@@ -82,3 +82,13 @@ fn a_release_mark_switches_to_observe_mode_once() {
     rig.look();
     assert!(!rig.controls.observe, "`protect on` holds although the mark is still reported");
 }
+
+#[test]
+fn a_source_that_cannot_start_is_not_replaced_by_a_replica_with_a_full_log_disk() {
+    let mut rig = Rig::new(Patience::default());
+    let commits = Some(Commits::Protected);
+    rig.details("s1", Details { commits, cannot_start: true, ..Details::default() });
+    let full = Coded::new(Code::DISK_FULL, "full");
+    rig.report("s2", MemberRole::Replica, 1000, |report| report.alarms = vec![full.clone()]);
+    assert_eq!(rig.promoted().as_deref(), Some("s3"));
+}
