@@ -79,7 +79,9 @@ async fn switch_to(
     if mode == Mode::Observe {
         shared
             .change(|state| (state.commits, state.observing) = (Some(Commits::Asynchronous), true));
-        if waits_for_us(gate, shared.now().shield.attached) {
+        if !parts.link.controls().never_protected
+            && waits_for_us(gate, shared.now().shield.attached)
+        {
             gate.force_off(session).await?;
             tracing::info!("protection is off: COMMITs do not wait for the quorum");
         }
@@ -92,7 +94,7 @@ async fn switch_to(
 fn log_may_be_behind(mode: Mode, gate: &CommitGate, recorded: Commits) -> bool {
     let before = match recorded {
         Commits::Protected => false,
-        Commits::Asynchronous => true,
+        Commits::Asynchronous | Commits::ServerStopped => true,
         // A server that was shut down since comes back read-only, or without semi-sync.
         Commits::AgentStopped => gate.read_only,
     };
@@ -147,6 +149,8 @@ async fn try_arm(parts: &Parts, session: &mut Session) -> Result<bool, Error> {
         }
         parts.shared.let_go().semi_sync_off = false;
         server::enable_semi_sync(session).await?;
+        // A release may have come in between.
+        read_mark(parts, session).await?;
     }
     Ok(confirm(parts).await)
 }
@@ -158,7 +162,7 @@ async fn confirm(parts: &Parts) -> bool {
         tracing::info!("protection is on: COMMITs wait for the quorum");
         parts.shared.change(|state| {
             (state.commits, state.observing) = (Some(Commits::Protected), false);
-            state.shield.looked = false;
+            (state.shield.looked, state.cannot_start) = (false, false);
         });
     }
     protected

@@ -40,7 +40,7 @@ impl CatchUp {
     /// Returns when every COMMIT that returned before this call is committed in the log. Without a
     /// quorum that is never: callers set a timeout. Cancel-safe.
     pub async fn wait(&self) {
-        if self.shared.is_asynchronous() || self.shared.watch().borrow().bypassed {
+        if self.shared.server_may_be_ahead() {
             self.wait_always().await;
         }
     }

@@ -9,6 +9,7 @@ use super::rollover::{Detector, Sample};
 use super::state::{Shared, Topic};
 use crate::config::ServerConfig;
 use crate::explain::{Code, Coded};
+use crate::report::Commits;
 use crate::server::{Error, Session, Variables};
 
 const PERIOD: Duration = Duration::from_secs(1);
@@ -96,7 +97,12 @@ impl Guard {
         metrics::counter!(crate::metrics::UNACKNOWLEDGED_COMMITS).increment(told.passed);
         shared.alarm(Topic::Protection, alarm(&told.reasons));
         let bypassed = told.reasons.iter().any(|reason| BYPASSES.contains(&reason.code));
-        shared.change(|state| state.bypassed = bypassed);
+        shared.change(|state| {
+            if std::mem::replace(&mut state.bypassed, bypassed) && !bypassed {
+                // Until `arming` has seen the log catch up.
+                state.commits = Some(Commits::Asynchronous);
+            }
+        });
         shared.alarm(Topic::Binlog, told.stuck);
         shared.protect(|shield| {
             shield.looked = true;

@@ -21,6 +21,7 @@ use crate::server::{self, Session};
 
 /// Clients may be held up so long by a statement that does not end; then they go on here.
 const CLOSE_WITHIN: Duration = Duration::from_secs(2);
+const REOPENED_POLL: Duration = Duration::from_millis(50);
 const PAUSE_MIN: Duration = Duration::from_millis(5);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
@@ -36,24 +37,45 @@ pub(super) async fn hand_over(
     counter: mpsc::Sender<FromStamper>,
 ) -> Result<(), Error> {
     parts.link.details(|details| details.switchover_refused = None);
-    let why_not = close_if_target_is_ready(&parts, &server, reached, &counter).await.err();
+    let mut why_not = close_if_target_is_ready(&parts, &server, reached, &counter).await.err();
     if let Some(why) = &why_not {
         tracing::info!(why, "the switchover is refused; this server stays the source");
         parts.link.details(|details| details.switchover_refused = Some(why.clone()));
     }
-    let mut pause = Backoff::new(PAUSE_MIN, PAUSE_MAX);
     loop {
-        match parts.link.handed_over(shipper, why_not.clone()).await {
+        let answer = tokio::select! {
+            biased;
+            () = reopened(&server), if why_not.is_none() => {
+                why_not = Some("it was made writable again meanwhile".to_owned());
+                continue;
+            }
+            answer = parts.link.handed_over(shipper, why_not.clone()) => answer,
+        };
+        match answer {
             Ok(()) => return Ok(()),
             Err(report::Error::Fenced) => {
                 return Err(Error::Fenced { by: "the coordinator".to_owned() });
             }
-            Err(report::Error::NoAnswer { .. }) => pause.wait().await,
+            Err(report::Error::NoAnswer { .. }) => tokio::time::sleep(PAUSE_MIN).await,
             Err(error) => {
                 tracing::info!(error = causes(&error), "the switchover was called off");
                 open_again(&parts, &server).await;
                 return Ok(());
             }
+        }
+    }
+}
+
+/// Returns if the closed server becomes writable, as by `plimsoll release` while no coordinator answers.
+async fn reopened(server: &ServerConfig) {
+    loop {
+        tokio::time::sleep(REOPENED_POLL).await;
+        let Ok(mut session) = Session::connect(server, CLOSE_WITHIN).await else { continue };
+        while let Ok(read_only) = server::is_read_only(&mut session).await {
+            if !read_only {
+                return;
+            }
+            tokio::time::sleep(REOPENED_POLL).await;
         }
     }
 }

@@ -75,7 +75,8 @@ async fn probe(parts: &Parts, own: &ServerConfig, address: &str) {
     loop {
         let mut pause = POLL;
         report(match read(&source, &mut session).await {
-            Ok(gate) => history.judge(&gate, Instant::now()),
+            Ok((_, true)) => Probe::Unguarded,
+            Ok((gate, false)) => history.judge(&gate, Instant::now()),
             Err(server::Error::Deadline { .. }) if parts.shared.now().reaches == Some(true) => {
                 Probe::Frozen
             }
@@ -90,17 +91,25 @@ async fn probe(parts: &Parts, own: &ServerConfig, address: &str) {
     }
 }
 
+/// The gate, and whether the server was released and has been restarted since.
 async fn read(
     source: &ServerConfig,
     kept: &mut Option<Session>,
-) -> Result<CommitGate, server::Error> {
+) -> Result<(CommitGate, bool), server::Error> {
     let mut session = match kept.take() {
         Some(session) => session,
         None => Session::connect(source, ANSWER).await?,
     };
     let gate = CommitGate::read(&mut session).await?;
+    let released = match gate.read_only {
+        false => false,
+        true => match server::release_mark(&mut session).await {
+            Err(server::Error::Privilege { .. }) => false,
+            mark => mark?.is_some(),
+        },
+    };
     *kept = Some(session);
-    Ok(gate)
+    Ok((gate, released))
 }
 
 /// The server's count of returned COMMITs, and when it last grew.

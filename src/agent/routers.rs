@@ -205,7 +205,7 @@ fn standing(parts: &Parts, answers: u64) -> Standing {
     let epoch = parts.log.progress().borrow().promised.map(|shipper| shipper.epoch);
     // After the life: a ceiling is never too low for the life that it is said with.
     // A source whose COMMITs do not wait may show more than the log has.
-    let ceiling = if source && parts.shared.is_asynchronous() {
+    let ceiling = if source && parts.shared.server_may_be_ahead() {
         None
     } else {
         parts.freshness.shown.ceiling()

@@ -349,6 +349,11 @@ impl Shared {
         self.state.borrow().commits == Some(Commits::Asynchronous)
     }
 
+    /// As [`Shared::is_asynchronous`], or semi-sync is on and bypassed.
+    pub fn server_may_be_ahead(&self) -> bool {
+        self.is_asynchronous() || self.state.borrow().bypassed
+    }
+
     /// What the source has let go so far.
     pub fn let_go(&self) -> MutexGuard<'_, LetGo> {
         // No code that can panic runs under the lock.

@@ -10,7 +10,6 @@ use tokio::time::timeout;
 
 use super::confirm::confirmed;
 use crate::apply::{self, Role};
-use crate::cluster::MemberName;
 use crate::config::{AgentConfig, Config, ServerConfig};
 use crate::explain::{Code, Coded};
 use crate::report::{MAX_BODY, View};
@@ -83,20 +82,21 @@ async fn check_is_source(agent: &AgentConfig, session: &mut Session) -> anyhow::
     let name = &agent.name;
     // Without a readable checkpoint no agent has made it a replica.
     let role = apply::read_checkpoint(session).await.ok().flatten().map(|found| found.role);
-    let why = match source(agent).await {
-        Some(source) if source != *name => format!("the cluster's source is {source}"),
+    let why = match view(agent).await {
+        Some(View { source, .. }) if source != *name => format!("the cluster's source is {source}"),
+        Some(View { handover: Some(to), .. }) => format!("a switchover to {to} may have completed"),
         _ if matches!(role, Some(Role::Replica)) => "it is a replica".to_owned(),
         _ => return Ok(()),
     };
     let text = format!(
         "{name} was not released: {why}, so it may lack committed transactions and two servers could take \
-         writes. Release the source instead, or pass --force if the source is lost for good"
+         writes. Release the source instead, or pass --force if no other server can take writes"
     );
     Err(Coded::new(Code::RELEASE, text).into())
 }
 
-/// The source according to a coordinator, or else to what the agent heard last.
-async fn source(agent: &AgentConfig) -> Option<MemberName> {
+/// The cluster according to a coordinator, or else to what the agent heard last.
+async fn view(agent: &AgentConfig) -> Option<View> {
     for address in &agent.coordinators {
         let asking = async {
             let identity = Identity::new(&agent.cluster, PeerRole::Router, "release").ok()?;
@@ -105,10 +105,10 @@ async fn source(agent: &AgentConfig) -> Option<MemberName> {
             receiver.with_limit(MAX_BODY).next().await.ok()??.json::<View>().ok()
         };
         if let Ok(Some(view)) = timeout(BRIEFLY, Box::pin(asking)).await {
-            return Some(view.source);
+            return Some(view);
         }
     }
-    crate::agent::last_view(&wal::Disk::system(), &agent.data_dir).map(|view| view.source)
+    crate::agent::last_view(&wal::Disk::system(), &agent.data_dir)
 }
 
 async fn release(server: &ServerConfig, mut session: Session) -> anyhow::Result<()> {

@@ -196,7 +196,11 @@ impl<S: DocumentStore> Core<S> {
         let Parts { store, board, tenure, patience, on_promoted, known, observe } = parts;
         let (revision, document) = store.load_document().await?.unzip();
         let (stored, controls) = document.map(|found| (found.state, found.controls)).unzip();
-        let controls = controls.unwrap_or(Controls { observe, ..Controls::default() });
+        let controls = controls.unwrap_or(Controls {
+            observe,
+            never_protected: observe,
+            ..Controls::default()
+        });
         if let Some(known) = known {
             let lacks = match &stored {
                 Some(stored) => known.beyond(&stored.knowledge()),

@@ -13,6 +13,8 @@ use crate::cluster::MemberName;
 pub(crate) struct Controls {
     /// Observe mode: COMMITs do not wait for the quorum, and there is no automatic failover.
     pub observe: bool,
+    /// The cluster has been in observe mode since it was created, so any semi-sync is the operator's own.
+    pub never_protected: bool,
     /// Counts `plimsoll protect on`. Each one enables semi-sync again if it was disabled by hand.
     pub protect_requests: u64,
     /// `plimsoll pause`: no automatic failover.

@@ -47,13 +47,15 @@ pub(crate) enum Commits {
     Asynchronous,
     /// The agent was stopped beside a running server, which can answer OK to waiting COMMITs at shutdown.
     AgentStopped,
+    /// Recorded by the coordinator: after `AgentStopped`, the server was seen down.
+    ServerStopped,
 }
 
 /// Whether a source's server can commit without its agent.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Probe {
-    /// It is writable, and semi-sync does not hold its COMMITs.
+    /// It is writable and semi-sync does not hold its COMMITs, or it carries the mark of a release.
     Unguarded,
     /// Semi-sync is on, but COMMITs have returned in the last seconds.
     Committing,

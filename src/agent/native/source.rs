@@ -6,7 +6,7 @@ use tokio::time::{Instant, sleep};
 use wal::BinlogPosition;
 
 use super::{Grip, Place, refused};
-use crate::agent::{Error, Parts};
+use crate::agent::{Error, Parts, arming};
 use crate::cluster::AckWhen;
 use crate::config::AgentServer;
 use crate::report::MemberRole;
@@ -213,5 +213,10 @@ pub(super) async fn hold(parts: &Parts, server: &AgentServer) -> Result<String, 
         Grip::Gone => return refused(format!("{name} was handed back meanwhile: ask again")),
     }
     session.close().await;
+    if arming::mode(parts) == arming::Mode::Observe {
+        return Ok(format!(
+            "{name} is in observe mode: its COMMITs wait for the quorum after `plimsoll protect on`"
+        ));
+    }
     Ok(format!("the COMMITs of {name} wait for the quorum"))
 }

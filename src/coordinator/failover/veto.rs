@@ -1,5 +1,7 @@
 //! When a source must not be replaced, because it has or takes commits that the log lacks (I19). Pure.
 
+use std::time::Duration;
+
 use tokio::time::Instant;
 
 use super::detect::Cause;
@@ -28,10 +30,18 @@ pub(in crate::coordinator) fn record(picture: &Picture, board: &Board, now: Inst
     if mark.is_some() && mark != controls.released {
         (controls.observe, controls.released) = (true, mark);
     }
+    controls.never_protected &= controls.observe;
     let commits = match details.and_then(|details| details.commits) {
         Some(reported) => reported,
         None if probes(picture, board, now).contains(&&Probe::Unguarded) => Commits::Asynchronous,
-        None => controls.commits_at(&state.source),
+        None => match controls.commits_at(&state.source) {
+            Commits::AgentStopped
+                if board.reached_by(&state.source, Duration::ZERO, now) == Some(false) =>
+            {
+                Commits::ServerStopped
+            }
+            recorded => recorded,
+        },
     };
     controls.unprotected = (commits != Commits::Protected).then(|| (state.source.clone(), commits));
     controls
@@ -65,7 +75,7 @@ pub(in crate::coordinator) fn manual(
     let source = &picture.state.source;
     let committing = probes.contains(&&Probe::Unguarded) || probes.contains(&&Probe::Committing);
     let presumed = picture.controls.commits_at(source) == Commits::Asynchronous
-        && board.reached_by(source, std::time::Duration::ZERO, now) == Some(true)
+        && board.reached_by(source, Duration::ZERO, now) == Some(true)
         && !probes.contains(&&Probe::ReadOnly);
     (committing || presumed).then(|| {
         let text = format!(
@@ -99,16 +109,17 @@ pub(super) fn automatic(
     let why = match controls.commits_at(source) {
         _ if controls.observe => "the cluster is in observe mode".to_owned(),
         Commits::Asynchronous => "its COMMITs did not wait for the quorum".to_owned(),
-        Commits::AgentStopped if !probes.contains(&&Probe::Holding) || cause != Cause::Agent => {
+        Commits::AgentStopped if probes.contains(&&Probe::Holding) && cause == Cause::Agent => return None,
+Commits::AgentStopped | Commits::ServerStopped => {
             "its agent was stopped first, and a server can answer OK to waiting COMMITs when it shuts down".to_owned()
         }
-        _ => {
+        Commits::Protected => {
             let inspected = of_source(picture, board, now).is_some_and(|now| now.commits.is_some());
             let down = matches!(cause, Cause::Server | Cause::Host | Cause::Stuck);
             if down || inspected || controls.lost.contains(source) {
                 return None;
             }
-            no_evidence(&probes)?
+            no_evidence(&probes, board.member(source).is_some())?
         }
     };
     let text = format!(
@@ -119,12 +130,19 @@ pub(super) fn automatic(
     Some(Coded::new(Code::SOURCE_MAY_COMMIT, text))
 }
 
-/// Why nobody can tell that the server has stopped committing.
-fn no_evidence(probes: &[&Probe]) -> Option<String> {
-    let mut why = "no replica's agent has seen its server".to_owned();
+/// Why nobody can tell that the server has stopped committing. `heard`: this coordinator has heard its agent;
+/// otherwise the server may have been freed, and written to, while the cluster was down.
+fn no_evidence(probes: &[&Probe], heard: bool) -> Option<String> {
+    let mut why = "no replica's agent has seen semi-sync hold its COMMITs".to_owned();
     for probe in probes {
-        let Probe::Unknown(error) = probe else { return None };
-        why = format!("the replicas' agents cannot log in there to check ({error})");
+        match probe {
+            Probe::Holding => return None,
+            Probe::ReadOnly | Probe::Frozen if heard => return None,
+            Probe::Unknown(error) => {
+                why = format!("the replicas' agents cannot log in there to check ({error})")
+            }
+            _ => {}
+        }
     }
     Some(why)
 }

@@ -135,6 +135,9 @@ async fn hear(
                 // Where members disagree, the setting that rules out automatic failover wins.
                 controls.observe |= heard.observe;
                 controls.paused |= heard.paused;
+                controls.never_protected |= heard.never_protected;
+                controls.unprotected = controls.unprotected.take().or(heard.unprotected);
+                controls.event_scheduler = controls.event_scheduler.or(heard.event_scheduler);
                 controls.servers.extend(heard.servers);
                 info!(
                     member = %one.registration.member,

@@ -19,6 +19,7 @@ impl Rig {
             self.report(member, MemberRole::Replica, 1000, |now| now.reaches = Some(reaches));
         }
         self.report("w1", MemberRole::Witness, 0, |now| now.reaches = Some(reaches));
+        self.board.tried(reaches, self.now);
         self.probed(probe);
         self.promoted().is_some()
     }
@@ -91,4 +92,21 @@ fn a_source_that_cannot_start_is_not_replaced_by_a_replica_with_a_full_log_disk(
     let full = Coded::new(Code::DISK_FULL, "full");
     rig.report("s2", MemberRole::Replica, 1000, |report| report.alarms = vec![full.clone()]);
     assert_eq!(rig.promoted().as_deref(), Some("s3"));
+}
+
+#[test]
+fn a_restart_does_not_hide_what_a_server_may_have_acknowledged() {
+    let mut rig = Rig::new(Patience::default());
+    rig.details("s1", Details { commits: Some(Commits::AgentStopped), ..Details::default() });
+    rig.look();
+    assert!(!rig.without_agent(false, refused()));
+    assert!(!rig.without_agent(true, Probe::Holding), "it was shut down without its agent");
+
+    let mut rig = Rig::new(Patience::default());
+    rig.look();
+    rig.restart(&["s2", "s3", "w1"]);
+    for probe in [Probe::ReadOnly, Probe::Frozen] {
+        assert!(!rig.without_agent(true, probe), "it may have been released meanwhile");
+    }
+    assert!(rig.without_agent(true, Probe::Holding));
 }
