@@ -258,6 +258,12 @@ impl Reader {
     ) -> Result<(Tail, AckSender), Error> {
         let missing = match self.connect(from, semi_sync).await {
             Err(Error::Tail(error)) if error.refusal() == Some(DumpRefusal::FileMissing) => error,
+            // The last logged transaction cannot be read again for the comparison; later ones can.
+            Err(Error::Tail(error)) if error.is_gtid_mode_mismatch() => {
+                let known = from.known.take().ok_or(error)?;
+                from.start = StartAt::Position(known.end);
+                return self.connect(from, semi_sync).await;
+            }
             other => return other,
         };
         let (Some(log), StartAt::Position(wanted)) = (self.log.clone(), &from.start) else {

@@ -42,7 +42,10 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     loop {
         let Status { source, protection, reasons, members, .. } = api.get_json("/v1/status")?;
         if on && protection == Protection::Protected {
-            return say(&format!("protection is on: COMMITs at {source} wait for the quorum"));
+            return say(&format!(
+                "protection is on: COMMITs at {source} wait for the quorum. Run `plimsoll doctor --fix` there, \
+                 so that the server starts read-only"
+            ));
         }
         if !on && reasons.iter().any(|reason| reason.code == Code::OBSERVE_MODE) {
             return say(&format!(

@@ -122,6 +122,12 @@ impl Error {
         Some(known.map_or(DumpRefusal::Other, |&(_, refusal)| refusal))
     }
 
+    /// MySQL sends no anonymous transaction under `gtid_mode=ON`, and none with a GTID under `OFF`.
+    pub(crate) fn is_gtid_mode_mismatch(&self) -> bool {
+        matches!(self, Error::Connection(protocol::Error::Server { code, message, .. })
+            if ER_BINLOG.contains(code) && message.contains("transaction when @@GLOBAL.GTID_MODE"))
+    }
+
     /// Whatever a new connection may cure is `Reconnect`.
     pub fn class(&self) -> ErrorClass {
         match self {

@@ -18,6 +18,7 @@ mod failover;
 mod fleet;
 mod former;
 mod full;
+mod gtid_mode;
 mod hostile;
 mod joined;
 mod kill_loop;
