@@ -1,48 +1,28 @@
-//! Plimsoll: a replication log shipper beside an unmodified MySQL or MariaDB master.
+//! Plimsoll: a replication log shipper beside an unmodified MySQL or MariaDB source.
 //!
-//! The folders in the order of a transaction's way. ARCHITECTURE.md has the picture, the invariants
-//! I1-I20 and the layering: a part imports only what stands above it here.
+//! This crate holds the command line and the playground, and re-exports the public API of the crates in
+//! `crates/`. ARCHITECTURE.md has the data flow, the invariants I1-I20 and the layering.
 
-pub mod backoff;
-mod blocking;
-pub mod certificate;
-mod chain_only;
-pub mod cluster;
-pub mod explain;
-pub mod config;
-pub mod lag;
-pub mod metrics;
-pub mod token;
-pub mod wall_clock;
+pub use plimsoll_node::{
+    backoff, certificate, cluster, config, explain, freshness, http, lag, metrics, renewal, token,
+    wall_clock, wire,
+};
 
-pub mod binlog;
-pub mod protocol;
-pub mod server;
-pub mod doctor;
-pub mod wire;
-pub mod http;
-pub mod renewal;
+pub use plimsoll_replication::{ack, archive, log, performance, quorum, ship, stamp, timestamp};
 
-pub mod tail;
-pub mod timestamp;
-pub mod quorum;
-pub mod ack;
-pub mod stamp;
-pub mod log;
-pub mod archive;
-pub mod ship;
-pub mod freshness;
-pub mod apply;
-pub mod performance;
-pub mod report;
-mod hook;
-pub mod verify;
-pub mod changes;
-pub mod feed;
+/// An agent's link to the coordinator: reports out, epochs and views in.
+pub mod report {
+    pub use plimsoll_mysql::reach::{REACH_WITHIN, reachable};
+    pub use plimsoll_replication::report::*;
+}
 
-pub mod agent;
-pub mod coordinator;
-pub mod router;
+pub use plimsoll_mysql::{binlog, changes, protocol, server, tail};
+pub use plimsoll_mysql_backend::{apply, doctor, feed, verify};
+
+pub use plimsoll_agent as agent;
+pub use plimsoll_coordinator as coordinator;
+pub use plimsoll_router as router;
+
 pub mod playground;
 
 pub mod cli;

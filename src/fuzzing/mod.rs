@@ -8,15 +8,12 @@
 //!
 //! Does not: generate bytes (the fuzzer does), or touch a network or a server.
 
-mod binlog;
 mod peers;
 mod router;
 mod texts;
 
-pub use binlog::{event, gtid_set, json, payload, rows, stream};
-#[cfg(test)]
-pub(crate) use binlog::{read_event, walk_rows};
 pub use peers::{message, packet};
+pub use plimsoll_mysql::fuzzing::{event, gtid_set, json, payload, rows, stream};
 pub use router::{answer, command};
 pub use texts::{config, promise, statement, token};
 pub use wal::fuzzing::{beginning, frame, index, parcel, record, segment};

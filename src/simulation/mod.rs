@@ -12,7 +12,6 @@
 
 mod check;
 mod clients;
-pub(crate) mod clock;
 mod faults;
 mod layout;
 mod world;

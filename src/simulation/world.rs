@@ -4,15 +4,16 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use plimsoll_node::simulation as clock;
 use serde::{Deserialize, Serialize};
 use turmoil::Sim;
 use wal::Disk;
 use wal::sim::{Fate, Platter, SimDisk};
 
+use super::check;
 use super::clients::{self, Ledger};
 use super::faults::{self, Fault, Random};
 use super::layout::{COORDINATORS, Layout};
-use super::{check, clock};
 use crate::agent::simulated::{self as agent, Host, Server};
 use crate::cluster::MemberName;
 use crate::coordinator::engine::Wanted;

@@ -66,7 +66,7 @@ fn own(family: Family) -> plimsoll::server::Family {
 /// The cases of this family that are reads, by their heading and by the router's own word.
 fn reads(family: Family) -> Result<Vec<String>> {
     let (mut reads, mut heading) = (Vec::new(), "");
-    for line in include_str!("../../src/router/statement/cases.txt").lines() {
+    for line in include_str!("../../crates/router/src/statement/cases.txt").lines() {
         if let Some(verdict) = line.strip_prefix("== ") {
             heading = verdict;
         } else if !line.is_empty() && (heading == "read" || heading == format!("read {family}")) {

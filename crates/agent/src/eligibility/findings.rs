@@ -1,0 +1,251 @@
+//! What is known against a replica's data, and the decision that follows from it. [pure]
+
+use std::collections::BTreeSet;
+use std::fmt::Display;
+
+use plimsoll_node::explain::{Code, Coded};
+use serde::{Deserialize, Serialize};
+
+use super::inventory::{Object, Objects};
+
+/// Objects that one reason names.
+const NAMED: usize = 5;
+
+/// Whether a server may be promoted and may serve reads.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Decision {
+    /// Why it must not be promoted, the worst first.
+    pub reasons: Vec<Coded>,
+}
+
+impl Decision {
+    /// Why it must not serve reads. Missing accounts put no data in doubt.
+    pub fn unreadable(&self) -> Option<&Coded> {
+        self.reasons.iter().find(|reason| reason.code != Code::ACCOUNTS_MISSING)
+    }
+
+    /// The reasons that need an operator, as one alarm.
+    pub fn alarm(&self) -> Option<Coded> {
+        let found = || self.reasons.iter().filter(|reason| reason.code != Code::NOT_COMPARED);
+        let texts: Vec<&str> = found().map(|reason| reason.text.as_str()).collect();
+        let effect = match self.unreadable() {
+            Some(_) => "excluded from promotion and reads",
+            None => "excluded from promotion",
+        };
+        Some(Coded::new(found().next()?.code, texts.join(". Also, ")).of(effect))
+    }
+}
+
+/// The result of one run of `plimsoll verify` for one replica. Objects are named like `table db.name`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[doc(hidden)]
+pub struct Verified {
+    /// The run's id.
+    pub id: String,
+    pub different: BTreeSet<String>,
+    /// Left empty when the run is `complete`.
+    pub equal: BTreeSet<String>,
+    /// Everything that is not in `different` is proven equal.
+    pub complete: bool,
+}
+
+/// What the server held when the agent first saw it.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Start {
+    #[default]
+    Unknown,
+    /// No tables, which is right only if the source had none where the log starts.
+    Empty,
+    /// It had tables, or has been compared with the source since.
+    Settled,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Findings {
+    pub start: Start,
+    /// Tables that a replica which started empty never got. Creating them does not bring their rows.
+    unseeded: Objects,
+    /// The first local write.
+    pub errant: Option<String>,
+    different: BTreeSet<String>,
+    missing: Objects,
+    /// Missing objects that the operator has accepted.
+    accepted: Objects,
+}
+
+impl Findings {
+    pub fn none() -> Findings {
+        Findings { start: Start::Settled, ..Findings::default() }
+    }
+
+    pub fn lacks_objects(&self) -> bool {
+        !self.missing.is_empty()
+    }
+
+    /// Whether the object's absence is on record already.
+    pub fn knows(&self, object: &Object) -> bool {
+        self.missing.contains(object) || self.accepted.contains(object)
+    }
+
+    /// The replica has these objects now.
+    pub fn replica_has(&mut self, objects: &Objects) {
+        self.missing.retain(|object| !objects.contains(object));
+    }
+
+    /// The source has `source`, and replication will not bring the replica the `missing` ones.
+    pub fn compared(&mut self, source: &Objects, missing: Objects) {
+        if std::mem::replace(&mut self.start, Start::Settled) == Start::Empty {
+            self.unseeded = missing.iter().filter(|object| object.is_table()).cloned().collect();
+        }
+        self.missing.extend(missing);
+        self.missing.retain(|object| source.contains(object));
+        self.unseeded.retain(|object| source.contains(object));
+    }
+
+    /// `undisturbed`: there was no local write since the run began.
+    pub fn verified(&mut self, run: Verified, undisturbed: bool) {
+        self.different.retain(|name| !run.complete && !run.equal.contains(name));
+        self.different.extend(run.different);
+        if run.complete && self.different.is_empty() {
+            self.unseeded.clear();
+            self.errant.take_if(|_| undisturbed);
+        }
+    }
+
+    /// The data was replaced. Objects that are still missing stay on record.
+    pub fn restored(&mut self) {
+        *self = Findings { missing: std::mem::take(&mut self.missing), ..Findings::none() };
+    }
+
+    pub fn accept(&mut self) {
+        let accepted = &self.accepted | &self.missing;
+        *self = Findings { accepted, ..Findings::none() };
+    }
+
+    pub fn decide(&self) -> Decision {
+        const RESTORE: &str = "restore a backup of the source and run `plimsoll adopt`";
+        const REPAIR: &str = "repair it with sql_log_bin=0 and run `plimsoll verify`";
+        let missing =
+            |accounts| self.missing.iter().filter(move |one| one.is_account() == accounts);
+        let unseeded = list(self.unseeded.iter()).map(|names| {
+            format!("the replica was never seeded with the source's data ({names}): {RESTORE}")
+        });
+        let errant = self.errant.as_ref().map(|first| {
+            format!(
+                "the replica has errant transactions of its own ({first}): {REPAIR}, or {RESTORE}"
+            )
+        });
+        let different = list(self.different.iter()).map(|names| {
+            format!("verify found the replica different from the source ({names}): {REPAIR}, or {RESTORE}")
+        });
+        let schemas = list(missing(false))
+            .filter(|_| unseeded.is_none())
+            .map(|names| format!("the replica lacks the source's {names}: {RESTORE}"));
+        let accounts = list(missing(true)).map(|names| {
+            format!(
+                "the replica lacks the source's {names}, so logins would fail after a failover: run \
+                 CREATE USER and GRANT there with sql_log_bin=0"
+            )
+        });
+        let pending = (self.start != Start::Settled)
+            .then(|| "the replica is new and has not been compared with the source yet".to_owned());
+        let reasons = [
+            (Code::NOT_SEEDED, unseeded),
+            (Code::ERRANT_TRANSACTIONS, errant),
+            (Code::FOUND_DIFFERENT, different),
+            (Code::SCHEMAS_MISSING, schemas),
+            (Code::ACCOUNTS_MISSING, accounts),
+            (Code::NOT_COMPARED, pending),
+        ];
+        let reasons = reasons.into_iter().filter_map(|(code, text)| Some(Coded::new(code, text?)));
+        Decision { reasons: reasons.collect() }
+    }
+}
+
+/// The first names and a count of the rest; `None` if there are none.
+fn list(mut names: impl Iterator<Item = impl Display>) -> Option<String> {
+    let first: Vec<String> =
+        names.by_ref().take(NAMED).map(|name| format!("{name:.200}")).collect();
+    (!first.is_empty()).then(|| match names.count() {
+        0 => first.join(", "),
+        more => format!("{} and {more} more", first.join(", ")),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn table() -> Objects {
+        [Object::Table("d".into(), "t".into())].into()
+    }
+
+    fn codes(findings: &Findings) -> Vec<Code> {
+        findings.decide().reasons.iter().map(|reason| reason.code).collect()
+    }
+
+    fn all_equal() -> Verified {
+        Verified { complete: true, ..Verified::default() }
+    }
+
+    #[test]
+    fn an_empty_replica_waits_for_its_first_comparison_without_an_alarm() {
+        let mut findings = Findings { start: Start::Empty, ..Findings::default() };
+        assert!(findings.decide().unreadable().is_some() && findings.decide().alarm().is_none());
+        findings.compared(&table(), Objects::new());
+        assert_eq!(codes(&findings), []);
+    }
+
+    #[test]
+    fn creating_the_tables_does_not_seed_a_replica() {
+        let mut findings = Findings { start: Start::Empty, ..Findings::default() };
+        findings.compared(&table(), table());
+        findings.replica_has(&table());
+        findings.compared(&table(), Objects::new());
+        assert_eq!(codes(&findings), [Code::NOT_SEEDED]);
+        findings.verified(all_equal(), true);
+        assert_eq!(codes(&findings), []);
+    }
+
+    #[test]
+    fn a_missing_object_is_cleared_by_either_server_or_the_operator() {
+        let clears: [fn(&mut Findings); 3] = [
+            |findings| findings.replica_has(&table()),
+            |findings| findings.compared(&Objects::new(), Objects::new()),
+            Findings::accept,
+        ];
+        for clear in clears {
+            let mut findings = Findings::none();
+            findings.compared(&table(), table());
+            assert_eq!(codes(&findings), [Code::SCHEMAS_MISSING]);
+            clear(&mut findings);
+            assert_eq!(codes(&findings), []);
+        }
+    }
+
+    #[test]
+    fn missing_accounts_prevent_promotion_but_not_reads() {
+        let accounts: Objects =
+            (0..7).map(|n| Object::Account(format!("u{n}"), "%".into())).collect();
+        let mut findings = Findings::none();
+        findings.compared(&accounts, accounts.clone());
+        assert_eq!(findings.decide().unreadable(), None);
+        assert!(findings.decide().alarm().unwrap().text.contains("'u4'@'%' and 2 more"));
+    }
+
+    #[test]
+    fn verify_clears_only_what_it_has_proven() {
+        let names = |name: &str| BTreeSet::from([name.to_owned()]);
+        let mut findings = Findings { errant: Some("0-2-1".into()), ..Findings::none() };
+        findings.verified(Verified { different: names("table d.t"), ..all_equal() }, true);
+        findings.verified(Verified { equal: names("table d.u"), ..Verified::default() }, true);
+        assert_eq!(codes(&findings), [Code::ERRANT_TRANSACTIONS, Code::FOUND_DIFFERENT]);
+        findings.verified(Verified { equal: names("table d.t"), ..Verified::default() }, true);
+        findings.verified(all_equal(), false);
+        assert_eq!(codes(&findings), [Code::ERRANT_TRANSACTIONS]);
+        findings.verified(all_equal(), true);
+        assert_eq!(codes(&findings), []);
+    }
+}

@@ -1,0 +1,198 @@
+//! What ends a reign, an applier or an agent.
+
+use plimsoll_mysql::server;
+use plimsoll_mysql::tail;
+use plimsoll_mysql_backend::apply;
+use plimsoll_node::cluster::ErrorClass;
+use plimsoll_node::explain::Code;
+use plimsoll_replication::log;
+use plimsoll_replication::report;
+use plimsoll_replication::ship;
+use plimsoll_replication::stamp;
+use plimsoll_replication::timestamp;
+use wal::BinlogPosition;
+
+/// An error of an agent's parts. Its class says what the supervisor does.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// The server's SQL session.
+    #[error(transparent)]
+    Server(#[from] server::Error),
+    /// `agent.server.start` in the configuration.
+    #[error("agent.server.start")]
+    StartSet(#[from] plimsoll_mysql::binlog::BadGtidSet),
+    /// The server's binlog.
+    #[error(transparent)]
+    Tail(#[from] tail::Error),
+    /// The members.
+    #[error(transparent)]
+    Ship(#[from] ship::Error),
+    /// This member's log.
+    #[error(transparent)]
+    Log(#[from] log::Error),
+    /// The timestamp servers.
+    #[error(transparent)]
+    Timestamp(#[from] timestamp::Error),
+    /// Stamping.
+    #[error(transparent)]
+    Stamp(#[from] stamp::Error),
+    /// The coordinator.
+    #[error(transparent)]
+    Coordinator(#[from] report::Error),
+    /// The applier.
+    #[error(transparent)]
+    Apply(#[from] apply::Error),
+    /// The server cannot be a source as it is.
+    #[error("{host}:{port} cannot be the source yet: {problems}")]
+    NotASource {
+        /// Host.
+        host: String,
+        /// Port.
+        port: u16,
+        /// Each with its way out.
+        problems: String,
+    },
+    /// The binlog ends before the adopted log, or holds something else there (design.md section 5).
+    #[error(
+        "{server} has lost acknowledged data: the log has its transactions up to {position}{gtid}, but \
+         {found}. It is refused as source. Rebuild it from a replica's backup, or promote another"
+    )]
+    LostItsTail {
+        /// The server's identity.
+        server: String,
+        /// The log's end in its binlog.
+        position: BinlogPosition,
+        /// The last transaction's GTID, in brackets.
+        gtid: String,
+        /// What stands there instead.
+        found: String,
+    },
+    /// Another server than the one the log follows.
+    #[error(
+        "the log follows server {logged}, but the server here is {here}, which was never a replica of \
+         it: it cannot become the source"
+    )]
+    OtherServer {
+        /// In the log.
+        logged: String,
+        /// Here.
+        here: String,
+    },
+    /// Another server is the source, and clients may still write to this one.
+    #[error(
+        "another server is the source now, and this one still takes clients ({waiting} COMMITs wait \
+         there, which nobody will acknowledge)"
+    )]
+    StillOpen {
+        /// Sessions whose COMMIT waits.
+        waiting: u64,
+    },
+    /// A former source has what no quorum had, and it is not undone automatically.
+    #[error(
+        "this server was the source, and its binlog goes on where its part of the log ends, at {end}: with \
+         {what}. That is not undone: {why}. Run `plimsoll rejoin --replica NAME` to see the \
+         transactions and to replay or drop them"
+    )]
+    Ahead {
+        /// The log's end in its binlog.
+        end: BinlogPosition,
+        /// What comes behind it.
+        what: String,
+        /// What is in the way.
+        why: String,
+    },
+    /// A source that is to hand over has a transaction that only its own XA COMMIT ends.
+    #[error("{what} is under way there: end it by XA COMMIT or XA ROLLBACK, and ask again")]
+    Prepared {
+        /// Which.
+        what: String,
+    },
+    /// A server does not go over to native replication, or come from it.
+    #[error("{why}")]
+    Native {
+        /// What is missing, and what to do.
+        why: String,
+    },
+    /// A file of rejoin in the agent's `data_dir` cannot be written or removed.
+    #[error("the agent's folder cannot be written")]
+    Tenure(#[source] std::io::Error),
+    /// A newer reign was promised.
+    #[error("{by} has promised a newer reign")]
+    Fenced {
+        /// Who, or the coordinator.
+        by: String,
+    },
+    /// The rule was changed without the consent of the one under which this reign begins.
+    #[error(
+        "the rule was given up for another while this epoch began: another one begins under that"
+    )]
+    RuleGivenUp,
+    /// The server was restarted under the agent: a new shipper start (I17).
+    #[error("the server was restarted")]
+    Restarted,
+    /// What this server had beyond the log was undone in the reign that it began: the place where that
+    /// began is no more (I17).
+    #[error("the server's binlog begins anew, and so does the reign")]
+    BeginsAnew,
+    /// The system gave a role no event queue.
+    #[error("the agent cannot start its work; look at the limits of open files and threads")]
+    Runtime(#[source] std::io::Error),
+    /// A panic in a task.
+    #[error("a task of the agent failed")]
+    RoleTask,
+}
+
+impl Error {
+    /// What the supervisor does.
+    pub fn class(&self) -> ErrorClass {
+        match self {
+            Error::Server(error) => error.class(),
+            Error::Tail(error) => error.class(),
+            Error::Ship(error) => error.class(),
+            Error::Log(error) => error.class(),
+            Error::Timestamp(error) => error.class(),
+            Error::Stamp(error) => error.class(),
+            Error::Coordinator(error) => error.class(),
+            Error::Apply(error) => error.class(),
+            Error::Fenced { .. } => ErrorClass::Fenced,
+            Error::Restarted | Error::BeginsAnew | Error::RuleGivenUp => ErrorClass::Reconnect,
+            Error::NotASource { .. }
+            | Error::StillOpen { .. }
+            | Error::Prepared { .. }
+            | Error::Native { .. } => ErrorClass::Retry,
+            Error::Ahead { .. } => ErrorClass::Fatal,
+            Error::Tenure(_) => ErrorClass::Retry,
+            Error::LostItsTail { .. } | Error::OtherServer { .. } => ErrorClass::Fatal,
+            Error::StartSet(_) | Error::Runtime(_) | Error::RoleTask => ErrorClass::Fatal,
+        }
+    }
+
+    /// Its page.
+    pub fn code(&self) -> Code {
+        match self {
+            Error::Server(error) => error.code(),
+            Error::StartSet(_) => Code::CONFIG_VALUE,
+            Error::Tail(error) => error.code(),
+            Error::Ship(error) => error.code(),
+            Error::Log(error) => error.code(),
+            Error::Timestamp(error) => error.code(),
+            Error::Stamp(error) => error.code(),
+            Error::Coordinator(error) => error.code(),
+            Error::Apply(error) => error.code(),
+            Error::NotASource { .. } => Code::NOT_A_SOURCE,
+            Error::LostItsTail { .. } => Code::LOST_ITS_TAIL,
+            Error::OtherServer { .. } => Code::OTHER_SERVER,
+            Error::StillOpen { .. } => Code::FORMER_OPEN,
+            Error::Ahead { .. } => Code::FORMER_AHEAD,
+            Error::Prepared { .. } => Code::SWITCHOVER,
+            Error::Native { .. } => Code::NATIVE_REFUSED,
+            Error::Tenure(_) => Code::LOG_IO,
+            Error::Fenced { .. } => Code::FENCED,
+            Error::Restarted => Code::SERVER_RESTARTED,
+            Error::BeginsAnew => Code::UNDONE,
+            Error::RuleGivenUp => Code::QUORUM_DEGRADED,
+            Error::Runtime(_) => Code::NO_THREAD,
+            Error::RoleTask => Code::DEFECT,
+        }
+    }
+}

@@ -1,0 +1,66 @@
+//! A sender for each other member, also for one that comes while the reign goes on.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use plimsoll_node::cluster::{MemberAddress, MemberName};
+use plimsoll_replication::ship::sender::{self, PeerEvent, Reached, SenderContext};
+use tokio::sync::Mutex;
+use tokio::task::JoinSet;
+use tokio_util::sync::CancellationToken;
+
+/// What a member reported last in this reign, held by its sender as long as that runs: who goes and comes
+/// back must still have it (I16).
+type Known = Arc<Mutex<Option<Reached>>>;
+
+pub(super) struct Senders {
+    context: SenderContext,
+    term: CancellationToken,
+    /// To whom, and what ends it.
+    running: BTreeMap<MemberName, (MemberAddress, CancellationToken)>,
+    reached: BTreeMap<MemberName, Known>,
+    tasks: JoinSet<()>,
+}
+
+impl Senders {
+    /// Sends to nobody yet. No sender outlives `term`.
+    pub fn new(context: SenderContext, term: &CancellationToken) -> Senders {
+        let (running, reached) = (BTreeMap::new(), BTreeMap::new());
+        Senders { context, term: term.clone(), running, reached, tasks: JoinSet::new() }
+    }
+
+    /// Sends to `others` and to nobody else, whether they count or not: a new member's log has to grow before it
+    /// does.
+    pub fn send_to(&mut self, others: &[MemberAddress]) {
+        self.running.retain(|_, (member, stop)| {
+            let stays = others.contains(member);
+            if !stays {
+                stop.cancel();
+            }
+            stays
+        });
+        for member in others {
+            if !self.running.contains_key(&member.member) {
+                self.start(member.clone());
+            }
+        }
+    }
+
+    fn start(&mut self, member: MemberAddress) {
+        let (name, stop) = (member.member.clone(), self.term.child_token());
+        self.running.insert(name.clone(), (member.clone(), stop.clone()));
+        let reached = self.reached.entry(name.clone()).or_default().clone();
+        let (context, events) = (self.context.clone(), self.context.events.clone());
+        self.tasks.spawn(async move {
+            let mut reached = reached.lock().await;
+            sender::keep(member, &mut reached, context, stop).await;
+            // Whoever is sent to no more is no trouble. Nobody listens once the reign is over.
+            let _ = events.send(PeerEvent::State { member: name, trouble: None }).await;
+        });
+    }
+
+    /// Waits for their end, once the term is over.
+    pub async fn ended(mut self) {
+        while self.tasks.join_next().await.is_some() {}
+    }
+}

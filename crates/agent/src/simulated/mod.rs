@@ -1,0 +1,15 @@
+//! A member of the simulation: the product's agent beside a server that knows the replication protocol and no SQL.
+//!
+//! Real are log, shipping, quorum, acknowledging, timestamps, the reign and the link to the coordinators. Of the
+//! simulation are: the server's rows, its applier, and the way from one role to the next.
+
+mod events;
+mod node;
+mod probe;
+mod server;
+
+pub(crate) use events::number;
+#[doc(hidden)]
+pub use node::{CLIENTS, Host, run};
+#[doc(hidden)]
+pub use server::Server;

@@ -1,0 +1,363 @@
+//! The newest report of each member, and how long ago the commit point passed a record.
+//!
+//! In: connections that come and go, reports, the time. Out: facts for status, routing and I16. Plain
+//! data, lost with the process: it fills again within a second.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use plimsoll_node::cluster::{MemberName, Shipper, Voter};
+use plimsoll_node::explain::{Code, Coded};
+use plimsoll_node::lag::History;
+use plimsoll_replication::report::{Details, Mark, MemberRole, Report};
+use tokio::time::Instant;
+use wal::{Incarnation, LogPoint, Lsn};
+
+/// A member whose newest report is older is not counted on: five reports are missing.
+pub const FRESH_FOR: Duration = Duration::from_secs(1);
+
+/// A log that lacks no more than what was committed in this time makes no COMMIT wait for longer. An idle
+/// source tells a commit point with its next heartbeat, a second later.
+const KEEPS_UP: Duration = Duration::from_secs(2);
+
+/// An idle source commits a heartbeat each second: three are missing.
+const STANDS_STILL: Duration = Duration::from_secs(3);
+
+/// So much older than the commit point may be what a server that keeps up said last: agents report each 200 ms at
+/// least, and lags are counted in steps of 50 ms.
+const REPORTED: Duration = Duration::from_millis(250);
+
+/// Numbers the connections of this process.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ConnectionId(pub u64);
+
+/// What is known of one member.
+#[derive(Debug, Clone)]
+pub struct Entry {
+    /// Its newest connection.
+    pub connection: ConnectionId,
+    /// That one is still there.
+    pub connected: bool,
+    /// The log it registered with.
+    pub incarnation: Option<Incarnation>,
+    /// The newest report, and when it came.
+    pub report: Option<(Instant, Report)>,
+    /// The details of that report.
+    pub(crate) details: Details,
+}
+
+impl Entry {
+    /// Connected, and reported within [`FRESH_FOR`].
+    pub fn live(&self, now: Instant) -> bool {
+        self.connected
+            && self.report.as_ref().is_some_and(|(at, _)| now.duration_since(*at) <= FRESH_FOR)
+    }
+}
+
+/// All members.
+#[derive(Debug, Default)]
+pub struct Board {
+    members: BTreeMap<MemberName, Entry>,
+    commit: Option<Mark>,
+    /// When it grew last.
+    grew: Option<Instant>,
+    history: History<Lsn>,
+    /// The source's server, while its agent is silent: members are to try its port.
+    doubted: Option<String>,
+    /// Whether the coordinator reached it, and when it tried.
+    reached: Option<(Instant, bool)>,
+    /// What keeps a dead source from being followed.
+    trouble: Option<Coded>,
+}
+
+/// A member that has not said by then whether it reaches a doubted server will not.
+const ANSWER_WITHIN: Duration = Duration::from_secs(1);
+
+impl Board {
+    /// Whom every member is to try.
+    pub fn doubted(&self) -> Option<&str> {
+        self.doubted.as_deref()
+    }
+
+    /// Begins to doubt a server, or ends it.
+    pub fn doubt(&mut self, address: Option<String>) {
+        (self.doubted, self.reached) = (address, None);
+    }
+
+    /// The coordinator has tried the doubted server itself.
+    pub fn tried(&mut self, reached: bool, now: Instant) {
+        self.reached = Some((now, reached));
+    }
+
+    /// Whether anybody reaches the doubted server of `source`, having been asked for `asked`; `None`
+    /// while somebody who could is still trying.
+    pub fn reached_by(&self, source: &MemberName, asked: Duration, now: Instant) -> Option<bool> {
+        let others = self.members.iter().filter(|(name, entry)| *name != source && entry.live(now));
+        let answers = others.map(|(_, entry)| entry.report.as_ref()?.1.reaches);
+        let answers: Vec<Option<bool>> =
+            answers.chain([self.reached.map(|(_, reached)| reached)]).collect();
+        if answers.contains(&Some(true)) {
+            return Some(true);
+        }
+        let all = !answers.contains(&None) || asked > ANSWER_WITHIN;
+        (all && answers.contains(&Some(false))).then_some(false)
+    }
+
+    /// What keeps a dead source from being followed.
+    pub fn trouble(&self) -> Option<&Coded> {
+        self.trouble.as_ref()
+    }
+
+    /// Says it, or that it is over.
+    pub fn tell(&mut self, trouble: Option<Coded>) {
+        self.trouble = trouble;
+    }
+
+    /// A member registered on this connection; an older connection of it does not count any more.
+    pub fn connected(
+        &mut self,
+        member: MemberName,
+        connection: ConnectionId,
+        incarnation: Option<Incarnation>,
+    ) {
+        let known = self.members.remove(&member);
+        // The same process on a new connection: what it last said is still the best that is known.
+        let report =
+            known.filter(|known| known.incarnation.is_none_or(|known| Some(known) == incarnation));
+        let (report, details) =
+            report.map(|known| (known.report, known.details)).unwrap_or_default();
+        let entry = Entry { connection, connected: true, incarnation, report, details };
+        self.members.insert(member, entry);
+    }
+
+    /// A connection has ended.
+    pub fn gone(&mut self, member: &MemberName, connection: ConnectionId) {
+        if let Some(entry) = self.members.get_mut(member) {
+            entry.connected &= entry.connection != connection;
+        }
+    }
+
+    /// A report came in.
+    pub fn report(
+        &mut self,
+        member: &MemberName,
+        connection: ConnectionId,
+        report: Report,
+        now: Instant,
+    ) {
+        let entry = self.members.get_mut(member);
+        let Some(entry) = entry.filter(|entry| entry.connection == connection) else {
+            return;
+        };
+        if let Some(commit) = report.commit
+            && self.commit.is_none_or(|known| known.lsn < commit.lsn)
+        {
+            (self.commit, self.grew) = (Some(commit), Some(now));
+            self.history.note(commit.lsn, now);
+        }
+        entry.report = Some((now, report));
+    }
+
+    /// The details of a report came in.
+    pub(crate) fn details(
+        &mut self,
+        member: &MemberName,
+        connection: ConnectionId,
+        details: Details,
+    ) {
+        let entry = self.members.get_mut(member);
+        if let Some(entry) = entry.filter(|entry| entry.connection == connection) {
+            entry.details = details;
+        }
+    }
+
+    /// One member, if it ever registered with this process.
+    pub fn member(&self, member: &MemberName) -> Option<&Entry> {
+        self.members.get(member)
+    }
+
+    /// The last record that a member has in its log and, where it has one, in its server; `None`
+    /// where it has not said so to this process. A source's server has what its binlog has.
+    pub fn has(&self, member: &MemberName, has_server: bool) -> Option<Lsn> {
+        let (_, report) = self.members.get(member)?.report.as_ref()?;
+        let flushed = report.flushed?.lsn;
+        if !has_server || report.role == MemberRole::Source {
+            return Some(flushed);
+        }
+        report.applied.map(|applied| flushed.min(applied.lsn))
+    }
+
+    /// The highest commit point anybody reported.
+    pub fn commit(&self) -> Option<Mark> {
+        self.commit
+    }
+
+    /// When that grew last.
+    pub fn grew(&self) -> Option<Instant> {
+        self.grew
+    }
+
+    /// The newest shipper that anybody follows or is, and who says so.
+    pub fn shipper(&self) -> Option<(MemberName, Shipper)> {
+        let said = |(member, entry): (&MemberName, &Entry)| {
+            Some((member.clone(), entry.report.as_ref()?.1.shipper?))
+        };
+        self.members.iter().filter_map(said).max_by_key(|(_, shipper)| shipper.epoch)
+    }
+
+    /// Whether COMMITs at this source wait for nobody; `None` where it does not say so now.
+    pub fn is_loose(&self, source: &MemberName, now: Instant) -> Option<bool> {
+        let entry = self.member(source).filter(|entry| entry.live(now))?;
+        let (_, report) = entry.report.as_ref()?;
+        let told = report.alarms.iter().any(|alarm| alarm.code == Code::HANDED_BACK);
+        (report.role == MemberRole::Source).then_some(told)
+    }
+
+    /// Whether anything was committed a moment ago, as far as anybody says.
+    pub fn commits(&self, now: Instant) -> bool {
+        self.grew.is_some_and(|at| now.duration_since(at) < STANDS_STILL)
+    }
+
+    /// How far each log has come, for the store (I16). What a report says about itself only.
+    pub fn reached(&self) -> Vec<(Voter, LogPoint)> {
+        let reached = |(member, entry): (&MemberName, &Entry)| {
+            let (_, report) = entry.report.as_ref()?;
+            let point = report.matched_committed.filter(|point| Some(*point) <= report.flushed)?;
+            let voter = Voter { member: member.clone(), incarnation: entry.incarnation? };
+            Some((voter, point))
+        };
+        self.members.iter().filter_map(reached).collect()
+    }
+
+    /// Logs that lack next to nothing, of members that report now; `applied`: whose servers do so, too, where
+    /// they have one.
+    pub fn ready(&self, applied: bool, now: Instant) -> Vec<Voter> {
+        let ready = |(member, entry): (&MemberName, &Entry)| {
+            let (_, report) = entry.report.as_ref().filter(|_| entry.live(now))?;
+            let has = match report.role {
+                MemberRole::Source => report.flushed.map(|point| point.lsn),
+                MemberRole::Replica if applied => report.applied.map(|mark| mark.lsn),
+                MemberRole::Replica | MemberRole::Witness => {
+                    report.matched_committed.map(|point| point.lsn)
+                }
+            };
+            let voter = Voter { member: member.clone(), incarnation: entry.incarnation? };
+            self.within(KEEPS_UP, has, now).then_some(voter)
+        };
+        self.members.iter().filter_map(ready).collect()
+    }
+
+    /// Logs of members that report now.
+    pub fn here(&self, now: Instant) -> Vec<Voter> {
+        let live = self.members.iter().filter(|(_, entry)| entry.live(now));
+        let voter = |(member, entry): (&MemberName, &Entry)| {
+            Some(Voter { member: member.clone(), incarnation: entry.incarnation? })
+        };
+        live.filter_map(voter).collect()
+    }
+
+    /// Whether who said last that it has `applied` lacks nothing, as far as reports can tell.
+    pub fn keeps_up(&self, applied: Option<Lsn>, now: Instant) -> bool {
+        self.within(REPORTED, applied, now)
+    }
+
+    fn within(&self, time: Duration, has: Option<Lsn>, now: Instant) -> bool {
+        has >= self.history.first() && self.behind_for(has, now) <= time
+    }
+
+    /// How long ago the commit point passed `applied`: zero where nothing is missing.
+    pub fn behind_for(&self, applied: Option<Lsn>, now: Instant) -> Duration {
+        self.history.passed(applied).map_or(Duration::ZERO, |at| now.duration_since(at))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use wal::Epoch;
+
+    use super::*;
+
+    fn lsn(number: u64) -> Lsn {
+        Lsn::new(number).unwrap()
+    }
+
+    fn report(commit: u64) -> Report {
+        let mut report = Report::starting(MemberRole::Replica);
+        report.commit = Lsn::new(commit).map(|lsn| Mark { lsn, timestamp: None });
+        report
+    }
+
+    #[test]
+    fn the_newest_connection_speaks_for_a_member() {
+        let s1 = MemberName::new("s1").unwrap();
+        let life = Some(Incarnation::from_bytes([1; 16]));
+        let now = Instant::now();
+        let mut board = Board::default();
+        board.report(&s1, ConnectionId(1), report(1), now);
+        assert!(board.member(&s1).is_none(), "not registered");
+        board.connected(s1.clone(), ConnectionId(1), life);
+        assert!(!board.member(&s1).unwrap().live(now), "no report yet");
+        board.report(&s1, ConnectionId(1), report(5), now);
+        assert!(board.member(&s1).unwrap().live(now));
+        assert!(!board.member(&s1).unwrap().live(now + FRESH_FOR * 2));
+        board.connected(s1.clone(), ConnectionId(2), life);
+        board.report(&s1, ConnectionId(1), report(9), now);
+        board.gone(&s1, ConnectionId(1));
+        assert!(board.member(&s1).unwrap().live(now));
+        assert_eq!(board.commit().unwrap().lsn, lsn(5));
+        board.gone(&s1, ConnectionId(2));
+        assert!(!board.member(&s1).unwrap().live(now));
+        board.connected(s1.clone(), ConnectionId(3), Some(Incarnation::from_bytes([2; 16])));
+        assert!(board.member(&s1).unwrap().report.is_none(), "another log, another story");
+    }
+
+    #[test]
+    fn a_log_is_ready_that_lacks_next_to_nothing() {
+        let (source, new) = (MemberName::new("s1").unwrap(), MemberName::new("s2").unwrap());
+        let mut now = Instant::now();
+        let mut board = Board::default();
+        let point = |number| Some(LogPoint { epoch: Epoch::FIRST, lsn: lsn(number) });
+        let at = |role, has| Report {
+            flushed: point(has),
+            matched_committed: point(has),
+            applied: Lsn::new(1).map(|lsn| Mark { lsn, timestamp: None }),
+            commit: Lsn::new(if role == MemberRole::Source { has } else { 1 })
+                .map(|lsn| Mark { lsn, timestamp: None }),
+            ..Report::starting(role)
+        };
+        let life = Incarnation::from_bytes([1; 16]);
+        for member in [&source, &new] {
+            board.connected(member.clone(), ConnectionId(1), Some(life));
+        }
+        let mut ready = |committed, has, now| {
+            board.report(&source, ConnectionId(1), at(MemberRole::Source, committed), now);
+            board.report(&new, ConnectionId(1), at(MemberRole::Replica, has), now);
+            assert!(board.ready(true, now).iter().all(|voter| voter.member == source));
+            board.ready(false, now).len()
+        };
+        assert_eq!(ready(100, 90, now), 1, "what it lacks may be old");
+        assert_eq!(ready(100, 100, now), 2);
+        now += KEEPS_UP;
+        assert_eq!(ready(200, 100, now), 2, "committed just now");
+        now += KEEPS_UP * 2;
+        assert_eq!(ready(300, 199, now), 1);
+        assert_eq!(ready(300, 200, now), 2);
+        assert_eq!(board.ready(false, now + FRESH_FOR * 2), [], "silent");
+    }
+
+    #[test]
+    fn what_is_not_flushed_was_not_reached() {
+        let s1 = MemberName::new("s1").unwrap();
+        let now = Instant::now();
+        let mut board = Board::default();
+        board.connected(s1.clone(), ConnectionId(1), Some(Incarnation::from_bytes([1; 16])));
+        let point = |number| Some(LogPoint { epoch: Epoch::FIRST, lsn: lsn(number) });
+        let mut said = report(9);
+        said.matched_committed = point(9);
+        board.report(&s1, ConnectionId(1), said.clone(), now);
+        assert_eq!(board.reached(), []);
+        said.flushed = point(10);
+        board.report(&s1, ConnectionId(1), said, now);
+        assert_eq!(board.reached()[0].1, point(9).unwrap());
+    }
+}

@@ -1,0 +1,453 @@
+//! The engine's task: one event after the other, each command carried out before the next.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use plimsoll_node::cluster::{AckWhen, GrantId, MemberName};
+use plimsoll_node::explain::{Code, Coded};
+use plimsoll_node::wall_clock::Time;
+use plimsoll_replication::report::{Ask, Controls, Knowledge, Reply};
+use tokio::sync::{Notify, mpsc, oneshot, watch};
+use tokio::time::{Instant, MissedTickBehavior};
+use tokio_util::sync::CancellationToken;
+use tracing::{info, warn};
+
+use super::board::Board;
+use super::engine::{
+    Asker, Command, Engine, Event, Finalizing, Replacing, Settings, State, Switching, Wanted,
+};
+use super::failover::{Failover, Patience};
+use super::picture::Picture;
+use super::seat::Tenure;
+use super::store::{Document, DocumentStore, Error, Revision};
+
+/// Requests that wait for the store's fsync. Each agent has one at a time, operators a few: more would
+/// only wait at their own end.
+const INBOX: usize = 64;
+
+/// How often the points that logs have reached are written. A log shortened by less than this goes
+/// unnoticed by the coordinator (its shipper still sees it).
+const REACHED_EVERY: Duration = Duration::from_secs(1);
+
+/// How often the source is looked at, when nothing happens that asks for a look.
+const LOOK_EVERY: Duration = Duration::from_millis(100);
+
+const TOO_EARLY: &str = "COMMITs have returned a moment ago, or this coordinator leads for less than ten seconds, so that \
+                         members that live may not have found it yet: what is lost cannot be told. Ask again soon; as \
+                         long as COMMITs return, the source is reached by others";
+
+/// The board, shared between the connections that write it and those who read it.
+#[derive(Debug, Clone, Default)]
+pub(super) struct SharedBoard {
+    board: Arc<Mutex<Board>>,
+    alert: Arc<Notify>,
+}
+
+impl SharedBoard {
+    /// Something was written that may mean that the source is dead, or a new one open.
+    pub(super) fn alert(&self) {
+        self.alert.notify_one();
+    }
+
+    /// Never held across an await. A panic elsewhere leaves at worst an older report.
+    pub(super) fn lock(&self) -> MutexGuard<'_, Board> {
+        self.board.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// A request to the engine, with the way back.
+#[derive(Debug)]
+pub(super) enum Wish {
+    Agent {
+        ask: Box<Ask>,
+        answer: oneshot::Sender<Reply>,
+    },
+    Change {
+        wanted: Wanted,
+        answer: oneshot::Sender<Replacing>,
+    },
+    Timestamps {
+        member: MemberName,
+        with: MemberName,
+        answer: oneshot::Sender<Replacing>,
+    },
+    Finalize {
+        answer: oneshot::Sender<Finalizing>,
+    },
+    Control {
+        change: fn(&mut Controls),
+        answer: oneshot::Sender<()>,
+    },
+    /// `None`: whoever is the best.
+    Switch {
+        to: Option<MemberName>,
+        answer: oneshot::Sender<Switching>,
+    },
+}
+
+/// What the connections and HTTP hold.
+#[derive(Debug, Clone)]
+pub(super) struct CoreHandle {
+    wishes: mpsc::Sender<Wish>,
+    picture: watch::Receiver<Arc<Picture>>,
+}
+
+impl CoreHandle {
+    /// `None` when the coordinator is stopping.
+    pub(super) async fn ask(&self, ask: Ask) -> Option<Reply> {
+        let (answer, answered) = oneshot::channel();
+        let ask = Box::new(ask);
+        self.wishes.send(Wish::Agent { ask, answer }).await.ok()?;
+        answered.await.ok()
+    }
+
+    /// `None` when the coordinator is stopping.
+    pub(super) async fn change(&self, wanted: Wanted) -> Option<Replacing> {
+        let (answer, answered) = oneshot::channel();
+        self.wishes.send(Wish::Change { wanted, answer }).await.ok()?;
+        answered.await.ok()
+    }
+
+    /// `None` when the coordinator is stopping.
+    pub(super) async fn replace_timestamps(
+        &self,
+        member: MemberName,
+        with: MemberName,
+    ) -> Option<Replacing> {
+        let (answer, answered) = oneshot::channel();
+        self.wishes.send(Wish::Timestamps { member, with, answer }).await.ok()?;
+        answered.await.ok()
+    }
+
+    /// `None` when the coordinator is stopping.
+    pub(super) async fn finalize(&self) -> Option<Finalizing> {
+        let (answer, answered) = oneshot::channel();
+        self.wishes.send(Wish::Finalize { answer }).await.ok()?;
+        answered.await.ok()
+    }
+
+    /// `None` when the coordinator is stopping.
+    pub(super) async fn switch(&self, to: Option<MemberName>) -> Option<Switching> {
+        let (answer, answered) = oneshot::channel();
+        self.wishes.send(Wish::Switch { to, answer }).await.ok()?;
+        answered.await.ok()
+    }
+
+    /// Changes the controls; durable on return. `None` when the coordinator is stopping.
+    pub(super) async fn control(&self, change: fn(&mut Controls)) -> Option<()> {
+        let (answer, answered) = oneshot::channel();
+        self.wishes.send(Wish::Control { change, answer }).await.ok()?;
+        answered.await.ok()
+    }
+
+    /// Changes with every view.
+    pub(super) fn watch(&self) -> watch::Receiver<Arc<Picture>> {
+        self.picture.clone()
+    }
+
+    pub(super) fn picture(&self) -> Arc<Picture> {
+        self.picture.borrow().clone()
+    }
+}
+
+pub(super) enum Answering {
+    Agent(oneshot::Sender<Reply>),
+    Replacer(oneshot::Sender<Replacing>),
+    Finalizer(oneshot::Sender<Finalizing>),
+    Switcher(oneshot::Sender<Switching>),
+    Nobody,
+}
+
+/// What a term is made of.
+pub(super) struct Parts<S> {
+    pub store: S,
+    pub board: SharedBoard,
+    pub tenure: Tenure,
+    pub patience: Patience,
+    /// Run when a new source is open.
+    pub on_promoted: Option<String>,
+    /// What the store knew when this process led last.
+    pub known: Option<Knowledge>,
+    /// A new cluster starts in observe mode.
+    pub observe: bool,
+}
+
+/// Engine and store together.
+pub(super) struct Core<S> {
+    engine: Engine,
+    controls: Controls,
+    store: S,
+    tenure: Tenure,
+    revision: Option<Revision>,
+    pub(super) board: SharedBoard,
+    wishes: mpsc::Receiver<Wish>,
+    pub(super) picture: watch::Sender<Arc<Picture>>,
+    pub(super) failover: Failover,
+    /// Run when a new source is open.
+    pub(super) on_promoted: Option<String>,
+}
+
+impl<S: DocumentStore> Core<S> {
+    /// Loads or makes the cluster.
+    pub(super) async fn start(
+        parts: Parts<S>,
+        settings: &Settings,
+    ) -> Result<(Core<S>, CoreHandle), Error> {
+        let Parts { store, board, tenure, patience, on_promoted, known, observe } = parts;
+        let (revision, document) = store.load_document().await?.unzip();
+        let (stored, controls) = document.map(|found| (found.state, found.controls)).unzip();
+        let controls = controls.unwrap_or(Controls {
+            observe,
+            never_protected: observe,
+            ..Controls::default()
+        });
+        if let Some(known) = known {
+            let lacks = match &stored {
+                Some(stored) => known.beyond(&stored.knowledge()),
+                None => Some("everything".to_owned()),
+            };
+            lacks.map_or(Ok(()), |lacks| Err(Error::Older { lacks }))?;
+        }
+        let fresh = wal::ClusterId::from_bytes(rand::random());
+        let (engine, commands) = Engine::start(stored, settings, fresh);
+        for difference in engine.differences() {
+            warn!(code = %Code::CONFIG_DIFFERS, %difference,
+                "the configuration file is not what the cluster has");
+        }
+        let picture = Arc::new(Picture::of(&engine, revision.unwrap_or(0)));
+        let (picture, picture_receiver) = watch::channel(picture);
+        let (sender, wishes) = mpsc::channel(INBOX);
+        let failover = Failover::new(patience, Instant::now());
+        let mut core = Core {
+            engine,
+            controls,
+            store,
+            tenure,
+            revision,
+            board,
+            wishes,
+            picture,
+            failover,
+            on_promoted,
+        };
+        core.carry_out(commands, Answering::Nobody).await?;
+        core.publish();
+        let epoch = core.engine.state().epoch().map(wal::Epoch::get);
+        info!(cluster = %core.engine.state().cluster, epoch, revision = core.revision, "ready");
+        Ok((core, CoreHandle { wishes: sender, picture: picture_receiver }))
+    }
+
+    /// Until `stop`, or until the store fails: then nothing more may be answered.
+    pub(super) async fn run(mut self, stop: CancellationToken) -> Result<(), Error> {
+        let mut reached = tokio::time::interval(REACHED_EVERY);
+        reached.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut look = tokio::time::interval(LOOK_EVERY);
+        look.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let alert = self.board.alert.clone();
+        loop {
+            let wish = tokio::select! {
+                () = stop.cancelled() => return Ok(()),
+                wish = self.wishes.recv() => wish,
+                _ = reached.tick() => {
+                    self.note_reached().await?;
+                    continue;
+                }
+                _ = look.tick() => {
+                    self.watch().await?;
+                    continue;
+                }
+                () = alert.notified() => {
+                    self.watch().await?;
+                    continue;
+                }
+            };
+            match wish {
+                None => return Ok(()),
+                // Who gave up asks again; carrying it out now would at best be of no use.
+                Some(Wish::Agent { answer, .. }) if answer.is_closed() => {}
+                Some(Wish::Agent { ask, answer }) => self.agent(*ask, answer).await?,
+                Some(Wish::Change { wanted: Wanted::Forced { .. }, answer })
+                    if self.too_early() =>
+                {
+                    // Gone: the operator broke off.
+                    let _ = answer
+                        .send(Replacing::Refused(Coded::new(Code::CHANGE_REFUSED, TOO_EARLY)));
+                }
+                Some(Wish::Change { wanted, answer }) => {
+                    let applied = self.engine.state().ack == AckWhen::Applied;
+                    let granted = self.engine.state().granted.as_ref();
+                    let begins = granted.is_none_or(|granted| !granted.complete);
+                    let ready = match &wanted {
+                        Wanted::Forced { .. } => self.board.lock().here(Instant::now()),
+                        // Nobody ships: whoever lacks something cannot catch up before an epoch begins.
+                        Wanted::Degraded { .. } if begins => self.board.lock().here(Instant::now()),
+                        _ => self.board.lock().ready(applied, Instant::now()),
+                    };
+                    let event = Event::AsksChange { asker: Asker(0), wanted, ready };
+                    self.handle(event, Answering::Replacer(answer)).await?;
+                }
+                Some(Wish::Timestamps { member, with, answer }) => {
+                    let event = Event::AsksTimestamps { asker: Asker(0), member, with };
+                    self.handle(event, Answering::Replacer(answer)).await?;
+                }
+                Some(Wish::Finalize { answer }) => {
+                    let event = Event::AsksFinalize { asker: Asker(0) };
+                    self.handle(event, Answering::Finalizer(answer)).await?;
+                }
+                Some(Wish::Control { change, answer }) => {
+                    let mut controls = self.controls.clone();
+                    change(&mut controls);
+                    self.set_controls(controls).await?;
+                    let _ = answer.send(());
+                }
+                Some(Wish::Switch { to, answer }) => self.switch(to, answer).await?,
+            }
+        }
+    }
+
+    /// Who is here is not known yet, or somebody still has COMMITs acknowledged.
+    fn too_early(&self) -> bool {
+        let now = Instant::now();
+        !self.failover.has_heard_all(now) || self.board.lock().commits(now)
+    }
+
+    async fn agent(&mut self, ask: Ask, answer: oneshot::Sender<Reply>) -> Result<(), Error> {
+        let asker = Asker(0);
+        let event = match ask {
+            Ask::Register(registration) => Event::Registers { asker, registration },
+            Ask::Grant { member, incarnation } => {
+                // The new shipper is told of every point that was ever reported (I16).
+                self.note_reached().await?;
+                let fresh = GrantId(rand::random());
+                Event::AsksGrant { asker, member, incarnation, fresh }
+            }
+            Ask::EpochComplete { shipper, lsn } => Event::EpochComplete { asker, shipper, lsn },
+            Ask::ConfigCommitted { shipper, generation } => {
+                Event::ConfigCommitted { asker, shipper, generation }
+            }
+            Ask::Consumer(ask) => Event::AsksConsumer { asker, ask, now: Time::now().micros() },
+            Ask::HandedOver { shipper, why_not } => {
+                // The successor is told of every point that was ever reported (I16).
+                self.note_reached().await?;
+                Event::HandedOver { asker, shipper, why_not }
+            }
+        };
+        self.handle(event, Answering::Agent(answer)).await
+    }
+
+    async fn note_reached(&mut self) -> Result<(), Error> {
+        let (points, shipper) = {
+            let board = self.board.lock();
+            (board.reached(), board.shipper())
+        };
+        if let Some((member, shipper)) = shipper {
+            self.handle(Event::Follows(member, shipper), Answering::Nobody).await?;
+        }
+        self.handle(Event::Reached(points), Answering::Nobody).await
+    }
+
+    pub(super) async fn handle(&mut self, event: Event, answering: Answering) -> Result<(), Error> {
+        let commands = self.engine.handle(event);
+        self.carry_out(commands, answering).await
+    }
+
+    /// In order; the first failure ends everything, with nothing told that is not durable.
+    async fn carry_out(
+        &mut self,
+        commands: Vec<Command>,
+        mut answering: Answering,
+    ) -> Result<(), Error> {
+        for command in commands {
+            self.check_tenure()?;
+            match command {
+                Command::Save(state) => self.save(*state).await?,
+                Command::Publish => self.publish(),
+                Command::Answer(_, reply) => {
+                    note(&reply);
+                    if let Answering::Agent(to) =
+                        std::mem::replace(&mut answering, Answering::Nobody)
+                    {
+                        // Gone: its connection ended.
+                        let _ = to.send(reply);
+                    }
+                }
+                Command::Replacing(_, outcome) => {
+                    info!(
+                        ?outcome,
+                        "other members, another rule or timestamp server are asked for"
+                    );
+                    if let Answering::Replacer(to) =
+                        std::mem::replace(&mut answering, Answering::Nobody)
+                    {
+                        // Gone: the operator broke off.
+                        let _ = to.send(outcome);
+                    }
+                }
+                Command::Switching(_, outcome) => {
+                    info!(?outcome, "another source is asked for");
+                    if let Answering::Switcher(to) =
+                        std::mem::replace(&mut answering, Answering::Nobody)
+                    {
+                        // Gone: the operator broke off.
+                        let _ = to.send(outcome);
+                    }
+                }
+                Command::Finalizing(_, outcome) => {
+                    info!(?outcome, "the log's format is to be raised");
+                    if let Answering::Finalizer(to) =
+                        std::mem::replace(&mut answering, Answering::Nobody)
+                    {
+                        // Gone: the operator broke off.
+                        let _ = to.send(outcome);
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+
+    async fn save(&mut self, state: State) -> Result<(), Error> {
+        let document = Document { state, controls: self.controls.clone() };
+        self.revision = Some(self.store.save_document(self.revision, &document).await?);
+        Ok(())
+    }
+
+    /// Stores changed controls, then publishes them.
+    pub(super) async fn set_controls(&mut self, controls: Controls) -> Result<(), Error> {
+        if controls != self.controls {
+            let Controls { observe, paused, unprotected, .. } = &controls;
+            info!(observe, paused, ?unprotected, "controls changed");
+            self.check_tenure()?;
+            self.controls = controls;
+            self.save(self.engine.state().clone()).await?;
+            self.publish();
+        }
+        Ok(())
+    }
+
+    /// A process that was stopped for a while goes on where it was.
+    pub(super) fn check_tenure(&self) -> Result<(), Error> {
+        if self.tenure.holds() { Ok(()) } else { Err(Error::Deposed) }
+    }
+
+    pub(super) fn publish(&self) {
+        let revision = self.revision.unwrap_or(0);
+        let controls = self.controls.clone();
+        self.picture
+            .send_replace(Arc::new(Picture { controls, ..Picture::of(&self.engine, revision) }));
+    }
+}
+
+fn note(reply: &Reply) {
+    match reply {
+        Reply::Granted(grant) => info!(
+            epoch = grant.shipper.epoch.get(),
+            commit = grant.commit.len(),
+            fence = grant.fence.len(),
+            "epoch granted"
+        ),
+        Reply::Fenced => info!("told a shipper that it is over"),
+        Reply::Refused { code, reason } => info!(%code, %reason, "refused"),
+        Reply::Registered { .. } | Reply::Noted | Reply::Consumers(_) => {}
+    }
+}

@@ -1,0 +1,373 @@
+//! A joint change of who counts, or of the rule: widen the fence, commit under both, then narrow (I6).
+
+use plimsoll_node::cluster::{AckWhen, MemberName, QuorumConfig, Rule, Shipper, Voter};
+use plimsoll_node::explain::{Code, Coded};
+use plimsoll_replication::quorum::rule;
+use plimsoll_replication::quorum::weights::{self, Weighing};
+use plimsoll_replication::report::Reply;
+use wal::Timestamp;
+
+use super::{Asker, Command, Engine, Member, Replacing, Step};
+
+/// What an operator wants to be otherwise.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Wanted {
+    /// The log that the member's agent has now counts, in the place of the one that counted.
+    Replaced(MemberName),
+    /// This member counts beside the others; one that does already stands there from now on.
+    Added(Member),
+    /// The cluster goes on without this member.
+    Removed(MemberName),
+    /// Another rule; `None`: that part stays.
+    Rule {
+        /// Members that may be lost.
+        tolerate: Option<usize>,
+        /// Failure domains that must have a transaction.
+        domains: Option<usize>,
+        /// What the members' logs weigh.
+        weights: Weighing,
+    },
+    /// To go on with those who are ready, without a joint change: an operator accepts what that may lose.
+    Degraded {
+        /// COMMITs return, or did a moment ago: then nobody has to be given up.
+        commits: bool,
+        /// The wall clock, microseconds since 1970 UTC.
+        now: i64,
+    },
+    /// The same without the source: this member's server takes its place, with whatever it has.
+    Forced {
+        /// Whose.
+        to: MemberName,
+        /// Up to here it has everything.
+        kept: Option<Timestamp>,
+        /// The wall clock, microseconds since 1970 UTC.
+        now: i64,
+    },
+}
+
+pub(super) fn refused(text: impl Into<String>) -> Replacing {
+    Replacing::Refused(Coded::new(Code::CHANGE_REFUSED, text))
+}
+
+impl Engine {
+    /// Starts a change, or says how far it is: asking again is always right. `ready`: logs that lack next to
+    /// nothing, of members that report now.
+    pub(super) fn change(&mut self, asker: Asker, wanted: Wanted, ready: &[Voter]) -> Vec<Command> {
+        let before = self.state.clone();
+        let outcome = match self.begin(wanted, ready) {
+            Ok(generation) => Replacing::Started { generation },
+            Err(other) => other,
+        };
+        let answer = Command::Replacing(asker, outcome);
+        if self.state == before {
+            return vec![answer];
+        }
+        vec![self.save(), answer, Command::Publish]
+    }
+
+    /// The fence covers old and new durably before any shipper hears of the change. `Err`: what is to be said
+    /// where none begins.
+    fn begin(&mut self, wanted: Wanted, ready: &[Voter]) -> Result<u64, Replacing> {
+        // Who takes a source's place by force does so since that one is not heard any more.
+        let forced = matches!(wanted, Wanted::Forced { .. });
+        let unheard = || self.unheard_shipper().filter(|_| !forced);
+        if let Some(why) = self.store_is_old().or_else(unheard) {
+            return Err(Replacing::Refused(why));
+        }
+        let Some(config) = self.state.config.clone() else {
+            let text =
+                "the cluster is still being set up: every member counts with the log it registers";
+            return Err(Replacing::Refused(Coded::new(Code::BOOTSTRAP, text)));
+        };
+        // A shortened log's promise counts for nothing (I16): waited for, it would hold every epoch up.
+        let whole = |voter: &&Voter| !self.state.shortened.contains(voter);
+        let here: Vec<Voter> = ready.iter().filter(whole).cloned().collect();
+        if let Wanted::Degraded { commits, now } = wanted {
+            return self.degrade(&here, commits, now);
+        }
+        if let Wanted::Forced { to, kept, now } = wanted {
+            return self.force(&to, kept, &here, now);
+        }
+        // Whoever has lost the log that counts is waited for already.
+        let lost = match &wanted {
+            Wanted::Replaced(member) => Some(member.clone()),
+            _ => None,
+        };
+        let next = self.next(&config, wanted, ready)?;
+        let generation = next.generation;
+        if let Some(incoming) = &self.state.incoming {
+            if *incoming == next {
+                return Ok(generation);
+            }
+            let text = format!(
+                "the change to generation {} is still under way: wait until it is committed",
+                incoming.generation
+            );
+            return Err(Replacing::Refused(Coded::new(Code::CHANGE_UNDER_WAY, text)));
+        }
+        if (&next.rule, &next.voters) == (&config.rule, &config.voters) {
+            return Err(Replacing::Counts { generation: config.generation });
+        }
+        rule::check(&next)
+            .map_err(|error| Replacing::Refused(Coded::new(error.code(), error.to_string())))?;
+        match lost {
+            Some(member) => Self::check_without(&config, &member)?,
+            None => self.check_commits(&config, &next, ready)?,
+        }
+        self.state.incoming = Some(next);
+        self.state.widen();
+        Ok(generation)
+    }
+
+    /// What is to follow `config`.
+    fn next(
+        &mut self,
+        config: &QuorumConfig,
+        wanted: Wanted,
+        ready: &[Voter],
+    ) -> Result<QuorumConfig, Replacing> {
+        let (mut k, mut least) = (config.rule.members(), config.rule.domains());
+        let (mut voters, mut order) = (config.voters.clone(), weights::order(&config.rule));
+        match wanted {
+            Wanted::Replaced(member) => {
+                let voter = self.log_of(&member)?;
+                let known = voters.iter_mut().find(|known| known.member == member);
+                let never = || refused(format!("{member} is new: ask for `plimsoll member add`"));
+                *known.ok_or_else(never)? = voter;
+            }
+            Wanted::Added(member) => {
+                let voter = self.newcomer(member, ready)?;
+                match voters.iter_mut().find(|known| known.member == voter.member) {
+                    Some(known) => *known = voter,
+                    None => voters.push(voter),
+                }
+            }
+            Wanted::Removed(member) => {
+                self.let_go(&member, config.generation)?;
+                voters.retain(|voter| voter.member != member);
+            }
+            Wanted::Rule { tolerate, domains, weights } => {
+                k = tolerate.map_or(k, |tolerate| tolerate.saturating_add(1));
+                least = domains.unwrap_or(least);
+                order = weights.instead_of(order);
+            }
+            Wanted::Degraded { .. } | Wanted::Forced { .. } => {}
+        }
+        let mut rule = self.rule(k, least, &voters);
+        if let Some(order) = order {
+            if config.rule.weights().is_none() {
+                self.check_knows_weights()?;
+            }
+            rule = weights::weigh(&rule, &voters, &order)
+                .map_err(|error| refused(error.to_string()))?;
+        }
+        Ok(QuorumConfig { generation: config.generation + 1, rule, voters })
+    }
+
+    /// Over these voters, each where it stands now.
+    pub(super) fn rule(&self, k: usize, least: usize, voters: &[Voter]) -> Rule {
+        if least <= 1 {
+            return Rule::Any { k };
+        }
+        let place = |voter: &Voter| {
+            let member = self.state.member(&voter.member)?;
+            Some((member.name.clone(), member.domain.clone()?))
+        };
+        Rule::Domains { k, least, of: voters.iter().filter_map(place).collect() }
+    }
+
+    /// A build that does not know weights cannot read such a rule, and a change has no way back. Members that are
+    /// away are asked, too; from then on whoever does not know them is turned away.
+    fn check_knows_weights(&self) -> Result<(), Replacing> {
+        let knows =
+            |member: &&Member| self.registered.get(&member.name).is_some_and(|known| known.weights);
+        let Some(old) = self.state.members.iter().find(|member| !knows(member)) else {
+            return Ok(());
+        };
+        Err(refused(format!(
+            "the agent of {} has not said to this coordinator that it knows weights: start it, from the version \
+             of plimsoll that the others run, or remove the member",
+            old.name
+        )))
+    }
+
+    /// The log that the member's agent has now.
+    fn log_of(&self, member: &MemberName) -> Result<Voter, Replacing> {
+        if self.state.member(member).is_none() {
+            return Err(Replacing::Unknown);
+        }
+        let Some(log) = self.registered.get(member).and_then(|known| known.log) else {
+            return Err(refused(format!(
+                "the agent of {member} has not registered with this coordinator: start it first"
+            )));
+        };
+        let voter = Voter { member: member.clone(), incarnation: log.incarnation };
+        if self.state.shortened.contains(&voter) {
+            let text = format!(
+                "{member} still has the log that was shortened: stop its agent, remove its log folder, \
+                 start it, and ask again"
+            );
+            return Err(Replacing::Refused(Coded::new(Code::LOG_SHORTENED, text)));
+        }
+        Ok(voter)
+    }
+
+    /// A new member is named first, so that its agent may register and is shipped to. Until it has caught up it
+    /// would only make COMMITs wait.
+    fn newcomer(&mut self, member: Member, ready: &[Voter]) -> Result<Voter, Replacing> {
+        let name = member.name.clone();
+        match self.state.member(&name) {
+            Some(known) if known.has_server != member.has_server => {
+                let is = if known.has_server { "with a server" } else { "a witness" };
+                return Err(refused(format!(
+                    "{name} is a member already, {is}: ask for it as it is, or remove it first"
+                )));
+            }
+            Some(known) => {
+                if let Some(there) = known.moved_by(&member) {
+                    self.check_free(&there)?;
+                    self.state.members.iter_mut().filter(|one| one.name == name).for_each(|one| {
+                        one.clone_from(&there);
+                    });
+                }
+            }
+            None => {
+                self.check_free(&member)?;
+                self.check_new(&member)?;
+                self.state.members.push(member);
+            }
+        }
+        if self.registered.get(&name).is_none_or(|known| known.log.is_none()) {
+            return Err(Replacing::Expected("its agent has to register: start it"));
+        }
+        let voter = self.log_of(&name)?;
+        if self.state.votes(&voter) || ready.contains(&voter) {
+            return Ok(voter);
+        }
+        Err(Replacing::Expected("its agent has to run, and its log to catch up"))
+    }
+
+    fn check_free(&self, Member { name, listen, .. }: &Member) -> Result<(), Replacing> {
+        let mut others = self.state.members.iter().filter(|known| known.name != *name);
+        match others.find(|known| known.listen == *listen) {
+            Some(taken) => Err(refused(format!("{} is at {listen} already", taken.name))),
+            None => Ok(()),
+        }
+    }
+
+    fn check_new(&self, Member { name, domain, .. }: &Member) -> Result<(), Replacing> {
+        let counted = self.state.newest().is_some_and(|config| config.rule.domains() > 0);
+        if counted && domain.is_none() {
+            return Err(refused(format!(
+                "the rule counts failure domains: say with --domain where {name} stands"
+            )));
+        }
+        Ok(())
+    }
+
+    /// Whether the cluster can do without this member. One that was named and never counted is gone at once.
+    fn let_go(&mut self, member: &MemberName, generation: u64) -> Result<(), Replacing> {
+        if self.state.member(member).is_none() {
+            return Err(Replacing::Unknown);
+        }
+        let moving = self.state.succession.as_ref().filter(|known| known.step != Step::Open);
+        if *member == self.state.source || moving.is_some_and(|known| known.to == *member) {
+            return Err(refused(format!(
+                "{member} is the source: make another server the source first, with `plimsoll switchover`"
+            )));
+        }
+        if self.state.timestamps.needs(member) {
+            return Err(refused(format!(
+                "the timestamp server of {member} counts: have another member's take over first, with \
+                 `plimsoll timestamp replace {member} --with NAME`; where all others have one that counts, \
+                 add a member before that"
+            )));
+        }
+        if !self.state.counts(member) {
+            self.state.members.retain(|known| known.name != *member);
+            return Err(Replacing::Counts { generation });
+        }
+        Ok(())
+    }
+
+    /// The rule in force will never see the lost log again, and is needed for the change.
+    fn check_without(now: &QuorumConfig, member: &MemberName) -> Result<(), Replacing> {
+        if rule::missing_for_commit(now, |voter| voter.member != *member).is_none() {
+            return Ok(());
+        }
+        Err(refused(format!(
+            "the rule in force cannot commit without the log that {member} had: put its old data folder \
+             back and start its agent"
+        )))
+    }
+
+    /// A joint change needs old and new, and there is no way back from it: none begins while one of them
+    /// lacks somebody.
+    fn check_commits(
+        &self,
+        now: &QuorumConfig,
+        next: &QuorumConfig,
+        ready: &[Voter],
+    ) -> Result<(), Replacing> {
+        let mut needed = vec![("rule in force", now.clone()), ("new rule", next.clone())];
+        if self.state.ack == AckWhen::Applied {
+            let applies = |voter: &Voter| {
+                self.state.member(&voter.member).is_some_and(|member| member.has_server)
+            };
+            let mut appliers = next.unweighted();
+            appliers.voters.retain(applies);
+            rule::check(&appliers).map_err(|error| {
+                refused(format!("with ack = \"applied\" witnesses do not help: {error}"))
+            })?;
+            needed.push(("new rule", appliers));
+        }
+        for (which, config) in needed {
+            if let Some(missing) = rule::missing_for_commit(&config, |voter| ready.contains(voter))
+            {
+                return Err(refused(format!(
+                    "under the {which} COMMITs would wait for {missing}: start what is stopped, let it \
+                     catch up, and ask again"
+                )));
+            }
+        }
+        Ok(())
+    }
+
+    /// The Membership record is committed under old and new by the current shipper; with it its
+    /// EpochStart and all before it (I2), so that from here the new configuration alone is enough.
+    pub(super) fn config_committed(
+        &mut self,
+        asker: Asker,
+        shipper: Shipper,
+        generation: u64,
+    ) -> Vec<Command> {
+        let current = self.state.granted.as_ref().is_some_and(|known| known.shipper == shipper);
+        if !current {
+            return self.not_granted(asker, shipper);
+        }
+        let mut staying = self.state.members.clone();
+        staying.retain(|member| !self.state.leaves(&member.name));
+        let incoming = self.state.incoming.take_if(|incoming| incoming.generation == generation);
+        let Some(incoming) = incoming else {
+            // The answer to the first time may have been lost, and the next change may have begun since.
+            let known = self.state.config.as_ref().map(|config| config.generation);
+            let reply = if known >= Some(generation) {
+                Reply::Noted
+            } else {
+                let reason = format!("generation {generation} is not under way");
+                Reply::Refused { code: Code::COORDINATOR_ANSWER, reason }
+            };
+            return vec![Command::Answer(asker, reply)];
+        };
+        if let Some(granted) = &mut self.state.granted {
+            granted.complete = true;
+        }
+        self.state.members = staying;
+        // What is known of a log that counted stays known: an older copy of it may come back, and be asked
+        // for again (I16).
+        self.state.config = Some(incoming);
+        self.state.narrow();
+        self.restore();
+        vec![self.save(), Command::Answer(asker, Reply::Noted), Command::Publish]
+    }
+}

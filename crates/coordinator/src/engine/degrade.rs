@@ -1,0 +1,199 @@
+//! What only a person may decide: to go on with those who are here, whatever the rule in force asks for.
+//!
+//! The one way past a joint change (I6): the old rule cannot commit, so nothing can be committed under both. Its
+//! fence is given up with it, and what only the others have is lost, but nothing that one of those who are here has:
+//! until a record is committed under the new rule, an epoch asks them all. That rule goes through the log like any other,
+//! and the alarm stays until a rule asks for as much as the old one did.
+
+use plimsoll_node::cluster::{AckWhen, Degraded, MemberName, QuorumConfig, Voter};
+use plimsoll_node::token::GivenUp;
+use plimsoll_replication::quorum::rule;
+use wal::Timestamp;
+
+use super::change::refused;
+use super::{Engine, Replacing, State, Step};
+
+impl Engine {
+    /// `to` becomes the source, though a fence of the rule in force cannot be had: with the greatest log of those who are
+    /// `here` (I7 among them alone).
+    pub(super) fn force(
+        &mut self,
+        to: &MemberName,
+        kept: Option<Timestamp>,
+        here: &[Voter],
+        at: i64,
+    ) -> Result<u64, Replacing> {
+        let before = self.state.clone();
+        for config in self.state.config.iter_mut().chain(&mut self.state.incoming) {
+            // Never in force like this: `weaken` makes the next one of it.
+            config.voters.extend(before.returning(to, here));
+        }
+        self.force_from(&before, to, kept, here, at).inspect_err(|_| self.state = before)
+    }
+
+    fn force_from(
+        &mut self,
+        before: &State,
+        to: &MemberName,
+        kept: Option<Timestamp>,
+        here: &[Voter],
+        at: i64,
+    ) -> Result<u64, Replacing> {
+        // It may have been named already, and wait for promises that do not come.
+        let opening = self.is_opening();
+        let named = opening && *to == before.source;
+        if let Some(why) = self.why_not_source(to).filter(|_| !named) {
+            return Err(refused(why));
+        }
+        let there = |voter: &Voter| here.contains(voter);
+        if !opening && here.iter().any(|voter| voter.member == before.source) {
+            return Err(refused(format!(
+                "the source {} is here: let it go on with `plimsoll quorum degrade`, or end its agent and server first",
+                before.source
+            )));
+        }
+        let fenced = |config| rule::missing_for_fence(config, there).is_none();
+        let commits = |config| rule::missing_for_commit(config, there).is_none();
+        if before.fence.iter().chain(&before.config).all(fenced)
+            && before.commit().iter().all(commits)
+            && self.has_time(here)
+        {
+            let asked = before.degraded.as_ref().and(before.newest()).filter(|_| named);
+            return Err(match asked {
+                Some(now) => Replacing::Counts { generation: now.generation },
+                None => refused(
+                    "enough members are here to lose nothing: ask for `plimsoll switchover`",
+                ),
+            });
+        }
+        let epoch = before.epoch();
+        self.state.given_up.extend(epoch.map(|epoch| GivenUp { epoch, after: kept }));
+        if !named {
+            self.succeed(to.clone(), at);
+        }
+        self.weaken(here, at)
+    }
+
+    /// A server that is to be the source, and has not got what it lacks yet.
+    fn is_opening(&self) -> bool {
+        self.state.succession.as_ref().is_some_and(|known| known.step == Step::Opening)
+    }
+
+    /// The source goes on with those who are `here`. It has everything that was acknowledged. `commits`: COMMITs return,
+    /// or did a moment ago.
+    pub(super) fn degrade(
+        &mut self,
+        here: &[Voter],
+        commits: bool,
+        at: i64,
+    ) -> Result<u64, Replacing> {
+        if self.is_opening() {
+            let source = &self.state.source;
+            return Err(refused(format!(
+                "{source} is taking over, and may lack what others have: `plimsoll promote --force --to {source}` says \
+                 what would be lost"
+            )));
+        }
+        let state = &self.state;
+        if !self.waits_for_others(here) {
+            return match (&state.degraded, state.newest()) {
+                (_, Some(now)) if state.is_weakening() => Ok(now.generation),
+                (Some(_), Some(now)) => Err(Replacing::Counts { generation: now.generation }),
+                _ => Err(refused(ENOUGH)),
+            };
+        }
+        if commits {
+            return Err(Replacing::Expected(STAND_STILL));
+        }
+        self.weaken(here, at)
+    }
+
+    /// For a COMMIT, for the epoch that is to begin, or for the time somebody is needed who is not `here`.
+    fn waits_for_others(&self, here: &[Voter]) -> bool {
+        let state = &self.state;
+        let there = |voter: &Voter| here.contains(voter);
+        let begins = state.granted.as_ref().is_none_or(|granted| !granted.complete);
+        let fences = |config| rule::missing_for_fence(config, there).is_none();
+        let commits = |config| rule::missing_for_commit(config, there).is_none();
+        !state.commit().iter().all(commits)
+            || begins && !state.fence.iter().all(fences)
+            || !self.has_time(here)
+    }
+
+    /// The rule in force, and its fence, are given up for one that those who are `here` can hold.
+    fn weaken(&mut self, here: &[Voter], at: i64) -> Result<u64, Replacing> {
+        let Some(now) = self.state.newest().cloned() else { return Err(refused(SET_UP)) };
+        let next = self.strongest(&now, here)?;
+        let before = self.state.degraded.take();
+        let gone = now.voters.iter().filter(|voter| !next.voters.contains(voter));
+        let gone = gone.map(|voter| voter.member.clone());
+        let (members, domains, mut without) = before
+            .map_or_else(Default::default, |known| (known.members, known.domains, known.without));
+        without.retain(|member| !now.counts(member));
+        without.extend(gone);
+        let (members, domains) = (members.max(now.rule.members()), domains.max(now.rule.domains()));
+        let state = &self.state;
+        // Also who is on its way out: it may have what was acknowledged last.
+        let known = state.fence.iter().chain(&state.config).chain(&state.incoming);
+        let mut asked: Vec<Voter> =
+            known.flat_map(|config| config.voters.iter().cloned()).collect();
+        asked.sort();
+        asked.dedup();
+        asked.retain(|voter| here.contains(voter));
+        self.state.degraded = Some(Degraded { at, members, domains, without, asked });
+        // The same once more, as a change: so the shipper takes it up, and writes it into the log.
+        let generation = next.generation + 1;
+        self.state.incoming = Some(QuorumConfig { generation, ..next.clone() });
+        self.state.config = Some(next.clone());
+        self.state.narrow();
+        self.state.ask_all_that_are_left();
+        // A source that was to close may be left out now.
+        self.state.succession.take_if(|known| known.step == Step::Closing);
+        self.keep_time(here);
+        Ok(generation)
+    }
+
+    /// What is to follow `now` without those who are not `here`.
+    fn strongest(&self, now: &QuorumConfig, here: &[Voter]) -> Result<QuorumConfig, Replacing> {
+        let state = &self.state;
+        let mut voters = now.voters.clone();
+        voters.retain(|voter| here.contains(voter));
+        if !voters.iter().any(|voter| voter.member == state.source) {
+            return Err(refused(format!(
+                "the source {} is not here, or its log does not count: start its agent first; where it does not come \
+                 back, have another server take over with `plimsoll promote --force`",
+                state.source
+            )));
+        }
+        let applies = |voter: &&Voter| {
+            state.ack == AckWhen::Flushed
+                || state.member(&voter.member).is_some_and(|one| one.has_server)
+        };
+        let k = now.rule.members().min(voters.iter().filter(applies).count());
+        let of = |least: usize| {
+            let rule = self.rule(k, least, &voters);
+            QuorumConfig { generation: now.generation + 1, rule, voters: voters.clone() }
+        };
+        let next = (0..=now.rule.domains()).rev().map(of).find(|next| rule::check(next).is_ok());
+        next.ok_or_else(|| refused("those who are here are no quorum under any rule"))
+    }
+
+    /// A rule is in force that asks for no less than the one that was given up, and as many give the time as before: that
+    /// is undone.
+    pub(super) fn restore(&mut self) {
+        let (Some(degraded), Some(config)) = (&self.state.degraded, &self.state.config) else {
+            return;
+        };
+        if degraded.is_undone_by(&config.rule) && self.keep_time_again() {
+            self.state.degraded = None;
+        }
+    }
+}
+
+const SET_UP: &str =
+    "the cluster is still being set up: every member counts with the log it registers";
+const STAND_STILL: &str = "COMMITs return, or did a moment ago: as long as they do, the source reaches members that this \
+                           coordinator does not hear; mend that connection, or wait until COMMITs have stood still \
+                           for some seconds";
+const ENOUGH: &str = "those who are here can commit under the rule in force, and nothing is to be given up: change it \
+                      with `plimsoll quorum set` or `plimsoll member remove`";

@@ -1,0 +1,153 @@
+//! An epoch is granted, and is complete.
+
+use plimsoll_node::cluster::{Grant, GrantId, MemberAddress, Shipper, Voter};
+use plimsoll_node::explain::{Code, Coded};
+use plimsoll_replication::quorum::rule;
+use plimsoll_replication::report::{Reply, Standing};
+use wal::{Epoch, LogPoint, Lsn};
+
+use super::view::standing;
+use super::{Asker, Command, Engine, Granted, refused};
+
+/// No log reaches this. Stands in a grant for a voter whose log was shortened, so that also a shipper
+/// with an old view never counts it again, however far it is caught up (its promises may be gone).
+fn unreachable_point() -> Option<LogPoint> {
+    Some(LogPoint { epoch: Epoch::new(u32::MAX)?, lsn: Lsn::new(u64::MAX)? })
+}
+
+fn waits_for(who: &str) -> Coded {
+    let text = format!(
+        "this waits until {who} registers with this coordinator, to tell whether its store is the newest"
+    );
+    Coded::new(Code::EPOCH_WAITS, text)
+}
+
+impl Engine {
+    /// Every request that is granted takes a new epoch, also a repeated one: whoever asks again may
+    /// have lost what it did with the first.
+    pub(super) fn grant(&mut self, asker: Asker, voter: Voter, fresh: GrantId) -> Vec<Command> {
+        if let Some(reason) = self.why_not(&voter) {
+            return refused(asker, reason);
+        }
+        let next = self.state.epoch().map_or(Some(Epoch::FIRST), Epoch::next);
+        let Some(epoch) = next else {
+            return refused(asker, Coded::new(Code::DEFECT, "all 2^32 - 1 epochs are used up"));
+        };
+        let shipper = Shipper { epoch, grant: fresh };
+        self.state.widen();
+        self.state.granted = Some(Granted { shipper, voter, complete: false });
+        let reply = Reply::Granted(self.describe(shipper));
+        vec![self.save(), Command::Answer(asker, reply), Command::Publish]
+    }
+
+    fn why_not(&self, voter: &Voter) -> Option<Coded> {
+        let member = &voter.member;
+        let unseen = self.state.unseen();
+        if !unseen.is_empty() {
+            let names: Vec<&str> = unseen.iter().map(|name| name.as_str()).collect();
+            let text = format!(
+                "the cluster is being set up: waiting for the first registration of {}",
+                names.join(", ")
+            );
+            return Some(Coded::new(Code::BOOTSTRAP, text));
+        }
+        if let Some(old) = self.store_is_old() {
+            return Some(old);
+        }
+        if *member != self.state.source {
+            let text = format!("the source is {}, not {member}", self.state.source);
+            return Some(Coded::new(Code::NOT_THE_SOURCE, text));
+        }
+        let registered = self.registered.get(member).and_then(|known| known.log);
+        if registered.map(|log| log.incarnation) != Some(voter.incarnation) {
+            let text = format!("{member} has not registered with this log");
+            return Some(Coded::new(Code::COORDINATOR_ANSWER, text));
+        }
+        if let Standing::Excluded { code, reason } = standing(&self.state, &self.registered, member)
+        {
+            return Some(Coded::new(code, format!("{member} does not count: {reason}")));
+        }
+        self.unheard()
+    }
+
+    /// Whatever was committed after this store was copied, if it was, is known to somebody in each fence: the
+    /// grant waits until one has registered. The shipper needs their promises anyway (I6).
+    fn unheard(&self) -> Option<Coded> {
+        let heard = |voter: &Voter| {
+            let log = self.registered.get(&voter.member).and_then(|known| known.log);
+            log.is_some_and(|log| log.incarnation == voter.incarnation)
+                && !self.state.shortened.contains(voter)
+        };
+        let mut configs = self.state.fence.iter().chain(&self.state.config);
+        let missing = configs.find_map(|config| rule::missing_for_fence(config, heard))?;
+        Some(waits_for(&missing.to_string()))
+    }
+
+    /// The last shipper has heard of every configuration that counts. Until it has registered, the number of a new one
+    /// may have been given already.
+    pub(super) fn unheard_shipper(&self) -> Option<Coded> {
+        let member = &self.state.granted.as_ref()?.voter.member;
+        (!self.registered.contains_key(member)).then(|| waits_for(member.as_str()))
+    }
+
+    /// It could give an epoch, or the number of a configuration, for a second time.
+    pub fn store_is_old(&self) -> Option<Coded> {
+        let ahead = self.ahead.as_ref()?;
+        let text = format!(
+            "{ahead}, which this coordinator's store lacks: the store is an older copy, and nothing is decided by it; \
+             give the coordinator its newest store back, or rebuild it with `plimsoll coordinator recover`"
+        );
+        Some(Coded::new(Code::STORE_OLD, text))
+    }
+
+    /// To a shipper that is not the last one granted. Only a newer grant ends a reign: a store that is an older copy
+    /// knows none.
+    pub(super) fn not_granted(&self, asker: Asker, shipper: Shipper) -> Vec<Command> {
+        if Some(shipper.epoch) < self.state.epoch() {
+            return vec![Command::Answer(asker, Reply::Fenced)];
+        }
+        let text =
+            format!("this coordinator's store does not know this grant of epoch {}", shipper.epoch);
+        refused(asker, Coded::new(Code::STORE_OLD, text))
+    }
+
+    fn describe(&self, shipper: Shipper) -> Grant {
+        let state = &self.state;
+        let address = |member: &super::Member| MemberAddress {
+            member: member.name.clone(),
+            listen: member.listen.clone(),
+            has_server: member.has_server,
+        };
+        let mut reached = state.reached.clone();
+        reached.retain(|(voter, _)| !state.shortened.contains(voter));
+        let never = |voter: &Voter| Some((voter.clone(), unreachable_point()?));
+        reached.extend(state.shortened.iter().filter_map(never));
+        Grant {
+            shipper,
+            commit: state.commit(),
+            fence: state.fence.clone(),
+            members: state.members.iter().map(address).collect(),
+            ack: state.ack,
+            reached,
+        }
+    }
+
+    /// Narrows the fence: with its EpochStart committed under all it commits under, whatever an earlier
+    /// shipper committed lies in every one of those quorums.
+    pub(super) fn epoch_complete(&mut self, asker: Asker, shipper: Shipper) -> Vec<Command> {
+        let Some(granted) = self.state.granted.as_mut().filter(|known| known.shipper == shipper)
+        else {
+            return self.not_granted(asker, shipper);
+        };
+        if granted.complete {
+            return vec![Command::Answer(asker, Reply::Noted)];
+        }
+        granted.complete = true;
+        // Perhaps under a rule that was given up since: only the record of the new one says that those who are left
+        // have everything.
+        if !self.state.is_weakening() {
+            self.state.narrow();
+        }
+        vec![self.save(), Command::Answer(asker, Reply::Noted), Command::Publish]
+    }
+}

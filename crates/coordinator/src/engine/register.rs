@@ -1,0 +1,156 @@
+//! An agent says who it is; during the bootstrap this is what makes its log count.
+
+use plimsoll_node::cluster::{MemberName, QuorumConfig, Shipper, Voter};
+use plimsoll_node::explain::{Code, Coded};
+use plimsoll_replication::report::{Knowledge, Registration, Reply};
+use wal::LogPoint;
+
+use super::{Asker, Command, Engine, refused};
+
+impl Engine {
+    pub(super) fn register(
+        &mut self,
+        asker: Asker,
+        mut registration: Registration,
+    ) -> Vec<Command> {
+        let member = registration.member.clone();
+        let Some(configured) = self.state.member(&member) else {
+            let text = format!(
+                "{member} is no member of this cluster: count it in with `plimsoll member add {member}`"
+            );
+            return refused(asker, Coded::new(Code::NOT_A_MEMBER, text));
+        };
+        // Resolved once for status, routes, hooks and probes, which are all used on other hosts.
+        if let Some(server) = &mut registration.server {
+            server.host =
+                plimsoll_node::cluster::reachable(&server.host, &configured.listen).to_owned();
+        }
+        if let Some(log) = registration.log.filter(|log| log.cluster != self.state.cluster) {
+            let text = format!(
+                "the log of {member} belongs to cluster {}, this coordinator has cluster {}: give \
+                 the agent another data_dir, or the coordinator its own store back",
+                log.cluster, self.state.cluster
+            );
+            return refused(asker, Coded::new(Code::MEMBER_OF_OTHER_CLUSTER, text));
+        }
+        let format = self.state.log_format;
+        if !registration.log_formats.read(format) {
+            let text = format!(
+                "{member} cannot read format {format} of the log, which is in force here: start its \
+                 agent from the version of plimsoll that the others run"
+            );
+            return refused(asker, Coded::new(Code::LOG_FORMAT, text));
+        }
+        // Such a rule is in every view and grant. An agent that cannot read them would be heard and do nothing: a source
+        // like that is never followed.
+        let weighs = |config: &QuorumConfig| config.rule.weights().is_some();
+        if !registration.weights && self.state.fence.iter().chain(&self.state.config).any(weighs) {
+            let text = format!(
+                "the logs here weigh, which the agent of {member} does not know: start it from the version of \
+                 plimsoll that the others run"
+            );
+            return refused(asker, Coded::new(Code::LOG_FORMAT, text));
+        }
+        self.note_ahead(&registration);
+        if let Some(old) = self.store_is_old() {
+            // It asks the next coordinator, which may have the newest store. Where it is stays known, for people.
+            self.registered.insert(member, registration);
+            let mut commands = refused(asker, old);
+            commands.push(Command::Publish);
+            return commands;
+        }
+        let mut changed = false;
+        if let Some(log) = registration.log {
+            let voter = Voter { member: member.clone(), incarnation: log.incarnation };
+            changed |= self.note_seen(&voter);
+            changed |= self.note_shortened(&voter, registration.tail);
+        }
+        self.registered.insert(member.clone(), registration);
+        changed |= self.note_timestamps(&member);
+        let mut commands = Vec::new();
+        if changed {
+            commands.push(self.save());
+        }
+        commands.push(Command::Answer(asker, Reply::Registered { cluster: self.state.cluster }));
+        commands.push(Command::Publish);
+        commands
+    }
+
+    /// All is written before it is told, so nobody can know what the store does not, unless that is an older copy.
+    /// Going on from it could give an epoch twice, or fence by a rule that was left.
+    fn note_ahead(&mut self, registration: &Registration) {
+        let known = registration.known.and_then(|known| known.beyond(&self.state.knowledge()));
+        let told = registration.promised.max(registration.tail.map(|tail| tail.epoch));
+        let told = told.filter(|told| Some(*told) > self.state.epoch());
+        let known = known.or(told.map(|epoch| format!("epoch {epoch}")));
+        self.is_behind(&registration.member, known);
+    }
+
+    /// True for as long as this engine lives: what it has told since may rest on that.
+    fn is_behind(&mut self, member: &MemberName, known: Option<String>) {
+        if let Some(known) = known.filter(|_| self.ahead.is_none()) {
+            self.ahead = Some(format!("{member} knows {known}"));
+        }
+    }
+
+    /// An agent registers once, and may follow a shipper later that another coordinator granted, with another store.
+    pub(super) fn follows(&mut self, member: &MemberName, shipper: Shipper) -> Vec<Command> {
+        if self.ahead.is_some() {
+            return Vec::new();
+        }
+        let told = Knowledge::of_grant(self.state.cluster, Some(shipper));
+        self.is_behind(member, told.beyond(&self.state.knowledge()));
+        if self.ahead.is_some() { vec![Command::Publish] } else { Vec::new() }
+    }
+
+    /// Before the first configuration nothing was promised or committed to anybody, so the log that a
+    /// member shows last is the one that counts. Afterwards only a joint change counts one in (I16).
+    fn note_seen(&mut self, voter: &Voter) -> bool {
+        if self.state.config.is_some() || self.state.seen.contains(voter) {
+            return false;
+        }
+        self.state.seen.retain(|known| known.member != voter.member);
+        self.state.seen.push(voter.clone());
+        if self.state.unseen().is_empty() {
+            let order = |voter: &Voter| {
+                self.state.members.iter().position(|member| member.name == voter.member)
+            };
+            let mut voters = std::mem::take(&mut self.state.seen);
+            voters.sort_by_key(order);
+            let rule = self.state.rule.clone();
+            self.state.config = Some(QuorumConfig { generation: 1, rule, voters });
+        }
+        true
+    }
+
+    /// What a log has committed, flushed and matched it never loses by itself (I13 cuts only above).
+    fn note_shortened(&mut self, voter: &Voter, tail: Option<LogPoint>) -> bool {
+        let reached = self.state.reached.iter().find(|(known, _)| known == voter);
+        let Some(&(_, reached)) = reached else {
+            return false;
+        };
+        let whole = tail.is_some_and(|tail| tail.lsn >= reached.lsn && tail.epoch >= reached.epoch);
+        if whole || self.state.shortened.contains(voter) {
+            return false;
+        }
+        self.state.shortened.push(voter.clone());
+        true
+    }
+
+    /// Keeps the highest point of each voter; written when something grew.
+    pub(super) fn reached(&mut self, points: Vec<(Voter, LogPoint)>) -> Vec<Command> {
+        let mut grew = false;
+        for (voter, point) in points {
+            if !self.state.votes(&voter) {
+                continue;
+            }
+            match self.state.reached.iter_mut().find(|(known, _)| *known == voter) {
+                Some((_, known)) if *known >= point => continue,
+                Some((_, known)) => *known = point,
+                None => self.state.reached.push((voter, point)),
+            }
+            grew = true;
+        }
+        if grew { vec![self.save()] } else { Vec::new() }
+    }
+}

@@ -1,0 +1,455 @@
+//! The epoch protocol around the real engine and the real rule, driven at random: members that crash,
+//! lose their log and are replaced, come and go; rules that change; shippers that live on as zombies; messages late, twice, out of
+//! order; the coordinator restarted from its store, from an older copy of it, or from what the members know.
+//! Checked: all epochs commit one and the same log.
+//! Beside each log stands a server, and sources change: whoever follows has a beginning of what is
+//! committed, whatever died in the middle of a promotion.
+//! Each planted bug must be found (else the simulation sees nothing).
+
+mod agents;
+mod changes;
+mod runs;
+mod weakened;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use plimsoll_node::cluster::{AckWhen, DomainName, Grant, LogFormats, QuorumConfig, Rule};
+use plimsoll_replication::quorum::rule;
+use plimsoll_replication::quorum::weights::Weighing;
+use plimsoll_replication::report::{Knowledge, LogIdentity};
+use wal::{ClusterId, Epoch, Incarnation, LogPoint, Lsn};
+
+use super::*;
+
+const CLUSTER: ClusterId = ClusterId::from_bytes([9; 16]);
+
+/// A record: its epoch and, for a Membership record, the configuration's generation; for a transaction
+/// its own number.
+type Entry = (u32, u64);
+
+/// Numbers of transactions begin here.
+const FIRST_WRITE: u64 = 1 << 32;
+
+fn writes(log: &[Entry]) -> Vec<u64> {
+    log.iter().map(|entry| entry.1).filter(|number| *number >= FIRST_WRITE).collect()
+}
+
+/// What a member's server has, in order.
+#[derive(Debug, Clone, Default)]
+struct Server {
+    rows: Vec<u64>,
+    /// It applies; else it is, or was, the source.
+    follows: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Bug {
+    None,
+    /// A fence of one promise too few is taken.
+    ShortFence,
+    /// Only the newest configuration is fenced, not all that were granted since.
+    NewestRuleOnly,
+    /// Reports go on to a shipper that is not the one promised to.
+    LateReport,
+    /// A superseded shipper takes up a change that began after it.
+    ZombieViews,
+    /// The change is told as committed when its record is only written.
+    NarrowEarly,
+    /// Other members or another rule are in force at once, not by a joint change.
+    AtOnce,
+    /// A member that lost its log comes back under the old identity (I16).
+    SameLife,
+    /// A successor applies the log that it adopted before its epoch has committed it (I4).
+    EarlyDrain,
+    /// A former source follows, whatever its binlog has beyond the log.
+    BlindRejoin,
+    /// A shipper takes up a change that its agent has not kept, for when the store is lost.
+    Forgets,
+    /// An agent takes whatever view comes, also one of an older store.
+    TakesOlder,
+    /// An agent tells a coordinator its epoch and not which rule it knows.
+    TellsEpochOnly,
+}
+
+#[derive(Debug, Clone)]
+struct Log {
+    entries: Vec<Entry>,
+    flushed: usize,
+    promise: Option<Shipper>,
+    matched: usize,
+    life: u8,
+}
+
+impl Log {
+    fn new(life: u8) -> Log {
+        Log { entries: Vec::new(), flushed: 0, promise: None, matched: 0, life }
+    }
+
+    /// I5: to this shipper or a newer one only; the first word of a newer one is a promise.
+    fn promises(&mut self, shipper: Shipper) -> bool {
+        match self.promise {
+            Some(known) if known == shipper => true,
+            Some(known) if known.epoch >= shipper.epoch => false,
+            _ => {
+                self.promise = Some(shipper);
+                self.matched = 0;
+                true
+            }
+        }
+    }
+}
+
+struct Ship {
+    /// Whose server it ships.
+    at: usize,
+    /// That takes writes.
+    open: bool,
+    grant: Grant,
+    answers: BTreeMap<Voter, Vec<Entry>>,
+    /// The log that it ships, its EpochStart at `start`; empty until it has adopted one.
+    log: Vec<Entry>,
+    start: usize,
+    under: Vec<QuorumConfig>,
+    reports: BTreeMap<Voter, usize>,
+    commit: usize,
+}
+
+struct World {
+    engine: Engine,
+    stored: Option<State>,
+    settings: Settings,
+    bug: Bug,
+    logs: Vec<Log>,
+    /// What each agent has kept of what it heard.
+    heard: Vec<Option<View>>,
+    servers: Vec<Server>,
+    last_write: u64,
+    ships: Vec<Ship>,
+    in_flight: Vec<(usize, Voter, usize)>,
+    committed: Vec<Entry>,
+    random: u64,
+    /// How often the store was lost, and made anew.
+    recovered: usize,
+    /// An older store, and the newest one when it was put back.
+    copy: Option<State>,
+    newest: Option<State>,
+    /// How often.
+    restored: usize,
+}
+
+/// Two in each rack: a log that is lost can be replaced, also where a COMMIT needs both racks.
+const MEMBERS: usize = 4;
+
+fn name(index: usize) -> MemberName {
+    MemberName::new(format!("s{}", index + 1)).unwrap()
+}
+
+fn member(index: usize) -> Member {
+    let domain = DomainName::new(if index < 2 { "a" } else { "b" }).ok();
+    Member { name: name(index), listen: format!("h{index}:1"), has_server: true, domain }
+}
+
+impl World {
+    /// With the first so many members.
+    fn new(members: usize, seed: u64, bug: Bug) -> World {
+        let members: Vec<Member> = (0..members).map(member).collect();
+        let place = |one: &Member| Some((one.name.clone(), one.domain.clone()?));
+        let of = members.iter().filter_map(place).collect();
+        // Every third world asks for both racks.
+        let rule = match seed % 3 {
+            2 => Rule::Domains { k: 2, least: 2, of },
+            _ => Rule::Any { k: 2 },
+        };
+        let (source, ack) = (name(0), AckWhen::Flushed);
+        let settings = Settings { source, rule, ack, members, timestamps: 1, shared: false };
+        let (engine, commands) = Engine::start(None, &settings, CLUSTER);
+        let mut world = World {
+            engine,
+            stored: None,
+            settings,
+            bug,
+            logs: vec![Log::new(1); MEMBERS],
+            heard: vec![None; MEMBERS],
+            servers: vec![Server { follows: true, rows: vec![] }; MEMBERS],
+            last_write: FIRST_WRITE,
+            ships: Vec::new(),
+            in_flight: Vec::new(),
+            committed: Vec::new(),
+            recovered: 0,
+            copy: None,
+            newest: None,
+            restored: 0,
+            random: seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1,
+        };
+        world.servers[0].follows = false;
+        world.take(&commands);
+        (0..MEMBERS).for_each(|index| world.register(index));
+        world
+    }
+
+    fn below(&mut self, bound: usize) -> usize {
+        self.random ^= self.random << 13;
+        self.random ^= self.random >> 7;
+        self.random ^= self.random << 17;
+        usize::try_from(self.random % bound.max(1) as u64).unwrap()
+    }
+
+    fn voter(&self, index: usize) -> Voter {
+        let incarnation = Incarnation::from_bytes([self.logs[index].life; 16]);
+        Voter { member: name(index), incarnation }
+    }
+
+    fn take(&mut self, commands: &[Command]) -> Option<Grant> {
+        let mut granted = None;
+        for command in commands {
+            match command {
+                Command::Save(state) => self.stored = Some((**state).clone()),
+                Command::Answer(_, Reply::Granted(grant)) => granted = Some(grant.clone()),
+                _ => {}
+            }
+        }
+        granted
+    }
+
+    fn handle(&mut self, event: Event) -> Option<Grant> {
+        let commands = self.engine.handle(event);
+        self.take(&commands)
+    }
+
+    fn source(&self) -> usize {
+        let state = self.engine.state();
+        assert!(state.member(&state.source).is_some(), "the source was removed");
+        (0..MEMBERS).find(|&index| name(index) == state.source).unwrap()
+    }
+
+    fn ask_grant(&mut self) {
+        let at = self.source();
+        self.register(at);
+        let Voter { member, incarnation } = self.voter(at);
+        let fresh = GrantId(self.ships.len() as u64 + 1);
+        let event = Event::AsksGrant { asker: Asker(0), member, incarnation, fresh };
+        if let Some(grant) = self.handle(event) {
+            self.ships.push(Ship {
+                at,
+                open: false,
+                under: grant.commit.clone(),
+                grant,
+                answers: BTreeMap::new(),
+                log: Vec::new(),
+                start: 0,
+                reports: BTreeMap::new(),
+                commit: 0,
+            });
+        }
+    }
+
+    /// A promise request arrives; its answer may be the one that completes the fence.
+    fn promise(&mut self, ship: usize, index: usize) {
+        let voter = self.voter(index);
+        let shipper = self.ships[ship].grant.shipper;
+        let log = &mut self.logs[index];
+        if !self.ships[ship].log.is_empty() || !log.promises(shipper) {
+            return;
+        }
+        let seen = log.entries[..log.flushed].to_vec();
+        let ship = &mut self.ships[ship];
+        ship.answers.insert(voter, seen);
+        let promised: BTreeSet<Voter> = ship.answers.keys().cloned().collect();
+        let fence = match self.bug {
+            Bug::NewestRuleOnly => &ship.grant.commit[ship.grant.commit.len() - 1..],
+            _ => &ship.grant.fence[..],
+        };
+        let fenced = match self.bug {
+            Bug::ShortFence => fence.iter().all(|config| {
+                let there = |voter: &Voter| promised.contains(voter);
+                rule::missing_for_fence(config, there).is_none_or(|missing| missing.more == 1)
+            }),
+            _ => rule::fenced_all(fence, &promised),
+        };
+        if fenced {
+            let key = |log: &&Vec<Entry>| (log.last().map(|last| last.0), log.len());
+            let best = ship.answers.values().max_by_key(key).cloned().unwrap_or_default();
+            let server = &mut self.servers[ship.at];
+            if self.bug == Bug::EarlyDrain && server.follows {
+                server.rows = writes(&best);
+            }
+            ship.start = best.len();
+            ship.log = best;
+            ship.log.push((shipper.epoch.get(), 0));
+            if ship.grant.commit.len() > 1 {
+                let generation = ship.grant.commit[1].generation;
+                ship.log.push((shipper.epoch.get(), generation));
+            }
+        }
+    }
+
+    /// One append arrives, whoever still sends it.
+    fn append(&mut self, ship: usize, index: usize) {
+        let Ship { grant, log: shipped, .. } = &self.ships[ship];
+        let log = &mut self.logs[index];
+        if shipped.is_empty() || !log.promises(grant.shipper) {
+            return;
+        }
+        let at = log.entries.iter().zip(shipped).take_while(|(a, b)| a == b).count();
+        log.matched = log.matched.max(at);
+        let Some(&next) = shipped.get(at) else { return };
+        log.entries.truncate(at);
+        log.flushed = log.flushed.min(at);
+        log.entries.push(next);
+        log.matched = at + 1;
+    }
+
+    fn send_report(&mut self, ship: usize, index: usize) {
+        let log = &self.logs[index];
+        let known = log.promise == Some(self.ships[ship].grant.shipper);
+        if known {
+            let upto = log.flushed.min(log.matched);
+            self.in_flight.push((ship, self.voter(index), upto));
+        } else if self.bug == Bug::LateReport {
+            let shipped = &self.ships[ship].log;
+            let same = log.entries.iter().zip(shipped).take_while(|(a, b)| a == b).count();
+            self.in_flight.push((ship, self.voter(index), same.min(log.flushed)));
+        }
+    }
+
+    /// A report arrives; what the shipper may then take as committed must continue what anybody did.
+    fn report(&mut self) -> Result<(), String> {
+        let pick = self.below(self.in_flight.len());
+        let Some((ship, voter, upto)) = self.in_flight.get(pick).cloned() else { return Ok(()) };
+        let ship = &mut self.ships[ship];
+        let known = ship.reports.entry(voter).or_default();
+        *known = upto.max(*known);
+        let point = |voter: &Voter| Lsn::new(*ship.reports.get(voter)? as u64);
+        let Some(point) = rule::committed_all(&ship.under, point) else { return Ok(()) };
+        let upto = usize::try_from(point.get()).unwrap();
+        // I2: only by a record of its own epoch.
+        if upto <= ship.start || upto <= ship.commit {
+            return Ok(());
+        }
+        ship.commit = upto;
+        let mine = &ship.log[..upto];
+        let common = mine.iter().zip(&self.committed).take_while(|(a, b)| a == b).count();
+        if common < mine.len().min(self.committed.len()) {
+            return Err(format!("{mine:?} against {:?}", self.committed));
+        }
+        if mine.len() > self.committed.len() {
+            self.committed = mine.to_vec();
+        }
+        self.check_servers()
+    }
+
+    /// Whoever follows has what is committed, in its order, and nothing else.
+    fn check_servers(&self) -> Result<(), String> {
+        let committed = writes(&self.committed);
+        for (index, server) in self.servers.iter().enumerate().filter(|(_, one)| one.follows) {
+            let common = server.rows.iter().zip(&committed).take_while(|(a, b)| a == b).count();
+            if common < server.rows.len().min(committed.len()) {
+                return Err(format!(
+                    "s{} has {:?}, committed {committed:?}",
+                    index + 1,
+                    server.rows
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// The server of a shipper whose epoch is complete is opened: a replica gets what it lacks, one that
+    /// goes on ships what its binlog has beyond the log.
+    fn open(&mut self, ship: usize) {
+        let Ship { at, log, start, grant, open, .. } = &mut self.ships[ship];
+        let (server, adopted) = (&mut self.servers[*at], writes(&log[..*start]));
+        if server.follows {
+            *server = Server { rows: adopted, follows: false };
+        } else if server.rows.starts_with(&adopted) {
+            let epoch = grant.shipper.epoch.get();
+            log.extend(server.rows[adopted.len()..].iter().map(|&number| (epoch, number)));
+        } else {
+            // It lost its tail, or was the source before another one: it is refused.
+            return;
+        }
+        *open = true;
+    }
+
+    /// A client writes at a server that is open: as long as its agent lives, fenced or not.
+    fn write(&mut self, ship: usize) {
+        let newest = self.ships.iter().rposition(|one| one.at == self.ships[ship].at);
+        let Ship { at, log, grant, open, .. } = &mut self.ships[ship];
+        let server = &mut self.servers[*at];
+        if *open && !server.follows && newest == Some(ship) {
+            self.last_write += 1;
+            log.push((grant.shipper.epoch.get(), self.last_write));
+            server.rows.push(self.last_write);
+        }
+    }
+
+    /// The member's applier goes on, or its server finds out whether it may follow again.
+    fn apply(&mut self, index: usize) -> Result<(), String> {
+        let log = &self.logs[index];
+        let ship = self.ships.iter().find(|ship| log.promise == Some(ship.grant.shipper));
+        let Some(ship) = ship.filter(|ship| ship.at != index) else { return Ok(()) };
+        let visible = ship.commit.min(log.matched).min(log.flushed);
+        let server = &mut self.servers[index];
+        if server.follows {
+            let seen = writes(&log.entries[..visible]);
+            server.rows.extend(seen.get(server.rows.len()..).unwrap_or_default());
+        } else if visible > ship.start {
+            let adopted = writes(&ship.log[..ship.start]);
+            server.follows = adopted.starts_with(&server.rows) || self.bug == Bug::BlindRejoin;
+        }
+        self.check_servers()
+    }
+
+    /// The source is given up, dead or not, for anybody who follows.
+    fn promote(&mut self, to: usize) {
+        if self.servers[to].follows {
+            self.handle(Event::Succeeds { to: name(to), now: 0 });
+        }
+    }
+
+    fn step(&mut self) -> Result<(), String> {
+        let index = self.below(MEMBERS);
+        // Mostly the newest two shippers; a zombie now and then.
+        let back = [1, 1, 1, 1, 2, 2, 3][self.below(7)];
+        let ship = self.ships.len().checked_sub(back);
+        let dice = self.below(235);
+        match (dice, ship) {
+            (230..=234, _) if self.engine.store_is_old().is_some() => self.lose_store(),
+            (0..=1, _) => self.ask_grant(),
+            (2..=4, _) => {
+                let log = &mut self.logs[index];
+                log.entries.truncate(log.flushed);
+                log.matched = 0;
+                self.register(index);
+            }
+            (5..=6, _) if self.may_lose(index) => {
+                let life = self.logs[index].life;
+                let life = if self.bug == Bug::SameLife { life } else { life + 1 };
+                self.logs[index] = Log::new(life);
+                self.heard[index] = None;
+                self.register(index);
+            }
+            (7..=15, _) => self.ask(Wanted::Replaced(name(index))),
+            (16, _) => {
+                let (engine, _) = Engine::start(self.stored.clone(), &self.settings, CLUSTER);
+                self.engine = engine;
+                (0..MEMBERS).for_each(|index| self.register(index));
+            }
+            (17..=19, Some(ship)) => self.write(ship),
+            (20..=49, Some(ship)) => self.promise(ship, index),
+            (50..=99, Some(ship)) => (0..=self.below(4)).for_each(|_| self.append(ship, index)),
+            (100..=119, _) => self.logs[index].flushed = self.logs[index].entries.len(),
+            (120..=149, Some(ship)) => self.send_report(ship, index),
+            (150..=189, _) => self.report()?,
+            (190..=199, Some(ship)) => self.talk(ship),
+            (200, _) => self.promote(index),
+            (201..=229, _) => self.apply(index)?,
+            (230..=233, _) => self.change(index),
+            (234, _) if index == 0 => self.lose_store(),
+            (234, _) if index == 1 => self.copy = self.stored.clone(),
+            (234, _) if index == 2 => self.ask_a_copy(),
+            _ => {}
+        }
+        Ok(())
+    }
+}

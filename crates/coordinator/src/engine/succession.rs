@@ -1,0 +1,175 @@
+//! Another member's server becomes the source: by the death of the one before, or as an operator asks.
+//!
+//! Durable before anybody hears of it; from then on only the successor's agent is granted an epoch, and
+//! the fence list of that grant covers whatever the one before may have committed (I6). So this step is
+//! all that a promotion needs here: whoever restarts the coordinator goes on with it.
+
+use plimsoll_node::cluster::{MemberName, Shipper};
+use plimsoll_node::explain::{Code, Coded};
+use plimsoll_replication::report::{Reply, Standing};
+use serde::{Deserialize, Serialize};
+
+use super::view::standing;
+use super::{Asker, Command, Engine};
+
+/// A change of source.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Accession {
+    /// Whose server was the source.
+    pub from: MemberName,
+    /// Whose is to be.
+    pub to: MemberName,
+    /// How far it is.
+    pub step: Step,
+    /// When it began: microseconds since 1970 UTC, by the coordinator's clock.
+    pub at: i64,
+}
+
+/// How far a change of source is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Step {
+    /// Planned: the old source takes no more writes and lets those under way end.
+    Closing,
+    /// The new one fences, fetches, drains.
+    Opening,
+    /// It takes writes.
+    Open,
+}
+
+/// A server died as source.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Fall {
+    /// Whose.
+    pub member: MemberName,
+    /// When: microseconds since 1970 UTC.
+    pub at: i64,
+}
+
+/// More say nothing new: a penalty decays within hours.
+const FALLS_MAX: usize = 32;
+
+/// What became of a wish to switch over.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Switching {
+    /// The old source is told to close.
+    Started {
+        /// Whose server is the source.
+        from: MemberName,
+        /// Whose will be.
+        to: MemberName,
+    },
+    /// Not now, and why.
+    Refused(Coded),
+}
+
+impl Engine {
+    /// Why this member's server cannot become the source, as far as the store knows (I16).
+    pub fn why_not_source(&self, to: &MemberName) -> Option<String> {
+        if let Some(old) = self.store_is_old() {
+            return Some(old.text);
+        }
+        let Some(member) = self.state.member(to) else {
+            return Some(format!("{to} is no member of this cluster"));
+        };
+        if !member.has_server {
+            return Some(format!("{to} is a witness: it has no server"));
+        }
+        if *to == self.state.source {
+            return Some(format!("{to} is the source"));
+        }
+        match standing(&self.state, &self.registered, to) {
+            Standing::Counts if self.state.config.is_some() => None,
+            Standing::Counts | Standing::Unknown => {
+                Some("the cluster is still being set up".to_owned())
+            }
+            Standing::Joining => Some(format!("{to} is being counted in")),
+            Standing::Excluded { reason, .. } => Some(reason),
+        }
+    }
+
+    /// The source is dead: `to` takes over.
+    pub(super) fn succeed(&mut self, to: MemberName, now: i64) -> Vec<Command> {
+        if self.why_not_source(&to).is_some() {
+            return Vec::new();
+        }
+        let from = std::mem::replace(&mut self.state.source, to.clone());
+        self.state.loose = false;
+        self.state.falls.push(Fall { member: from.clone(), at: now });
+        let more = self.state.falls.len().saturating_sub(FALLS_MAX);
+        self.state.falls.drain(..more);
+        self.state.succession = Some(Accession { from, to, step: Step::Opening, at: now });
+        vec![self.save(), Command::Publish]
+    }
+
+    /// An operator wants `to` to take over; the old source closes first.
+    pub(super) fn switch(&mut self, asker: Asker, to: MemberName, now: i64) -> Vec<Command> {
+        let refused = |text: String| {
+            let why = Coded::new(Code::SWITCHOVER, text);
+            vec![Command::Switching(asker, Switching::Refused(why))]
+        };
+        let under_way = self.state.succession.as_ref().filter(|known| known.step != Step::Open);
+        if let Some(known) = under_way {
+            if known.to == to && known.step == Step::Closing {
+                let from = known.from.clone();
+                return vec![Command::Switching(asker, Switching::Started { from, to })];
+            }
+            return refused(format!("{} is taking over from {} already", known.to, known.from));
+        }
+        if let Some(why) = self.why_not_source(&to) {
+            return refused(why);
+        }
+        if !self.state.granted.as_ref().is_some_and(|granted| granted.complete) {
+            return refused("the source's own epoch is not complete yet".to_owned());
+        }
+        let from = self.state.source.clone();
+        let step = Step::Closing;
+        self.state.succession =
+            Some(Accession { from: from.clone(), to: to.clone(), step, at: now });
+        let started = Switching::Started { from, to };
+        vec![self.save(), Command::Switching(asker, started), Command::Publish]
+    }
+
+    /// The old source is closed and everything that it took is committed (`why_not` is `None`), or it
+    /// could not be closed, and goes on.
+    pub(super) fn handed_over(
+        &mut self,
+        asker: Asker,
+        shipper: Shipper,
+        why_not: Option<String>,
+    ) -> Vec<Command> {
+        if !self.state.granted.as_ref().is_some_and(|known| known.shipper == shipper) {
+            return self.not_granted(asker, shipper);
+        }
+        let known = self.state.succession.as_mut();
+        if known.as_ref().is_some_and(|known| known.step == Step::Opening) && why_not.is_none() {
+            // Said again: the answer was lost.
+            return vec![Command::Answer(asker, Reply::Noted)];
+        }
+        let Some(closing) = known.filter(|known| known.step == Step::Closing) else {
+            let reason = "no switchover is under way".to_owned();
+            return vec![Command::Answer(asker, Reply::Refused { code: Code::SWITCHOVER, reason })];
+        };
+        if why_not.is_some() {
+            self.state.succession = None;
+        } else {
+            closing.step = Step::Opening;
+            self.state.source = closing.to.clone();
+        }
+        vec![self.save(), Command::Answer(asker, Reply::Noted), Command::Publish]
+    }
+
+    /// The source's agent reports that its server takes writes.
+    pub(super) fn opened(&mut self, shipper: Shipper) -> Vec<Command> {
+        let granted = self.state.granted.as_ref().filter(|known| known.shipper == shipper);
+        let ours = granted.is_some_and(|known| known.voter.member == self.state.source);
+        let opening = self.state.succession.as_mut().filter(|known| known.step == Step::Opening);
+        match opening {
+            Some(opening) if ours => {
+                opening.step = Step::Open;
+                vec![self.save(), Command::Publish]
+            }
+            _ => Vec::new(),
+        }
+    }
+}

@@ -1,0 +1,528 @@
+//! Members come and go, and the rule changes: by a joint change each time (I6).
+
+use std::collections::{HashSet, VecDeque};
+
+use plimsoll_node::cluster::DomainName;
+use plimsoll_node::token::GivenUp;
+use plimsoll_replication::quorum::rule;
+use plimsoll_replication::quorum::weights::Weighing;
+
+use super::*;
+
+pub(super) fn member(index: usize, domain: Option<&str>) -> Member {
+    let domain = domain.map(|text| DomainName::new(text).unwrap());
+    Member { name: name(index), listen: format!("h{}:1", index + 1), has_server: true, domain }
+}
+
+pub(super) fn tolerate(count: usize) -> Wanted {
+    Wanted::Rule { tolerate: Some(count), domains: None, weights: Weighing::Stays }
+}
+
+fn in_domains(count: usize) -> Wanted {
+    Wanted::Rule { tolerate: None, domains: Some(count), weights: Weighing::Stays }
+}
+
+/// By this order; none of them: every log counts the same.
+fn weighed(order: &[usize]) -> Wanted {
+    let by = Weighing::By(order.iter().map(|index| name(*index)).collect());
+    let weights = if order.is_empty() { Weighing::Equal } else { by };
+    Wanted::Rule { tolerate: None, domains: None, weights }
+}
+
+impl Rig {
+    /// Everybody who has registered has caught up.
+    pub(super) fn change(&mut self, wanted: Wanted) -> Vec<String> {
+        let known = self.engine.registered().values();
+        let ready = known.filter_map(|known| {
+            Some(Voter { member: known.member.clone(), incarnation: known.log?.incarnation })
+        });
+        let ready = ready.collect();
+        self.change_while(wanted, ready)
+    }
+
+    fn change_while(&mut self, wanted: Wanted, ready: Vec<Voter>) -> Vec<String> {
+        told(&self.handle(Event::AsksChange { asker: Asker(1), wanted, ready }))
+    }
+
+    fn refuses(&mut self, wanted: Wanted, why: &str) {
+        let texts = self.change(wanted);
+        assert!(texts.len() == 1 && texts[0].starts_with("refused: "), "{texts:?}");
+        assert!(texts[0].contains(why), "{texts:?}");
+    }
+}
+
+/// The source ships, and everybody is there.
+fn shipping() -> (Rig, Shipper) {
+    let mut rig = Rig::three();
+    let shipper = rig.granted(0, 1).shipper;
+    rig.complete(shipper);
+    (rig, shipper)
+}
+
+#[test]
+fn a_member_is_named_then_caught_up_then_counted() {
+    let (mut rig, shipper) = shipping();
+    assert!(rig.register(3, 1)[0].starts_with("refused: s4 is no member"));
+    let added = || Wanted::Added(member(3, None));
+    let start = "expected: its agent has to register: start it";
+    assert_eq!(rig.change(added()), ["save", start, "publish"]);
+    assert_eq!(rig.change(added()), [start]);
+    rig.restart();
+    (0..4).for_each(|index| drop(rig.register(index, 1)));
+    assert!(matches!(rig.standing(3), Standing::Excluded { .. }));
+    assert!(rig.engine.why_not_source(&name(3)).is_some());
+    rig.refuses(Wanted::Replaced(name(3)), "s4 is new");
+    let others = || (0..3).map(|index| voter(index, 1)).collect();
+    let late = rig.change_while(added(), others());
+    assert_eq!(late, ["expected: its agent has to run, and its log to catch up"]);
+
+    assert_eq!(rig.change(added()), ["save", "started 2", "publish"]);
+    assert_eq!(rig.change_while(added(), others()), ["started 2"], "it is late again, and in");
+    rig.refuses(tolerate(2), "the change to generation 2 is still under way");
+    rig.refuses(Wanted::Removed(name(3)), "the change to generation 2 is still under way");
+    assert_eq!(rig.changed(shipper, 2), ["save", "noted", "publish"]);
+    assert_eq!(rig.change(added()), ["counts 2"]);
+    assert_eq!(rig.engine.state().config.as_ref().unwrap().voters.len(), 4);
+    assert_eq!(rig.standing(3), Standing::Counts);
+}
+
+#[test]
+fn a_member_that_was_removed_may_come_back() {
+    let (mut rig, shipper) = shipping();
+    let removed = || Wanted::Removed(name(2));
+    assert_eq!(rig.change(removed()), ["save", "started 2", "publish"]);
+    assert_eq!(rig.change(removed()), ["started 2"]);
+    assert_eq!(rig.fence(), [1, 2]);
+    // Whoever leaves is no successor any more: the cluster could not do without it.
+    assert!(rig.engine.why_not_source(&name(2)).unwrap().contains("being removed"));
+    assert_eq!(rig.handle(Event::Succeeds { to: name(2), now: 0 }), []);
+    assert_eq!(rig.changed(shipper, 2), ["save", "noted", "publish"]);
+    assert_eq!(rig.change(removed()), ["unknown"]);
+    assert!(rig.engine.view(1).member(&name(2)).is_none());
+    assert!(rig.register(2, 1)[0].starts_with("refused: s3 is no member"));
+
+    // Its agent has never stopped.
+    assert_eq!(rig.change(Wanted::Added(member(2, None))), ["save", "started 3", "publish"]);
+    assert_eq!(rig.changed(shipper, 2), ["noted"], "the first answer was lost");
+    assert_eq!(rig.changed(shipper, 3), ["save", "noted", "publish"]);
+    // One that never counted is gone at once.
+    rig.change(Wanted::Added(member(3, None)));
+    assert_eq!(rig.change(Wanted::Removed(name(3))), ["save", "counts 3", "publish"]);
+    assert_eq!(rig.engine.state().members.len(), 3);
+}
+
+/// Of several coordinators' files one may be old: only a verb moves a member then.
+#[test]
+fn a_member_moves_when_it_is_said() {
+    let (mut rig, _) = shipping();
+    rig.settings.shared = true;
+    rig.settings.members[1].listen = "old:1".to_owned();
+    rig.restart();
+    assert_eq!(rig.engine.differences().len(), 1, "{:?}", rig.engine.differences());
+    let mut moved = member(1, None);
+    moved.listen = "new:1".to_owned();
+    rig.refuses(Wanted::Added(moved.clone()), "waits until s1 registers");
+    (0..3).for_each(|index| drop(rig.register(index, 1)));
+    assert_eq!(rig.change(Wanted::Added(moved.clone())), ["save", "counts 1", "publish"]);
+    assert_eq!(rig.change(Wanted::Added(moved.clone())), ["counts 1"]);
+    rig.restart();
+    assert_eq!(rig.engine.state().member(&name(1)), Some(&moved));
+}
+
+#[test]
+fn a_person_may_go_on_with_fewer_until_it_is_undone() {
+    let (mut rig, shipper) = shipping();
+    let fewer = || Wanted::Degraded { commits: false, now: 7 };
+    rig.refuses(fewer(), "nothing is to be given up");
+    let refused = rig.change_while(fewer(), vec![voter(1, 1)]);
+    assert!(refused[0].contains("the source s1 is not here"), "{refused:?}");
+    let alone = || vec![voter(0, 1)];
+    rig.change(Wanted::Removed(name(2)));
+    let early = rig.change_while(Wanted::Degraded { commits: true, now: 7 }, alone());
+    assert!(early[0].starts_with("expected: COMMITs return"), "{early:?}");
+    // Also out of the middle of a change that cannot be committed any more.
+    assert_eq!(rig.change_while(fewer(), alone()), ["save", "started 4", "publish"]);
+    assert_eq!(rig.change_while(fewer(), alone()), ["started 4"]);
+    assert!(rig.engine.state().fence.iter().all(|config| config.voters == alone()));
+    let commit = rig.engine.state().commit();
+    assert!(commit.iter().all(|config| config.voters == alone() && config.rule.members() == 1));
+    assert_eq!(rig.changed(shipper, 4), ["save", "noted", "publish"]);
+    assert_eq!(rig.change_while(fewer(), alone()), ["counts 4"]);
+    for (generation, wanted) in [(5, Wanted::Added(member(1, None))), (6, tolerate(1))] {
+        let degraded = rig.engine.state().degraded.clone().unwrap();
+        assert_eq!((degraded.at, degraded.members, degraded.without), (7, 2, vec![name(1)]));
+        rig.change(wanted);
+        rig.changed(shipper, generation);
+    }
+    assert_eq!(rig.engine.state().degraded, None);
+}
+
+#[test]
+fn a_person_may_have_another_server_take_over_with_what_it_has() {
+    let (mut rig, _) = shipping();
+    let forced = || Wanted::Forced { to: name(1), kept: None, now: 7 };
+    let alone = || vec![voter(1, 1)];
+    let refused = rig.change_while(forced(), vec![voter(0, 1), voter(1, 1)]);
+    assert!(refused[0].contains("the source s1 is here"), "{refused:?}");
+    let refused = rig.change_while(forced(), vec![voter(1, 1), voter(2, 1)]);
+    assert!(refused[0].contains("enough members are here"), "{refused:?}");
+    for named in [false, true] {
+        let mut rig =
+            Rig { engine: rig.engine.clone(), stored: rig.stored.clone(), ..Rig::three() };
+        if named {
+            rig.handle(Event::Succeeds { to: name(1), now: 5 });
+            let fewer = Wanted::Degraded { commits: false, now: 6 };
+            let refused = rig.change_while(fewer, alone());
+            assert!(refused[0].contains("promote --force --to s2"), "{refused:?}");
+        }
+        assert_eq!(rig.change_while(forced(), alone()), ["save", "started 3", "publish"]);
+        let state = rig.engine.state().clone();
+        assert_eq!((&state.source, state.falls.len()), (&name(1), 1));
+        assert_eq!(state.given_up, [GivenUp { epoch: Epoch::FIRST, after: None }]);
+        let grant = rig.granted(1, 1);
+        assert_eq!((&grant.commit, &grant.fence), (&state.commit(), &state.fence));
+        assert!(grant.fence.iter().all(|config| config.voters == alone()));
+    }
+}
+
+/// Under a rule that the few can hold one promise may be a fence; but the record that was acknowledged last may be in the
+/// other log.
+#[test]
+fn until_the_weaker_rule_has_committed_an_epoch_asks_everybody_who_is_left() {
+    let mut rig = Rig::new(4, 3);
+    (0..4).for_each(|index| drop(rig.register(index, 1)));
+    let shipper = rig.granted(0, 1).shipper;
+    let left = || vec![voter(1, 1), voter(2, 1)];
+    let fenced = |grant: &Grant, by: &[Voter]| {
+        rule::fenced_all(&grant.fence, &by.iter().cloned().collect::<BTreeSet<_>>())
+    };
+    rig.change_while(Wanted::Forced { to: name(1), kept: None, now: 7 }, left());
+    rig.complete(shipper);
+    let grant = rig.granted(1, 1);
+    assert!(!fenced(&grant, &left()[..1]) && fenced(&grant, &left()));
+    // Its start may be committed under the new rule, or, by a shipper of before, under the old one.
+    rig.complete(grant.shipper);
+    assert!(!fenced(&rig.granted(1, 1), &left()[..1]));
+    let grant = rig.granted(1, 1);
+    let generation = grant.commit[1].generation;
+    rig.changed(grant.shipper, generation);
+    assert!(fenced(&rig.granted(1, 1), &left()[..1]));
+}
+
+/// Who leaves is on no new rule, but may be the only one that has what was acknowledged last.
+#[test]
+fn somebody_who_was_being_removed_is_asked_as_well() {
+    let mut rig = Rig::new(4, 2);
+    (0..4).for_each(|index| drop(rig.register(index, 1)));
+    let shipper = rig.granted(0, 1).shipper;
+    rig.complete(shipper);
+    rig.change(Wanted::Removed(name(3)));
+    let here = vec![voter(1, 1), voter(3, 1)];
+    rig.change_while(Wanted::Forced { to: name(1), kept: None, now: 7 }, here.clone());
+    let grant = rig.granted(1, 1);
+    let fenced = |by: &[Voter]| rule::fenced_all(&grant.fence, &by.iter().cloned().collect());
+    assert!(!fenced(&here[..1]) && fenced(&here));
+    assert!(grant.commit.iter().all(|config| config.voters == here[..1]));
+}
+
+/// Enough can commit, but the source's agent was started again, and its epoch waits for promises that do not come.
+#[test]
+fn an_epoch_that_cannot_begin_is_a_reason_to_go_on_with_fewer() {
+    let mut rig = Rig::new(5, 2);
+    (0..5).for_each(|index| drop(rig.register(index, 1)));
+    let three = || (0..3).map(|index| voter(index, 1)).collect::<Vec<_>>();
+    let fewer = || Wanted::Degraded { commits: false, now: 7 };
+    let shipper = rig.granted(0, 1).shipper;
+    rig.complete(shipper);
+    assert!(rig.change_while(fewer(), three())[0].contains("nothing is to be given up"));
+    rig.granted(0, 1);
+    assert_eq!(rig.change_while(fewer(), three()), ["save", "started 3", "publish"]);
+}
+
+#[test]
+fn what_would_break_the_cluster_is_refused_with_the_way_out() {
+    let (mut rig, shipper) = shipping();
+    rig.refuses(Wanted::Removed(name(0)), "s1 is the source");
+    rig.refuses(tolerate(3), "set tolerate from 0 to 2");
+    rig.refuses(in_domains(2), "s1 has no failure domain");
+    let mut other = member(1, None);
+    other.has_server = false;
+    rig.refuses(Wanted::Added(other), "s2 is a member already, with a server");
+    let mut other = member(1, None);
+    other.listen = "h1:1".to_owned();
+    rig.refuses(Wanted::Added(other), "s1 is at h1:1 already");
+    let mut other = member(3, None);
+    other.listen = "h2:1".to_owned();
+    rig.refuses(Wanted::Added(other), "s2 is at h2:1 already");
+    assert_eq!(rig.change(tolerate(1)), ["counts 1"]);
+    assert_eq!(rig.change(tolerate(2))[1], "started 2");
+    rig.changed(shipper, 2);
+    // s3 has lost its log, and a COMMIT needs all three.
+    rig.register(2, 2);
+    rig.refuses(Wanted::Replaced(name(2)), "cannot commit without the log that s3 had");
+    rig.register(2, 1);
+    rig.refuses(Wanted::Removed(name(2)), "3 of 2 members cannot be a quorum");
+    assert_eq!(rig.change(tolerate(1))[1], "started 3");
+    rig.changed(shipper, 3);
+
+    let texts = rig.change_while(Wanted::Removed(name(1)), vec![voter(0, 1), voter(1, 1)]);
+    assert!(texts[0].contains("under the new rule COMMITs would wait for s3"), "{texts:?}");
+    let texts = rig.change_while(tolerate(0), vec![voter(0, 1)]);
+    assert!(texts[0].contains("under the rule in force COMMITs would wait for 1 of s2, s3"));
+    rig.change(Wanted::Removed(name(2)));
+    let texts = told(&rig.handle(Event::AsksTimestamps {
+        asker: Asker(1),
+        member: name(1),
+        with: name(2),
+    }));
+    assert_eq!(texts, ["refused: s3 is being removed: name another member"]);
+}
+
+#[test]
+fn witnesses_apply_nothing() {
+    let mut settings = settings(3, 2);
+    settings.ack = AckWhen::Applied;
+    settings.members[2].has_server = false;
+    let mut rig = Rig::of(settings);
+    (0..3).for_each(|index| drop(rig.register(index, 1)));
+    rig.refuses(tolerate(2), "witnesses do not help: 3 of 2 members");
+    rig.refuses(Wanted::Removed(name(1)), "witnesses do not help: 2 of 1 members");
+    assert_eq!(rig.change(tolerate(0))[1], "started 2");
+}
+
+/// Rules under which a shipper may have committed something: every one of a list at a time.
+type Conditions = Vec<Vec<QuorumConfig>>;
+
+/// A shipper that commits under old and new may go over to the new alone.
+fn conditions(configs: Vec<QuorumConfig>) -> Conditions {
+    let new = configs.last().cloned().into_iter().collect();
+    vec![configs, new]
+}
+
+/// One order of events, as far as it has come.
+#[derive(Clone)]
+struct Course {
+    engine: Engine,
+    /// Since the last epoch that is known to be complete, that one first.
+    shippers: Vec<(Shipper, Conditions)>,
+    told: Vec<String>,
+}
+
+impl Course {
+    /// A new shipper; `Err` where its fence would miss what another one may have committed.
+    fn grant(&mut self, newest_only: bool) -> Result<(), String> {
+        let fresh = GrantId(self.told.len() as u64 + 1);
+        let (asker, member, incarnation) = (Asker(1), name(0), life(1));
+        let event = Event::AsksGrant { asker, member, incarnation, fresh };
+        let mut grant = grant_in(&self.engine.handle(event)).expect("granted");
+        if newest_only {
+            grant.fence.drain(..grant.fence.len() - 1);
+        }
+        let mut may_have_committed = self.shippers.iter().flat_map(|(_, conditions)| conditions);
+        if !may_have_committed.all(|configs| meet(configs, &grant.fence)) {
+            return Err(format!("{:?}", self.told));
+        }
+        self.shippers.push((grant.shipper, conditions(grant.commit)));
+        Ok(())
+    }
+
+    fn complete(&mut self) {
+        let Some((shipper, _)) = self.shippers.last().cloned() else { return };
+        self.engine.handle(Event::EpochComplete { asker: Asker(1), shipper, lsn: Lsn::FIRST });
+        self.shippers.drain(..self.shippers.len() - 1);
+    }
+
+    fn change(&mut self, wanted: Wanted) {
+        let ready = (0..4).map(|index| voter(index, 1)).collect();
+        self.engine.handle(Event::AsksChange { asker: Asker(1), wanted, ready });
+        // The newest shipper may take it up from here on.
+        let now = self.engine.state().commit();
+        if let Some((_, known)) = self.shippers.last_mut()
+            && !known.contains(&now)
+        {
+            known.extend(conditions(now));
+        }
+    }
+
+    fn changed(&mut self) {
+        let Some((shipper, _)) = self.shippers.last().cloned() else { return };
+        let Some(incoming) = self.engine.state().incoming.clone() else { return };
+        let generation = incoming.generation;
+        self.engine.handle(Event::ConfigCommitted { asker: Asker(1), shipper, generation });
+        self.shippers = vec![(shipper, conditions(vec![incoming]))];
+    }
+
+    /// What may come of it does not depend on more.
+    fn outlook(&self) -> (Vec<QuorumConfig>, Vec<QuorumConfig>, usize, Vec<Conditions>) {
+        let state = self.engine.state();
+        let conditions = self.shippers.iter().map(|(_, conditions)| conditions.clone());
+        (state.commit(), state.fence.clone(), state.members.len(), conditions.collect())
+    }
+}
+
+/// Whether every set that commits under all of `commit` meets every set that fences all of `fence`.
+fn meet(commit: &[QuorumConfig], fence: &[QuorumConfig]) -> bool {
+    let set = |bits: usize| (0..4).filter(move |index| bits >> index & 1 == 1);
+    let sets = (0..16).map(|bits| set(bits).map(|index| voter(index, 1)).collect());
+    let sets: Vec<BTreeSet<Voter>> = sets.collect();
+    let commits = |set: &&BTreeSet<Voter>| {
+        rule::committed_all(commit, |one| set.contains(one).then_some(Lsn::FIRST)).is_some()
+    };
+    let fences: Vec<_> = sets.iter().filter(|set| rule::fenced_all(fence, set)).collect();
+    sets.iter().filter(commits).all(|one| fences.iter().all(|fence| !one.is_disjoint(fence)))
+}
+
+/// Three members in two racks, a fourth that has a log and is in a third one.
+fn racks() -> Engine {
+    let mut settings = settings(3, 2);
+    settings.members = (0..3).map(|index| member(index, Some(["a", "a", "b"][index]))).collect();
+    let mut engine = Engine::start(None, &settings, CLUSTER).0;
+    let mut register = |index| {
+        let registration = registration(index, 1, None);
+        engine.handle(Event::Registers { asker: Asker(1), registration: registration.into() });
+    };
+    (0..3).for_each(&mut register);
+    engine.state.members.push(member(3, Some("c")));
+    engine.handle(Event::Registers {
+        asker: Asker(1),
+        registration: registration(3, 1, None).into(),
+    });
+    engine
+}
+
+/// Every order of up to `depth` events; the first that ends badly, and how many epochs were granted.
+fn walk(
+    engine: Engine,
+    changes: &[Wanted],
+    depth: usize,
+    newest_only: bool,
+) -> (Option<String>, usize) {
+    let mut first = Course { engine, shippers: vec![], told: vec![] };
+    first.grant(false).expect("nothing was committed yet");
+    first.complete();
+    let (mut seen, mut courses) = (HashSet::new(), VecDeque::from([first]));
+    let mut grants = 0;
+    while let Some(course) = courses.pop_front() {
+        if course.told.len() == depth || !seen.insert(course.outlook()) {
+            continue;
+        }
+        let after = |what: String, event: &mut dyn FnMut(&mut Course)| {
+            let mut next = course.clone();
+            next.told.push(what);
+            event(&mut next);
+            next
+        };
+        courses.push_back(after("complete".to_owned(), &mut Course::complete));
+        courses.push_back(after("changed".to_owned(), &mut Course::changed));
+        for wanted in changes {
+            let mut change = |course: &mut Course| course.change(wanted.clone());
+            courses.push_back(after(format!("{wanted:?}"), &mut change));
+        }
+        let mut found = None;
+        let mut grant = |course: &mut Course| found = course.grant(newest_only).err();
+        courses.push_back(after("grant".to_owned(), &mut grant));
+        grants += 1;
+        if found.is_some() {
+            return (found, grants);
+        }
+    }
+    (None, grants)
+}
+
+/// I6 over every joint change, and every chain of epochs that were never complete between two of them.
+#[test]
+fn every_chain_of_changes_and_epochs_is_fenced() {
+    let changes = [
+        Wanted::Added(member(3, Some("c"))),
+        Wanted::Removed(name(2)),
+        Wanted::Removed(name(1)),
+        tolerate(0),
+        tolerate(1),
+        tolerate(2),
+        in_domains(2),
+    ];
+    let (found, grants) = walk(racks(), &changes, 6, false);
+    assert_eq!(found, None);
+    assert!(grants > 300, "{grants} after orders that come to the same were left out");
+    let (found, _) = walk(racks(), &changes, 6, true);
+    assert!(found.is_some(), "a fence by the newest rule alone hides");
+}
+
+/// The same where logs weigh: whoever is heavy today may be light tomorrow, and two of four are enough.
+#[test]
+fn weights_change_by_a_joint_change_alone() {
+    let four = || {
+        let mut rig = Rig::of(settings(4, 2));
+        (0..4).for_each(|index| drop(rig.register(index, 1)));
+        rig.engine
+    };
+    let changes = [weighed(&[0, 1, 2, 3]), weighed(&[3, 2, 1, 0]), weighed(&[]), tolerate(2)];
+    let (found, grants) = walk(four(), &changes, 6, false);
+    assert_eq!(found, None);
+    assert!(grants > 80, "{grants}");
+    let (found, _) = walk(four(), &changes, 6, true);
+    assert!(found.is_some(), "a fence by the newest weights alone hides");
+}
+
+#[test]
+fn weights_stay_in_their_order_when_members_come_and_go() {
+    let mut rig = Rig::of(settings(4, 2));
+    (0..4).for_each(|index| drop(rig.register(index, 1)));
+    let shipper = rig.granted(0, 1).shipper;
+    rig.complete(shipper);
+    assert_eq!(rig.change(weighed(&[0, 3, 1, 2]))[1], "started 2");
+    rig.refuses(weighed(&[3, 0, 1, 2]), "still under way");
+    rig.changed(shipper, 2);
+    assert_eq!(rig.change(weighed(&[0, 3, 1, 2])), ["counts 2"]);
+    assert_eq!(rig.change(tolerate(1)), ["counts 2"]);
+    rig.refuses(tolerate(2), "5 members for that");
+    assert_eq!(rig.change(Wanted::Removed(name(3)))[1], "started 3");
+    rig.changed(shipper, 3);
+    let rule = rig.engine.state().config.clone().unwrap().rule;
+    let weights = [0, 1, 2].map(|index| rule.weight(&name(index)));
+    assert!(weights.is_sorted_by(|one, next| one > next), "{weights:?}");
+    rig.refuses(Wanted::Removed(name(2)), "--weighted=false");
+    assert_eq!(rig.change(weighed(&[]))[1], "started 4");
+
+    let mut old = registration(2, 1, None);
+    old.weights = false;
+    rig.changed(shipper, 4);
+    rig.handle(Event::Registers { asker: Asker(1), registration: old.into() });
+    rig.refuses(weighed(&[0, 1, 2]), "the agent of s3 has not said");
+}
+
+/// It could read neither view nor grant: as the source it would be taken for one that lives.
+#[test]
+fn whoever_does_not_know_weights_is_turned_away_while_there_are_some() {
+    let (mut rig, shipper) = shipping();
+    let old = |index| Registration { weights: false, ..registration(index, 1, None) };
+    rig.restart();
+    (0..2).for_each(|index| drop(rig.register(index, 1)));
+    rig.refuses(weighed(&[0, 1, 2]), "the agent of s3 has not said");
+    rig.register(2, 1);
+    assert_eq!(rig.change(weighed(&[0, 1, 2]))[1], "started 2");
+    let turned_away = |texts: &[String]| {
+        assert!(texts.len() == 1 && texts[0].contains("does not know: start it"), "{texts:?}");
+    };
+    turned_away(&rig.register_with(old(0)));
+    rig.changed(shipper, 2);
+    turned_away(&rig.register_with(old(2)));
+    assert_eq!(rig.change(weighed(&[]))[1], "started 3");
+    turned_away(&rig.register_with(old(2)));
+    rig.changed(shipper, 3);
+    assert!(rig.register_with(old(2)).contains(&"registered".to_owned()));
+}
+
+/// Two witnesses are among the heaviest: whoever applies is counted all the same.
+#[test]
+fn weights_ask_no_more_of_those_who_apply() {
+    let mut settings = settings(5, 2);
+    settings.ack = AckWhen::Applied;
+    [1, 3].iter().for_each(|&index: &usize| settings.members[index].has_server = false);
+    let mut rig = Rig::of(settings);
+    (0..5).for_each(|index| drop(rig.register(index, 1)));
+    let without =
+        |away: usize| (0..5).filter(|one| *one != away).map(|one| voter(one, 1)).collect();
+    let texts = rig.change_while(weighed(&[0, 1, 2, 3, 4]), without(4));
+    assert_eq!(texts[1], "started 2", "s1 and s3 apply, and hold 20 of 43");
+}

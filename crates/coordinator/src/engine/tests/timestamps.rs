@@ -1,0 +1,117 @@
+//! Who hosts the timestamp servers.
+
+use plimsoll_replication::timestamp::Standing;
+
+use super::*;
+
+impl Rig {
+    /// A member registers, its timestamp server with the state `life`.
+    fn tells_time(&mut self, index: usize, number: u8, stands: (u64, u64)) -> Vec<String> {
+        let (instance, (configuration, limit)) = (life(number), stands);
+        let timestamps = Some(Standing { instance, configuration, limit });
+        self.register_with(Registration { timestamps, ..registration(index, 1, None) })
+    }
+
+    fn replace_time(&mut self, index: usize, with: usize) -> Vec<String> {
+        let (member, with) = (name(index), name(with));
+        told(&self.handle(Event::AsksTimestamps { asker: Asker(1), member, with }))
+    }
+
+    /// Number, start, and who hosts them.
+    fn time(&self) -> Option<(u64, u64, Vec<String>)> {
+        let now = self.engine.state().timestamps.in_force.clone()?;
+        let members = now.servers.iter().map(|seat| seat.member.to_string());
+        Some((now.number, now.above, members.collect()))
+    }
+}
+
+fn names(members: &[&str]) -> Vec<String> {
+    members.iter().map(|&member| member.to_owned()).collect()
+}
+
+#[test]
+fn the_servers_are_appointed_when_every_member_is_known() {
+    let mut rig = Rig::new(4, 2);
+    for index in 0..3 {
+        rig.tells_time(index, 1 + index as u8, (0, 0));
+        assert_eq!(rig.time(), None);
+    }
+    assert_eq!(rig.tells_time(3, 4, (0, 0)), ["save", "registered", "publish"]);
+    // Not the source's, as there are enough others.
+    assert_eq!(rig.time(), Some((1, 0, names(&["s2", "s3", "s4"]))));
+    rig.restart();
+    assert_eq!(
+        rig.tells_time(1, 9, (0, 0)),
+        ["registered", "publish"],
+        "a new state changes nothing"
+    );
+}
+
+#[test]
+fn of_three_all_host_one_and_the_source_is_asked_first() {
+    let mut rig = Rig::new(3, 2);
+    (0..3).for_each(|index| drop(rig.tells_time(index, 1, (0, 0))));
+    assert_eq!(rig.time(), Some((1, 0, names(&["s1", "s2", "s3"]))));
+}
+
+#[test]
+fn a_single_server_outlives_the_source_unless_commits_need_nobody_else() {
+    for (k, host) in [(2, "s2"), (1, "s1")] {
+        let mut rig = Rig::new(2, k);
+        rig.engine.timestamp_servers = 1;
+        (0..2).for_each(|index| drop(rig.tells_time(index, 1, (0, 0))));
+        assert_eq!(rig.time(), Some((1, 0, names(&[host]))));
+    }
+}
+
+#[test]
+fn a_lost_server_is_replaced_whatever_restarts_meanwhile() {
+    let mut rig = Rig::new(3, 2);
+    (0..3).for_each(|index| drop(rig.tells_time(index, 1 + index as u8, (0, 0))));
+    rig.restart();
+    let absent = rig.replace_time(1, 1);
+    assert!(absent[0].contains("has not registered"), "{absent:?}");
+    rig.tells_time(1, 9, (0, 0));
+    assert_eq!(rig.replace_time(1, 1), ["save", "started 2", "publish"]);
+    assert_eq!(rig.replace_time(1, 1), ["started 2"], "asked again");
+    rig.restart();
+    assert_eq!(rig.tells_time(0, 1, (1, 70)), ["registered", "publish"], "it has not made way");
+    assert_eq!(rig.tells_time(0, 1, (2, 80)), ["save", "registered", "publish"]);
+    rig.restart();
+    assert_eq!(rig.time().unwrap().0, 1);
+    rig.tells_time(2, 3, (2, 60));
+    assert_eq!(rig.time(), Some((2, 80, names(&["s1", "s2", "s3"]))));
+    rig.tells_time(1, 9, (2, 90));
+    assert_eq!(rig.replace_time(1, 1), ["counts 2"]);
+    assert_eq!(rig.replace_time(1, 6), ["unknown"]);
+}
+
+/// Else it would give the number to another configuration, and take those who made way for the first one.
+#[test]
+fn a_store_that_is_an_older_copy_begins_no_configuration() {
+    let mut rig = Rig::new(3, 2);
+    (0..3).for_each(|index| drop(rig.tells_time(index, 1 + index as u8, (0, 0))));
+    rig.tells_time(0, 1, (2, 80));
+    let texts = rig.replace_time(1, 1);
+    assert!(texts[0].starts_with("refused: a member knows configuration 2"), "{texts:?}");
+}
+
+/// Whoever was left out may be gone for good, and would take the time with it.
+#[test]
+fn after_a_weakening_nobody_who_was_left_out_gives_the_time() {
+    let mut rig = Rig::new(4, 2);
+    (0..4).for_each(|index| drop(rig.tells_time(index, 1 + index as u8, (0, 0))));
+    assert_eq!(rig.time().unwrap().2, names(&["s2", "s3", "s4"]));
+    let shipper = rig.granted(0, 1).shipper;
+    rig.complete(shipper);
+    let here = vec![voter(0, 1), voter(3, 1)];
+    let wanted = Wanted::Degraded { commits: false, now: 7 };
+    rig.handle(Event::AsksChange { asker: Asker(1), wanted, ready: here });
+    let (number, _, alone) = rig.time().unwrap();
+    assert_eq!(alone, names(&["s1"]));
+    // Its server has heard of it, and so has the coordinator.
+    rig.tells_time(0, 1, (number, 70));
+    rig.tells_time(0, 1, (number + 1, 80));
+    assert_eq!(rig.time().unwrap().2, names(&["s1"]));
+    assert!(rig.engine.state().degraded.is_some(), "one server is too few: the alarm stays");
+}

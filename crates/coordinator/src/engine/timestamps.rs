@@ -1,0 +1,198 @@
+//! Who hosts the timestamp servers. How one set of them follows another is `timestamp`'s
+//! [`Succession`](plimsoll_replication::timestamp::Succession); here it is kept, and who comes into question is known.
+
+use std::collections::BTreeMap;
+
+use plimsoll_node::cluster::{DomainName, MemberName, Voter};
+use plimsoll_node::explain::{Code, Coded};
+use plimsoll_replication::quorum::rule;
+use plimsoll_replication::timestamp::{Configuration, Replaced, Seat};
+use wal::Incarnation;
+
+use super::{Asker, Command, Engine, Member, Replacing};
+
+impl Engine {
+    /// A member has registered, perhaps with news of its timestamp server. `true` if that changed what
+    /// is to be saved.
+    pub(super) fn note_timestamps(&mut self, member: &MemberName) -> bool {
+        if self.state.timestamps.in_force.is_none() {
+            return self.appoint();
+        }
+        let standing = self.registered.get(member).and_then(|known| known.timestamps);
+        let news = standing.is_some_and(|standing| self.state.timestamps.hear(standing));
+        // One more that could give the time may be what a weakened cluster lacks.
+        let weakened = self.state.degraded.is_some();
+        self.restore();
+        news || weakened && self.state.degraded.is_none()
+    }
+
+    /// The first timestamp servers, once the members that count are known and enough of them host one.
+    fn appoint(&mut self) -> bool {
+        if self.state.config.is_none() {
+            return false;
+        }
+        let hosts = self.hosts();
+        let enough = hosts.len() == self.timestamp_servers;
+        if enough {
+            self.state.timestamps.begin(hosts);
+        }
+        enough
+    }
+
+    /// Who would give the time, as far as they have registered.
+    fn hosts(&self) -> Vec<(MemberName, Incarnation)> {
+        let mut members: Vec<&Member> = self.state.members.iter().collect();
+        // Whoever was left out may be gone for good.
+        let stays = |name: &MemberName| self.state.counts(name) && !self.state.leaves(name);
+        members.retain(|one| self.host(&one.name).is_some() && stays(&one.name));
+        members.sort_by_key(|member| self.rank(member));
+        // One of each failure domain before a second one of any: the time shall outlive a domain.
+        let mut seen: BTreeMap<&DomainName, usize> = BTreeMap::new();
+        members.sort_by_cached_key(|member| {
+            let count = member.domain.as_ref().map(|domain| seen.entry(domain).or_default());
+            count.map_or(0, |count| std::mem::replace(count, *count + 1))
+        });
+        let hosts = members.into_iter().filter_map(|member| self.host(&member.name));
+        let mut hosts: Vec<_> = hosts.take(self.timestamp_servers).collect();
+        // The first ones are asked first: the source's own agent is near.
+        hosts.sort_by_key(|(member, _)| *member != self.state.source);
+        hosts
+    }
+
+    /// With too few timestamp servers of those who are `here`, one of them alone gives the time from now on: nobody
+    /// knows how far the others had come, so it begins above whatever that may be.
+    pub(super) fn keep_time(&mut self, here: &[Voter]) {
+        if self.has_time(here) {
+            return;
+        }
+        let source = self.state.source.clone();
+        let hosts = [&source].into_iter().chain(here.iter().map(|voter| &voter.member));
+        let host =
+            hosts.filter(|member| is_among(member, here)).find_map(|member| self.host(member));
+        let told = self.registered.values().filter_map(|known| known.timestamps);
+        if let Some(host) = host {
+            self.state.timestamps.begin_anew(host, told);
+        }
+    }
+
+    /// Whether those who are `here` can give the time, or nobody has to yet.
+    pub(super) fn has_time(&self, here: &[Voter]) -> bool {
+        let there = |seat: &&Seat| {
+            is_among(&seat.member, here)
+                && self.host(&seat.member).is_some_and(|(_, instance)| instance == seat.instance)
+        };
+        let enough = |now: &Configuration| now.servers.iter().filter(there).count() >= now.needed();
+        self.state.timestamps.in_force.as_ref().is_none_or(enough)
+    }
+
+    /// As many give the time as before, or are about to. `false`: too few members could.
+    pub(super) fn keep_time_again(&mut self) -> bool {
+        let enough = |servers: usize| servers >= self.timestamp_servers;
+        let timestamps = &self.state.timestamps;
+        let now = timestamps.in_force.as_ref().is_none_or(|now| enough(now.servers.len()));
+        let soon = timestamps.change.as_ref().is_some_and(|next| enough(next.servers.len()));
+        if now || soon {
+            return true;
+        }
+        let hosts = self.hosts();
+        let begins = timestamps.change.is_none() && enough(hosts.len());
+        if begins {
+            self.state.timestamps.follow(hosts);
+        }
+        begins
+    }
+
+    /// Witnesses first, which have nothing else to do, and the source last: a single server shall
+    /// outlive it. Unless COMMITs need nobody but the source: then they shall need nobody else for this.
+    fn rank(&self, member: &Member) -> u8 {
+        let alone = self.state.config.as_ref().is_some_and(|config| rule::may_be_lost(config) == 0);
+        match (member.name == self.state.source, member.has_server) {
+            (true, _) if alone => 0,
+            (true, _) => 3,
+            (false, false) => 1,
+            (false, true) => 2,
+        }
+    }
+
+    fn host(&self, member: &MemberName) -> Option<(MemberName, Incarnation)> {
+        let standing = self.registered.get(member)?.timestamps?;
+        Some((member.clone(), standing.instance))
+    }
+
+    /// A server makes way only for a configuration that is in the store, unless the store is an older copy.
+    /// That could give the number to another configuration, for which those servers have not made way (I10).
+    fn lacks_configuration(&self) -> Option<String> {
+        let told = self.registered.values().filter_map(|known| known.timestamps);
+        let told = told.map(|standing| standing.configuration).max()?;
+        let timestamps = &self.state.timestamps;
+        let in_force = timestamps.in_force.as_ref()?.number;
+        let known = timestamps.change.as_ref().map_or(in_force, |change| change.number);
+        (told > known).then(|| {
+            format!(
+                "a member knows configuration {told} of the timestamp servers, this coordinator's store only \
+                 {known}: the store is an older copy; give the coordinator its newest store back"
+            )
+        })
+    }
+
+    /// Starts the change that has the timestamp server of `with` follow the one of `member`.
+    pub(super) fn replace_timestamps(
+        &mut self,
+        asker: Asker,
+        member: &MemberName,
+        with: &MemberName,
+    ) -> Vec<Command> {
+        let answer = |replacing| vec![Command::Replacing(asker, replacing)];
+        let refused = |text: String| {
+            answer(Replacing::Refused(Coded::new(Code::TIMESTAMP_REPLACE_REFUSED, text)))
+        };
+        if self.state.member(member).is_none() || self.state.member(with).is_none() {
+            return answer(Replacing::Unknown);
+        }
+        if self.state.leaves(with) {
+            return refused(format!("{with} is being removed: name another member"));
+        }
+        let Some((_, instance)) = self.host(with) else {
+            return refused(format!(
+                "the agent of {with} has not registered with this coordinator: start it first"
+            ));
+        };
+        let lacks = self.lacks_configuration().map(|text| Coded::new(Code::STORE_OLD, text));
+        if let Some(why) = self.store_is_old().or(lacks).or_else(|| self.unheard_shipper()) {
+            return answer(Replacing::Refused(why));
+        }
+        let under_way = self.state.timestamps.change.is_some();
+        match self.state.timestamps.replace(member, with, instance) {
+            Replaced::Begun(generation) if under_way => answer(Replacing::Started { generation }),
+            Replaced::Begun(generation) => vec![
+                self.save(),
+                Command::Replacing(asker, Replacing::Started { generation }),
+                Command::Publish,
+            ],
+            Replaced::Serves(generation) => answer(Replacing::Counts { generation }),
+            Replaced::None => refused(
+                "there are no timestamp servers yet: the cluster is still being set up".to_owned(),
+            ),
+            Replaced::HostsNone => {
+                refused(format!("{member} hosts no timestamp server of this cluster"))
+            }
+            Replaced::HostsAnother => refused(format!(
+                "{with} already hosts another timestamp server: name a member that hosts none"
+            )),
+            Replaced::Busy(number) => {
+                let text = format!(
+                    "the change to configuration {number} of the timestamp servers is still under way"
+                );
+                answer(Replacing::Refused(Coded::new(Code::TIMESTAMPS_CHANGE, text)))
+            }
+            Replaced::Only => refused(format!(
+                "{member} hosts the only timestamp server, and nobody else knows how far it had come: \
+                 bring its newest timestamp.state back"
+            )),
+        }
+    }
+}
+
+fn is_among(member: &MemberName, here: &[Voter]) -> bool {
+    here.iter().any(|voter| voter.member == *member)
+}

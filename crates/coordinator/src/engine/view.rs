@@ -1,0 +1,99 @@
+//! The cluster as agents see it.
+
+use std::collections::BTreeMap;
+
+use plimsoll_node::cluster::{MemberName, Voter};
+use plimsoll_node::explain::Code;
+use plimsoll_replication::report::{MemberView, Registration, Standing, View};
+
+use super::{State, Step};
+
+pub(super) fn view(
+    state: &State,
+    registered: &BTreeMap<MemberName, Registration>,
+    revision: u64,
+) -> View {
+    let members = state.members.iter().map(|member| {
+        let known = registered.get(&member.name);
+        MemberView {
+            member: member.name.clone(),
+            incarnation: known.and_then(|known| known.log).map(|log| log.incarnation),
+            listen: member.listen.clone(),
+            http: known.map(|known| known.http.clone()),
+            has_server: member.has_server,
+            standing: standing(state, registered, &member.name),
+            // Reports are not the engine's: filled in when it is sent.
+            reached: None,
+        }
+    });
+    let at = |step| state.succession.as_ref().filter(|known| known.step == step);
+    View {
+        cluster: state.cluster,
+        revision,
+        source: state.source.clone(),
+        epoch: state.epoch(),
+        shipper: state.granted.as_ref().map(|granted| granted.shipper),
+        complete: state.granted.as_ref().is_some_and(|granted| granted.complete),
+        members: members.collect(),
+        config: state.commit(),
+        ack: state.ack,
+        consumers: state.consumers.clone(),
+        log_format: state.log_format,
+        timestamps: state.timestamps.clone(),
+        handover: at(Step::Closing).map(|known| known.to.clone()),
+        succeeds: at(Step::Opening).map(|known| known.from.clone()),
+        doubted: None,
+        shortened: state.shortened.clone(),
+        degraded: state.degraded.clone(),
+        given_up: state.given_up.clone(),
+    }
+}
+
+/// Whether the log that a member's agent has now counts (I16).
+pub(super) fn standing(
+    state: &State,
+    registered: &BTreeMap<MemberName, Registration>,
+    name: &MemberName,
+) -> Standing {
+    if state.leaves(name) {
+        let reason = "it is being removed".to_owned();
+        return Standing::Excluded { code: Code::CHANGE_UNDER_WAY, reason };
+    }
+    let log = registered.get(name).and_then(|known| known.log);
+    let voter = log.map(|log| Voter { member: name.clone(), incarnation: log.incarnation });
+    let Some(config) = &state.config else {
+        let seen = state.seen.iter().any(|known| known.member == *name);
+        return if seen { Standing::Counts } else { Standing::Unknown };
+    };
+    if state.is_left_out(name) {
+        let reason = format!(
+            "it was left out by hand; `plimsoll member add` counts it in again, and where no source is left for that, \
+             `plimsoll promote --force --to {name}`"
+        );
+        return Standing::Excluded { code: Code::CHANGE_REFUSED, reason };
+    }
+    if !state.counts(name) {
+        let reason = "it is new; `plimsoll member add` counts it in once its log has caught up";
+        let reason = reason.to_owned();
+        return Standing::Excluded { code: Code::CHANGE_REFUSED, reason };
+    }
+    let Some(voter) = voter else {
+        return Standing::Counts;
+    };
+    if state.shortened.contains(&voter) {
+        let reason = format!(
+            "its log ends before a record that it once reported as committed; stop its agent, remove \
+             its log folder, start it, and run `plimsoll member replace {name}`"
+        );
+        return Standing::Excluded { code: Code::LOG_SHORTENED, reason };
+    }
+    let joining = state.incoming.as_ref().is_some_and(|incoming| incoming.voters.contains(&voter));
+    if config.voters.contains(&voter) {
+        Standing::Counts
+    } else if joining {
+        Standing::Joining
+    } else {
+        let reason = format!("its log folder is new; run `plimsoll member replace {name}`");
+        Standing::Excluded { code: Code::LOG_NEW, reason }
+    }
+}

@@ -1,0 +1,233 @@
+//! Choose: whose server would follow the source, and why.
+//!
+//! Eligible first: it counts (I16), has a server that applies without an error, and that server could be
+//! a source. Any such one is safe, because the successor adopts the greatest log whoever it is (I7).
+//! Findings against its data (`agent/eligibility`) exclude a replica; one that a lock blocks ranks last.
+//! Then who is writable soonest: what it has still to apply, by the pace that its agent has seen
+//! ([`plimsoll_replication::performance`]), and how fast its server answers. Then who fell less as source, where a COMMIT would take least, and the name. Where
+//! nobody is eligible, also a server that was the source before this one and waits to follow: only a source can tell
+//! it how, and it can be that itself.
+
+use std::cmp::Ordering;
+
+use plimsoll_node::cluster::MemberName;
+use plimsoll_node::explain::Code;
+use plimsoll_replication::performance::Performance;
+use plimsoll_replication::report::{MemberRole, Standing};
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+use wal::Lsn;
+
+use crate::board::Board;
+use crate::delays::{Delays, millis};
+use crate::engine::{Fall, Member};
+use crate::picture::Picture;
+
+/// A penalty halves within so long.
+const HALF_LIFE_SECONDS: f64 = 3600.0;
+/// Half of this is as good as nothing, and a difference of less than half says nothing.
+const NOISE_SECONDS: f64 = 0.1;
+const NOISE_MICROS: f64 = 200.0;
+const STEP: f64 = 1.5;
+/// For a record, at a server that was never seen to be behind.
+const GUESS_SECONDS: f64 = 0.001;
+/// About so many a successor's agent asks its server, one after the other, until that is open.
+const QUESTIONS: f64 = 40.0;
+
+/// One member as a successor.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct Candidate {
+    /// Whose server.
+    pub member: MemberName,
+    /// Why it cannot be the source now.
+    pub why_not: Option<String>,
+    /// Committed records that its server has still to apply.
+    pub backlog: u64,
+    /// How long it will take until it is writable.
+    pub seconds: f64,
+    /// Why it may well take longer.
+    #[serde(default)]
+    pub doubt: Option<String>,
+    /// How often it died as source, each time worth less as hours pass.
+    pub falls: f64,
+    /// Microseconds that a COMMIT would take there; `None` where too little was measured.
+    #[serde(default)]
+    pub commit_us: Option<u64>,
+}
+
+impl Candidate {
+    /// The least is the best; what is equal here is left to the next.
+    fn merits(&self, board: &Board) -> [f64; 5] {
+        #[expect(clippy::cast_precision_loss, reason = "an estimate")]
+        let commit = self.commit_us.map_or(f64::MAX, |micros| micros as f64);
+        [
+            f64::from(u8::from(self.why_not.is_some())),
+            f64::from(u8::from(lock(&self.member, board).is_some())),
+            steps(self.seconds, NOISE_SECONDS),
+            (self.falls * 10.0).round(),
+            steps(commit, NOISE_MICROS),
+        ]
+    }
+}
+
+/// The lock that keeps the member's server from taking writes.
+fn lock<'a>(member: &MemberName, board: &'a Board) -> Option<&'a String> {
+    board.member(member)?.details.locked.as_ref()
+}
+
+fn steps(value: f64, noise: f64) -> f64 {
+    (1.0 + value / noise).log(STEP).floor()
+}
+
+/// Everybody but the source, the best first.
+pub fn rank(picture: &Picture, board: &Board, now: Instant, wall: i64) -> Vec<Candidate> {
+    let candidates = |former: bool| -> Vec<Candidate> {
+        let others = picture.state.members.iter().filter(|one| one.name != picture.state.source);
+        let why_not = |member: &Member| why_not(member, picture, board, now, former);
+        let commit = |member: &Member| Delays::new(picture, board, now).commit_at(&member.name);
+        let candidate = |one| Candidate {
+            why_not: why_not(one),
+            commit_us: commit(one).filter(|_| one.has_server),
+            ..candidate(one, picture, board, now, wall)
+        };
+        others.map(candidate).collect()
+    };
+    let mut all = candidates(false);
+    if all.iter().all(|one| one.why_not.is_some()) {
+        all = candidates(true);
+    }
+    all.sort_by(|one, other| {
+        let (ours, theirs) = (one.merits(board), other.merits(board));
+        let merits = ours.iter().zip(&theirs).map(|(one, other)| one.total_cmp(other));
+        merits.fold(Ordering::Equal, Ordering::then).then(one.member.cmp(&other.member))
+    });
+    all
+}
+
+/// A ranking for people.
+pub fn lines(ranking: &[Candidate]) -> Vec<String> {
+    let line = |(place, one): (usize, &Candidate)| match &one.why_not {
+        Some(why) => format!("not {}: {why}", one.member),
+        None => {
+            let fell = match one.falls {
+                falls if falls < 0.05 => String::new(),
+                falls => format!(", fell {falls:.1} times of late"),
+            };
+            let doubt = one.doubt.iter().map(|doubt| format!(" ({doubt})")).collect::<String>();
+            let commit = match one.commit_us {
+                Some(micros) => format!(", a COMMIT in about {:.1} ms", millis(micros)),
+                None => String::new(),
+            };
+            format!(
+                "{}. {}: {} records to apply, about {:.1} s{doubt}{fell}{commit}",
+                place + 1,
+                one.member,
+                one.backlog,
+                one.seconds
+            )
+        }
+    };
+    ranking.iter().enumerate().map(line).collect()
+}
+
+/// What it has still to do, and how it fared.
+fn candidate(
+    member: &Member,
+    picture: &Picture,
+    board: &Board,
+    now: Instant,
+    wall: i64,
+) -> Candidate {
+    let report = board.member(&member.name).and_then(|entry| entry.report.as_ref());
+    let report = report.map(|(_, report)| report);
+    let applied = report.and_then(|report| report.applied).map(|mark| mark.lsn);
+    let committed = board.commit().map_or(0, |mark| mark.lsn.get());
+    let backlog = committed.saturating_sub(applied.map_or(0, Lsn::get));
+    let (seconds, doubt) = match report {
+        // When reports happen to come must not decide.
+        Some(report) if backlog > 0 && !board.keeps_up(applied, now) => {
+            time_to_apply(backlog, &report.performance)
+        }
+        _ => (0.0, None),
+    };
+    let doubt = lock(&member.name, board).cloned().or(doubt);
+    let answer = report.and_then(|report| report.performance.answer_us).unwrap_or(0);
+    let seconds = seconds + QUESTIONS * millis(answer) / 1000.0;
+    let falls = falls(&picture.state.falls, &member.name, wall);
+    let member = member.name.clone();
+    Candidate { member, why_not: None, backlog, seconds, doubt, falls, commit_us: None }
+}
+
+/// Seconds, and why it may well be more.
+#[expect(clippy::cast_precision_loss, reason = "an estimate")]
+fn time_to_apply(backlog: u64, measured: &Performance) -> (f64, Option<String>) {
+    let pace = measured.pace;
+    let record = pace.map_or(GUESS_SECONDS, |pace| pace.record_ns as f64 / 1e9);
+    // Who knows no more about it expects that what took so long takes as long again.
+    let busy = measured.busy_ms as f64 / 1000.0;
+    let doubt = if busy > 0.0 {
+        Some(format!("it has been busy with one of them for {busy:.0} s"))
+    } else if pace.is_none() {
+        Some("a guess: it was never seen behind".to_owned())
+    } else {
+        let new = pace.is_some_and(|pace| pace.new);
+        new.then(|| "its machine was never seen so busy".to_owned())
+    };
+    (backlog as f64 * record + busy, doubt)
+}
+
+fn why_not(
+    member: &Member,
+    picture: &Picture,
+    board: &Board,
+    now: Instant,
+    former: bool,
+) -> Option<String> {
+    if let Some(old) = &picture.old {
+        return Some(old.text.clone());
+    }
+    if !member.has_server {
+        return Some("a witness has no server".to_owned());
+    }
+    match picture.view.member(&member.name).map(|view| &view.standing) {
+        Some(Standing::Counts) => {}
+        Some(Standing::Excluded { reason, .. }) => return Some(reason.clone()),
+        Some(Standing::Joining) => return Some("it is being counted in".to_owned()),
+        Some(Standing::Unknown) | None => return Some("it has never registered".to_owned()),
+    }
+    not_ready(&member.name, board, now, former)
+}
+
+/// What speaks against a member by its own reports, whether or not its log counts.
+pub(super) fn not_ready(
+    member: &MemberName,
+    board: &Board,
+    now: Instant,
+    former: bool,
+) -> Option<String> {
+    let entry = board.member(member).filter(|entry| entry.live(now));
+    let Some((_, report)) = entry.and_then(|entry| entry.report.as_ref()) else {
+        return Some("its agent does not report".to_owned());
+    };
+    if let Some(finding) = entry.and_then(|entry| entry.details.findings.first()) {
+        return Some(format!("{} ({})", finding.text, finding.code));
+    }
+    if report.alarms.iter().any(|alarm| alarm.code == Code::DISK_FULL) {
+        return Some("its log disk is full, so it cannot start an epoch".to_owned());
+    }
+    let ready = report.serving || former && report.former;
+    if report.role != MemberRole::Replica || !ready {
+        return Some(format!("its server does not follow: {}", report.state));
+    }
+    report.unfit.as_ref().map(|unfit| unfit.text.clone())
+}
+
+fn falls(falls: &[Fall], member: &MemberName, wall: i64) -> f64 {
+    let of_it = falls.iter().filter(|fall| fall.member == *member);
+    #[expect(clippy::cast_precision_loss, reason = "an estimate")]
+    let worth = |fall: &Fall| {
+        let seconds = wall.saturating_sub(fall.at).max(0) as f64 / 1e6;
+        (-seconds / HALF_LIFE_SECONDS).exp2()
+    };
+    of_it.map(worth).sum()
+}

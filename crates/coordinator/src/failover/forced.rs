@@ -1,0 +1,122 @@
+//! What a promotion by force would lose, told before it is done. Pure.
+
+use std::collections::BTreeSet;
+
+use plimsoll_node::cluster::{MemberName, Voter};
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+use wal::{Lsn, Timestamp};
+
+use super::choose;
+use crate::board::Board;
+use crate::engine::Step;
+use crate::picture::Picture;
+
+/// How it would be afterwards.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Outlook {
+    /// Whose server is the source then.
+    pub to: MemberName,
+    /// It has everything up to here, for certain.
+    pub kept: Option<Timestamp>,
+    /// What is lost, or may be: sentences.
+    pub lost: Vec<String>,
+    /// Whose logs that rests on.
+    #[serde(default)]
+    pub here: Vec<MemberName>,
+}
+
+/// Whoever is taking over already, and waits for promises; or the best.
+fn successor(
+    picture: &Picture,
+    board: &Board,
+    to: Option<MemberName>,
+    now: Instant,
+    wall: i64,
+) -> Result<MemberName, String> {
+    let state = &picture.state;
+    let opening = state.succession.as_ref().is_some_and(|known| known.step == Step::Opening);
+    if opening && to.as_ref().is_none_or(|to| *to == state.source) {
+        return Ok(state.source.clone());
+    }
+    let ranking = choose::rank(picture, board, now, wall);
+    let chosen = match &to {
+        Some(to) => ranking.iter().find(|one| one.member == *to),
+        None => ranking.first(),
+    };
+    let chosen = chosen.ok_or_else(|| format!("nobody beside {} has that name", state.source))?;
+    let why_not = match to.filter(|to| state.is_left_out(to)) {
+        Some(to) => choose::not_ready(&to, board, now, false),
+        None => chosen.why_not.clone(),
+    };
+    match why_not {
+        Some(why) => Err(format!("{} cannot be the source now: {why}", chosen.member)),
+        None => Ok(chosen.member.clone()),
+    }
+}
+
+/// Looks ahead; to whom is asked for, or to the best.
+///
+/// # Errors
+/// Why nobody can take over, not even so.
+pub fn outlook(
+    picture: &Picture,
+    board: &Board,
+    to: Option<MemberName>,
+    now: Instant,
+    wall: i64,
+) -> Result<Outlook, String> {
+    let state = &picture.state;
+    let to = successor(picture, board, to, now, wall)?;
+    let here = board.here(now);
+    let returning = state.returning(&to, &here);
+    // Also who is on its way out.
+    let configs = state.fence.iter().chain(&state.config).chain(&state.incoming);
+    let voters: BTreeSet<&Voter> =
+        configs.flat_map(|config| &config.voters).chain(&returning).collect();
+    let (there, away): (Vec<&Voter>, Vec<&Voter>) =
+        voters.into_iter().partition(|voter| here.contains(voter));
+    let names = |voters: &[&Voter]| {
+        voters.iter().map(|voter| voter.member.as_str()).collect::<Vec<_>>().join(", ")
+    };
+    let mut lost = vec![compared(picture, board, &there, &names(&there))];
+    if !away.is_empty() {
+        lost.push(format!(
+            "Lost is also whatever {} acknowledged together since this coordinator heard of them last. If {} still runs \
+             anywhere, end its server and agent first: it may go on acknowledging what this cluster will never have.",
+            names(&away),
+            state.source
+        ));
+    }
+    let applied = board.member(&to).and_then(|entry| entry.report.as_ref()?.1.applied);
+    let here = there.iter().map(|voter| voter.member.clone()).collect();
+    Ok(Outlook { to, kept: applied.and_then(|mark| mark.timestamp), lost, here })
+}
+
+/// What is known to be committed against what those who are `there` have. A record of a later epoch lies behind every
+/// one of an earlier, whatever their numbers (I7).
+fn compared(picture: &Picture, board: &Board, there: &[&Voter], names: &str) -> String {
+    let flushed = |voter: &&Voter| board.member(&voter.member)?.report.as_ref()?.1.flushed;
+    let kept = there.iter().filter_map(flushed).max();
+    let reached = picture.state.reached.iter().map(|(_, point)| *point).max();
+    if let Some(reached) =
+        reached.filter(|reached| Some(reached.epoch) > kept.map(|kept| kept.epoch))
+    {
+        return format!(
+            "Epoch {}, in which record {} was committed, is in no log of {names}: whatever was written in it is lost.",
+            reached.epoch, reached.lsn
+        );
+    }
+    let kept = kept.map_or(0, |point| point.lsn.get());
+    let committed = board.commit().map(|mark| mark.lsn).max(reached.map(|point| point.lsn));
+    let committed = committed.map_or(0, Lsn::get);
+    match committed.saturating_sub(kept) {
+        0 => format!(
+            "Every record that is known to be committed, up to {committed}, is in a log of {names}."
+        ),
+        _ => format!(
+            "Of what was committed, records {} to {committed} are in no log of {names}: they are lost.",
+            kept + 1
+        ),
+    }
+}

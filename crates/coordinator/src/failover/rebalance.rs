@@ -1,0 +1,65 @@
+//! Rebalance: whether a source that is well should make room for a much better one. Pure.
+//!
+//! Only where it is asked for (`coordinator.rebalance`), and only where COMMITs would long have been much faster
+//! elsewhere: each move stops the writes for a moment, and figures change with the hour.
+
+use std::time::Duration;
+
+use plimsoll_node::cluster::MemberName;
+use tokio::time::Instant;
+
+use super::choose::Candidate;
+use crate::delays::{Delays, millis};
+use crate::picture::Picture;
+
+/// COMMITs must take so many times as long here...
+const SLOWER: u64 = 2;
+/// ... and so much longer: less is noticed by nobody.
+const NOTICED_US: u64 = 2000;
+/// All that time.
+const STEADY: Duration = Duration::from_secs(600);
+/// After any change of source there is none for so long.
+const REST: Duration = Duration::from_secs(3600);
+
+/// Since when somebody would have been better.
+#[derive(Debug, Default)]
+pub struct Rebalance(Option<Instant>);
+
+impl Rebalance {
+    /// To whom to hand over now, and why. `ranking`: the others, the best first.
+    pub fn look(
+        &mut self,
+        picture: &Picture,
+        delays: &Delays<'_>,
+        ranking: &[Candidate],
+        (now, wall): (Instant, i64),
+    ) -> Option<(MemberName, String)> {
+        let state = &picture.state;
+        let last = state.succession.as_ref().map(|last| wall.abs_diff(last.at));
+        let rests = last.is_some_and(|ago| Duration::from_micros(ago) < REST);
+        let here = delays.commit_beside(&state.source);
+        let better = ranking.iter().filter(|one| one.why_not.is_none() && one.falls < 0.1);
+        let better =
+            better.filter_map(|one| Some((&one.member, delays.commit_beside(&one.member)?)));
+        let best = better.min_by_key(|(_, there)| *there).zip(here).filter(|((_, there), here)| {
+            !rests && *here > there * SLOWER && here - there > NOTICED_US
+        });
+        let Some(((to, there), here)) = best else {
+            self.0 = None;
+            return None;
+        };
+        let since = *self.0.get_or_insert(now);
+        if now.duration_since(since) < STEADY {
+            return None;
+        }
+        self.0 = None;
+        let why = format!(
+            "for {} minutes a COMMIT has taken about {:.1} ms at {}, and would take {:.1} ms there",
+            STEADY.as_secs() / 60,
+            millis(here),
+            state.source,
+            millis(there)
+        );
+        Some((to.clone(), why))
+    }
+}

@@ -1,0 +1,458 @@
+mod injected;
+mod merits;
+mod vetoes;
+
+use plimsoll_node::cluster::{AckWhen, GrantId, LogFormats, Rule};
+use plimsoll_replication::report::{
+    Commits, Controls, Details, LogIdentity, Mark, Probe, Registration, Report, ServerAddress,
+};
+use wal::{ClusterId, Epoch, Incarnation, LogPoint, Lsn, Timestamp};
+
+use super::*;
+use crate::board::ConnectionId;
+use crate::engine::{Asker, Engine, Event, Member, Settings, State, Wanted};
+
+const CLUSTER: ClusterId = ClusterId::from_bytes([9; 16]);
+const LIFE: Incarnation = Incarnation::from_bytes([1; 16]);
+const SECOND: i64 = 1_000_000;
+
+fn name(text: &str) -> MemberName {
+    MemberName::new(text).unwrap()
+}
+
+/// s1 (source), s2 and s3 with servers, w1 a witness; all well, an epoch complete.
+struct Rig {
+    engine: Engine,
+    controls: Controls,
+    board: Board,
+    failover: Failover,
+    now: Instant,
+    wall: i64,
+    grants: u64,
+    /// What each log ends with, as agents register.
+    tail: Option<LogPoint>,
+}
+
+fn settings() -> Settings {
+    let member = |text: &str| Member {
+        name: name(text),
+        listen: String::new(),
+        has_server: !text.starts_with('w'),
+        domain: None,
+    };
+    Settings {
+        source: name("s1"),
+        rule: Rule::Any { k: 2 },
+        ack: AckWhen::Flushed,
+        members: ["s1", "s2", "s3", "w1"].map(member).to_vec(),
+        timestamps: 1,
+        shared: false,
+    }
+}
+
+impl Rig {
+    fn new(patience: Patience) -> Rig {
+        let (engine, _) = Engine::start(None, &settings(), CLUSTER);
+        let now = Instant::now();
+        let failover = Failover::new(patience, now);
+        let board = Board::default();
+        let (wall, grants, tail) = (100 * SECOND, 0, None);
+        let mut rig =
+            Rig { engine, controls: Controls::default(), board, failover, now, wall, grants, tail };
+        ["s1", "s2", "s3", "w1"].iter().for_each(|member| rig.register(member));
+        rig.reign("s1");
+        let voter = Voter { member: name("s1"), incarnation: LIFE };
+        let point = LogPoint { epoch: Epoch::FIRST, lsn: Lsn::FIRST };
+        rig.engine.handle(Event::Reached(vec![(voter, point)]));
+        rig.all_well("s1");
+        rig
+    }
+
+    /// The coordinator is started again, and hears of `members` only.
+    fn restart(&mut self, members: &[&str]) {
+        self.restart_with(self.engine.state().clone(), members);
+    }
+
+    fn restart_with(&mut self, state: State, members: &[&str]) {
+        (self.engine, _) = Engine::start(Some(state), &settings(), CLUSTER);
+        self.board = Board::default();
+        self.failover = Failover::new(Patience::default(), self.now);
+        members.iter().for_each(|member| self.register(member));
+    }
+
+    fn register(&mut self, member: &str) {
+        let server =
+            ServerAddress { host: member.to_owned(), port: 3306, family: None, uuid: None };
+        let registration = Registration {
+            member: name(member),
+            log: Some(LogIdentity { cluster: CLUSTER, incarnation: LIFE }),
+            listen: String::new(),
+            http: String::new(),
+            server: Some(server).filter(|_| !member.starts_with('w')),
+            tail: self.tail,
+            promised: None,
+            log_formats: LogFormats::OURS,
+            timestamps: None,
+            known: None,
+            weights: true,
+        };
+        self.engine.handle(Event::Registers { asker: Asker(1), registration: registration.into() });
+        self.board.connected(name(member), ConnectionId(1), Some(LIFE));
+    }
+
+    fn reign(&mut self, member: &str) -> Shipper {
+        self.grants += 1;
+        let (asker, fresh) = (Asker(1), GrantId(self.grants));
+        let member = name(member);
+        self.engine.handle(Event::AsksGrant { asker, member, incarnation: LIFE, fresh });
+        let shipper = self.engine.state().granted.as_ref().unwrap().shipper;
+        self.engine.handle(Event::EpochComplete { asker, shipper, lsn: Lsn::FIRST });
+        shipper
+    }
+
+    fn report(
+        &mut self,
+        member: &str,
+        role: MemberRole,
+        applied: u64,
+        change: impl Fn(&mut Report),
+    ) {
+        let mark = |lsn| Lsn::new(lsn).map(|lsn| Mark { lsn, timestamp: Timestamp::from_bits(9) });
+        let mut report = Report {
+            serving: true,
+            applied: mark(applied),
+            commit: mark(1000),
+            ..Report::starting(role)
+        };
+        change(&mut report);
+        self.board.report(&name(member), ConnectionId(1), report, self.now);
+    }
+
+    fn all_well(&mut self, source: &str) {
+        for member in ["s1", "s2", "s3"] {
+            let role = if member == source { MemberRole::Source } else { MemberRole::Replica };
+            self.report(member, role, 1000, |_| {});
+        }
+        self.report("w1", MemberRole::Witness, 0, |_| {});
+    }
+
+    fn later(&mut self, ms: u64) {
+        self.now += Duration::from_millis(ms);
+        self.wall += i64::try_from(ms).unwrap() * 1000;
+    }
+
+    /// Looks, and carries out what concerns the engine.
+    fn look(&mut self) -> Vec<Act> {
+        let mut picture =
+            Picture { controls: self.controls.clone(), ..Picture::of(&self.engine, 1) };
+        self.controls = veto::record(&picture, &self.board, self.now);
+        picture.controls = self.controls.clone();
+        let acts = self.failover.look(&picture, &self.board, self.now, self.wall);
+        for act in &acts {
+            match act {
+                Act::Promote { to, .. } => {
+                    self.engine.handle(Event::Succeeds { to: to.clone(), now: self.wall });
+                }
+                Act::Opened(shipper) => drop(self.engine.handle(Event::Opened(*shipper))),
+                Act::Doubt(address) => self.board.doubt(address.clone()),
+                Act::Tell(_) | Act::Move { .. } => {}
+            }
+        }
+        acts
+    }
+
+    fn promoted(&mut self) -> Option<String> {
+        self.look().into_iter().find_map(|act| match act {
+            Act::Promote { to, .. } => Some(to.to_string()),
+            _ => None,
+        })
+    }
+
+    fn trouble(&mut self) -> Option<String> {
+        self.look().into_iter().find_map(|act| match act {
+            Act::Tell(trouble) => trouble.map(|trouble| trouble.text),
+            _ => None,
+        })
+    }
+}
+
+#[test]
+fn a_server_that_died_is_followed_at_once_by_whoever_is_writable_soonest() {
+    let mut rig = Rig::new(Patience::default());
+    assert_eq!(rig.look(), []);
+    rig.report("s2", MemberRole::Replica, 400, |_| {});
+    rig.report("s1", MemberRole::Source, 1000, |report| report.gone = true);
+    assert_eq!(rig.promoted().as_deref(), Some("s3"));
+    assert_eq!(rig.promoted(), None, "s3 is the source now, and well so far");
+    let shipper = rig.reign("s3");
+    rig.report("s3", MemberRole::Source, 1000, |report| report.serving = false);
+    assert!(!rig.look().iter().any(|act| matches!(act, Act::Opened(_))));
+    rig.report("s3", MemberRole::Source, 1000, |report| report.shipper = Some(shipper));
+    assert!(rig.look().contains(&Act::Opened(shipper)));
+}
+
+#[test]
+fn a_silent_host_is_given_up_only_when_nobody_reaches_its_server() {
+    let mut rig = Rig::new(Patience::default());
+    let others = |rig: &mut Rig, reaches: Option<bool>| {
+        for member in ["s2", "s3"] {
+            rig.report(member, MemberRole::Replica, 1000, |report| report.reaches = reaches);
+        }
+        rig.report("w1", MemberRole::Witness, 0, |report| report.reaches = reaches);
+    };
+    rig.later(650);
+    others(&mut rig, None);
+    assert_eq!(rig.look(), [Act::Doubt(Some("s1:3306".to_owned()))]);
+    rig.board.tried(false, rig.now);
+    assert_eq!(rig.promoted(), None, "the others have not tried yet");
+    others(&mut rig, Some(true));
+    rig.probed(Probe::Holding);
+    rig.later(9000);
+    others(&mut rig, Some(true));
+    assert_eq!(rig.promoted(), None, "its agent may come back");
+    rig.later(1000);
+    others(&mut rig, Some(true));
+    assert!(rig.promoted().is_some(), "it did not");
+
+    let mut rig = Rig::new(Patience::default());
+    rig.board.gone(&name("s1"), ConnectionId(1));
+    rig.look();
+    rig.board.tried(false, rig.now);
+    others(&mut rig, Some(false));
+    assert!(rig.promoted().is_some(), "agent and server died together: nobody waits for a silence");
+}
+
+#[test]
+fn a_brake_keeps_sources_from_flapping_but_not_a_promotion_from_its_end() {
+    let mut rig = Rig::new(Patience::default());
+    let gone = |report: &mut Report| report.gone = true;
+    rig.report("s1", MemberRole::Source, 1000, gone);
+    assert_eq!(rig.promoted().as_deref(), Some("s2"));
+    rig.report("s2", MemberRole::Source, 1000, gone);
+    assert_eq!(rig.promoted().as_deref(), Some("s3"), "s2 never took a write");
+    let shipper = rig.reign("s3");
+    rig.report("s3", MemberRole::Source, 1000, |report| report.shipper = Some(shipper));
+    rig.look();
+    rig.report("s1", MemberRole::Replica, 1000, |_| {});
+    rig.report("s2", MemberRole::Replica, 1000, |_| {});
+    rig.report("s3", MemberRole::Source, 1000, gone);
+    assert!(rig.trouble().unwrap().contains("waiting"));
+    rig.later(900);
+    rig.report("s1", MemberRole::Replica, 1000, |_| {});
+    rig.report("s2", MemberRole::Replica, 1000, |_| {});
+    rig.report("w1", MemberRole::Witness, 0, |_| {});
+    rig.failover.patience.pause = Duration::from_millis(800);
+    assert_eq!(rig.promoted().as_deref(), Some("s1"), "both fell once; the name decides");
+}
+
+#[test]
+fn a_person_is_told_why_nobody_follows() {
+    let manual = Patience { automatic: false, ..Patience::default() };
+    for (patience, words) in [(manual, "plimsoll switchover"), (Patience::default(), "nobody can")]
+    {
+        let mut rig = Rig::new(patience);
+        for member in ["s2", "s3"] {
+            rig.report(member, MemberRole::Replica, 1000, |report| report.serving = false);
+        }
+        rig.report("s1", MemberRole::Source, 1000, |report| report.gone = true);
+        let trouble = rig.trouble().unwrap();
+        assert!(trouble.contains(words), "{trouble}");
+        rig.all_well("s1");
+        assert!(rig.look().contains(&Act::Tell(None)), "the server is back");
+    }
+    let mut rig = Rig::new(Patience::default());
+    rig.later(1500);
+    rig.report("s1", MemberRole::Source, 1000, |report| report.gone = true);
+    rig.report("s2", MemberRole::Replica, 1000, |_| {});
+    let trouble = rig.trouble().unwrap();
+    assert!(trouble.contains("would wait for"), "two of four make no fence: {trouble}");
+}
+
+#[test]
+fn the_ranking_gives_its_reasons() {
+    let mut rig = Rig::new(Patience::default());
+    let unfit = Coded::new(Code::NOT_A_SOURCE, "log_bin is OFF");
+    rig.report("s2", MemberRole::Replica, 1000, |report| report.unfit = Some(unfit.clone()));
+    rig.report("s3", MemberRole::Replica, 500, |_| {});
+    let picture = Picture::of(&rig.engine, 1);
+    let ranking = choose::rank(&picture, &rig.board, rig.now, rig.wall);
+    assert_eq!(
+        choose::lines(&ranking),
+        [
+            "1. s3: 500 records to apply, about 0.5 s (a guess: it was never seen behind)",
+            "not s2: log_bin is OFF",
+            "not w1: a witness has no server",
+        ]
+    );
+}
+
+#[test]
+fn a_coordinator_that_never_met_the_source_gives_it_time_to_register_and_no_more() {
+    let mut rig = Rig::new(Patience { agent_grace: Duration::ZERO, ..Patience::default() });
+    rig.look();
+    rig.restart(&["s2", "s3", "w1"]);
+    let others = |rig: &mut Rig| {
+        rig.report("s2", MemberRole::Replica, 1000, |_| {});
+        rig.report("s3", MemberRole::Replica, 1000, |_| {});
+        rig.report("w1", MemberRole::Witness, 0, |_| {});
+    };
+    others(&mut rig);
+    rig.later(9900);
+    others(&mut rig);
+    rig.look();
+    rig.board.tried(false, rig.now);
+    assert_eq!(rig.promoted(), None, "it may live");
+    rig.later(1200);
+    others(&mut rig);
+    assert!(rig.promoted().is_some(), "its server does not answer at the stored address");
+}
+
+/// What was committed is not known then, until the next source says so.
+#[test]
+fn a_source_that_died_with_the_store_is_followed() {
+    let mut rig = Rig::new(Patience::default());
+    let mut state = rig.engine.state().clone();
+    state.reached.clear();
+    for (tail, follows) in
+        [(None, false), (Some(LogPoint { epoch: Epoch::FIRST, lsn: Lsn::FIRST }), true)]
+    {
+        rig.tail = tail;
+        rig.restart_with(state.clone(), &["s1", "s2", "s3", "w1"]);
+        rig.report("s1", MemberRole::Source, 0, |report| {
+            (report.gone, report.commit) = (true, None)
+        });
+        for member in ["s2", "s3"] {
+            rig.report(member, MemberRole::Replica, 0, |report| report.commit = None);
+        }
+        rig.report("w1", MemberRole::Witness, 0, |report| report.commit = None);
+        assert_eq!(rig.promoted().is_some(), follows, "{tail:?}");
+    }
+}
+
+#[test]
+fn a_successor_has_its_time_whatever_clock_another_coordinator_has() {
+    let mut rig = Rig::new(Patience::default());
+    rig.engine.handle(Event::Succeeds { to: name("s2"), now: rig.wall });
+    rig.wall += 60 * SECOND;
+    rig.restart(&["s1", "s2", "s3", "w1"]);
+    let mut waits = |ms: u64| {
+        rig.later(ms);
+        rig.all_well("s2");
+        rig.report("s2", MemberRole::Source, 1000, |report| report.serving = false);
+        rig.promoted()
+    };
+    assert_eq!(waits(14_000), None);
+    assert_eq!(waits(2000).as_deref(), Some("s3"), "it does not open");
+}
+
+#[test]
+fn an_older_store_decides_nothing() {
+    let mut rig = Rig::new(Patience::default());
+    rig.report("s1", MemberRole::Source, 1000, |report| report.gone = true);
+    let shipper = Shipper { epoch: Epoch::new(9).unwrap(), grant: GrantId(9) };
+    rig.engine.handle(Event::Follows(name("s2"), shipper));
+    assert_eq!(rig.look(), []);
+    let ranking = choose::rank(&Picture::of(&rig.engine, 1), &rig.board, rig.now, rig.wall);
+    assert!(ranking.iter().all(|one| one.why_not.as_ref().unwrap().contains("older copy")));
+}
+
+#[test]
+fn a_source_that_ships_is_not_replaced_because_only_the_coordinator_does_not_hear_it() {
+    let mut rig = Rig::new(Patience::default());
+    rig.board.gone(&name("s1"), ConnectionId(1));
+    rig.probed(Probe::Holding);
+    let mut second = |committed: u64| {
+        rig.later(1000);
+        let commit = Lsn::new(committed).map(|lsn| Mark { lsn, timestamp: None });
+        let says = |report: &mut Report| (report.commit, report.reaches) = (commit, Some(true));
+        rig.report("s2", MemberRole::Replica, 1000, says);
+        rig.report("s3", MemberRole::Replica, 1000, says);
+        rig.report("w1", MemberRole::Witness, 0, says);
+        rig.promoted()
+    };
+    assert!((1001..1030).all(|committed| second(committed).is_none()));
+    assert!((0..12).any(|_| second(1029).is_some()), "nothing is committed any more");
+}
+
+#[test]
+fn what_was_seen_of_one_source_says_nothing_of_the_next() {
+    let mut rig = Rig::new(Patience::default());
+    rig.board.gone(&name("s1"), ConnectionId(1));
+    rig.look();
+    rig.later(2000);
+    rig.board.tried(false, rig.now);
+    rig.report("s3", MemberRole::Replica, 1000, |report| report.reaches = Some(false));
+    rig.report("w1", MemberRole::Witness, 0, |report| report.reaches = Some(false));
+    rig.report("s2", MemberRole::Replica, 1000, |_| {});
+    rig.later(700);
+    assert_eq!(rig.promoted().as_deref(), Some("s2"));
+    assert_eq!(
+        rig.promoted(),
+        None,
+        "its last word is 700 ms old, and nobody has tried its server"
+    );
+}
+
+#[test]
+fn a_successor_has_more_time_where_others_did_not_get_ready_either() {
+    let fall = |seconds: i64| Fall { member: name("s1"), at: seconds * SECOND };
+    let within = |falls: &[Fall]| open_within(falls, 10_000 * SECOND).as_secs();
+    assert_eq!(within(&[]), 15);
+    assert_eq!(within(&[fall(1), fall(9_900)]), 15, "the first fell hours ago");
+    assert_eq!(within(&[fall(9_900), fall(9_915), fall(9_945)]), 60);
+    assert_eq!(within(&vec![fall(9_999); 32]), 960);
+}
+
+#[test]
+fn a_clock_that_was_set_back_holds_nothing_up() {
+    let mut rig = Rig::new(Patience::default());
+    let gone = |report: &mut Report| report.gone = true;
+    rig.report("s1", MemberRole::Source, 1000, gone);
+    assert_eq!(rig.promoted().as_deref(), Some("s2"));
+    let shipper = rig.reign("s2");
+    rig.report("s2", MemberRole::Source, 1000, |report| report.shipper = Some(shipper));
+    rig.look();
+    rig.wall -= 60 * SECOND;
+    rig.report("s2", MemberRole::Source, 1000, gone);
+    assert_eq!(rig.promoted().as_deref(), Some("s3"));
+}
+
+#[test]
+fn a_former_source_that_waits_to_follow_is_the_last_resort() {
+    let mut rig = Rig::new(Patience::default());
+    let gone = |report: &mut Report| report.gone = true;
+    let waits = |report: &mut Report| (report.serving, report.former) = (false, true);
+    rig.report("s1", MemberRole::Source, 1000, gone);
+    assert_eq!(rig.promoted().as_deref(), Some("s2"));
+    rig.report("s1", MemberRole::Replica, 0, waits);
+    rig.report("s2", MemberRole::Source, 1000, gone);
+    assert_eq!(rig.promoted().as_deref(), Some("s3"), "it follows");
+    rig.report("s2", MemberRole::Replica, 0, |report| report.serving = false);
+    rig.report("s3", MemberRole::Source, 1000, gone);
+    assert_eq!(rig.promoted().as_deref(), Some("s1"), "nobody else can");
+}
+
+/// On the way to native replication and back COMMITs wait for nobody: a source without its agent goes on.
+#[test]
+fn a_source_whose_commits_wait_for_nobody_is_followed_only_once_its_server_is_gone() {
+    let mut rig = Rig::new(Patience::default());
+    rig.engine.handle(Event::Loose(true));
+    rig.board.gone(&name("s1"), ConnectionId(1));
+    for _ in 0..200 {
+        rig.later(100);
+        for member in ["s2", "s3"] {
+            rig.report(member, MemberRole::Replica, 1000, |report| report.reaches = Some(true));
+        }
+        let told = rig.trouble();
+        if let Some(told) = told {
+            assert!(told.contains("wait for nobody"), "{told}");
+        }
+        assert_eq!(rig.engine.state().source, name("s1"));
+    }
+    rig.register("s1");
+    rig.report("w1", MemberRole::Witness, 0, |_| {});
+    rig.report("s1", MemberRole::Source, 1000, |report| report.gone = true);
+    let acts = rig.look();
+    let promoted = acts.iter().any(|act| matches!(act, Act::Promote { .. }));
+    assert!(promoted, "its process has ended: {acts:?}");
+}

@@ -1,0 +1,182 @@
+//! Whom the figures put first, and what they say of weights.
+
+use plimsoll_replication::performance::apply::Pace;
+use plimsoll_replication::performance::{Performance, Quantiles};
+use plimsoll_replication::quorum::weights::Weighing;
+
+use super::*;
+use crate::delays::Delays;
+
+const ALL: [&str; 4] = ["s1", "s2", "s3", "w1"];
+
+/// Everybody is a millisecond from everybody.
+fn measured(flush_us: u64) -> Performance {
+    Performance {
+        flush: Some(Quantiles { half_us: flush_us, most_us: flush_us * 9 }),
+        trips_us: ALL.iter().map(|member| (name(member), 1000)).collect(),
+        ..Performance::default()
+    }
+}
+
+impl Rig {
+    fn measures(&mut self, member: &str, applied: u64, performance: &Performance) {
+        let role = match member {
+            "s1" => MemberRole::Source,
+            "w1" => MemberRole::Witness,
+            _ => MemberRole::Replica,
+        };
+        self.report(member, role, applied, |report| report.performance = performance.clone());
+    }
+
+    fn ranking(&self) -> Vec<String> {
+        let picture = Picture::of(&self.engine, 1);
+        choose::lines(&choose::rank(&picture, &self.board, self.now, self.wall))
+    }
+
+    fn delays<T>(&self, look: impl Fn(Delays<'_>) -> T) -> T {
+        look(Delays::new(&Picture::of(&self.engine, 1), &self.board, self.now))
+    }
+}
+
+#[test]
+fn of_two_that_have_everything_the_one_with_the_faster_commits() {
+    let mut rig = Rig::new(Patience::default());
+    for (member, flush) in [("s1", 100), ("s2", 20_000), ("s3", 500), ("w1", 900)] {
+        rig.measures(member, 1000, &measured(flush));
+    }
+    assert_eq!(
+        rig.ranking()[..2],
+        [
+            "1. s3: 0 records to apply, about 0.0 s, a COMMIT in about 2.4 ms",
+            "2. s2: 0 records to apply, about 0.0 s, a COMMIT in about 21.9 ms",
+        ],
+        "s1 is lost: two of the other three must have it"
+    );
+    rig.measures("w1", 0, &Performance::default());
+    assert!(rig.ranking()[0].ends_with("a COMMIT in about 21.5 ms"), "s2 alone is left to s3");
+    rig.measures("s3", 1000, &Performance::default());
+    assert!(rig.ranking()[0].starts_with("1. s2"), "nothing is known of one: the name decides");
+}
+
+#[test]
+fn a_server_that_keeps_up_and_answers_slowly_comes_behind() {
+    let mut rig = Rig::new(Patience::default());
+    rig.measures("s2", 1000, &Performance { answer_us: Some(10_000), ..measured(100) });
+    rig.measures("s3", 1000, &Performance { answer_us: Some(200), ..measured(900) });
+    assert_eq!(
+        rig.ranking()[1],
+        "2. s2: 0 records to apply, about 0.4 s, a COMMIT in about 12.0 ms"
+    );
+}
+
+#[test]
+fn pace_and_stability_come_before_the_commits() {
+    let mut rig = Rig::new(Patience::default());
+    let pace = |record_ns, new| Performance {
+        pace: Some(Pace { record_ns, new }),
+        ..measured(if new { 100 } else { 9000 })
+    };
+    rig.measures("s2", 400, &pace(200_000, false));
+    rig.measures("s3", 900, &pace(20_000_000, true));
+    let ranking = rig.ranking();
+    assert!(ranking[0].starts_with("1. s2: 600 records to apply, about 0.1 s"), "{ranking:?}");
+    let seldom = "2. s3: 100 records to apply, about 2.0 s (its machine was never seen so busy)";
+    assert!(ranking[1].starts_with(seldom), "{ranking:?}");
+    let busy = Performance { busy_ms: 30_000, ..pace(200_000, false) };
+    rig.measures("s2", 999, &busy);
+    let ranking = rig.ranking();
+    let long =
+        "2. s2: 1 records to apply, about 30.0 s (it has been busy with one of them for 30 s)";
+    assert!(ranking[0].starts_with("1. s3") && ranking[1].starts_with(long), "{ranking:?}");
+
+    rig.measures("s2", 1000, &measured(100));
+    rig.measures("s3", 1000, &measured(9000));
+    assert!(rig.ranking()[0].starts_with("1. s2"));
+    rig.engine.handle(Event::Succeeds { to: name("s2"), now: rig.wall });
+    rig.engine.handle(Event::Succeeds { to: name("s1"), now: rig.wall });
+    rig.report("s1", MemberRole::Source, 1000, |_| {});
+    assert!(rig.ranking()[0].starts_with("1. s3"), "s2 has just died: {:?}", rig.ranking());
+}
+
+/// Weights are asked for, and stay: what is measured later is only told.
+#[test]
+fn weights_follow_the_figures_when_somebody_says_so() {
+    let mut rig = Rig::new(Patience::default());
+    assert_eq!(rig.delays(|delays| delays.order()), None);
+    let flushes = [("s1", 9000), ("s2", 3000), ("s3", 500), ("w1", 800)];
+    for (member, flush) in flushes {
+        rig.measures(member, 1000, &measured(flush));
+    }
+    let order = rig.delays(|delays| delays.order()).unwrap();
+    assert_eq!(order, ["s1", "s3", "w1", "s2"].map(name), "the source has it first");
+    assert_eq!(rig.delays(|delays| delays.misweighed()), None, "nothing weighs");
+    let weights = Weighing::By(order.clone());
+    let wanted = Wanted::Rule { tolerate: None, domains: None, weights };
+    let ready = ALL.map(|member| Voter { member: name(member), incarnation: LIFE }).to_vec();
+    rig.engine.handle(Event::AsksChange { asker: Asker(1), wanted, ready });
+    assert!(rig.engine.state().incoming.is_some());
+    assert_eq!(rig.delays(|delays| delays.misweighed()), None);
+    rig.measures("s3", 1000, &measured(1000));
+    assert_eq!(rig.delays(|delays| delays.misweighed()), None, "hardly slower than w1");
+    assert_eq!(rig.delays(|delays| delays.order()), Some(order), "who asks again wants the same");
+    rig.measures("s3", 1000, &measured(8000));
+    let told = rig.delays(|delays| delays.misweighed()).unwrap();
+    assert!(
+        told.starts_with("s2 has a transaction after 4.0 ms and weighs less than s3"),
+        "{told}"
+    );
+    rig.engine.handle(Event::Succeeds { to: name("s2"), now: rig.wall });
+    let told = rig.delays(|delays| delays.misweighed()).unwrap();
+    assert!(told.starts_with("s2 is the source and weighs less than s1"), "{told}");
+    let order = rig.delays(|delays| delays.order()).unwrap();
+    assert_eq!(order[0], name("s2"), "measured anew");
+}
+
+/// Both keep up. That s2 reported last, and so seems to lack less, must not have it follow: it fell before.
+#[test]
+fn what_came_since_a_report_is_no_backlog() {
+    let mut rig = Rig::new(Patience::default());
+    rig.engine.handle(Event::Succeeds { to: name("s2"), now: rig.wall });
+    rig.engine.handle(Event::Succeeds { to: name("s1"), now: rig.wall });
+    let says = |rig: &mut Rig, member, role, has: u64| {
+        rig.report(member, role, has, |report| {
+            report.commit = Lsn::new(has).map(|lsn| Mark { lsn, timestamp: None });
+        });
+        rig.later(20);
+    };
+    rig.later(100);
+    says(&mut rig, "s3", MemberRole::Replica, 1800);
+    says(&mut rig, "s2", MemberRole::Replica, 1996);
+    says(&mut rig, "s1", MemberRole::Source, 2000);
+    let ranking = rig.ranking();
+    assert!(ranking[0].starts_with("1. s3: 200 records to apply, about 0.0 s"), "{ranking:?}");
+    rig.later(500);
+    let ranking = rig.ranking();
+    assert!(
+        ranking[0].starts_with("1. s2: 4 records to apply"),
+        "s3 lacks them still: {ranking:?}"
+    );
+}
+
+#[test]
+fn a_source_that_is_well_moves_only_for_a_much_better_one_and_not_at_once() {
+    let moves = |rig: &mut Rig| {
+        rig.look().into_iter().any(|act| matches!(act, Act::Move { to, .. } if to == name("s3")))
+    };
+    for (rebalance, here, expected) in
+        [(true, 30_000, true), (true, 700, false), (false, 30_000, false)]
+    {
+        let mut rig = Rig::new(Patience { rebalance, ..Patience::default() });
+        let mut moved = Vec::new();
+        for minute in 0..=10 {
+            for (member, flush) in [("s1", here), ("s2", 20_000), ("s3", 500), ("w1", 900)] {
+                rig.measures(member, 1000, &measured(flush));
+            }
+            moved.push((minute, moves(&mut rig)));
+            rig.later(60_000);
+        }
+        let moved: Vec<i32> =
+            moved.into_iter().filter(|(_, moved)| *moved).map(|(at, _)| at).collect();
+        assert_eq!(moved, if expected { vec![10] } else { vec![] }, "{rebalance} {here}");
+    }
+}

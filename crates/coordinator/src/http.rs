@@ -1,0 +1,494 @@
+//! The HTTP API for people, scripts and routers.
+//!
+//! `GET /v1/status`, `GET /v1/replica?after=TOKEN`, `GET /v1/throttle?max_lag=1s`,
+//! `GET /v1/quorum`, `GET /v1/successors`, `POST /v1/switchover?to=NAME`, `GET` and `POST /v1/promote?to=NAME&here=NAMES`,
+//! `POST /v1/protect/on`, `POST /v1/protect/off`, `POST /v1/pause`, `POST /v1/resume`,
+//! `POST /v1/members/NAME/add?listen=HOST:PORT&witness=BOOL&domain=NAME`, `POST /v1/members/NAME/remove`,
+//! `POST /v1/members/NAME/replace`, `POST /v1/quorum?tolerate=T&domains=D&weighted=BOOL`, `POST /v1/quorum/degrade`, `POST /v1/timestamps/NAME/replace?with=NAME`, `GET /v1/timestamps`, `POST /v1/upgrade/finalize`, `GET /metrics`, `GET /healthz`. Errors are
+//! `{"error": …, "code": …}`.
+//! Of several coordinators one answers; the others refuse, and name it as `leader`.
+//! Bodies are bounded; connections and who may ask are [`plimsoll_node::http`]'s.
+
+use std::ops::Deref;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use axum::extract::{DefaultBodyLimit, FromRequestParts, Path, Query, State};
+use axum::http::request::Parts;
+use axum::http::{StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use axum::routing::{get, post};
+use axum::{Json, Router};
+use plimsoll_node::cluster::{DomainName, MemberName};
+use plimsoll_node::config::check_address;
+use plimsoll_node::explain::{Code, Coded};
+use plimsoll_node::http::{BoundedListener, Door, MaxLag};
+use plimsoll_node::renewal::Doors;
+use plimsoll_node::wall_clock::Time;
+use plimsoll_replication::quorum::explain::explain;
+use plimsoll_replication::quorum::weights::Weighing;
+use plimsoll_replication::report::Controls;
+use serde::Deserialize;
+use serde_json::json;
+use tokio::sync::watch;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+use super::delays::Delays;
+use super::engine::{Finalizing, Member, Replacing, Switching, Wanted};
+use super::failover::choose::{self, Candidate};
+use super::failover::forced::{self, Outlook};
+use super::failover::veto;
+use super::metrics::Metrics;
+use super::picture::Picture;
+use super::routing;
+use super::seat::{self, Seat, Term};
+use super::status::{Extras, Status, status};
+use super::throttle::throttle;
+
+/// No request has a body that means anything.
+const BODY_BYTES: usize = 1024;
+/// How long requests under way may take when the coordinator stops.
+const LAST_ANSWERS: Duration = Duration::from_secs(2);
+
+/// What the handlers see.
+pub(super) struct Api {
+    name: String,
+    seats: watch::Receiver<Seat>,
+    doors: Doors,
+    metrics: Metrics,
+    turn: AtomicUsize,
+    /// Another server takes over by itself.
+    automatic: bool,
+}
+
+impl Api {
+    /// `name` is the cluster's, from the configuration.
+    pub(super) fn new(
+        name: String,
+        automatic: bool,
+        seats: watch::Receiver<Seat>,
+        doors: Doors,
+    ) -> Api {
+        let (metrics, turn) = (Metrics::new(), AtomicUsize::new(0));
+        Api { name, seats, doors, metrics, turn, automatic }
+    }
+}
+
+/// What only the leading coordinator answers. The others say who that is.
+struct Leading {
+    api: Arc<Api>,
+    term: Arc<Term>,
+}
+
+impl FromRequestParts<Arc<Api>> for Leading {
+    type Rejection = Response;
+
+    async fn from_request_parts(_: &mut Parts, api: &Arc<Api>) -> Result<Leading, Response> {
+        let seat = seat::settled(api.seats.clone()).await;
+        let Coded { code, text } = match seat.term() {
+            Ok(term) => return Ok(Leading { api: api.clone(), term }),
+            Err(why) => why,
+        };
+        let leader = seat.leader().map(|leader| &leader.http);
+        let body = json!({"error": text, "code": code, "leader": leader});
+        Err((StatusCode::SERVICE_UNAVAILABLE, Json(body)).into_response())
+    }
+}
+
+impl Deref for Leading {
+    type Target = Term;
+
+    fn deref(&self) -> &Term {
+        &self.term
+    }
+}
+
+impl Leading {
+    fn status(&self) -> Status {
+        self.status_of(&self.core.picture())
+    }
+
+    fn status_of(&self, picture: &Picture) -> Status {
+        let api = &self.api;
+        let mut status = status(&api.name, picture, &self.board.lock(), Instant::now());
+        status.certificates = api.doors.certificates();
+        status.alarms.extend(api.doors.warnings());
+        status
+    }
+
+    /// Who is to weigh the most, by what is measured now.
+    fn order(&self) -> Option<Vec<MemberName>> {
+        Delays::new(&self.core.picture(), &self.board.lock(), Instant::now()).order()
+    }
+}
+
+/// Answers until `stop`.
+pub(super) async fn serve(
+    listener: BoundedListener,
+    door: Door,
+    api: Api,
+    stop: CancellationToken,
+) -> std::io::Result<()> {
+    let router = Router::new()
+        .route("/v1/status", get(get_status))
+        .route("/v1/replica", get(get_replica))
+        .route("/v1/throttle", get(get_throttle))
+        .route("/v1/quorum", get(get_quorum).post(set_rule))
+        .route("/v1/quorum/degrade", post(degrade))
+        .route("/v1/members/{name}/add", post(add))
+        .route("/v1/members/{name}/remove", post(remove))
+        .route("/v1/members/{name}/replace", post(replace))
+        .route("/v1/timestamps", get(get_timestamps))
+        .route("/v1/timestamps/{name}/replace", post(replace_timestamps))
+        .route("/v1/upgrade/finalize", post(finalize))
+        .route("/v1/successors", get(successors))
+        .route("/v1/switchover", post(switchover))
+        .route("/v1/promote", get(outlook).post(promote))
+        .route("/v1/protect/on", post(protect_on))
+        .route("/v1/protect/off", post(|api| control(api, |now| now.observe = true)))
+        .route("/v1/pause", post(|api| control(api, |now| now.paused = true)))
+        .route("/v1/resume", post(|api| control(api, |now| now.paused = false)))
+        .route("/metrics", get(metrics))
+        .route("/healthz", get(|| async { "ok\n" }))
+        .fallback(|| async { error(StatusCode::NOT_FOUND, Code::HTTP_REQUEST, "no such path") })
+        .layer(DefaultBodyLimit::max(BODY_BYTES))
+        .with_state(Arc::new(api));
+    plimsoll_node::http::serve(listener, door, router, LAST_ANSWERS, stop).await
+}
+
+async fn get_status(api: Leading) -> Json<serde_json::Value> {
+    let picture = api.core.picture();
+    let extras = Extras::of(&picture, &api.board.lock(), api.api.automatic, Instant::now());
+    Json(extras.with(&api.status_of(&picture)))
+}
+
+/// Also where another one leads.
+async fn metrics(State(api): State<Arc<Api>>, leading: Result<Leading, Response>) -> Response {
+    let text = match leading {
+        Ok(leading) => api.metrics.render(&leading.status()),
+        Err(_) => Metrics::standing_by(),
+    };
+    ([(header::CONTENT_TYPE, "text/plain; version=0.0.4")], text).into_response()
+}
+
+#[derive(Deserialize)]
+struct After {
+    after: Option<String>,
+}
+
+async fn get_replica(api: Leading, Query(query): Query<After>) -> Response {
+    let Some(after) = query.after else {
+        return error(
+            StatusCode::BAD_REQUEST,
+            Code::HTTP_REQUEST,
+            "say after=TOKEN, from /v1/token of the source's agent",
+        );
+    };
+    let picture = api.core.picture();
+    let token = plimsoll_node::token::Token::parse(&after, picture.state.cluster);
+    let token = match token.and_then(|token| token.kept(&picture.state.given_up)) {
+        Ok(token) => token,
+        Err(refused) => {
+            return error(StatusCode::BAD_REQUEST, refused.code(), &refused.to_string());
+        }
+    };
+    let routes = {
+        let board = api.board.lock();
+        routing::routes(&picture, &board, token.timestamp, Instant::now())
+    };
+    match routes {
+        Ok(routes) => {
+            // In turn, so that readers spread over all replicas that are fresh enough.
+            let turn = api.api.turn.fetch_add(1, Ordering::Relaxed) % routes.len().max(1);
+            match routes.get(turn) {
+                Some(route) => Json(route).into_response(),
+                None => error(StatusCode::SERVICE_UNAVAILABLE, Code::NO_REPLICA, "no replica"),
+            }
+        }
+        Err(none) => (StatusCode::SERVICE_UNAVAILABLE, Json(none)).into_response(),
+    }
+}
+
+async fn get_throttle(api: Leading, Query(asked): Query<MaxLag>) -> Response {
+    let max_lag = match asked.parse() {
+        Ok(max_lag) => max_lag,
+        Err(bad) => return error(StatusCode::BAD_REQUEST, Code::HTTP_REQUEST, &bad),
+    };
+    let answer = throttle(&api.status(), max_lag);
+    let wait = answer.error.is_some();
+    let status = if wait { StatusCode::TOO_MANY_REQUESTS } else { StatusCode::OK };
+    (status, Json(answer)).into_response()
+}
+
+/// What the rule in force survives and what it costs.
+async fn get_quorum(api: Leading) -> Response {
+    let picture = api.core.picture();
+    let configs = picture.state.commit();
+    if configs.is_empty() {
+        let text = "no rule is in force yet: the cluster is being set up";
+        return error(StatusCode::SERVICE_UNAVAILABLE, Code::BOOTSTRAP, text);
+    }
+    let mut explained = explain(&configs, &picture.setting(api.api.automatic));
+    let delays = Delays::new(&picture, &api.board.lock(), Instant::now()).misweighed();
+    explained.warnings.extend(delays);
+    Json(explained).into_response()
+}
+
+/// For whoever takes timestamps and is no member.
+async fn get_timestamps(api: Leading) -> Response {
+    match api.core.picture().view.roster() {
+        Some(roster) => Json(roster).into_response(),
+        None => {
+            let text = "there are no timestamp servers yet: the cluster is being set up";
+            error(StatusCode::SERVICE_UNAVAILABLE, Code::BOOTSTRAP, text)
+        }
+    }
+}
+
+#[derive(Deserialize)]
+struct With {
+    with: Option<String>,
+}
+
+async fn replace_timestamps(
+    api: Leading,
+    Path(name): Path<String>,
+    Query(With { with }): Query<With>,
+) -> Response {
+    let with = with.unwrap_or_else(|| name.clone());
+    match (MemberName::new(name), MemberName::new(with)) {
+        (Ok(member), Ok(with)) => {
+            let either = format!("{member} or {with}");
+            replacing(api.core.replace_timestamps(member, with).await, &either)
+        }
+        (Err(bad), _) | (_, Err(bad)) => {
+            error(StatusCode::BAD_REQUEST, Code::WRONG_MEMBER, &bad.to_string())
+        }
+    }
+}
+
+/// A new member, as in `coordinator.members`.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct NewMember {
+    listen: String,
+    #[serde(default)]
+    witness: bool,
+    domain: Option<DomainName>,
+}
+
+async fn add(
+    api: Leading,
+    Path(name): Path<String>,
+    Query(NewMember { listen, witness, domain }): Query<NewMember>,
+) -> Response {
+    if let Err(bad) = check_address(&listen) {
+        return error(StatusCode::BAD_REQUEST, Code::CONFIG_ADDRESS, &bad.to_string());
+    }
+    let member = |name| Wanted::Added(Member { name, listen, has_server: !witness, domain });
+    change_of(&api, name, member).await
+}
+
+async fn remove(api: Leading, Path(name): Path<String>) -> Response {
+    change_of(&api, name, Wanted::Removed).await
+}
+
+async fn replace(api: Leading, Path(name): Path<String>) -> Response {
+    change_of(&api, name, Wanted::Replaced).await
+}
+
+async fn change_of(
+    api: &Leading,
+    name: String,
+    wanted: impl FnOnce(MemberName) -> Wanted,
+) -> Response {
+    match MemberName::new(name) {
+        Ok(member) => replacing(api.core.change(wanted(member.clone())).await, member.as_str()),
+        Err(bad) => error(StatusCode::BAD_REQUEST, Code::WRONG_MEMBER, &bad.to_string()),
+    }
+}
+
+/// Whatever is not named stays.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct NewRule {
+    tolerate: Option<usize>,
+    domains: Option<usize>,
+    /// `true`: by what is measured now.
+    weighted: Option<bool>,
+}
+
+async fn set_rule(
+    api: Leading,
+    Query(NewRule { tolerate, domains, weighted }): Query<NewRule>,
+) -> Response {
+    let weights = match weighted {
+        None => Weighing::Stays,
+        Some(false) => Weighing::Equal,
+        Some(true) => match api.order() {
+            Some(order) => Weighing::By(order),
+            None => {
+                let text = "nothing is known yet of how fast the members are: their agents measure it every ten \
+                            seconds, and the source's has to report";
+                return error(StatusCode::CONFLICT, Code::CHANGE_REFUSED, text);
+            }
+        },
+    };
+    replacing(api.core.change(Wanted::Rule { tolerate, domains, weights }).await, "nobody")
+}
+
+async fn degrade(api: Leading) -> Response {
+    let now = Time::now().micros();
+    let commits = api.board.lock().commits(Instant::now());
+    replacing(api.core.change(Wanted::Degraded { commits, now }).await, "nobody")
+}
+
+fn replacing(outcome: Option<Replacing>, member: &str) -> Response {
+    let under_way =
+        |generation: u64, state: &str| json!({"generation": generation, "state": state});
+    match outcome {
+        Some(Replacing::Started { generation }) => {
+            (StatusCode::ACCEPTED, Json(under_way(generation, "joining"))).into_response()
+        }
+        Some(Replacing::Expected(why)) => {
+            (StatusCode::ACCEPTED, Json(json!({"state": "expected", "why": why}))).into_response()
+        }
+        Some(Replacing::Counts { generation }) => {
+            Json(under_way(generation, "counts")).into_response()
+        }
+        Some(Replacing::Unknown) => {
+            let text = format!("{member} is no member of this cluster");
+            error(StatusCode::NOT_FOUND, Code::WRONG_MEMBER, &text)
+        }
+        Some(Replacing::Refused(why)) => error(StatusCode::CONFLICT, why.code, &why.text),
+        None => {
+            error(StatusCode::SERVICE_UNAVAILABLE, Code::STOPPING, "the coordinator is stopping")
+        }
+    }
+}
+
+/// Who would follow if the source died now, the best first.
+async fn successors(api: Leading) -> Json<Vec<Candidate>> {
+    let picture = api.core.picture();
+    let wall = Time::now().micros();
+    Json(choose::rank(&picture, &api.board.lock(), Instant::now(), wall))
+}
+
+#[derive(Deserialize)]
+struct To {
+    to: Option<String>,
+}
+
+async fn switchover(api: Leading, Query(To { to }): Query<To>) -> Response {
+    let to = match to.map(MemberName::new).transpose() {
+        Ok(to) => to,
+        Err(bad) => return error(StatusCode::BAD_REQUEST, Code::WRONG_MEMBER, &bad.to_string()),
+    };
+    match api.core.switch(to).await {
+        Some(Switching::Started { from, to }) => {
+            (StatusCode::ACCEPTED, Json(json!({"from": from, "to": to}))).into_response()
+        }
+        Some(Switching::Refused(why)) => error(StatusCode::CONFLICT, why.code, &why.text),
+        None => {
+            error(StatusCode::SERVICE_UNAVAILABLE, Code::STOPPING, "the coordinator is stopping")
+        }
+    }
+}
+
+/// What a promotion by force would lose.
+async fn outlook(api: Leading, Query(to): Query<To>) -> Response {
+    match look_ahead(&api, to) {
+        Ok(outlook) => Json(outlook).into_response(),
+        Err(why) => error(StatusCode::CONFLICT, why.code, &why.text),
+    }
+}
+
+#[derive(Deserialize)]
+struct Accepted {
+    /// Names with commas between them: on whose logs the answer to the question was based.
+    here: Option<String>,
+}
+
+async fn promote(
+    api: Leading,
+    Query(to): Query<To>,
+    Query(Accepted { here: named }): Query<Accepted>,
+) -> Response {
+    let now = Time::now().micros();
+    let named = named.unwrap_or_default();
+    let gone = |here: &[MemberName]| {
+        let mut named = named.split(',').filter(|name| !name.is_empty());
+        named.any(|name| !here.iter().any(|one| one.as_str() == name))
+    };
+    match look_ahead(&api, to) {
+        Ok(Outlook { here, .. }) if gone(&here) => {
+            let text = "a member whose log was counted on is not here any more: look again at what is lost";
+            error(StatusCode::CONFLICT, Code::CHANGE_REFUSED, text)
+        }
+        Ok(Outlook { to, kept, .. }) => {
+            replacing(api.core.change(Wanted::Forced { to, kept, now }).await, "nobody")
+        }
+        Err(why) => error(StatusCode::CONFLICT, why.code, &why.text),
+    }
+}
+
+fn look_ahead(api: &Leading, To { to }: To) -> Result<Outlook, Coded> {
+    let to = to.map(MemberName::new).transpose();
+    let to = to.map_err(|bad| Coded::new(Code::WRONG_MEMBER, bad.to_string()))?;
+    let (picture, wall) = (api.core.picture(), Time::now().micros());
+    if let Some(veto) = veto::manual(&picture, &api.board.lock(), Instant::now()) {
+        return Err(veto);
+    }
+    forced::outlook(&picture, &api.board.lock(), to, Instant::now(), wall)
+        .map_err(|why| Coded::new(Code::SWITCHOVER, why))
+}
+
+async fn protect_on(api: Leading) -> Response {
+    let waiting_for = api.status().waiting_for;
+    if !waiting_for.is_empty() {
+        let text = format!(
+            "COMMITs would wait for {}: start the missing agents, then run this again",
+            waiting_for.join(", ")
+        );
+        return error(StatusCode::CONFLICT, Code::QUORUM_LACKS, &text);
+    }
+    control(api, |now| (now.observe, now.protect_requests) = (false, now.protect_requests + 1))
+        .await
+}
+
+async fn control(api: Leading, change: fn(&mut Controls)) -> Response {
+    if let Some(old) = &api.core.picture().old {
+        return error(StatusCode::CONFLICT, old.code, &old.text);
+    }
+    if api.core.control(change).await.is_none() {
+        return error(
+            StatusCode::SERVICE_UNAVAILABLE,
+            Code::STOPPING,
+            "the coordinator is stopping",
+        );
+    }
+    let Controls { observe, paused, .. } = api.core.picture().controls;
+    let mode = if observe { "observe" } else { "protect" };
+    Json(json!({"mode": mode, "paused": paused})).into_response()
+}
+
+async fn finalize(api: Leading) -> Response {
+    match api.core.finalize().await {
+        Some(Finalizing::Raised { from, to }) => {
+            Json(json!({"log_format": to, "before": from})).into_response()
+        }
+        Some(Finalizing::InForce(format)) => {
+            Json(json!({"log_format": format, "before": format})).into_response()
+        }
+        Some(Finalizing::Refused(why)) => error(StatusCode::CONFLICT, why.code, &why.text),
+        None => {
+            error(StatusCode::SERVICE_UNAVAILABLE, Code::STOPPING, "the coordinator is stopping")
+        }
+    }
+}
+
+fn error(status: StatusCode, code: Code, text: &str) -> Response {
+    (status, Json(json!({"error": text, "code": code}))).into_response()
+}

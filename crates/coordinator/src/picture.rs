@@ -1,0 +1,69 @@
+//! What status, routing and metrics are made from: the engine's side of things, at one moment.
+
+use std::collections::BTreeMap;
+
+use plimsoll_node::cluster::{MemberName, Voter};
+use plimsoll_node::explain::Coded;
+use plimsoll_replication::quorum::explain::{Party, Setting};
+use plimsoll_replication::report::{Controls, Registration, View};
+
+use super::engine::{Engine, Member, State};
+
+/// A copy, published after every change; readers never hold up the engine.
+#[derive(Debug, Clone)]
+pub struct Picture {
+    /// The durable state.
+    pub state: State,
+    /// What each agent said when it last registered.
+    pub registered: BTreeMap<MemberName, Registration>,
+    /// How the configuration file differs.
+    pub differences: Vec<String>,
+    /// The store is an older copy: nothing is decided by it, and no agent told.
+    pub old: Option<Coded>,
+    /// The view that agents have.
+    pub view: View,
+    /// The controls that go with it.
+    pub(crate) controls: Controls,
+}
+
+impl Picture {
+    /// The engine as it is now.
+    pub fn of(engine: &Engine, revision: u64) -> Picture {
+        Picture {
+            state: engine.state().clone(),
+            registered: engine.registered().clone(),
+            differences: engine.differences().to_vec(),
+            old: engine.store_is_old(),
+            view: engine.view(revision),
+            controls: Controls::default(),
+        }
+    }
+
+    /// What the rule in force rests on. `automatic`: another server takes over by itself.
+    pub fn setting(&self, automatic: bool) -> Setting {
+        let State { source, ack, members, timestamps, .. } = &self.state;
+        let party = |member: &Member| Party {
+            name: member.name.clone(),
+            has_server: member.has_server,
+            domain: member.domain.clone(),
+        };
+        // A new one helps nobody yet.
+        let members = members.iter().filter(|member| self.state.counts(&member.name));
+        let timestamps = timestamps.in_force.iter().flat_map(|now| &now.servers);
+        let voters = self.state.config.iter().flat_map(|config| config.voters.iter().cloned());
+        Setting {
+            source: source.clone(),
+            ack: *ack,
+            members: members.map(party).collect(),
+            timestamps: timestamps.map(|seat| seat.member.clone()).collect(),
+            gone: voters.filter(|voter| self.is_gone(voter)).collect(),
+            automatic,
+        }
+    }
+
+    fn is_gone(&self, voter: &Voter) -> bool {
+        let now = self.registered.get(&voter.member).and_then(|known| known.log);
+        self.state.shortened.contains(voter)
+            || now.is_some_and(|log| log.incarnation != voter.incarnation)
+    }
+}

@@ -1,0 +1,251 @@
+//! `plimsoll coordinator recover`: a lost or restored store is rebuilt from the members.
+//!
+//! In: agents, which find this process where they look for a coordinator, and tell it what they know.
+//! Out: a store from which the next coordinator goes on. Nothing is written before enough have answered, and
+//! nothing that is not known is guessed. Does not: lead, or answer an agent's questions.
+
+pub(super) mod rebuild;
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use plimsoll_node::cluster::{GrantId, MemberName};
+use plimsoll_node::config::CoordinatorConfig;
+use plimsoll_node::explain::{Code, Coded};
+use plimsoll_node::wall_clock::Time;
+use plimsoll_node::wire::{Identity, Incoming, Listener, PeerRole};
+use plimsoll_replication::report::{
+    ANSWER, Answer, Ask, Controls, KNOWN, MAX_BODY, Reply, Request, View,
+};
+use tokio::sync::mpsc;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio_util::sync::CancellationToken;
+use tracing::{debug, info};
+
+use self::rebuild::{Told, rebuild};
+use super::engine::{Settings, State};
+use super::run::settings;
+use super::store::{Configured, Document, DocumentStore, Error, Lease, Store};
+
+/// An agent that says less in this time comes again.
+const TELLS_WITHIN: Duration = Duration::from_secs(5);
+/// The lease of a coordinator that was killed has run out by then.
+const LEASE_OVER: Duration = Duration::from_secs(6);
+/// Between two renewals of the lease.
+const RENEW_EVERY: Duration = Duration::from_millis(500);
+/// Once the answers are enough, agents that come so soon after are heard, too: they try every two seconds, and one whose
+/// log does not count may have heard the last view all the same.
+const LATE: Duration = Duration::from_secs(3);
+/// Answers that wait for the one before to be weighed.
+const TOLD: usize = 16;
+
+/// Listens for the agents until what they know makes a state, writes it, and says what it is; `None` if it was
+/// stopped before. `lost`: members that will never answer.
+///
+/// # Errors
+/// A coordinator runs; the store cannot be used, or is as new as the members.
+pub async fn recover(
+    config: CoordinatorConfig,
+    lost: BTreeSet<MemberName>,
+    stop: CancellationToken,
+) -> anyhow::Result<Option<String>> {
+    let settings = settings(&config);
+    let store = Configured::open(&config)?;
+    let identity = Identity::new(&config.cluster, PeerRole::Coordinator, "coordinator")?;
+    let listener = Listener::bind(&config.listen, identity).await?;
+    let rebuilding = async {
+        loop {
+            lead(&store).await?;
+            info!(agents = %listener.local_addr(), "asking the members");
+            let document = tokio::select! {
+                document = hear(&listener, &lost, &settings) => document?,
+                () = lease_lost(&store) => {
+                    info!("another coordinator may have led meanwhile: beginning anew");
+                    continue;
+                }
+            };
+            write(&store, &document).await?;
+            return anyhow::Ok(summary(&document, &lost));
+        }
+    };
+    let rebuilt = stop.run_until_cancelled(rebuilding).await;
+    store.release().await;
+    rebuilt.transpose()
+}
+
+/// Renews the lease until it is lost.
+async fn lease_lost(store: &Configured) {
+    loop {
+        sleep(RENEW_EVERY).await;
+        match store.lease().await {
+            Ok(Lease::Theirs(_)) | Err(Error::Deposed) => return,
+            Ok(Lease::Ours(_)) => {}
+            Err(error) => debug!(%error, "the lease is not renewed"),
+        }
+    }
+}
+
+async fn lead(store: &Configured) -> anyhow::Result<()> {
+    let until = Instant::now() + LEASE_OVER;
+    loop {
+        match store.lease().await {
+            Ok(Lease::Ours(_)) => return Ok(()),
+            Ok(Lease::Theirs(leader)) if Instant::now() > until => {
+                let text = format!(
+                    "the coordinator at {} leads: stop it, and all others, first",
+                    leader.http
+                );
+                return Err(Coded::new(Code::RECOVER, text).into());
+            }
+            // The next look says who has it.
+            Ok(Lease::Theirs(_)) | Err(Error::Deposed) => {}
+            Err(error) => return Err(error.into()),
+        }
+        sleep(Duration::from_millis(250)).await;
+    }
+}
+
+/// Until the answers are enough, and nobody else comes.
+async fn hear(
+    listener: &Listener,
+    lost: &BTreeSet<MemberName>,
+    settings: &Settings,
+) -> Result<Document, plimsoll_node::wire::Error> {
+    let (tell, mut telling) = mpsc::channel(TOLD);
+    let mut connections = JoinSet::new();
+    let mut told: BTreeMap<MemberName, Told> = BTreeMap::new();
+    let mut controls = Controls { lost: lost.clone(), ..Controls::default() };
+    let mut lacking = String::new();
+    let (mut found, mut late) = (None, tokio::time::Instant::now());
+    loop {
+        tokio::select! {
+            () = sleep_until(late), if found.is_some() => {
+                if let Some(state) = found.take() {
+                    return Ok(Document { state, controls });
+                }
+            }
+            incoming = listener.accept() => {
+                connections.spawn(connection(incoming?, tell.clone()));
+            }
+            Some(_) = connections.join_next() => {}
+            Some(one) = telling.recv() => {
+                let (one, heard): (Told, Controls) = one;
+                // Where members disagree, the setting that rules out automatic failover wins.
+                controls.observe |= heard.observe;
+                controls.paused |= heard.paused;
+                controls.never_protected |= heard.never_protected;
+                controls.unprotected = controls.unprotected.take().or(heard.unprotected);
+                controls.event_scheduler = controls.event_scheduler.or(heard.event_scheduler);
+                controls.servers.extend(heard.servers);
+                info!(
+                    member = %one.registration.member,
+                    promised = ?one.registration.promised,
+                    knows_epoch = ?one.view.as_ref().and_then(|view| view.epoch),
+                    "a member has answered"
+                );
+                told.insert(one.registration.member.clone(), one);
+                let rebuilt = rebuild(&told, lost, settings, GrantId(rand::random()), Time::now().micros());
+                if let Some(why) = rebuilt.as_ref().err().filter(|why| **why != lacking) {
+                    info!(why, "not enough yet");
+                    lacking.clone_from(why);
+                }
+                if found.is_none() {
+                    late = tokio::time::Instant::now() + LATE;
+                }
+                found = rebuilt.ok();
+            }
+        }
+    }
+}
+
+async fn connection(incoming: Incoming, tell: mpsc::Sender<(Told, Controls)>) {
+    match timeout(TELLS_WITHIN, ask(incoming)).await {
+        // Gone: it is over.
+        Ok(Ok(told)) => drop(tell.send(told).await),
+        Ok(Err(why)) => debug!(why, "no answer"),
+        Err(_) => debug!("no answer in time"),
+    }
+}
+
+/// A member registers; the refusal has it tell what it knows.
+async fn ask(incoming: Incoming) -> Result<(Told, Controls), String> {
+    let words = |error: plimsoll_node::wire::Error| error.to_string();
+    let connection = Box::pin(incoming.handshake()).await.map_err(words)?;
+    let peer = connection.peer().clone();
+    let (mut sender, receiver) = connection.split();
+    let mut receiver = receiver.with_limit(MAX_BODY);
+    let first = receiver.next().await.map_err(words)?.ok_or("closed")?;
+    let Request { id, ask } = first.json().map_err(words)?;
+    let Ask::Register(registration) = ask else { return Err("no registration".to_owned()) };
+    if peer.role != PeerRole::Member || peer.name != registration.member.as_str() {
+        return Err(format!("{} cannot speak for {}", peer.name, registration.member));
+    }
+    let reason = "the coordinator's store is being rebuilt from the members".to_owned();
+    let answer = Answer { id, reply: Reply::Refused { code: Code::RECOVER, reason } };
+    sender.send_json(ANSWER, &answer).await.map_err(words)?;
+    let second = receiver.next().await.map_err(words)?.ok_or("closed")?;
+    if second.kind != KNOWN {
+        return Err("its version does not tell what it knows".to_owned());
+    }
+    let view: Option<View> = second.json().map_err(words)?;
+    let controls = if view.is_some() { Controls::of(&second)? } else { Controls::default() };
+    Ok((Told { registration: *registration, view }, controls))
+}
+
+/// Over whatever older or empty state there is.
+async fn write(store: &Configured, document: &Document) -> anyhow::Result<()> {
+    let state = &document.state;
+    let (revision, before) = store.load().await?.unzip();
+    let known = before.filter(|before| before.cluster == state.cluster);
+    let lacks_nothing = |known: &State| state.knowledge().beyond(&known.knowledge()).is_none();
+    if let Some(known) = known.filter(lacks_nothing) {
+        let epoch = known.epoch().map_or_else(|| "none".to_owned(), |epoch| epoch.to_string());
+        let text = format!(
+            "the store knows epoch {epoch}, as its members do: nothing is lost; start the coordinator"
+        );
+        return Err(Coded::new(Code::RECOVER, text).into());
+    }
+    store.save_document(revision, document).await?;
+    Ok(())
+}
+
+fn summary(Document { state, controls }: &Document, lost: &BTreeSet<MemberName>) -> String {
+    let rules: Vec<String> =
+        state.commit().iter().map(plimsoll_replication::quorum::rule::in_words).collect();
+    let epoch = state.epoch().map_or_else(|| "none".to_owned(), |epoch| epoch.to_string());
+    let members: Vec<&str> = state.members.iter().map(|member| member.name.as_str()).collect();
+    let mut text = format!(
+        "The store is rebuilt: cluster {}, source {}, members {}, last epoch {epoch}, {}.\n\
+         Start the coordinator now.\n\
+         Not known any more: which servers died as the source lately; and how far each log had come, until its \
+         member reports again. A log folder that was put back from a copy meanwhile goes unnoticed.",
+        state.cluster,
+        state.source,
+        members.join(", "),
+        if rules.is_empty() { "no rule yet".to_owned() } else { rules.join(", and ") },
+    );
+    if state.granted.as_ref().is_some_and(|granted| !granted.complete) {
+        text += &format!(
+            "\nRestart the agent of {} when it suits: until it has begun an epoch of this store, members and rule \
+             cannot be changed.",
+            state.source
+        );
+    }
+    text += &format!(
+        "\nProtection is {}, and automatic failover is {}, as the running agents last heard.",
+        if controls.observe { "off" } else { "on" },
+        if controls.paused { "paused" } else { "not paused" },
+    );
+    if !lost.is_empty() {
+        let lost: Vec<&str> = lost.iter().map(MemberName::as_str).collect();
+        text += &format!(
+            "\nTaken for lost, and still members: {}. Let them go with `plimsoll member remove`, or replace them.",
+            lost.join(", ")
+        );
+    }
+    text
+}

@@ -1,0 +1,207 @@
+//! A store's state out of what the members know [pure].
+//!
+//! Why that is all of it: a configuration counts only once the shipper has heard of it, and every agent keeps
+//! what it heard before it acts on it. The shipper is a member that counts in the configuration before; so
+//! when all those have answered, none of them knowing a newer one, there is none. An epoch that was granted
+//! is known to its own shipper, which is one of them, too.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use plimsoll_node::cluster::{GrantId, MemberName, Shipper, Voter};
+use plimsoll_node::token::GivenUp;
+use plimsoll_replication::report::{Knowledge, MemberView, Registration, View};
+use wal::Epoch;
+
+use crate::engine::{Accession, Granted, Member, Settings, State, Step};
+
+/// What one member says.
+#[derive(Debug, Clone)]
+pub struct Told {
+    /// Its log, promise and timestamp server.
+    pub registration: Registration,
+    /// What it last heard of the cluster; `None`: nothing yet.
+    pub view: Option<View>,
+}
+
+/// Members that are lost for good may have been granted epochs of which nobody else knows: the next one is
+/// so far above what is known.
+const LOST_MAY_HAVE: u32 = 1000;
+
+/// The state, or what is missing for it. `lost`: who will never answer. `fresh`: random. `now`: microseconds
+/// since 1970 UTC.
+///
+/// # Errors
+/// For a person. More answers may mend it.
+pub fn rebuild(
+    told: &BTreeMap<MemberName, Told>,
+    lost: &BTreeSet<MemberName>,
+    settings: &Settings,
+    fresh: GrantId,
+    now: i64,
+) -> Result<State, String> {
+    let newest = newest(told).ok_or("no agent has answered yet that knows the cluster")?;
+    let newest = &newest;
+    for (name, told) in told.iter().filter(|(name, _)| !lost.contains(*name)) {
+        let log = told.registration.log.filter(|log| log.cluster != newest.cluster);
+        if let Some(log) = log {
+            let ours = newest.cluster;
+            return Err(format!(
+                "the log of {name} is of cluster {}, others' of {ours}",
+                log.cluster
+            ));
+        }
+    }
+    everybody_answered(newest, told, lost)?;
+    let mut state = State::new(settings, newest.cluster);
+    state.source = newest.source.clone();
+    // Until it is open it may lack what others have: `quorum degrade` must not take it for whole.
+    let opening =
+        |from| Accession { from, to: newest.source.clone(), step: Step::Opening, at: now };
+    state.succession = newest.succeeds.clone().map(opening);
+    state.ack = newest.ack;
+    state.members = newest.members.iter().map(|member| known(member, newest, settings)).collect();
+    state.log_format = newest.log_format;
+    state.consumers.clone_from(&newest.consumers);
+    state.timestamps = newest.timestamps.clone();
+    let servers = told.iter().filter_map(|(name, told)| {
+        let number = told.registration.timestamps?.configuration;
+        (number > Knowledge::from(newest).timestamps[1]).then_some((name, number))
+    });
+    if let Some((name, number)) = servers.max_by_key(|(_, number)| *number) {
+        return Err(format!(
+            "{name} knows of configuration {number} of the timestamp servers, and nobody who has answered \
+             knows who is in it"
+        ));
+    }
+    state.granted = granted(newest, told, !lost.is_empty(), fresh)?;
+    let mut configs = newest.config.iter().cloned();
+    (state.config, state.incoming) = (configs.next(), configs.next());
+    // Whatever a shipper may have committed under since the last complete epoch: a rule is only left when
+    // the next one has committed (`State::narrow`), and never taken back.
+    state.widen();
+    state.degraded.clone_from(&newest.degraded);
+    if state.is_weakening() {
+        state.ask_all_that_are_left();
+    }
+    state.given_up = given_up(&state, told);
+    state.shortened = shortened(&state, told);
+    Ok(state)
+}
+
+/// The newest of each part that only grows, whoever knows it: one that has heard of a later epoch from an older
+/// store may know an older rule.
+fn newest(told: &BTreeMap<MemberName, Told>) -> Option<View> {
+    let views = || told.values().filter_map(|told| told.view.as_ref());
+    // The newest number first: it is there before it is in force.
+    let age = |[in_force, newest]: [u64; 2]| [newest, in_force];
+    let rule = |view: &View| age(Knowledge::from(view).generations);
+    let time = |view: &View| age(Knowledge::from(view).timestamps);
+    let newest = views().max_by_key(|view| (view.epoch, rule(view), time(view), view.revision))?;
+    let ours = || views().filter(|view| view.cluster == newest.cluster);
+    let ruled = ours().max_by_key(|view| (rule(view), view.epoch, view.revision))?;
+    let timed = ours().max_by_key(|view| (time(view), view.revision))?;
+    Some(View {
+        config: ruled.config.clone(),
+        degraded: ruled.degraded.clone(),
+        members: ruled.members.clone(),
+        timestamps: timed.timestamps.clone(),
+        ..newest.clone()
+    })
+}
+
+/// All whose logs count, and before the first configuration all members.
+fn everybody_answered(
+    newest: &View,
+    told: &BTreeMap<MemberName, Told>,
+    lost: &BTreeSet<MemberName>,
+) -> Result<(), String> {
+    let stranger = lost.iter().find(|name| newest.member(name).is_none());
+    if let Some(name) = stranger {
+        return Err(format!("{name}, said to be lost, is no member of this cluster"));
+    }
+    let counted = newest.config.iter().flat_map(|config| &config.voters);
+    let counted = counted.filter(|voter| !lost.contains(&voter.member));
+    let mut waiting: BTreeSet<String> = counted.filter_map(|voter| lacks(voter, told)).collect();
+    if newest.config.is_empty() {
+        let names = newest.members.iter().map(|member| &member.member);
+        let silent = names.filter(|name| !told.contains_key(*name) && !lost.contains(*name));
+        waiting.extend(silent.map(ToString::to_string));
+    }
+    if !waiting.is_empty() {
+        let waiting: Vec<String> = waiting.into_iter().collect();
+        return Err(format!("waiting for {}", waiting.join(", ")));
+    }
+    // Where too many are lost for a fence, the rebuilt store has the rule that says so: only a person gets past that.
+    Ok(())
+}
+
+fn lacks(voter: &Voter, told: &BTreeMap<MemberName, Told>) -> Option<String> {
+    let Some(told) = told.get(&voter.member) else { return Some(voter.member.to_string()) };
+    let same = told.registration.log.is_some_and(|log| log.incarnation == voter.incarnation);
+    (!same).then(|| format!("{} (with the log that counted)", voter.member))
+}
+
+/// The present reign goes on, if nobody knows of a later one.
+fn granted(
+    newest: &View,
+    told: &BTreeMap<MemberName, Told>,
+    somebody_lost: bool,
+    fresh: GrantId,
+) -> Result<Option<Granted>, String> {
+    let promised = told.values().flat_map(|Told { registration, .. }| {
+        [registration.promised, registration.tail.map(|tail| tail.epoch)]
+    });
+    let known = told.values().filter_map(|told| told.registration.known);
+    let known = known.filter(|known| known.cluster == newest.cluster);
+    let shippers: Vec<Shipper> =
+        known.filter_map(|known| known.shipper).chain(newest.shipper).collect();
+    let epochs = shippers.iter().map(|shipper| Some(shipper.epoch));
+    let Some(highest) = promised.chain(epochs).flatten().max() else { return Ok(None) };
+    let source = newest.config.iter().flat_map(|config| &config.voters);
+    let source = source.into_iter().find(|voter| voter.member == newest.source);
+    let Some(voter) = source.cloned() else {
+        return Err(format!("the log of the source {} counts nowhere", newest.source));
+    };
+    // More than one: an older store has granted that epoch again.
+    let mut last = shippers.iter().filter(|shipper| shipper.epoch == highest);
+    let first = last.next().filter(|_| !somebody_lost);
+    let only = first.filter(|first| last.all(|other| other == *first)).copied();
+    Ok(Some(match only {
+        Some(shipper) => {
+            let complete = newest.complete && newest.shipper == Some(shipper);
+            Granted { shipper, voter, complete }
+        }
+        None => {
+            let above = if somebody_lost { LOST_MAY_HAVE } else { 1 };
+            let epoch = Epoch::new(highest.get().saturating_add(above)).unwrap_or(highest);
+            Granted { shipper: Shipper { epoch, grant: fresh }, voter, complete: false }
+        }
+    }))
+}
+
+fn known(member: &MemberView, newest: &View, settings: &Settings) -> Member {
+    let named = settings.members.iter().find(|named| named.name == member.member);
+    let ruled = newest.config.iter().find_map(|config| config.rule.domain(&member.member));
+    Member {
+        name: member.member.clone(),
+        listen: member.listen.clone(),
+        has_server: member.has_server,
+        domain: named.and_then(|named| named.domain.clone()).or(ruled.cloned()),
+    }
+}
+
+/// Whatever anybody has heard of: it is never taken back.
+fn given_up(state: &State, told: &BTreeMap<MemberName, Told>) -> Vec<GivenUp> {
+    let views = told.values().filter_map(|told| told.view.as_ref());
+    let views = views.filter(|view| view.cluster == state.cluster);
+    let all: BTreeSet<GivenUp> = views.flat_map(|view| view.given_up.iter().copied()).collect();
+    all.into_iter().collect()
+}
+
+/// Whoever has heard of one is right: such a log never counts again, and the newest view may be of an older store.
+fn shortened(state: &State, told: &BTreeMap<MemberName, Told>) -> Vec<Voter> {
+    let views = told.values().filter_map(|told| told.view.as_ref());
+    let views = views.filter(|view| view.cluster == state.cluster);
+    let all: BTreeSet<&Voter> = views.flat_map(|view| &view.shortened).collect();
+    all.into_iter().cloned().collect()
+}

@@ -1,0 +1,88 @@
+//! Whether this coordinator leads, and what whoever asks it is told if it does not.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use plimsoll_node::explain::{Code, Coded};
+use tokio::sync::watch;
+use tokio::time::{Instant, timeout};
+use tokio_util::sync::CancellationToken;
+
+use super::core::{CoreHandle, SharedBoard};
+use super::store::Leader;
+
+/// How long this coordinator may answer. Looked at before whatever a stopped process would say late.
+#[derive(Debug, Clone)]
+pub(super) struct Tenure(pub watch::Receiver<Instant>);
+
+impl Tenure {
+    /// Not beyond the end of the lease.
+    pub fn holds(&self) -> bool {
+        Instant::now() < *self.0.borrow()
+    }
+}
+
+/// One time of leading: begun with what the store holds.
+#[derive(Debug)]
+pub(super) struct Term {
+    pub core: CoreHandle,
+    pub board: SharedBoard,
+    pub tenure: Tenure,
+    /// Cancelled at its end, and with it every connection of an agent.
+    pub over: CancellationToken,
+}
+
+/// What this coordinator is at the moment.
+#[derive(Debug, Clone)]
+pub(super) enum Seat {
+    /// It decides.
+    Leads(Arc<Term>),
+    /// It has just started.
+    Begins,
+    /// Another one leads.
+    Behind(Leader),
+    /// The store does not answer.
+    Blind(String),
+}
+
+/// A coordinator that takes longer to begin, or to see who leads now, says so.
+const BEGINS_WITHIN: Duration = Duration::from_secs(1);
+
+/// The seat of now; waits a moment where that is about to be known.
+pub(super) async fn settled(mut seats: watch::Receiver<Seat>) -> Seat {
+    let known = seats.wait_for(|seat| !matches!(seat, Seat::Begins));
+    match timeout(BEGINS_WITHIN, known).await {
+        Ok(Ok(seat)) => seat.clone(),
+        _ => Seat::Begins,
+    }
+}
+
+impl Seat {
+    /// The present term, or why there is none here.
+    pub fn term(&self) -> Result<Arc<Term>, Coded> {
+        let text = match self {
+            Seat::Leads(term) if term.tenure.holds() => return Ok(term.clone()),
+            Seat::Leads(_) => "this coordinator does not lead any more: ask again".to_owned(),
+            Seat::Begins => "this coordinator has just started: ask again".to_owned(),
+            Seat::Behind(Leader { http, .. }) => {
+                format!("this coordinator stands by: the one at {http} leads, ask there")
+            }
+            Seat::Blind(why) => {
+                let text = format!(
+                    "this coordinator cannot lead: {why}. COMMITs and reads go on; promotions, new epochs and \
+                     changes wait until a coordinator reaches its store"
+                );
+                return Err(Coded::new(Code::ETCD, text));
+            }
+        };
+        Err(Coded::new(Code::STANDING_BY, text))
+    }
+
+    /// Where to ask instead.
+    pub fn leader(&self) -> Option<&Leader> {
+        match self {
+            Seat::Behind(leader) => Some(leader),
+            _ => None,
+        }
+    }
+}

@@ -1,0 +1,193 @@
+//! A coordinator of the simulation: terms, engine, failover and connections are the product's, the store is one in
+//! memory that all of them share, as etcd is.
+
+use std::collections::VecDeque;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use plimsoll_node::config::CoordinatorConfig;
+use plimsoll_node::wire::{Identity, Listener, PeerRole};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep};
+use tokio_util::sync::CancellationToken;
+
+use super::agents;
+use super::engine::{Replacing, State, Wanted};
+use super::run::Turns;
+use super::seat::Seat;
+use super::store::{
+    Document, DocumentStore, Error, Leader, Lease, Revision, Store, load_state, save_state,
+};
+
+/// What one asking and its answer take.
+const AWAY: Duration = Duration::from_millis(2);
+/// An operator's patience.
+const ASKS_EVERY: Duration = Duration::from_millis(200);
+const LEASE: Duration = Duration::from_secs(4);
+/// A holder counts on less than the store grants.
+const MARGIN: Duration = Duration::from_secs(1);
+
+/// Outlives every coordinator. Clones are the same store.
+#[derive(Debug, Clone, Default)]
+#[doc(hidden)]
+pub struct Shelf(Arc<Mutex<Inside>>);
+
+#[derive(Debug, Default)]
+struct Inside {
+    state: Option<(Revision, Document)>,
+    /// Who leads, and until when in the simulation's time.
+    lease: Option<(Leader, Duration)>,
+}
+
+impl Shelf {
+    fn inside(&self) -> MutexGuard<'_, Inside> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The last epoch that was granted.
+    pub fn epoch(&self) -> Option<u32> {
+        self.inside().state.as_ref()?.1.state.epoch().map(wal::Epoch::get)
+    }
+}
+
+/// What an operator wants, asked of whoever leads until it is done. Clones are the same.
+#[derive(Debug, Clone, Default)]
+#[doc(hidden)]
+pub struct Desk(Arc<Mutex<VecDeque<Wish>>>);
+
+#[derive(Debug, Clone)]
+struct Wish {
+    wanted: Wanted,
+    /// A coordinator has said that it is under way.
+    begun: bool,
+}
+
+impl Desk {
+    fn wishes(&self) -> MutexGuard<'_, VecDeque<Wish>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// He asks for one thing after the other.
+    pub fn want(&self, wanted: Wanted) {
+        self.wishes().push_back(Wish { wanted, begun: false });
+    }
+
+    /// Nothing is left to be done.
+    pub fn is_clear(&self) -> bool {
+        self.wishes().is_empty()
+    }
+
+    async fn ask(self, seats: watch::Receiver<Seat>) {
+        loop {
+            sleep(ASKS_EVERY).await;
+            let (wanted, term) = (self.wishes().front().cloned(), seats.borrow().term());
+            let (Some(Wish { wanted, begun }), Ok(term)) = (wanted, term) else { continue };
+            let lost = matches!(wanted, Wanted::Replaced(_));
+            let done = match term.core.change(wanted).await {
+                // Of a lost log the old one counts until its agent is back.
+                Some(Replacing::Counts { .. }) => begun || !lost,
+                Some(Replacing::Started { .. }) => {
+                    if let Some(wish) = self.wishes().front_mut() {
+                        wish.begun = true;
+                    }
+                    false
+                }
+                // A rule that cannot be had now is given up; a lost log must be replaced some time.
+                Some(Replacing::Refused(_)) => !lost,
+                _ => false,
+            };
+            if done {
+                self.wishes().pop_front();
+            }
+        }
+    }
+}
+
+#[derive(Debug, Clone)]
+struct Client {
+    shelf: Shelf,
+    me: Leader,
+}
+
+fn now() -> Duration {
+    turmoil::sim_elapsed().unwrap_or_default()
+}
+
+impl Store for Client {
+    async fn lease(&self) -> Result<Lease, Error> {
+        let asked = Instant::now();
+        sleep(AWAY).await;
+        let mut inside = self.shelf.inside();
+        if let Some((leader, until)) = &inside.lease
+            && *leader != self.me
+            && *until > now()
+        {
+            return Ok(Lease::Theirs(leader.clone()));
+        }
+        inside.lease = Some((self.me.clone(), now() + LEASE));
+        Ok(Lease::Ours(asked + LEASE - MARGIN))
+    }
+
+    async fn release(&self) {
+        let mut inside = self.shelf.inside();
+        if inside.lease.as_ref().is_some_and(|(leader, _)| *leader == self.me) {
+            inside.lease = None;
+        }
+    }
+
+    async fn load(&self) -> Result<Option<(Revision, State)>, Error> {
+        load_state(self).await
+    }
+
+    async fn compare_and_set(
+        &self,
+        expected: Option<Revision>,
+        state: &State,
+    ) -> Result<Revision, Error> {
+        save_state(self, expected, state).await
+    }
+}
+
+impl DocumentStore for Client {
+    async fn load_document(&self) -> Result<Option<(Revision, Document)>, Error> {
+        sleep(AWAY).await;
+        Ok(self.shelf.inside().state.clone())
+    }
+
+    async fn save_document(
+        &self,
+        expected: Option<Revision>,
+        document: &Document,
+    ) -> Result<Revision, Error> {
+        sleep(AWAY).await;
+        let mut inside = self.shelf.inside();
+        if inside.lease.as_ref().is_none_or(|(leader, until)| *leader != self.me || *until <= now())
+        {
+            return Err(Error::Deposed);
+        }
+        let found = inside.state.as_ref().map(|(revision, _)| *revision);
+        if found != expected {
+            return Err(Error::Conflict { expected, found });
+        }
+        let next = found.unwrap_or(0) + 1;
+        inside.state = Some((next, document.clone()));
+        Ok(next)
+    }
+}
+
+/// Leads or stands by until its machine dies.
+#[doc(hidden)]
+pub async fn run(config: CoordinatorConfig, shelf: Shelf, desk: Desk) -> anyhow::Result<()> {
+    let identity = Identity::new(&config.cluster, PeerRole::Coordinator, "coordinator")?;
+    let listener = Listener::bind(&config.listen, identity).await?;
+    let me = Leader { http: config.http.clone(), listen: config.listen.clone() };
+    let (seat, seats) = watch::channel(Seat::Begins);
+    let stop = CancellationToken::new();
+    tokio::spawn(desk.ask(seats.clone()));
+    let turns = Turns { config, store: Client { shelf, me }, seat, observe: false };
+    tokio::select! {
+        ended = agents::serve(listener, seats, stop.clone()) => ended?,
+        ended = turns.take(stop.clone()) => ended?,
+    }
+    Ok(())
+}

@@ -1,0 +1,243 @@
+//! What is wrong, the worst first, and for whom one waits.
+
+use plimsoll_node::cluster::{MemberName, Voter};
+use plimsoll_node::explain::{Code, Coded};
+use plimsoll_node::wall_clock::Time;
+use plimsoll_replication::quorum::rule::{self, Missing};
+use plimsoll_replication::report::{Commits, MemberRole};
+use tokio::time::Instant;
+
+use super::member::standing;
+use super::{ConsumerStatus, MemberStatus, TimestampStatus};
+use crate::board::{Board, Entry};
+use crate::delays::{WEIGH_ANEW, outweighed};
+use crate::picture::Picture;
+
+/// A consumer acknowledges every few seconds, also where nothing happens.
+const CONSUMER_LATE_SECONDS: f64 = 300.0;
+
+#[derive(Default)]
+pub(super) struct Findings {
+    pub(super) alarms: Vec<Coded>,
+    pub(super) waiting_for: Vec<String>,
+    pub(super) healthy: bool,
+}
+
+pub(super) fn look(
+    picture: &Picture,
+    board: &Board,
+    members: &[MemberStatus],
+    now: Instant,
+) -> Findings {
+    let state = &picture.state;
+    let mut found = Findings::default();
+    found.bootstrap(picture);
+    let missing = missing(picture, board, now);
+    found.quorum(missing.as_ref(), picture.controls.observe);
+    found.alarms.extend(board.trouble().cloned());
+    found.epoch(picture);
+    found.degraded(picture);
+    found.members(picture, members);
+    for difference in &picture.differences {
+        found.alarm(Code::CONFIG_DIFFERS, difference.as_str());
+    }
+    let source = board.member(&state.source).filter(|entry| entry.live(now));
+    if let Some((_, report)) = source.and_then(|entry| entry.report.as_ref()) {
+        report.waiting_for.iter().for_each(|member| found.waits_for(member.as_str()));
+    }
+    let complete = state.granted.as_ref().is_some_and(|granted| granted.complete);
+    let quorum = state.config.is_some() && missing.is_none();
+    // An agent whose server is down, refused or not yet opened reports, but nobody can write; nor where
+    // one that was just named the source still says how it serves as a replica.
+    let report = source.and_then(|entry| entry.report.as_ref()).map(|(_, report)| report);
+    let writable = report.is_some_and(|one| one.role == MemberRole::Source && one.serving);
+    let stalled = source.filter(|_| writable).is_some_and(|source| found.stall(picture, source));
+    found.healthy = quorum && complete && writable && !stalled && picture.old.is_none();
+    found
+}
+
+/// For whom commits would wait, as far as reports tell.
+fn missing(picture: &Picture, board: &Board, now: Instant) -> Option<Missing> {
+    let state = &picture.state;
+    let counted = |voter: &Voter| {
+        let entry = board.member(&voter.member).filter(|entry| entry.live(now));
+        !state.shortened.contains(voter)
+            && entry.is_some_and(|entry| entry.incarnation == Some(voter.incarnation))
+    };
+    let configs = state.commit();
+    configs.iter().rev().find_map(|config| rule::missing_for_commit(config, counted))
+}
+
+impl Findings {
+    fn alarm(&mut self, code: Code, text: impl Into<String>) {
+        self.alarms.push(Coded::new(code, text));
+    }
+
+    fn waits_for(&mut self, member: &str) {
+        if !self.waiting_for.iter().any(|known| known == member) {
+            self.waiting_for.push(member.to_owned());
+        }
+    }
+
+    fn bootstrap(&mut self, picture: &Picture) {
+        let unseen = picture.state.unseen();
+        unseen.iter().for_each(|member| self.waits_for(member.as_str()));
+        if !unseen.is_empty() {
+            let text = format!(
+                "being set up: no epoch before every member has registered once; waiting for {}",
+                self.waiting_for.join(", ")
+            );
+            self.alarm(Code::BOOTSTRAP, text);
+        }
+        self.alarms.extend(picture.old.clone());
+    }
+
+    /// Whether COMMITs wait at a writable source, or its log stands still. Adds an alarm unless the
+    /// source has raised one.
+    fn stall(&mut self, picture: &Picture, source: &Entry) -> bool {
+        const ALARMS: [Code; 3] = [Code::QUORUM_LACKS, Code::NO_TIMESTAMP, Code::COMMITS_STUCK];
+        let (Some((_, report)), details) = (&source.report, &source.details) else { return false };
+        if !report.waiting_for.is_empty()
+            || report.alarms.iter().any(|one| ALARMS.contains(&one.code))
+        {
+            return true;
+        }
+        let asynchronous = picture.controls.observe
+            || picture.state.loose
+            || details.commits == Some(Commits::Asynchronous);
+        let why = match &details.locked {
+            _ if report.gone => "the server is down or commits nothing",
+            Some(lock) => lock,
+            None if details.log_stalled => "nothing has been committed to the log for 3 s",
+            None if details.dump_lost && !asynchronous => {
+                "COMMITs wait: the agent has lost its binlog connection"
+            }
+            None => return false,
+        };
+        self.alarms.insert(0, Coded::new(Code::SOURCE_STALLED, why).of(&picture.state.source));
+        true
+    }
+
+    fn quorum(&mut self, missing: Option<&Missing>, observe: bool) {
+        let Some(missing) = missing else { return };
+        let who = if observe { "replicas" } else { "commits" };
+        self.alarm(Code::QUORUM_LACKS, format!("quorum lost: {who} wait for {missing}"));
+        missing.of.iter().for_each(|voter| self.waits_for(voter.member.as_str()));
+    }
+
+    fn epoch(&mut self, picture: &Picture) {
+        let state = &picture.state;
+        match &state.granted {
+            _ if state.config.is_none() => {}
+            None => self.alarm(
+                Code::NO_EPOCH,
+                format!("no epoch yet: waiting for the agent of {} to ask for one", state.source),
+            ),
+            Some(granted) if !granted.complete => self.alarm(
+                Code::EPOCH_INCOMPLETE,
+                format!(
+                    "epoch {} is not complete yet: the source is not open for writing",
+                    granted.shipper.epoch
+                ),
+            ),
+            Some(_) => {}
+        }
+        if let Some(incoming) = &state.incoming {
+            let text = format!(
+                "a change of members or of the rule is under way (to generation {}): commits need old \
+                 and new",
+                incoming.generation
+            );
+            self.alarm(Code::CHANGE_UNDER_WAY, text);
+        }
+        // Mostly because the heaviest is lost: with the next one COMMITs wait that need not.
+        if let Some(text) = outweighed(state) {
+            self.alarm(Code::WEIGHTS_OLD, format!("{text}: {WEIGH_ANEW}"));
+        }
+    }
+
+    /// Until a rule asks for as much again.
+    fn degraded(&mut self, picture: &Picture) {
+        let Some(degraded) = &picture.state.degraded else { return };
+        let domains = match degraded.domains {
+            0 | 1 => String::new(),
+            domains => format!(" --domains {domains}"),
+        };
+        let back = |member: &MemberName| {
+            let known = picture.state.member(member).filter(|_| !picture.state.counts(member))?;
+            let witness = if known.has_server { "" } else { " --witness" };
+            let domain =
+                known.domain.as_ref().map_or(String::new(), |at| format!(" --domain {at}"));
+            Some(format!(
+                "`plimsoll member add {member} --listen {}{witness}{domain}`",
+                known.listen
+            ))
+        };
+        let mut back: Vec<String> = degraded.without.iter().filter_map(back).collect();
+        let tolerate = degraded.members.saturating_sub(1);
+        let config = picture.state.config.as_ref();
+        back.push(match config.is_some_and(|config| degraded.is_undone_by(&config.rule)) {
+            false => format!("`plimsoll quorum set --tolerate {tolerate}{domains}`"),
+            true => {
+                "`plimsoll member add` for one more: too few are left to give the time as before"
+                    .to_owned()
+            }
+        });
+        let text = format!(
+            "the rule was weakened by hand at {}, and a transaction may be lost with fewer members than \
+             before: start those who are away, then {}",
+            Time::from_micros(degraded.at),
+            back.join(", ")
+        );
+        self.alarm(Code::QUORUM_DEGRADED, text);
+    }
+
+    /// Whoever is late holds the log back, dead or alive.
+    pub(super) fn consumers(&mut self, consumers: &[ConsumerStatus]) {
+        for late in consumers.iter().filter(|known| known.lag_seconds > CONSUMER_LATE_SECONDS) {
+            let text = format!(
+                "consumer {} has acknowledged nothing since {} and lacks {} records, the oldest \
+                 {:.0} s old: every log keeps them for it",
+                late.name,
+                late.since,
+                late.lag_records.unwrap_or(0),
+                late.lag_seconds
+            );
+            self.alarm(Code::CONSUMER_LATE, text);
+        }
+    }
+
+    /// One that has lost its state is one less to lose.
+    pub(super) fn timestamps(&mut self, now: &TimestampStatus) {
+        for lost in now.servers.iter().filter(|server| server.state == "lost") {
+            let text = format!(
+                "the timestamp server of {0} has lost its state and does not count; run \
+                 `plimsoll timestamp replace {0}`",
+                lost.member
+            );
+            self.alarm(Code::TIMESTAMP_SERVER_LOST, text);
+        }
+        if let Some(next) = now.next {
+            let text = format!(
+                "a change of timestamp servers is under way (to configuration {next}); until {} make \
+                 way there may be no timestamps",
+                now.waiting_for.join(" or ")
+            );
+            self.alarm(Code::TIMESTAMPS_CHANGE, text);
+        }
+    }
+
+    fn members(&mut self, picture: &Picture, members: &[MemberStatus]) {
+        for (member, known) in members.iter().zip(&picture.state.members) {
+            let name = &member.name;
+            match standing(known, picture).1 {
+                Some(why) => self.alarms.push(why.of(format!("{name} does not count"))),
+                None if !member.live => {
+                    self.alarm(Code::MEMBER_AWAY, format!("{name}: {}", member.state));
+                }
+                None => {}
+            }
+            self.alarms.extend(member.alarms.iter().map(|alarm| alarm.of(name)));
+        }
+    }
+}

@@ -1,0 +1,122 @@
+//! The whole body of `/v1/status`: the public [`Status`], and the fields that are not in the Rust API.
+
+use plimsoll_node::explain::Coded;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use tokio::time::Instant;
+
+use super::Status;
+use crate::board::Board;
+use crate::engine::Member;
+use crate::failover::choose;
+use crate::picture::Picture;
+
+/// Whether COMMITs are meant to wait for the quorum.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+#[doc(hidden)]
+pub enum Mode {
+    /// They wait.
+    #[default]
+    Protect,
+    /// They never wait, and there is no automatic failover.
+    Observe,
+}
+
+/// Merged into the JSON of [`Status`], member by member.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+#[doc(hidden)]
+pub struct Extras {
+    /// Set with `plimsoll protect on|off`.
+    pub mode: Mode,
+    /// Automatic failover is suspended by `plimsoll pause`.
+    pub paused: bool,
+    /// Automatic failover is switched on: protect mode, not paused, and `promote = "auto"`.
+    pub automatic_failover: Option<bool>,
+    /// Why the source called off the last switchover.
+    pub switchover_refused: Option<String>,
+    #[schemars(skip)]
+    pub members: Vec<MemberExtras>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+#[doc(hidden)]
+pub struct MemberExtras {
+    /// GTID of the last transaction in its server (a witness: in its log); `null` before the log has one.
+    pub gtid: Option<String>,
+    /// How far that is in the source's binlog, as `file:position`.
+    pub position: Option<String>,
+    /// It could be promoted now. `false` for the source.
+    pub promotable: bool,
+    /// Why it could not.
+    pub not_promotable: Option<String>,
+    /// Findings against its data or accounts. Each excludes it from promotion.
+    pub findings: Vec<Coded>,
+    /// The lock that keeps its server from taking writes, and the session that holds it.
+    pub blocked: Option<String>,
+}
+
+impl Extras {
+    /// `automatic`: the coordinator is configured to promote without asking.
+    pub(crate) fn of(picture: &Picture, board: &Board, automatic: bool, now: Instant) -> Extras {
+        // The wall clock affects only the order.
+        let ranking = choose::rank(picture, board, now, 0);
+        let source = board.member(&picture.state.source);
+        let member = |Member { name, .. }: &Member| {
+            let details = board.member(name).map(|entry| entry.details.clone()).unwrap_or_default();
+            let candidate = ranking.iter().find(|candidate| candidate.member == *name);
+            MemberExtras {
+                gtid: details.gtid,
+                position: details.position,
+                promotable: candidate.is_some_and(|candidate| candidate.why_not.is_none()),
+                not_promotable: candidate.and_then(|candidate| candidate.why_not.clone()),
+                findings: details.findings,
+                blocked: details.locked,
+            }
+        };
+        let controls = &picture.controls;
+        Extras {
+            mode: if controls.observe { Mode::Observe } else { Mode::Protect },
+            paused: controls.paused,
+            automatic_failover: Some(automatic && !controls.observe && !controls.paused),
+            switchover_refused: source.and_then(|entry| entry.details.switchover_refused.clone()),
+            members: picture.state.members.iter().map(member).collect(),
+        }
+    }
+
+    /// The body of `/v1/status`.
+    pub fn with(&self, status: &Status) -> Value {
+        let mut body = serde_json::json!(status);
+        merge(&mut body, serde_json::json!(self));
+        body
+    }
+}
+
+fn merge(into: &mut Value, more: Value) {
+    match (into, more) {
+        (Value::Object(into), Value::Object(more)) => {
+            for (key, value) in more {
+                merge(into.entry(key).or_insert(Value::Null), value);
+            }
+        }
+        (Value::Array(into), Value::Array(more)) => {
+            into.iter_mut().zip(more).for_each(|(into, more)| merge(into, more));
+        }
+        (into, more) => *into = more,
+    }
+}
+
+/// The JSON schema of `/v1/status`, as `schemas/status.schema.json` has it.
+#[cfg(test)]
+pub(super) fn schema() -> String {
+    let cluster = schemars::schema_for!(Extras).to_value();
+    let member = schemars::schema_for!(MemberExtras).to_value();
+    let mut schema = schemars::schema_for!(Status).to_value();
+    merge(&mut schema["properties"], cluster["properties"].clone());
+    merge(&mut schema["$defs"], cluster["$defs"].clone());
+    merge(&mut schema["$defs"]["MemberStatus"]["properties"], member["properties"].clone());
+    serde_json::to_string_pretty(&schemars::Schema::try_from(schema).unwrap()).unwrap() + "\n"
+}

@@ -1,0 +1,73 @@
+//! The timestamp servers, as status shows them.
+
+use plimsoll_replication::timestamp::Seat;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+
+use crate::board::Board;
+use crate::picture::Picture;
+
+/// Who gives the time.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct TimestampStatus {
+    /// Number of the configuration in force; `null` until every member has registered once.
+    pub configuration: Option<u64>,
+    /// Number of the one that is to follow; `null` while no change is under way.
+    pub next: Option<u64>,
+    /// Members whose servers can still make way for it.
+    pub waiting_for: Vec<String>,
+    /// So many of the servers must answer.
+    pub needed: usize,
+    /// The servers in force.
+    pub servers: Vec<TimestampServerStatus>,
+}
+
+/// One timestamp server.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct TimestampServerStatus {
+    /// The member whose agent hosts it.
+    pub member: String,
+    /// Low byte of its timestamps.
+    pub id: u8,
+    /// `serves`, `away` (its agent is not connected), or `lost` (its state is another one).
+    pub state: String,
+}
+
+pub(super) fn status(picture: &Picture, board: &Board, now: Instant) -> TimestampStatus {
+    let succession = &picture.state.timestamps;
+    let Some(in_force) = &succession.in_force else { return TimestampStatus::default() };
+    let state = |seat: &Seat| {
+        let live = board.member(&seat.member).is_some_and(|entry| entry.live(now));
+        match is_lost(picture, seat) {
+            true => "lost",
+            false if live => "serves",
+            false => "away",
+        }
+    };
+    let server = |seat: &Seat| TimestampServerStatus {
+        member: seat.member.to_string(),
+        id: seat.id,
+        state: state(seat).to_owned(),
+    };
+    let made_way = |seat: &&Seat| {
+        let change = succession.change.as_ref();
+        change.is_none_or(|change| {
+            change.made_way.iter().any(|known| known.instance == seat.instance)
+        })
+    };
+    let waits = in_force.servers.iter().filter(|seat| !made_way(seat) && !is_lost(picture, seat));
+    TimestampStatus {
+        configuration: Some(in_force.number),
+        next: succession.change.as_ref().map(|change| change.number),
+        waiting_for: waits.map(|seat| seat.member.to_string()).collect(),
+        needed: in_force.needed(),
+        servers: in_force.servers.iter().map(server).collect(),
+    }
+}
+
+/// Its agent has registered with another state than the one that counts.
+fn is_lost(picture: &Picture, seat: &Seat) -> bool {
+    let known = picture.registered.get(&seat.member).and_then(|known| known.timestamps);
+    known.is_some_and(|standing| standing.instance != seat.instance)
+}

@@ -1,0 +1,258 @@
+//! The store for several coordinators: two keys in etcd.
+//!
+//! `leader` lives as long as its lease; `state` is written only under the very `leader` that this coordinator
+//! made. So whoever was away for too long, stopped or cut off, can no longer write, and one that leads
+//! again begins with what is there. A write whose answer was lost is asked again: it counts once.
+
+mod answer;
+mod gateway;
+
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use plimsoll_node::config::EtcdConfig;
+use serde_json::{Value, json};
+use tokio::time::Instant;
+
+use self::answer::{Granted, Kept, KeyValue, Range, Transaction};
+use self::gateway::Gateway;
+use super::{
+    Document, DocumentStore, Error, Leader, Lease, Revision, Store, load_state, save_state,
+};
+use crate::engine::State;
+
+/// Seconds without a renewal after which another coordinator may lead. etcd itself gives none below 2, and may
+/// need as long to choose a leader of its own.
+const LEASE: u64 = 4;
+/// Its holder counts on so much less: clocks run differently, if only a little.
+const MARGIN: Duration = Duration::from_millis(500);
+
+/// Two keys of an etcd cluster.
+#[derive(Debug, Clone)]
+pub struct EtcdStore {
+    gateway: Arc<Gateway>,
+    keys: Arc<Keys>,
+    held: Arc<Mutex<Option<Held>>>,
+}
+
+/// As etcd wants them: base64.
+#[derive(Debug)]
+struct Keys {
+    state: String,
+    /// For people.
+    name: PathBuf,
+    leader: String,
+    /// What this coordinator writes to `leader`.
+    own: String,
+}
+
+/// So long a write is asked for again, if the lease holds: a node that leads etcd has died, and the others choose
+/// another. A refusal that stays is told then.
+const WRITES_WITHIN: Duration = Duration::from_secs(8);
+/// Between two tries.
+const PAUSE: Duration = Duration::from_millis(100);
+
+/// The lease of this coordinator.
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct Held {
+    /// Its id.
+    lease: String,
+    /// The revision at which `leader` was made with it: no other leader has the same.
+    since: String,
+    /// As last renewed.
+    until: Instant,
+}
+
+impl EtcdStore {
+    /// For the cluster of this name. `own`: where this coordinator is found. Asks nobody yet.
+    ///
+    /// # Errors
+    /// [`Error::Client`]: a certificate or key cannot be used.
+    pub fn new(config: &EtcdConfig, cluster: &str, own: &Leader) -> Result<EtcdStore, Error> {
+        let gateway = Gateway::new(config).map_err(|error| Error::Client(Box::new(error)))?;
+        let name = |key: &str| format!("/plimsoll/{cluster}/{key}");
+        let keys = Keys {
+            state: BASE64.encode(name("state")),
+            name: name("state").into(),
+            leader: BASE64.encode(name("leader")),
+            own: BASE64.encode(json!(own).to_string()),
+        };
+        Ok(EtcdStore { gateway: Arc::new(gateway), keys: Arc::new(keys), held: Arc::default() })
+    }
+
+    fn held(&self) -> MutexGuard<'_, Option<Held>> {
+        self.held.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    async fn read(&self, doing: &'static str, key: &str) -> Result<Option<KeyValue>, Error> {
+        let range: Range = self.gateway.ask(doing, "/kv/range", json!({"key": key})).await?;
+        Ok(range.kvs.into_iter().next())
+    }
+
+    /// `None`: the lease has run out, or somebody has removed the key.
+    async fn renew(&self, held: &Held) -> Result<Option<Instant>, Error> {
+        let (doing, sent) = ("renew the lease", Instant::now());
+        let body = json!({"ID": held.lease});
+        let kept: Kept = self.gateway.ask(doing, "/lease/keepalive", body).await?;
+        let leader = self.read(doing, &self.keys.leader).await?;
+        let ours = leader.is_some_and(|leader| leader.create_revision == held.since);
+        Ok(until(sent, &kept.result).filter(|_| ours))
+    }
+
+    async fn take(&self) -> Result<Lease, Error> {
+        let doing = "take the lease";
+        if let Some(leader) = self.read(doing, &self.keys.leader).await? {
+            return self.theirs(&leader);
+        }
+        let sent = Instant::now();
+        let granted: Granted =
+            self.gateway.ask(doing, "/lease/grant", json!({"TTL": LEASE})).await?;
+        let keys = &self.keys;
+        let put = json!({"key": keys.leader, "value": keys.own, "lease": granted.id});
+        let body = json!({
+            "compare": [{"target": "CREATE", "key": keys.leader, "create_revision": "0"}],
+            "success": [{"request_put": put}],
+            "failure": [{"request_range": {"key": keys.leader}}],
+        });
+        let done: Transaction = self.gateway.ask(doing, "/kv/txn", body).await?;
+        if !done.succeeded {
+            // One that came first, or this very one, whose answer was lost: that ends with its lease.
+            self.revoke(&granted.id).await;
+            let leader = done.found(0).ok_or_else(|| odd(doing))?;
+            return self.theirs(leader);
+        }
+        let Some(until) = until(sent, &granted) else { return Err(Error::Deposed) };
+        *self.held() = Some(Held { lease: granted.id, since: done.header.revision, until });
+        Ok(Lease::Ours(until))
+    }
+
+    fn theirs(&self, leader: &KeyValue) -> Result<Lease, Error> {
+        self.decode(leader).map(Lease::Theirs)
+    }
+
+    fn decode<T: serde::de::DeserializeOwned>(&self, found: &KeyValue) -> Result<T, Error> {
+        let bytes = BASE64.decode(&found.value).unwrap_or_default();
+        serde_json::from_slice(&bytes)
+            .map_err(|source| Error::Unreadable { path: self.keys.name.clone(), source })
+    }
+
+    /// Asks until it is answered, or the lease has run out: it counts once.
+    async fn write(&self, doing: &'static str, body: Value) -> Result<Transaction, Error> {
+        let began = Instant::now();
+        loop {
+            let done = self.gateway.ask(doing, "/kv/txn", body.clone()).await;
+            let holds = self.held().as_ref().is_some_and(|held| Instant::now() < held.until);
+            match done {
+                Err(Error::Etcd { why, .. }) if holds && began.elapsed() < WRITES_WITHIN => {
+                    tracing::debug!(why, "asking again");
+                    tokio::time::sleep(PAUSE).await;
+                }
+                done => return done,
+            }
+        }
+    }
+
+    /// If that fails, it runs out by itself.
+    async fn revoke(&self, lease: &str) {
+        let body = json!({"ID": lease});
+        let _: Result<Value, Error> =
+            self.gateway.ask("give the lease back", "/lease/revoke", body).await;
+    }
+}
+
+/// Counted from when it was asked for, not from when the answer came.
+fn until(sent: Instant, granted: &Granted) -> Option<Instant> {
+    let seconds = granted.ttl.parse().ok().filter(|seconds| *seconds > 0)?;
+    Some(sent + Duration::from_secs(seconds) - MARGIN)
+}
+
+fn odd(doing: &'static str) -> Error {
+    Error::Etcd { doing, why: "its answer lacks what was asked for".to_owned() }
+}
+
+impl Store for EtcdStore {
+    async fn lease(&self) -> Result<Lease, Error> {
+        let held = self.held().clone();
+        if let Some(held) = held {
+            if let Some(until) = self.renew(&held).await? {
+                if let Some(held) = self.held().as_mut() {
+                    held.until = until;
+                }
+                return Ok(Lease::Ours(until));
+            }
+            *self.held() = None;
+            // Somebody may have led since: whoever goes on begins anew.
+            return Err(Error::Deposed);
+        }
+        self.take().await
+    }
+
+    async fn release(&self) {
+        let held = self.held().take();
+        if let Some(held) = held {
+            self.revoke(&held.lease).await;
+        }
+    }
+
+    async fn load(&self) -> Result<Option<(Revision, State)>, Error> {
+        load_state(self).await
+    }
+
+    async fn compare_and_set(
+        &self,
+        expected: Option<Revision>,
+        state: &State,
+    ) -> Result<Revision, Error> {
+        save_state(self, expected, state).await
+    }
+}
+
+impl DocumentStore for EtcdStore {
+    async fn load_document(&self) -> Result<Option<(Revision, Document)>, Error> {
+        let doing = "read the state";
+        let Some(found) = self.read(doing, &self.keys.state).await? else { return Ok(None) };
+        let revision = found.mod_revision.parse().map_err(|_| odd(doing))?;
+        Ok(Some((revision, self.decode(&found)?)))
+    }
+
+    async fn save_document(
+        &self,
+        expected: Option<Revision>,
+        document: &Document,
+    ) -> Result<Revision, Error> {
+        let doing = "write the state";
+        let held = self.held().clone().ok_or(Error::Deposed)?;
+        let text = serde_json::to_vec(document)
+            .map_err(|source| Error::Unreadable { path: self.keys.name.clone(), source })?;
+        let (keys, value) = (&self.keys, BASE64.encode(text));
+        let before = expected.unwrap_or(0).to_string();
+        let body = json!({
+            "compare": [
+                {"target": "CREATE", "key": keys.leader, "create_revision": held.since},
+                {"target": "MOD", "key": keys.state, "mod_revision": before},
+            ],
+            "success": [{"request_put": {"key": keys.state, "value": value}}],
+            "failure": [
+                {"request_range": {"key": keys.leader}},
+                {"request_range": {"key": keys.state}},
+            ],
+        });
+        let done = self.write(doing, body).await?;
+        if done.succeeded {
+            return done.header.revision.parse().map_err(|_| odd(doing));
+        }
+        if done.found(0).is_none_or(|leader| leader.create_revision != held.since) {
+            return Err(Error::Deposed);
+        }
+        let found = done.found(1);
+        let revision = found.and_then(|found| found.mod_revision.parse().ok());
+        match (found, revision) {
+            // Nobody else can have written it: it was asked twice, and done the first time.
+            (Some(found), Some(revision)) if found.value == value => Ok(revision),
+            _ => Err(Error::Conflict { expected, found: revision }),
+        }
+    }
+}

@@ -1,0 +1,167 @@
+//! Carries out what [`Failover`](super::failover::Failover) decides, and what an operator asks of it.
+
+use plimsoll_mysql::reach::{probe_pause, reachable};
+use plimsoll_node::cluster::MemberName;
+use plimsoll_node::explain::{Code, Coded};
+use plimsoll_node::wall_clock::Time;
+use tokio::sync::oneshot;
+use tokio::time::Instant;
+use tracing::{error, info, warn};
+
+use super::core::{Answering, Core, SharedBoard};
+use super::engine::{Asker, Event, Switching};
+use super::failover::{Act, choose, veto};
+use super::store::{DocumentStore, Error};
+
+impl<S: DocumentStore> Core<S> {
+    /// Looks at the source, and acts.
+    pub(super) async fn watch(&mut self) -> Result<(), Error> {
+        self.check_tenure()?;
+        let wall = Time::now().micros();
+        let loose = {
+            let picture = self.picture.borrow();
+            let state = &picture.state;
+            let told = self.board.lock().is_loose(&state.source, Instant::now());
+            told.filter(|told| *told != state.loose)
+        };
+        if let Some(loose) = loose {
+            // Known also to whoever leads next.
+            self.handle(Event::Loose(loose), Answering::Nobody).await?;
+            self.publish();
+        }
+        let controls = veto::record(&self.picture.borrow(), &self.board.lock(), Instant::now());
+        self.set_controls(controls).await?;
+        let acts = {
+            let picture = self.picture.borrow();
+            self.failover.look(&picture, &self.board.lock(), Instant::now(), wall)
+        };
+        for act in acts {
+            match act {
+                Act::Doubt(address) => {
+                    self.board.lock().doubt(address.clone());
+                    if let Some(address) = address {
+                        info!(
+                            server = address,
+                            "the source's agent is silent: who reaches its server?"
+                        );
+                        tokio::spawn(try_port(address, self.board.clone()));
+                    }
+                    self.publish();
+                }
+                Act::Promote { to, why, ranking } => {
+                    warn!(code = %Code::PROMOTED, %to, why, ranking = ranking.join("; "),
+                        "promoting another source");
+                    let event = Event::Succeeds { to, now: wall };
+                    self.handle(event, Answering::Nobody).await?;
+                }
+                Act::Tell(trouble) => {
+                    if let Some(Coded { code, text }) = &trouble {
+                        error!(%code, reason = text, "the source is not followed");
+                    }
+                    self.board.lock().tell(trouble);
+                }
+                Act::Move { to, why } => {
+                    info!(%to, why, "starting a switchover");
+                    let event = Event::AsksSwitchover { asker: Asker(0), to, now: wall };
+                    self.handle(event, Answering::Nobody).await?;
+                }
+                Act::Opened(shipper) => {
+                    // First: a coordinator that ends in between begins here again.
+                    self.opened();
+                    self.handle(Event::Opened(shipper), Answering::Nobody).await?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// An operator's wish: to whom he says, or to the best. A dead source is not asked to close.
+    pub(super) async fn switch(
+        &mut self,
+        to: Option<MemberName>,
+        answer: oneshot::Sender<Switching>,
+    ) -> Result<(), Error> {
+        let (wall, now) = (Time::now().micros(), Instant::now());
+        let (ranking, dead) = {
+            let picture = self.picture.borrow();
+            let board = self.board.lock();
+            let ranking = choose::rank(&picture, &board, now, wall);
+            (ranking, self.failover.is_dead(&picture, &board, now, wall))
+        };
+        let from = self.picture.borrow().state.source.clone();
+        let wanted = match &to {
+            Some(to) => ranking.iter().find(|one| one.member == *to),
+            None => ranking.first(),
+        };
+        let refuse = |text: String| Switching::Refused(Coded::new(Code::SWITCHOVER, text));
+        let refused = match wanted {
+            None => Some(refuse(match to {
+                Some(to) if to == from => format!("{to} is the source"),
+                Some(to) => format!("{to} is no member of this cluster"),
+                None => "there is nobody else".to_owned(),
+            })),
+            Some(one) => one
+                .why_not
+                .as_ref()
+                .map(|why| refuse(format!("{} cannot be the source now: {why}", one.member))),
+        };
+        let (Some(wanted), None) = (wanted, &refused) else {
+            // Gone: the operator broke off.
+            let _ = refused.map(|refused| answer.send(refused));
+            return Ok(());
+        };
+        let to = wanted.member.clone();
+        if dead {
+            if let Some(veto) = self.veto() {
+                let _ = answer.send(Switching::Refused(veto));
+                return Ok(());
+            }
+            self.handle(Event::Succeeds { to: to.clone(), now: wall }, Answering::Nobody).await?;
+            let _ = answer.send(Switching::Started { from, to });
+            return Ok(());
+        }
+        let event = Event::AsksSwitchover { asker: Asker(0), to, now: wall };
+        self.handle(event, Answering::Switcher(answer)).await
+    }
+
+    /// Why an operator may not replace the source now.
+    pub(super) fn veto(&self) -> Option<Coded> {
+        veto::manual(&self.picture.borrow(), &self.board.lock(), Instant::now())
+    }
+
+    /// Routers have the view; everybody else is told by the operator's own command.
+    fn opened(&self) {
+        let picture = self.picture.borrow();
+        let Some(known) = picture.state.succession.clone() else { return };
+        let took = Time::now().micros().saturating_sub(known.at) / 1000;
+        info!(source = %known.to, before = %known.from, took_ms = took, "the new source is open");
+        let Some(command) = self.on_promoted.clone() else { return };
+        let server = picture.registered.get(&known.to).and_then(|known| known.server.clone());
+        let (host, port) =
+            server.map_or_else(Default::default, |at| (at.host, at.port.to_string()));
+        let environment = vec![
+            ("PLIMSOLL_SOURCE", known.to.to_string()),
+            ("PLIMSOLL_SOURCE_HOST", host),
+            ("PLIMSOLL_SOURCE_PORT", port),
+            ("PLIMSOLL_FORMER_SOURCE", known.from.to_string()),
+        ];
+        tokio::spawn(plimsoll_node::hook::run("on_promoted", command, environment));
+    }
+}
+
+async fn try_port(address: String, board: SharedBoard) {
+    let doubted = Instant::now();
+    loop {
+        let began = Instant::now();
+        let reached = reachable(&address).await;
+        {
+            let mut board = board.lock();
+            if board.doubted() != Some(&*address) {
+                return;
+            }
+            board.tried(reached, Instant::now());
+        }
+        board.alert();
+        tokio::time::sleep(probe_pause(doubted.elapsed()).saturating_sub(began.elapsed())).await;
+    }
+}

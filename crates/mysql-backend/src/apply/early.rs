@@ -1,0 +1,154 @@
+//! What comes next, executed before it is committed: then only its COMMIT is left to do.
+//!
+//! A replica that has nothing else to do gives its server the rows as soon as they are written to this member's
+//! log. No quorum may have them yet, and another shipper may still replace them. So their server transaction stays
+//! open until the ordinary way brings the next step, and COMMIT is sent only if that begins with the very same
+//! records (I4): epoch and number say which, since one shipper alone writes an epoch (I5). Otherwise it is rolled
+//! back, as it is where nothing comes for [`OPEN_MAX`]. Errors are the ordinary way's to find and to say.
+
+use std::time::Duration;
+
+use plimsoll_mysql::server::session_state::LOCK_WAITS;
+use tokio::time::Instant;
+use wal::{Lsn, TransactionClass};
+
+use super::Error;
+use super::feed::Work;
+use super::schedule::{Item, Kind, Mark, Step};
+use super::worker::Worker;
+
+/// So long may its rows be locked while no quorum is heard of.
+const OPEN_MAX: Duration = Duration::from_millis(200);
+/// After something had to be taken back, nothing is executed early for so long: a quorum that is always later
+/// would have all the work done twice.
+const PAUSE: Duration = Duration::from_secs(10);
+/// It never waits long for somebody's lock: what it waits for may be void meanwhile.
+const WAIT_LITTLE: &str = "SET lock_wait_timeout=1,innodb_lock_wait_timeout=1";
+
+/// Executed in the server transaction that is open.
+pub(super) struct Early {
+    marks: Vec<Mark>,
+    /// When it is rolled back.
+    pub until: Instant,
+}
+
+/// Whether items can be executed early: plain rows, and records that ask nothing of the server.
+pub(super) fn can_be(item: &Item<Work>) -> bool {
+    match &item.work {
+        Work::Apply(apply) => item.kind == Kind::Share && apply.class == TransactionClass::Rows,
+        Work::Control => item.kind == Kind::Control,
+        Work::Format(_) => false,
+    }
+}
+
+/// Whether a step begins with exactly these records.
+fn begins_with<W>(step: &Step<W>, marks: &[Mark]) -> bool {
+    let Step::Batch(items) = step else { return false };
+    items.len() >= marks.len() && items.iter().zip(marks).all(|(item, mark)| item.mark == *mark)
+}
+
+impl Worker<'_> {
+    /// Executes `items` without a COMMIT, if they are what comes next.
+    ///
+    /// # Errors
+    /// The session is lost. What the server has against the rows is for the ordinary way to find and to say.
+    pub async fn execute_early(
+        &mut self,
+        items: Vec<Item<Work>>,
+        visible: Option<Lsn>,
+    ) -> Result<(), Error> {
+        let first = items.first().map(|item| item.mark.lsn);
+        let next = first == Some(Lsn::after(self.at)) && visible < first;
+        if !next || self.intent.is_some() || Instant::now() < self.early_from {
+            return Ok(());
+        }
+        if !self.can_take_back(&items).await? {
+            return Ok(());
+        }
+        match self.share_open(&items, WAIT_LITTLE).await {
+            Ok(true) => {
+                let marks = items.iter().map(|item| item.mark).collect();
+                self.early = Some(Early { marks, until: Instant::now() + OPEN_MAX });
+            }
+            Ok(false) => {}
+            Err(error) => {
+                tracing::debug!(%error, "not executed early");
+                self.take_back().await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Rolls back what was executed early.
+    ///
+    /// # Errors
+    /// The session is lost.
+    pub async fn take_back(&mut self) -> Result<(), Error> {
+        self.early = None;
+        self.early_from = Instant::now() + PAUSE;
+        self.session.execute(format!("ROLLBACK;SET {LOCK_WAITS}")).await?;
+        Ok(())
+    }
+
+    /// Ends what was executed early, one way or the other. What of `step` is still to be done.
+    ///
+    /// # Errors
+    /// The COMMIT failed: the next session reads from the checkpoint how that ended (I8).
+    pub async fn settle(&mut self, step: Step<Work>) -> Result<Option<Step<Work>>, Error> {
+        let Some(early) = self.early.take() else { return Ok(Some(step)) };
+        if !begins_with(&step, &early.marks) {
+            self.take_back().await?;
+            return Ok(Some(step));
+        }
+        let Step::Batch(mut items) = step else { return Ok(Some(step)) };
+        let rest = items.split_off(early.marks.len());
+        if let Some(mark) = early.marks.last() {
+            self.parts.shown.may_show(mark.timestamp);
+            self.session.execute_unbounded(format!("COMMIT;SET {LOCK_WAITS}")).await?;
+            self.reached(*mark);
+        }
+        Ok(match rest.last() {
+            None => None,
+            Some(last) if rest.iter().all(|item| matches!(item.work, Work::Control)) => {
+                Some(Step::Advance(last.mark))
+            }
+            Some(_) => Some(Step::Batch(rest)),
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use wal::{Epoch, Timestamp};
+
+    use super::*;
+
+    fn item(epoch: u32, lsn: u64) -> Item<()> {
+        let timestamp = Timestamp::from_bits(lsn * 256).unwrap();
+        let mark =
+            Mark { lsn: Lsn::new(lsn).unwrap(), timestamp, epoch: Epoch::new(epoch).unwrap() };
+        Item { mark, kind: Kind::Share, bytes: 1, work: () }
+    }
+
+    /// I4: of another epoch's record under the same number nothing is known.
+    #[test]
+    fn only_the_very_same_records_are_committed() {
+        let marks = [item(1, 5).mark, item(1, 6).mark];
+        let batch = |of: &[(u32, u64)]| {
+            Step::Batch(of.iter().map(|&(epoch, lsn)| item(epoch, lsn)).collect())
+        };
+        for (step, same) in [
+            (batch(&[(1, 5), (1, 6)]), true),
+            (batch(&[(1, 5), (1, 6), (2, 7)]), true),
+            (batch(&[(1, 5)]), false),
+            (batch(&[(2, 5), (2, 6)]), false),
+            (batch(&[(1, 5), (2, 6)]), false),
+            (batch(&[(1, 6), (1, 7)]), false),
+            (Step::Barrier(item(1, 5)), false),
+            (Step::Advance(item(1, 6).mark), false),
+            (Step::Abandon, false),
+        ] {
+            assert_eq!(begins_with(&step, &marks), same, "{step:?}");
+        }
+    }
+}

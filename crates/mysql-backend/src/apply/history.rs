@@ -1,0 +1,72 @@
+//! Whether a server has this log's transactions, or others in their places.
+
+use plimsoll_mysql::binlog::GtidSet;
+use tokio::task::spawn_blocking;
+use wal::{Gtid, LogReader, Lsn, Timestamp};
+
+use super::Error;
+
+/// The record that the checkpoint names must stand in the log, which must be known to be committed up to there. Where a
+/// person had the cluster go on without this member, others took the places of records that only a few had: nothing else
+/// would show that here, and the server would keep their rows. A log that begins behind it does not say.
+///
+/// # Errors
+/// [`Error::GivenUp`]; the log cannot be read.
+pub(super) async fn is_ours(
+    reader: &LogReader,
+    (lsn, timestamp): (Lsn, Timestamp),
+) -> Result<(), Error> {
+    if reader.first_lsn().is_some_and(|first| lsn < first) {
+        return Ok(());
+    }
+    let reader = reader.clone();
+    let found = spawn_blocking(move || reader.record_at(lsn)).await;
+    let found = found.map_err(|_| Error::ReaderGone)??.map(|record| record.timestamp);
+    if found == Some(timestamp) {
+        return Ok(());
+    }
+    let logged = found.map_or("nothing".to_owned(), |found| format!("one of timestamp {found}"));
+    Err(Error::GivenUp { has: format!("record {lsn} of timestamp {timestamp}"), logged })
+}
+
+/// As [`is_ours`], for a log that is only known to be committed up to `now`, before what the server has: timestamps grow
+/// with numbers.
+///
+/// # Errors
+/// As there.
+pub(super) async fn may_be_ours(
+    reader: &LogReader,
+    now: Lsn,
+    (lsn, timestamp): (Lsn, Timestamp),
+) -> Result<(), Error> {
+    let reader = reader.clone();
+    let found = spawn_blocking(move || reader.record_at(now)).await;
+    let found = found.map_err(|_| Error::ReaderGone)??.map(|record| record.timestamp);
+    match found.filter(|found| *found >= timestamp) {
+        None => Ok(()),
+        Some(found) => Err(Error::GivenUp {
+            has: format!("record {lsn} of timestamp {timestamp}"),
+            logged: format!("record {now} of timestamp {found}"),
+        }),
+    }
+}
+
+/// MariaDB counts on in a domain whoever writes, and a set names only the last transaction: under the number of that one
+/// the log may have another server's.
+///
+/// # Errors
+/// [`Error::GivenUp`].
+pub(super) fn is_same(set: &GtidSet, logged: &Gtid) -> Result<(), Error> {
+    let (GtidSet::Mariadb(list), Gtid::Mariadb { domain, server, sequence }) = (set, logged) else {
+        return Ok(());
+    };
+    match list.last(*domain) {
+        Some(Gtid::Mariadb { server: other, sequence: last, .. })
+            if last == *sequence && other != *server =>
+        {
+            let has = format!("{domain}-{other}-{last}");
+            Err(Error::GivenUp { has, logged: logged.to_string() })
+        }
+        _ => Ok(()),
+    }
+}

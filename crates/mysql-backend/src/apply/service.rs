@@ -1,0 +1,185 @@
+//! The applier as a service: sessions one after another, until stopped or stuck.
+
+use std::time::Duration;
+
+use plimsoll_node::cluster::{ErrorClass, MemberName};
+use plimsoll_node::config::ServerConfig;
+use plimsoll_node::explain::Coded;
+use plimsoll_node::freshness::Shown;
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+use wal::{LogReader, Lsn, Timestamp};
+
+use super::Error;
+use super::feed::Seen;
+use super::schedule::Limits;
+use super::worker::{Parts, Standing};
+
+/// First pause before a new session; doubles up to [`PAUSE_MAX`], and half of it is random, so that
+/// replicas of one source do not come back in step.
+const PAUSE: Duration = Duration::from_millis(50);
+const PAUSE_MAX: Duration = Duration::from_secs(5);
+
+/// What an applier is told.
+#[derive(Debug, Clone)]
+pub struct ApplierOptions {
+    /// This member, for the checkpoint.
+    pub member: MemberName,
+    /// The server to apply to.
+    pub server: ServerConfig,
+    /// The server writes its own binlog, under the source's GTIDs; one server transaction each.
+    /// Default: false, its binlog does not know what was applied.
+    pub replica_binlog: bool,
+    /// How much one server transaction may hold.
+    pub limits: Limits,
+}
+
+/// How far a replica's server is.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Applied {
+    /// The last record applied: durable at the server up to the last transaction, in memory beyond
+    /// (control records). `None`: nothing yet, or not known yet.
+    pub lsn: Option<Lsn>,
+    /// Everything up to this is readable here: its timestamp, or a later one while a large transaction is
+    /// given to the server.
+    pub timestamp: Option<Timestamp>,
+    /// Whether it goes on.
+    pub state: ApplierState,
+    /// Another number after each login: the server may have been another one meanwhile, or have been
+    /// restored. Under one number `timestamp` only grows.
+    pub life: u64,
+}
+
+impl Applied {
+    /// Before anything is known.
+    pub fn unknown() -> Applied {
+        Applied { lsn: None, timestamp: None, state: ApplierState::Running, life: 0 }
+    }
+}
+
+/// Whether an applier goes on.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum ApplierState {
+    /// It does.
+    Running,
+    /// The server is away, or held up; it tries again by itself.
+    Retrying(Coded),
+    /// It does not: a person must act, as the text says.
+    Stopped(Coded),
+}
+
+/// How [`Applier::run`] ended.
+#[derive(Debug)]
+pub enum Exit {
+    /// As asked.
+    Stopped,
+    /// It cannot go on by itself. The watch says the same.
+    Failed(Error),
+}
+
+/// The applier of one replica.
+pub struct Applier {
+    parts: Parts,
+    applied: watch::Sender<Applied>,
+}
+
+impl Applier {
+    /// Visible is what may be applied: committed, and flushed and matched here (I4, I15). What is only written
+    /// may be executed, and is committed when it is visible. `applied` hears of every step, `shown` before the server is given anything how far
+    /// that goes.
+    pub fn new(
+        options: ApplierOptions,
+        reader: LogReader,
+        Seen { visible, written }: Seen,
+        applied: watch::Sender<Applied>,
+        shown: Shown,
+    ) -> Applier {
+        Applier { parts: Parts { options, reader, visible, written, shown }, applied }
+    }
+
+    /// Applies until `cancel`. A statement that is under way is then abandoned; the server ends it,
+    /// whole or not at all, and the next start finds out which (I8).
+    pub async fn run(self, cancel: CancellationToken) -> Exit {
+        let mut pause = PAUSE;
+        // Up to here one by one: the server refused them together.
+        let mut singly = None;
+        loop {
+            let before = self.applied.borrow().lsn;
+            let done = tokio::select! {
+                done = self.session(singly, &cancel) => done,
+                () = cancel.cancelled() => return Exit::Stopped,
+            };
+            let error = match done {
+                Ok(()) => return Exit::Stopped,
+                Err(error) => error,
+            };
+            if matches!(error, Error::FormerSource { .. }) {
+                // Whether it may follow again is for the agent to find out.
+                return Exit::Failed(error);
+            }
+            if error.class() == ErrorClass::Fatal {
+                tracing::error!(code = %error.code(), %error, member = %self.parts.options.member,
+                    "applying stopped");
+                self.say(ApplierState::Stopped(Coded::new(error.code(), error.to_string())));
+                return Exit::Failed(error);
+            }
+            if let Error::Joined { to, .. } = error {
+                singly = Some(to);
+            }
+            self.held_up(&error);
+            if self.applied.borrow().lsn != before {
+                pause = PAUSE;
+            }
+            let jitter = pause.mul_f64(rand::random_range(0.5..1.0));
+            tokio::select! {
+                () = tokio::time::sleep(jitter) => {}
+                () = cancel.cancelled() => return Exit::Stopped,
+            }
+            pause = (pause * 2).min(PAUSE_MAX);
+        }
+    }
+
+    async fn session(&self, singly: Option<Lsn>, cancel: &CancellationToken) -> Result<(), Error> {
+        let standing = Standing::of(&self.parts).await?;
+        let at = standing.applied;
+        if self.applied.borrow().state != ApplierState::Running {
+            tracing::info!(member = %self.parts.options.member, "applying goes on");
+        }
+        if let Some((_, timestamp)) = at {
+            self.parts.shown.may_show(timestamp);
+        }
+        // Whatever was known before: a server that was restored has less than it had.
+        self.applied.send_replace(Applied {
+            lsn: at.map(|(lsn, _)| lsn),
+            timestamp: at.map(|(_, timestamp)| timestamp),
+            state: ApplierState::Running,
+            life: rand::random_range(1..=u64::MAX),
+        });
+        let reached = |lsn: Option<Lsn>, timestamp| {
+            self.applied.send_if_modified(|applied| {
+                let ahead = applied.timestamp < Some(timestamp);
+                if ahead {
+                    (applied.lsn, applied.timestamp) = (applied.lsn.max(lsn), Some(timestamp));
+                }
+                ahead
+            });
+        };
+        standing.work(&self.parts, singly, &reached, cancel).await
+    }
+
+    /// Says why it does not go on; in the log only once, however often it is tried again.
+    fn held_up(&self, error: &Error) {
+        let member = &self.parts.options.member;
+        let code = error.code();
+        let now = ApplierState::Retrying(Coded::new(code, error.to_string()));
+        match self.applied.borrow().state == now {
+            true => tracing::debug!(%code, %error, %member, "applying is still held up"),
+            false => tracing::warn!(%code, %error, %member, "applying is held up"),
+        }
+        self.say(now);
+    }
+
+    fn say(&self, state: ApplierState) {
+        self.applied.send_modify(|applied| applied.state = state);
+    }
+}

@@ -1,0 +1,196 @@
+//! What takes the last transactions of a former source back, where rows alone have changed. Pure.
+//!
+//! Each statement's row events become their inverse, the last one first: so the server goes back through the
+//! very states that it came through. That needs every changed row whole in the binlog; what it has not is
+//! an [`Obstacle`], never left out (I9). `server` does it.
+
+mod server;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use plimsoll_mysql::binlog::{Checksum, Event, Image, QueryEvent, RowsEvent, TableMap, inverse};
+use wal::{Gtid, Lsn, Transaction, TransactionClass};
+
+use super::changes::{self, Changes, TableName};
+use super::join::Group;
+use super::packet::{self, PacketLimit, Part};
+use super::{Error, Format};
+
+pub use server::{finish_undo, undone_up_to};
+
+/// Why transactions cannot be taken back.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum Obstacle {
+    /// DDL, XA, a change as a statement.
+    #[error("{0:?} is no change of rows")]
+    NoRows(String),
+    /// A minimal image, or JSON as differences.
+    #[error(
+        "the binlog has only parts of changed rows of {0} (it has all with binlog_row_image=FULL and \
+         without PARTIAL_JSON)"
+    )]
+    PartOfRow(String),
+    /// Without transactions, or more than its rows.
+    #[error("{table} is no table that can be rolled back: {kind}")]
+    Table {
+        /// Which.
+        table: String,
+        /// Its engine, or what else it is.
+        kind: String,
+    },
+    /// The engine changed rows that are not in the binlog.
+    #[error("with rows of {table}, foreign key {key} changed others, which are not in the binlog")]
+    Cascade {
+        /// Whose rows are in the binlog.
+        table: String,
+        /// Which, with its table.
+        key: String,
+    },
+    /// It was acknowledged.
+    #[error(
+        "{0} is in the log too, so it was acknowledged: the two contradict each other, and this server \
+         stays as it is"
+    )]
+    Acknowledged(Gtid),
+    /// More than is kept in memory.
+    #[error("it is more than {0} MiB")]
+    TooMuch(usize),
+    /// The server was upgraded in the middle.
+    #[error("two versions of the server wrote it")]
+    TwoVersions,
+}
+
+/// The way back over some transactions.
+#[derive(Debug)]
+pub struct Undo {
+    format: Format,
+    /// Statements, in the order in which they are to be run.
+    groups: Vec<Group>,
+    touched: BTreeMap<TableName, Touched>,
+}
+
+/// What may have changed rows of other tables by foreign keys, unseen in the binlog.
+#[derive(Debug, Default, PartialEq, Eq)]
+struct Touched {
+    /// Rows went.
+    deleted: bool,
+    /// Columns that got another value.
+    changed: BTreeSet<usize>,
+}
+
+impl Undo {
+    /// Of transactions as they follow each other in the binlog, behind this raw format description.
+    ///
+    /// # Errors
+    /// [`Error::Obstacle`]; [`Error::Binlog`] and [`Error::Malformed`] where events are not understood.
+    pub fn of(format: Bytes, transactions: &[Transaction]) -> Result<Undo, Error> {
+        let format = Format::new(Lsn::FIRST, format)?;
+        let mut undo = Undo { format, groups: Vec::new(), touched: BTreeMap::new() };
+        transactions.iter().try_for_each(|transaction| undo.add(transaction))?;
+        undo.groups.reverse();
+        Ok(undo)
+    }
+
+    /// Tables whose rows change.
+    pub fn tables(&self) -> impl Iterator<Item = &TableName> {
+        self.touched.keys()
+    }
+
+    fn add(&mut self, transaction: &Transaction) -> Result<(), Error> {
+        // How large packets may be is the server's affair.
+        let any = PacketLimit::new(usize::MAX / 2);
+        let found = match changes::changes(transaction, &self.format, any) {
+            Err(Error::StatementEvent { what } | Error::NotApplicable { what }) => {
+                return Err(Obstacle::NoRows(what).into());
+            }
+            found => found?,
+        };
+        if transaction.class != TransactionClass::Rows {
+            return Err(Obstacle::NoRows(statement(&found, self.format.checksum)?).into());
+        }
+        for part in &found.parts {
+            match part {
+                Part::Rows(groups) => {
+                    for group in groups {
+                        let back = self.inverse(group)?;
+                        self.groups.push(back);
+                    }
+                }
+                // Back to a savepoint, with changes that stayed.
+                Part::Statement(text) => return Err(Obstacle::NoRows(brief(text)).into()),
+            }
+        }
+        Ok(())
+    }
+
+    /// One statement: its table maps, then the inverse of its row events.
+    fn inverse(&mut self, group: &Group) -> Result<Group, Error> {
+        let checksum = self.format.checksum;
+        let (mut tables, mut maps, mut rows) = (BTreeMap::new(), Group::new(), Group::new());
+        for raw in group {
+            let event = Event::new(raw.clone())?;
+            let body = event.body(checksum)?;
+            if packet::is_map(raw) {
+                let table = TableMap::decode(body)?;
+                if tables.insert(table.table_id, table).is_none() {
+                    maps.push(raw.clone());
+                }
+                continue;
+            }
+            let decoded = RowsEvent::decode(event.header.kind, body)?;
+            let unknown = plimsoll_mysql::binlog::Error::NoTableMap(decoded.table_id);
+            let table = tables.get(&decoded.table_id).ok_or(unknown)?;
+            let name = TableName { database: table.database.clone(), table: table.table.clone() };
+            let Some(back) = inverse(&event, table, checksum)? else {
+                return Err(Obstacle::PartOfRow(name.display()).into());
+            };
+            self.touched.entry(name).or_default().see(&decoded, table)?;
+            rows.push(back.raw);
+        }
+        rows.reverse();
+        if let Some(last) = rows.last_mut() {
+            *last = packet::with_end(last, true, !checksum.is_empty());
+        }
+        maps.append(&mut rows);
+        Ok(maps)
+    }
+}
+
+impl Touched {
+    fn see(&mut self, rows: &RowsEvent<'_>, table: &TableMap) -> Result<(), Error> {
+        let seen = RowsEvent::NO_FOREIGN_KEY_CHECKS | RowsEvent::CASCADES_ARE_ROWS;
+        if rows.flags & seen != 0 {
+            return Ok(());
+        }
+        self.deleted |= rows.kind.is_delete_rows();
+        if rows.kind.is_update_rows() {
+            let mut before = BTreeMap::new();
+            rows.walk(table, |cell| match cell.image {
+                Image::Before => {
+                    before.insert(cell.column, cell.value);
+                }
+                Image::After if before.get(&cell.column) == Some(&cell.value) => {}
+                Image::After => {
+                    self.changed.insert(cell.column);
+                }
+            })?;
+        }
+        Ok(())
+    }
+}
+
+/// How a transaction that is not of rows begins.
+fn statement(found: &Changes, checksum: Checksum) -> Result<String, Error> {
+    Ok(match (&found.statement, &found.xid) {
+        (Some(event), _) => brief(QueryEvent::decode(event.body(checksum)?)?.text),
+        (None, Some(xid)) => format!("XA {xid}"),
+        (None, None) => "a statement".to_owned(),
+    })
+}
+
+fn brief(text: &[u8]) -> String {
+    String::from_utf8_lossy(text).chars().take(80).collect()
+}

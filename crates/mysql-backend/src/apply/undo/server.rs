@@ -1,0 +1,170 @@
+//! The way back at the server: once, whatever is killed when.
+//!
+//! Rows go back in one server transaction, which also notes in `plimsoll.undone` that they have, and which GTIDs
+//! the server had before them. From then on its binlog says nothing that counts, and is RESET with those GTIDs.
+//! Whoever places the server anew removes the note.
+
+use std::time::Duration;
+
+use plimsoll_mysql::server::{self, Family, Session, quote, text};
+use plimsoll_node::config::ServerConfig;
+use wal::BinlogPosition;
+
+use super::{Obstacle, Undo};
+use crate::apply::changes::TableName;
+use crate::apply::packet::{self, PacketLimit, Part};
+use crate::apply::{Error, context};
+
+/// For each statement but those that change rows.
+const DEADLINE: Duration = Duration::from_secs(30);
+/// The applier's lock, once whoever had it has ended: a lost session goes on with its last statement.
+const LOCK: &str = "SELECT GET_LOCK('plimsoll.applier', 5)";
+const UNLOCK: &str = "SELECT RELEASE_LOCK('plimsoll.applier')";
+
+impl Undo {
+    /// Asks the server for what the binlog does not say of the tables.
+    ///
+    /// # Errors
+    /// [`Error::Obstacle`]; [`Error::Server`].
+    pub async fn check(&self, session: &mut Session) -> Result<(), Error> {
+        if self.touched.is_empty() {
+            return Ok(());
+        }
+        let list = |name: fn(&TableName) -> &Vec<u8>| {
+            let names = self.tables().map(|table| quote(&String::from_utf8_lossy(name(table))));
+            names.collect::<Vec<_>>().join(",")
+        };
+        let (schemas, names) = (list(|table| &table.database), list(|table| &table.table));
+        let kinds = format!(
+            "SELECT t.TABLE_SCHEMA,t.TABLE_NAME,IF(t.TABLE_TYPE='BASE TABLE',t.ENGINE,t.TABLE_TYPE) \
+             FROM information_schema.TABLES t LEFT JOIN information_schema.ENGINES e \
+             ON e.ENGINE=t.ENGINE WHERE (t.TABLE_TYPE<>'BASE TABLE' OR COALESCE(e.TRANSACTIONS,'')<>'YES') \
+             AND t.TABLE_SCHEMA IN ({schemas}) AND t.TABLE_NAME IN ({names})"
+        );
+        for row in session.rows(kinds).await? {
+            if let Some((table, _)) = self.named(&text(&row, 0), &text(&row, 1)) {
+                return Err(Obstacle::Table { table: table.display(), kind: text(&row, 2) }.into());
+            }
+        }
+        if self.touched.values().all(|touched| !touched.deleted && touched.changed.is_empty()) {
+            return Ok(());
+        }
+        let keys = format!(
+            "SELECT k.REFERENCED_TABLE_SCHEMA,k.REFERENCED_TABLE_NAME,CONCAT(k.CONSTRAINT_NAME,' of ',\
+             k.TABLE_SCHEMA,'.',k.TABLE_NAME),r.DELETE_RULE IN ('RESTRICT','NO ACTION'),\
+             r.UPDATE_RULE IN ('RESTRICT','NO ACTION'),c.ORDINAL_POSITION \
+             FROM information_schema.KEY_COLUMN_USAGE k \
+             JOIN information_schema.REFERENTIAL_CONSTRAINTS r ON r.CONSTRAINT_SCHEMA=k.CONSTRAINT_SCHEMA \
+             AND r.CONSTRAINT_NAME=k.CONSTRAINT_NAME AND r.TABLE_NAME=k.TABLE_NAME \
+             JOIN information_schema.COLUMNS c ON c.TABLE_SCHEMA=k.REFERENCED_TABLE_SCHEMA \
+             AND c.TABLE_NAME=k.REFERENCED_TABLE_NAME AND c.COLUMN_NAME=k.REFERENCED_COLUMN_NAME \
+             WHERE k.REFERENCED_TABLE_SCHEMA IN ({schemas}) AND k.REFERENCED_TABLE_NAME IN ({names})"
+        );
+        for row in session.rows(keys).await? {
+            let Some((table, touched)) = self.named(&text(&row, 0), &text(&row, 1)) else {
+                continue;
+            };
+            let column = text(&row, 5).parse::<usize>().ok().and_then(|at| at.checked_sub(1));
+            let keeps = |column| text(&row, column) == "1";
+            let deletes = touched.deleted && !keeps(3);
+            let updates =
+                column.is_none_or(|column| touched.changed.contains(&column)) && !keeps(4);
+            if deletes || updates {
+                return Err(Obstacle::Cascade { table: table.display(), key: text(&row, 2) }.into());
+            }
+        }
+        Ok(())
+    }
+
+    /// By a name as the catalog has it, which may write it in other letters.
+    fn named(&self, database: &str, table: &str) -> Option<(&TableName, &super::Touched)> {
+        let found = |same: fn(&[u8], &[u8]) -> bool| {
+            let is = |name: &TableName| {
+                same(&name.database, database.as_bytes()) && same(&name.table, table.as_bytes())
+            };
+            self.touched.iter().find(|(name, _)| is(name))
+        };
+        found(|one, other| one == other).or_else(|| found(<[u8]>::eq_ignore_ascii_case))
+    }
+
+    /// Takes the rows back, in one server transaction, unless that was done. `up_to` is where the last of
+    /// them ends in the binlog; `gtids` what the server had executed before them, `None` where they have no
+    /// names.
+    ///
+    /// # Errors
+    /// [`Error::Server`]: nothing has changed, or all of it. [`Error::Busy`].
+    pub async fn run(
+        &self,
+        server: &ServerConfig,
+        up_to: &BinlogPosition,
+        gtids: Option<&str>,
+    ) -> Result<(), Error> {
+        let mut session = locked(server).await?;
+        if undone_up_to(&mut session).await?.is_none() {
+            // MySQL's super_read_only refuses BINLOG.
+            server::make_replica(&mut session).await?;
+            session.execute(context::ROWS).await?;
+            session.execute(packet::format_statement(&self.format.event)).await?;
+            let calm = match session.family() {
+                Family::Mariadb => "SET max_statement_time=0",
+                // Left undetermined, the next BEGIN fails (1782).
+                Family::Mysql => "SET gtid_next='AUTOMATIC'",
+            };
+            session.execute(calm).await?;
+            let limit = session.value("SELECT @@max_allowed_packet").await?.unwrap_or_default();
+            let limit = PacketLimit::new(limit.parse().unwrap_or(usize::MAX / 2));
+            self.groups.iter().try_for_each(|group| packet::check(group, limit))?;
+            let gtids = gtids.map_or("NULL".to_owned(), quote);
+            let (file, offset) = (quote(&up_to.file), up_to.offset);
+            let note = format!("INSERT INTO plimsoll.undone VALUES (1,{file},{offset},{gtids})");
+            session.execute(format!("BEGIN;{note}")).await?;
+            let parts = [Part::Rows(self.groups.clone())];
+            let checksum = !self.format.checksum.is_empty();
+            for packet in packet::packets("", parts.iter(), "COMMIT", checksum, limit) {
+                session.execute_unbounded(packet).await?;
+            }
+        }
+        session.execute(UNLOCK).await?;
+        session.close().await;
+        Ok(())
+    }
+}
+
+/// Where in the binlog the last transaction ended that was taken back here; `None` where none was since the
+/// server was placed.
+///
+/// # Errors
+/// [`Error::Server`].
+pub async fn undone_up_to(session: &mut Session) -> Result<Option<BinlogPosition>, Error> {
+    let row = session.row("SELECT end_file,end_offset FROM plimsoll.undone").await?;
+    if row.is_empty() {
+        return Ok(None);
+    }
+    let offset = text(&row, 1);
+    let found = || server::Error::Answer { what: "plimsoll.undone", found: offset.clone() };
+    Ok(Some(BinlogPosition::new(text(&row, 0), offset.parse().map_err(|_| found())?)))
+}
+
+/// Gives the server the GTIDs back that it had before what was undone, with an empty binlog. Does nothing where
+/// nothing was undone.
+///
+/// # Errors
+/// [`Error::Server`]; [`Error::Busy`].
+pub async fn finish_undo(server: &ServerConfig) -> Result<(), Error> {
+    let mut session = locked(server).await?;
+    if let Some(gtids) = session.value("SELECT gtids FROM plimsoll.undone").await? {
+        server::reset_binlog(&mut session, &gtids).await?;
+    }
+    session.execute(UNLOCK).await?;
+    session.close().await;
+    Ok(())
+}
+
+async fn locked(server: &ServerConfig) -> Result<Session, Error> {
+    let mut session = Session::connect(server, DEADLINE).await?;
+    session.without_binlog().await?;
+    match session.value(LOCK).await?.as_deref() {
+        Some("1") => Ok(session),
+        _ => Err(Error::Busy),
+    }
+}

@@ -1,0 +1,127 @@
+//! The table of settings, held against running values and those after a restart.
+
+use plimsoll_mysql::server::{Family, Variables};
+
+use super::super::facts::{AfterRestart, Facts, Role};
+use super::super::finding::{Finding, Verdict};
+use super::super::settings::{AtSource, How, SETTINGS, Setting};
+
+/// A finding for each setting that the server knows.
+pub(in super::super) fn settings(facts: &Facts) -> Vec<Finding> {
+    SETTINGS.iter().filter_map(|setting| one(setting, facts)).collect()
+}
+
+/// What a reign rests on and is not so, as the server runs now: looked at each second.
+pub(in super::super) fn demanded(family: Family, variables: &Variables) -> Vec<Finding> {
+    let of_source = |setting: &&Setting| setting.at_source != AtSource::Told;
+    SETTINGS
+        .iter()
+        .filter(of_source)
+        .filter_map(|setting| {
+            let (name, value) = variables.first(setting.names)?;
+            (!setting.right.holds(value)).then(|| running(setting, name, value, family))
+        })
+        .collect()
+}
+
+fn one(setting: &Setting, facts: &Facts) -> Option<Finding> {
+    let (name, value) = facts.variables.first(setting.names)?;
+    let counts = setting.running.is_none_or(|role| role == facts.role);
+    if counts && !setting.right.holds(value) {
+        let wrong = running(setting, name, value, facts.family);
+        let guarded = setting.at_source == AtSource::Guarded;
+        return Some(if guarded { semi_sync_setting(setting, value, facts, wrong) } else { wrong });
+    }
+    if name == "read_only" && facts.is_observed() {
+        let what = "an observed source need not start read-only; run doctor again after `plimsoll protect on`";
+        return Some(Finding::new(name, Verdict::Note, what));
+    }
+    if !counts && !setting.kept {
+        return None;
+    }
+    let after = facts.after_restart.get(name).filter(|_| setting.kept);
+    Some(match after {
+        Some(AfterRestart::Value(after)) if !setting.right.holds(after) => {
+            let what = format!("{name} will be {} after a restart: {}", shown(after), setting.why);
+            keep(setting, name, facts.family, Finding::new(name, setting.verdict, what))
+        }
+        Some(AfterRestart::Unknown) => {
+            let what = format!(
+                "{name} was set at run time, and it cannot be seen from here whether an option file \
+                 says {} too: {}",
+                setting.wanted, setting.why
+            );
+            keep(setting, name, facts.family, Finding::new(name, Verdict::Warning, what))
+        }
+        _ if counts => Finding::good(name, format!("{name} is {}", shown(value))),
+        _ => Finding::good(name, format!("{name} will be {} after a restart", setting.wanted)),
+    })
+}
+
+/// These settings decide how long COMMITs wait, and the agent sets them when it arms semi-sync. `--fix` only
+/// restores a replica's own startup value: anywhere else it could hang the application.
+fn semi_sync_setting(setting: &Setting, value: &str, facts: &Facts, wrong: Finding) -> Finding {
+    let name = wrong.topic;
+    let right_at_start = matches!(facts.after_restart.get(name), Some(AfterRestart::Value(after)) if setting.right.holds(after));
+    match facts.role {
+        Role::Replica if right_at_start => wrong,
+        Role::Source if facts.own_clients > 0 => wrong.by_hand(format!(
+            "if the cluster protects this source and has its quorum: SET GLOBAL {name}={};",
+            setting.wanted
+        )),
+        _ => {
+            let what = format!("{name} is {value}; the agent sets it when it arms semi-sync");
+            Finding::new(name, Verdict::Note, what)
+        }
+    }
+}
+
+/// The running value is wrong.
+fn running(setting: &Setting, name: &'static str, value: &str, family: Family) -> Finding {
+    let what = format!("{name} is {}: {}", shown(value), setting.why);
+    let mut finding = Finding::new(name, setting.verdict, what);
+    finding.refuses = setting.at_source == AtSource::Demanded;
+    finding.option = (setting.kept && family == Family::Mariadb).then(|| line(setting, name));
+    match setting.mend {
+        How::ByHand(text) => {
+            finding.option = Some(line(setting, name));
+            finding.by_hand(text)
+        }
+        How::Set => {
+            let how = match family {
+                Family::Mysql if setting.kept => "PERSIST",
+                _ => "GLOBAL",
+            };
+            finding.run([format!("SET {how} {name}={}", setting.wanted)])
+        }
+    }
+}
+
+/// The running value is right, or does not count here; the one after a restart is not.
+fn keep(setting: &Setting, name: &str, family: Family, mut finding: Finding) -> Finding {
+    let line = line(setting, name);
+    match (family, &setting.mend) {
+        (Family::Mysql, How::Set) => {
+            finding.run([format!("SET PERSIST_ONLY {name}={}", setting.wanted)])
+        }
+        _ => {
+            let text = format!("write `{line}` under [mysqld] into the server's option file");
+            finding.option = Some(line);
+            finding.by_hand(text)
+        }
+    }
+}
+
+fn line(setting: &Setting, name: &str) -> String {
+    match name {
+        // Its value would be a file name.
+        "log_bin" => name.to_owned(),
+        // MySQL does not start with the second line alone.
+        "gtid_mode" => "enforce_gtid_consistency=ON\ngtid_mode=ON".to_owned(),
+        _ => format!("{name}={}", setting.wanted),
+    }
+}
+
+fn shown(value: &str) -> &str {
+    if value.is_empty() { "empty" } else { value }
+}

@@ -1,0 +1,488 @@
+//! One feed: a thread that reads the log and makes lines, and the channel that they come out of.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use plimsoll_mysql::binlog::begins_transaction;
+use plimsoll_mysql::changes::{self, Changes, Dialect, Envelope, Line, Numbered, numbered};
+use plimsoll_node::token::Token;
+use plimsoll_replication::archive::{self, Archive};
+use serde_json::json;
+use tokio::runtime::Handle;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
+use tokio_util::sync::CancellationToken;
+use wal::{
+    Body, ClusterId, Cursor, Epoch, Frame, LogReader, Lsn, Record, Transaction, TransactionClass,
+};
+
+use super::past::{Older, Past};
+use super::pieces::pieces;
+use super::sql::{Said, Speaker};
+use super::xa::{Prepared, changes_at, dialect_at, search};
+use super::{Error, Tables};
+
+/// Feeds at a time: each has a thread.
+const FEEDS_MAX: usize = 32;
+/// Lines are handed on in pieces of this size, or when the log has no more for now.
+const CHUNK_BYTES: usize = 64 << 10;
+/// Pieces between the thread and the reader's socket: neither waits for the other.
+const CHUNKS_AHEAD: usize = 4;
+/// Whoever takes nothing for so long is given up: it asks again from its place.
+const TAKEN_WITHIN: Duration = Duration::from_secs(30);
+const STOPPING: Error = Error::Ended("the agent is stopping; ask another one");
+/// How often a consumer is told that nothing for it was passed over.
+const PROGRESS_EVERY: Duration = Duration::from_secs(5);
+
+/// What the changes are told in.
+pub enum Language {
+    /// `schemas/change.schema.json`.
+    Json,
+    /// Statements for another server.
+    Sql(Speaker),
+}
+
+/// The feeds of one member.
+#[derive(Debug, Clone)]
+pub struct Feeds {
+    places: Arc<Semaphore>,
+    folder: Arc<Path>,
+    stop: CancellationToken,
+}
+
+/// What comes out of a feed.
+#[derive(Debug)]
+pub struct Feed {
+    /// Whole lines, or as the last word why there are no more.
+    pub chunks: mpsc::Receiver<Result<Bytes, Error>>,
+}
+
+impl Feeds {
+    /// All end with `stop`. What they take from the archive lies in `folder` meanwhile, which is theirs
+    /// alone.
+    pub fn new(folder: &Path, stop: CancellationToken) -> Feeds {
+        // Of a life that was killed; where there is none there is nothing to remove.
+        let _ = std::fs::remove_dir_all(folder);
+        Feeds { places: Arc::new(Semaphore::new(FEEDS_MAX)), folder: folder.into(), stop }
+    }
+
+    /// Begins behind the record `behind` (`None`: with the first one), and goes on as `visible` rises.
+    /// Ends when the [`Feed`] is dropped. What the log `local` has no more comes from `archive`, which has
+    /// the same history. Blocks its thread.
+    ///
+    /// # Errors
+    /// [`Error::Ended`] where there are too many, [`Error::Log`] where the log begins behind the place,
+    /// [`Error::Archive`] where that does not help.
+    pub fn open(
+        &self,
+        local: LogReader,
+        archive: Option<Archive>,
+        visible: watch::Receiver<Option<Lsn>>,
+        behind: Option<Lsn>,
+        tables: Tables,
+        language: Language,
+    ) -> Result<Feed, Error> {
+        let full = "32 feeds are open here already; ask another member's agent";
+        let place = Arc::clone(&self.places).try_acquire_owned().map_err(|_| Error::Ended(full))?;
+        let next = behind.map_or(Lsn::FIRST, Lsn::next);
+        let runtime = Handle::current();
+        let older = archive.map(|archive| Older {
+            runtime: runtime.clone(),
+            archive,
+            folder: self.folder.clone(),
+        });
+        // What is asked for must be there, or to come.
+        let (reader, past) = match (local.cursor(next), &older) {
+            (Ok(_), _) => (local.clone(), None),
+            (Err(wal::Error::Gone { .. }), Some(older)) => {
+                let past = older.open(next)?;
+                (past.reader(), Some(past))
+            }
+            (Err(error), _) => return Err(error.into()),
+        };
+        // What is not visible yet may still be cut.
+        let known = if *visible.borrow() >= Some(next) { Some(next) } else { behind };
+        let dialect = match known.map(|known| dialect_at(&reader, known)) {
+            None | Some(Err(Error::Log(wal::Error::NoFormat(_)))) => None,
+            Some(found) => Some(found?),
+        };
+        let (sender, chunks) = mpsc::channel(CHUNKS_AHEAD);
+        let reading = Reading {
+            cluster: local.cluster(),
+            reader,
+            past,
+            older,
+            local,
+            visible,
+            next,
+            tables,
+            language,
+            dialect,
+            prepared: Prepared::default(),
+            out: Out { lines: Vec::new(), sender, runtime, told: Instant::now(), count: 0 },
+            passed: None,
+            run: None,
+            stop: self.stop.clone(),
+        };
+        tokio::task::spawn_blocking(move || reading.run(place));
+        Ok(Feed { chunks })
+    }
+}
+
+struct Reading {
+    cluster: ClusterId,
+    /// Of `past`, where there is one, then `local`.
+    reader: LogReader,
+    past: Option<Past>,
+    older: Option<Older>,
+    local: LogReader,
+    visible: watch::Receiver<Option<Lsn>>,
+    next: Lsn,
+    tables: Tables,
+    language: Language,
+    /// As the records before say.
+    dialect: Option<Dialect>,
+    prepared: Prepared,
+    out: Out,
+    /// The last record read since anything was told: its token and the rest of a progress line.
+    passed: Option<(Token, Lsn)>,
+    /// The first piece of a large transaction whose end has not come.
+    run: Option<Lsn>,
+    stop: CancellationToken,
+}
+
+/// Why the thread ends without a word: nobody listens.
+struct Gone;
+
+impl Reading {
+    fn run(mut self, _place: OwnedSemaphorePermit) {
+        if let Err(error) = self.all() {
+            let _ = self.out.flush();
+            // Nobody listens any more if this fails.
+            let _ = self.out.send(Err(error));
+        }
+    }
+
+    fn all(&mut self) -> Result<(), Error> {
+        let mut cursor = None;
+        loop {
+            if let Some(past) = self.past.take() {
+                if self.older(past)?.is_err() {
+                    return Ok(());
+                }
+                cursor = None;
+                continue;
+            }
+            let visible = *self.visible.borrow_and_update();
+            let visible = visible.filter(|visible| *visible >= self.next);
+            let read =
+                visible.map(|visible| next_frame(&self.reader, &mut cursor, self.next, visible));
+            let frame = match (read.transpose(), &self.older) {
+                // Removed while this feed was on its way there, as the archive has it.
+                (Err(wal::Error::Gone { .. }), Some(older)) => {
+                    // Nothing of a transaction whose end has not come was told.
+                    self.next = self.run.take().unwrap_or(self.next);
+                    let past = older.open(self.next)?;
+                    self.reader = past.reader();
+                    self.past = Some(past);
+                    continue;
+                }
+                (read, _) => read?.flatten(),
+            };
+            let (Some(frame), Some(visible)) = (frame, visible) else {
+                if self.out.flush().is_err() || !self.change()? {
+                    return Ok(());
+                }
+                continue;
+            };
+            if self.frame(&frame, visible)?.is_err() {
+                return Ok(());
+            }
+            if self.next <= frame.last().lsn {
+                cursor = None;
+            }
+        }
+    }
+
+    /// Tells one parcel of the past, or goes over to this member's log where that has all that is still
+    /// needed.
+    fn older(&mut self, mut past: Past) -> Result<Result<(), Gone>, Error> {
+        if self.stop.is_cancelled() {
+            return Err(STOPPING);
+        }
+        let needed =
+            [self.run, self.prepared.first()].into_iter().flatten().fold(self.next, Lsn::min);
+        let is_local = |lsn| self.local.first_lsn().is_some_and(|first| first <= lsn);
+        let more = match is_local(needed) {
+            true => None,
+            false => match past.more(&self.out.runtime, self.next) {
+                Err(Error::Archive(archive::Error::Gap { .. })) if is_local(self.next) => {
+                    // The rest of a large transaction joins its first pieces. An XA transaction that was
+                    // prepared long ago may never end: it is looked for when it does.
+                    let joins = self.run.is_some_and(|run| !is_local(run));
+                    let visible = *self.visible.borrow_and_update();
+                    joins.then(|| past.join(&self.local, visible)).transpose()?
+                }
+                more => Some(Some(more?)),
+            },
+        };
+        let Some(through) = more else {
+            self.reader = self.local.clone();
+            return Ok(Ok(()));
+        };
+        let Some(through) = through else {
+            let goes_on = self.out.flush().is_ok() && self.change()?;
+            self.past = Some(past);
+            return Ok(if goes_on { Ok(()) } else { Err(Gone) });
+        };
+        past.forget(needed)?;
+        let mut cursor = self.reader.cursor(self.next)?;
+        while let Some(frame) = cursor.next_frame(through)? {
+            if self.frame(&frame, through)?.is_err() {
+                return Ok(Err(Gone));
+            }
+        }
+        self.past = Some(past);
+        Ok(Ok(()))
+    }
+
+    /// Tells what of a frame is needed and visible. The first one may begin before what is needed; the
+    /// last one may end behind what is visible, and is read again then.
+    fn frame(&mut self, frame: &Frame, visible: Lsn) -> Result<Result<(), Gone>, Error> {
+        let needed = |record: &Record| record.lsn >= self.next && record.lsn <= visible;
+        for record in frame.records()?.into_iter().filter(needed).collect::<Vec<_>>() {
+            self.next = record.lsn.next();
+            if self.record(frame.header().epoch, &record)?.is_err() {
+                return Ok(Err(Gone));
+            }
+        }
+        Ok(self.progress())
+    }
+
+    /// Waits until there may be more; `false` if nobody wants it any more.
+    fn change(&mut self) -> Result<bool, Error> {
+        let due = self.out.told + PROGRESS_EVERY;
+        let changed = self.out.runtime.clone().block_on(async {
+            tokio::select! {
+                changed = self.visible.changed() => changed.is_ok().then_some(true),
+                () = self.stop.cancelled() => None,
+                () = self.out.sender.closed() => Some(false),
+                () = tokio::time::sleep_until(due.into()), if self.passed.is_some() => Some(true),
+            }
+        });
+        let changed = changed.ok_or(STOPPING)?;
+        Ok(changed && self.progress().is_ok())
+    }
+
+    /// Where nothing was told for a while, how far the log was read.
+    fn progress(&mut self) -> Result<(), Gone> {
+        if self.out.told.elapsed() < PROGRESS_EVERY {
+            return Ok(());
+        }
+        let Some((token, lsn)) = self.passed.take() else { return Ok(()) };
+        let timestamp = token.timestamp.to_string();
+        let line = json!({
+            "token": token.to_string(), "lsn": lsn, "timestamp": timestamp, "op": "progress",
+        });
+        self.out.line(&line.to_string())?;
+        self.out.flush()
+    }
+
+    fn record(&mut self, epoch: Epoch, record: &Record) -> Result<Result<(), Gone>, Error> {
+        let lsn = record.lsn;
+        let token = Token { cluster: self.cluster, epoch, timestamp: record.timestamp };
+        let wrong = |source| Error::Changes { lsn, source };
+        match &record.body {
+            Body::Transaction(one) => {
+                self.run = None;
+                let told = self.out.count;
+                if self.transaction(&token, lsn, one)?.is_err() {
+                    return Ok(Err(Gone));
+                }
+                self.passed = (self.out.count == told).then_some((token, lsn));
+                return Ok(Ok(()));
+            }
+            Body::EpochStart(start) => {
+                self.run = None;
+                self.dialect = Some(Dialect::of(&start.format_description).map_err(wrong)?);
+            }
+            Body::FormatDescription { event, .. } => {
+                self.dialect = Some(Dialect::of(event).map_err(wrong)?);
+            }
+            Body::Chunk(events) => {
+                if begins_transaction(events).map_err(changes::Error::from).map_err(wrong)? {
+                    self.run = Some(lsn);
+                }
+            }
+            Body::ChunkEnd(one) if one.class == TransactionClass::XaPrepare => {
+                let dialect = self.dialect.ok_or(wal::Error::NoFormat(lsn))?;
+                match self.run.take() {
+                    Some(first) => self.prepared.note(first, one, dialect)?,
+                    // The feed began after its first chunk, which XA COMMIT will search for.
+                    None => self.prepared.forget(lsn, one, dialect)?,
+                }
+            }
+            Body::ChunkEnd(one) => {
+                let told = self.out.count;
+                let dialect = self.dialect.ok_or(wal::Error::NoFormat(lsn))?;
+                let pieces = pieces(&self.reader, self.run.take(), lsn)?;
+                let changes = Changes::in_pieces(dialect, pieces).with_class(one.class);
+                if self.lines(&token, lsn, one, changes)?.is_err() {
+                    return Ok(Err(Gone));
+                }
+                self.passed = (self.out.count == told).then_some((token, lsn));
+                return Ok(Ok(()));
+            }
+            Body::Heartbeat { .. } | Body::Membership(_) => {}
+        }
+        if self.run.is_some() {
+            // Its first pieces are still to be told: no place behind them may be acknowledged.
+            return Ok(Ok(()));
+        }
+        self.passed = Some((token, lsn));
+        Ok(Ok(()))
+    }
+
+    fn transaction(
+        &mut self,
+        token: &Token,
+        lsn: Lsn,
+        one: &Transaction,
+    ) -> Result<Result<(), Gone>, Error> {
+        let dialect = self.dialect.ok_or(wal::Error::NoFormat(lsn))?;
+        let changes = match one.class {
+            TransactionClass::XaPrepare => return self.prepared.note(lsn, one, dialect).map(Ok),
+            TransactionClass::XaRollback => return self.prepared.forget(lsn, one, dialect).map(Ok),
+            TransactionClass::XaCommit => {
+                match self.prepared.commit(&self.reader, lsn, one, dialect) {
+                    Err(Error::NotPrepared { xid, .. }) => {
+                        // Chunks are read from `_past` while the lines are sent.
+                        let (changes, _past) = self.prepared_before(lsn, xid)?;
+                        return self.lines(token, lsn, one, changes);
+                    }
+                    changes => changes?,
+                }
+            }
+            TransactionClass::Rows | TransactionClass::Ddl | TransactionClass::CreateSelect => {
+                Changes::of(one, dialect).map_err(|source| Error::Changes { lsn, source })?
+            }
+        };
+        self.lines(token, lsn, one, changes)
+    }
+
+    /// The changes of an XA transaction whose XA PREPARE lies in front of what is read here: looked for
+    /// in the archive, the newest parcel first.
+    fn prepared_before(&self, lsn: Lsn, xid: String) -> Result<(Changes, Past), Error> {
+        let mut first = self.reader.first_lsn();
+        while let (Some(older), Some(last)) = (&self.older, first.and_then(Lsn::previous)) {
+            if self.stop.is_cancelled() {
+                return Err(STOPPING);
+            }
+            let mut past = match older.open(last) {
+                Err(Error::Archive(archive::Error::Gap { .. })) => break,
+                past => past?,
+            };
+            let reader = past.reader();
+            if let Some(at) = search(&reader, last.next(), &xid)? {
+                let visible = self.visible.borrow().unwrap_or(lsn);
+                past.complete(&older.runtime, &self.local, at, visible)?;
+                return Ok((changes_at(&reader, at, lsn, xid)?, past));
+            }
+            first = reader.first_lsn();
+        }
+        Err(Error::NotPrepared { lsn, xid })
+    }
+
+    fn lines(
+        &mut self,
+        token: &Token,
+        lsn: Lsn,
+        one: &Transaction,
+        changes: Changes,
+    ) -> Result<Result<(), Gone>, Error> {
+        let envelope = Envelope::new(token.to_string(), lsn, token.timestamp, one);
+        let wrong = |source| Error::Changes { lsn, source };
+        let changes = match self.language {
+            Language::Json => changes,
+            Language::Sql(_) => changes.verbatim(),
+        };
+        for one in numbered(changes, |table| self.tables.wants(table)) {
+            let one = one.map_err(wrong)?;
+            let line = match &mut self.language {
+                Language::Json => Line::new(&envelope, &one).to_string(),
+                Language::Sql(speaker) => {
+                    let dialect = self.dialect.ok_or(wal::Error::NoFormat(lsn))?;
+                    let said = speaker.say(&one, dialect);
+                    sql_line(&envelope, &one, &said.map_err(|what| Error::Unsaid { lsn, what })?)
+                }
+            };
+            if self.out.line(&line).is_err() {
+                return Ok(Err(Gone));
+            }
+        }
+        Ok(Ok(()))
+    }
+}
+
+/// The frame that holds `next`, or follows what `cursor` gave last.
+fn next_frame(
+    reader: &LogReader,
+    cursor: &mut Option<Cursor>,
+    next: Lsn,
+    visible: Lsn,
+) -> Result<Option<Frame>, wal::Error> {
+    let cursor = match cursor {
+        Some(cursor) => cursor,
+        None => cursor.insert(reader.cursor(next)?),
+    };
+    cursor.next_frame(visible)
+}
+
+/// A change in SQL, as its consumer reads it (`schemas/change.md`).
+fn sql_line(envelope: &Envelope, one: &Numbered, said: &Said) -> String {
+    let sql = match std::str::from_utf8(&said.sql) {
+        Ok(text) => json!(text),
+        Err(_) => json!({ "base64": STANDARD.encode(&said.sql) }),
+    };
+    json!({
+        "token": envelope.token, "lsn": envelope.lsn, "timestamp": envelope.timestamp,
+        "index": one.index, "last": one.last, "op": "sql", "joins": said.joins, "sql": sql,
+    })
+    .to_string()
+}
+
+/// Lines on their way out.
+struct Out {
+    lines: Vec<u8>,
+    sender: mpsc::Sender<Result<Bytes, Error>>,
+    runtime: Handle,
+    /// When the last line was made.
+    told: Instant,
+    count: u64,
+}
+
+impl Out {
+    fn line(&mut self, line: &str) -> Result<(), Gone> {
+        self.lines.extend_from_slice(line.as_bytes());
+        self.lines.push(b'\n');
+        self.told = Instant::now();
+        self.count += 1;
+        if self.lines.len() < CHUNK_BYTES { Ok(()) } else { self.flush() }
+    }
+
+    fn flush(&mut self) -> Result<(), Gone> {
+        if self.lines.is_empty() {
+            return Ok(());
+        }
+        let chunk = Bytes::from(std::mem::take(&mut self.lines));
+        self.send(Ok(chunk))
+    }
+
+    fn send(&mut self, chunk: Result<Bytes, Error>) -> Result<(), Gone> {
+        let sending = self.sender.send_timeout(chunk, TAKEN_WITHIN);
+        self.runtime.block_on(sending).map_err(|_| Gone)
+    }
+}

@@ -1,0 +1,114 @@
+//! The changes as SQL: what a client runs to make the same of another server. Pure.
+//!
+//! In: changes with their values as stored, and what is special about a table's columns ([`Special`]).
+//! Out: for each change the statements that make it, in the order of the feed, for one session that
+//! [`SESSION`] has prepared.
+//!
+//! Invariants: a value arrives as it is stored, byte for byte; a row is found by its primary key, or by
+//! all of its columns; what cannot be said is an error, never left out (I9). What special columns there
+//! are is only assumed here: the first statement on a table has the target compare, which knows its
+//! tables as they were at this very change.
+//!
+//! Does not: begin or commit, and keep places: that is the client's side (`cli/tail`).
+
+mod columns;
+mod literal;
+mod row;
+mod statement;
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+pub use columns::{LIST, Special};
+
+use plimsoll_mysql::changes::{Change, Dialect, Numbered, RowChange, Table};
+
+/// What the statements are made for. Strict, so that a table that is not the source's refuses what does
+/// not fit; but nothing is refused that the source has accepted.
+pub const SESSION: &str = "SET NAMES utf8mb4,sql_mode='STRICT_ALL_TABLES,ALLOW_INVALID_DATES,\
+    NO_AUTO_VALUE_ON_ZERO',time_zone='+00:00',foreign_key_checks=1,unique_checks=1,\
+    sql_auto_is_null=0,timestamp=DEFAULT,auto_increment_increment=1,auto_increment_offset=1,\
+    lc_time_names='en_US'";
+
+/// What of a table's columns is special, by its database and name. Asked once for each table, and again
+/// behind each statement.
+pub type Catalog = Arc<dyn Fn(&Table) -> Vec<(String, String)> + Send + Sync>;
+
+/// What cannot be said, for a person.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{0} cannot be said as SQL")]
+pub struct Unsaid(pub String);
+
+/// A change in SQL.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Said {
+    /// Statements as a `mysql` or `mariadb` client reads them, each with its end.
+    pub sql: Vec<u8>,
+    /// They belong into one server transaction with the changes beside them; else they commit by
+    /// themselves.
+    pub joins: bool,
+}
+
+/// Says one change after another.
+pub struct Speaker {
+    catalog: Catalog,
+    /// Statements that make triggers and scheduled events are left out: the source's own come as rows.
+    without_triggers: bool,
+    known: HashMap<(String, String), Arc<HashMap<String, Special>>>,
+    /// Flags of the rows event that the session stands as.
+    flags: u16,
+}
+
+impl Speaker {
+    /// For a session as [`SESSION`] makes it.
+    pub fn new(catalog: Catalog, without_triggers: bool) -> Speaker {
+        Speaker { catalog, without_triggers, known: HashMap::new(), flags: 0 }
+    }
+
+    /// Says the next change.
+    ///
+    /// # Errors
+    /// [`Unsaid`].
+    pub fn say(&mut self, one: &Numbered, dialect: Dialect) -> Result<Said, Unsaid> {
+        match &one.change {
+            Change::Row(row) => self.row(row, one.last),
+            Change::Statement { event, .. } => {
+                // It may have made any table another one.
+                self.known.clear();
+                statement::say(event, dialect, self.without_triggers)
+            }
+        }
+    }
+
+    fn row(&mut self, row: &RowChange, last: bool) -> Result<Said, Unsaid> {
+        let table = &row.table;
+        let mut sql = String::new();
+        let key = (table.database.clone(), table.name.clone());
+        let special = match self.known.get(&key) {
+            Some(known) => Arc::clone(known),
+            None => {
+                let special = Arc::new(columns::special(table, (self.catalog)(table))?);
+                sql.push_str(&columns::check(table, &special));
+                self.known.insert(key, Arc::clone(&special));
+                special
+            }
+        };
+        self.checks(row.flags & row::CHECKS, &mut sql);
+        row::say(row, &special, &mut sql)?;
+        if last {
+            // Each transaction begins with the session as it was.
+            self.checks(0, &mut sql);
+        }
+        Ok(Said { sql: sql.into_bytes(), joins: true })
+    }
+
+    fn checks(&mut self, flags: u16, sql: &mut String) {
+        if self.flags != flags {
+            self.flags = flags;
+            sql.push_str(&row::checks(flags));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,203 @@
+//! Changes of rows as INSERT, UPDATE and DELETE.
+
+use std::collections::HashMap;
+use std::fmt::Write;
+
+use plimsoll_mysql::binlog::RowsEvent;
+use plimsoll_mysql::changes::{Column, Row, RowChange, Table, Value};
+
+use super::Unsaid;
+use super::columns::Special;
+use super::literal::{digits, literal, shown_as_hex};
+
+/// Flags of a rows event that the session has to be told.
+pub const CHECKS: u16 = RowsEvent::NO_FOREIGN_KEY_CHECKS | RowsEvent::RELAXED_UNIQUE_CHECKS;
+
+const ENUM: u8 = 247;
+
+/// A strict server takes no ENUM without a word, which it has where the source was not.
+const LENIENT: [&str; 2] = [
+    "SET @plimsoll_sql_mode=@@sql_mode,sql_mode='ALLOW_INVALID_DATES,NO_AUTO_VALUE_ON_ZERO';\n",
+    "SET sql_mode=@plimsoll_sql_mode;\n",
+];
+
+type Columns = HashMap<String, Special>;
+
+/// The statement that checks what rows events of these flags were checked for.
+pub fn checks(flags: u16) -> String {
+    let on = |flag: u16| u8::from(flags & flag == 0);
+    format!(
+        "SET foreign_key_checks={},unique_checks={};\n",
+        on(RowsEvent::NO_FOREIGN_KEY_CHECKS),
+        on(RowsEvent::RELAXED_UNIQUE_CHECKS)
+    )
+}
+
+/// Appends the statement that makes the change.
+pub fn say(row: &RowChange, special: &Columns, out: &mut String) -> Result<(), Unsaid> {
+    let table = &row.table;
+    let table_name = format!("{}.{}", quoted_name(&table.database), quoted_name(&table.name));
+    let saying = Saying { table, special };
+    let wordless =
+        |row: &Row| row.values.iter().any(|(index, value)| saying.wordless(*index, value));
+    let lenient = row.after.as_ref().is_some_and(wordless);
+    out.push_str(if lenient { LENIENT[0] } else { "" });
+    // Writing to a String cannot fail.
+    let _ = match (&row.before, &row.after) {
+        (None, Some(after)) => {
+            let values = saying.assigned(after)?;
+            let columns: Vec<&str> = values.iter().map(|(column, _)| &**column).collect();
+            let values: Vec<&str> = values.iter().map(|(_, value)| &**value).collect();
+            let (columns, values) = (columns.join(","), values.join(","));
+            writeln!(out, "INSERT INTO {table_name} ({columns}) VALUES ({values});")
+        }
+        (Some(before), Some(after)) => {
+            let set = saying.set(before, after)?.join(",");
+            let found = saying.found_by(before)?;
+            writeln!(out, "UPDATE {table_name} SET {set} WHERE {found} LIMIT 1;")
+        }
+        (Some(before), None) => {
+            writeln!(out, "DELETE FROM {table_name} WHERE {} LIMIT 1;", saying.found_by(before)?)
+        }
+        (None, None) => Ok(()),
+    };
+    out.push_str(if lenient { LENIENT[1] } else { "" });
+    Ok(())
+}
+
+struct Saying<'a> {
+    table: &'a Table,
+    special: &'a Columns,
+}
+
+impl Saying<'_> {
+    fn column(&self, index: usize) -> Result<&Column, Unsaid> {
+        let column = self.table.columns.get(index);
+        column.ok_or_else(|| Unsaid(format!("{}: column {index}", self.table.display())))
+    }
+
+    fn special(&self, column: &Column) -> Option<Special> {
+        self.special.get(&column.name).copied()
+    }
+
+    fn is_generated(&self, column: &Column) -> bool {
+        self.special(column) == Some(Special::Generated)
+    }
+
+    fn wordless(&self, index: usize, value: &Value) -> bool {
+        let column = self.table.columns.get(index);
+        *value == Value::Integer(0) && column.is_some_and(|column| column.kind.code == ENUM)
+    }
+
+    fn literal(&self, column: &Column, value: &Value) -> Result<String, Unsaid> {
+        literal(column, self.special(column), value).ok_or_else(|| {
+            let what = match value {
+                Value::Differences(_) => "differences of a JSON document that is not in the log",
+                _ => "a value of a type that SQL has no words for",
+            };
+            Unsaid(format!("{}, column {}: {what}", self.table.display(), column.name))
+        })
+    }
+
+    /// Columns that take a value, and it.
+    fn assigned(&self, row: &Row) -> Result<Vec<(String, String)>, Unsaid> {
+        let mut all = Vec::with_capacity(row.values.len());
+        for (index, value) in &row.values {
+            let column = self.column(*index)?;
+            if !self.is_generated(column) {
+                all.push((name(column), self.literal(column, value)?));
+            }
+        }
+        Ok(all)
+    }
+
+    /// What changes. A time that does not is said too: the server might set it to now.
+    fn set(&self, before: &Row, after: &Row) -> Result<Vec<String>, Unsaid> {
+        fn value(row: &Row, wanted: usize) -> Option<&Value> {
+            row.values.iter().find(|(index, _)| *index == wanted).map(|(_, value)| value)
+        }
+        let mut all = Vec::new();
+        for (index, column) in self.table.columns.iter().enumerate() {
+            if self.is_generated(column) {
+                continue;
+            }
+            match value(after, index) {
+                Some(now) if !value(before, index).is_some_and(|then| same(then, now)) => {
+                    all.push(format!("{}={}", name(column), self.literal(column, now)?));
+                }
+                _ if matches!(column.kind.code, 7 | 12 | 17 | 18) => {
+                    all.push(format!("{0}={0}", name(column)));
+                }
+                _ => {}
+            }
+        }
+        if all.is_empty() {
+            // What changed is computed. Said all the same: it is a change of the feed.
+            let own = self.table.columns.iter().find(|column| !self.is_generated(column));
+            all.extend(own.map(|column| format!("{0}={0}", name(column))));
+        }
+        Ok(all)
+    }
+
+    /// By the primary key, or by all columns that are there.
+    fn found_by(&self, row: &Row) -> Result<String, Unsaid> {
+        let has = |wanted: &usize| row.values.iter().any(|(index, _)| index == wanted);
+        let key = Some(&self.table.key).filter(|key| !key.is_empty() && key.iter().all(has));
+        let mut all = Vec::new();
+        for (index, value) in &row.values {
+            let column = self.column(*index)?;
+            match key {
+                Some(key) if !key.contains(index) => {}
+                Some(_) => all.push(format!("{}={}", name(column), self.literal(column, value)?)),
+                None if self.is_generated(column) => {}
+                None => all.push(self.exactly(column, value)?),
+            }
+        }
+        if all.is_empty() {
+            let what = "a row without a column that could tell it from others";
+            return Err(Unsaid(format!("{}: {what}", self.table.display())));
+        }
+        Ok(all.join(" AND "))
+    }
+
+    fn exactly(&self, column: &Column, value: &Value) -> Result<String, Unsaid> {
+        let name = name(column);
+        if *value == Value::Null {
+            return Ok(format!("{name} IS NULL"));
+        }
+        let literal = self.literal(column, value)?;
+        // Of texts, letters of another case are equal too.
+        let hex = match value {
+            Value::Text(text) if is_text(column) => Some(digits(text.as_bytes())),
+            value => shown_as_hex(value),
+        };
+        Ok(match (value, hex) {
+            (Value::Geometry { .. } | Value::Vector(_), Some(hex)) => {
+                format!("HEX({name})='{hex}'")
+            }
+            (_, Some(hex)) => format!("{name}={literal} AND HEX({name})='{hex}'"),
+            (_, None) => format!("{name}={literal}"),
+        })
+    }
+}
+
+fn name(column: &Column) -> String {
+    quoted_name(&column.name)
+}
+
+fn quoted_name(name: &str) -> String {
+    format!("`{}`", name.replace('`', "``"))
+}
+
+/// Also where they are the same number, as 0 and -0 are.
+fn same(one: &Value, other: &Value) -> bool {
+    match (one, other) {
+        (Value::Float(one), Value::Float(other)) => one.to_bits() == other.to_bits(),
+        (Value::Double(one), Value::Double(other)) => one.to_bits() == other.to_bits(),
+        _ => one == other,
+    }
+}
+
+fn is_text(column: &Column) -> bool {
+    matches!(column.kind.code, 15 | 140 | 141 | 249..=254)
+}

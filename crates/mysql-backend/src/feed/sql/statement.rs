@@ -1,0 +1,90 @@
+//! Statements of the source, in the session that they ran in.
+
+use plimsoll_mysql::binlog::{Event, QueryEvent, QueryRole};
+use plimsoll_mysql::changes::{Dialect, charset_of_collation};
+use plimsoll_mysql::server::{Family, quote_name};
+
+use super::{SESSION, Said, Unsaid};
+use crate::apply::{context, statement};
+
+/// What MySQL puts behind a CREATE TABLE whose rows follow.
+const GROUP: &[u8] = b" START TRANSACTION";
+
+/// Says it as the source ran it.
+pub fn say(event: &Event, dialect: Dialect, without_triggers: bool) -> Result<Said, Unsaid> {
+    let family = if dialect.mariadb { Family::Mariadb } else { Family::Mysql };
+    let unreadable =
+        |error: plimsoll_mysql::binlog::Error| Unsaid(format!("a statement ({error})"));
+    let query = QueryEvent::decode(event.body(dialect.checksum).map_err(unreadable)?)
+        .map_err(unreadable)?;
+    if matches!(query.role(), QueryRole::Savepoint | QueryRole::RollbackTo) {
+        return Ok(Said { sql: [query.text, b";\n"].concat(), joins: true });
+    }
+    let vars = query.session().map_err(unreadable)?;
+    let head = || {
+        let head = query.text.get(..80).unwrap_or(query.text);
+        String::from_utf8_lossy(head).replace(['\n', '\r'], " ")
+    };
+    if statement::is_about_triggers(query.text) {
+        if without_triggers {
+            let sql = format!("-- left out: {}\n", head()).into_bytes();
+            return Ok(Said { sql, joins: false });
+        }
+        let what = "what it does at the source comes as rows already, and would be done twice";
+        return Err(Unsaid(format!("a trigger or scheduled event ({:?}: {what})", head())));
+    }
+    if statement::changes_rows(query.text) {
+        return Err(Unsaid(format!("a change in statement format ({:?})", head())));
+    }
+    let text = statement::with_invoker(query.text, vars.invoker);
+    // Objects that are not there were not there at the source either.
+    let text = match statement::repeatable_drop(&text) {
+        Some(drop) => drop,
+        None if query.error_code != 0 => {
+            let error = query.error_code;
+            return Err(Unsaid(format!(
+                "a statement that failed half way ({:?}: {error})",
+                head()
+            )));
+        }
+        None => text,
+    };
+    let text = text.strip_suffix(GROUP).unwrap_or(&text);
+
+    let end = delimiter(text);
+    let mut sql = format!("DELIMITER {end}\n").into_bytes();
+    let mut add = |parts: &[&[u8]]| {
+        parts.iter().for_each(|part| sql.extend_from_slice(part));
+        sql.extend_from_slice(format!("{end}\n").as_bytes());
+    };
+    let uses_database = statement::uses_database(event.header.flags.0, &query);
+    if uses_database {
+        add(&[b"USE ", &quote_name(query.database)]);
+    }
+    add(&[context::statement(&vars, event.header.timestamp, family).as_bytes()]);
+    if let Some(after) = context::after_use(&vars).filter(|_| uses_database) {
+        add(&[after.as_bytes()]);
+    }
+    // The client has to know where texts end.
+    let client = vars.charset.and_then(|charset| charset_of_collation(u64::from(charset.client)));
+    let client = client.filter(|client| !client.starts_with("utf8"));
+    if let Some(client) = client {
+        add(&[format!("/*!\\C {client} */").as_bytes()]);
+    }
+    // On a line of its own: the text may end with a comment.
+    add(&[text, b"\n"]);
+    if client.is_some() {
+        add(&[b"/*!\\C utf8mb4 */"]);
+    }
+    add(&[context::reset(&vars, family).as_bytes()]);
+    add(&[SESSION.as_bytes()]);
+    sql.extend_from_slice(b"DELIMITER ;\n");
+    Ok(Said { sql, joins: false })
+}
+
+/// One that the text does not hold.
+fn delimiter(text: &[u8]) -> String {
+    let holds = |end: &str| text.windows(end.len()).any(|part| part == end.as_bytes());
+    let longer = (1..).map(|count| "$".repeat(count + 1));
+    longer.take(text.len()).find(|end| !holds(end)).unwrap_or_else(|| "$$".to_owned())
+}

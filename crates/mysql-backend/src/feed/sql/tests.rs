@@ -1,0 +1,90 @@
+//! Statements from real binlogs, and what has none.
+
+use bytes::Bytes;
+use plimsoll_mysql::binlog::{Checksum, EventKind, events};
+use plimsoll_mysql::changes::{Changes, Detail, numbered};
+use wal::{BinlogPosition, Transaction, TransactionClass};
+
+use super::*;
+
+const CORPUS: [(&[u8], bool); 2] = [
+    (include_bytes!("../../../../../tests/corpus/binlog/mysql-9.7.bin"), false),
+    (include_bytes!("../../../../../tests/corpus/binlog/mariadb-10.11.bin"), true),
+];
+
+/// The rows of a whole file, as if they were one transaction.
+fn rows(file: &'static [u8], dialect: Dialect) -> Vec<Numbered> {
+    let all = events(&Bytes::from_static(&file[4..])).map(|event| event.unwrap());
+    let wanted = all.filter(|event| {
+        let kind = event.header.kind;
+        kind == EventKind::TABLE_MAP || kind.is_rows() || kind == EventKind::TRANSACTION_PAYLOAD
+    });
+    let raw: Vec<u8> = wanted.flat_map(|event| event.raw.to_vec()).collect();
+    let one = Transaction {
+        class: TransactionClass::Rows,
+        start: BinlogPosition::new("b.1", 4),
+        end: BinlogPosition::new("b.1", 8),
+        gtid: None,
+        commit_micros: 0,
+        end_crc: 0,
+        events: Bytes::from(raw),
+    };
+    let changes = Changes::of(&one, dialect).unwrap().verbatim();
+    numbered(changes, |_| true).map(|one| one.unwrap()).collect()
+}
+
+fn speaker(listed: &'static [(&str, &str)]) -> Speaker {
+    let listed = listed.iter().map(|(name, kind)| (name.to_string(), kind.to_string()));
+    let listed: Vec<_> = listed.collect();
+    Speaker::new(Arc::new(move |_| listed.clone()), false)
+}
+
+#[test]
+fn the_corpus_is_said() {
+    let mut said = 0;
+    for (file, mariadb) in CORPUS {
+        let dialect = Dialect { checksum: Checksum::Crc32, mariadb };
+        let mut speaker = speaker(&[]);
+        for one in rows(file, dialect) {
+            // Some were written without names.
+            let Ok(Said { sql, joins: true }) = speaker.say(&one, dialect) else { continue };
+            let sql = String::from_utf8(sql).unwrap();
+            let last = sql.lines().rfind(|line| !line.starts_with("SET ")).unwrap();
+            let verbs = ["INSERT INTO `", "UPDATE `", "DELETE FROM `"];
+            assert!(verbs.iter().any(|verb| last.starts_with(verb)), "{sql}");
+            assert!(last.starts_with("INSERT") || last.ends_with(" LIMIT 1;"), "{sql}");
+            said += 1;
+        }
+    }
+    assert!(said > 5, "{said}");
+}
+
+#[test]
+fn special_columns_are_asked_for_once_and_compared_by_the_target() {
+    let (file, mariadb) = CORPUS[0];
+    let dialect = Dialect { checksum: Checksum::Crc32, mariadb };
+    let rows = rows(file, dialect);
+    let of = |one: &Numbered| match &one.change {
+        Change::Row(row) => Some(row.table.display()),
+        Change::Statement { .. } => None,
+    };
+    let twice = rows.windows(2).find(|pair| of(&pair[0]) == of(&pair[1])).unwrap();
+    let mut speaker = speaker(&[("g", "generated")]);
+    let mut say = |one| String::from_utf8(speaker.say(one, dialect).unwrap().sql).unwrap();
+    let first = say(&twice[0]);
+    assert!(first.contains("SELECT 1+COUNT(*)-2*COALESCE(SUM(0 OR COLUMN_NAME='g'"), "{first}");
+    assert!(!say(&twice[1]).contains("COUNT(*)"), "once is enough");
+}
+
+#[test]
+fn a_column_of_an_unknown_kind_has_no_words() {
+    let (file, mariadb) = CORPUS[0];
+    let dialect = Dialect { checksum: Checksum::Crc32, mariadb };
+    let named = |one: &Numbered| match &one.change {
+        Change::Row(row) => row.table.detail == Detail::Full,
+        Change::Statement { .. } => false,
+    };
+    let one = rows(file, dialect).into_iter().find(named).unwrap();
+    let Unsaid(what) = speaker(&[("u", "uuid /* old */")]).say(&one, dialect).unwrap_err();
+    assert!(what.contains("uuid /* old */"), "{what}");
+}

@@ -1,0 +1,196 @@
+//! XA transactions between their XA PREPARE and their XA COMMIT.
+
+use std::collections::HashMap;
+
+use plimsoll_mysql::binlog::{Opening, begins_transaction};
+use plimsoll_mysql::changes::{self, Changes, Dialect};
+use wal::{Body, LogReader, Lsn, Record, Transaction, TransactionClass};
+
+use super::{Error, pieces};
+
+/// Where each prepared transaction or its first chunk stands, by its id. As many as the source has open.
+#[derive(Debug, Default)]
+pub struct Prepared(HashMap<String, Lsn>);
+
+impl Prepared {
+    /// Notes the XA PREPARE at `lsn`.
+    pub fn note(&mut self, lsn: Lsn, one: &Transaction, dialect: Dialect) -> Result<(), Error> {
+        if let Some(xid) = xid(lsn, one, dialect)? {
+            self.0.insert(xid, lsn);
+        }
+        Ok(())
+    }
+
+    /// Forgets the one that an XA ROLLBACK ends.
+    pub fn forget(&mut self, lsn: Lsn, one: &Transaction, dialect: Dialect) -> Result<(), Error> {
+        if let Some(xid) = xid(lsn, one, dialect)? {
+            self.0.remove(&xid);
+        }
+        Ok(())
+    }
+
+    /// The first of those that are open.
+    pub fn first(&self) -> Option<Lsn> {
+        self.0.values().min().copied()
+    }
+
+    /// The changes that the XA COMMIT at `lsn` makes visible.
+    pub fn commit(
+        &mut self,
+        reader: &LogReader,
+        lsn: Lsn,
+        one: &Transaction,
+        dialect: Dialect,
+    ) -> Result<Changes, Error> {
+        let xid = xid(lsn, one, dialect)?.unwrap_or_default();
+        let at = match self.0.remove(&xid) {
+            Some(at) => Some(at).filter(|at| Some(*at) >= reader.first_lsn()),
+            None => search(reader, lsn, &xid)?,
+        };
+        match at {
+            Some(at) => changes_at(reader, at, lsn, xid),
+            None => Err(Error::NotPrepared { lsn, xid }),
+        }
+    }
+}
+
+/// The changes that the XA PREPARE at `at` holds, for the XA COMMIT at `lsn`.
+pub fn changes_at(reader: &LogReader, at: Lsn, lsn: Lsn, xid: String) -> Result<Changes, Error> {
+    let record = reader.record_at(at)?;
+    match record.map(|record| record.body) {
+        Some(Body::Transaction(prepared)) => Changes::of(&prepared, dialect_at(reader, at)?)
+            .map_err(|source| Error::Changes { lsn, source }),
+        Some(Body::Chunk(_)) => {
+            Ok(Changes::in_pieces(dialect_at(reader, at)?, pieces(reader, Some(at), lsn)?))
+        }
+        _ => Err(Error::NotPrepared { lsn, xid }),
+    }
+}
+
+/// The XA transactions that are prepared and not ended where a consumer stands: their changes are fed at
+/// their XA COMMIT, and read then from where they were prepared. Each record is read once.
+#[derive(Debug, Default)]
+pub struct Unfinished {
+    open: HashMap<String, Lsn>,
+    /// The first chunk of an XA transaction whose last chunk has not been read.
+    chunked: Option<Lsn>,
+    /// Read up to here.
+    through: Option<Lsn>,
+}
+
+impl Unfinished {
+    /// Of the records up to `last`, which are before `acknowledged`, the first that a consumer needs who
+    /// has acknowledged that.
+    ///
+    /// # Errors
+    /// Those of reading the log.
+    pub fn first_needed(
+        &mut self,
+        reader: &LogReader,
+        last: Lsn,
+        acknowledged: Lsn,
+    ) -> Result<Option<Lsn>, Error> {
+        if self.through > Some(acknowledged) {
+            // One that stands further back than those of before.
+            *self = Unfinished::default();
+        }
+        self.read(reader, last)?;
+        if self.first(last).is_some() {
+            self.read(reader, acknowledged)?;
+        }
+        Ok(self.first(last))
+    }
+
+    fn first(&self, last: Lsn) -> Option<Lsn> {
+        self.open.values().copied().chain(self.chunked).filter(|&lsn| lsn <= last).min()
+    }
+
+    fn read(&mut self, reader: &LogReader, to: Lsn) -> Result<(), Error> {
+        let Some(first) = reader.first_lsn() else { return Ok(()) };
+        let mut next = Lsn::after(self.through).max(first);
+        let mut cursor = reader.cursor(next)?;
+        while let Some(frame) = cursor.next_frame(to)? {
+            let of_now = |record: &Record| (next..=to).contains(&record.lsn);
+            for record in frame.records()?.into_iter().filter(of_now) {
+                self.record(reader, &record)?;
+            }
+            next = frame.last().lsn.next();
+        }
+        self.through = self.through.max(Some(to));
+        Ok(())
+    }
+
+    fn record(&mut self, reader: &LogReader, record: &Record) -> Result<(), Error> {
+        let (one, first) = match &record.body {
+            Body::Transaction(one) => (one, record.lsn),
+            Body::ChunkEnd(one) => (one, self.chunked.unwrap_or(record.lsn)),
+            Body::EpochStart(_) => {
+                self.chunked = None;
+                return Ok(());
+            }
+            _ => {
+                if started(reader, record)?.is_some() {
+                    self.chunked = Some(record.lsn);
+                }
+                return Ok(());
+            }
+        };
+        self.chunked = None;
+        let ends = match one.class {
+            TransactionClass::XaPrepare => false,
+            TransactionClass::XaCommit | TransactionClass::XaRollback => true,
+            _ => return Ok(()),
+        };
+        let dialect = dialect_at(reader, record.lsn)?;
+        let Some(xid) = xid(record.lsn, one, dialect)? else { return Ok(()) };
+        match ends {
+            true => self.open.remove(&xid),
+            false => self.open.insert(xid, first),
+        };
+        Ok(())
+    }
+}
+
+fn xid(lsn: Lsn, one: &Transaction, dialect: Dialect) -> Result<Option<String>, Error> {
+    changes::xid(one, dialect.checksum).map_err(|source| Error::Changes { lsn, source })
+}
+
+/// The xid, if the record is a whole XA PREPARE or the first chunk of an XA transaction.
+fn started(reader: &LogReader, record: &Record) -> Result<Option<String>, Error> {
+    let lsn = record.lsn;
+    let wrong = |error| Error::Changes { lsn, source: changes::Error::Binlog(error) };
+    match &record.body {
+        Body::Transaction(one) if one.class == TransactionClass::XaPrepare => {
+            xid(lsn, one, dialect_at(reader, lsn)?)
+        }
+        Body::Chunk(events) if begins_transaction(events).map_err(wrong)? => {
+            match Opening::of(events, dialect_at(reader, lsn)?.checksum).map_err(wrong)? {
+                Opening::Xa(xid) => Ok(Some(xid)),
+                Opening::Rows | Opening::CreateSelect => Ok(None),
+            }
+        }
+        _ => Ok(None),
+    }
+}
+
+/// How the events of a record are to be read.
+pub fn dialect_at(reader: &LogReader, lsn: Lsn) -> Result<Dialect, Error> {
+    let (_, event) = reader.format_at(lsn)?;
+    Dialect::of(&event).map_err(|source| Error::Changes { lsn, source })
+}
+
+/// The last XA PREPARE of that id before `end`: the feed began behind it. Reads the whole log: once for
+/// each transaction that was prepared when a feed began.
+pub fn search(reader: &LogReader, end: Lsn, xid: &str) -> Result<Option<Lsn>, Error> {
+    let Some(first) = reader.first_lsn() else { return Ok(None) };
+    let mut cursor = reader.cursor(first)?;
+    let mut found = None;
+    while let Some(frame) = cursor.next_frame(end)? {
+        for record in frame.records()?.into_iter().take_while(|record| record.lsn < end) {
+            if started(reader, &record)?.as_deref() == Some(xid) {
+                found = Some(record.lsn);
+            }
+        }
+    }
+    Ok(found)
+}

@@ -1,0 +1,9 @@
+//! What an agent does with a MySQL or MariaDB server: checks its settings, applies the log to it,
+//! compares it with the source, and turns the log into a change feed.
+//!
+//! Programs should depend on the `plimsoll` crate, which re-exports the public API.
+
+pub mod doctor;
+pub mod apply;
+pub mod verify;
+pub mod feed;

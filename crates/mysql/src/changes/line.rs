@@ -1,0 +1,158 @@
+//! What a consumer reads: one JSON object for each change.
+
+use std::fmt::{self, Display, Formatter};
+
+use plimsoll_node::wall_clock::Time;
+use serde::Serialize;
+use wal::{BinlogPosition, Gtid, Lsn, Timestamp, Transaction};
+
+use super::{Change, Changes, Detail, Error, Operation, Row, Table};
+
+/// What all lines of a transaction have in common.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct Envelope {
+    /// Acknowledges everything up to this transaction; reads it at a replica.
+    pub token: String,
+    /// Number of the record.
+    pub lsn: Lsn,
+    /// Its logical time, `COUNTER.SERVER`.
+    pub timestamp: String,
+    /// The transaction's name at the source.
+    pub gtid: Option<Gtid>,
+    /// Where it ends in the source's binlog.
+    pub position: BinlogPosition,
+    /// By the source's clock.
+    pub commit_time: String,
+}
+
+impl Envelope {
+    /// Of a transaction that is the record `lsn`.
+    pub fn new(token: String, lsn: Lsn, timestamp: Timestamp, of: &Transaction) -> Envelope {
+        Envelope {
+            token,
+            lsn,
+            timestamp: timestamp.to_string(),
+            gtid: of.gtid.clone(),
+            position: of.end.clone(),
+            commit_time: Time::from_micros(of.commit_micros).to_string(),
+        }
+    }
+
+    /// A line for each change, the last one marked. `wanted` chooses tables; statements always come.
+    pub fn lines<W>(
+        &self,
+        changes: Changes,
+        wanted: W,
+    ) -> impl Iterator<Item = Result<String, Error>>
+    where
+        W: FnMut(&Table) -> bool,
+    {
+        numbered(changes, wanted).map(|one| one.map(|one| Line::new(self, &one).to_string()))
+    }
+}
+
+/// A line; `schemas/change.schema.json`.
+#[derive(Debug, Clone, Serialize)]
+pub struct Line<'a> {
+    #[serde(flatten)]
+    envelope: &'a Envelope,
+    index: u64,
+    last: bool,
+    op: Operation,
+    table: Option<TableName<'a>>,
+    before: Option<&'a Row>,
+    after: Option<&'a Row>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    key: Option<Vec<&'a str>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    metadata: Option<Detail>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    default_database: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    statement: Option<&'a str>,
+}
+
+#[derive(Debug, Clone, Copy, Serialize)]
+struct TableName<'a> {
+    database: &'a str,
+    name: &'a str,
+}
+
+impl<'a> Line<'a> {
+    /// Of one change of the transaction.
+    pub fn new(envelope: &'a Envelope, one: &'a Numbered) -> Line<'a> {
+        let mut line = Line {
+            envelope,
+            index: one.index,
+            last: one.last,
+            op: Operation::Ddl,
+            table: None,
+            before: None,
+            after: None,
+            key: None,
+            metadata: None,
+            default_database: None,
+            statement: None,
+        };
+        match &one.change {
+            Change::Row(row) => {
+                let table = &row.table;
+                line.op = row.operation;
+                line.table = Some(TableName { database: &table.database, name: &table.name });
+                (line.before, line.after) = (row.before.as_ref(), row.after.as_ref());
+                line.metadata = Some(table.detail).filter(|detail| *detail != Detail::Full);
+                let names = table.key.iter().filter_map(|&index| table.columns.get(index));
+                let names: Vec<&str> = names.map(|column| column.name.as_str()).collect();
+                line.key = Some(names).filter(|names| !names.is_empty());
+            }
+            Change::Statement { database, text, .. } => {
+                line.default_database = Some(database);
+                line.statement = Some(text);
+            }
+        }
+        line
+    }
+}
+
+impl Display for Line<'_> {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        // Maps with text keys and finite numbers: nothing that could fail.
+        f.write_str(&serde_json::to_string(self).map_err(|_| fmt::Error)?)
+    }
+}
+
+/// A change and its place in its transaction.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Numbered {
+    /// What changed.
+    pub change: Change,
+    /// From 0.
+    pub index: u64,
+    /// None follows.
+    pub last: bool,
+}
+
+/// The changes that are `wanted`, numbered; statements always are. One is read ahead, to know the last.
+pub fn numbered<W>(changes: Changes, mut wanted: W) -> impl Iterator<Item = Result<Numbered, Error>>
+where
+    W: FnMut(&Table) -> bool,
+{
+    let wanted = move |change: &Result<Change, Error>| match change {
+        Ok(Change::Row(row)) => wanted(&row.table),
+        Ok(Change::Statement { .. }) | Err(_) => true,
+    };
+    let mut changes = changes.filter(wanted).peekable();
+    let mut index = 0..;
+    std::iter::from_fn(move || {
+        let change = match changes.next()? {
+            Ok(change) => change,
+            Err(error) => return Some(Err(error)),
+        };
+        // What cannot be read behind it ends the transaction: this was not its last one.
+        let last = match changes.next_if(Result::is_err) {
+            Some(Err(error)) => return Some(Err(error)),
+            _ => changes.peek().is_none(),
+        };
+        Some(Ok(Numbered { change, index: index.next()?, last }))
+    })
+}

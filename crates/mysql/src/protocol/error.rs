@@ -1,0 +1,153 @@
+//! What can go wrong between us and a server until it does what was asked.
+
+use std::io;
+use std::path::PathBuf;
+
+use plimsoll_node::cluster::ErrorClass;
+use plimsoll_node::explain::Code;
+
+/// Why there is no connection, or why it ended, or what the server answered instead.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// No TCP connection.
+    #[error("{address}: cannot connect")]
+    Unreachable {
+        /// `host:port`.
+        address: String,
+        /// The system's words.
+        #[source]
+        source: io::Error,
+    },
+    /// The server closed the connection.
+    #[error("the server closed the connection while {during}")]
+    Closed {
+        /// What was going on.
+        during: &'static str,
+    },
+    /// The connection broke.
+    #[error("the connection broke while {during}")]
+    Io {
+        /// What was going on.
+        during: &'static str,
+        /// The system's words.
+        #[source]
+        source: io::Error,
+    },
+    /// The file of certificate authorities cannot be used.
+    #[error("{path}: no usable certificate authority", path = .path.display())]
+    CertificateFile {
+        /// The file.
+        path: PathBuf,
+        /// Why.
+        #[source]
+        source: Box<dyn std::error::Error + Send + Sync>,
+    },
+    /// TLS is asked for and the server has none.
+    #[error("the server offers no TLS; set up its certificates, or tls = \"disabled\"")]
+    NoTls,
+    /// TLS could not be agreed on; a wrong certificate is here.
+    #[error("TLS with {host}")]
+    Tls {
+        /// Name that was to be verified.
+        host: String,
+        /// What TLS says.
+        #[source]
+        source: io::Error,
+    },
+    /// The account's authentication plugin is not supported.
+    #[error(
+        "authentication plugin {plugin:?} is not supported (known: caching_sha2_password, mysql_native_password, ed25519, sha256_password)"
+    )]
+    Plugin {
+        /// Its name.
+        plugin: String,
+    },
+    /// The plugin would send the password in clear.
+    #[error("authentication plugin {plugin:?} would send the password in clear")]
+    ClearPassword {
+        /// Its name.
+        plugin: String,
+    },
+    /// A step of the authentication failed at our side.
+    #[error("authentication")]
+    Authentication {
+        /// Why.
+        #[source]
+        source: mysql_common::auth::plugins::Error,
+    },
+    /// The server refused.
+    #[error("the server answers error {code} ({state}) while {during}: {message}")]
+    Server {
+        /// What was asked.
+        during: &'static str,
+        /// Error number.
+        code: u16,
+        /// SQLSTATE; empty before the login.
+        state: String,
+        /// The server's words.
+        message: String,
+    },
+    /// Bytes that are no packet of the protocol.
+    #[error("{what}: not what the protocol says")]
+    Malformed {
+        /// Which packet.
+        what: &'static str,
+    },
+    /// A packet larger than any may be here.
+    #[error("a packet of more than {limit} bytes")]
+    PacketTooLarge {
+        /// The limit.
+        limit: usize,
+    },
+}
+
+const ER_CON_COUNT: u16 = 1040;
+/// A wrong password, a missing privilege, an account that is locked or must use TLS: a person acts.
+const ER_ACCESS_DENIED: [u16; 10] = [1044, 1045, 1130, 1142, 1227, 1251, 1396, 1698, 3118, 3159];
+
+impl Error {
+    /// All connections are in use: the fallback port is worth a try.
+    pub(crate) fn is_full(&self) -> bool {
+        matches!(self, Error::Server { code: ER_CON_COUNT, .. })
+    }
+
+    /// Whatever a new connection may cure is `Reconnect`.
+    pub fn class(&self) -> ErrorClass {
+        match self {
+            Error::Server { code, .. } if ER_ACCESS_DENIED.contains(code) => ErrorClass::Fatal,
+            Error::CertificateFile { .. }
+            | Error::NoTls
+            | Error::Plugin { .. }
+            | Error::ClearPassword { .. }
+            | Error::Authentication { .. }
+            | Error::PacketTooLarge { .. } => ErrorClass::Fatal,
+            // A certificate that does not verify will not do so next time.
+            Error::Tls { source, .. } if source.kind() == io::ErrorKind::InvalidData => {
+                ErrorClass::Fatal
+            }
+            Error::Tls { .. }
+            | Error::Server { .. }
+            | Error::Unreachable { .. }
+            | Error::Closed { .. }
+            | Error::Io { .. }
+            | Error::Malformed { .. } => ErrorClass::Reconnect,
+        }
+    }
+
+    /// Its page.
+    pub fn code(&self) -> Code {
+        match self {
+            Error::Unreachable { .. } => Code::SERVER_UNREACHABLE,
+            Error::Closed { .. } | Error::Io { .. } => Code::SERVER_LOST,
+            Error::CertificateFile { .. } | Error::NoTls | Error::Tls { .. } => Code::SERVER_TLS,
+            Error::Plugin { .. } | Error::ClearPassword { .. } | Error::Authentication { .. } => {
+                Code::SERVER_AUTHENTICATION
+            }
+            Error::Server { code, .. } if *code == ER_CON_COUNT => Code::SERVER_FULL,
+            Error::Server { code, .. } if ER_ACCESS_DENIED.contains(code) => Code::SERVER_LOGIN,
+            Error::Server { .. } => Code::SERVER_REFUSES,
+            Error::Malformed { .. } => Code::SERVER_PROTOCOL,
+            Error::PacketTooLarge { .. } => Code::EVENT_TOO_LARGE,
+        }
+    }
+}

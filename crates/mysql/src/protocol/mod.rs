@@ -1,0 +1,19 @@
+//! The protocol between clients and servers of both families, as far as more than one part speaks it.
+//!
+//! In: a socket, and whom to log in as. Out: a logged-in [`Connection`] on which commands are given and
+//! packets come back, whole and bounded. The replication client (`tail`) and the router's backends are
+//! built on it.
+//!
+//! Invariants: no password crosses in clear but inside TLS; nothing is allocated that a length in
+//! received bytes decides alone.
+//!
+//! Does not: understand results, reconnect, or send more than 16 MiB in one packet.
+
+mod error;
+#[doc(hidden)]
+pub mod login;
+#[doc(hidden)]
+pub mod packets;
+mod tls;
+
+pub use error::Error;

@@ -1,0 +1,65 @@
+//! What stands between a client's COMMIT and its OK at a server right now.
+
+use super::{Error, SemiSync, Session, Variables};
+
+/// The semi-sync timeout that agents set, in milliseconds. A shorter one is somebody else's setup.
+const UNLIMITED: u64 = 4_294_967_295;
+
+/// Semi-sync and `read_only` at one moment. Reading it needs no privilege and takes no lock.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[doc(hidden)]
+pub struct CommitGate {
+    /// `None` where MySQL's plugin is not installed.
+    pub semi_sync: Option<SemiSync>,
+    /// Semi-sync is set to never fall back to asynchronous replication.
+    pub unlimited: bool,
+    pub read_only: bool,
+    /// COMMITs that have returned under semi-sync, with or without an ACK.
+    pub returned: u64,
+}
+
+impl CommitGate {
+    pub async fn read(session: &mut Session) -> Result<CommitGate, Error> {
+        // rpl_semi_sync_* and read_only.
+        let variables = session.rows("SHOW GLOBAL VARIABLES LIKE 'r%'").await?;
+        let variables: Variables =
+            variables.iter().map(|row| (super::text(row, 0), super::text(row, 1))).collect();
+        let status = Variables::semi_sync_status(session).await?;
+        let number = |of: &Variables, name: &str| -> u64 {
+            let get = |word| of.get(&format!("rpl_semi_sync_{word}_{name}"));
+            get("source").or_else(|| get("master")).and_then(|text| text.parse().ok()).unwrap_or(0)
+        };
+        let waits_alone = variables.is_on("rpl_semi_sync_source_wait_no_replica")
+            || variables.is_on("rpl_semi_sync_master_wait_no_slave");
+        Ok(CommitGate {
+            semi_sync: SemiSync::of(&variables, &status),
+            unlimited: waits_alone && number(&variables, "timeout") >= UNLIMITED,
+            read_only: variables.is_on("read_only"),
+            returned: number(&status, "yes_tx").wrapping_add(number(&status, "no_tx")),
+        })
+    }
+
+    /// Semi-sync is switched on.
+    pub fn enabled(&self) -> bool {
+        self.semi_sync.as_ref().is_some_and(|now| now.enabled)
+    }
+
+    /// A COMMIT waits for an ACK, however long that takes.
+    pub fn holds(&self) -> bool {
+        self.unlimited && self.semi_sync.as_ref().is_some_and(|now| now.enabled && now.active)
+    }
+
+    /// Ordinary clients can commit without an ACK.
+    pub fn is_open(&self) -> bool {
+        !self.holds() && !self.read_only
+    }
+
+    /// Switches semi-sync off, which answers OK to every waiting COMMIT. Only on an operator's order (I3).
+    pub async fn force_off(&self, session: &mut Session) -> Result<(), Error> {
+        if let Some(now) = self.semi_sync.as_ref().filter(|now| now.enabled) {
+            session.execute(format!("SET GLOBAL {}=0", now.switch)).await?;
+            super::leave_semi_sync(session).await?;
+        }
+        Ok(())
+    }
+}

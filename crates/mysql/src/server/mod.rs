@@ -1,0 +1,58 @@
+//! SQL sessions to a MySQL or MariaDB server, and what the agent asks of a server through them.
+//!
+//! In: a [`plimsoll_node::config::ServerConfig`]. Out: a [`Session`], and facts and settings of the server:
+//! who it is ([`identity`]), where its binlog begins and ends, semi-sync for a source, read-only for a
+//! replica, the `plimsoll` schema. Whether it is as it must be is `doctor`'s.
+//!
+//! Invariants: whatever the agent writes on a server is written with the session's binlog off, so
+//! that it never waits for an ACK that nobody gives yet and never makes a transaction of its own.
+//! Only `version` decides from version numbers, which mean different things in the two families and
+//! change their scheme: the server is asked what it knows. No session that may wait is killed (I3).
+//!
+//! Does not: read the binlog (tail), apply anything (apply), decide who is source (agent).
+
+mod binlog_end;
+mod commit_gate;
+#[doc(hidden)]
+pub mod committed;
+mod error;
+mod family;
+mod gtid_state;
+mod identity;
+mod mode;
+mod native;
+#[doc(hidden)]
+pub mod own_gtid;
+mod release;
+#[doc(hidden)]
+pub mod scheduled_events;
+mod schema;
+mod semi_sync;
+mod session;
+#[doc(hidden)]
+pub mod session_state;
+mod variables;
+#[doc(hidden)]
+pub mod version;
+
+#[doc(hidden)]
+pub use binlog_end::status as binlog_status;
+pub use binlog_end::{binlog_end, first_binlog_file};
+#[doc(hidden)]
+pub use commit_gate::CommitGate;
+pub use error::Error;
+pub use family::Family;
+pub use gtid_state::{executed_gtids, gtids_before, gtids_in_use, reset_binlog, stand_at};
+pub use identity::{ServerIdentity, identity};
+pub use mode::{hold_writes, is_read_only, let_write, make_replica, set_read_only};
+pub use native::{Native, Upstream, native, replicate, resume, stop_replicating, withdraw};
+#[doc(hidden)]
+pub use release::{
+    clear_release_mark, is_released, release_mark, signal_release, write_release_mark,
+};
+pub use schema::create_schema;
+#[doc(hidden)]
+pub use semi_sync::install_semi_sync;
+pub use semi_sync::{SemiSync, disable_semi_sync, enable_semi_sync, leave_semi_sync, semi_sync};
+pub use session::{Row, Session, options, quote, quote_bytes, quote_name, text};
+pub use variables::Variables;

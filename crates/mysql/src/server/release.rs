@@ -1,0 +1,62 @@
+//! The mark that `plimsoll release` leaves on a source: the row in `plimsoll.released`.
+
+use super::{Error, Session};
+
+/// No such database; no such table.
+const MISSING: [u16; 2] = [1049, 1146];
+
+/// The semi-sync timeout of a released server, 1 ms above the default. Unlike the mark, the routers' accounts can read it.
+const RELEASED_TIMEOUT: &str = "10001";
+
+/// Lets routers see the release while no agent can tell them. After semi-sync was switched off.
+#[doc(hidden)]
+pub async fn signal_release(session: &mut Session) -> Result<(), Error> {
+    if let Some(now) = super::semi_sync(session).await? {
+        session.execute(format!("SET GLOBAL {}={RELEASED_TIMEOUT}", timeout_name(&now))).await?;
+    }
+    Ok(())
+}
+
+/// Whether semi-sync is off because of a release, by that signal or by the mark.
+#[doc(hidden)]
+pub async fn is_released(session: &mut Session) -> Result<bool, Error> {
+    let timeout = match super::semi_sync(session).await? {
+        Some(now) if now.enabled => return Ok(false),
+        Some(now) => session.value(format!("SELECT @@GLOBAL.{}", timeout_name(&now))).await?,
+        None => None,
+    };
+    Ok(timeout.as_deref() == Some(RELEASED_TIMEOUT) || release_mark(session).await?.is_some())
+}
+
+fn timeout_name(now: &super::SemiSync) -> String {
+    now.switch.replace("_enabled", "_timeout")
+}
+
+/// When this server was released, if the cluster has not taken note of that yet. A row that came
+/// with a backup of another server does not count.
+#[doc(hidden)]
+pub async fn release_mark(session: &mut Session) -> Result<Option<String>, Error> {
+    let sql = "SELECT released_at FROM plimsoll.released WHERE server_id = @@GLOBAL.server_id";
+    match session.value(sql).await {
+        Err(error) if error.number().is_some_and(|number| MISSING.contains(&number)) => Ok(None),
+        found => found.map_err(|error| error.or_privilege("read its schema plimsoll", "SELECT")),
+    }
+}
+
+/// Writes the mark, outside the binlog.
+#[doc(hidden)]
+pub async fn write_release_mark(session: &mut Session) -> Result<(), Error> {
+    super::create_schema(session).await?;
+    let sql = "REPLACE INTO plimsoll.released VALUES (@@GLOBAL.server_id, UTC_TIMESTAMP(6))";
+    session.execute(sql).await.map(drop)
+}
+
+/// Deletes the mark if there is one, outside the binlog.
+#[doc(hidden)]
+pub async fn clear_release_mark(session: &mut Session) -> Result<(), Error> {
+    if release_mark(session).await?.is_some() {
+        session.without_binlog().await?;
+        session.execute("DELETE FROM plimsoll.released").await?;
+    }
+    Ok(())
+}

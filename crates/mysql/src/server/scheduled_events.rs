@@ -1,0 +1,93 @@
+//! Scheduled events at one server: its scheduler, and each event's status.
+//!
+//! At a replica every event is DISABLE ON SLAVE, as with native replication. Unlike `event_scheduler=OFF`, that
+//! survives a restart, and it tells a promotion which events to enable.
+
+use plimsoll_node::cluster::causes;
+use plimsoll_node::explain::Code;
+
+use super::binlog_end::SYNTAX;
+use super::{Error, Row, Session, quote, quote_bytes, quote_name, session_state, text};
+
+const ENABLED: &str = "STATUS = 'ENABLED'";
+/// A one-time event that has run is dropped, which replicates, or with ON COMPLETION PRESERVE disabled, which does
+/// not. Enabling that one would run it again.
+const SUSPENDED: &str = "STATUS LIKE '%SIDE_DISABLED' AND (EXECUTE_AT IS NULL OR ON_COMPLETION <> 'PRESERVE' \
+    OR EXECUTE_AT > CONVERT_TZ(UTC_TIMESTAMP(), '+00:00', TIME_ZONE))";
+
+/// Starts or stops the scheduler. `event_scheduler=DISABLED` stays.
+#[doc(hidden)]
+pub async fn set_scheduler(session: &mut Session, on: bool) -> Result<(), Error> {
+    let (from, to) = if on { ("OFF", "ON") } else { ("ON", "OFF") };
+    if session.value("SELECT @@GLOBAL.event_scheduler").await?.as_deref() != Some(from) {
+        return Ok(());
+    }
+    let done = session.execute(format!("SET GLOBAL event_scheduler={to}")).await;
+    let privileges = "SUPER (MySQL: SYSTEM_VARIABLES_ADMIN)";
+    done.map(drop).map_err(|error| error.or_privilege("switch the event scheduler", privileges))
+}
+
+/// Marks all enabled events as a replica's.
+pub(crate) async fn suspend(session: &mut Session) -> Result<(), Error> {
+    alter_all(session, ENABLED, &["DISABLE ON REPLICA", "DISABLE ON SLAVE"]).await
+}
+
+/// Enables the events that were enabled at the previous source.
+#[doc(hidden)]
+pub async fn resume(session: &mut Session) -> Result<(), Error> {
+    alter_all(session, SUSPENDED, &["ENABLE"]).await
+}
+
+/// An event that the server refuses to alter is logged and skipped: it must stop neither replication nor a failover.
+async fn alter_all(session: &mut Session, which: &str, spellings: &[&str]) -> Result<(), Error> {
+    let list = format!(
+        "SELECT EVENT_SCHEMA, EVENT_NAME, DEFINER, SQL_MODE, CHARACTER_SET_CLIENT, COLLATION_CONNECTION \
+         FROM information_schema.EVENTS WHERE {which}"
+    );
+    for event in unless_refused(session.rows(list).await, "*")? {
+        let altered = alter(session, &event, spellings).await;
+        unless_refused(altered, &format!("{}.{}", text(&event, 0), text(&event, 1)))?;
+    }
+    Ok(())
+}
+
+fn unless_refused<T: Default>(done: Result<T, Error>, event: &str) -> Result<T, Error> {
+    match done {
+        Err(error) if error.number().is_some() => {
+            tracing::warn!(code = %Code::SCHEDULED_EVENTS, event, error = causes(&error),
+                "cannot change the status of a scheduled event");
+            Ok(T::default())
+        }
+        other => other,
+    }
+}
+
+/// ALTER EVENT stores the session's user, `sql_mode` and character set, so it runs with the event's own.
+async fn alter(session: &mut Session, event: &Row, spellings: &[&str]) -> Result<(), Error> {
+    let [schema, name, definer, mode, charset, collation] =
+        std::array::from_fn(|at| text(event, at));
+    let (user, host) = definer.rsplit_once('@').unwrap_or((&definer, ""));
+    let [schema, name, user, host] =
+        [&schema, &name, user, host].map(|part| quote_name(part.as_bytes()));
+    let head = [&b"ALTER DEFINER="[..], &user, b"@", &host, b" EVENT ", &schema, b".", &name, b" "]
+        .concat();
+    let [mode, charset, collation] = [mode, charset, collation].map(|value| quote(&value));
+    let convert =
+        format!("SELECT CAST(CONVERT(_utf8mb4 {} USING {charset}) AS BINARY)", quote_bytes(&head));
+    let head = session.row(convert).await?.into_iter().flatten().next().unwrap_or(head);
+    let context = format!(
+        "SET sql_log_bin=0, sql_mode={mode}, character_set_client={charset}, collation_connection={collation}"
+    );
+    session.execute(context).await?;
+    let mut altered = Ok(());
+    for status in spellings {
+        altered = session.execute([&head, status.as_bytes()].concat()).await.map(drop);
+        match altered.as_ref().map_err(Error::number) {
+            Err(Some(SYNTAX)) => {}
+            Err(None) => return altered,
+            _ => break,
+        }
+    }
+    session.execute(session_state::variables()).await?;
+    altered
+}

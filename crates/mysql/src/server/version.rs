@@ -1,0 +1,97 @@
+//! Which server versions are supported, untested or refused. Pure.
+
+use super::{Error, Family};
+
+/// Marks the [`Error::Answer`] that refuses a server for its version.
+pub(super) const UNSUPPORTED: &str = "@@version";
+
+/// The tested versions, for messages.
+#[doc(hidden)]
+pub const SUPPORTED: &str = "MariaDB 10.11 and 11.8, MySQL 8.0 (8.0.22 or later), 8.4 and 9.x";
+
+/// How far a version is supported.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[doc(hidden)]
+pub enum Support {
+    /// Within the range of the tested versions.
+    Supported,
+    /// Outside that range, with no known obstacle.
+    Untested,
+    /// Cannot work: MySQL before 8.0.22 lacks SHOW REPLICA STATUS, MariaDB before 10.3 built-in semi-sync.
+    Refused,
+}
+
+/// Classifies `@@version`.
+#[doc(hidden)]
+pub fn support(family: Family, version: &str) -> Support {
+    let Some(found) = numbers(version) else { return Support::Untested };
+    let (oldest, tested) = match family {
+        Family::Mysql => ((8, 0, 22), (8, 0, 22)..(10, 0, 0)),
+        // Started with `--version` to pass for MySQL: the number is not its own.
+        Family::Mariadb if Family::detect(version, "") != family => return Support::Untested,
+        Family::Mariadb => ((10, 3, 0), (10, 11, 0)..(11, 9, 0)),
+    };
+    match found {
+        _ if found < oldest => Support::Refused,
+        _ if tested.contains(&found) => Support::Supported,
+        _ => Support::Untested,
+    }
+}
+
+/// Major, minor and patch number.
+#[doc(hidden)]
+pub fn numbers(version: &str) -> Option<(u32, u32, u32)> {
+    let mut parts = version.split(|letter: char| !letter.is_ascii_digit());
+    let mut next = || parts.next()?.parse().ok();
+    Some((next()?, next()?, next()?))
+}
+
+/// Every session calls this before it is handed out, so a refused server is never changed.
+pub(super) fn admit(family: Family, version: &str) -> Result<(), Error> {
+    match support(family, version) {
+        Support::Refused => Err(Error::Answer {
+            what: UNSUPPORTED,
+            found: format!("{family} {}", version.escape_debug()),
+        }),
+        Support::Supported | Support::Untested => Ok(()),
+    }
+}
+
+/// The text of [`Error::Answer`].
+pub(super) fn answer_text(what: &str, found: &str) -> String {
+    match what {
+        UNSUPPORTED => format!(
+            "unsupported server version: {found} is not supported, and nothing was changed on it; \
+             upgrade the server. Supported: {SUPPORTED}"
+        ),
+        _ => format!("the server's answer to {what} is not understood: {found:?}"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Support::{Refused, Supported, Untested};
+    use super::*;
+
+    #[test]
+    fn only_versions_that_cannot_work_are_refused() {
+        for (version, expected) in [
+            ("5.7.44-log", Refused),
+            ("8.0.21", Refused),
+            ("8.0.33", Supported),
+            ("8.4.6-6", Supported),
+            ("9.7.4-2", Supported),
+            ("26.1.0", Untested),
+            ("hidden", Untested),
+            ("5.5.68-MariaDB", Refused),
+            ("10.2.44-MariaDB", Refused),
+            ("10.6.1-MariaDB", Untested),
+            ("10.11.19-MariaDB-0+deb12u1-log", Supported),
+            ("11.8.9-MariaDB", Supported),
+            ("12.3.1-MariaDB", Untested),
+        ] {
+            assert_eq!(support(Family::detect(version, ""), version), expected, "{version}");
+        }
+        assert_eq!(support(Family::Mariadb, "5.7.30"), Untested);
+    }
+}

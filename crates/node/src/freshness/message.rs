@@ -1,0 +1,257 @@
+//! Messages between an agent and a router: `schemas/wire.md`, section "Router messages".
+//!
+//! Fixed little-endian bytes, except for what is said once ([`Server`], JSON). All are small.
+
+use bytes::{Buf, BufMut, Bytes};
+use serde::{Deserialize, Serialize};
+use wal::{Epoch, Gtid, Timestamp};
+
+/// The largest message of either side.
+pub const LIMIT: usize = 64 << 10;
+
+/// Names in one message at most. A GTID has up to 90 letters: with [`LIMIT`] a message holds them.
+pub const NAMES_MAX: usize = 512;
+
+/// The longest GTID: uuid, tag and number of MySQL.
+const GTID_BYTES_MAX: usize = 96;
+
+const _: () = assert!(NAMES_MAX * (8 + 1 + GTID_BYTES_MAX) < LIMIT);
+
+/// Kinds 96 to 127 of the wire are these.
+pub mod kind {
+    /// JSON [`super::Server`]: first on every connection of a router.
+    pub const SERVER: u8 = 96;
+    /// [`super::Standing`]: unasked, and to an ask.
+    pub const STANDING: u8 = 97;
+    /// [`super::encode_names`]: transactions that the quorum has.
+    pub const NAMED: u8 = 98;
+    /// A number: say where you stand now.
+    pub const ASK: u8 = 99;
+    /// A number: close a timestamp, taken from now on.
+    pub const CLOSE: u8 = 100;
+    /// Number and timestamp: the answer.
+    pub const CLOSED: u8 = 101;
+    /// A number, and a GTID as text: when was it committed?
+    pub const FIND: u8 = 102;
+    /// Number and timestamp: the answer.
+    pub const FOUND: u8 = 103;
+    /// A timestamp: find out whether the server shows everything up to it.
+    pub const SHOW: u8 = 104;
+    /// A number: does the quorum have all that the server has committed? Answered by [`FOUND`].
+    #[doc(hidden)]
+    pub const CONFIRM: u8 = 105;
+}
+
+/// The body of [`kind::SERVER`]. Sent again whenever it changes.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[doc(hidden)]
+pub struct Description {
+    #[serde(flatten)]
+    pub server: Server,
+    /// `None` from an older agent, which cannot confirm commits.
+    #[serde(default)]
+    pub commits: Option<CommitMode>,
+}
+
+/// How a member's server commits.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[doc(hidden)]
+pub struct CommitMode {
+    /// By the operator's choice, COMMITs wait for no quorum.
+    pub observing: bool,
+    /// The log lacks its quorum or its timestamps.
+    pub stalled: bool,
+}
+
+/// Where the agent reaches its server.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Server {
+    /// Name or address, as the agent knows it.
+    pub host: String,
+    /// TCP port.
+    pub port: u16,
+}
+
+/// What a member's server is, and shows.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Standing {
+    /// The number of the [`kind::ASK`] that it answers; 0: unasked.
+    pub answers: u64,
+    /// The server takes writes, or is about to.
+    pub source: bool,
+    /// It answers, and may be used.
+    pub serving: bool,
+    /// The highest epoch that the member has promised.
+    pub epoch: Option<Epoch>,
+    /// Tells lives of the server's data apart: under one number it only grows. 0: nothing is known.
+    pub life: u64,
+    /// Everything committed up to here is shown.
+    pub up_to: Option<Timestamp>,
+    /// Nothing later is shown.
+    pub ceiling: Option<Timestamp>,
+}
+
+impl Standing {
+    /// Bytes of a standing.
+    pub const LEN: usize = 8 + 1 + 4 + 8 + 8 + 8;
+
+    /// As sent: answers u64, flags u8 (1 source, 2 serving), epoch u32, life u64, up to u64, ceiling
+    /// u64 (0: none).
+    pub fn encode(&self) -> [u8; Standing::LEN] {
+        let mut bytes = [0; Standing::LEN];
+        let mut out = &mut bytes[..];
+        out.put_u64_le(self.answers);
+        out.put_u8(u8::from(self.source) | u8::from(self.serving) << 1);
+        out.put_u32_le(self.epoch.map_or(0, Epoch::get));
+        out.put_u64_le(self.life);
+        out.put_u64_le(self.up_to.map_or(0, Timestamp::bits));
+        out.put_u64_le(self.ceiling.map_or(0, Timestamp::bits));
+        bytes
+    }
+
+    /// From its bytes; `None` for what is none.
+    pub fn decode(mut body: Bytes) -> Option<Standing> {
+        if body.len() != Standing::LEN {
+            return None;
+        }
+        let (answers, flags) = (body.get_u64_le(), body.get_u8());
+        (flags < 4).then(|| Standing {
+            answers,
+            source: flags & 1 != 0,
+            serving: flags & 2 != 0,
+            epoch: Epoch::new(body.get_u32_le()),
+            life: body.get_u64_le(),
+            up_to: Timestamp::from_bits(body.get_u64_le()),
+            ceiling: Timestamp::from_bits(body.get_u64_le()),
+        })
+    }
+}
+
+/// Names of transactions, each as its timestamp u64, a length u8 and the GTID as text.
+pub fn encode_names(names: &[(Timestamp, Gtid)]) -> Vec<u8> {
+    let mut bytes = Vec::with_capacity(names.len() * 56);
+    for (timestamp, gtid) in names {
+        let text = gtid.to_string();
+        // No server gives a longer one; what cannot be said is asked for.
+        let Some(len) = u8::try_from(text.len()).ok().filter(|_| text.len() <= GTID_BYTES_MAX)
+        else {
+            continue;
+        };
+        bytes.put_u64_le(timestamp.bits());
+        bytes.put_u8(len);
+        bytes.put_slice(text.as_bytes());
+    }
+    bytes
+}
+
+/// The other way; `None` for what is none.
+pub fn decode_names(mut body: Bytes) -> Option<Vec<(Timestamp, Gtid)>> {
+    let mut names = Vec::new();
+    while body.has_remaining() {
+        let timestamp = Timestamp::from_bits(body.try_get_u64_le().ok()?)?;
+        let len = usize::from(body.try_get_u8().ok()?);
+        if len > body.len() {
+            return None;
+        }
+        names.push((timestamp, gtid(&body.split_to(len))?));
+    }
+    Some(names)
+}
+
+/// A number and a timestamp: an answer. 0: there is none.
+pub fn encode_answer(number: u64, timestamp: Option<Timestamp>) -> [u8; 16] {
+    let mut bytes = [0; 16];
+    bytes[..8].copy_from_slice(&number.to_le_bytes());
+    bytes[8..].copy_from_slice(&timestamp.map_or(0, Timestamp::bits).to_le_bytes());
+    bytes
+}
+
+/// The other way; `None` for what is none.
+pub fn decode_answer(body: &[u8]) -> Option<(u64, Option<Timestamp>)> {
+    let (number, timestamp) = body.split_first_chunk::<8>()?;
+    let timestamp = u64::from_le_bytes(timestamp.try_into().ok()?);
+    Some((u64::from_le_bytes(*number), Timestamp::from_bits(timestamp)))
+}
+
+/// A number alone: a question, or the timestamp of [`kind::SHOW`].
+pub fn decode_number(body: &[u8]) -> Option<u64> {
+    Some(u64::from_le_bytes(body.try_into().ok()?))
+}
+
+/// A number and a GTID.
+pub fn encode_find(number: u64, gtid: &Gtid) -> Vec<u8> {
+    [&number.to_le_bytes()[..], gtid.to_string().as_bytes()].concat()
+}
+
+/// The other way; `None` for what is none.
+pub fn decode_find(body: &[u8]) -> Option<(u64, Gtid)> {
+    let (number, text) = body.split_first_chunk::<8>()?;
+    Some((u64::from_le_bytes(*number), gtid(text)?))
+}
+
+fn gtid(text: &[u8]) -> Option<Gtid> {
+    std::str::from_utf8(text).ok().filter(|text| text.len() <= GTID_BYTES_MAX)?.parse().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn any_gtid() -> impl Strategy<Value = Gtid> {
+        let mysql = (any::<[u8; 16]>(), "[a-z_]{0,32}", 1..u64::MAX);
+        let mariadb = any::<(u32, u32, u64)>();
+        prop_oneof![
+            mysql.prop_map(|(uuid, tag, number)| Gtid::Mysql { uuid, tag, number }),
+            mariadb.prop_map(|(domain, server, sequence)| Gtid::Mariadb {
+                domain,
+                server,
+                sequence
+            }),
+        ]
+    }
+
+    fn any_timestamp() -> impl Strategy<Value = Timestamp> {
+        (1..=u64::MAX).prop_map(|bits| Timestamp::from_bits(bits).unwrap())
+    }
+
+    proptest! {
+        #[test]
+        fn what_was_said_is_what_is_read(
+            names in proptest::collection::vec((any_timestamp(), any_gtid()), 0..20),
+            numbers in any::<[u64; 4]>(),
+            epoch in any::<u32>(),
+            flags in any::<[bool; 2]>(),
+        ) {
+            let bytes = encode_names(&names);
+            prop_assert_eq!(decode_names(bytes.into()), Some(names.clone()));
+            let [answers, life, up_to, ceiling] = numbers;
+            let standing = Standing {
+                answers,
+                source: flags[0],
+                serving: flags[1],
+                epoch: Epoch::new(epoch),
+                life,
+                up_to: Timestamp::from_bits(up_to),
+                ceiling: Timestamp::from_bits(ceiling),
+            };
+            let bytes = Bytes::copy_from_slice(&standing.encode());
+            prop_assert_eq!(Standing::decode(bytes), Some(standing));
+            let answer = encode_answer(answers, standing.up_to);
+            prop_assert_eq!(decode_answer(&answer), Some((answers, standing.up_to)));
+            for (_, gtid) in names {
+                let find = encode_find(life, &gtid);
+                prop_assert_eq!(decode_find(&find), Some((life, gtid)));
+            }
+        }
+
+        #[test]
+        fn no_bytes_panic(bytes in proptest::collection::vec(any::<u8>(), 0..100)) {
+            let _ = (decode_answer(&bytes), decode_find(&bytes), decode_number(&bytes));
+            let _ = decode_names(Bytes::from(bytes.clone()));
+            let _ = Standing::decode(Bytes::from(bytes));
+        }
+    }
+}

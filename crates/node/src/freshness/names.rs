@@ -1,0 +1,165 @@
+//! The source's newest transactions: their names, and where they stand.
+//!
+//! A transaction is here before it is acknowledged: whoever learns its name from the server's OK can
+//! turn it into a timestamp.
+
+use std::collections::VecDeque;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use tokio::sync::watch;
+use wal::{BinlogPosition, Gtid, Lsn, Timestamp};
+
+/// Transactions kept: more than can wait for their quorum, and some seconds of a busy source's for a
+/// router that was away. Older ones are found in the log.
+pub const KEPT: usize = 8192;
+
+/// A shipped transaction.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Named {
+    /// Its record: the last one, of a large transaction.
+    pub lsn: Lsn,
+    /// That record's timestamp.
+    pub timestamp: Timestamp,
+    /// Its name; `None` where the server gives none.
+    pub gtid: Option<Gtid>,
+    /// Where it ends in the source's binlog.
+    pub end: BinlogPosition,
+}
+
+/// Shared by the shipper, which adds, and those who serve routers.
+#[derive(Debug, Clone)]
+pub struct Names(Arc<Inner>);
+
+#[derive(Debug)]
+struct Inner {
+    ring: Mutex<VecDeque<Named>>,
+    /// How many were ever added.
+    count: watch::Sender<u64>,
+}
+
+impl Default for Names {
+    fn default() -> Names {
+        Names(Arc::new(Inner { ring: Mutex::default(), count: watch::Sender::new(0) }))
+    }
+}
+
+impl Names {
+    /// Adds shipped transactions, in their order.
+    pub fn add(&self, shipped: Vec<Named>) {
+        if shipped.is_empty() {
+            return;
+        }
+        let added = shipped.len() as u64;
+        let mut ring = self.ring();
+        ring.extend(shipped);
+        let excess = ring.len().saturating_sub(KEPT);
+        ring.drain(..excess);
+        // Under the lock, so that count and ring agree.
+        self.0.count.send_modify(|count| *count += added);
+    }
+
+    /// Another reign: the records behind the adopted log are not the same ones any more.
+    pub fn begin(&self) {
+        self.ring().clear();
+    }
+
+    /// Woken when there are more.
+    pub fn watch(&self) -> watch::Receiver<u64> {
+        self.0.count.subscribe()
+    }
+
+    /// What was added behind the first `seen`, as far as it is still here and not more than `most`; and
+    /// what `seen` is then.
+    pub fn behind(&self, seen: u64, most: usize) -> (Vec<(Timestamp, Gtid)>, u64) {
+        self.behind_while(seen, most, |_| true)
+    }
+
+    /// As [`Names::behind`], up to the first transaction that is not `ready`.
+    #[doc(hidden)]
+    pub fn behind_while(
+        &self,
+        seen: u64,
+        most: usize,
+        ready: impl Fn(&Named) -> bool,
+    ) -> (Vec<(Timestamp, Gtid)>, u64) {
+        let ring = self.ring();
+        let count = *self.0.count.borrow();
+        let new = usize::try_from(count.saturating_sub(seen)).unwrap_or(usize::MAX).min(ring.len());
+        let taken =
+            ring.range(ring.len() - new..).take(most).take_while(|named| ready(named)).count();
+        let names = ring.range(ring.len() - new..).take(taken);
+        let names =
+            names.filter_map(|named| Some((named.timestamp, named.gtid.clone()?))).collect();
+        (names, count - (new - taken) as u64)
+    }
+
+    /// The last transaction at or before `lsn`, if it is here.
+    pub fn last(&self, lsn: Lsn) -> Option<Named> {
+        let ring = self.ring();
+        let behind = ring.partition_point(|named| named.lsn <= lsn);
+        ring.get(behind.checked_sub(1)?).cloned()
+    }
+
+    fn ring(&self) -> MutexGuard<'_, VecDeque<Named>> {
+        // No code that can panic runs under the lock.
+        self.0.ring.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn named(number: u64) -> Named {
+        Named {
+            lsn: Lsn::new(number * 2).unwrap(),
+            timestamp: Timestamp::new(number, 0).unwrap(),
+            gtid: Some(gtid(number)),
+            end: BinlogPosition::new("bin.000001", number * 100),
+        }
+    }
+
+    fn gtid(number: u64) -> Gtid {
+        Gtid::Mariadb { domain: 0, server: 1, sequence: number }
+    }
+
+    fn numbers(names: &[(Timestamp, Gtid)]) -> Vec<u64> {
+        names.iter().map(|(timestamp, _)| timestamp.counter()).collect()
+    }
+
+    #[test]
+    fn each_reader_gets_what_it_has_not_seen_in_portions() {
+        let names = Names::default();
+        assert_eq!(names.behind(0, 10), (vec![], 0));
+        names.add((1..=5).map(named).collect());
+        let (first, seen) = names.behind(0, 3);
+        assert_eq!((numbers(&first), seen), (vec![1, 2, 3], 3));
+        let (second, seen) = names.behind(seen, 3);
+        assert_eq!((numbers(&second), seen), (vec![4, 5], 5));
+        assert_eq!(names.behind(seen, 3).0, []);
+    }
+
+    #[test]
+    fn uncommitted_transactions_are_held_back() {
+        let names = Names::default();
+        names.add((1..=5).map(named).collect());
+        let (first, seen) = names.behind_while(0, 9, |named| named.lsn.get() <= 4);
+        assert_eq!((numbers(&first), seen), (vec![1, 2], 2));
+        assert_eq!(names.behind_while(seen, 9, |_| false), (vec![], 2));
+        assert_eq!(numbers(&names.behind(seen, 9).0), [3, 4, 5]);
+    }
+
+    #[test]
+    fn the_oldest_go_and_the_last_before_a_record_is_found() {
+        let names = Names::default();
+        names.add((1..=KEPT as u64 + 10).map(named).collect());
+        let (all, seen) = names.behind(0, usize::MAX);
+        assert_eq!((all.len(), numbers(&all)[0], seen), (KEPT, 11, KEPT as u64 + 10));
+        let at = |lsn| names.last(Lsn::new(lsn).unwrap()).map(|named| named.timestamp.counter());
+        assert_eq!((at(21), at(22), at(23), at(24)), (None, Some(11), Some(11), Some(12)));
+        names.begin();
+        assert_eq!(at(24), None);
+        names.add(vec![named(1)]);
+        assert_eq!(numbers(&names.behind(seen, 9).0), [1]);
+    }
+}

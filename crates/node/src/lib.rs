@@ -1,0 +1,27 @@
+//! What every Plimsoll process is made of: configuration, error codes, tokens, metrics, and the
+//! authenticated connections (wire protocol and HTTP) between processes.
+//!
+//! Knows no database server. Programs should depend on the `plimsoll` crate, which re-exports the public API.
+
+pub mod backoff;
+#[doc(hidden)]
+pub mod blocking;
+pub mod certificate;
+#[doc(hidden)]
+pub mod chain_only;
+pub mod cluster;
+pub mod explain;
+pub mod config;
+pub mod lag;
+pub mod metrics;
+pub mod token;
+pub mod wall_clock;
+pub mod wire;
+pub mod http;
+pub mod renewal;
+pub mod freshness;
+#[doc(hidden)]
+pub mod hook;
+#[cfg(feature = "sim")]
+#[doc(hidden)]
+pub mod simulation;

@@ -1,0 +1,26 @@
+//! Hooks for the simulation: whether one is running, and its wall clocks, which jump.
+
+use std::cell::Cell;
+
+use crate::wall_clock::Time;
+
+thread_local! {
+    /// Microseconds by which they are wrong. A simulation runs on one thread.
+    static WRONG: Cell<i64> = const { Cell::new(0) };
+}
+
+/// Whether this thread runs a simulated host.
+pub fn is_running() -> bool {
+    turmoil::in_simulation()
+}
+
+/// What they show; `None` outside a simulation.
+pub(crate) fn now() -> Option<Time> {
+    let since = turmoil::in_simulation().then(turmoil::since_epoch)??;
+    Some(Time::from_micros(since.as_micros() as i64 + WRONG.get()))
+}
+
+/// From now on they are wrong by so many microseconds.
+pub fn jump(wrong: i64) {
+    WRONG.set(wrong);
+}

@@ -1,0 +1,332 @@
+//! (3) The log's past, in object storage: sealed segments go there, and come back.
+//!
+//! In: a member's log and what of it is committed; or a record that a log has no more. Out: parcels
+//! (`wal/FORMAT.md`) of one cluster under one prefix, and frames out of them.
+//!
+//! Invariants: only committed records go there, so nothing that is there is ever cut. An object is
+//! never changed: its name says its records and the running checksum behind them, and it is written on the
+//! condition that there is none yet; two members that upload the same do each other no harm. What was
+//! uploaded is read back, and every reader checks all of what it reads. The manifest only saves the
+//! storage from being listed: it is made anew from the names. Memory is bounded by a parcel or two.
+//!
+//! Does not: decide what is committed, which member uploads, or what a log may let go (`agent`'s).
+
+mod catalog;
+mod error;
+mod fill;
+mod frames;
+mod manifest;
+mod mend;
+mod next;
+mod place;
+mod requests;
+#[cfg(test)]
+mod tests;
+
+use std::fmt;
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+
+use bytes::Bytes;
+use futures_util::TryStreamExt;
+use object_store::path::Path;
+use object_store::{ObjectStore, ObjectStoreExt, PutMode, PutOptions};
+use wal::{ClusterId, Label, Lsn, MAX_FRAME_RAW, Parcel, Timestamp};
+
+pub use catalog::Catalog;
+pub use error::Error;
+pub use fill::fill;
+pub use next::{Due, due, proven, reached};
+
+use plimsoll_node::config::{ArchiveConfig, ArchivePlace};
+use plimsoll_node::metrics as names;
+
+/// What a parcel holds, uncompressed: as much is sent at once, and held in memory. A frame that is
+/// larger by itself goes alone.
+pub const PARCEL_RAW: u64 = 64 << 20;
+
+/// Of Zstandard: as for segments that a member compresses again (`agent/recompression.rs`).
+pub const LEVEL: i32 = 3;
+
+/// The largest object that anybody reads: one frame of the greatest size, and what goes with it.
+const BYTES_MAX: u64 = MAX_FRAME_RAW as u64 + (8 << 20);
+
+/// One cluster's archive. Cheap to clone.
+#[derive(Clone)]
+pub struct Archive {
+    config: Arc<ArchiveConfig>,
+    store: Arc<OnceLock<Arc<dyn ObjectStore>>>,
+    folder: Path,
+    cluster: ClusterId,
+    known: Arc<Mutex<Option<Catalog>>>,
+    /// What was put there and has not come back as it went: it does not count as there.
+    unread: Arc<Mutex<Option<Label>>>,
+}
+
+impl fmt::Debug for Archive {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Archive({} of {})", self.config.url, self.cluster)
+    }
+}
+
+/// One parcel as the storage lists it.
+#[derive(Debug, Clone, Copy)]
+struct Listed {
+    label: Label,
+    bytes: u64,
+    /// Seconds since 1970, by the storage's clock.
+    written: i64,
+}
+
+impl Archive {
+    /// That of `cluster`, at the place of the configuration. Whether that can be used is found when it
+    /// is: no member stands still because a storage does.
+    pub fn new(config: &ArchiveConfig, cluster: ClusterId) -> Archive {
+        let folder = Path::from(config.prefix.as_str()).join(cluster.to_string());
+        let config = Arc::new(config.clone());
+        let (store, known, unread) = (Arc::default(), Arc::default(), Arc::default());
+        Archive { config, store, folder, cluster, known, unread }
+    }
+
+    fn store(&self) -> Result<Arc<dyn ObjectStore>, Error> {
+        if let Some(store) = self.store.get() {
+            return Ok(store.clone());
+        }
+        let opened = place::open(&self.config)?;
+        // A folder is opened each time: its disk may be gone, and must not be taken for an empty one.
+        let lasts = !matches!(self.config.place, ArchivePlace::Folder(_));
+        Ok(if lasts { self.store.get_or_init(|| opened).clone() } else { opened })
+    }
+
+    /// The clusters that have something at this place.
+    ///
+    /// # Errors
+    /// [`Error::Config`], [`Error::Storage`].
+    pub async fn clusters(config: &ArchiveConfig) -> Result<Vec<ClusterId>, Error> {
+        let prefix = Path::from(config.prefix.as_str());
+        let listed = place::open(config)?.list_with_delimiter(Some(&prefix)).await;
+        let listed = listed.map_err(|source| Error::Storage {
+            url: config.url.clone(),
+            what: "list its clusters".to_owned(),
+            source: Box::new(source),
+        })?;
+        let folders = listed.common_prefixes.iter();
+        Ok(folders.filter_map(|folder| folder.filename()?.parse().ok()).collect())
+    }
+
+    /// Whose it is.
+    pub fn cluster(&self) -> ClusterId {
+        self.cluster
+    }
+
+    /// As configured.
+    pub fn url(&self) -> &str {
+        &self.config.url
+    }
+
+    fn known(&self) -> MutexGuard<'_, Option<Catalog>> {
+        // No code that can panic runs under the lock.
+        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn unread(&self) -> MutexGuard<'_, Option<Label>> {
+        self.unread.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn failed(&self, what: impl Into<String>) -> impl FnOnce(object_store::Error) -> Error {
+        let (url, what) = (self.config.url.clone(), what.into());
+        move |source| Error::Storage { url, what, source: Box::new(source) }
+    }
+
+    /// What is there now. Asks only for what came behind all that is known: parcels that somebody
+    /// removed are missed when they are read, or by [`Archive::look_at_all`].
+    ///
+    /// # Errors
+    /// [`Error::Storage`].
+    pub async fn look(&self) -> Result<Catalog, Error> {
+        let known = self.known().clone();
+        let mut catalog = match known {
+            Some(known) => known,
+            None => self.manifest().await?.unwrap_or_default(),
+        };
+        let listed = self.list(catalog.labels().last()).await?;
+        catalog.extend(listed.into_iter().map(|one| one.label));
+        *self.known() = Some(catalog.clone());
+        Ok(catalog)
+    }
+
+    /// As [`Archive::look`], from the names alone.
+    ///
+    /// # Errors
+    /// [`Error::Storage`].
+    pub async fn look_at_all(&self) -> Result<Catalog, Error> {
+        let mut catalog = Catalog::default();
+        catalog.extend(self.list(None).await?.into_iter().map(|one| one.label));
+        *self.known() = Some(catalog.clone());
+        Ok(catalog)
+    }
+
+    /// The parcels behind one, or all.
+    async fn list(&self, behind: Option<&Label>) -> Result<Vec<Listed>, Error> {
+        let store = self.store()?;
+        let listing = match behind {
+            Some(label) => {
+                store.list_with_offset(Some(&self.folder), &self.path(&catalog::name(label)))
+            }
+            None => store.list(Some(&self.folder)),
+        };
+        let listed = listing.try_collect::<Vec<_>>().await;
+        let mut objects = listed.map_err(self.failed("list its objects"))?;
+        // A folder has no order.
+        objects.sort_by(|one, next| one.location.cmp(&next.location));
+        let unread = *self.unread();
+        let listed = objects.iter().filter_map(|object| {
+            let label = catalog::label(object.location.filename()?)?;
+            if Some(label) == unread {
+                return None;
+            }
+            let written = object.last_modified.timestamp();
+            Some(Listed { label, bytes: object.size, written })
+        });
+        Ok(listed.collect())
+    }
+
+    fn path(&self, name: &str) -> Path {
+        self.folder.clone().join(name)
+    }
+
+    async fn read(&self, name: &str) -> Result<Option<Bytes>, Error> {
+        let failed = || self.failed(format!("give {name}"));
+        let found = match self.store()?.get(&self.path(name)).await {
+            Ok(found) => found,
+            Err(object_store::Error::NotFound { .. }) => return Ok(None),
+            Err(error) => return Err(failed()(error)),
+        };
+        if found.meta.size > BYTES_MAX {
+            let (what, found) = ("object", found.meta.size);
+            let fault = wal::Fault::Bounds { what, found };
+            let source = wal::Error::Damaged { segment: name.to_owned(), offset: 0, fault };
+            return Err(Error::Damaged { url: self.config.url.clone(), source });
+        }
+        let bytes = found.bytes().await.map_err(failed())?;
+        metrics::counter!(names::ARCHIVE_READ).increment(bytes.len() as u64);
+        Ok(Some(bytes))
+    }
+
+    /// Reads a parcel, and checks it to its last byte.
+    ///
+    /// # Errors
+    /// [`Error::Missing`], [`Error::Damaged`], [`Error::Storage`].
+    pub async fn get(&self, label: &Label) -> Result<Parcel, Error> {
+        let (url, name) = (self.config.url.clone(), catalog::name(label));
+        let Some(bytes) = self.read(&name).await? else { return Err(Error::Missing { url, name }) };
+        let cluster = self.cluster;
+        let reading = tokio::task::spawn_blocking(move || {
+            let parcel = Parcel::read(&name, bytes, cluster)?;
+            if catalog::name(parcel.label()) == name {
+                return Ok(parcel);
+            }
+            let fault = wal::Fault::Field("name: it holds other records");
+            Err(wal::Error::Damaged { segment: name, offset: 0, fault })
+        });
+        match reading.await {
+            Ok(read) => read.map_err(|source| Error::Damaged { url, source }),
+            Err(broken) => Err(self.failed("let itself be read")(broken.into())),
+        }
+    }
+
+    /// The parcel that holds record `lsn`.
+    ///
+    /// # Errors
+    /// [`Error::Gap`], and those of [`Archive::get`].
+    pub async fn holding(&self, lsn: Lsn) -> Result<Parcel, Error> {
+        let known = self.known().as_ref().and_then(|known| known.holding(lsn).copied());
+        if let Some(label) = known {
+            match self.get(&label).await {
+                // Removed since it was listed.
+                Err(Error::Missing { .. }) => {}
+                got => return got,
+            }
+        }
+        let catalog = self.look_at_all().await?;
+        match catalog.holding(lsn) {
+            Some(label) => self.get(label).await,
+            None => Err(Error::Gap { url: self.config.url.clone(), lsn }),
+        }
+    }
+
+    /// The first record of this time or a later one, and its time.
+    ///
+    /// # Errors
+    /// [`Error::NoSuchTime`], and those of [`Archive::holding`].
+    pub async fn find(&self, wanted: Timestamp) -> Result<(Lsn, Timestamp), Error> {
+        let label = self.look().await?.at(wanted).copied();
+        let none = || Error::NoSuchTime { url: self.config.url.clone(), timestamp: wanted };
+        let parcel = self.holding(label.ok_or_else(none)?.first).await?;
+        for frame in parcel.frames(parcel.label().first) {
+            let frame = frame?;
+            if frame.header().last_timestamp < wanted {
+                continue;
+            }
+            let records = frame.records()?;
+            if let Some(found) = records.iter().find(|record| record.timestamp >= wanted) {
+                return Ok((found.lsn, found.timestamp));
+            }
+        }
+        Err(none())
+    }
+
+    /// Puts a parcel there, unless it is there already, and reads it back. `false`: it was there.
+    ///
+    /// # Errors
+    /// [`Error::Differs`]: what is there in front of it is another history; [`Error::Damaged`]: it did
+    /// not come back as it went. Until it does, at a later attempt, this archive does not list it.
+    /// [`Error::Storage`].
+    pub async fn put(&self, parcel: &Parcel) -> Result<bool, Error> {
+        self.goes_on(parcel)?;
+        let name = catalog::name(parcel.label());
+        let failed = || self.failed(format!("take {name}"));
+        let (store, path) = (self.store()?, self.path(&name));
+        let put = async |mode: PutMode| {
+            let payload = parcel.bytes().clone().into();
+            store.put_opts(&path, payload, PutOptions::from(mode)).await
+        };
+        *self.unread() = Some(*parcel.label());
+        let new = match put(PutMode::Create).await {
+            Ok(_) => true,
+            Err(object_store::Error::AlreadyExists { .. }) => false,
+            // Without conditions: whoever overwrites it does so with the same records.
+            Err(error) if requests::lacks_conditional_put(&error) => {
+                put(PutMode::Overwrite).await.map_err(failed())?;
+                true
+            }
+            Err(error) => return Err(failed()(error)),
+        };
+        match self.get(parcel.label()).await {
+            Ok(_) => {}
+            Err(Error::Damaged { .. }) if !new => {
+                put(PutMode::Overwrite).await.map_err(failed())?;
+                self.get(parcel.label()).await?;
+            }
+            Err(error) => return Err(error),
+        }
+        *self.unread() = None;
+        if new {
+            metrics::counter!(names::ARCHIVE_WRITTEN).increment(parcel.bytes().len() as u64);
+        }
+        self.known().get_or_insert_default().extend([*parcel.label()]);
+        Ok(new)
+    }
+
+    /// Does it go on from what is known to end in front of it?
+    fn goes_on(&self, parcel: &Parcel) -> Result<(), Error> {
+        let Some(before) = parcel.beginning() else { return Ok(()) };
+        let known = self.known();
+        let labels = known.iter().flat_map(Catalog::labels);
+        let mut ending = labels.filter(|label| label.last.lsn == before.last().lsn);
+        let differs = |label: &Label| (label.last, label.chain) != (before.last(), before.chain());
+        match ending.any(differs) {
+            true => Err(Error::Differs { url: self.config.url.clone(), lsn: before.last().lsn }),
+            false => Ok(()),
+        }
+    }
+}

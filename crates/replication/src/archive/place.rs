@@ -1,0 +1,69 @@
+//! From the configuration to a storage.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use object_store::aws::AmazonS3Builder;
+use object_store::azure::MicrosoftAzureBuilder;
+use object_store::gcp::GoogleCloudStorageBuilder;
+use object_store::local::LocalFileSystem;
+use object_store::{ObjectStore, RetryConfig};
+use plimsoll_node::certificate;
+use plimsoll_node::cluster::causes;
+use plimsoll_node::config::{ArchiveConfig, ArchivePlace};
+
+use super::Error;
+use super::requests::Requests;
+
+/// Names the authorities that a storage of one's own is trusted by, as its own tools take it.
+const AUTHORITIES: &str = "AWS_CA_BUNDLE";
+
+/// What a storage answers with for a moment only; whoever asked tries again, later and later.
+fn retry() -> RetryConfig {
+    RetryConfig { max_retries: 2, retry_timeout: Duration::from_secs(20), ..RetryConfig::default() }
+}
+
+/// Opens it, without asking it anything yet.
+pub(super) fn open(config: &ArchiveConfig) -> Result<Arc<dyn ObjectStore>, Error> {
+    let refused = |problem: String| Error::Config { url: config.url.clone(), problem };
+    // The three builders have the same methods, and no trait for them.
+    macro_rules! build {
+        ($builder:expr) => {{
+            let requests = requests(config).map_err(|error| refused(error.to_string()))?;
+            let mut builder = $builder.with_http_connector(requests).with_retry(retry());
+            for (name, value) in config.options.iter().filter(|(name, _)| !is_authorities(name)) {
+                let known = name.to_ascii_lowercase().parse();
+                let unknown = |_| refused(format!("{name} is nothing that this storage takes"));
+                builder = builder.with_config(known.map_err(unknown)?, value.reveal());
+            }
+            Arc::new(builder.build().map_err(|error| refused(causes(&error)))?)
+        }};
+    }
+    Ok(match &config.place {
+        ArchivePlace::Folder(folder) => {
+            // One that is not there may be a disk that is not mounted: it is not made.
+            let missing = format!("{} is no folder; mount or make it", folder.display());
+            let opened = LocalFileSystem::new_with_prefix(folder).map_err(|_| refused(missing))?;
+            Arc::new(opened.with_fsync(true))
+        }
+        ArchivePlace::S3(name) => build!(AmazonS3Builder::from_env().with_bucket_name(name)),
+        ArchivePlace::Google(name) => {
+            build!(GoogleCloudStorageBuilder::from_env().with_bucket_name(name))
+        }
+        ArchivePlace::Azure(name) => {
+            build!(MicrosoftAzureBuilder::from_env().with_container_name(name))
+        }
+    })
+}
+
+fn is_authorities(name: &str) -> bool {
+    name.eq_ignore_ascii_case(AUTHORITIES)
+}
+
+fn requests(config: &ArchiveConfig) -> Result<Requests, certificate::Error> {
+    let named = config.options.iter().find(|(name, _)| is_authorities(name));
+    let named = named.map(|(_, file)| PathBuf::from(file.reveal()));
+    let named = named.or_else(|| std::env::var_os(AUTHORITIES).map(PathBuf::from));
+    Requests::new(named.as_deref())
+}

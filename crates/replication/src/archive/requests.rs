@@ -1,0 +1,134 @@
+//! How `object_store` speaks HTTP: through `ureq` and `ring`, which the project has for its verbs.
+//!
+//! Each request has a thread of its own while it lasts. There is one at a time, for megabytes, and a
+//! storage that hangs holds up neither the runtime nor the end of the process.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use axum::body::{Body, to_bytes};
+use bytes::Bytes;
+use object_store::client::{
+    HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpService,
+};
+use object_store::{ClientConfigKey, ClientOptions};
+use plimsoll_node::certificate;
+use rustls::crypto::ring::default_provider;
+use tokio::sync::oneshot;
+use ureq::http::{Method, Request, Response, StatusCode};
+use ureq::tls::{Certificate, RootCerts, TlsConfig};
+
+use super::BYTES_MAX;
+
+/// Reaching the storage.
+const CONNECT: Duration = Duration::from_secs(10);
+/// Without a byte in either direction.
+const STALLED: Duration = Duration::from_secs(30);
+/// From the end of a request to its answer: the storage may copy the object around meanwhile.
+const ANSWER: Duration = Duration::from_secs(60);
+/// Over all: whoever takes longer for one object is of no use as an archive.
+const OVER_ALL: Duration = Duration::from_secs(1800);
+
+/// Headers that make a PUT conditional: of S3 and Azure, and of Google Cloud Storage.
+const CONDITIONS: [&str; 2] = ["if-none-match", "x-goog-if-generation-match"];
+
+#[derive(Debug, thiserror::Error)]
+#[error("the storage answers a conditional PUT with 501 Not Implemented")]
+struct NoConditionalPut;
+
+/// Whether a conditional PUT failed because conditions are switched off or the storage has none.
+pub(super) fn lacks_conditional_put(error: &object_store::Error) -> bool {
+    let first: &(dyn std::error::Error + 'static) = error;
+    let mut causes = std::iter::successors(Some(first), |error| error.source());
+    matches!(error, object_store::Error::NotImplemented { .. })
+        || causes.any(|cause| cause.is::<NoConditionalPut>())
+}
+
+/// Makes clients for `object_store`.
+#[derive(Debug, Clone)]
+pub(super) struct Requests {
+    roots: RootCerts,
+}
+
+impl Requests {
+    /// Trusts the authorities in `ca`, or else those that browsers trust.
+    pub fn new(ca: Option<&Path>) -> Result<Requests, certificate::Error> {
+        let Some(ca) = ca else { return Ok(Requests { roots: RootCerts::WebPki }) };
+        let roots = certificate::chain(ca)?;
+        let roots: Vec<_> = roots.iter().map(|der| Certificate::from_der(der).to_owned()).collect();
+        Ok(Requests { roots: RootCerts::new_with_certs(&roots) })
+    }
+}
+
+impl HttpConnector for Requests {
+    fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
+        let plain = options.get_config_value(&ClientConfigKey::AllowHttp);
+        let tls = TlsConfig::builder()
+            .root_certs(self.roots.clone())
+            .unversioned_rustls_crypto_provider(Arc::new(default_provider()))
+            .build();
+        let config = ureq::Agent::config_builder()
+            .https_only(plain.as_deref() != Some("true"))
+            .tls_config(tls)
+            .http_status_as_error(false)
+            .max_redirects(0)
+            .max_redirects_will_error(false)
+            .timeout_connect(Some(CONNECT))
+            .timeout_per_read(Some(STALLED))
+            .timeout_per_write(Some(STALLED))
+            .timeout_recv_response(Some(ANSWER))
+            .timeout_global(Some(OVER_ALL));
+        Ok(HttpClient::new(Service(config.build().into())))
+    }
+}
+
+#[derive(Debug)]
+struct Service(ureq::Agent);
+
+#[async_trait]
+impl HttpService for Service {
+    async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
+        let (parts, body) = request.into_parts();
+        let body = to_bytes(Body::new(body), usize::MAX).await;
+        let body = body.map_err(|error| HttpError::new(HttpErrorKind::Unknown, error))?;
+        let conditional = parts.method == Method::PUT
+            && CONDITIONS.iter().any(|name| parts.headers.contains_key(*name));
+        let (answer, answered) = oneshot::channel();
+        let agent = self.0.clone();
+        let asking = move || {
+            let answered = match body.is_empty() {
+                true => agent.run(Request::from_parts(parts, ())),
+                false => agent.run(Request::from_parts(parts, &body[..])),
+            };
+            // Nobody waits any more if this fails.
+            let _ = answer.send(answered.and_then(whole));
+        };
+        let thread = std::thread::Builder::new().name("archive".to_owned()).spawn(asking);
+        thread.map_err(|error| HttpError::new(HttpErrorKind::Unknown, error))?;
+        let answered = answered.await;
+        let answered = answered.map_err(|error| HttpError::new(HttpErrorKind::Unknown, error))?;
+        let response = answered.map_err(|error| HttpError::new(kind(&error), error))?;
+        if conditional && response.status() == StatusCode::NOT_IMPLEMENTED {
+            // `object_store` would upload again, as after any 5xx, and then hide the status in a private type.
+            return Err(HttpError::new(HttpErrorKind::Unknown, NoConditionalPut));
+        }
+        Ok(response)
+    }
+}
+
+fn whole(answer: Response<ureq::Body>) -> Result<HttpResponse, ureq::Error> {
+    let (parts, mut body) = answer.into_parts();
+    let bytes = body.with_config().limit(BYTES_MAX).read_to_vec()?;
+    Ok(HttpResponse::from_parts(parts, Bytes::from(bytes).into()))
+}
+
+fn kind(error: &ureq::Error) -> HttpErrorKind {
+    match error {
+        ureq::Error::Timeout(_) => HttpErrorKind::Timeout,
+        ureq::Error::Io(_) => HttpErrorKind::Interrupted,
+        ureq::Error::HostNotFound | ureq::Error::ConnectionFailed => HttpErrorKind::Connect,
+        _ => HttpErrorKind::Unknown,
+    }
+}

@@ -1,0 +1,130 @@
+//! What a member measures of itself: how good a source it would be, and how much its log should weigh. [pure]
+//!
+//! Any eligible member is a safe successor (I7); these figures only say which one is the best.
+//!
+//! **What is learned, and what is not.** A member becomes the source a few times in its life. From that nothing can
+//! be learned, so what a promotion will be like is put together from parts that show all the time:
+//! - *time to writable* is the time in which the server applies what it lacks. Whenever it is behind, its pace is
+//!   seen, and how busy the machine is meanwhile: [`apply`] learns the one from the other, beside the server, so
+//!   that it outlives every coordinator. The rest of a promotion is questions to that server, one after the other: how
+//!   long it takes for one is measured, since a server may keep up, in large batches, and yet be slow.
+//! - *commit delay* as source is arithmetic: one such answer, its own fsync, and a round trip and an fsync of as many others as the
+//!   rule asks for. Each of them is measured, and nothing is left to learn (`coordinator/delays.rs`).
+
+pub mod apply;
+pub mod pressure;
+mod window;
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use plimsoll_node::cluster::MemberName;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+use wal::LogPoint;
+
+use apply::{Applying, Pace};
+use pressure::Pressure;
+use window::Window;
+
+/// The figures of one member, as it reports them. Whole numbers, so that none of them can be no number.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct Performance {
+    /// An fsync of its log, in the last minute.
+    pub flush: Option<Quantiles>,
+    /// Half of the round trips to each other member took no longer, in microseconds; in the last minute.
+    pub trips_us: BTreeMap<MemberName, u64>,
+    /// How busy its machine is.
+    pub pressure: Option<Pressure>,
+    /// How fast its server applies, as far as that was ever seen.
+    pub pace: Option<Pace>,
+    /// So long its server has been busy with one record, in milliseconds; 0 below a second.
+    pub busy_ms: u64,
+    /// At a replica: half of the last pings of its server took no longer, in microseconds.
+    pub answer_us: Option<u64>,
+}
+
+/// How long something takes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Quantiles {
+    /// Half of them took no longer, in microseconds.
+    pub half_us: u64,
+    /// 99 of 100 took no longer.
+    pub most_us: u64,
+}
+
+/// Few, so that a load which began seconds ago shows.
+const ANSWERS: usize = 15;
+
+/// Keeps what is measured. Memory is bounded by the number of members.
+#[derive(Debug, Default)]
+pub struct Meter {
+    flushes: Window,
+    flushed: Option<LogPoint>,
+    trips: BTreeMap<MemberName, Window>,
+    pressure: Option<Pressure>,
+    applying: Applying,
+    answers: VecDeque<Duration>,
+}
+
+impl Meter {
+    /// The log is on disk up to `point`, the last fsync having taken `took`; none, right after a start. The same
+    /// point again is no news.
+    pub fn flushed(&mut self, point: Option<LogPoint>, took: Duration, now: Instant) {
+        if point != self.flushed && !took.is_zero() {
+            self.flushes.note(took, now);
+        }
+        self.flushed = point;
+    }
+
+    /// A round trip to another member.
+    pub fn trip(&mut self, member: &MemberName, took: Duration, now: Instant) {
+        self.trips.entry(member.clone()).or_default().note(took, now);
+    }
+
+    /// A replica's server has answered a ping.
+    pub fn answered(&mut self, took: Duration) {
+        self.answers.push_front(took);
+        self.answers.truncate(ANSWERS);
+    }
+
+    /// Forgets members that are no more.
+    pub fn keep(&mut self, members: &[MemberName]) {
+        self.trips.retain(|member, _| members.contains(member));
+    }
+
+    /// How busy the machine is now, and was since the last time.
+    pub fn press(&mut self, pressure: Option<Pressure>) {
+        self.pressure = pressure;
+        self.applying.press(pressure.unwrap_or_default());
+    }
+
+    /// The server may apply up to record `visible` and has `applied`; `None`: it does not follow.
+    pub fn applies(&mut self, reached: Option<(u64, u64)>, now: Instant) {
+        self.applying.look(reached, now);
+        if reached.is_none() {
+            self.answers.clear();
+        }
+    }
+
+    /// The figures of now.
+    pub fn figures(&mut self, now: Instant) -> Performance {
+        let trips = self.trips.iter_mut();
+        let trips = trips
+            .filter_map(|(member, window)| Some((member.clone(), window.quantiles(now)?.half_us)));
+        let mut answers = Vec::from(self.answers.clone());
+        answers.sort_unstable();
+        Performance {
+            answer_us: answers
+                .get(answers.len() / 2)
+                .and_then(|half| half.as_micros().try_into().ok()),
+            flush: self.flushes.quantiles(now),
+            trips_us: trips.collect(),
+            pressure: self.pressure,
+            pace: self.applying.pace(self.pressure.unwrap_or_default()),
+            busy_ms: self.applying.busy(now).as_millis().try_into().unwrap_or(u64::MAX),
+        }
+    }
+}

@@ -1,0 +1,343 @@
+//! What a rule survives and what it costs, for people and scripts. [pure]
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use plimsoll_node::cluster::{AckWhen, DomainName, MemberName, QuorumConfig, Voter};
+use serde::{Deserialize, Serialize};
+
+use super::{rule, weights};
+
+/// A member, as far as it matters here.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Party {
+    /// Who.
+    pub name: MemberName,
+    /// `false` for a witness.
+    pub has_server: bool,
+    /// With whom it may be lost.
+    pub domain: Option<DomainName>,
+}
+
+/// What else a COMMIT rests on, beside the rule.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Setting {
+    /// Whose server takes writes.
+    pub source: MemberName,
+    /// What releases COMMIT.
+    pub ack: AckWhen,
+    /// Everybody.
+    pub members: Vec<Party>,
+    /// Whose timestamp servers count: more than half of them must answer.
+    pub timestamps: Vec<MemberName>,
+    /// Logs that counted and are lost already: whoever had one has another now.
+    pub gone: Vec<Voter>,
+    /// Another server becomes the source by itself, not only when a person says so.
+    pub automatic: bool,
+}
+
+/// The rule in force: what may fail, and what happens then.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Explanation {
+    /// As in `plimsoll status`; during a joint change both.
+    pub rule: String,
+    /// For whom a COMMIT waits, one sentence.
+    pub waits_for: String,
+    /// So many members, whichever they are, may lose their logs for good without an acknowledged write.
+    pub may_be_lost: usize,
+    /// So many members but the source, whichever they are, may be away while writes go on.
+    pub may_be_away: usize,
+    /// So many members may be away while writes go on, the source among them.
+    pub may_fail: usize,
+    /// Each member and each failure domain, lost alone.
+    pub losses: Vec<Loss>,
+    /// What somebody who chose this rule should know.
+    pub warnings: Vec<String>,
+}
+
+/// What happens when these are lost, and nobody else.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Loss {
+    /// A member's name, or that of a failure domain with its members.
+    pub lost: String,
+    /// What writes do while they are away.
+    pub writes: Writes,
+    /// For whom, where writes wait.
+    pub waits_for: Option<String>,
+    /// Every acknowledged write is on a log that is left, and is found by whoever is the source next.
+    pub keeps_acknowledged: bool,
+    /// A server is left. Else a new one needs a backup and the logs since.
+    pub keeps_server: bool,
+}
+
+/// What writes do.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Writes {
+    /// Go on.
+    GoOn,
+    /// Go on at another server.
+    GoOnElsewhere,
+    /// Wait until they are back.
+    Wait,
+}
+
+/// What commits need now: `configs` is one, or old and new during a joint change.
+pub fn explain(configs: &[QuorumConfig], setting: &Setting) -> Explanation {
+    let words: Vec<String> = configs.iter().map(rule::in_words).collect();
+    let least = |of: &dyn Fn(&QuorumConfig) -> usize| configs.iter().map(of).min().unwrap_or(0);
+    let gone = setting.gone.len();
+    let may_be_lost = least(&rule::may_be_lost).saturating_sub(gone);
+    let may_be_away = least(&|config| setting.may_be_away(config));
+    let servers = setting.members.iter().filter(|member| member.has_server).count();
+    let successors = if setting.automatic { servers.saturating_sub(1) } else { 0 };
+    let mut explanation = Explanation {
+        rule: words.join(", and "),
+        waits_for: waits_for(configs, setting),
+        may_be_lost,
+        may_be_away,
+        may_fail: may_be_lost.min(may_be_away).min(successors),
+        losses: losses(configs, setting),
+        warnings: Vec::new(),
+    };
+    explanation.warnings = warnings(&explanation, &setting.gone);
+    explanation.warnings.extend(configs.iter().rev().find_map(|config| price(config, setting)));
+    explanation
+}
+
+impl Setting {
+    fn applies(&self, voter: &Voter) -> bool {
+        self.members.iter().any(|member| member.name == voter.member && member.has_server)
+    }
+
+    fn may_be_away(&self, config: &QuorumConfig) -> usize {
+        let timestamps = self.timestamps.len().saturating_sub(1) / 2;
+        let mut spare = rule::may_be_away(config).saturating_sub(self.gone.len());
+        if !self.timestamps.is_empty() {
+            spare = spare.min(timestamps);
+        }
+        if self.ack == AckWhen::Applied {
+            let mut appliers = config.unweighted();
+            appliers.voters.retain(|voter| self.applies(voter));
+            spare = spare.min(rule::may_be_away(&appliers));
+        }
+        spare
+    }
+
+    /// Whether a log that counts is left when these are lost.
+    fn is_left(&self, voter: &Voter, lost: &[&MemberName]) -> bool {
+        !lost.contains(&&voter.member) && !self.gone.contains(voter)
+    }
+
+    /// For whom writes wait while `lost` are away; `None`: they go on.
+    fn missing(&self, configs: &[QuorumConfig], lost: &[&MemberName]) -> Option<String> {
+        let there = |voter: &Voter| self.is_left(voter, lost);
+        let applied = |voter: &Voter| there(voter) && self.applies(voter);
+        for config in configs {
+            let mut missing = rule::missing_for_commit(config, there);
+            if lost.contains(&&self.source) {
+                missing = missing.or_else(|| rule::missing_for_fence(config, there));
+            }
+            if self.ack == AckWhen::Applied {
+                let appliers = config.unweighted();
+                missing = missing.or_else(|| rule::missing_for_commit(&appliers, applied));
+            }
+            if let Some(missing) = missing {
+                return Some(missing.to_string());
+            }
+        }
+        let silent: Vec<&str> = self
+            .timestamps
+            .iter()
+            .filter(|name| lost.contains(name))
+            .map(MemberName::as_str)
+            .collect();
+        if silent.len() * 2 > self.timestamps.len() {
+            return Some(format!("the timestamp servers of {}", silent.join(", ")));
+        }
+        if !self.has_server(lost) {
+            return Some(format!("the server of {}", self.source));
+        }
+        let by_hand = !self.automatic && lost.contains(&&self.source);
+        by_hand.then(|| "`plimsoll switchover`".to_owned())
+    }
+
+    fn has_server(&self, lost: &[&MemberName]) -> bool {
+        self.members.iter().any(|one| one.has_server && !lost.contains(&&one.name))
+    }
+
+    fn loss(&self, configs: &[QuorumConfig], called: String, lost: &[&MemberName]) -> Loss {
+        let waits_for = self.missing(configs, lost);
+        let there = |voter: &Voter| self.is_left(voter, lost);
+        let writes = match (&waits_for, lost.contains(&&self.source)) {
+            (Some(_), _) => Writes::Wait,
+            (None, true) => Writes::GoOnElsewhere,
+            (None, false) => Writes::GoOn,
+        };
+        // Whoever is left meets every quorum exactly where they are a fence (I6).
+        let fenced = |config| rule::missing_for_fence(config, there).is_none();
+        let keeps_acknowledged = configs.iter().all(fenced);
+        let keeps_server = self.has_server(lost);
+        Loss { lost: called, writes, waits_for, keeps_acknowledged, keeps_server }
+    }
+}
+
+fn waits_for(configs: &[QuorumConfig], setting: &Setting) -> String {
+    let others = configs.iter().map(rule::may_be_lost).max().unwrap_or(0);
+    let applied = match setting.ack {
+        AckWhen::Flushed => "",
+        AckWhen::Applied => ", and until as many have applied it (witnesses never do)",
+    };
+    let always = |member: &&MemberName| {
+        let there = |voter: &Voter| voter.member != **member;
+        configs.iter().any(|config| rule::missing_for_commit(config, there).is_some())
+    };
+    let names = setting.members.iter().map(|member| &member.name);
+    let always = names.filter(|name| **name != setting.source).filter(always);
+    let always: Vec<&str> = always.map(MemberName::as_str).collect();
+    let elsewhere = match configs.iter().map(|config| config.rule.domains()).max() {
+        None | Some(0) => String::new(),
+        Some(least) => format!(", so that {least} failure domains have it"),
+    };
+    let mut text = match others {
+        0 => "A COMMIT waits for one log, mostly the source's own".to_owned(),
+        1 => {
+            format!("A COMMIT waits for the source's own log and the fastest other one{elsewhere}")
+        }
+        _ => format!(
+            "A COMMIT waits for the source's own log and the fastest {others} others{elsewhere}"
+        ),
+    };
+    if configs.iter().any(|config| config.rule.weights().is_some()) {
+        text.push_str(", and on until those who have it hold more than half of the weight");
+    }
+    text.push_str(applied);
+    if !always.is_empty() {
+        text.push_str(&format!("; never without {}", always.join(", ")));
+    }
+    text + "."
+}
+
+fn losses(configs: &[QuorumConfig], setting: &Setting) -> Vec<Loss> {
+    let votes = |member: &&Party| {
+        configs.iter().any(|config| config.voters.iter().any(|voter| voter.member == member.name))
+    };
+    let mut losses = Vec::new();
+    let mut domains: BTreeMap<&DomainName, Vec<&MemberName>> = BTreeMap::new();
+    for Party { name, domain, .. } in setting.members.iter().filter(votes) {
+        let source = if *name == setting.source { " (the source)" } else { "" };
+        losses.push(setting.loss(configs, format!("{name}{source}"), &[name]));
+        if let Some(domain) = domain {
+            domains.entry(domain).or_default().push(name);
+        }
+    }
+    // What weights are for: a source is followed although others are away, if those are light.
+    let weighed = configs.iter().all(|config| config.rule.weights().is_some());
+    let second = setting.members.iter().filter(votes).filter(|one| one.name != setting.source);
+    for Party { name, .. } in second.filter(|_| weighed) {
+        let (source, called) = (&setting.source, format!("{} and {name}", setting.source));
+        losses.push(setting.loss(configs, called, &[source, name]));
+    }
+    for (domain, members) in domains {
+        let names: Vec<&str> = members.iter().map(|name| name.as_str()).collect();
+        let called = format!("{domain}: {}", names.join(", "));
+        losses.push(setting.loss(configs, called, &members));
+    }
+    losses
+}
+
+fn warnings(explained: &Explanation, gone: &[Voter]) -> Vec<String> {
+    let lost = |voter: &Voter| {
+        format!(
+            "the log of {0} that counts is lost, and with it what it was to survive: `plimsoll member \
+             replace {0}` counts its new one",
+            voter.member
+        )
+    };
+    let mut warnings: Vec<String> = gone.iter().map(lost).collect();
+    if explained.may_be_lost == 0 && gone.is_empty() {
+        let text = "this rule survives nothing: a COMMIT returns when a single disk has it, and is lost \
+                    with that disk. `tolerate = 1` asks for a second one";
+        warnings.push(text.to_owned());
+    }
+    if explained.may_be_away == 0 {
+        let text = "nobody can be spared: the table says whose absence makes every COMMIT wait. One \
+                    more member there, a witness will do, changes that; without it a disk that is lost there \
+                    for good cannot be replaced";
+        warnings.push(text.to_owned());
+    }
+    warnings
+}
+
+/// What the weights cost, for which a new source needs fewer members.
+fn price(config: &QuorumConfig, setting: &Setting) -> Option<String> {
+    let away = weights::price(config, &setting.source)?.join(", ");
+    Some(format!(
+        "with these weights writes wait at {} while {away} are away; if every log counted the same they would \
+         go on",
+        setting.source
+    ))
+}
+
+/// `1 of them is`, `3 of them are`.
+fn of_them(count: usize, one: &str, more: &str) -> String {
+    format!("{count} of them {}", if count == 1 { one } else { more })
+}
+
+impl Explanation {
+    /// What holds whoever it befalls.
+    fn promises(&self) -> String {
+        let mut text = String::new();
+        if self.may_be_lost > 0 {
+            let lose = of_them(self.may_be_lost, "loses its disk", "lose their disks");
+            text = format!("No acknowledged write is lost when any {lose} for good.\n");
+        }
+        let away = of_them(self.may_be_away, "is away", "are away");
+        if self.may_fail > 0 && self.may_fail == self.may_be_away {
+            text += &format!("Writes go on while any {away}, also the source.\n");
+        } else if self.may_be_away > 0 {
+            text += &format!("Writes go on while any {away}, but not the source. ");
+            text += &match self.may_fail {
+                0 => "While the source is away, they may wait.\n".to_owned(),
+                most => format!("With the source among them it may be {most} in all.\n"),
+            };
+        }
+        text
+    }
+}
+
+impl fmt::Display for Explanation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}\n\n{}\n{}", self.rule, self.waits_for, self.promises())?;
+        for warning in &self.warnings {
+            writeln!(f, "WARNING: {warning}.")?;
+        }
+        let rows = self.losses.iter().map(|loss| {
+            let writes = match (loss.writes, &loss.waits_for) {
+                (Writes::GoOn, _) => "go on".to_owned(),
+                (Writes::GoOnElsewhere, _) => "go on at another server".to_owned(),
+                (Writes::Wait, missing) => {
+                    format!("wait for {}", missing.as_deref().unwrap_or("them"))
+                }
+            };
+            let kept = match (loss.keeps_acknowledged, loss.keeps_server) {
+                (true, true) => "all kept",
+                (true, false) => "in the logs alone, for a server from a backup",
+                (false, _) => "MAY BE LOST",
+            };
+            [loss.lost.clone(), writes, kept.to_owned()]
+        });
+        let head = ["IF THIS IS LOST", "WRITES", "ACKNOWLEDGED WRITES"].map(str::to_owned);
+        let rows: Vec<[String; 3]> = std::iter::once(head).chain(rows).collect();
+        let width = |column: usize| rows.iter().map(|row| row[column].len()).max().unwrap_or(0);
+        let (first, second) = (width(0), width(1));
+        writeln!(f)?;
+        for [lost, writes, kept] in &rows {
+            writeln!(f, "{lost:<first$}  {writes:<second$}  {kept}")?;
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,69 @@
+//! Cluster-wide switches and failover facts. Stored by the coordinator and sent with each view.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use plimsoll_node::cluster::MemberName;
+use serde::{Deserialize, Serialize};
+
+use super::{Commits, View};
+
+/// The `controls` object of a view and of the coordinator's store. Older builds have none.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[doc(hidden)]
+pub struct Controls {
+    /// Observe mode: COMMITs do not wait for the quorum, and there is no automatic failover.
+    pub observe: bool,
+    /// The cluster has been in observe mode since it was created, so any semi-sync is the operator's own.
+    pub never_protected: bool,
+    /// Counts `plimsoll protect on`. Each one enables semi-sync again if it was disabled by hand.
+    pub protect_requests: u64,
+    /// `plimsoll pause`: no automatic failover.
+    pub paused: bool,
+    /// The last mark of `plimsoll release` that put the cluster into observe mode.
+    pub released: Option<String>,
+    /// The source, if its clients may have heard OK for transactions that the log lacks.
+    pub unprotected: Option<(MemberName, Commits)>,
+    /// `host:port` of each member's server, so that it can be probed while its agent is down.
+    pub servers: BTreeMap<MemberName, String>,
+    /// Members declared lost with `coordinator recover --lost` that have not registered since.
+    pub lost: BTreeSet<MemberName>,
+    /// Whether the source runs the event scheduler, as last reported.
+    pub event_scheduler: Option<bool>,
+    /// At an agent: the source named by the view that these controls came with.
+    #[serde(skip)]
+    pub source: Option<MemberName>,
+}
+
+impl Controls {
+    /// What is on record about the COMMITs at `source`.
+    pub fn commits_at(&self, source: &MemberName) -> Commits {
+        match &self.unprotected {
+            Some((member, commits)) if member == source => *commits,
+            _ => Commits::Protected,
+        }
+    }
+
+    /// The body of a view message.
+    pub fn with<'a>(&'a self, view: &'a View) -> impl Serialize + Sync + 'a {
+        #[derive(Serialize)]
+        struct Body<'a> {
+            #[serde(flatten)]
+            view: &'a View,
+            controls: &'a Controls,
+        }
+        Body { view, controls: self }
+    }
+
+    /// The controls in a view message.
+    pub fn of(message: &plimsoll_node::wire::Message) -> Result<Controls, String> {
+        #[derive(Deserialize)]
+        struct Body {
+            source: MemberName,
+            #[serde(default)]
+            controls: Controls,
+        }
+        let Body { source, controls } = message.json().map_err(|error| error.to_string())?;
+        Ok(Controls { source: Some(source), ..controls })
+    }
+}

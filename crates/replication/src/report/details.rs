@@ -1,0 +1,97 @@
+//! What an agent reports beyond the public [`Report`].
+
+use plimsoll_node::explain::Coded;
+use serde::{Deserialize, Serialize};
+
+use super::Report;
+
+/// The `details` object of a report. Older builds send none.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[doc(hidden)]
+pub struct Details {
+    /// At the source, once the agent has looked at its server.
+    pub commits: Option<Commits>,
+    /// At the source: the mark that `plimsoll release` left on its server.
+    pub released: Option<String>,
+    /// At the source: the agent keeps failing to start an epoch, for a cause on its own host.
+    pub cannot_start: bool,
+    /// At a replica: the findings that exclude it from promotion.
+    pub findings: Vec<Coded>,
+    /// The lock that keeps the server from taking writes, and its holder.
+    pub locked: Option<String>,
+    /// At a writable source: not even heartbeats are committed.
+    pub log_stalled: bool,
+    /// At a writable source: the agent is not connected as its semi-synchronous replica.
+    pub dump_lost: bool,
+    /// At the source: why it called off the last switchover.
+    pub switchover_refused: Option<String>,
+    /// The GTID of the last transaction that the member has.
+    pub gtid: Option<String>,
+    /// How far that is in the source's binlog, as `file:position`.
+    pub position: Option<String>,
+    /// At the source: its host is shutting down, and it asks for a switchover.
+    pub host_stopping: bool,
+    /// At the source: whether its server runs the event scheduler.
+    pub event_scheduler: Option<bool>,
+    /// The address of the doubted source (`View::doubted`), and what a login there has shown.
+    pub probe: Option<(String, Probe)>,
+}
+
+/// Whether the log has everything that the source's clients heard OK for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[doc(hidden)]
+pub enum Commits {
+    /// It has: COMMITs wait for the quorum.
+    Protected,
+    /// COMMITs return without waiting, or did so and the log has not caught up yet.
+    Asynchronous,
+    /// The agent was stopped beside a running server, which can answer OK to waiting COMMITs at shutdown.
+    AgentStopped,
+    /// Recorded by the coordinator: after `AgentStopped`, the server was seen down.
+    ServerStopped,
+}
+
+/// Whether a source's server can commit without its agent.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[doc(hidden)]
+pub enum Probe {
+    /// It is writable and semi-sync does not hold its COMMITs, or it carries the mark of a release.
+    Unguarded,
+    /// Semi-sync is on, but COMMITs have returned in the last seconds.
+    Committing,
+    /// Semi-sync holds every COMMIT.
+    Holding,
+    /// It is read-only.
+    ReadOnly,
+    /// It accepts TCP connections and does not answer.
+    Frozen,
+    /// The login failed, and why.
+    Unknown(String),
+}
+
+impl Details {
+    /// The body of a report message.
+    pub fn with<'a>(&'a self, report: &'a Report) -> impl Serialize + Sync + 'a {
+        #[derive(Serialize)]
+        struct Body<'a> {
+            #[serde(flatten)]
+            report: &'a Report,
+            details: &'a Details,
+        }
+        Body { report, details: self }
+    }
+
+    /// The details in a report message.
+    pub fn of(message: &plimsoll_node::wire::Message) -> Result<Details, String> {
+        #[derive(Deserialize)]
+        struct Body {
+            #[serde(default)]
+            details: Details,
+        }
+        let Body { details } = message.json().map_err(|error| error.to_string())?;
+        Ok(details)
+    }
+}

@@ -1,0 +1,131 @@
+//! What only grows in a cluster: whoever lacks some of it has an older copy [pure].
+//!
+//! An agent takes no view that knows less than an earlier one, and tells a coordinator what it knows; a
+//! coordinator whose store knows less than an agent grants nothing, and tells agents nothing.
+
+use plimsoll_node::cluster::{QuorumConfig, Shipper};
+use serde::{Deserialize, Serialize};
+use wal::ClusterId;
+
+use super::View;
+use crate::timestamp::Succession;
+
+/// Each part is compared by itself: an older store that was granted from again has the greater epoch and the
+/// older rule.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Knowledge {
+    /// Of this cluster. Nothing is compared with another one's.
+    pub cluster: ClusterId,
+    /// The last grant.
+    pub shipper: Option<Shipper>,
+    /// Generations of the configuration in force and of the newest one, which is the same unless a change is under way;
+    /// 0: none yet.
+    pub generations: [u64; 2],
+    /// The same of the timestamp servers' configurations.
+    pub timestamps: [u64; 2],
+}
+
+impl Knowledge {
+    /// Nothing but the cluster, and perhaps a grant.
+    pub fn of_grant(cluster: ClusterId, shipper: Option<Shipper>) -> Knowledge {
+        Knowledge { cluster, shipper, generations: [0; 2], timestamps: [0; 2] }
+    }
+
+    /// `configs`: what a shipper commits under.
+    pub fn new<'a>(
+        cluster: ClusterId,
+        shipper: Option<Shipper>,
+        configs: impl IntoIterator<Item = &'a QuorumConfig>,
+        timestamps: &Succession,
+    ) -> Knowledge {
+        let mut generations = configs.into_iter().map(|config| config.generation);
+        let first = generations.next().unwrap_or(0);
+        let in_force = timestamps.in_force.as_ref().map_or(0, |now| now.number);
+        let newest = timestamps.change.as_ref().map_or(in_force, |change| change.number);
+        let generations = [first, generations.last().unwrap_or(first)];
+        Knowledge { cluster, shipper, generations, timestamps: [in_force, newest] }
+    }
+
+    /// Both together; of two clusters only `self`.
+    #[must_use]
+    pub fn and(self, other: &Knowledge) -> Knowledge {
+        if self.cluster != other.cluster {
+            return self;
+        }
+        let greater = |one: [u64; 2], two: [u64; 2]| [one[0].max(two[0]), one[1].max(two[1])];
+        let epoch = |shipper: &Shipper| shipper.epoch;
+        Knowledge {
+            cluster: self.cluster,
+            shipper: other.shipper.into_iter().chain(self.shipper).max_by_key(epoch),
+            generations: greater(self.generations, other.generations),
+            timestamps: greater(self.timestamps, other.timestamps),
+        }
+    }
+
+    /// What is known here and not to `store`, for people; `None`: nothing.
+    pub fn beyond(&self, store: &Knowledge) -> Option<String> {
+        if self.cluster != store.cluster {
+            return None;
+        }
+        let newer = |one: [u64; 2], two: [u64; 2]| one[0] > two[0] || one[1] > two[1];
+        match (self.shipper, store.shipper) {
+            (Some(known), Some(other)) if known.epoch == other.epoch && known != other => {
+                return Some(format!("another grant of epoch {}", known.epoch));
+            }
+            (Some(known), other) if Some(known.epoch) > other.map(|other| other.epoch) => {
+                return Some(format!("epoch {}", known.epoch));
+            }
+            _ => {}
+        }
+        if newer(self.generations, store.generations) {
+            return Some(format!("generation {} of members and rule", self.generations[1]));
+        }
+        newer(self.timestamps, store.timestamps)
+            .then(|| format!("configuration {} of the timestamp servers", self.timestamps[1]))
+    }
+}
+
+impl From<&View> for Knowledge {
+    fn from(view: &View) -> Knowledge {
+        Knowledge::new(view.cluster, view.shipper, &view.config, &view.timestamps)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use wal::Epoch;
+
+    use super::*;
+    use plimsoll_node::cluster::GrantId;
+
+    #[test]
+    fn each_part_is_compared_by_itself() {
+        let cluster = ClusterId::from_bytes([1; 16]);
+        let shipper =
+            |epoch, grant| Shipper { epoch: Epoch::new(epoch).unwrap(), grant: GrantId(grant) };
+        let known = Knowledge {
+            cluster,
+            shipper: Some(shipper(5, 1)),
+            generations: [2, 3],
+            timestamps: [1, 1],
+        };
+        assert_eq!(known.beyond(&known), None);
+        let told = |other: Knowledge| known.beyond(&other).unwrap_or_default();
+        let later = Some(shipper(6, 2));
+        assert_eq!(told(Knowledge { shipper: later, ..known }), "");
+        for (other, lacks) in [
+            (Knowledge { shipper: Some(shipper(4, 1)), ..known }, "epoch 5"),
+            (Knowledge { shipper: None, ..known }, "epoch 5"),
+            (Knowledge { shipper: Some(shipper(5, 2)), ..known }, "another grant of epoch 5"),
+            (Knowledge { shipper: later, generations: [2, 2], ..known }, "generation 3 of members"),
+            (Knowledge { shipper: later, generations: [1, 3], ..known }, "generation 3 of members"),
+            (Knowledge { shipper: later, timestamps: [0, 1], ..known }, "configuration 1 of the"),
+        ] {
+            assert!(told(other).starts_with(lacks), "{other:?}");
+            assert_eq!(known.beyond(&known.and(&other)), None, "together they lack nothing");
+        }
+        let other = Knowledge::of_grant(ClusterId::from_bytes([2; 16]), None);
+        assert_eq!(told(other), "");
+        assert_eq!(known.and(&other), known);
+    }
+}

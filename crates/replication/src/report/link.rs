@@ -1,0 +1,421 @@
+//! The connection to a coordinator: made again for ever, one session after another.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use plimsoll_node::backoff::Backoff;
+use plimsoll_node::cluster::Shipper;
+use plimsoll_node::explain::Code;
+use plimsoll_node::wire::{self, Identity, PeerRole};
+use tokio::sync::{mpsc, oneshot, watch};
+use tokio::time::{Instant, sleep, sleep_until};
+use tokio_util::sync::CancellationToken;
+use tracing::{debug, info, warn};
+
+use super::handle::{Asking, Handle, LinkState};
+use super::knowledge::Knowledge;
+use super::message::{
+    ANSWER, Answer, Ask, KNOWN, MAX_BODY, MemberRole, REPORT, REQUEST, Registration, Reply, Report,
+    Request, VIEW, View,
+};
+use super::{Controls, Details};
+
+/// A handshake that takes longer is tried elsewhere.
+const CONNECT_WITHIN: Duration = Duration::from_secs(3);
+/// The coordinator pushes a view each second: without a word for so long, it is gone.
+const SILENCE: Duration = Duration::from_secs(5);
+/// Reports are at least so far apart: enough for routing, and 50 a second cost the coordinator nothing.
+const REPORT_EVERY_AT_MOST: Duration = Duration::from_millis(20);
+/// And at most so far: this is how the coordinator knows that the member lives.
+const REPORT_EVERY_AT_LEAST: Duration = Duration::from_millis(200);
+/// Pauses between attempts, each at the next coordinator of the list.
+const PAUSE_AT_LEAST: Duration = Duration::from_millis(50);
+/// A coordinator that is back is found within this.
+const PAUSE_AT_MOST: Duration = Duration::from_secs(2);
+/// Between two rounds in which coordinators answered, and none of them leads: one will in a moment.
+const LEADER_WITHIN: Duration = Duration::from_millis(300);
+/// One shipper asks one thing at a time; more would only wait here instead of at the asker.
+const ASKS: usize = 8;
+
+/// The link of one agent.
+#[derive(Debug)]
+pub struct CoordinatorLink {
+    coordinators: Arc<[String]>,
+    identity: Identity,
+    asks: mpsc::Receiver<Asking>,
+    report: watch::Receiver<Option<Report>>,
+    registration: watch::Receiver<Registration>,
+    view: watch::Sender<Option<View>>,
+    details: watch::Receiver<Details>,
+    controls: watch::Sender<Controls>,
+    /// What an earlier process of this agent heard last.
+    remembered: Option<View>,
+    /// What this agent was granted last: as good as promised.
+    granted: Option<Shipper>,
+    state: watch::Sender<LinkState>,
+}
+
+/// Why a session is over.
+enum End {
+    Stopped,
+    Lost(String),
+    Refused(Code, String),
+}
+
+impl CoordinatorLink {
+    /// The link, the handle to it, and the newest view (`None` before the first; the last one stays
+    /// while no coordinator is there). `coordinators` are `host:port`, tried in turn.
+    pub fn new(
+        coordinators: Vec<String>,
+        identity: Identity,
+        registration: Registration,
+    ) -> (CoordinatorLink, Handle, watch::Receiver<Option<View>>) {
+        let coordinators: Arc<[String]> = coordinators.into();
+        let member = registration.member.clone();
+        let (ask_sender, asks) = mpsc::channel(ASKS);
+        let (report_sender, report) = watch::channel(None);
+        let (registration_sender, registration) = watch::channel(registration);
+        let (view, view_receiver) = watch::channel(None);
+        let (state, state_receiver) = watch::channel(LinkState::Connecting { why: String::new() });
+        let (details_sender, details) = watch::channel(Details::default());
+        let (controls, controls_receiver) = watch::channel(Controls::default());
+        let handle = Handle {
+            member,
+            coordinators: coordinators.clone(),
+            asks: ask_sender,
+            report: report_sender,
+            registration: registration_sender,
+            details: details_sender,
+            controls: controls_receiver,
+            state: state_receiver,
+        };
+        let link = CoordinatorLink {
+            coordinators,
+            identity,
+            asks,
+            report,
+            registration,
+            view,
+            details,
+            controls,
+            remembered: None,
+            granted: None,
+            state,
+        };
+        (link, handle, view_receiver)
+    }
+
+    /// As [`CoordinatorLink::new`], running in a task of its own that ends with the last handle.
+    pub fn start(
+        coordinators: Vec<String>,
+        identity: Identity,
+        registration: Registration,
+    ) -> (Handle, watch::Receiver<Option<View>>) {
+        let (link, handle, view) = CoordinatorLink::new(coordinators, identity, registration);
+        // Not joined: it holds nothing that has to be closed in order, and ends with its handles.
+        tokio::spawn(link.run(CancellationToken::new()));
+        (handle, view)
+    }
+
+    /// Tells this, if a store is to be rebuilt before any coordinator has been heard.
+    pub fn remember(&mut self, view: Option<View>) {
+        self.remembered = view;
+    }
+
+    /// As [`CoordinatorLink::run`], once the agent has registered its log: a coordinator of another cluster refuses
+    /// it then, before any view has come.
+    pub async fn run_with_log(mut self, stop: CancellationToken) {
+        let opened = self.registration.wait_for(|registration| registration.log.is_some());
+        // `None`: it was stopped; an error: nobody has a handle any more.
+        let opened = stop.run_until_cancelled(opened).await.is_some_and(|opened| opened.is_ok());
+        if opened {
+            self.run(stop).await;
+        }
+    }
+
+    /// Connects, registers, and keeps at it until `stop` or until the last handle is gone.
+    pub async fn run(mut self, stop: CancellationToken) {
+        let mut backoff = Backoff::new(PAUSE_AT_LEAST, PAUSE_AT_MOST);
+        let mut failures = 0usize;
+        let mut standing_by = false;
+        let all = self.coordinators.len();
+        for attempt in 0usize.. {
+            let Some(address) = self.coordinators.get(attempt % all.max(1)) else {
+                return;
+            };
+            let address = address.clone();
+            let end = tokio::select! {
+                () = stop.cancelled() => End::Stopped,
+                end = self.session(&address) => end,
+            };
+            let was_registered = matches!(*self.state.borrow(), LinkState::Registered { .. });
+            if was_registered {
+                failures = 0;
+                // One that takes this member, and then turns out to be of no use, would be asked without a pause.
+                if !matches!(end, End::Refused(..)) {
+                    backoff.reset();
+                }
+            }
+            match end {
+                End::Stopped => return,
+                End::Lost(why) | End::Refused(Code::ETCD, why) => {
+                    if failures + 1 == all {
+                        warn!(code = %Code::NO_COORDINATOR, coordinator = %address, %why,
+                            "no coordinator; going on without");
+                    } else {
+                        debug!(coordinator = %address, %why, "no coordinator");
+                    }
+                    self.state.send_replace(LinkState::Connecting { why });
+                }
+                // Another one of the list leads.
+                End::Refused(Code::STANDING_BY, why) => {
+                    debug!(coordinator = %address, %why, "asking the next one");
+                    standing_by = true;
+                    self.state.send_replace(LinkState::Connecting { why });
+                }
+                End::Refused(code, reason) => {
+                    if failures == 0 {
+                        warn!(%code, coordinator = %address, %reason,
+                            "the coordinator refuses this member");
+                    }
+                    self.state.send_replace(LinkState::Refused { reason });
+                }
+            }
+            failures += 1;
+            // The others of the list are asked at once.
+            if !failures.is_multiple_of(all) {
+                continue;
+            }
+            let pause = async {
+                match std::mem::take(&mut standing_by) {
+                    true => sleep(LEADER_WITHIN).await,
+                    false => backoff.wait().await,
+                }
+            };
+            tokio::select! {
+                () = stop.cancelled() => return,
+                () = pause => {}
+                () = self.handles_gone() => return,
+            }
+        }
+    }
+
+    /// Returns when nobody holds a handle any more.
+    async fn handles_gone(&mut self) {
+        let mut registration = self.registration.clone();
+        while registration.changed().await.is_ok() {}
+    }
+
+    async fn session(&mut self, address: &str) -> End {
+        let connection =
+            wire::connect(address, &self.identity, PeerRole::Coordinator, CONNECT_WITHIN).await;
+        let connection = match connection {
+            Ok(connection) => connection,
+            Err(error) => return End::Lost(error.to_string()),
+        };
+        let (sender, receiver) = connection.split();
+        let session = Session {
+            address,
+            sender: sender.with_deadline(SILENCE),
+            receiver: receiver.with_limit(MAX_BODY),
+            waiting: BTreeMap::new(),
+            last_id: 0,
+            registered: false,
+        };
+        match session.run(self).await {
+            Ok(end) => end,
+            Err(why) => End::Lost(why),
+        }
+    }
+
+    /// The registration of now: a log that has grown since the start says so, or it would look as if
+    /// it had been shortened (I16); and so does a promise.
+    fn registration(&mut self) -> Registration {
+        let mut registration = self.registration.borrow_and_update().clone();
+        let mut shippers = vec![self.granted];
+        if let Some(report) = &*self.report.borrow() {
+            registration.tail = registration.tail.max(report.flushed);
+            shippers.push(report.shipper);
+        }
+        let epochs = shippers.iter().flatten().map(|shipper| shipper.epoch);
+        registration.promised = epochs.chain(registration.promised).max();
+        let heard = self.heard();
+        if let Some(known) = registration.known.or(heard) {
+            let promised = shippers.into_iter().map(|one| Knowledge::of_grant(known.cluster, one));
+            let known = promised.chain(heard).fold(known, |known, more| known.and(&more));
+            registration.known = Some(known);
+        }
+        registration
+    }
+
+    /// What views have told, also to an earlier process.
+    fn heard(&self) -> Option<Knowledge> {
+        let view = self.view.borrow();
+        view.as_ref().or(self.remembered.as_ref()).map(Knowledge::from)
+    }
+
+    /// What the agent last said; before that, that it is starting.
+    fn newest_report(&self) -> Report {
+        let told = self.report.borrow().clone();
+        told.unwrap_or_else(|| {
+            let has_server = self.registration.borrow().server.is_some();
+            let role = if has_server { MemberRole::Replica } else { MemberRole::Witness };
+            Report::starting(role)
+        })
+    }
+
+    /// Keeps the view; wakes nobody for a sign of life that says nothing new. An older one than those before
+    /// would have the source go, and a rule forgotten that was committed under: its coordinator is left.
+    fn keep_view(&self, view: View, controls: Controls) -> Option<End> {
+        let lacks = self.heard().and_then(|heard| heard.beyond(&Knowledge::from(&view)));
+        if let Some(lacks) = lacks {
+            let why = format!("its store is an older copy: this member knows {lacks}");
+            return Some(End::Refused(Code::STORE_OLD, why));
+        }
+        if *self.controls.borrow() != controls {
+            self.controls.send_replace(controls);
+        }
+        self.view.send_if_modified(|known| {
+            let revision = view.revision;
+            let same =
+                known.as_ref().is_some_and(|known| View { revision, ..known.clone() } == view);
+            *known = Some(view);
+            !same
+        });
+        None
+    }
+}
+
+/// Whose answer is awaited.
+enum Waiting {
+    Registration,
+    Asker(oneshot::Sender<Reply>),
+}
+
+struct Session<'a> {
+    address: &'a str,
+    sender: wire::Sender,
+    receiver: wire::Receiver,
+    waiting: BTreeMap<u64, Waiting>,
+    last_id: u64,
+    registered: bool,
+}
+
+impl Session<'_> {
+    /// Until the connection is lost (`Err` says how), refused, or nobody wants it any more.
+    async fn run(mut self, link: &mut CoordinatorLink) -> Result<End, String> {
+        let registration = link.registration();
+        self.ask(Ask::Register(registration.into()), Waiting::Registration).await?;
+        let mut silent_at = Instant::now() + SILENCE;
+        let mut sent_at = Instant::now();
+        let mut report_at = sent_at;
+        loop {
+            // `next`, `recv` and `changed` lose nothing when another arm wins.
+            tokio::select! {
+                message = self.receiver.next() => {
+                    let message = message.map_err(|error| error.to_string())?;
+                    let message = message.ok_or("the coordinator closed the connection")?;
+                    silent_at = Instant::now() + SILENCE;
+                    if let Some(end) = self.take(&message, link)? {
+                        if matches!(end, End::Refused(Code::RECOVER, _)) {
+                            let known = link.view.borrow().clone().or(link.remembered.clone());
+                            let controls = link.controls.borrow().clone();
+                            self.send(KNOWN, &known.as_ref().map(|view| controls.with(view))).await?;
+                        }
+                        return Ok(end);
+                    }
+                }
+                asking = link.asks.recv(), if self.registered => {
+                    let Some(Asking { ask, answer }) = asking else { return Ok(End::Stopped) };
+                    // Whoever gave up waiting asks again: carrying it out late would only fence.
+                    if !answer.is_closed() {
+                        self.ask(ask, Waiting::Asker(answer)).await?;
+                    }
+                }
+                changed = link.registration.changed() => {
+                    if changed.is_err() {
+                        return Ok(End::Stopped);
+                    }
+                    let registration = link.registration();
+                    self.ask(Ask::Register(registration.into()), Waiting::Registration).await?;
+                }
+                changed = link.report.changed(), if self.registered => {
+                    if changed.is_err() {
+                        return Ok(End::Stopped);
+                    }
+                    report_at = report_at.min(sent_at + REPORT_EVERY_AT_MOST);
+                }
+                () = sleep_until(report_at), if self.registered => {
+                    let report = link.newest_report();
+                    let details = link.details.borrow().clone();
+                    self.send(REPORT, &details.with(&report)).await?;
+                    sent_at = Instant::now();
+                    report_at = sent_at + REPORT_EVERY_AT_LEAST;
+                }
+                () = sleep_until(silent_at) => {
+                    return Err(format!("nothing heard for {} s", SILENCE.as_secs()));
+                }
+            }
+        }
+    }
+
+    fn take(
+        &mut self,
+        message: &wire::Message,
+        link: &mut CoordinatorLink,
+    ) -> Result<Option<End>, String> {
+        match message.kind {
+            VIEW => {
+                let view = message.json().map_err(|error| error.to_string())?;
+                Ok(link.keep_view(view, Controls::of(message)?))
+            }
+            ANSWER => {
+                let answer: Answer = message.json().map_err(|error| error.to_string())?;
+                Ok(self.answered(answer, link))
+            }
+            other => Err(format!("message of unknown kind {other}")),
+        }
+    }
+
+    fn answered(&mut self, answer: Answer, link: &mut CoordinatorLink) -> Option<End> {
+        match (self.waiting.remove(&answer.id)?, answer.reply) {
+            (Waiting::Asker(asker), reply) => {
+                if let Reply::Granted(grant) = &reply {
+                    link.granted = Some(grant.shipper);
+                }
+                // Gone: it gave up waiting.
+                let _ = asker.send(reply);
+                None
+            }
+            (Waiting::Registration, Reply::Registered { cluster }) => {
+                if !self.registered {
+                    info!(coordinator = %self.address, %cluster, "registered");
+                }
+                self.registered = true;
+                let coordinator = self.address.to_owned();
+                link.state.send_replace(LinkState::Registered { coordinator, cluster });
+                None
+            }
+            (Waiting::Registration, Reply::Refused { code, reason }) => {
+                Some(End::Refused(code, reason))
+            }
+            (Waiting::Registration, _) => Some(End::Lost("no answer to a registration".to_owned())),
+        }
+    }
+
+    async fn ask(&mut self, ask: Ask, waiting: Waiting) -> Result<(), String> {
+        self.last_id += 1;
+        let id = self.last_id;
+        self.waiting.retain(|_, waiting| match waiting {
+            Waiting::Registration => true,
+            Waiting::Asker(asker) => !asker.is_closed(),
+        });
+        self.waiting.insert(id, waiting);
+        self.send(REQUEST, &Request { id, ask }).await
+    }
+
+    async fn send<T: serde::Serialize>(&mut self, kind: u8, body: &T) -> Result<(), String> {
+        self.sender.send_json(kind, body).await.map_err(|error| error.to_string())
+    }
+}

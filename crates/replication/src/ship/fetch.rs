@@ -1,0 +1,301 @@
+//! Adoption: this member's log becomes the chosen one (I7, I13).
+
+use std::time::Duration;
+
+use plimsoll_node::cluster::{MemberAddress, MemberName, Shipper};
+use plimsoll_node::wire::{Identity, Message, Receiver};
+use tokio::sync::mpsc;
+use tokio::time::{Instant, timeout};
+use wal::{Beginning, Epoch, Frame, LogPoint, Lsn};
+
+use super::message::{Fetch, LIMIT, Standing, kind};
+use super::{Error, fence, sender};
+use crate::archive::{self, Archive};
+use crate::log::{Append, LogHandle, Refusal, history};
+
+/// A member that has not sent a byte for so long counts as lost.
+const SILENCE: Duration = Duration::from_secs(30);
+
+/// Fetches what this log lacks of `chosen`'s and cuts what that lacks. Flushed on return: this log
+/// then ends where the chosen one does.
+///
+/// # Errors
+/// The member was lost on the way, or this log refused; [`Error::Trimmed`], [`Error::Past`].
+pub async fn adopt(
+    log: &LogHandle,
+    shipper: Shipper,
+    chosen: &Standing,
+    from: Option<&MemberAddress>,
+    archive: Option<&Archive>,
+    identity: &Identity,
+) -> Result<(), Error> {
+    let own = log.standing().await?;
+    let common = history::last_common(&own.epochs, &chosen.epochs);
+    log.cut(shipper, common).await?;
+    let Some(tail) = chosen.tail.filter(|&tail| Some(tail) != common) else {
+        return Ok(());
+    };
+    let Some(member) = from else {
+        return Err(Error::Incomplete { member: chosen.voter.member.clone(), tail, got: own.tail });
+    };
+    let missing = Missing { behind: common, to: tail.lsn, of: None };
+    receive(log, shipper, missing, member, archive, identity).await?;
+    let got = log.standing().await?.tail;
+    if got == Some(tail) {
+        return Ok(());
+    }
+    Err(Error::Incomplete { member: member.member.clone(), tail, got })
+}
+
+/// Records that this log lacks.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Missing {
+    /// This log's end.
+    pub behind: Option<LogPoint>,
+    /// The last one that is asked for.
+    pub to: Lsn,
+    /// All are of this epoch; `None`: of any.
+    pub of: Option<Epoch>,
+}
+
+impl Missing {
+    fn allows(&self, frame: &Frame) -> bool {
+        self.of.is_none_or(|expected| expected == frame.header().epoch)
+    }
+}
+
+/// Appends what `member` has of `missing` to this log, which is flushed on return; what that member has
+/// removed comes out of `archive` first. An empty log begins where the member's does.
+pub(super) async fn receive(
+    log: &LogHandle,
+    shipper: Shipper,
+    mut missing: Missing,
+    member: &MemberAddress,
+    archive: Option<&Archive>,
+    identity: &Identity,
+) -> Result<(), Error> {
+    let received = from_member(log, shipper, missing, member, identity).await;
+    match (received, archive) {
+        (Err(Error::Trimmed { member: name, first }), Some(archive)) => {
+            missing.behind = from_archive(log, shipper, missing, archive, (&name, first)).await?;
+            from_member(log, shipper, missing, member, identity).await
+        }
+        (received, _) => received,
+    }
+}
+
+async fn from_member(
+    log: &LogHandle,
+    shipper: Shipper,
+    missing: Missing,
+    member: &MemberAddress,
+    identity: &Identity,
+) -> Result<(), Error> {
+    let name = &member.member;
+    let wire = |source| Error::Wire { member: name.clone(), source };
+    let bad = |kind, reason| Error::BadMessage { member: name.clone(), kind, reason };
+    let (mut to, from) = fence::connect(member, identity).await?.split();
+    let mut fetching = Fetching::new(from.with_limit(LIMIT), name.clone());
+    let mut appending = Appending::new(log, shipper, missing.behind);
+    let from = Lsn::after(missing.behind.map(|point| point.lsn));
+    let wanted = Fetch { from, to: missing.to, begin: missing.behind.is_none() };
+    to.send_json(kind::FETCH, &wanted).await.map_err(wire)?;
+    loop {
+        let message = fetching.next().await?;
+        match message.kind {
+            kind::BEGIN if appending.before.is_none() => {
+                let beginning = Beginning::decode(&message.body, log.cluster())?;
+                appending.before = Some(beginning.last());
+                log.begin(shipper, beginning).await?;
+            }
+            kind::FRAME => {
+                let frame = Frame::decode(message.body)?;
+                if !missing.allows(&frame) {
+                    let epoch = frame.header().epoch;
+                    return Err(bad(kind::FRAME, format!("its record is one of epoch {epoch}")));
+                }
+                appending.take(frame).await?;
+            }
+            kind::FETCHED => return appending.end().await.map(drop),
+            other => return Err(bad(other, "expected frames".to_owned())),
+        }
+    }
+}
+
+/// Appends what `member`, whose log begins with `first`, has no more of `missing`; gives this log's end.
+/// Only what is committed was archived, so the member had it too: its next frame must follow.
+async fn from_archive(
+    log: &LogHandle,
+    shipper: Shipper,
+    missing: Missing,
+    archive: &Archive,
+    (member, first): (&MemberName, Lsn),
+) -> Result<Option<LogPoint>, Error> {
+    let trimmed = || Error::Trimmed { member: member.clone(), first };
+    let from = Lsn::after(missing.behind.map(|point| point.lsn));
+    let through = first.previous().ok_or_else(trimmed)?.min(missing.to);
+    let mut appending = Appending::new(log, shipper, missing.behind);
+    let mut frames = archive.frames(from, through);
+    while let Some(frame) = frames.recv().await {
+        match frame {
+            Ok(frame) if missing.allows(&frame) => appending.take(frame).await?,
+            Ok(_) | Err(archive::Error::Gap { .. }) => return Err(trimmed()),
+            Err(source) => {
+                let (member, source) = (member.clone(), Box::new(source));
+                return Err(Error::Past { member, first, source });
+            }
+        }
+    }
+    appending.end().await
+}
+
+/// Frames on their way into this log.
+struct Appending<'a> {
+    log: &'a LogHandle,
+    shipper: Shipper,
+    /// The record that the next frame follows.
+    before: Option<LogPoint>,
+    refusals: mpsc::Sender<Refusal>,
+    refused: mpsc::Receiver<Refusal>,
+}
+
+impl Appending<'_> {
+    fn new(log: &LogHandle, shipper: Shipper, before: Option<LogPoint>) -> Appending<'_> {
+        let (refusals, refused) = mpsc::channel(1);
+        Appending { log, shipper, before, refusals, refused }
+    }
+
+    async fn take(&mut self, frame: Frame) -> Result<(), Error> {
+        let (shipper, before, end) = (self.shipper, self.before, frame.last());
+        let (frames, refusals) = (vec![frame], self.refusals.clone());
+        self.log.append(Append { shipper, before, frames, commit: None, refusals }).await?;
+        self.before = Some(end);
+        self.refused()
+    }
+
+    fn refused(&mut self) -> Result<(), Error> {
+        match self.refused.try_recv() {
+            Ok(refusal) => Err(crate::log::Error::Refused(refusal).into()),
+            Err(_) => Ok(()),
+        }
+    }
+
+    /// This log's end behind all of them.
+    async fn end(mut self) -> Result<Option<LogPoint>, Error> {
+        // The log takes requests in order: an answer to this one comes after every append was tried.
+        let tail = self.log.standing().await?.tail;
+        self.refused().map(|()| tail)
+    }
+}
+
+/// What a member sends, and how long that was waited for.
+pub(super) struct Fetching {
+    from: Receiver,
+    member: MemberName,
+    /// Of all messages so far.
+    bytes: usize,
+    /// Without the time that this member's own log took.
+    waited: Duration,
+    silence: Duration,
+}
+
+impl Fetching {
+    pub fn new(from: Receiver, member: MemberName) -> Fetching {
+        Fetching { from, member, bytes: 0, waited: Duration::ZERO, silence: SILENCE }
+    }
+
+    /// The next message. Who sends nothing for [`SILENCE`] is lost, and who is slower over all than
+    /// 1 MB/s beyond that (the least everywhere between members) too: else one that sends a byte now
+    /// and then would hold up a new epoch for ever. What has arrived is kept, and the next attempt begins there.
+    pub async fn next(&mut self) -> Result<Message, Error> {
+        loop {
+            let arriving = self.from.received();
+            let bytes = self.bytes + arriving;
+            let allowed = self.silence + Duration::from_micros(bytes as u64);
+            let Some(left) = allowed.checked_sub(self.waited) else {
+                let (member, seconds) = (self.member.clone(), self.waited.as_secs());
+                return Err(Error::Slow { member, bytes, seconds });
+            };
+            let began = Instant::now();
+            let next = timeout(left.min(self.silence), self.from.next()).await;
+            self.waited += began.elapsed();
+            let member = || self.member.clone();
+            match next {
+                Ok(Ok(Some(message))) if message.kind == kind::REFUSED => {
+                    return Err(self.refused(&message));
+                }
+                Ok(Ok(Some(message))) => {
+                    self.bytes += message.body.len();
+                    return Ok(message);
+                }
+                Ok(Ok(None)) => return Err(Error::Closed { member: member() }),
+                Ok(Err(source)) => return Err(Error::Wire { member: member(), source }),
+                // Something came, or its time was over earlier than a silence's.
+                Err(_) if self.from.received() > arriving || left < self.silence => {}
+                Err(_) => {
+                    let seconds = began.elapsed().as_secs();
+                    return Err(Error::Silent { member: member(), seconds });
+                }
+            }
+        }
+    }
+
+    fn refused(&self, message: &Message) -> Error {
+        match sender::refusal(&self.member, message) {
+            Error::Log(crate::log::Error::Refused(Refusal::Removed { first })) => {
+                Error::Trimmed { member: self.member.clone(), first }
+            }
+            other => other,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncWriteExt, duplex};
+
+    use super::*;
+
+    const SHORT: Duration = Duration::from_millis(200);
+
+    /// A message of 2 MiB, `chunk` bytes of it each tenth of a second, and then nothing.
+    fn fed(chunk: usize) -> Fetching {
+        let (mut to, from) = duplex(2 << 20);
+        tokio::spawn(async move {
+            let rest = vec![kind::FRAME; 2 << 20];
+            to.write_all(&(2_u32 << 20).to_le_bytes()).await.unwrap();
+            for sent in rest.chunks(chunk) {
+                tokio::time::sleep(SHORT / 2).await;
+                if to.write_all(sent).await.is_err() {
+                    return;
+                }
+            }
+            to.write_all(&[1]).await.unwrap();
+            std::future::pending::<()>().await;
+        });
+        let from = Receiver::new(Box::new(from), "s2".to_owned()).with_limit(LIMIT);
+        Fetching { silence: SHORT, ..Fetching::new(from, MemberName::new("s2").unwrap()) }
+    }
+
+    #[tokio::test]
+    async fn a_large_message_on_a_slow_link_arrives() {
+        let mut fetching = fed(256 << 10);
+        assert_eq!(fetching.next().await.unwrap().body.len(), (2 << 20) - 1);
+        assert!(fetching.waited > 3 * SHORT, "{:?}", fetching.waited);
+    }
+
+    #[tokio::test]
+    async fn a_member_that_sends_a_byte_now_and_then_is_lost() {
+        let mut fetching = fed(1);
+        let lost = timeout(20 * SHORT, fetching.next()).await.expect("within its deadline");
+        assert!(matches!(lost, Err(Error::Slow { bytes, .. }) if bytes < 100), "{lost:?}");
+    }
+
+    #[tokio::test]
+    async fn a_member_that_falls_silent_is_lost() {
+        let mut fetching = fed(2 << 20);
+        fetching.next().await.unwrap();
+        let lost = timeout(20 * SHORT, fetching.next()).await.expect("within its deadline");
+        assert!(matches!(lost, Err(Error::Silent { .. })), "{lost:?}");
+    }
+}

@@ -1,0 +1,219 @@
+//! This member's own log, as the shipper beside it keeps it.
+//!
+//! It counts as one member of the quorum, and the cluster goes on without it as without any other. In
+//! step it takes each frame from the reign's hand, so that no other thread is woken. A disk that is full
+//! or does not answer puts it aside: the window then keeps a frame until the quorum has flushed it, not
+//! until it is written here (I14). When the disk takes something again, what the window has dropped comes
+//! from another member's log (or the archive, where that begins later), and the rest from the window.
+//!
+//! Only records of this reign can be missing here: its adoption has written everything before (I7). One
+//! epoch has one shipper (I1), so a record of this epoch is the same in every log, and this log may count
+//! it as matched (I15) whoever gave it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use plimsoll_node::backoff::Backoff;
+use plimsoll_node::cluster::{ErrorClass, MemberAddress, causes};
+use tokio::sync::{mpsc, watch};
+use tokio::time::{Instant, sleep_until, timeout};
+use tokio_util::task::AbortOnDropHandle;
+use wal::{Frame, LogPoint, Lsn};
+
+use super::Error;
+use super::fetch::{self, Missing};
+use super::sender::SenderContext;
+use crate::log::{self, Append, Progress, Refusal};
+
+/// A log that takes nothing for so long while COMMITs wait for it is put aside. Some disks are as long
+/// over one fsync now and then.
+const HANGS: Duration = Duration::from_secs(2);
+
+/// Pauses between attempts to write again.
+const PAUSE_MIN: Duration = Duration::from_millis(100);
+const PAUSE_MAX: Duration = Duration::from_secs(2);
+
+/// The log of the member that ships.
+pub struct OwnLog {
+    context: SenderContext,
+    others: Arc<[MemberAddress]>,
+    progress: watch::Receiver<Progress>,
+    commit: watch::Receiver<Option<Lsn>>,
+    refusals: mpsc::Sender<Refusal>,
+    refused: mpsc::Receiver<Refusal>,
+    /// While it is put aside: ends when it takes frames again.
+    aside: Option<AbortOnDropHandle<Result<(), Error>>>,
+    /// What was written when the window became full, and since when.
+    stuck: Option<(Option<LogPoint>, Instant)>,
+}
+
+/// What becomes of it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Turn {
+    /// It is as it was; the window may have room.
+    Same,
+    /// It is put aside, and why.
+    Aside(String),
+    /// It takes frames again: [`OwnLog::rejoin`].
+    Takes,
+}
+
+impl OwnLog {
+    /// In step with the adopted log. What it may lack later `others` have.
+    pub fn new(context: SenderContext, others: &[MemberAddress]) -> OwnLog {
+        let (refusals, refused) = mpsc::channel(1);
+        let others = others.into();
+        let (progress, commit) = (context.log.progress(), context.commit.clone());
+        OwnLog { context, others, progress, commit, refusals, refused, aside: None, stuck: None }
+    }
+
+    /// From here on these are the other members.
+    pub fn ask(&mut self, others: &[MemberAddress]) {
+        self.others = others.into();
+    }
+
+    /// Takes the frame that follows `before`, which the window has already.
+    ///
+    /// # Errors
+    /// The log has stopped.
+    pub async fn take(&mut self, before: Option<LogPoint>, frame: Frame) -> Result<Turn, Error> {
+        if self.aside.is_some() {
+            return Ok(Turn::Same);
+        }
+        let append = append(&self.context, before, vec![frame], &self.refusals);
+        match timeout(HANGS, self.context.log.append(append)).await {
+            Ok(taken) => taken.map(|()| Turn::Same).map_err(Error::Log),
+            Err(_) => Ok(self.put_aside(hangs())),
+        }
+    }
+
+    /// Makes room in the window; `false`: whatever is large has to wait for [`OwnLog::turn`].
+    pub fn has_room(&mut self) -> bool {
+        let written = self.progress.borrow_and_update().written;
+        let committed = self.commit.borrow_and_update().filter(|_| self.aside.is_some());
+        let has_room = self.context.window.shrink(committed.max(written.map(|point| point.lsn)));
+        match self.stuck {
+            _ if has_room => self.stuck = None,
+            Some((then, _)) if then == written => {}
+            _ => self.stuck = Some((written, Instant::now())),
+        }
+        has_room
+    }
+
+    /// Waits for the next turn. Cancel-safe.
+    ///
+    /// # Errors
+    /// The log has stopped, or this reign is over.
+    pub async fn turn(&mut self) -> Result<Turn, Error> {
+        let full = self.stuck.is_some();
+        if let Some(aside) = &mut self.aside {
+            return tokio::select! {
+                ended = aside => ended.map_err(|_| log::Error::Stopped)?.map(|()| Turn::Takes),
+                Ok(()) = self.commit.changed(), if full => Ok(Turn::Same),
+            };
+        }
+        let hangs_at = self.stuck.map_or_else(Instant::now, |(_, since)| since + HANGS);
+        tokio::select! {
+            Some(refusal) = self.refused.recv() => match refusal {
+                Refusal::NoRoom => Ok(self.put_aside(refusal.to_string())),
+                refusal => Err(log::Error::Refused(refusal).into()),
+            },
+            changed = self.progress.changed(), if full => {
+                changed.map(|()| Turn::Same).map_err(|_| log::Error::Stopped.into())
+            }
+            () = sleep_until(hangs_at), if full => Ok(self.put_aside(hangs())),
+        }
+    }
+
+    fn put_aside(&mut self, why: String) -> Turn {
+        self.stuck = None;
+        let catching_up = tokio::spawn(catch_up(self.context.clone(), self.others.clone()));
+        self.aside = Some(AbortOnDropHandle::new(catching_up));
+        Turn::Aside(why)
+    }
+
+    /// Hands over everything that the window has and the log has not: it is in step then. `false`: the
+    /// window has dropped some of it meanwhile, and the log catches up once more.
+    ///
+    /// # Errors
+    /// The log has stopped.
+    pub async fn rejoin(&mut self) -> Result<bool, Error> {
+        let tail = self.progress.borrow().written;
+        let Some(frames) = self.context.window.behind(tail.map(|tail| tail.lsn)) else {
+            self.put_aside(String::new());
+            return Ok(false);
+        };
+        // What was refused before is handed over now.
+        (self.refusals, self.refused) = mpsc::channel(1);
+        let append = append(&self.context, tail, frames, &self.refusals);
+        match timeout(HANGS, self.context.log.append(append)).await {
+            Ok(taken) => taken?,
+            Err(_) => {
+                self.put_aside(String::new());
+                return Ok(false);
+            }
+        }
+        self.aside = None;
+        Ok(true)
+    }
+}
+
+fn hangs() -> String {
+    format!("its disk has taken nothing for {} s", HANGS.as_secs())
+}
+
+fn append(
+    context: &SenderContext,
+    before: Option<LogPoint>,
+    frames: Vec<Frame>,
+    refusals: &mpsc::Sender<Refusal>,
+) -> Append {
+    let (shipper, commit) = (context.grant.shipper, *context.commit.borrow());
+    Append { shipper, before, frames, commit, refusals: refusals.clone() }
+}
+
+/// Returns when the log takes frames again and the window has all that it lacks.
+async fn catch_up(context: SenderContext, others: Arc<[MemberAddress]>) -> Result<(), Error> {
+    let mut pause = Backoff::new(PAUSE_MIN, PAUSE_MAX);
+    loop {
+        pause.wait().await;
+        match bring(&context, &others).await {
+            Ok(true) => return Ok(()),
+            Ok(false) => pause.reset(),
+            Err(error) if error.class() == ErrorClass::Fenced => return Err(error),
+            Err(Error::Log(log::Error::Stopped)) => return Err(log::Error::Stopped.into()),
+            Err(error) => {
+                tracing::debug!(error = causes(&error), "this member's own log stays aside");
+            }
+        }
+    }
+}
+
+/// Brings the log something that it lacks. `true`: it took it, and the window has the rest.
+async fn bring(context: &SenderContext, others: &[MemberAddress]) -> Result<bool, Error> {
+    let tail = context.log.standing().await?.tail;
+    if let Some(frames) = context.window.behind(tail.map(|tail| tail.lsn)) {
+        let (refusals, mut refused) = mpsc::channel(1);
+        let first = frames.into_iter().take(1).collect();
+        context.log.append(append(context, tail, first, &refusals)).await?;
+        // Answered behind the append.
+        context.log.standing().await?;
+        return match refused.try_recv() {
+            Ok(refusal) => Err(log::Error::Refused(refusal).into()),
+            Err(_) => Ok(true),
+        };
+    }
+    let Some(to) = *context.commit.borrow() else { return Ok(false) };
+    let shipper = context.grant.shipper;
+    let missing = Missing { behind: tail, to, of: Some(shipper.epoch) };
+    let mut failed = Ok(false);
+    for member in others {
+        let (log, archive) = (&context.log, context.archive.as_ref());
+        match fetch::receive(log, shipper, missing, member, archive, &context.identity).await {
+            Ok(()) if context.log.progress().borrow().written > tail => return Ok(false),
+            Ok(()) => {}
+            Err(error) => failed = Err(error),
+        }
+    }
+    failed
+}

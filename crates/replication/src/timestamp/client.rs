@@ -1,0 +1,158 @@
+//! Taking timestamps: patience, and the way from one configuration to the next, around `panel`.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use plimsoll_node::explain::Code;
+use plimsoll_node::wire::{Identity, PeerRole};
+use tokio::sync::{Semaphore, watch};
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+use wal::Timestamp;
+
+use super::link::QUEUE;
+use super::panel::Panel;
+use super::{Error, RUN_COUNT_MAX, Roster, RunOfTimestamps, Server};
+
+/// Takes at once; more wait. Below a link's queue, so that no request is ever turned away.
+const TAKES_MAX: usize = 64;
+const _: () = assert!(TAKES_MAX * 2 <= QUEUE);
+/// How long a take waits, unless told otherwise. Within it servers are asked again and again.
+const TAKE_DEADLINE: Duration = Duration::from_secs(3);
+
+/// A client of the cluster's timestamp servers. Share it in an `Arc`; keeps one connection to each
+/// server and makes it anew by itself, for ever.
+#[derive(Debug)]
+pub struct TimestampClient {
+    panel: watch::Receiver<Option<Arc<Panel>>>,
+    takes: Semaphore,
+    /// The greatest timestamp returned.
+    last: Mutex<Option<Timestamp>>,
+    deadline: Duration,
+    /// Aborted when the client is dropped.
+    _tasks: JoinSet<()>,
+}
+
+impl TimestampClient {
+    /// A client of the servers that `rosters` names, now and later; `None`: not known yet. `own` is the
+    /// one that this process hosts, which it then asks without a connection. Connects in the background;
+    /// must be called inside a tokio runtime.
+    pub fn new(
+        rosters: watch::Receiver<Option<Roster>>,
+        own: Option<Server>,
+        me: &Identity,
+    ) -> TimestampClient {
+        let (panels, panel) = watch::channel(None);
+        let mut tasks = JoinSet::new();
+        tasks.spawn(follow(rosters, own, me.in_role(PeerRole::TimestampClient), panels));
+        TimestampClient {
+            panel,
+            takes: Semaphore::new(TAKES_MAX),
+            last: Mutex::new(None),
+            deadline: TAKE_DEADLINE,
+            _tasks: tasks,
+        }
+    }
+
+    /// Gives each take this long, instead of 3 s.
+    #[must_use]
+    pub fn with_deadline(mut self, deadline: Duration) -> TimestampClient {
+        self.deadline = deadline;
+        self
+    }
+
+    /// `count` consecutive timestamps, all greater than whatever any client was given before this
+    /// call began (I10). Cancel-safe: what was reserved is lost, which is harmless. It takes one round
+    /// trip to M of the N = 2M - 1 servers; sometimes two, where one of those M is down.
+    ///
+    /// # Errors
+    /// [`Error::Unavailable`] says who does not answer; try again. [`Error::Backwards`] is for a
+    /// person.
+    pub async fn take(&self, count: u32) -> Result<RunOfTimestamps, Error> {
+        if count == 0 || count > RUN_COUNT_MAX {
+            return Err(Error::RunCount(count));
+        }
+        let deadline = Instant::now() + self.deadline;
+        let taking = async {
+            let _place = self.takes.acquire().await.expect("the semaphore is never closed");
+            let floor = *self.last();
+            (self.session(count).await, floor)
+        };
+        let taken = tokio::time::timeout_at(deadline, taking).await;
+        let (run, floor) = taken.map_err(|_| self.unavailable())?;
+        if Some(run.first()) <= floor {
+            return Err(Error::Backwards);
+        }
+        let mut last = self.last();
+        *last = (*last).max(Some(run.last()));
+        Ok(run)
+    }
+
+    /// With the servers of now; if they change meanwhile, once more with the new ones.
+    async fn session(&self, count: u32) -> RunOfTimestamps {
+        let mut panels = self.panel.clone();
+        loop {
+            let panel = panels.borrow_and_update().clone();
+            let taking = async {
+                match panel {
+                    Some(panel) => panel.take(count).await,
+                    None => std::future::pending().await,
+                }
+            };
+            tokio::select! {
+                biased;
+                run = taking => return run,
+                Ok(()) = panels.changed() => {}
+            }
+        }
+    }
+
+    fn unavailable(&self) -> Error {
+        let waited = self.deadline;
+        match &*self.panel.borrow() {
+            None => Error::NoServers { waited },
+            Some(panel) => {
+                let (needed, servers, silent) = panel.silent();
+                Error::Unavailable { waited, needed, servers, silent }
+            }
+        }
+    }
+
+    fn last(&self) -> MutexGuard<'_, Option<Timestamp>> {
+        self.last.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Nothing that is known of one configuration's servers is taken over to the next: it would vouch for
+/// a server that is no longer the same.
+async fn follow(
+    mut rosters: watch::Receiver<Option<Roster>>,
+    own: Option<Server>,
+    me: Identity,
+    panels: watch::Sender<Option<Arc<Panel>>>,
+) {
+    // Links of the configuration in use. Dropped with the next one, or with this task: aborts them all.
+    let mut known: Option<(u64, JoinSet<()>)> = None;
+    loop {
+        let roster = rosters.borrow_and_update().clone();
+        let older = |number| known.as_ref().is_some_and(|(known, _)| *known > number);
+        match roster {
+            Some(roster) if !roster.is_whole() => {
+                tracing::error!(code = %Code::TIMESTAMP_PROTOCOL, ?roster,
+                    "these cannot be the timestamp servers; going on with the ones of before");
+            }
+            // A coordinator that is behind says it; the servers would refuse.
+            Some(roster) if older(roster.number) => {}
+            Some(roster) => {
+                let (number, mut links) = (roster.number, JoinSet::new());
+                panels.send_replace(Some(Panel::new(roster, own.as_ref(), &me, &mut links)));
+                known = Some((number, links));
+            }
+            None => {}
+        }
+        if rosters.changed().await.is_err() {
+            // Nobody will say more: the client lives on with what it knows.
+            std::future::pending::<()>().await;
+        }
+    }
+}

@@ -1,0 +1,324 @@
+//! Who the timestamp servers are: a numbered configuration, and how one follows another [pure].
+//!
+//! The coordinator keeps a [`Succession`] and shows it to everybody. A change takes three steps, each
+//! durable before the next: the change is noted; M servers of the configuration in force *make way*
+//! (they serve nobody of it any more, and say how far they may have come); the new one comes into force
+//! *above* the greatest of that.
+//!
+//! Why this keeps I10: a timestamp that was returned is known to N - M + 1 = M servers, and M servers have
+//! made way: one is in both sets, so nothing that was or still will be returned under the old
+//! configuration is above what the M said. Everything of the new one is. And whoever began to ask the
+//! old servers after M of them had made way gets no M answers. Neither half does alone: `sim` shows both.
+
+use plimsoll_node::cluster::MemberName;
+use serde::{Deserialize, Serialize};
+use wal::Incarnation;
+
+use super::server_core::RAISE_MAX;
+
+/// The N = 2M - 1 servers of a time.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Configuration {
+    /// From 1; grows by one at each change.
+    pub number: u64,
+    /// A counter. Its servers issue greater ones only.
+    pub above: u64,
+    /// An odd number of them, with different ids.
+    pub servers: Vec<Seat>,
+}
+
+/// One server of a configuration.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Seat {
+    /// Low byte of every timestamp that it issues.
+    pub id: u8,
+    /// The member whose agent hosts it.
+    pub member: MemberName,
+    /// The life of its state. Another one at the same member is another server.
+    pub instance: Incarnation,
+}
+
+/// A configuration with the addresses of now: what a client needs.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Roster {
+    /// The configuration's number.
+    pub number: u64,
+    /// Its servers, in its order.
+    pub servers: Vec<Place>,
+}
+
+/// Where a server of a [`Roster`] is, and which one it must be.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Place {
+    /// The member that hosts it.
+    pub member: MemberName,
+    /// `host:port` of that member.
+    pub address: String,
+    /// Its id.
+    pub id: u8,
+    /// The life of its state.
+    pub instance: Incarnation,
+}
+
+impl Roster {
+    /// An odd number of servers, each once: what a client's safety rests on.
+    pub fn is_whole(&self) -> bool {
+        let known = |index: usize, place: &Place| {
+            let earlier = &self.servers[..index];
+            earlier.iter().any(|other| other.id == place.id || other.instance == place.instance)
+        };
+        !self.servers.len().is_multiple_of(2)
+            && !self.servers.iter().enumerate().any(|(index, place)| known(index, place))
+    }
+}
+
+/// What a server says of itself, as it is on its disk.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Standing {
+    /// Made with its state.
+    pub instance: Incarnation,
+    /// It serves no configuration before this one.
+    pub configuration: u64,
+    /// It has issued no greater counter.
+    pub limit: u64,
+}
+
+/// The configuration in force and the change under way.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Succession {
+    /// `None` until the members have registered for the first time.
+    pub in_force: Option<Configuration>,
+    /// At most one at a time.
+    pub change: Option<Change>,
+}
+
+/// A configuration that is to follow.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Change {
+    /// Its number. Every server makes way for it.
+    pub number: u64,
+    /// Its servers.
+    pub servers: Vec<Seat>,
+    /// Servers of the configuration in force that have made way.
+    pub made_way: Vec<Standing>,
+}
+
+/// What became of a wish to replace a server.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Replaced {
+    /// The change to this configuration is under way.
+    Begun(u64),
+    /// The server that is wanted is in this one, which is in force.
+    Serves(u64),
+    /// There is no configuration yet.
+    None,
+    /// The member hosts no server of the configuration in force.
+    HostsNone,
+    /// The member that is to take over hosts another one already.
+    HostsAnother,
+    /// The change to this configuration has not come to its end.
+    Busy(u64),
+    /// It is the only one: nobody else knows how far it had come.
+    Only,
+}
+
+impl Configuration {
+    /// M: so many must answer.
+    pub fn needed(&self) -> usize {
+        self.servers.len().div_ceil(2)
+    }
+
+    /// The id of the server with this state; `None` if it is none of them.
+    pub fn id_of(&self, instance: Incarnation) -> Option<u8> {
+        self.servers.iter().find(|seat| seat.instance == instance).map(|seat| seat.id)
+    }
+}
+
+fn seats(servers: impl IntoIterator<Item = (MemberName, Incarnation)>) -> Vec<Seat> {
+    let seat = |(id, (member, instance))| Seat { id, member, instance };
+    let servers: Vec<Seat> = (0..=u8::MAX).zip(servers).map(seat).collect();
+    assert!(!servers.len().is_multiple_of(2), "N = 2M - 1 timestamp servers (I10)");
+    servers
+}
+
+impl Succession {
+    /// The first configuration, if there is none: nobody has issued anything yet.
+    pub fn begin(&mut self, servers: impl IntoIterator<Item = (MemberName, Incarnation)>) {
+        let servers = seats(servers);
+        self.in_force.get_or_insert(Configuration { number: 1, above: 0, servers });
+    }
+
+    /// Whether a server at this member counts, or is to.
+    pub fn needs(&self, member: &MemberName) -> bool {
+        let to_come = self.change.iter().flat_map(|change| &change.servers);
+        self.in_force.as_ref().is_some_and(|now| now.hosts(member))
+            || to_come.into_iter().any(|seat| seat.member == *member)
+    }
+
+    /// One server alone goes on without the word of M others: `told` is what anybody has said of late. As far as one
+    /// client can raise a counter, it stays above the rest (I10, but for a person who accepts a loss).
+    pub fn begin_anew(
+        &mut self,
+        (member, instance): (MemberName, Incarnation),
+        told: impl Iterator<Item = Standing>,
+    ) {
+        let (mut number, mut above) =
+            self.in_force.as_ref().map_or((0, 0), |now| (now.number, now.above));
+        number = number.max(self.change.as_ref().map_or(0, |change| change.number));
+        for standing in told {
+            number = number.max(standing.configuration);
+            above = above.max(standing.limit);
+        }
+        let (number, above) = (number + 1, above.saturating_add(RAISE_MAX));
+        let servers = vec![Seat { id: 0, member, instance }];
+        self.in_force = Some(Configuration { number, above, servers });
+        self.change = None;
+    }
+
+    /// Begins a change to these servers, an odd number of them, unless one is under way.
+    pub fn follow(&mut self, servers: impl IntoIterator<Item = (MemberName, Incarnation)>) {
+        let Some(now) = self.in_force.as_ref().filter(|_| self.change.is_none()) else { return };
+        let (number, servers) = (now.number + 1, seats(servers));
+        self.change = Some(Change { number, servers, made_way: Vec::new() });
+    }
+
+    /// Has the server with the state `instance`, at member `with`, take the place of `member`'s.
+    pub fn replace(
+        &mut self,
+        member: &MemberName,
+        with: &MemberName,
+        instance: Incarnation,
+    ) -> Replaced {
+        let Some(now) = &self.in_force else { return Replaced::None };
+        if let Some(Change { number, servers, .. }) = &self.change {
+            let wanted = servers.iter().any(|seat| seat.instance == instance);
+            return if wanted { Replaced::Begun(*number) } else { Replaced::Busy(*number) };
+        }
+        if now.id_of(instance).is_some() && (member == with || !now.hosts(member)) {
+            return Replaced::Serves(now.number);
+        }
+        if !now.hosts(member) {
+            return Replaced::HostsNone;
+        }
+        if member != with && now.hosts(with) {
+            return Replaced::HostsAnother;
+        }
+        if now.servers.len() == 1 && member == with {
+            return Replaced::Only;
+        }
+        let seat = |seat: &Seat| match seat.member == *member {
+            true => Seat { id: seat.id, member: with.clone(), instance },
+            false => seat.clone(),
+        };
+        let (number, servers) = (now.number + 1, now.servers.iter().map(seat).collect());
+        self.change = Some(Change { number, servers, made_way: Vec::new() });
+        Replaced::Begun(number)
+    }
+
+    /// A server says where it stands. `true` if that changed something.
+    pub fn hear(&mut self, standing: Standing) -> bool {
+        let (Some(now), Some(change)) = (&self.in_force, &mut self.change) else { return false };
+        let known = change.made_way.iter().any(|known| known.instance == standing.instance);
+        let counts = now.id_of(standing.instance).is_some();
+        if known || !counts || standing.configuration != change.number {
+            return false;
+        }
+        change.made_way.push(standing);
+        if change.made_way.len() >= now.needed() {
+            let above = change.made_way.iter().map(|standing| standing.limit).max();
+            let above = above.unwrap_or(0).max(now.above);
+            let Change { number, servers, .. } = change;
+            let servers = std::mem::take(servers);
+            self.in_force = Some(Configuration { number: *number, above, servers });
+            self.change = None;
+        }
+        true
+    }
+}
+
+impl Configuration {
+    fn hosts(&self, member: &MemberName) -> bool {
+        self.servers.iter().any(|seat| seat.member == *member)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn name(number: u8) -> MemberName {
+        MemberName::new(format!("s{number}")).unwrap()
+    }
+
+    fn life(number: u8) -> Incarnation {
+        Incarnation::from_bytes([number; 16])
+    }
+
+    fn of(servers: u8) -> Succession {
+        let mut succession = Succession::default();
+        succession.begin((1..=servers).map(|number| (name(number), life(number))));
+        succession
+    }
+
+    fn stands(number: u8, configuration: u64, limit: u64) -> Standing {
+        Standing { instance: life(number), configuration, limit }
+    }
+
+    #[test]
+    fn a_replacement_comes_into_force_above_what_m_others_said() {
+        let mut succession = of(3);
+        assert_eq!(succession.replace(&name(2), &name(2), life(9)), Replaced::Begun(2));
+        assert_eq!(succession.replace(&name(2), &name(2), life(9)), Replaced::Begun(2));
+        assert_eq!(succession.replace(&name(1), &name(1), life(8)), Replaced::Busy(2));
+        // Not yet made way, no server of it, and the new one itself.
+        for none in [stands(1, 1, 99), stands(7, 2, 99), stands(9, 2, 99), stands(1, 3, 99)] {
+            assert!(!succession.hear(none), "{none:?}");
+        }
+        assert!(succession.hear(stands(3, 2, 40)));
+        assert!(!succession.hear(stands(3, 2, 40)), "heard twice");
+        assert_eq!(succession.in_force.as_ref().map(|now| now.number), Some(1));
+        assert!(succession.hear(stands(1, 2, 70)));
+        let now = succession.in_force.clone().unwrap();
+        assert_eq!((now.number, now.above, succession.change.clone()), (2, 70, None));
+        let ids: Vec<_> = now.servers.iter().map(|seat| (seat.id, seat.instance)).collect();
+        assert_eq!(ids, [(0, life(1)), (1, life(9)), (2, life(3))]);
+        assert_eq!(succession.replace(&name(2), &name(2), life(9)), Replaced::Serves(2));
+    }
+
+    #[test]
+    fn another_member_may_take_over() {
+        let mut succession = of(3);
+        assert_eq!(succession.replace(&name(4), &name(4), life(4)), Replaced::HostsNone);
+        assert_eq!(succession.replace(&name(1), &name(2), life(2)), Replaced::HostsAnother);
+        assert_eq!(succession.replace(&name(1), &name(4), life(4)), Replaced::Begun(2));
+        succession.hear(stands(2, 2, 5));
+        succession.hear(stands(3, 2, 5));
+        assert_eq!(succession.in_force.as_ref().unwrap().servers[0].member, name(4));
+        assert_eq!(succession.replace(&name(1), &name(4), life(4)), Replaced::Serves(2));
+    }
+
+    #[test]
+    fn one_alone_begins_above_whatever_the_others_may_have_issued() {
+        let mut succession = of(3);
+        succession.replace(&name(2), &name(2), life(9));
+        let told = [stands(1, 1, 70), stands(4, 2, 9)];
+        succession.begin_anew((name(1), life(1)), told.into_iter());
+        let now = succession.in_force.clone().unwrap();
+        assert_eq!((now.number, now.above, now.needed()), (3, 70 + RAISE_MAX, 1));
+        succession.follow((1..=3).map(|number| (name(number), life(number))));
+        assert_eq!(succession.change.as_ref().unwrap().number, 4);
+        assert!(succession.hear(stands(1, 4, now.above + 5)));
+        let now = succession.in_force.unwrap();
+        assert_eq!((now.above, now.servers.len()), (75 + RAISE_MAX, 3));
+    }
+
+    #[test]
+    fn nobody_vouches_for_a_single_one_but_itself() {
+        assert_eq!(Succession::default().replace(&name(1), &name(1), life(9)), Replaced::None);
+        let mut succession = of(1);
+        assert_eq!(succession.replace(&name(1), &name(1), life(9)), Replaced::Only);
+        assert_eq!(succession.replace(&name(1), &name(2), life(2)), Replaced::Begun(2));
+        assert!(succession.hear(stands(1, 2, 6)));
+        assert_eq!(succession.in_force.unwrap().above, 6);
+    }
+}

@@ -1,0 +1,268 @@
+//! A client's standing connection to one timestamp server.
+
+use std::collections::VecDeque;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use plimsoll_node::backoff::Backoff;
+use plimsoll_node::cluster::{MemberName, causes};
+use plimsoll_node::wire::{self, Identity, Message, PeerRole, Receiver, Sender};
+use tokio::sync::{mpsc, watch};
+use tokio::time::{Instant, Sleep, sleep, sleep_until};
+use wal::Timestamp;
+
+use super::client_core::Ask;
+use super::message::{Answer, BYTES_MAX, Refusal, TICK, Tick, Welcome};
+use super::panel::Taking;
+use super::{Error, Place, Server, SilentServer};
+
+/// Requests that wait for this link. Each session has at most one at a time, and sessions are bounded
+/// to fewer; a full queue counts as no answer.
+pub(super) const QUEUE: usize = 256;
+const CONNECT_DEADLINE: Duration = Duration::from_secs(2);
+/// An answer takes a round trip, at worst with one disk write. A server silent for longer is left,
+/// and connected to anew.
+const ANSWER_DEADLINE: Duration = Duration::from_secs(1);
+const SEND_DEADLINE: Duration = Duration::from_secs(1);
+const PAUSE_MIN: Duration = Duration::from_millis(20);
+const PAUSE_MAX: Duration = Duration::from_secs(1);
+
+/// A session's request. Its session is told exactly once, also if the request is lost on the way.
+#[derive(Debug)]
+pub(super) struct Request {
+    ask: Ask,
+    taking: Option<Arc<Taking>>,
+}
+
+impl Request {
+    pub fn new(ask: Ask, taking: Arc<Taking>) -> Request {
+        Request { ask, taking: Some(taking) }
+    }
+
+    fn answered(mut self, last: Timestamp) {
+        if let Some(taking) = self.taking.take() {
+            taking.answered(self.ask, last);
+        }
+    }
+}
+
+impl Drop for Request {
+    fn drop(&mut self) {
+        if let Some(taking) = self.taking.take() {
+            taking.failed(self.ask.server);
+        }
+    }
+}
+
+/// What the takers see of a link.
+#[derive(Debug)]
+pub(super) struct Status {
+    member: MemberName,
+    address: String,
+    up: AtomicBool,
+    reason: Mutex<Option<Arc<Error>>>,
+}
+
+impl Status {
+    pub fn new(place: &Place) -> Status {
+        let (member, address) = (place.member.clone(), place.address.clone());
+        Status { member, address, up: AtomicBool::new(false), reason: Mutex::new(None) }
+    }
+
+    /// Worth asking now.
+    pub fn is_up(&self) -> bool {
+        self.up.load(Ordering::Acquire)
+    }
+
+    /// For an error's text.
+    pub fn silent(&self) -> SilentServer {
+        let reason = self.reason.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        SilentServer { member: self.member.clone(), address: self.address.clone(), reason }
+    }
+
+    fn note(&self, error: Option<Error>) {
+        *self.reason.lock().unwrap_or_else(PoisonError::into_inner) = error.map(Arc::new);
+    }
+}
+
+/// The task behind one server of a configuration.
+pub(super) struct Link {
+    pub number: u64,
+    pub place: Place,
+    pub me: Identity,
+    pub status: Arc<Status>,
+    /// The server that this process hosts, if it does.
+    pub own: Option<Server>,
+    /// Has every session look again whom it can ask.
+    pub nudge: Arc<watch::Sender<()>>,
+    pub requests: mpsc::Receiver<Request>,
+}
+
+/// Sent and not answered, the oldest first, and when the oldest of them is looked at.
+struct Pending {
+    requests: VecDeque<(u64, Instant, Request)>,
+    last: u64,
+    look: std::pin::Pin<Box<Sleep>>,
+    looking: bool,
+}
+
+impl Link {
+    /// Connects, serves, and after every loss connects again; ends when no client is left.
+    pub async fn run(mut self) {
+        let mut pause = Backoff::new(PAUSE_MIN, PAUSE_MAX);
+        loop {
+            let since = Instant::now();
+            let own = self.own.clone().filter(|own| own.welcome().instance == self.place.instance);
+            let ended = match own {
+                Some(own) => self.serve_here(&own).await,
+                None => self.connect_and_serve().await,
+            };
+            let Err(error) = ended else { return };
+            let served = self.status.up.swap(false, Ordering::AcqRel);
+            // Told once, not at each further try.
+            if served || self.status.silent().reason.is_none() {
+                tracing::warn!(code = %error.code(), server = self.place.address,
+                    error = causes(&error), "timestamp server lost");
+            }
+            self.status.note(Some(error));
+            // A connection that held for a while earns a quick return.
+            if served && since.elapsed() > PAUSE_MAX {
+                pause.reset();
+            }
+            // Dropping a request tells its session.
+            while self.requests.try_recv().is_ok() {}
+            pause.wait().await;
+        }
+    }
+
+    async fn connect_and_serve(&mut self) -> Result<(), Error> {
+        let address = &self.place.address;
+        let connecting = wire::connect(address, &self.me, PeerRole::Member, CONNECT_DEADLINE);
+        let (sender, receiver) = connecting.await?.split();
+        let mut sender = sender.with_deadline(SEND_DEADLINE);
+        let mut receiver = receiver.with_limit(BYTES_MAX);
+        let welcome = tokio::time::timeout(ANSWER_DEADLINE, receiver.next()).await;
+        let welcome = welcome.map_err(|_| Error::Silent(ANSWER_DEADLINE))??;
+        let welcome = welcome.and_then(|Message { kind, body }| Welcome::decode(kind, &body));
+        self.met(welcome.ok_or_else(|| self.protocol())?)?;
+        self.serve(&mut sender, &mut receiver).await
+    }
+
+    /// Without a connection, and without waking another thread.
+    async fn serve_here(&mut self, own: &Server) -> Result<(), Error> {
+        self.met(own.welcome())?;
+        while let Some(request) = self.requests.recv().await {
+            let Ask { above, count, .. } = request.ask;
+            let issuing = own.issue(self.number, Tick { request: 0, above, count });
+            let issued = tokio::time::timeout(ANSWER_DEADLINE, issuing).await;
+            match issued.map_err(|_| Error::Silent(ANSWER_DEADLINE))? {
+                Ok(last) => request.answered(last),
+                Err(refusal) => self.refused(refusal)?,
+            }
+        }
+        Ok(())
+    }
+
+    fn met(&self, welcome: Welcome) -> Result<(), Error> {
+        self.check(welcome)?;
+        self.status.note(None);
+        self.status.up.store(true, Ordering::Release);
+        self.nudge.send_replace(());
+        tracing::info!(server = self.place.address, id = self.place.id, "timestamp server there");
+        Ok(())
+    }
+
+    /// One life of one server, in one configuration: what is known of it rests on that.
+    fn check(&self, Welcome { configuration, id, instance }: Welcome) -> Result<(), Error> {
+        if instance != self.place.instance {
+            return Err(Error::LostState);
+        }
+        if configuration != self.number || id != Some(self.place.id) {
+            return Err(Error::OtherConfiguration { server: configuration, client: self.number });
+        }
+        Ok(())
+    }
+
+    async fn serve(&mut self, sender: &mut Sender, receiver: &mut Receiver) -> Result<(), Error> {
+        let mut pending = Pending::new();
+        loop {
+            tokio::select! {
+                request = self.requests.recv() => {
+                    let Some(request) = request else { return Ok(()) };
+                    let Ask { above, count, .. } = request.ask;
+                    let tick = Tick { request: pending.push(request), above, count };
+                    sender.send(TICK, &[&tick.encode()]).await?;
+                }
+                message = receiver.next() => {
+                    let Message { kind, body } = message?.ok_or_else(|| self.protocol())?;
+                    let answer = Answer::decode(kind, &body).ok_or_else(|| self.protocol())?;
+                    self.deliver(&mut pending, answer)?;
+                }
+                () = &mut pending.look, if pending.looking => pending.look()?,
+            }
+        }
+    }
+
+    fn protocol(&self) -> Error {
+        Error::Protocol(self.place.address.clone())
+    }
+
+    /// Answers come in the order of the requests.
+    fn deliver(&self, pending: &mut Pending, answer: Answer) -> Result<(), Error> {
+        let (number, _, request) = pending.requests.pop_front().ok_or_else(|| self.protocol())?;
+        if number != answer.request {
+            return Err(self.protocol());
+        }
+        let Ask { above, count, .. } = request.ask;
+        match answer.result {
+            Ok(last) => {
+                let first = (last.counter() + 1).saturating_sub(u64::from(count));
+                if last.server() != self.place.id || first <= above.map_or(0, Timestamp::counter) {
+                    return Err(self.protocol());
+                }
+                request.answered(last);
+            }
+            Err(refusal) => self.refused(refusal)?,
+        }
+        Ok(())
+    }
+
+    fn refused(&self, refusal: Refusal) -> Result<(), Error> {
+        if refusal == Refusal::OtherConfiguration {
+            // It says more when it is met anew.
+            return Err(refusal.into());
+        }
+        self.status.note(Some(refusal.into()));
+        Ok(())
+    }
+}
+
+impl Pending {
+    fn new() -> Pending {
+        let look = Box::pin(sleep(ANSWER_DEADLINE));
+        Pending { requests: VecDeque::new(), last: 0, look, looking: false }
+    }
+
+    /// Gives the request's number. One timer serves all: one for each would cost system calls.
+    fn push(&mut self, request: Request) -> u64 {
+        let now = Instant::now();
+        if !self.looking {
+            self.look = Box::pin(sleep_until(now + ANSWER_DEADLINE));
+            self.looking = true;
+        }
+        self.last += 1;
+        self.requests.push_back((self.last, now, request));
+        self.last
+    }
+
+    fn look(&mut self) -> Result<(), Error> {
+        let oldest = self.requests.front().map(|(_, sent, _)| *sent + ANSWER_DEADLINE);
+        match oldest {
+            Some(late) if late <= Instant::now() => return Err(Error::Silent(ANSWER_DEADLINE)),
+            Some(late) => self.look.as_mut().reset(late),
+            None => self.looking = false,
+        }
+        Ok(())
+    }
+}

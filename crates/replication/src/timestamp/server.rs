@@ -1,0 +1,262 @@
+//! A timestamp server: its thread, its disk and its connections around `server_core`.
+
+use std::path::Path;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use plimsoll_node::blocking::blocking;
+use plimsoll_node::cluster::{ErrorClass, causes};
+use plimsoll_node::explain::Code;
+use plimsoll_node::wire::{Connection, Receiver, Sender};
+use tokio::runtime::Handle;
+use tokio::sync::{Notify, Semaphore, oneshot, watch};
+use tokio_util::sync::CancellationToken;
+use tracing::{debug, error, info, warn};
+use wal::{Disk, Incarnation, Timestamp};
+
+use super::message::{Answer, BYTES_MAX, Refusal, Tick, WELCOME, Welcome};
+use super::server_core::{NotIssued, ServerCore};
+use super::state::State;
+use super::{Error, Standing, Succession};
+
+/// Clients at once. A cluster has a few dozen; each costs a task and some kilobytes.
+const CLIENTS_MAX: usize = 512;
+/// A client that does not take its answers holds its place no longer than this.
+const SEND_DEADLINE: Duration = Duration::from_secs(5);
+/// Pause before a write is tried again that the disk had refused (mostly: full).
+const SAVE_PAUSE: Duration = Duration::from_millis(500);
+
+/// A running timestamp server. Cheap to clone.
+#[derive(Debug, Clone)]
+pub struct Server {
+    shared: Arc<Shared>,
+    runtime: Handle,
+}
+
+/// What the connections share.
+#[derive(Debug)]
+struct Shared {
+    core: Mutex<ServerCore>,
+    instance: Incarnation,
+    clients: Semaphore,
+    /// Something is to be made durable.
+    unsaved: Notify,
+    /// What the disk has said so far.
+    disk: watch::Sender<Written>,
+}
+
+/// Outcomes of writes, the newest.
+#[derive(Debug, Clone, Copy)]
+struct Written {
+    standing: Standing,
+    failures: u64,
+}
+
+impl Server {
+    /// Opens the state in `folder`, or makes it, and serves on a thread of its own until `stop`. Blocks
+    /// for a moment. The receiver tells the end: an error is a disk that did not confirm a write, and
+    /// the process must end.
+    ///
+    /// # Errors
+    /// The state cannot be read or made; no thread.
+    pub fn start(
+        folder: &Path,
+        stop: CancellationToken,
+    ) -> Result<(Server, oneshot::Receiver<Result<(), Error>>), Error> {
+        let thread = |source| Error::Thread { source };
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+        let runtime = runtime.map_err(thread)?;
+        let (server, keeping) = Server::new(&Disk::system(), folder, runtime.handle(), stop)?;
+        let (ended, end) = oneshot::channel();
+        let serving = move || {
+            // As a task: what `block_on` itself runs is woken by a system call.
+            let kept = runtime.block_on(runtime.spawn(keeping));
+            // Gone: the agent is ending.
+            let _ = ended.send(kept.unwrap_or(Ok(())));
+        };
+        std::thread::Builder::new().name("timestamps".to_owned()).spawn(serving).map_err(thread)?;
+        Ok((server, end))
+    }
+
+    /// One that serves on `runtime`, and what keeps its state there.
+    #[doc(hidden)]
+    pub fn new(
+        disk: &Disk,
+        folder: &Path,
+        runtime: &Handle,
+        stop: CancellationToken,
+    ) -> Result<(Server, impl Future<Output = Result<(), Error>> + Send + use<>), Error> {
+        let (state, kept) = State::open(disk, folder)?;
+        let (instance, configuration) = (state.instance(), kept.configuration);
+        let standing = Standing { instance, configuration, limit: kept.limit };
+        let shared = Arc::new(Shared {
+            core: Mutex::new(ServerCore::start(kept)),
+            instance,
+            clients: Semaphore::new(CLIENTS_MAX),
+            unsaved: Notify::new(),
+            disk: watch::Sender::new(Written { standing, failures: 0 }),
+        });
+        let server = Server { shared: shared.clone(), runtime: runtime.clone() };
+        info!(%instance, configuration, "timestamp server ready");
+        Ok((server, async move { keep(state, &shared, &stop).await }))
+    }
+
+    /// Who the timestamp servers are now. May be said late, twice and in any order.
+    pub fn hear(&self, succession: &Succession) {
+        self.shared.core().hear(succession, self.shared.instance);
+        self.shared.unsaved.notify_one();
+    }
+
+    /// Where it stands, as it is on its disk.
+    pub fn standing(&self) -> Standing {
+        self.shared.disk.borrow().standing
+    }
+
+    /// Returns when it knows of another configuration than `known`, durably.
+    pub async fn moved(&self, known: u64) -> Standing {
+        let mut disk = self.shared.disk.subscribe();
+        let moved = disk.wait_for(|disk| disk.standing.configuration != known).await;
+        moved.expect("`shared` holds the sender").standing
+    }
+
+    /// Its first word to a client.
+    pub(super) fn welcome(&self) -> Welcome {
+        self.shared.welcome()
+    }
+
+    /// As for a client of this configuration.
+    pub(super) async fn issue(&self, configuration: u64, tick: Tick) -> Result<Timestamp, Refusal> {
+        self.shared.issue(configuration, tick).await
+    }
+
+    /// Serves a client until it goes, on the server's own thread (see [`Connection::hand_to`] for TLS).
+    pub fn serve(&self, connection: Connection) {
+        let peer = connection.peer().clone();
+        let shared = self.shared.clone();
+        let (connection, runtime) = match connection.hand_to(&self.runtime) {
+            Ok(handed) => handed,
+            Err(error) => {
+                debug!(peer = peer.name, error = causes(&error), "a client was lost at once");
+                return;
+            }
+        };
+        runtime.spawn(async move {
+            let Ok(_place) = shared.clients.try_acquire() else {
+                warn!(code = %Code::TIMESTAMP_CLIENT, address = %peer.address,
+                    error = "there are too many of them", "connection to a client ended");
+                return;
+            };
+            debug!(peer = peer.name, role = %peer.role, "client connected");
+            if let Err(error) = shared.answer(connection).await {
+                warn!(code = %Code::TIMESTAMP_CLIENT, address = %peer.address,
+                    error = causes(&error), "connection to a client ended");
+            }
+        });
+    }
+}
+
+/// Makes durable what the core wants, one write after another, until `stop`; never leaves one half-way.
+/// Fails only on a disk that cannot be trusted.
+async fn keep(state: State, shared: &Shared, stop: &CancellationToken) -> Result<(), Error> {
+    let state = Arc::new(state);
+    loop {
+        let unsaved = shared.core().unsaved();
+        let Some(kept) = unsaved else {
+            tokio::select! {
+                () = shared.unsaved.notified() => continue,
+                () = stop.cancelled() => return Ok(()),
+            }
+        };
+        let disk = state.clone();
+        let saving = blocking(move || disk.save(kept));
+        match saving.await.expect("saving does not panic and is not cancelled") {
+            Ok(()) => {
+                shared.core().saved(kept);
+                let (configuration, limit) = (kept.configuration, kept.limit);
+                let standing = Standing { instance: shared.instance, configuration, limit };
+                shared.disk.send_modify(|disk| disk.standing = standing);
+                debug!(limit, configuration, id = kept.id, "state is durable");
+            }
+            Err(failure) if failure.class() == ErrorClass::Fatal => return Err(failure),
+            Err(failure) => {
+                let error = causes(&failure);
+                error!(code = %failure.code(), error, "no new limit on disk; timestamps will run out");
+                shared.disk.send_modify(|disk| disk.failures += 1);
+                tokio::select! {
+                    () = tokio::time::sleep(SAVE_PAUSE) => {}
+                    () = stop.cancelled() => return Ok(()),
+                }
+            }
+        }
+    }
+}
+
+impl Shared {
+    fn core(&self) -> MutexGuard<'_, ServerCore> {
+        // A panic in the core leaves no half-done change: every change is its last statement.
+        self.core.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    async fn answer(&self, connection: Connection) -> Result<(), Error> {
+        let peer = connection.peer().name.clone();
+        let (sender, receiver) = connection.split();
+        let mut sender: Sender = sender.with_deadline(SEND_DEADLINE);
+        let mut receiver: Receiver = receiver.with_limit(BYTES_MAX);
+        let welcome = self.welcome();
+        sender.send(WELCOME, &[&welcome.encode()]).await?;
+        while let Some(message) = receiver.next().await? {
+            let tick = Tick::decode(message.kind, &message.body)
+                .ok_or_else(|| Error::Protocol(peer.clone()))?;
+            let result = self.issue(welcome.configuration, tick).await;
+            let (kind, body, len) = Answer { request: tick.request, result }.encode();
+            sender.send(kind, &[&body[..len]]).await?;
+        }
+        Ok(())
+    }
+
+    fn welcome(&self) -> Welcome {
+        let serves = self.core().serves();
+        let known = self.disk.borrow().standing.configuration;
+        Welcome {
+            configuration: serves.map_or(known, |(configuration, _)| configuration),
+            id: serves.map(|(_, id)| id),
+            instance: self.instance,
+        }
+    }
+
+    fn try_issue(&self, configuration: u64, tick: Tick) -> Result<Timestamp, NotIssued> {
+        let mut core = self.core();
+        let issued = core.tick(configuration, tick.above, tick.count);
+        if core.unsaved().is_some() {
+            self.unsaved.notify_one();
+        }
+        issued
+    }
+
+    /// Issues now, or after the limit that it needs is durable, or says why not.
+    async fn issue(&self, configuration: u64, tick: Tick) -> Result<Timestamp, Refusal> {
+        let mut waiting = None;
+        loop {
+            let limit = match self.try_issue(configuration, tick) {
+                Ok(last) => return Ok(last),
+                Err(NotIssued::Reserve(limit)) => limit,
+                Err(NotIssued::OtherConfiguration) => return Err(Refusal::OtherConfiguration),
+                Err(NotIssued::Exhausted) => return Err(Refusal::Exhausted),
+                Err(NotIssued::TooFar) => return Err(Refusal::TooFar),
+                Err(NotIssued::BadCount) => return Err(Refusal::BadCount),
+            };
+            let Some((disk, failures)) = &mut waiting else {
+                // Once more, with an eye on the disk: it may just have been written.
+                let disk = self.disk.subscribe();
+                let failures = disk.borrow().failures;
+                waiting = Some((disk, failures));
+                continue;
+            };
+            let there = |disk: &Written| disk.standing.limit >= limit;
+            let moved = disk.wait_for(|disk| there(disk) || disk.failures > *failures).await;
+            if !moved.is_ok_and(|disk| there(&disk)) {
+                return Err(Refusal::NotDurable);
+            }
+        }
+    }
+}

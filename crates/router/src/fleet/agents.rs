@@ -1,0 +1,166 @@
+//! The connection to one agent: what it says goes into the picture, what is asked goes out.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use plimsoll_node::backoff::Backoff;
+use plimsoll_node::cluster::MemberName;
+use plimsoll_node::freshness::message::{
+    self, Standing, decode_answer, decode_names, encode_find, kind,
+};
+use plimsoll_node::wire::{self, Identity, Message, PeerRole};
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::{Instant, sleep_until};
+use tokio_util::sync::CancellationToken;
+use wal::{Gtid, Timestamp};
+
+use super::Shared;
+use super::picture::FRESH_FOR;
+
+/// A handshake that takes longer is tried anew.
+const CONNECT_WITHIN: Duration = Duration::from_secs(3);
+/// Pauses between attempts. An agent that is back is found soon: reads wait for it.
+const PAUSE_MIN: Duration = Duration::from_millis(20);
+const PAUSE_MAX: Duration = Duration::from_millis(500);
+/// Questions on their way to the link. Who finds no room has lost nothing: it asks again.
+pub(super) const ASKS: usize = 256;
+
+/// A question to an agent. An answer that does not come is one whose sender is dropped.
+#[derive(Debug)]
+pub(super) enum Ask {
+    /// Where do you stand?
+    Standing(oneshot::Sender<Standing>),
+    /// Close a timestamp; `None`: no shipper here.
+    Close(oneshot::Sender<Option<Timestamp>>),
+    /// When was it committed? `None`: not in this log.
+    Find(Gtid, oneshot::Sender<Option<Timestamp>>),
+    /// Does the quorum have all that the server has committed? `None`: not known.
+    Confirm(oneshot::Sender<Option<Timestamp>>),
+    /// Does the server show this? Answered by a standing.
+    Show(Timestamp),
+}
+
+/// What is to be connected to.
+pub(super) struct Link {
+    pub name: MemberName,
+    /// `host:port`.
+    pub address: String,
+    pub identity: Identity,
+    pub shared: Arc<Shared>,
+    pub asks: mpsc::Receiver<Ask>,
+}
+
+enum Waiting {
+    Standing(oneshot::Sender<Standing>),
+    Timestamp(oneshot::Sender<Option<Timestamp>>),
+}
+
+impl Link {
+    /// Connects again and again, until `stop`.
+    pub async fn run(mut self, stop: CancellationToken) {
+        let mut pause = Backoff::new(PAUSE_MIN, PAUSE_MAX);
+        loop {
+            let ended = stop.run_until_cancelled(self.session(&mut pause)).await;
+            self.shared.lost(&self.name);
+            let Some(Err(why)) = ended else { return };
+            tracing::debug!(member = %self.name, address = self.address, why, "no word of an agent");
+            // Nobody may wait for an answer from a connection that is gone.
+            while self.asks.try_recv().is_ok() {}
+            if stop.run_until_cancelled(pause.wait()).await.is_none() {
+                return;
+            }
+        }
+    }
+
+    async fn session(&mut self, pause: &mut Backoff) -> Result<(), String> {
+        let connecting =
+            wire::connect(&self.address, &self.identity, PeerRole::Member, CONNECT_WITHIN);
+        let (to, from) = connecting.await.map_err(|error| error.to_string())?.split();
+        let mut to = to.with_deadline(FRESH_FOR);
+        let mut from = from.with_limit(message::LIMIT);
+        let mut waiting = BTreeMap::new();
+        let mut number = 0;
+        let mut silent_at = Instant::now() + FRESH_FOR;
+        loop {
+            tokio::select! {
+                message = from.next() => {
+                    let message = message.map_err(|error| error.to_string())?;
+                    let message = message.ok_or("it has closed the connection")?;
+                    silent_at = Instant::now() + FRESH_FOR;
+                    pause.reset();
+                    self.hear(message, &mut waiting)?;
+                }
+                Some(ask) = self.asks.recv() => {
+                    number += 1;
+                    let sent = send(&mut to, ask, number, &mut waiting).await;
+                    sent.map_err(|error| error.to_string())?;
+                }
+                () = sleep_until(silent_at) => return Err("it says nothing".to_owned()),
+            }
+        }
+    }
+
+    fn hear(&self, message: Message, waiting: &mut BTreeMap<u64, Waiting>) -> Result<(), String> {
+        let Message { kind: which, body } = &message;
+        let bad = || format!("a message of kind {which} that is none");
+        match *which {
+            kind::SERVER => {
+                let server = message.json().map_err(|error| error.to_string())?;
+                self.shared.change(|state, _| state.picture.described(&self.name, &server));
+            }
+            kind::STANDING => {
+                let standing = Standing::decode(body.clone()).ok_or_else(bad)?;
+                self.shared.said(&self.name, standing);
+                if let Some(Waiting::Standing(asker)) = waiting.remove(&standing.answers) {
+                    // Gone: it gave up waiting. Likewise below.
+                    let _ = asker.send(standing);
+                }
+            }
+            kind::NAMED => {
+                let names = decode_names(body.clone()).ok_or_else(bad)?;
+                self.shared.named(names);
+            }
+            kind::CLOSED | kind::FOUND => {
+                let (number, timestamp) = decode_answer(body).ok_or_else(bad)?;
+                if let Some(Waiting::Timestamp(asker)) = waiting.remove(&number) {
+                    let _ = asker.send(timestamp);
+                }
+            }
+            _ => return Err(bad()),
+        }
+        Ok(())
+    }
+}
+
+async fn send(
+    to: &mut wire::Sender,
+    ask: Ask,
+    number: u64,
+    waiting: &mut BTreeMap<u64, Waiting>,
+) -> Result<(), wire::Error> {
+    waiting.retain(|_, waiting| match waiting {
+        Waiting::Standing(asker) => !asker.is_closed(),
+        Waiting::Timestamp(asker) => !asker.is_closed(),
+    });
+    let plain = number.to_le_bytes();
+    match ask {
+        Ask::Standing(asker) => {
+            waiting.insert(number, Waiting::Standing(asker));
+            to.send(kind::ASK, &[&plain]).await
+        }
+        Ask::Close(asker) => {
+            waiting.insert(number, Waiting::Timestamp(asker));
+            to.send(kind::CLOSE, &[&plain]).await
+        }
+        Ask::Find(gtid, asker) => {
+            waiting.insert(number, Waiting::Timestamp(asker));
+            to.send(kind::FIND, &[&encode_find(number, &gtid)]).await
+        }
+        Ask::Confirm(asker) => {
+            waiting.insert(number, Waiting::Timestamp(asker));
+            to.send(kind::CONFIRM, &[&plain]).await
+        }
+        Ask::Show(timestamp) => to.send(kind::SHOW, &[&timestamp.bits().to_le_bytes()]).await,
+    }
+}

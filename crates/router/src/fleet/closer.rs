@@ -1,0 +1,125 @@
+//! Asks the source's agent for closed timestamps: one question at a time for all who wait.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::oneshot;
+use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio_util::sync::CancellationToken;
+
+use super::Shared;
+use super::agents::Ask;
+
+/// Questions are so far apart for each read that shared the last one: each may cost the cluster a record that every
+/// member flushes. Who comes meanwhile shares the next one.
+const PACE: Duration = Duration::from_millis(1);
+/// And no farther than so many times that.
+const SHARED_MAX: u32 = 4;
+/// An agent that does not answer within this is asked anew: there may be another source.
+const ANSWER_WITHIN: Duration = Duration::from_millis(500);
+/// In observe mode the agent first waits for the log to catch up with the server.
+const CAUGHT_UP_WITHIN: Duration = Duration::from_secs(5);
+/// Between looks for a source.
+const PAUSE: Duration = Duration::from_millis(5);
+
+/// Until `stop`.
+pub(super) async fn run(shared: Arc<Shared>, stop: CancellationToken) {
+    stop.run_until_cancelled(close(shared)).await;
+}
+
+async fn close(shared: Arc<Shared>) {
+    let (mut wanted, mut before) = (shared.wanted.subscribe(), 0);
+    loop {
+        let newest = shared.state().closed.newest();
+        let Ok(reads) = wanted.wait_for(|wanted| wanted.from > newest).await.map(|now| now.reads)
+        else {
+            return;
+        };
+        let shared_by = reads.wrapping_sub(before).clamp(1, SHARED_MAX);
+        before = reads;
+        let asked = Instant::now();
+        let source = shared.shipper(asked);
+        let Some(source) = source else {
+            sleep(PAUSE).await;
+            continue;
+        };
+        let (answer, answered) = oneshot::channel();
+        let sent = source.asks.try_send(Ask::Close(answer)).is_ok();
+        let observed = shared.state().picture.observed.source().is_some();
+        match timeout(if observed { CAUGHT_UP_WITHIN } else { ANSWER_WITHIN }, answered).await {
+            Ok(Ok(Some(timestamp))) if sent => {
+                shared.change(|state, _| state.closed.note(asked, timestamp));
+            }
+            _ => sleep(PAUSE).await,
+        }
+        sleep_until(asked + PACE * shared_by).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Mutex;
+
+    use tokio::sync::{mpsc, watch};
+    use wal::{ClusterId, Epoch, Timestamp};
+
+    use super::*;
+    use crate::fleet::closed::Closed;
+    use crate::fleet::names::Names;
+    use crate::fleet::picture::Picture;
+    use crate::fleet::server::Server;
+    use crate::fleet::{Fleet, Need, Seen, State};
+    use plimsoll_node::cluster::MemberName;
+    use plimsoll_node::freshness::message::{self, Standing};
+
+    /// A source whose agent is the other end of the channel, and a replica that shows everything.
+    fn fleet() -> (Fleet, mpsc::Receiver<Ask>) {
+        let (now, (asks, asked)) = (Instant::now(), mpsc::channel(9));
+        let mut picture = Picture::new(String::new(), now);
+        picture.cluster = Some(ClusterId::from_bytes([1; 16]));
+        for (name, asks) in [("s1", asks), ("s2", mpsc::channel(9).0)] {
+            let name = MemberName::new(name.to_owned()).unwrap();
+            picture.add(Arc::new(Server::new(name.clone(), asks)), String::new(), now);
+            picture.placed(&name, &message::Server { host: String::new(), port: 1 });
+            let (up_to, source) = (Timestamp::from_bits(u64::MAX), name.as_str() == "s1");
+            let (answers, serving, epoch, life, ceiling) = (0, true, Epoch::new(1), 1, up_to);
+            let standing = Standing { answers, source, serving, epoch, life, up_to, ceiling };
+            picture.said(&name, standing, now);
+        }
+        let state = State { picture, closed: Closed::default(), names: Names::default() };
+        let (changes, wanted) = (watch::Sender::new(0), watch::Sender::default());
+        let shared = Arc::new(Shared { state: Mutex::new(state), changes, wanted });
+        let stop = CancellationToken::new();
+        tokio::spawn(run(shared.clone(), stop.clone()));
+        (Fleet { shared, _tasks: Arc::new(stop.drop_guard()) }, asked)
+    }
+
+    #[tokio::test]
+    async fn strong_reads_share_a_question_unless_it_was_asked_before_them() {
+        let (fleet, mut asked) = fleet();
+        let deadline = Instant::now() + Duration::from_secs(10);
+        let reads = || -> Vec<_> {
+            let read = |fleet: Fleet| async move {
+                fleet.reader(Need::Strong, &Seen::default(), deadline).await.map(drop)
+            };
+            (0..100).map(|_| tokio::spawn(read(fleet.clone()))).collect()
+        };
+        let early = reads();
+        let Some(Ask::Close(first)) = asked.recv().await else { panic!("no question") };
+        let late = reads();
+        sleep(Duration::from_millis(20)).await;
+        assert!(asked.try_recv().is_err(), "one question at a time");
+        first.send(Timestamp::new(7, 0)).unwrap();
+        for read in early {
+            read.await.unwrap().unwrap();
+        }
+        let Some(Ask::Close(second)) = asked.recv().await else { panic!("no second question") };
+        assert!(late.iter().all(|read| !read.is_finished()), "an answer from before them");
+        second.send(Timestamp::new(8, 0)).unwrap();
+        for read in late {
+            read.await.unwrap().unwrap();
+        }
+        sleep(Duration::from_millis(20)).await;
+        assert!(asked.try_recv().is_err(), "a question that nobody needs");
+    }
+}

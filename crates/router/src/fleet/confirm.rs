@@ -1,0 +1,135 @@
+//! Confirms that the quorum has a commit before its client hears OK.
+//!
+//! A server's OK is no proof. MariaDB ends the semi-sync wait at KILL QUERY, MySQL at shutdown, and both when
+//! semi-sync is disabled. The source's agent pushes each GTID together with its ACK, so the proof normally
+//! arrives before the OK and costs one lookup.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use plimsoll_node::backoff::Backoff;
+use plimsoll_node::explain::Code;
+use tokio::sync::oneshot;
+use tokio::time::{sleep, timeout};
+use wal::Gtid;
+
+use super::agents::Ask;
+use super::names::named;
+use super::{Fleet, NAMED_WITHIN, Target};
+
+/// Covers a restart of the agent. After this the client hears that the outcome is unknown.
+const CONFIRM_WITHIN: Duration = Duration::from_secs(5);
+/// Between questions to an agent.
+const PAUSE_MAX: Duration = Duration::from_millis(200);
+
+/// What identifies a commit.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[doc(hidden)]
+pub enum Commit {
+    /// Its own GTID.
+    Own(Gtid),
+    /// It is not later than the last of these. They may be older than the log.
+    UpTo(Vec<Gtid>),
+    /// Nothing: all that the server has committed must be confirmed.
+    Unidentified,
+}
+
+impl Commit {
+    /// From the GTID or GTID set that a server reports for a session.
+    pub fn reported(text: &[u8]) -> Commit {
+        match std::str::from_utf8(text).ok().and_then(|text| text.parse().ok()) {
+            Some(gtid) => Commit::Own(gtid),
+            None => named(text).map_or(Commit::Unidentified, Commit::UpTo),
+        }
+    }
+
+    fn gtids(&self) -> Option<&[Gtid]> {
+        match self {
+            Commit::Own(gtid) => Some(std::slice::from_ref(gtid)),
+            Commit::UpTo(gtids) => Some(gtids),
+            Commit::Unidentified => None,
+        }
+    }
+}
+
+impl Fleet {
+    /// Whether a client may hear OK for a commit that has just returned at `source`.
+    pub(crate) async fn confirm(&self, commit: &Commit, source: &Target) -> bool {
+        let confirmed = self.is_confirmed(commit, source)
+            || timeout(CONFIRM_WITHIN, Box::pin(self.confirmation(commit, source))).await.is_ok();
+        if let Some(known) = self.shared.state().picture.servers.get(&source.name) {
+            known.server.has_unconfirmed.store(!confirmed, Ordering::Relaxed);
+        }
+        if !confirmed {
+            tracing::warn!(code = %Code::ROUTER_UNCERTAIN, server = %source.name,
+                gtid = commit.gtids().and_then(<[Gtid]>::last).map(Gtid::to_string),
+                "the server answered OK for a commit that the quorum has not confirmed");
+        }
+        confirmed
+    }
+
+    /// Whether commits at `source` need confirmation at all.
+    pub(crate) fn confirms_at(&self, source: &Target) -> bool {
+        self.shared.state().picture.confirms_at(&source.name)
+    }
+
+    /// Whether a write without a GTID needs no confirmation. It does with `gtid_mode=OFF`, and after an unconfirmed
+    /// commit: a retry of that one changes nothing, and its OK would vouch for the first attempt.
+    pub(crate) fn trusts_missing_gtid(&self, source: &Target) -> bool {
+        let state = self.shared.state();
+        let known = state.picture.servers.get(&source.name);
+        let doubted =
+            known.is_none_or(|known| known.server.has_unconfirmed.load(Ordering::Relaxed));
+        !doubted && !state.names.is_empty()
+    }
+
+    fn is_confirmed(&self, commit: &Commit, source: &Target) -> bool {
+        let state = self.shared.state();
+        let pushed = |gtids: &[Gtid]| gtids.iter().all(|gtid| state.names.get(gtid).is_some());
+        commit.gtids().is_some_and(pushed) || !state.picture.confirms_at(&source.name)
+    }
+
+    async fn confirmation(&self, commit: &Commit, source: &Target) {
+        let mut changes = self.shared.changes.subscribe();
+        let pushed = async {
+            while !self.is_confirmed(commit, source) {
+                // `self` holds the sender.
+                let _ = changes.changed().await;
+            }
+        };
+        let asked = async {
+            if commit.gtids().is_some() {
+                sleep(NAMED_WITHIN).await;
+            }
+            let (mut pause, mut replaced) = (Backoff::new(NAMED_WITHIN, PAUSE_MAX), false);
+            while !self.ask_for(commit, source, &mut replaced).await {
+                pause.wait().await;
+            }
+        };
+        tokio::select! {
+            () = pushed => {}
+            () = asked => {}
+        }
+    }
+
+    /// Asks the current source's agent once. After the server was `replaced` it may have undone the commit, so only
+    /// a GTID in the log counts.
+    async fn ask_for(&self, commit: &Commit, source: &Target, replaced: &mut bool) -> bool {
+        let Some(shipper) = self.shared.shipper(tokio::time::Instant::now()) else { return false };
+        *replaced |= shipper.name != source.name;
+        if !*replaced && !matches!(commit, Commit::Own(_)) {
+            let (answer, answered) = oneshot::channel();
+            self.ask(&shipper.name, Ask::Confirm(answer));
+            return matches!(answered.await, Ok(Some(_)));
+        }
+        let Some(gtids) = commit.gtids() else { return false };
+        for gtid in gtids {
+            let (answer, answered) = oneshot::channel();
+            self.ask(&shipper.name, Ask::Find(gtid.clone(), answer));
+            if !matches!(answered.await, Ok(Some(_))) {
+                return false;
+            }
+        }
+        true
+    }
+}

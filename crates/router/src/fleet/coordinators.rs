@@ -1,0 +1,104 @@
+//! The connection to a coordinator: who is in the cluster, and where their agents listen.
+//!
+//! With no coordinator there, the last view goes on: agents say the rest themselves.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use plimsoll_node::backoff::Backoff;
+use plimsoll_node::cluster::MemberName;
+use plimsoll_node::wire::{self, Identity, PeerRole};
+use plimsoll_replication::report::{Controls, MAX_BODY, VIEW, View};
+use tokio::sync::mpsc;
+use tokio::time::timeout;
+use tokio_util::sync::{CancellationToken, DropGuard};
+
+use super::Shared;
+use super::agents::{ASKS, Link};
+use super::server::Server;
+
+/// A handshake that takes longer is tried elsewhere.
+const CONNECT_WITHIN: Duration = Duration::from_secs(3);
+/// A coordinator says something each second: without a word for so long, it is gone.
+const SILENCE: Duration = Duration::from_secs(5);
+/// Pauses between attempts, each at the next coordinator of the list.
+const PAUSE_MIN: Duration = Duration::from_millis(50);
+const PAUSE_MAX: Duration = Duration::from_secs(1);
+
+/// Follows the coordinators, and keeps a link to each agent that has a server.
+pub(super) struct Following {
+    pub coordinators: Vec<String>,
+    pub identity: Identity,
+    pub shared: Arc<Shared>,
+    /// By member: the agent's address, and what ends its link when dropped.
+    pub links: BTreeMap<MemberName, (String, DropGuard)>,
+}
+
+impl Following {
+    /// Until `stop`.
+    pub async fn run(mut self, stop: CancellationToken) {
+        let mut pause = Backoff::new(PAUSE_MIN, PAUSE_MAX);
+        for address in self.coordinators.clone().iter().cycle() {
+            let ended = stop.run_until_cancelled(self.session(address, &stop, &mut pause)).await;
+            let Some(Err(why)) = ended else { return };
+            tracing::debug!(address, why, "no word of a coordinator");
+            if stop.run_until_cancelled(pause.wait()).await.is_none() {
+                return;
+            }
+        }
+    }
+
+    async fn session(
+        &mut self,
+        address: &str,
+        stop: &CancellationToken,
+        pause: &mut Backoff,
+    ) -> Result<(), String> {
+        let connecting =
+            wire::connect(address, &self.identity, PeerRole::Coordinator, CONNECT_WITHIN);
+        // The sending half stays: with it the connection would end.
+        let (_to, from) = connecting.await.map_err(|error| error.to_string())?.split();
+        let mut from = from.with_limit(MAX_BODY);
+        loop {
+            let message = timeout(SILENCE, from.next()).await.map_err(|_| "it says nothing")?;
+            let message = message.map_err(|error| error.to_string())?;
+            let message = message.ok_or("it has closed the connection")?;
+            if message.kind != VIEW {
+                return Err(format!("message of unknown kind {}", message.kind));
+            }
+            let view: View = message.json().map_err(|error| error.to_string())?;
+            pause.reset();
+            let (source, controls) = (view.source.clone(), Controls::of(&message)?);
+            self.take(view, stop);
+            self.shared.change(|state, _| state.picture.controlled(&source, &controls));
+        }
+    }
+
+    fn take(&mut self, view: View, stop: &CancellationToken) {
+        let listen = |name: &MemberName| {
+            let member = view.member(name).filter(|member| member.has_server);
+            member.map(|member| member.listen.clone())
+        };
+        self.links.retain(|name, (address, _)| listen(name).as_ref() == Some(address));
+        self.shared.change(|state, _| {
+            state.picture.cluster = Some(view.cluster);
+            state.picture.given_up.clone_from(&view.given_up);
+            state.picture.epoch = state.picture.epoch.max(view.epoch);
+            state.picture.servers.retain(|name, _| self.links.contains_key(name));
+        });
+        for member in view.members.iter().filter(|member| member.has_server) {
+            if self.links.contains_key(&member.member) {
+                continue;
+            }
+            let (name, address) = (member.member.clone(), member.listen.clone());
+            let (to_link, asks) = mpsc::channel(ASKS);
+            let server = Arc::new(Server::new(name.clone(), to_link));
+            self.shared.change(|state, now| state.picture.add(server, address.clone(), now));
+            let term = stop.child_token();
+            self.links.insert(name.clone(), (address.clone(), term.clone().drop_guard()));
+            let (identity, shared) = (self.identity.clone(), self.shared.clone());
+            tokio::spawn(Link { name, address, identity, shared, asks }.run(term));
+        }
+    }
+}

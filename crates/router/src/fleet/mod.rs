@@ -1,0 +1,508 @@
+//! The live picture of the cluster, for routers: who takes writes, and who may serve which read.
+//!
+//! In: views of a coordinator, and each agent's word of what its server shows, pushed. Out: a [`Target`]
+//! for a write, a [`Reading`] for a read, a [`Token`] for what was written. A read with a fresh replica
+//! asks nobody.
+//!
+//! `picture` is what is known, `search` one read that looks for its server, `closed` the closed
+//! timestamps, `names` transactions by GTID [all pure]; `coordinators`, `agents` and `closer` talk.
+//!
+//! # Why no read is older than it may be
+//!
+//! *What is known of a server.* Everything committed up to its timestamp T is shown: a replica applies in
+//! LSN order, which is timestamp order (I1, I12), and only what is committed (I4). T belongs to one life
+//! of the data, and is forgotten with the connection to the agent or after two seconds without a word.
+//!
+//! *Strong.* The read begins at t. The source's agent is asked, after t, to close a timestamp H: it takes
+//! H after the question came, and ships a record that carries it (I11). Whatever COMMIT had returned
+//! anywhere by t has a timestamp that was taken before t, so below H (I10); and so has whatever another
+//! read had seen by t, since it was shipped before it was seen. A server that shows everything up to H
+//! shows all of that. Nothing in this rests on *who* took H:
+//! - An old source that is cut off closes an H as well, but its record finds no quorum. No server that
+//!   follows it comes to H; one that follows the new source does with the new source's records, and then
+//!   shows everything below H, of both reigns: adoption puts every committed record in front of the new
+//!   reign's first timestamp (I1, I7).
+//! - A shipper that starts again answers who waits with its EpochStart, which is taken after adoption.
+//! - H itself may be lost with its reign. Then the next record of the next one passes it.
+//!
+//! So the master's SQL has no part in it, and a cluster without a quorum answers no strong read.
+//!
+//! *The source* serves what no replica can. It shows a transaction only after our ACK, perhaps later than
+//! a replica does; and a group that was acknowledged in part not at all until the next ACK. So its agent
+//! says that everything up to H is shown only when its reign's quorum has committed H *and* the server
+//! itself, asked by SQL, shows the last transaction before it (`agent/showing.rs`). A COMMIT that returned
+//! proves the same for its own timestamp, without a question.
+//!
+//! *Bounded.* As strong, with an H that was asked for at most so long ago. Only this process's steady
+//! clock measures that.
+//!
+//! *Monotonic.* What one server shows only grows, so a session stays with its server. Before it reads
+//! elsewhere, the first one's agent is asked what its server may have shown at most ([`Seen`]): pushed
+//! knowledge would do for less, but never for more. If it cannot say, a timestamp is closed.
+//!
+//! *In observe mode* a COMMIT returns before it has a timestamp. The agent then closes H only after the log has
+//! caught up with the server, and gives no ceiling for the source.
+//!
+//! Does not: connect to servers, know sessions or SQL, or decide who is source.
+
+mod agents;
+mod closed;
+mod closer;
+mod confirm;
+mod coordinators;
+mod error;
+mod names;
+mod observed;
+mod picture;
+mod reading;
+mod search;
+mod server;
+#[cfg(test)]
+mod sim;
+mod status;
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use metrics::histogram;
+use tokio::sync::{oneshot, watch};
+use tokio::time::{Instant, sleep, sleep_until, timeout_at};
+use tokio_util::sync::{CancellationToken, DropGuard};
+use wal::{Gtid, Timestamp};
+
+#[doc(hidden)]
+pub use confirm::Commit;
+pub use error::Unserved;
+pub use reading::Reading;
+pub use search::Need;
+pub use server::{Seen, Target};
+pub use status::{Role, ServerStatus};
+
+use agents::Ask;
+use closed::Closed;
+use coordinators::Following;
+use names::{Names, named};
+use picture::Picture;
+use plimsoll_node::cluster::MemberName;
+use plimsoll_node::freshness::message::Standing;
+use plimsoll_node::metrics::ROUTER_WAIT;
+use plimsoll_node::token::Token;
+use plimsoll_node::wire::Identity;
+use search::{Search, Step, Wish};
+use server::{NO_LIFE, Server, Sight};
+
+/// An agent that lives says within this what its server has shown.
+const STANDING_WITHIN: Duration = Duration::from_millis(200);
+/// How often a write that is under way looks whether its server is still the source.
+const LOOK: Duration = Duration::from_secs(1);
+/// And from then on so often: its client waits for a failover so much longer.
+const LOOK_AGAIN: Duration = Duration::from_millis(50);
+/// The name of a transaction comes with or before its OK; after this it is asked for.
+const NAMED_WITHIN: Duration = Duration::from_millis(5);
+/// Between questions for it: its record may not be written yet.
+const FIND_PAUSE: Duration = Duration::from_millis(5);
+
+/// Everything that is known, for one lock.
+#[derive(Debug)]
+struct State {
+    picture: Picture,
+    closed: Closed,
+    names: Names,
+}
+
+/// What the tasks and the handles share.
+#[derive(Debug)]
+struct Shared {
+    state: Mutex<State>,
+    /// Counts the changes, for those who wait.
+    changes: watch::Sender<u64>,
+    wanted: watch::Sender<Wanted>,
+}
+
+/// A closed timestamp is wanted.
+#[derive(Debug, Clone, Copy, Default)]
+struct Wanted {
+    /// That is asked for at or after this moment.
+    from: Option<Instant>,
+    /// By so many, one after another, since the start.
+    reads: u32,
+}
+
+impl Shared {
+    fn state(&self) -> MutexGuard<'_, State> {
+        // Knowledge, one assignment at a time: a panic leaves nothing half-done.
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn change(&self, change: impl FnOnce(&mut State, Instant)) {
+        change(&mut self.state(), Instant::now());
+        self.changes.send_modify(|count| *count += 1);
+    }
+
+    fn said(&self, name: &MemberName, standing: Standing) {
+        if self.state().picture.said(name, standing, Instant::now()) {
+            self.changes.send_modify(|count| *count += 1);
+        }
+    }
+
+    fn named(&self, names: Vec<(Timestamp, Gtid)>) {
+        self.change(|state, _| state.names.add(names));
+    }
+
+    fn lost(&self, name: &MemberName) {
+        self.change(|state, _| state.picture.lost(name));
+    }
+
+    fn shipper(&self, now: Instant) -> Option<Arc<Server>> {
+        self.state().picture.shipper(now).map(|known| known.server.clone())
+    }
+
+    fn want_closed(&self, from: Instant) {
+        self.wanted.send_if_modified(|wanted| {
+            let more = wanted.from < Some(from);
+            if more {
+                *wanted = Wanted { from: Some(from), reads: wanted.reads.wrapping_add(1) };
+            }
+            more
+        });
+    }
+}
+
+/// Follows the cluster in the background, until the last clone is dropped. Cheap to clone.
+#[derive(Debug, Clone)]
+pub struct Fleet {
+    shared: Arc<Shared>,
+    _tasks: Arc<DropGuard>,
+}
+
+impl Fleet {
+    /// Begins to follow the cluster of `coordinators` (`host:port`, tried in turn); nothing is known yet
+    /// when it returns. `identity` is of the role [`Router`](plimsoll_node::wire::PeerRole::Router). Must be
+    /// called inside a tokio runtime.
+    pub fn start(coordinators: Vec<String>, identity: Identity) -> Fleet {
+        let picture = Picture::new(coordinators.join(", "), Instant::now());
+        let state = State { picture, closed: Closed::default(), names: Names::default() };
+        let shared = Arc::new(Shared {
+            state: Mutex::new(state),
+            changes: watch::Sender::new(0),
+            wanted: watch::Sender::default(),
+        });
+        let stop = CancellationToken::new();
+        let links = BTreeMap::new();
+        let following = Following { coordinators, identity, shared: shared.clone(), links };
+        tokio::spawn(following.run(stop.clone()));
+        tokio::spawn(closer::run(shared.clone(), stop.clone()));
+        Fleet { shared, _tasks: Arc::new(stop.drop_guard()) }
+    }
+
+    /// Who takes writes, as far as is known now.
+    ///
+    /// # Errors
+    /// [`Unserved::NoSource`] during a change of source, and while its agent is silent: COMMITs would
+    /// wait there, except in observe mode.
+    pub fn source(&self) -> Result<Target, Unserved> {
+        let (state, now) = (self.shared.state(), Instant::now());
+        if state.picture.cluster.is_none() {
+            return Err(state.picture.unknown(now));
+        }
+        let source = state.picture.source(now).and_then(|known| known.target.clone());
+        let source = source.or_else(|| Some(state.picture.observed_source()?.target));
+        source.ok_or_else(|| Unserved::NoSource { why: state.picture.told(now) })
+    }
+
+    /// Whether the source's COMMITs wait for no quorum, by the operator's choice.
+    pub(crate) fn is_observing(&self) -> bool {
+        self.shared.state().picture.observed.source().is_some()
+    }
+
+    /// Whether writes go on that cannot reach the log now, so that waiting for their tokens is in vain.
+    pub(crate) fn log_is_stalled(&self) -> bool {
+        self.shared.state().picture.log_is_stalled(Instant::now())
+    }
+
+    /// The server that should take writes while none does, and whether observe mode is wanted there.
+    pub(crate) fn unavailable_source(&self) -> Option<(Target, bool)> {
+        self.shared.state().picture.unavailable_source(Instant::now())
+    }
+
+    /// That server was found writable, in observe mode or released.
+    pub(crate) fn use_without_agent(&self, target: &Target) {
+        self.shared.change(|state, _| state.picture.observed.probed(&target.name));
+    }
+
+    /// Every server, for an operator.
+    pub fn status(&self) -> Vec<ServerStatus> {
+        self.shared.state().picture.status(Instant::now())
+    }
+
+    /// As [`Fleet::source`], but waits for one.
+    ///
+    /// # Errors
+    /// The same, at `deadline`.
+    pub async fn source_by(&self, deadline: Instant) -> Result<Target, Unserved> {
+        let mut changes = self.shared.changes.subscribe();
+        loop {
+            changes.borrow_and_update();
+            let found = self.source();
+            if found.is_ok() || timeout_at(deadline, changes.changed()).await.is_err() {
+                return found;
+            }
+        }
+    }
+
+    /// Returns when another server is known as the source: a lost machine says nothing, and one that is cut off
+    /// never answers a COMMIT.
+    pub async fn replaced(&self, target: &Target) {
+        sleep(LOOK).await;
+        while !self.source().is_ok_and(|source| source != *target) {
+            sleep(LOOK_AGAIN).await;
+        }
+    }
+
+    /// A server that shows what `need` says, and nothing older than `seen`. Asks nobody where a replica
+    /// is fresh; else waits for one, and from half of the time on takes the source too.
+    ///
+    /// # Errors
+    /// At `deadline`: [`Unserved::NotClosed`], [`Unserved::NoneFresh`], [`Unserved::Unknown`]. Never a
+    /// server that may be stale.
+    pub async fn reader(
+        &self,
+        need: Need,
+        seen: &Seen,
+        deadline: Instant,
+    ) -> Result<Reading, Unserved> {
+        let now = Instant::now();
+        let mut search = Search::new(need, seen, now, deadline);
+        let found = match self.look(&mut search) {
+            Step::Go(found) => found,
+            // Boxed: nearly every read is done without it.
+            _ => {
+                let found = Box::pin(self.wait(&mut search)).await;
+                histogram!(ROUTER_WAIT).record(now.elapsed().as_secs_f64());
+                found?
+            }
+        };
+        if let Need::Within(bound) = need {
+            self.keep_closed(bound);
+        }
+        Ok(Reading::new(found, self.clone()))
+    }
+
+    /// Waits until the source shows what `need` says, for what no other server can answer. One that is cut off
+    /// never does.
+    ///
+    /// # Errors
+    /// As [`Fleet::reader`].
+    pub async fn shown_by_source(&self, need: Need, deadline: Instant) -> Result<(), Unserved> {
+        let search = Search::new(need, &Seen::default(), Instant::now(), deadline);
+        Box::pin(self.wait(&mut search.at_source())).await.map(drop)
+    }
+
+    fn look(&self, search: &mut Search) -> Step {
+        let dice: u64 = rand::random();
+        let state = self.shared.state();
+        search.step(
+            &state.picture,
+            &state.closed,
+            Instant::now(),
+            [dice as u32, (dice >> 32) as u32],
+        )
+    }
+
+    async fn wait(&self, search: &mut Search) -> Result<picture::Found, Unserved> {
+        let mut changes = self.shared.changes.subscribe();
+        loop {
+            changes.borrow_and_update();
+            let (wish, until) = match self.look(search) {
+                Step::Go(found) => return Ok(found),
+                Step::Fail(error) => return Err(error),
+                Step::Wait { wish, until } => (wish, until),
+            };
+            match wish {
+                Some(Wish::Ceiling(sight)) => {
+                    search.was_shown(self.standing(&sight.server, until).await.as_ref());
+                    continue;
+                }
+                Some(Wish::Close(from)) => self.shared.want_closed(from),
+                Some(Wish::Show(server, timestamp)) => {
+                    // A link without room has lost its agent: its next word changes the picture.
+                    let _ = server.asks.try_send(Ask::Show(timestamp));
+                }
+                None => {}
+            }
+            tokio::select! {
+                _ = changes.changed() => {}
+                () = sleep_until(until) => {}
+            }
+        }
+    }
+
+    /// Asks the server's agent where it stands; `None` where it is silent.
+    async fn standing(&self, server: &Server, deadline: Instant) -> Option<Standing> {
+        let (answer, answered) = oneshot::channel();
+        server.asks.try_send(Ask::Standing(answer)).ok()?;
+        let deadline = deadline.min(Instant::now() + STANDING_WITHIN);
+        timeout_at(deadline, answered).await.ok()?.ok()
+    }
+
+    /// Bounded reads find a timestamp that is young enough: another is asked for before the last one is
+    /// too old.
+    fn keep_closed(&self, bound: Duration) {
+        // The same moment for all who read meanwhile, so that one question does.
+        let newest = self.shared.state().closed.newest();
+        let due = newest.and_then(|newest| newest.checked_add(bound / 2));
+        if let Some(due) = due.filter(|due| *due < Instant::now()) {
+            self.shared.want_closed(due);
+        }
+    }
+
+    /// What a session has seen with a read that has just ended at `target` without a [`Reading`]: inside
+    /// a transaction at the source. Also covers a write whose COMMIT has just returned there, where no
+    /// GTID says which one it was.
+    pub fn saw(&self, target: &Target) -> Seen {
+        let (state, at) = (self.shared.state(), Instant::now());
+        let known = state.picture.servers.get(&target.name);
+        // A server that is not known any more has shown what was committed until now.
+        Seen(known.map(|known| {
+            let life = known.said.as_ref().map_or(0, |(standing, _)| standing.life);
+            Sight { server: known.server.clone(), life, at }
+        }))
+    }
+
+    /// What a write may have changed whose connection to `target` was just lost: whatever is committed by now,
+    /// there or at who follows it.
+    pub fn may_have_written(&self, target: &Target) -> Seen {
+        let Seen(sight) = self.saw(target);
+        Seen(sight.map(|sight| Sight { life: NO_LIFE, ..sight }))
+    }
+
+    /// A token that covers what was seen, for whoever goes on elsewhere: over HTTP, in another service.
+    /// One question to the agent of the server that was read. `None` where nothing was seen.
+    ///
+    /// # Errors
+    /// [`Unserved::NotClosed`] at `deadline`.
+    pub async fn token_of(
+        &self,
+        seen: &Seen,
+        deadline: Instant,
+    ) -> Result<Option<Token>, Unserved> {
+        let Some(sight) = &seen.0 else { return Ok(None) };
+        let standing = self.standing(&sight.server, deadline).await;
+        if let Some(ceiling) = standing.and_then(|standing| sight.ceiling(&standing)) {
+            return Ok(self.token(ceiling));
+        }
+        let began = Instant::now();
+        let mut changes = self.shared.changes.subscribe();
+        loop {
+            changes.borrow_and_update();
+            let found = self.shared.state().closed.covering(sight.at);
+            if let Some(timestamp) = found {
+                return Ok(self.token(timestamp));
+            }
+            self.shared.want_closed(sight.at);
+            if timeout_at(deadline, changes.changed()).await.is_err() {
+                let now = Instant::now();
+                let why = self.shared.state().picture.told(now);
+                return Err(Unserved::NotClosed { why, waited: now.duration_since(began) });
+            }
+        }
+    }
+
+    /// The token of a write whose COMMIT has returned at `source`; `gtid` is what the session tracking of
+    /// its OK named: MySQL `uuid:n`, `uuid:tag:n` or a set, MariaDB `domain-server-sequence`. Known
+    /// before the OK comes, as a rule.
+    ///
+    /// # Errors
+    /// [`Unserved::NotNamed`] at `deadline`: the write is done all the same, and a strong read shows it.
+    pub async fn written(
+        &self,
+        gtid: &[u8],
+        source: &Target,
+        deadline: Instant,
+    ) -> Result<Token, Unserved> {
+        let mut newest = None;
+        for name in named(gtid)? {
+            let known = self.shared.state().names.get(&name);
+            let timestamp = match known {
+                Some(timestamp) => timestamp,
+                None => Box::pin(self.find(&name, source, deadline)).await?,
+            };
+            newest = newest.max(Some(timestamp));
+        }
+        let missing = || Unserved::BadName(String::from_utf8_lossy(gtid).into_owned());
+        let newest = newest.ok_or_else(missing)?;
+        self.shared.state().picture.returned(&source.name, newest);
+        self.token(newest).ok_or_else(|| self.shared.state().picture.unknown(Instant::now()))
+    }
+
+    /// Waits a little for the name to come by itself, then asks.
+    async fn find(
+        &self,
+        name: &Gtid,
+        source: &Target,
+        deadline: Instant,
+    ) -> Result<Timestamp, Unserved> {
+        let began = Instant::now();
+        let mut ask_at = began + NAMED_WITHIN;
+        let mut changes = self.shared.changes.subscribe();
+        loop {
+            changes.borrow_and_update();
+            if let Some(timestamp) = self.shared.state().names.get(name) {
+                return Ok(timestamp);
+            }
+            let now = Instant::now();
+            if now >= deadline {
+                let (gtid, source_name) = (name.to_string(), source.name.to_string());
+                return Err(Unserved::NotNamed { gtid, source_name, waited: now - began });
+            }
+            if now >= ask_at {
+                let (answer, answered) = oneshot::channel();
+                self.ask(&source.name, Ask::Find(name.clone(), answer));
+                if let Ok(Ok(Some(timestamp))) = timeout_at(deadline, answered).await {
+                    return Ok(timestamp);
+                }
+                ask_at = Instant::now() + FIND_PAUSE;
+            }
+            tokio::select! {
+                _ = changes.changed() => {}
+                () = sleep_until(ask_at.min(deadline)) => {}
+            }
+        }
+    }
+
+    fn ask(&self, name: &MemberName, ask: Ask) {
+        let server =
+            self.shared.state().picture.servers.get(name).map(|known| known.server.clone());
+        if let Some(server) = server {
+            // Dropped where there is no room: the asker sees that it gets no answer.
+            let _ = server.asks.try_send(ask);
+        }
+    }
+
+    /// The token of a timestamp; `None` until the cluster is known.
+    pub fn token(&self, timestamp: Timestamp) -> Option<Token> {
+        let state = self.shared.state();
+        let (cluster, epoch) = (state.picture.cluster?, state.picture.epoch?);
+        Some(Token { cluster, epoch, timestamp })
+    }
+
+    /// Reads a client's token.
+    ///
+    /// # Errors
+    /// [`Unserved::Token`] says what is wrong with it; [`Unserved::Unknown`].
+    pub fn check(&self, token: &str) -> Result<Token, Unserved> {
+        let state = self.shared.state();
+        let cluster = state.picture.cluster;
+        let cluster = cluster.ok_or_else(|| state.picture.unknown(Instant::now()))?;
+        Ok(Token::parse(token, cluster)?.kept(&state.picture.given_up)?)
+    }
+
+    fn avoid(&self, server: &Server) {
+        self.shared.change(|state, now| {
+            if let Some(known) = state.picture.servers.get_mut(&server.name) {
+                known.avoided = Some(now);
+            }
+        });
+    }
+}

@@ -1,0 +1,363 @@
+//! What is known of the cluster: its members as the coordinator names them, each server as its own agent
+//! describes it. [pure]
+//!
+//! An agent's word is good for [`FRESH_FOR`]: a server of which nothing was heard for longer serves
+//! nothing. Who is source follows from the agents' epochs, not from the coordinator, which may be away:
+//! the highest epoch counts, and one that any member has promised to somebody else is over.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use plimsoll_node::cluster::{MemberName, reachable};
+use plimsoll_node::freshness::message::{self, CommitMode, Description, Standing};
+use plimsoll_node::lag::History;
+use plimsoll_node::token::GivenUp;
+use plimsoll_replication::report::Controls;
+use tokio::time::Instant;
+use wal::{ClusterId, Epoch, Timestamp};
+
+use super::Unserved;
+use super::observed::Observed;
+use super::server::{NO_LIFE, Server, Sight, Target};
+use super::status::{Role, ServerStatus};
+
+/// An agent says something each quarter of a second: eight words are missing.
+pub(super) const FRESH_FOR: Duration = Duration::from_secs(2);
+/// A server that could not be used is left alone for so long: one that hangs may be up to date, and its
+/// agent cannot tell at once.
+const AVOIDED_FOR: Duration = Duration::from_secs(5);
+
+/// A session leaves its server for one that is so many times sooner done: to move costs a question.
+const MUCH_SOONER: u64 = 4;
+
+/// One server.
+#[derive(Debug)]
+pub(super) struct Known {
+    pub server: Arc<Server>,
+    /// Where the agent's own port is.
+    pub listen: String,
+    /// Where the server is, once its agent has said so.
+    pub target: Option<Target>,
+    /// What the agent said last, and when; `None` once its connection is lost.
+    pub said: Option<(Standing, Instant)>,
+    /// When anything was heard last; the start at first.
+    pub heard: Instant,
+    /// A COMMIT at the source has returned: its server shows that transaction, whatever the agent has
+    /// found out. Of this life.
+    pub returned: Option<(u64, Timestamp)>,
+    pub avoided: Option<Instant>,
+    /// `None` while an older agent is connected, or was last.
+    commits: Option<CommitMode>,
+}
+
+impl Known {
+    pub fn new(server: Arc<Server>, listen: String, now: Instant) -> Known {
+        let (target, said, returned, avoided) = (None, None, None, None);
+        Known {
+            server,
+            listen,
+            target,
+            said,
+            heard: now,
+            returned,
+            avoided,
+            commits: Some(CommitMode::default()),
+        }
+    }
+
+    /// The agent's word, while it is good.
+    pub fn standing(&self, now: Instant) -> Option<&Standing> {
+        let (standing, at) = self.said.as_ref()?;
+        (now.duration_since(*at) <= FRESH_FOR).then_some(standing)
+    }
+
+    /// Whether anything may go there at all.
+    pub fn usable(&self, now: Instant) -> Option<&Standing> {
+        let standing = self.standing(now).filter(|standing| standing.serving)?;
+        (!self.is_avoided(now) && self.target.is_some()).then_some(standing)
+    }
+
+    fn is_avoided(&self, now: Instant) -> bool {
+        self.avoided.is_some_and(|at| now.duration_since(at) < AVOIDED_FOR)
+    }
+
+    fn is_observing(&self) -> bool {
+        self.commits.is_some_and(|mode| mode.observing)
+    }
+
+    fn is_replica(&self, now: Instant) -> bool {
+        self.usable(now).is_some_and(|standing| !standing.source)
+    }
+
+    /// Whether it may be used, and shows everything up to `floor`.
+    fn shows(&self, floor: Option<Timestamp>, now: Instant) -> bool {
+        let Some(standing) = self.usable(now) else { return false };
+        let returned = self.returned.filter(|(life, _)| *life == standing.life);
+        let up_to = standing.up_to.max(returned.map(|(_, timestamp)| timestamp));
+        floor.is_none() || up_to >= floor
+    }
+
+    /// The server, if it shows everything up to `floor`.
+    pub fn fresh(&self, floor: Option<Timestamp>, now: Instant) -> Option<Found> {
+        self.found(now).filter(|_| self.shows(floor, now))
+    }
+
+    fn found(&self, now: Instant) -> Option<Found> {
+        let standing = self.usable(now)?;
+        let (server, target) = (self.server.clone(), self.target.clone()?);
+        Some(Found { server, target, life: standing.life, source: standing.source })
+    }
+
+    /// For an operator; `shown` is what all servers together have come to.
+    fn status(&self, shown: &History<Timestamp>, now: Instant) -> ServerStatus {
+        let standing = self.standing(now);
+        let usable = self.usable(now).is_some();
+        let (reads, took) = self.server.load();
+        let lacks = standing.map(|standing| shown.passed(standing.up_to));
+        let lag = lacks.map(|since| since.map_or(Duration::ZERO, |at| now - at));
+        ServerStatus {
+            name: self.server.name.clone(),
+            address: self.target.as_ref().map(|target| format!("{}:{}", target.host, target.port)),
+            role: standing.map(|said| if said.source { Role::Source } else { Role::Replica }),
+            usable,
+            why_not: (!usable).then(|| self.told(now)),
+            lag_seconds: lag.map(|lag| lag.as_secs_f64()),
+            reads,
+            read_seconds: took.as_secs_f64(),
+        }
+    }
+
+    /// One phrase for an error.
+    fn told(&self, now: Instant) -> String {
+        let name = &self.server.name;
+        match self.standing(now) {
+            None => {
+                let silent = now.duration_since(self.heard).as_secs_f64();
+                format!("{name}'s agent has said nothing for {silent:.1} s")
+            }
+            Some(standing) if !standing.serving => format!("{name} serves nothing now"),
+            Some(_) if self.usable(now).is_none() => format!("{name} could not be reached"),
+            Some(standing) if standing.source => format!("{name} is the source"),
+            Some(_) => format!("{name} is behind"),
+        }
+    }
+}
+
+/// A server that was chosen.
+#[derive(Debug, Clone)]
+pub(super) struct Found {
+    pub server: Arc<Server>,
+    pub target: Target,
+    /// Of its data.
+    pub life: u64,
+    pub source: bool,
+}
+
+/// The cluster.
+#[derive(Debug)]
+pub(super) struct Picture {
+    pub cluster: Option<ClusterId>,
+    /// The highest that anybody has named.
+    pub epoch: Option<Epoch>,
+    /// Tokens of these writes are refused.
+    pub given_up: Vec<GivenUp>,
+    pub servers: BTreeMap<MemberName, Known>,
+    pub observed: Observed,
+    /// When the first server was heard to show what.
+    shown: History<Timestamp>,
+    /// Who is asked for all this, and since when: for errors.
+    coordinators: String,
+    since: Instant,
+}
+
+impl Picture {
+    /// Nothing is known yet.
+    pub fn new(coordinators: String, now: Instant) -> Picture {
+        let (servers, shown) = (BTreeMap::new(), History::default());
+        let given_up = Vec::new();
+        Picture {
+            cluster: None,
+            epoch: None,
+            given_up,
+            servers,
+            observed: Observed::default(),
+            shown,
+            coordinators,
+            since: now,
+        }
+    }
+
+    /// A member with a server, whose agent listens at `listen`.
+    pub fn add(&mut self, server: Arc<Server>, listen: String, now: Instant) {
+        self.servers.insert(server.name.clone(), Known::new(server, listen, now));
+    }
+
+    /// Why nothing can be said at all.
+    pub fn unknown(&self, now: Instant) -> Unserved {
+        let since = now.duration_since(self.since);
+        Unserved::Unknown { coordinators: self.coordinators.clone(), since }
+    }
+
+    /// An agent has said where its server is.
+    pub fn placed(&mut self, name: &MemberName, at: &message::Server) {
+        let Some(known) = self.servers.get_mut(name) else { return };
+        let host = reachable(&at.host, &known.listen).to_owned();
+        known.target = Some(Target { name: known.server.name.clone(), host, port: at.port });
+    }
+
+    /// An agent has described its server.
+    pub fn described(&mut self, name: &MemberName, description: &Description) {
+        self.placed(name, &description.server);
+        if let Some(known) = self.servers.get_mut(name) {
+            known.commits = description.commits;
+        }
+    }
+
+    /// A view has come. It has the source's address for a router that never heard that member's agent.
+    pub fn controlled(&mut self, source: &MemberName, controls: &Controls) {
+        self.observed.view(source, controls.observe);
+        if self.servers.get(source).is_some_and(|known| known.target.is_none())
+            && let Some((host, port)) =
+                controls.servers.get(source).and_then(|at| at.rsplit_once(':'))
+            && let Ok(port) = port.parse()
+        {
+            self.placed(
+                source,
+                &message::Server { host: host.trim_matches(['[', ']']).to_owned(), port },
+            );
+        }
+    }
+
+    /// Whether commits at this member's server must be confirmed, and can be.
+    pub fn confirms_at(&self, name: &MemberName) -> bool {
+        let exempt = |known: &Known| known.commits.is_none() || known.is_observing();
+        self.observed.source() != Some(name) && !self.servers.get(name).is_some_and(exempt)
+    }
+
+    /// The source, if it may be used whatever its agent does.
+    pub fn observed_source(&self) -> Option<Found> {
+        let known = self.servers.get(self.observed.source()?)?;
+        let (server, target) = (known.server.clone(), known.target.clone()?);
+        Some(Found { server, target, life: NO_LIFE, source: true })
+    }
+
+    /// Whether a read there has just failed.
+    pub fn is_avoided(&self, found: &Found, now: Instant) -> bool {
+        self.servers.get(&found.target.name).is_none_or(|known| known.is_avoided(now))
+    }
+
+    /// Whether the source takes writes that cannot reach the log now.
+    pub fn log_is_stalled(&self, now: Instant) -> bool {
+        let stalled = |known: &Known| known.commits.is_some_and(|mode| mode.stalled);
+        self.observed.source().is_some() && self.source(now).is_none_or(stalled)
+    }
+
+    /// The view's source while nobody takes writes, and whether observe mode is known to be wanted there.
+    pub fn unavailable_source(&self, now: Instant) -> Option<(Target, bool)> {
+        let name = self.observed.named.as_ref()?;
+        let known = self.servers.get(name)?;
+        let replaced = self.shipper(now).is_some_and(|other| other.server.name != *name);
+        let available = self.source(now).is_some() || self.observed.source().is_some();
+        let target = known.target.clone().filter(|_| !replaced && !available)?;
+        Some((target, self.observed.ordered || known.is_observing()))
+    }
+
+    /// An agent has said where it stands; says whether anything is new.
+    pub fn said(&mut self, name: &MemberName, standing: Standing, now: Instant) -> bool {
+        self.epoch = self.epoch.max(standing.epoch);
+        let Some(known) = self.servers.get_mut(name) else { return false };
+        let standing = Standing { answers: 0, ..standing };
+        if let Some(up_to) =
+            standing.up_to.filter(|up_to| self.shown.passed(Some(*up_to)).is_none())
+        {
+            self.shown.note(up_to, now);
+        }
+        if standing.epoch == self.epoch {
+            self.observed.heard(name, &standing, known.is_observing());
+        }
+        let before = known.standing(now).copied();
+        known.heard = now;
+        known.said = Some((standing, now));
+        before != Some(standing)
+    }
+
+    /// A COMMIT with this timestamp has returned at `name`'s server.
+    pub fn returned(&mut self, name: &MemberName, timestamp: Timestamp) {
+        let Some(known) = self.servers.get_mut(name) else { return };
+        let Some((standing, _)) = &known.said else { return };
+        if !standing.source {
+            // It was, and may have lost the end of its data since.
+            return;
+        }
+        let before = known.returned.filter(|(life, _)| *life == standing.life);
+        let newest = before.map_or(timestamp, |(_, before)| before.max(timestamp));
+        known.returned = Some((standing.life, newest));
+    }
+
+    /// The connection to an agent is lost: what it said may be wrong by now.
+    pub fn lost(&mut self, name: &MemberName) {
+        if let Some(known) = self.servers.get_mut(name) {
+            known.said = None;
+            known.commits = known.commits.map(|_| CommitMode::default());
+        }
+    }
+
+    /// Whose agent ships, whether or not its server is open. Nobody while a newer epoch is promised than
+    /// the one of whoever says that it is source.
+    pub fn shipper(&self, now: Instant) -> Option<&Known> {
+        let all = self.servers.values().filter_map(|known| Some((known, known.standing(now)?)));
+        let newest = all.clone().filter_map(|(_, standing)| standing.epoch).max();
+        let mut sources = all.filter(|(_, standing)| standing.source && standing.epoch == newest);
+        sources.next().map(|(known, _)| known)
+    }
+
+    /// Who takes writes.
+    pub fn source(&self, now: Instant) -> Option<&Known> {
+        self.shipper(now).filter(|known| known.usable(now).is_some())
+    }
+
+    /// Whether reads need not go to the source.
+    pub fn has_replica(&self, now: Instant) -> bool {
+        self.servers.values().any(|known| known.is_replica(now))
+    }
+
+    /// A replica that shows everything up to `floor`: of two drawn by `dice`, the one where a read is
+    /// sooner done.
+    pub fn replica(&self, floor: Option<Timestamp>, now: Instant, dice: [u32; 2]) -> Option<Found> {
+        let fresh = || {
+            let replicas = self.servers.values().filter(move |known| known.is_replica(now));
+            replicas.filter(move |known| known.shows(floor, now))
+        };
+        let count = u32::try_from(fresh().count()).unwrap_or(u32::MAX);
+        let drawn = dice.map(|die| fresh().nth(die.checked_rem(count)? as usize));
+        let cheapest = drawn.into_iter().flatten().min_by_key(|known| known.server.cost());
+        cheapest?.found(now)
+    }
+
+    /// The server where the session has read before, if it still shows that, and everything up to
+    /// `floor`; not where another would be done much sooner.
+    pub fn again(&self, sight: &Sight, floor: Option<Timestamp>, now: Instant) -> Option<Found> {
+        let known = self.servers.get(&sight.server.name)?;
+        let found = known.fresh(floor, now).filter(|found| found.life == sight.life)?;
+        let sooner = |other: &Known| {
+            let cost = other.server.cost().saturating_mul(MUCH_SOONER);
+            cost < found.server.cost() && other.is_replica(now) && other.shows(floor, now)
+        };
+        (!self.servers.values().any(sooner)).then_some(found)
+    }
+
+    /// Every server, for an operator.
+    pub fn status(&self, now: Instant) -> Vec<ServerStatus> {
+        self.servers.values().map(|known| known.status(&self.shown, now)).collect()
+    }
+
+    /// Everybody, and what keeps them, for an error.
+    pub fn told(&self, now: Instant) -> String {
+        if self.servers.is_empty() {
+            return "no member has a server".to_owned();
+        }
+        let told: Vec<String> = self.servers.values().map(|known| known.told(now)).collect();
+        told.join("; ")
+    }
+}

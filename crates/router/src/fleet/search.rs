@@ -1,0 +1,382 @@
+//! One read that looks for its server. [pure]
+//!
+//! In: what is known of the cluster now. Out: a server that shows what the read must see, or what to ask
+//! and how long to wait. Fresh replicas first, of two drawn at random the one that is sooner done; then
+//! whoever becomes fresh first; from half of the patience on the source too.
+//!
+//! Never a server that may show less than [`Need`] and [`Seen`] say: `sim` tries that on clusters that
+//! lag, stop and lose messages.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use plimsoll_node::freshness::message::Standing;
+use tokio::time::Instant;
+use wal::Timestamp;
+
+use super::Unserved;
+use super::closed::Closed;
+use super::picture::{Found, Picture};
+use super::server::{Seen, Server, Sight};
+
+/// What a read must see.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Need {
+    /// Everything whose COMMIT had returned anywhere when the read began: linearizable.
+    Strong,
+    /// Everything up to a token's timestamp.
+    After(Timestamp),
+    /// Everything whose COMMIT had returned so long before the read is given to its server, or when it
+    /// began.
+    Within(Duration),
+    /// Anything that was committed.
+    Any,
+}
+
+/// What the session has seen, as far as the need does not cover it.
+#[derive(Debug, Clone)]
+enum Behind {
+    /// Nothing.
+    Nothing,
+    /// What this server showed then.
+    Sight(Sight),
+    /// Nothing later than this.
+    UpTo(Timestamp),
+    /// Whatever was committed at that moment: the server cannot say any more what it showed.
+    Since(Instant),
+}
+
+/// A read on its way.
+#[derive(Debug)]
+pub(super) struct Search {
+    need: Need,
+    behind: Behind,
+    began: Instant,
+    /// From when on the source is taken too.
+    source_from: Instant,
+    /// No other server will do.
+    at_source: bool,
+    deadline: Instant,
+}
+
+/// What to do next.
+#[derive(Debug)]
+pub(super) enum Step {
+    /// Read there.
+    Go(Found),
+    /// Have this done, and look again when anything has changed, but at `until` at the latest.
+    Wait { wish: Option<Wish>, until: Instant },
+    /// Time is up.
+    Fail(Unserved),
+}
+
+/// What would help.
+#[derive(Debug, Clone)]
+pub(super) enum Wish {
+    /// A timestamp that is asked for at or after this moment.
+    Close(Instant),
+    /// What the server has shown at most, for [`Search::was_shown`].
+    Ceiling(Sight),
+    /// The source's word that it shows everything up to here.
+    Show(Arc<Server>, Timestamp),
+}
+
+impl Search {
+    pub fn new(need: Need, seen: &Seen, began: Instant, deadline: Instant) -> Search {
+        // What was seen was committed before this read began: strong covers it.
+        let behind = match &seen.0 {
+            Some(sight) if need != Need::Strong => Behind::Sight(sight.clone()),
+            _ => Behind::Nothing,
+        };
+        let patience = deadline.saturating_duration_since(began);
+        Search {
+            need,
+            behind,
+            began,
+            source_from: began + patience / 2,
+            at_source: false,
+            deadline,
+        }
+    }
+
+    /// The same at the source, and nowhere else.
+    pub fn at_source(self) -> Search {
+        Search { at_source: true, source_from: self.began, ..self }
+    }
+
+    /// Looks once. `dice` are two random numbers.
+    pub fn step(
+        &mut self,
+        picture: &Picture,
+        closed: &Closed,
+        now: Instant,
+        dice: [u32; 2],
+    ) -> Step {
+        match self.look(picture, closed, now, dice) {
+            Ok(found) => Step::Go(found),
+            Err(wish) if now >= self.deadline => {
+                let waited = now.duration_since(self.began);
+                Step::Fail(match wish {
+                    _ if picture.cluster.is_none() => picture.unknown(now),
+                    Some(Wish::Close(_)) => Unserved::NotClosed { why: picture.told(now), waited },
+                    _ => Unserved::NoneFresh { why: picture.told(now), waited },
+                })
+            }
+            Err(wish) => {
+                let next = if now < self.source_from { self.source_from } else { self.deadline };
+                Step::Wait { wish, until: next }
+            }
+        }
+    }
+
+    /// The answer to [`Wish::Ceiling`]; `None` where the agent is silent.
+    pub fn was_shown(&mut self, now: Option<&Standing>) {
+        if let Behind::Sight(sight) = &self.behind {
+            let ceiling = now.and_then(|standing| sight.ceiling(standing));
+            self.behind = ceiling.map_or(Behind::Since(sight.at), Behind::UpTo);
+        }
+    }
+
+    fn look(
+        &mut self,
+        picture: &Picture,
+        closed: &Closed,
+        now: Instant,
+        dice: [u32; 2],
+    ) -> Result<Found, Option<Wish>> {
+        let covering = |at| closed.covering(at).ok_or(Some(Wish::Close(at)));
+        if self.need == Need::Strong {
+            // The first answer is enough, however many come while it is waited for.
+            self.need = Need::After(covering(self.began)?);
+        }
+        if let Behind::Since(at) = self.behind {
+            self.behind = Behind::UpTo(covering(at)?);
+        }
+        let floor = match self.need {
+            Need::Any => None,
+            Need::After(timestamp) => Some(timestamp),
+            Need::Strong => return Err(Some(Wish::Close(self.began))),
+            // Never more than strong: an answer that was asked for after the beginning is young enough,
+            // however long it took.
+            Need::Within(bound) => {
+                let since = now.checked_sub(bound).unwrap_or(self.began);
+                Some(covering(since.min(self.began))?)
+            }
+        };
+        let source_too = now >= self.source_from || !picture.has_replica(now);
+        let source = picture.source(now).filter(|_| source_too);
+        let seen = match &self.behind {
+            Behind::Nothing => None,
+            Behind::UpTo(timestamp) => Some(*timestamp),
+            Behind::Since(at) => return Err(Some(Wish::Close(*at))),
+            Behind::Sight(sight) => {
+                // What a server has shown it shows again: nobody is asked.
+                let taken = |found: &Found| {
+                    !found.source
+                        || source.is_some_and(|known| known.server.name == found.target.name)
+                };
+                let again = picture.again(sight, floor, now).filter(taken);
+                return again.ok_or_else(|| Some(Wish::Ceiling(sight.clone())));
+            }
+        };
+        let floor = floor.max(seen);
+        if !self.at_source
+            && let Some(found) = picture.replica(floor, now, dice)
+        {
+            return Ok(found);
+        }
+        let Some(source) = source else {
+            // Without its agent nothing is known of what it shows.
+            let any = floor.is_none() && source_too && picture.log_is_stalled(now);
+            return picture
+                .observed_source()
+                .filter(|found| any && !picture.is_avoided(found, now))
+                .ok_or(None);
+        };
+        let shown = source.fresh(floor, now);
+        shown.ok_or_else(|| floor.map(|floor| Wish::Show(source.server.clone(), floor)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use wal::Epoch;
+
+    use super::*;
+    use plimsoll_node::cluster::MemberName;
+    use plimsoll_node::freshness::message;
+
+    const LIFE: u64 = 7;
+
+    fn stamp(counter: u64) -> Option<Timestamp> {
+        Timestamp::new(counter, 0)
+    }
+
+    fn standing(source: bool, up_to: u64) -> Standing {
+        Standing {
+            answers: 0,
+            source,
+            serving: true,
+            epoch: Epoch::new(1),
+            life: LIFE,
+            up_to: stamp(up_to),
+            ceiling: stamp(up_to),
+        }
+    }
+
+    /// `s1` is the source, the others replicas; each shows everything up to its number.
+    fn cluster(now: Instant, shown: &[u64]) -> Picture {
+        let mut picture = Picture::new("c:1".to_owned(), now);
+        picture.cluster = Some(wal::ClusterId::from_bytes([1; 16]));
+        for (index, up_to) in shown.iter().enumerate() {
+            let name = MemberName::new(format!("s{}", index + 1)).unwrap();
+            picture.add(Server::alone(&name), "127.0.0.1:1".to_owned(), now);
+            picture.placed(&name, &message::Server { host: "127.0.0.1".to_owned(), port: 3306 });
+            picture.said(&name, standing(index == 0, *up_to), now);
+        }
+        picture
+    }
+
+    fn told(step: Step) -> String {
+        match step {
+            Step::Go(found) => found.server.name.to_string(),
+            Step::Wait { wish: None, .. } => "wait".to_owned(),
+            Step::Wait { wish: Some(Wish::Close(_)), .. } => "close".to_owned(),
+            Step::Wait { wish: Some(Wish::Ceiling(_)), .. } => "ceiling".to_owned(),
+            Step::Wait { wish: Some(Wish::Show(..)), .. } => "show".to_owned(),
+            Step::Fail(error) => error.code().to_string(),
+        }
+    }
+
+    fn ms(ms: u64) -> Duration {
+        Duration::from_millis(ms)
+    }
+
+    #[test]
+    fn each_need_takes_the_servers_that_show_it() {
+        let now = Instant::now();
+        let mut closed = Closed::default();
+        closed.note(now, stamp(8).unwrap());
+        // What each server shows; the need; what happens at 0, at half and at the end of the patience.
+        for (shown, need, expected) in [
+            (&[9, 9, 3][..], Need::After(stamp(5).unwrap()), ["s2", "s2", "s2"]),
+            (&[9, 4, 3], Need::After(stamp(5).unwrap()), ["wait", "s1", "s1"]),
+            (&[4, 4, 3], Need::After(stamp(5).unwrap()), ["wait", "show", "PLM833"]),
+            (&[0, 4], Need::Any, ["s2", "s2", "s2"]),
+            (&[4], Need::Any, ["s1", "s1", "s1"]),
+            (&[4], Need::After(stamp(5).unwrap()), ["show", "show", "PLM833"]),
+            (&[9, 9], Need::Strong, ["s2", "s2", "s2"]),
+            (&[9, 7], Need::Strong, ["wait", "s1", "s1"]),
+            (&[9, 9], Need::Within(ms(500)), ["s2", "s2", "s2"]),
+            (&[9, 7], Need::Within(ms(0)), ["wait", "s1", "s1"]),
+        ] {
+            let mut search = Search::new(need, &Seen::default(), now, now + ms(1000));
+            let steps = [0, 500, 1000].map(|at| {
+                let mut picture = cluster(now, shown);
+                for known in picture.servers.values_mut() {
+                    known.said = known.said.map(|(standing, _)| (standing, now + ms(at)));
+                }
+                told(search.step(&picture, &closed, now + ms(at), [0, 0]))
+            });
+            assert_eq!(steps, expected, "{shown:?} {need:?}");
+        }
+    }
+
+    #[test]
+    fn what_only_the_source_can_answer_waits_for_it() {
+        let now = Instant::now();
+        for (shown, expected) in [(&[9, 9][..], "s1"), (&[4, 9], "show")] {
+            let need = Need::After(stamp(5).unwrap());
+            let mut search = Search::new(need, &Seen::default(), now, now + ms(1000)).at_source();
+            let step = search.step(&cluster(now, shown), &Closed::default(), now, [0, 0]);
+            assert_eq!(told(step), expected, "{shown:?}");
+        }
+    }
+
+    #[test]
+    fn what_was_closed_too_long_ago_counts_for_nothing() {
+        let now = Instant::now();
+        let mut closed = Closed::default();
+        closed.note(now, stamp(8).unwrap());
+        let picture = cluster(now, &[9, 9]);
+        for (need, later, expected) in [
+            (Need::Within(ms(500)), 500, "s2"),
+            (Need::Within(ms(500)), 501, "close"),
+            (Need::Strong, 1, "close"),
+        ] {
+            let began = now + ms(later);
+            let mut search = Search::new(need, &Seen::default(), began, began + ms(9));
+            assert_eq!(told(search.step(&picture, &closed, began, [0, 0])), expected, "{need:?}");
+            if expected == "close" {
+                let failed = told(search.step(&picture, &closed, began + ms(9), [0, 0]));
+                assert_eq!(failed, "PLM832");
+            }
+        }
+    }
+
+    #[test]
+    fn nobody_is_believed_for_long() {
+        let now = Instant::now();
+        let picture = cluster(now, &[9, 9, 9]);
+        let closed = Closed::default();
+        let late = now + ms(2001);
+        for need in [Need::Any, Need::After(stamp(1).unwrap())] {
+            let mut search = Search::new(need, &Seen::default(), late, late);
+            assert_eq!(told(search.step(&picture, &closed, late, [0, 0])), "PLM833");
+        }
+        assert!(picture.source(late).is_none() && picture.source(now).is_some());
+    }
+
+    #[test]
+    fn what_was_seen_at_one_server_is_asked_for_before_another_is_read() {
+        let now = Instant::now();
+        let mut picture = cluster(now, &[9, 5, 5]);
+        let closed = Closed::default();
+        let s3 = MemberName::new("s3").unwrap();
+        let server = picture.servers[&s3].server.clone();
+        let seen = Seen(Some(Sight { server, life: LIFE, at: now }));
+        let search = || Search::new(Need::Any, &seen, now, now + ms(1000));
+        assert_eq!(told(search().step(&picture, &closed, now, [0, 0])), "s3");
+        let known = picture.servers[&s3].server.clone();
+        (0..4).for_each(|_| known.begin());
+        assert_eq!(told(search().step(&picture, &closed, now, [0, 0])), "ceiling", "it is busy");
+        (0..4).for_each(|_| known.end(ms(0)));
+        picture.lost(&s3);
+        let mut moving = search();
+        assert_eq!(told(moving.step(&picture, &closed, now, [0, 0])), "ceiling");
+        moving.was_shown(Some(&standing(false, 6)));
+        assert_eq!(told(moving.step(&picture, &closed, now, [0, 0])), "wait", "s2 is older");
+        let mut moving = search();
+        moving.was_shown(Some(&standing(false, 5)));
+        assert_eq!(told(moving.step(&picture, &closed, now, [0, 0])), "s2");
+        let mut moving = search();
+        moving.was_shown(None);
+        assert_eq!(told(moving.step(&picture, &closed, now, [0, 0])), "close");
+        // Another life of the same server may have less.
+        let restored = Standing { life: LIFE + 1, ..standing(false, 5) };
+        let mut moving = search();
+        moving.was_shown(Some(&restored));
+        assert_eq!(told(moving.step(&picture, &closed, now, [0, 0])), "close");
+        picture.said(&s3, restored, now);
+        assert_eq!(told(search().step(&picture, &closed, now, [0, 0])), "ceiling");
+    }
+
+    #[test]
+    fn of_two_drawn_the_one_that_is_sooner_done_is_taken() {
+        let now = Instant::now();
+        let picture = cluster(now, &[9, 9, 9, 9]);
+        let [_, s2, s3, _] = [1, 2, 3, 4].map(|number| {
+            picture.servers[&MemberName::new(format!("s{number}")).unwrap()].server.clone()
+        });
+        for (server, took) in [(&s2, ms(8)), (&s3, ms(80))] {
+            server.begin();
+            server.end(took);
+        }
+        let drawn = |dice| picture.replica(stamp(9), now, dice).unwrap().server.name.to_string();
+        assert_eq!(drawn([0, 1]), "s2");
+        assert_eq!(drawn([1, 0]), "s2");
+        assert_eq!(drawn([1, 1]), "s3");
+        (0..10).for_each(|_| s2.begin());
+        assert_eq!(drawn([0, 1]), "s3", "ten wait at s2");
+    }
+}

@@ -1,0 +1,136 @@
+//! One server, as those who read there see it: where it is, how busy, how fast.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
+use std::time::Duration;
+
+use plimsoll_node::cluster::MemberName;
+use plimsoll_node::freshness::message::Standing;
+use tokio::sync::mpsc;
+use tokio::time::Instant;
+use wal::Timestamp;
+
+use super::agents::Ask;
+
+/// A server that can be connected to.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub struct Target {
+    /// The member beside it.
+    pub name: MemberName,
+    /// Name or address.
+    pub host: String,
+    /// TCP port.
+    pub port: u16,
+}
+
+/// A member with a server; the same one for as long as the member is configured.
+#[derive(Debug)]
+pub(super) struct Server {
+    pub name: MemberName,
+    /// To the link with its agent.
+    pub asks: mpsc::Sender<Ask>,
+    /// The last commit there was not confirmed by the quorum.
+    pub has_unconfirmed: AtomicBool,
+    /// Reads under way.
+    busy: AtomicU32,
+    /// What a read took lately, in nanoseconds: an average in which each counts an eighth.
+    took: AtomicU64,
+}
+
+impl Server {
+    pub fn new(name: MemberName, asks: mpsc::Sender<Ask>) -> Server {
+        Server {
+            name,
+            asks,
+            has_unconfirmed: AtomicBool::new(false),
+            busy: AtomicU32::new(0),
+            took: AtomicU64::new(0),
+        }
+    }
+
+    /// One without an agent, for tests.
+    #[cfg(test)]
+    pub fn alone(name: &MemberName) -> Arc<Server> {
+        Arc::new(Server::new(name.clone(), mpsc::channel(1).0))
+    }
+
+    /// How long a further read may take there, as far as one can tell: what one takes, times those who
+    /// are there already.
+    pub fn cost(&self) -> u64 {
+        let busy = u64::from(self.busy.load(Ordering::Relaxed));
+        self.took.load(Ordering::Relaxed).max(1).saturating_mul(busy + 1)
+    }
+
+    /// Reads under way, and what one took lately.
+    pub fn load(&self) -> (u32, Duration) {
+        let took = Duration::from_nanos(self.took.load(Ordering::Relaxed));
+        (self.busy.load(Ordering::Relaxed), took)
+    }
+
+    /// A read begins.
+    pub fn begin(&self) {
+        self.busy.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// One that took so long has ended.
+    pub fn end(&self, took: Duration) {
+        self.busy.fetch_sub(1, Ordering::Relaxed);
+        let took = u64::try_from(took.as_nanos()).unwrap_or(u64::MAX);
+        let average = |known: u64| known - known / 8 + took / 8;
+        // Two at once may lose one of them: it is an estimate.
+        self.took.store(average(self.took.load(Ordering::Relaxed)), Ordering::Relaxed);
+    }
+}
+
+/// What a session has read so far, and where: its next read must not be older.
+///
+/// Keep the newest of each session ([`Reading::seen`](super::Reading::seen), or
+/// [`Fleet::saw`](super::Fleet::saw) for a read at the source), and give it to its next read. A write's
+/// token covers all that was seen before it: begin anew with `Seen::default()` then.
+/// A read that was not given it (`eventual`) may have shown less: keep the older one then.
+#[derive(Debug, Clone, Default)]
+pub struct Seen(pub(super) Option<Sight>);
+
+/// Of what cannot be asked of a server any more.
+pub(super) const NO_LIFE: u64 = u64::MAX;
+
+impl Seen {
+    /// Nothing was.
+    pub fn is_nothing(&self) -> bool {
+        self.0.is_none()
+    }
+
+    /// Whether a server that shows this one shows the `earlier` one, too: what a server shows only grows.
+    pub fn covers(&self, earlier: &Seen) -> bool {
+        match (&self.0, &earlier.0) {
+            (Some(one), Some(other)) => {
+                Arc::ptr_eq(&one.server, &other.server) && one.life == other.life
+            }
+            (_, other) => other.is_none(),
+        }
+    }
+
+    /// At a server without an agent, for tests.
+    #[cfg(test)]
+    pub fn at(name: &str) -> impl Fn() -> Seen {
+        let server = Server::alone(&MemberName::new(name.to_owned()).unwrap());
+        move || Seen(Some(Sight { server: server.clone(), life: 1, at: Instant::now() }))
+    }
+}
+
+/// A read at a server.
+#[derive(Debug, Clone)]
+pub(super) struct Sight {
+    pub server: Arc<Server>,
+    /// In which life of its data.
+    pub life: u64,
+    /// When it was over.
+    pub at: Instant,
+}
+
+impl Sight {
+    /// What was seen at most, by an answer that was asked for after it.
+    pub fn ceiling(&self, now: &Standing) -> Option<Timestamp> {
+        now.ceiling.filter(|_| now.life == self.life)
+    }
+}

@@ -1,0 +1,401 @@
+//! Reads, writes and failovers around the real `picture`, `closed` and `search`, driven at random, and a
+//! checker for each level.
+//!
+//! Three servers. What an agent says comes late, and is old by then; servers stop, agents fall silent,
+//! sources are cut off and go on answering. A read's value is how many writes its server shows. Each
+//! planted bug must be found, else the simulation proves nothing.
+
+mod sessions;
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use plimsoll_node::cluster::MemberName;
+use plimsoll_node::freshness::message::{self, Standing};
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
+use tokio::time::Instant;
+use wal::{ClusterId, Epoch, Timestamp};
+
+use super::closed::Closed;
+use super::picture::{Found, Picture};
+use super::search::{Need, Search, Step, Wish};
+use super::server::{Seen, Server, Sight};
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Bug {
+    None,
+    /// A read does not wait for a server to become fresh.
+    WaitSkipped,
+    /// A session forgets its write's token.
+    TokenDropped,
+    /// A session forgets what it has seen.
+    SeenDropped,
+    /// A closed timestamp is taken for as young as its answer, not as its question.
+    AnswerCounts,
+    /// What was pushed is taken for all that a server has shown.
+    PushedCeiling,
+    /// The source's server is believed to show whatever its quorum has.
+    SourceBelieved,
+    /// Replicas apply what is not committed yet.
+    BeyondCommit,
+}
+
+const SERVERS: usize = 3;
+const SESSIONS: usize = 6;
+/// How long a read is ready to wait, in steps of a millisecond.
+const PATIENCE: u64 = 120;
+
+#[derive(Clone, Copy)]
+struct Record {
+    stamp: Timestamp,
+    /// Writes up to here.
+    writes: u64,
+}
+
+enum ToAgent {
+    Ask(usize),
+    Close(Instant),
+    Show(Timestamp),
+}
+
+enum ToRouter {
+    Standing(Standing, Option<usize>),
+    Closed(Instant, Timestamp),
+}
+
+/// A member: its server, and its agent's knowledge of it.
+#[derive(Default)]
+struct Member {
+    /// Records that its server has been given, shows, and is known to show.
+    given: usize,
+    shown: usize,
+    known: usize,
+    life: u64,
+    epoch: u32,
+    /// It believes so.
+    source: bool,
+    stopped_until: u64,
+    silent_until: u64,
+    wanted: usize,
+    said_at: u64,
+    to_agent: VecDeque<ToAgent>,
+    to_router: VecDeque<ToRouter>,
+}
+
+enum Doing {
+    Nothing,
+    /// Its record; it returns once the source shows it.
+    Writing(usize, u32),
+    Searching(Search, Asked),
+    Reading(Found, Asked, u64),
+}
+
+/// What a read must see, by the checker.
+#[derive(Clone, Copy)]
+struct Asked {
+    need: Need,
+    began: u64,
+    least: u64,
+}
+
+struct Session {
+    doing: Doing,
+    token: Option<Timestamp>,
+    seen: Seen,
+    /// Writes that it has made or seen.
+    floor: u64,
+}
+
+struct Sim {
+    random: StdRng,
+    bug: Bug,
+    start: Instant,
+    step: u64,
+    stamps: u64,
+    log: Vec<Record>,
+    committed: usize,
+    epoch: u32,
+    source: usize,
+    names: Vec<MemberName>,
+    members: Vec<Member>,
+    sessions: Vec<Session>,
+    /// Of each step, the writes whose COMMIT had returned, or that somebody had seen, by its end.
+    settled: Vec<u64>,
+    picture: Picture,
+    closed: Closed,
+    closing: Option<Instant>,
+    reads: u64,
+}
+
+fn named(index: usize) -> MemberName {
+    MemberName::new(format!("s{}", index + 1)).unwrap()
+}
+
+impl Sim {
+    fn new(bug: Bug, seed: u64) -> Sim {
+        let start = Instant::now();
+        let mut picture = Picture::new(String::new(), start);
+        picture.cluster = Some(ClusterId::from_bytes([1; 16]));
+        for index in 0..SERVERS {
+            let name = named(index);
+            picture.add(Server::alone(&name), "127.0.0.1:1".to_owned(), start);
+            picture.placed(&name, &message::Server { host: "127.0.0.1".to_owned(), port: 1 });
+        }
+        let member = |index| Member {
+            life: index as u64 + 1,
+            epoch: 1,
+            source: index == 0,
+            ..Member::default()
+        };
+        let session =
+            |_| Session { doing: Doing::Nothing, token: None, seen: Seen::default(), floor: 0 };
+        let mut sim = Sim {
+            random: StdRng::seed_from_u64(seed),
+            bug,
+            start,
+            step: 0,
+            stamps: 0,
+            log: Vec::new(),
+            committed: 0,
+            epoch: 1,
+            source: 0,
+            names: (0..SERVERS).map(named).collect(),
+            members: (0..SERVERS).map(member).collect(),
+            sessions: (0..SESSIONS).map(session).collect(),
+            settled: vec![0],
+            picture,
+            closed: Closed::default(),
+            closing: None,
+            reads: 0,
+        };
+        sim.ship(false);
+        sim
+    }
+
+    fn below(&mut self, bound: usize) -> usize {
+        self.random.random_range(0..bound)
+    }
+
+    fn index(&self, name: &MemberName) -> usize {
+        self.names.iter().position(|known| known == name).unwrap()
+    }
+
+    fn now(&self) -> Instant {
+        self.start + Duration::from_millis(self.step)
+    }
+
+    fn stamp(&mut self) -> Timestamp {
+        self.stamps += 1;
+        Timestamp::new(self.stamps, 0).unwrap()
+    }
+
+    fn writes(&self, records: usize) -> u64 {
+        records.checked_sub(1).map_or(0, |last| self.log[last].writes)
+    }
+
+    fn ship(&mut self, write: bool) -> usize {
+        let (stamp, before) = (self.stamp(), self.writes(self.log.len()));
+        self.log.push(Record { stamp, writes: before + u64::from(write) });
+        self.log.len()
+    }
+
+    fn settle(&mut self, writes: u64) {
+        let last = self.settled.last_mut().unwrap();
+        *last = (*last).max(writes);
+    }
+
+    /// Runs; the first read that sees too little, if any.
+    fn run(mut self, steps: u64) -> Result<u64, String> {
+        while self.step < steps {
+            self.step += 1;
+            self.settled.push(*self.settled.last().unwrap());
+            match self.below(2000) {
+                0 => self.fail_over(),
+                1 | 2 => {
+                    let (at, until) = (self.below(SERVERS), self.step + self.below(300) as u64);
+                    self.members[at].stopped_until = until;
+                }
+                3 | 4 => {
+                    let (at, until) = (self.below(SERVERS), self.step + self.below(3000) as u64);
+                    self.members[at].silent_until = until;
+                }
+                5 => {
+                    let at = self.below(SERVERS);
+                    self.members[at].to_router.clear();
+                    self.members[at].to_agent.clear();
+                    self.closing = None;
+                    self.picture.lost(&self.names[at]);
+                }
+                _ => {}
+            }
+            self.committed += self.below(self.log.len() - self.committed + 1);
+            for at in 0..SERVERS {
+                self.apply(at);
+                self.talk(at);
+            }
+            for at in 0..SESSIONS {
+                self.act(at)?;
+            }
+        }
+        Ok(self.reads)
+    }
+
+    /// Another source: the log goes on behind everything committed, and perhaps some more. The old one
+    /// may be cut off, and knows nothing of it.
+    fn fail_over(&mut self) {
+        let old = self.source;
+        let kept = self.committed + self.below(self.log.len() - self.committed + 1);
+        self.log.truncate(kept);
+        self.source = (old + 1 + self.below(SERVERS - 1)) % SERVERS;
+        self.epoch += 1;
+        let end = self.ship(false);
+        let (epoch, cut_off) = (self.epoch, self.below(2) == 0);
+        for member in &mut self.members {
+            // What was not committed is undone.
+            for records in [&mut member.given, &mut member.shown, &mut member.known] {
+                *records = (*records).min(kept);
+            }
+        }
+        let new = &mut self.members[self.source];
+        (new.source, new.epoch, new.life) = (true, epoch, u64::from(epoch) << 8);
+        (new.given, new.shown, new.known, new.wanted) = (end, end, 0, 0);
+        self.committed = end;
+        if !cut_off {
+            self.demote(old);
+        }
+    }
+
+    fn demote(&mut self, at: usize) {
+        let (epoch, life) = (self.epoch, (u64::from(self.epoch) << 8) + at as u64 + 1);
+        let member = &mut self.members[at];
+        (member.source, member.epoch, member.life, member.known) =
+            (false, epoch, life, member.shown);
+    }
+
+    /// The member's server takes what it may, and its agent learns of it later.
+    fn apply(&mut self, at: usize) {
+        let believed = self.members[at].source;
+        if believed && at != self.source {
+            if self.below(500) == 0 {
+                self.demote(at);
+            }
+            return;
+        }
+        let visible = match self.bug {
+            Bug::BeyondCommit if !believed => self.log.len(),
+            _ => self.committed,
+        };
+        let (take, show, know) = (self.below(4), self.below(4), self.below(4));
+        let stopped = self.members[at].stopped_until > self.step;
+        let member = &mut self.members[at];
+        if stopped {
+            return;
+        }
+        if member.epoch < self.epoch && take == 0 {
+            member.epoch = self.epoch;
+        }
+        member.given = if take > 0 { visible.max(member.given) } else { member.given };
+        member.shown = if show > 1 { member.given } else { member.shown };
+        // The source's agent asks only when somebody wants to know.
+        let asks = !believed || member.known < member.wanted;
+        if know > 1 && asks {
+            member.known = member.shown;
+        }
+        if believed && self.bug == Bug::SourceBelieved {
+            member.known = visible;
+        }
+    }
+
+    fn standing(&self, at: usize) -> Standing {
+        let member = &self.members[at];
+        let stamp = |records: usize| Some(self.log[records.checked_sub(1)?].stamp);
+        Standing {
+            answers: 0,
+            source: member.source,
+            serving: true,
+            epoch: Epoch::new(member.epoch),
+            life: member.life,
+            up_to: stamp(member.known),
+            ceiling: stamp(member.given),
+        }
+    }
+
+    /// Messages to and from the agent, in their order, each after a while.
+    fn talk(&mut self, at: usize) {
+        if self.members[at].silent_until > self.step {
+            return;
+        }
+        if self.members[at].said_at + 5 < self.step || self.below(3) == 0 {
+            let standing = self.standing(at);
+            self.members[at].said_at = self.step;
+            self.members[at].to_router.push_back(ToRouter::Standing(standing, None));
+        }
+        if self.below(2) == 0
+            && let Some(asked) = self.members[at].to_agent.pop_front()
+        {
+            let answer = match asked {
+                ToAgent::Ask(session) => Some(ToRouter::Standing(self.standing(at), Some(session))),
+                ToAgent::Close(asked) => {
+                    // One that is cut off takes a timestamp too; its record is in no other log.
+                    let stamp = match at == self.source {
+                        true => {
+                            let end = self.ship(false);
+                            self.log[end - 1].stamp
+                        }
+                        false => self.stamp(),
+                    };
+                    Some(ToRouter::Closed(asked, stamp))
+                }
+                ToAgent::Show(stamp) => {
+                    let wanted = self.log.partition_point(|record| record.stamp < stamp) + 1;
+                    self.members[at].wanted = wanted;
+                    None
+                }
+            };
+            self.members[at].to_router.extend(answer);
+        }
+        while self.below(3) > 0
+            && let Some(said) = self.members[at].to_router.pop_front()
+        {
+            self.hear(at, said);
+        }
+    }
+
+    fn hear(&mut self, at: usize, said: ToRouter) {
+        let now = self.now();
+        match said {
+            ToRouter::Standing(standing, asker) => {
+                self.picture.said(&self.names[at], standing, now);
+                if let Some(asker) = asker
+                    && let Doing::Searching(search, _) = &mut self.sessions[asker].doing
+                {
+                    search.was_shown(Some(&standing));
+                }
+            }
+            ToRouter::Closed(asked, stamp) => {
+                let asked = if self.bug == Bug::AnswerCounts { now } else { asked };
+                self.closed.note(asked, stamp);
+                self.closing = None;
+            }
+        }
+    }
+}
+
+#[test]
+fn no_read_is_older_than_its_level_allows_and_each_planted_bug_is_seen() {
+    let reads: u64 = (0..10).map(|seed| Sim::new(Bug::None, seed).run(8_000).unwrap()).sum();
+    assert!(reads > 4_000, "{reads} reads prove little");
+    for bug in [
+        Bug::WaitSkipped,
+        Bug::TokenDropped,
+        Bug::SeenDropped,
+        Bug::AnswerCounts,
+        Bug::PushedCeiling,
+        Bug::SourceBelieved,
+        Bug::BeyondCommit,
+    ] {
+        let seen = (0..200).any(|seed| Sim::new(bug, seed).run(8_000).is_err());
+        assert!(seen, "{bug:?} was not seen");
+    }
+}

@@ -1,0 +1,232 @@
+//! How fresh a read is to be, as clients write it. Pure.
+//!
+//! One vocabulary for all the places where a client may say it: a comment in the SQL
+//! (`/* plimsoll: consistency=bounded=500ms after=TOKEN max_wait=200ms */`), `SET plimsoll_consistency =
+//! 'strong'`, a query attribute, a header. What is not understood is an error: a wish that was ignored
+//! would be a stale answer.
+//!
+//! Does not: know what any server has applied, or whether a token is good; `fleet` does.
+
+use std::fmt;
+use std::str::FromStr;
+use std::time::Duration;
+
+use plimsoll_node::config::{duration, duration_text};
+use plimsoll_node::explain::Code;
+
+/// What a read must not miss.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
+pub enum Level {
+    /// Whatever was committed anywhere before the read began: linearizable.
+    Strong,
+    /// What this session has written or seen, and what its tokens name.
+    #[default]
+    Session,
+    /// What the given tokens name, and nothing else: the session's own writes do not count.
+    Token,
+    /// Whatever was committed longer ago than this.
+    Bounded(Duration),
+    /// Nothing: any state that was once committed will do.
+    Eventual,
+}
+
+impl FromStr for Level {
+    type Err = BadWish;
+
+    fn from_str(text: &str) -> Result<Level, BadWish> {
+        let bounded = |age: &str| match duration(age) {
+            Ok(age) => Ok(Level::Bounded(age)),
+            Err(why) => Err(BadWish::Duration { name: "consistency", why }),
+        };
+        match text {
+            "strong" => Ok(Level::Strong),
+            "session" => Ok(Level::Session),
+            "token" => Ok(Level::Token),
+            "eventual" => Ok(Level::Eventual),
+            _ => match text.strip_prefix("bounded=") {
+                Some(age) => bounded(age),
+                None => Err(BadWish::Level(text.to_owned())),
+            },
+        }
+    }
+}
+
+/// As it is written: reads back as the same.
+impl fmt::Display for Level {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Level::Strong => f.write_str("strong"),
+            Level::Session => f.write_str("session"),
+            Level::Token => f.write_str("token"),
+            Level::Bounded(age) => write!(f, "bounded={}", duration_text(*age)),
+            Level::Eventual => f.write_str("eventual"),
+        }
+    }
+}
+
+/// What one statement, session or request asks for. What it leaves out is as the next wider one says.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Wish {
+    /// How fresh.
+    pub level: Option<Level>,
+    /// A token's text, as the client gave it: `Fleet::check` says whether it is one.
+    pub after: Option<String>,
+    /// How long a read may wait for a server that is fresh enough.
+    pub max_wait: Option<Duration>,
+}
+
+impl Wish {
+    /// Reads `consistency=bounded=500ms after=TOKEN max_wait=200ms`: any of them, in any order, with white
+    /// space between.
+    ///
+    /// # Errors
+    /// The first word that is not understood, or that is said twice.
+    pub fn parse(text: &str) -> Result<Wish, BadWish> {
+        let mut wish = Wish::default();
+        for word in text.split_ascii_whitespace() {
+            let (name, value) =
+                word.split_once('=').ok_or_else(|| BadWish::Name(word.to_owned()))?;
+            wish.say(name, value)?;
+        }
+        if wish == Wish::default() { Err(BadWish::Empty) } else { Ok(wish) }
+    }
+
+    /// What it leaves out is as `wider` says: a statement's in its session.
+    pub fn or(self, wider: Wish) -> Wish {
+        Wish {
+            level: self.level.or(wider.level),
+            after: self.after.or(wider.after),
+            max_wait: self.max_wait.or(wider.max_wait),
+        }
+    }
+
+    /// Adds one word: `consistency`, `after` or `max_wait`.
+    ///
+    /// # Errors
+    /// A name or a value that is not understood; a name that was said before.
+    pub fn say(&mut self, name: &str, value: &str) -> Result<(), BadWish> {
+        let again = match name {
+            "consistency" => self.level.replace(value.parse()?).is_some(),
+            "after" if value.is_empty() => return Err(BadWish::NoToken),
+            "after" => self.after.replace(value.to_owned()).is_some(),
+            "max_wait" => {
+                let bad = |why| BadWish::Duration { name: "max_wait", why };
+                self.max_wait.replace(duration(value).map_err(bad)?).is_some()
+            }
+            _ => return Err(BadWish::Name(name.to_owned())),
+        };
+        if again { Err(BadWish::Twice(name.to_owned())) } else { Ok(()) }
+    }
+}
+
+/// A wish that cannot be followed. The statement does not run.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum BadWish {
+    /// No level.
+    #[error("{0:?} is no consistency; write strong, session, token, bounded=500ms or eventual")]
+    Level(String),
+    /// No duration.
+    #[error("{name}: {why}")]
+    Duration {
+        /// Of what.
+        name: &'static str,
+        /// The text, and what it should look like.
+        why: String,
+    },
+    /// No such word.
+    #[error(
+        "{0:?} is no wish; write consistency=…, after=… or max_wait=…, without blanks around ="
+    )]
+    Name(String),
+    /// One word, two values.
+    #[error("{0} is said twice; say it once")]
+    Twice(String),
+    /// `after=` and nothing.
+    #[error("after= names no token; write the 28 characters that came with the write")]
+    NoToken,
+    /// `SET plimsoll_consistency = CONCAT(…)`.
+    #[error("{0} takes one string or word, as in SET plimsoll_consistency = 'strong'")]
+    Value(String),
+    /// Together with other statements or settings.
+    #[error(
+        "send SET plimsoll_…, SHOW PLIMSOLL … and KILL alone, without other settings or statements"
+    )]
+    NotAlone,
+    /// No such thing to show.
+    #[error("SHOW PLIMSOLL shows STATUS and TIMESTAMP, nothing else")]
+    Show,
+    /// `KILL USER`, `KILL QUERY ID`, or a value that is computed.
+    #[error("KILL and KILL QUERY take the number of one session of this router")]
+    Kill,
+    /// A hint without a word.
+    #[error("the hint says nothing; write consistency=…, after=… or max_wait=… behind plimsoll:")]
+    Empty,
+}
+
+impl BadWish {
+    /// Its page.
+    pub fn code(&self) -> Code {
+        Code::WISH
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn any_level() -> impl Strategy<Value = Level> {
+        prop_oneof![
+            Just(Level::Strong),
+            Just(Level::Session),
+            Just(Level::Token),
+            Just(Level::Eventual),
+            (0..u64::MAX).prop_map(|micros| Level::Bounded(Duration::from_micros(micros))),
+        ]
+    }
+
+    #[test]
+    fn a_wish_is_read_as_it_is_written() {
+        let wish = Wish::parse("  consistency=bounded=500ms\n after=aYB max_wait=2s ").unwrap();
+        let level = Some(Level::Bounded(Duration::from_millis(500)));
+        let max_wait = Some(Duration::from_secs(2));
+        assert_eq!(wish, Wish { level, after: Some("aYB".to_owned()), max_wait });
+        assert_eq!(wish.level.unwrap().to_string(), "bounded=500ms");
+    }
+
+    #[test]
+    fn what_is_not_understood_is_an_error() {
+        for text in [
+            "",
+            "   ",
+            "consistency",
+            "consistency=",
+            "consistency=Strong",
+            "consistency=bounded",
+            "consistency=bounded=",
+            "consistency=bounded=5",
+            "consistency=strong consistency=strong",
+            "level=strong",
+            "after=",
+            "max_wait=soon",
+            "consistency=strong, max_wait=1s",
+            "consistency = strong",
+        ] {
+            let refused = Wish::parse(text).expect_err(text);
+            assert!(refused.to_string().len() > 10, "{text:?}: {refused}");
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn text_and_level_agree(level in any_level()) {
+            prop_assert_eq!(level.to_string().parse(), Ok(level));
+        }
+
+        #[test]
+        fn no_text_panics(text in ".{0,60}") {
+            let _ = Wish::parse(&text);
+        }
+    }
+}

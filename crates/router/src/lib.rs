@@ -1,0 +1,65 @@
+//! `plimsoll router`: applications use a cluster as one server. Writes go to the source, reads to a
+//! server that is fresh enough for them, and no answer is ever older than what was asked for.
+//!
+//! In: SQL, by the MySQL protocol ([`mysql`]) or HTTP ([`query`]). Out: what the servers answer. [`statement`]
+//! says what a piece of SQL is and where it may run, [`level`] how fresh its reads are to be, [`fleet`] who is,
+//! `status` what an operator sees of all this.
+
+pub mod fleet;
+pub mod level;
+pub mod mysql;
+pub mod query;
+mod release_probe;
+pub mod statement;
+mod status;
+
+use anyhow::Context;
+use plimsoll_node::config::RouterConfig;
+use plimsoll_node::http::Door;
+use plimsoll_node::metrics::Exporter;
+use plimsoll_node::renewal::{Doors, Renewals};
+use plimsoll_node::wire::{Identity, PeerRole};
+use tokio_util::sync::CancellationToken;
+use tracing::info;
+
+use self::fleet::Fleet;
+use self::status::Watched;
+
+/// Runs a router until `stop`.
+///
+/// # Errors
+/// A port is taken, or a certificate cannot be used.
+pub async fn run(
+    config: RouterConfig,
+    renewals: Renewals,
+    stop: CancellationToken,
+) -> anyhow::Result<()> {
+    let identity = Identity::new(&config.cluster, PeerRole::Router, "router")?;
+    let fleet = Fleet::start(config.coordinators.clone(), identity.clone());
+    let query = config.query.clone();
+    let door = query.as_ref().map(|query| Door::new(&query.access)).transpose()?;
+    let doors = Doors { identity, http: door.clone() };
+    let probe = release_probe::run(config.clone(), fleet.clone());
+    let front = mysql::Front::bind(config, fleet.clone()).await?;
+    let http = match query.zip(door) {
+        Some((query, door)) => {
+            let (sessions, doors) = (front.sessions(), doors.clone());
+            let exporter = Exporter::install()?;
+            let watched = Watched { fleet: fleet.clone(), sessions, doors, exporter };
+            let api = query::Api::new(query, fleet);
+            Some(api.listen(door, watched.routes()).await.context("router.query.http")?)
+        }
+        None => None,
+    };
+    info!(address = %front.address()?, "listening for MySQL clients");
+    let serving = stop.child_token();
+    let following = tokio::spawn(doors.follow(renewals, serving.clone()));
+    let answering = http.map(|http| tokio::spawn(http.serve(serving.clone())));
+    tokio::spawn(serving.clone().run_until_cancelled_owned(probe));
+    front.serve(stop).await;
+    serving.cancel();
+    if let Some(answering) = answering {
+        answering.await?;
+    }
+    Ok(following.await?)
+}

@@ -1,0 +1,232 @@
+//! A session's connection to one server.
+
+use std::time::Duration;
+
+use mysql_common::constants::CapabilityFlags;
+use plimsoll_mysql::protocol::Error;
+use plimsoll_mysql::protocol::login::{Connection, Greeting, Manner};
+use plimsoll_mysql::protocol::packets::refused;
+use plimsoll_node::config::{ServerConfig, TlsMode};
+use tokio::time::timeout;
+
+use super::answer::{Answer, Expected, Seen};
+use super::command::{Command, PING, QUERY, RESET_CONNECTION};
+use super::exchange::Outcome;
+use super::ok::OkPacket;
+use super::pipe::Pipe;
+use super::relay::{Broken, Kind, Relay};
+use super::state::query;
+use super::statements::ConnectionNumber;
+use super::tracking;
+use super::users::User;
+use crate::fleet::Target;
+
+/// A server that does not let a session in by then is not there for it.
+pub const LOGIN_WITHIN: Duration = Duration::from_secs(10);
+
+/// A logged-in connection.
+pub struct Backend {
+    pub target: Target,
+    pub pipe: Pipe,
+    /// What the server said of itself, and the session's id there.
+    pub greeting: Greeting,
+    pub number: ConnectionNumber,
+    /// Up to which version the session's state was repeated here.
+    pub repeated: u64,
+    /// Its session can only read, whatever its user may: a read may call what writes after all.
+    pub read_only: bool,
+    /// How many SETs its session has run that are known here. The server counts them, too.
+    pub sets: u32,
+    /// The server has been seen to report changes of this session, so it reports its GTIDs too.
+    pub tracks: bool,
+    deprecates_eof: bool,
+}
+
+/// A name and a number.
+const STATUS_MAX: usize = 64 << 10;
+
+/// Has the server tell the `sql_mode` that the session begins with.
+const SAY_MODE: &str = "SET SESSION sql_mode=@@SESSION.sql_mode";
+/// And the character set, which after a reset need not be that of the login.
+const SAY_CHARSET: &str = "SET SESSION character_set_client=@@SESSION.character_set_client";
+
+impl Backend {
+    /// Logs in as `user`, and prepares the session. The outcome has what the server said.
+    ///
+    /// # Errors
+    /// The server's or the network's; nothing is left.
+    pub async fn open(
+        target: &Target,
+        user: &User,
+        manner: &Manner,
+        tls: &TlsMode,
+        number: ConnectionNumber,
+    ) -> Result<(Backend, Outcome), Error> {
+        let server = ServerConfig {
+            host: target.host.clone(),
+            port: target.port,
+            fallback_port: None,
+            user: user.server_user.clone(),
+            password: user.server_password.clone(),
+            tls: tls.clone(),
+        };
+        let mut manner = manner.clone();
+        manner.capabilities.remove(CapabilityFlags::CLIENT_SSL);
+        manner.capabilities.insert(CapabilityFlags::CLIENT_SESSION_TRACK);
+        let opening = async {
+            let connection = Connection::open(&server, &manner).await?;
+            let capabilities = manner.capabilities;
+            let mut backend = Backend {
+                target: target.clone(),
+                pipe: Pipe::new(connection.stream),
+                greeting: connection.greeting,
+                number,
+                repeated: 0,
+                read_only: false,
+                sets: 0,
+                tracks: false,
+                deprecates_eof: capabilities.contains(CapabilityFlags::CLIENT_DEPRECATE_EOF),
+            };
+            let attributes = capabilities.contains(CapabilityFlags::CLIENT_QUERY_ATTRIBUTES);
+            let outcome = backend.track(attributes).await?;
+            backend.tracks = !outcome.variables.is_empty();
+            Ok((backend, outcome))
+        };
+        match timeout(LOGIN_WITHIN, Box::pin(opening)).await {
+            Ok(opened) => opened,
+            Err(_) => Err(Error::Closed { during: "the login" }),
+        }
+    }
+
+    /// Forgets what the session has set and left there, and prepares it again.
+    ///
+    /// # Errors
+    /// As [`Backend::run`].
+    pub async fn reset(&mut self, attributes: bool) -> Result<Outcome, Error> {
+        (self.repeated, self.read_only, self.sets) = (0, false, 0);
+        let [track, say_mode] = self.first(attributes);
+        let say_charset = query(SAY_CHARSET.as_bytes(), attributes);
+        self.run(&[vec![RESET_CONNECTION], track, say_mode, say_charset]).await
+    }
+
+    fn first(&self, attributes: bool) -> [Vec<u8>; 2] {
+        let track = tracking::first(self.greeting.is_mariadb());
+        [track.as_str(), SAY_MODE].map(|sql| query(sql.as_bytes(), attributes))
+    }
+
+    /// Has it name its transactions again, after the client has set who knows what.
+    ///
+    /// # Errors
+    /// As [`Backend::run`].
+    pub async fn track(&mut self, attributes: bool) -> Result<Outcome, Error> {
+        let commands = self.first(attributes);
+        self.run(&commands).await
+    }
+
+    /// Gives it commands of the router's own, all at once. The answers go nowhere.
+    ///
+    /// # Errors
+    /// The first that fails, once all were answered; or the connection is lost.
+    pub async fn run(&mut self, commands: &[Vec<u8>]) -> Result<Outcome, Error> {
+        let (mut outcome, mut failed) = (Outcome::default(), None);
+        for command in commands {
+            self.pipe.put(&Command::of(command).bytes);
+        }
+        let io = |source| Error::Io { during: "setting the session up", source };
+        self.pipe.flush().await.map_err(io)?;
+        for command in commands {
+            let error = self.hear(&mut outcome).await?;
+            // Every statement of the router's own in a session is one.
+            self.sets += u32::from(error.is_none() && command.first() == Some(&QUERY));
+            failed = failed.or(error);
+        }
+        failed.map_or(Ok(outcome), Err)
+    }
+
+    /// Has it say what has changed in the session since its last OK. Runs no statement, so that `SHOW WARNINGS` tells
+    /// of the client's last one still.
+    ///
+    /// # Errors
+    /// The connection is lost.
+    pub async fn ask_what_changed(&mut self, outcome: &mut Outcome) -> Result<(), Error> {
+        self.pipe.put(&Command::of(&[PING]).bytes);
+        let io = |source| Error::Io { during: "asking what has changed", source };
+        self.pipe.flush().await.map_err(io)?;
+        self.hear(outcome).await.map(drop)
+    }
+
+    /// Whether its session has created tables, or run SETs that are not known here: the server counts whatever it
+    /// runs, also in procedures and functions. Fewer than are known: FLUSH STATUS has made it begin anew. MySQL does not tell temporary tables from others.
+    ///
+    /// # Errors
+    /// The server's, or the connection is lost.
+    pub async fn has_hidden_state(&mut self, attributes: bool) -> Result<bool, Error> {
+        let (during, sets) = ("looking at a session", self.sets);
+        let tables = if self.greeting.is_mariadb() {
+            "Com_create_temporary_table"
+        } else {
+            "Com_create_table"
+        };
+        let look = format!(
+            "SHOW SESSION STATUS WHERE Variable_name = '{tables}' AND Value > 0 \
+             OR Variable_name = 'Com_set_option' AND Value <> {sets}"
+        );
+        self.pipe.put(&Command::of(&query(look.as_bytes(), attributes)).bytes);
+        let io = |source| Error::Io { during, source };
+        self.pipe.flush().await.map_err(io)?;
+        let mut answer = Answer::new(Expected::Results, self.deprecates_eof);
+        let mut found = false;
+        while !answer.is_over() {
+            let (_, packet) = self.pipe.one(STATUS_MAX).await.map_err(io)?.ok_or(STRANGE)?;
+            let is_row = answer.is_at_rows();
+            if !answer.wants(packet.len(), packet.first().copied().unwrap_or_default()) {
+                found |= is_row;
+            } else if answer.look(&packet)? == Seen::Failed {
+                return Err(refused(&packet, during).unwrap_or(STRANGE));
+            }
+        }
+        Ok(found)
+    }
+
+    /// Takes in the answer to a command; gives the server's error.
+    async fn hear(&mut self, outcome: &mut Outcome) -> Result<Option<Error>, Error> {
+        let (mut relay, mut failed) = (Relay::new(Expected::Results, self.deprecates_eof), None);
+        while let Some(stop) = self.next(&mut relay).await? {
+            match stop.kind {
+                Kind::Ok => outcome.note(&OkPacket::read(&stop.packet)?),
+                Kind::Failed => failed = refused(&stop.packet, "setting the session up"),
+                Kind::End(_) | Kind::Prepared(_) | Kind::WantsFile => {}
+            }
+        }
+        Ok(failed)
+    }
+
+    /// Prepares a statement again; its id here.
+    ///
+    /// # Errors
+    /// As [`Backend::run`].
+    pub async fn prepare(&mut self, command: &[u8]) -> Result<u32, Error> {
+        let during = "preparing a statement";
+        self.pipe.put(&Command::of(command).bytes);
+        self.pipe.flush().await.map_err(|source| Error::Io { during, source })?;
+        let (mut relay, mut id) = (Relay::new(Expected::Prepared, self.deprecates_eof), None);
+        while let Some(stop) = self.next(&mut relay).await? {
+            match stop.kind {
+                Kind::Prepared(here) => id = Some(here),
+                Kind::Failed => return Err(refused(&stop.packet, during).unwrap_or(STRANGE)),
+                Kind::Ok | Kind::End(_) | Kind::WantsFile => {}
+            }
+        }
+        id.ok_or(STRANGE)
+    }
+
+    async fn next(&mut self, relay: &mut Relay<'_>) -> Result<Option<super::relay::Stop>, Error> {
+        relay.next(&mut self.pipe, &mut None).await.map_err(|broken| match broken {
+            Broken::Server(error) => error,
+            // There is none.
+            Broken::Client(source) => Error::Io { during: "answering", source },
+        })
+    }
+}
+
+const STRANGE: Error = Error::Malformed { what: "the server's answer" };

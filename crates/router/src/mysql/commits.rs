@@ -1,0 +1,58 @@
+//! Whether the end of a result may acknowledge a commit although it carries no GTID. [pure]
+
+use crate::statement::{Place, Trace, Why};
+
+/// What a command's text says about commits.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Effect {
+    /// It writes nothing itself. `SET autocommit=1` still commits an open transaction.
+    None,
+    /// It may write, and commits unless a transaction is open afterwards.
+    Writes,
+    /// BEGIN or COMMIT: it may commit the open transaction and begin another.
+    Boundary,
+}
+
+impl Effect {
+    pub fn of(place: &Place) -> Effect {
+        match place {
+            Place::Begin { .. } | Place::End => Effect::Boundary,
+            Place::Source { why: Why::Write, .. } => Effect::Writes,
+            Place::Source { trace, .. } if *trace >= Trace::Unknown => Effect::Writes,
+            _ => Effect::None,
+        }
+    }
+
+    /// By whether a transaction was open before the result, and is open after it.
+    pub fn may_have_committed(self, before: bool, after: bool) -> bool {
+        match self {
+            Effect::None => before && !after,
+            Effect::Writes => !after,
+            Effect::Boundary => before,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::statement::{Facts, classify};
+    use plimsoll_mysql::server::Family;
+
+    #[test]
+    fn reads_and_open_transactions_need_no_confirmation() {
+        for (sql, before, after, commits) in [
+            ("INSERT INTO t VALUES (1) RETURNING id", false, false, true),
+            ("INSERT INTO t VALUES (1)", true, true, false),
+            ("SELECT next_id()", false, false, true),
+            ("CALL p()", false, false, true),
+            ("COMMIT AND CHAIN", true, true, true),
+            ("SET autocommit=1", true, false, true),
+            ("BEGIN", false, true, false),
+            ("SELECT @@version, LAST_INSERT_ID()", false, false, false),
+        ] {
+            let place = classify(sql.as_bytes(), &Facts::new(Family::Mariadb)).unwrap().place;
+            assert_eq!(Effect::of(&place).may_have_committed(before, after), commits, "{sql}");
+        }
+    }
+}

@@ -1,0 +1,233 @@
+//! What a client is told when the router itself has to answer: as a server would say it, with our code.
+
+use std::time::Duration;
+
+use bytes::{BufMut, BytesMut};
+use plimsoll_mysql::protocol;
+use plimsoll_node::cluster::ErrorClass;
+use plimsoll_node::explain::Code;
+
+use crate::fleet::Unserved;
+use crate::level::BadWish;
+use crate::status::count;
+
+/// Why a command, or a whole session, gets an error of the router's. What servers answer is passed on as
+/// it is.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// Nobody of that name, or another password.
+    #[error("Access denied for user '{user}'@'{host}' (using password: {})", yes(*.password))]
+    Denied {
+        /// As the client called itself.
+        user: String,
+        /// Where it came from.
+        host: String,
+        /// Whether it gave one.
+        password: bool,
+    },
+    /// No place is left.
+    #[error("Too many connections: the router takes {limit} at a time")]
+    Full {
+        /// `router.connections`.
+        limit: usize,
+    },
+    /// Not what a client says.
+    #[error("Bad handshake: {what}")]
+    Handshake {
+        /// What is wrong with it.
+        what: &'static str,
+    },
+    /// A packet that cannot be read.
+    #[error("Malformed communication packet: {what}")]
+    Malformed {
+        /// Which one.
+        what: &'static str,
+    },
+    /// A command that no router can pass on, or that does not exist.
+    #[error("Unknown command: the router does not pass on {name} (0x{command:02x})")]
+    Command {
+        /// Its number.
+        command: u8,
+        /// Its name, where it has one.
+        name: &'static str,
+    },
+    /// The server that the session needs cannot be used for it.
+    #[error("{server} cannot be used for this session: {}", plimsoll_node::cluster::causes(.source))]
+    Server {
+        /// Its name.
+        server: String,
+        /// Why.
+        #[source]
+        source: protocol::Error,
+    },
+    /// The connection was lost while the statement ran, or its commit was not confirmed.
+    #[error(
+        "the connection to {server} was lost while the statement ran, or the quorum did not confirm its commit: it may \
+         have taken effect, or not"
+    )]
+    Uncertain {
+        /// Its name.
+        server: String,
+    },
+    /// The connection was lost between two statements of a transaction.
+    #[error(
+        "the connection to {server} was lost: the transaction is rolled back; try restarting transaction"
+    )]
+    RolledBack {
+        /// Its name.
+        server: String,
+    },
+    /// The connection was lost, and with it what cannot be made again on another.
+    #[error(
+        "the connection to {server} was lost, and with it this session's {what}; connect again"
+    )]
+    StateLost {
+        /// Its name.
+        server: String,
+        /// What the session had there.
+        what: &'static str,
+    },
+    /// A prepared statement that is not there, or not any more.
+    #[error("Unknown prepared statement handler ({id}) given to {command}")]
+    Statement {
+        /// The client's id of it.
+        id: u32,
+        /// The command's name.
+        command: &'static str,
+    },
+    /// `SHOW PLIMSOLL …` and its like have no binary form.
+    #[error("This command is not supported in the prepared statement protocol yet")]
+    NotPrepared,
+    /// No server may serve it now.
+    #[error(transparent)]
+    Unserved(#[from] Unserved),
+    /// A wish that is not understood.
+    #[error(transparent)]
+    Wish(#[from] BadWish),
+    /// Prepared statements are kept as text, to prepare them again elsewhere.
+    #[error("Can't prepare more: the session's prepared statements take {limit} bytes")]
+    Statements {
+        /// How many they may take.
+        limit: usize,
+    },
+    /// The statement's target is another client.
+    #[error("Unknown thread id: {id}")]
+    NoSuchSession {
+        /// As it was asked for.
+        id: u64,
+    },
+    /// That one is another user's.
+    #[error("You are not owner of thread {id}")]
+    NotOwner {
+        /// As it was asked for.
+        id: u64,
+    },
+    /// Somebody ended the session.
+    #[error("Connection was killed")]
+    Killed,
+    /// The session did nothing for too long.
+    #[error(
+        "The client was disconnected by the router because of inactivity: {after:?} without a command"
+    )]
+    Idle {
+        /// How long.
+        after: Duration,
+    },
+}
+
+fn yes(password: bool) -> &'static str {
+    if password { "YES" } else { "NO" }
+}
+
+impl Error {
+    /// Number and SQLSTATE, as the servers use them. `08007` is the standard's for an outcome that is not
+    /// known, `40001` has drivers run the transaction again.
+    fn number(&self) -> (u16, &str) {
+        match self {
+            Error::Denied { .. } => (1045, "28000"),
+            Error::Full { .. } => (1040, "08004"),
+            Error::Handshake { .. } => (1043, "08S01"),
+            Error::Malformed { .. } => (1835, "HY000"),
+            Error::Command { .. } => (1047, "08S01"),
+            Error::Server { source: protocol::Error::Server { code, state, .. }, .. } => {
+                (*code, if state.len() == 5 { state } else { "HY000" })
+            }
+            Error::Server { .. } | Error::StateLost { .. } => (1053, "08S01"),
+            Error::Uncertain { .. } => (1105, "08007"),
+            Error::RolledBack { .. } => (1213, "40001"),
+            Error::Statement { .. } => (1243, "HY000"),
+            Error::Statements { .. } => (1461, "42000"),
+            Error::NoSuchSession { .. } => (1094, "HY000"),
+            Error::NotOwner { .. } => (1095, "HY000"),
+            Error::NotPrepared => (1295, "HY000"),
+            // The drivers take the first for a lost connection, and the second for a timeout: it did not run.
+            Error::Unserved(Unserved::NoSource { .. } | Unserved::Unknown { .. }) => {
+                (1053, "08S01")
+            }
+            Error::Unserved(error) if error.class() == ErrorClass::Retry => (3024, "HY000"),
+            Error::Unserved(_) | Error::Wish(_) => (1231, "42000"),
+            Error::Killed => (1317, "70100"),
+            Error::Idle { .. } => (4031, "HY000"),
+        }
+    }
+
+    /// Its page.
+    pub fn code(&self) -> Code {
+        match self {
+            Error::Denied { .. } => Code::ROUTER_LOGIN,
+            Error::Full { .. } => Code::ROUTER_FULL,
+            Error::Handshake { .. } | Error::Malformed { .. } => Code::ROUTER_CLIENT,
+            Error::Command { .. } => Code::ROUTER_COMMAND,
+            Error::Server { .. } => Code::ROUTER_SERVER,
+            Error::Uncertain { .. } => Code::ROUTER_UNCERTAIN,
+            Error::RolledBack { .. } => Code::ROUTER_ROLLED_BACK,
+            Error::StateLost { .. } => Code::ROUTER_STATE_LOST,
+            Error::Statement { .. } | Error::Statements { .. } => Code::ROUTER_STATEMENT,
+            Error::NoSuchSession { .. } | Error::NotOwner { .. } | Error::Killed => {
+                Code::ROUTER_KILL
+            }
+            Error::Idle { .. } => Code::ROUTER_IDLE,
+            Error::NotPrepared => Code::ROUTER_COMMAND,
+            Error::Unserved(error) => error.code(),
+            Error::Wish(error) => error.code(),
+        }
+    }
+
+    /// Nothing more can be said to this client after it.
+    pub fn ends_session(&self) -> bool {
+        matches!(
+            self,
+            Error::Denied { .. }
+                | Error::Full { .. }
+                | Error::Handshake { .. }
+                | Error::StateLost { .. }
+                | Error::Killed
+                | Error::Idle { .. }
+        )
+    }
+
+    /// As an error packet, for a client: it is counted.
+    pub fn packet(&self) -> BytesMut {
+        count(self.code());
+        let (number, state) = self.number();
+        // A server's own words need no others.
+        if let Error::Server { source: protocol::Error::Server { message, .. }, .. } = self {
+            return written(number, &format!("#{state}{message}"));
+        }
+        written(number, &format!("#{state}{self} ({})", self.code()))
+    }
+
+    /// In the place of a greeting: a client knows no SQLSTATE then.
+    pub fn packet_before_greeting(&self) -> BytesMut {
+        count(self.code());
+        written(self.number().0, &format!("{self} ({})", self.code()))
+    }
+}
+
+fn written(number: u16, text: &str) -> BytesMut {
+    let mut packet = BytesMut::new();
+    packet.put_u8(0xff);
+    packet.put_u16_le(number);
+    packet.put_slice(text.as_bytes());
+    packet
+}

@@ -1,0 +1,257 @@
+//! One command at one server, and its answer on the way to the client.
+
+use bytes::BytesMut;
+use plimsoll_mysql::binlog::reader::Reader;
+use plimsoll_mysql::protocol::Error;
+use plimsoll_node::cluster::causes;
+
+use super::answer::Expected;
+use super::backend::Backend;
+use super::client::Client;
+use super::command::{self, Command, Side};
+use super::commits::Effect;
+use super::ok::{Change, LAST_GTID, OkPacket, Status};
+use super::relay::{Broken, Kind, Relay, Source, Stop};
+use super::statements::rename;
+use super::tracking::TIMESTAMP;
+use crate::fleet::Commit;
+
+/// What a command has led to, as far as the session must know.
+#[derive(Debug, Default)]
+pub struct Outcome {
+    /// How the session stands.
+    pub status: Option<Status>,
+    /// The error that the server answered with.
+    pub failed: Option<u16>,
+    /// The last transaction that was committed, as the server names it.
+    pub gtid: Option<Vec<u8>>,
+    /// Another result of the same packet came behind it, and may show more.
+    pub gtid_before_end: bool,
+    /// Variables that the reading of SQL depends on, and their new values.
+    pub variables: Vec<(String, String)>,
+    /// The default database has changed; empty once it was dropped.
+    pub database: Option<Vec<u8>>,
+    /// The server says that something stays in the session.
+    pub leaves_state: bool,
+    /// What `LAST_INSERT_ID()` gives now.
+    pub last_insert_id: Option<u64>,
+    /// The server's id of a statement that was prepared, and how many parameters it has.
+    pub prepared: Option<(u32, u16)>,
+}
+
+/// How a command can go wrong between us and a server or client.
+#[derive(Debug)]
+pub enum Failure {
+    /// The client is gone.
+    Client,
+    /// The command did not reach the server whole: it did not run.
+    NotRun(Error),
+    /// It may have run: the connection was lost, or the quorum has not confirmed its commit.
+    Lost {
+        /// The sequence number of an error that can still be told; `None` within a packet.
+        next: Option<u8>,
+        /// Nothing of the answer was passed on.
+        silent: bool,
+    },
+    /// The server takes no writes, or does not know the database: it did not run, and another server may
+    /// take it. The packet was not passed on.
+    Refused(Stop),
+    /// The prepared statement is not there, and the server refuses to prepare it.
+    Unprepared(Error),
+}
+
+/// An unknown database; `--read-only`, `--super-read-only` and their like.
+const NOT_HERE: [u16; 4] = [1049, 1290, 1792, 1836];
+
+/// One command's way.
+pub struct Exchange<'a> {
+    pub client: &'a mut Client,
+    pub server: &'a mut Backend,
+    pub expected: Expected,
+    /// A statement that is being prepared gets this id.
+    pub new_id: u32,
+    /// Whether the server is waited for only while it is the source.
+    pub source: Option<Source<'a>>,
+    /// `None` on a connection that cannot write.
+    pub effect: Option<Effect>,
+    /// A transaction was open before the current result.
+    pub in_transaction: bool,
+}
+
+impl Exchange<'_> {
+    /// Gives the command to the server and passes the answer on.
+    ///
+    /// # Errors
+    /// [`Failure`]: whether it may have run.
+    pub async fn run(mut self, command: &mut Command) -> Result<Outcome, Failure> {
+        self.send(command).await?;
+        let relay = Relay::new(self.expected, self.client.deprecates_eof());
+        let mut relay = relay.of_source(self.source);
+        let mut outcome = Outcome::default();
+        loop {
+            let silent = !relay.has_begun();
+            let next = relay.next(&mut self.server.pipe, &mut Some(&mut self.client.pipe)).await;
+            // An OK that follows says more than the EOFs before it.
+            outcome.status = relay.take_status().or(outcome.status);
+            let stop = match next {
+                Ok(Some(stop)) => stop,
+                Ok(None) => return Ok(outcome),
+                Err(Broken::Client(_)) => return Err(Failure::Client),
+                Err(Broken::Server(error)) => {
+                    let server = &self.server.target.name;
+                    tracing::info!(%server, error = causes(&error), "a server was lost while it ran a command");
+                    let silent = silent && !relay.has_begun();
+                    let first = command.sequence.wrapping_add(1);
+                    let next = if silent { Some(first) } else { relay.boundary() };
+                    return Err(Failure::Lost { next, silent });
+                }
+            };
+            let first = stop.sequence == command.sequence.wrapping_add(1);
+            self.decide(stop, first, &mut outcome).await?;
+        }
+    }
+
+    async fn send(&mut self, command: &mut Command) -> Result<(), Failure> {
+        let server = &mut self.server.pipe;
+        server.put(&command.bytes);
+        if !command.is_whole() {
+            let client = &mut self.client.pipe;
+            command.pass_rest(client, Some(server)).await.map_err(not_run)?;
+        }
+        server.flush().await.map_err(|error| not_run(Side::Server(error)))
+    }
+
+    /// Passes a packet on as the client should see it.
+    async fn decide(
+        &mut self,
+        stop: Stop,
+        first: bool,
+        outcome: &mut Outcome,
+    ) -> Result<(), Failure> {
+        let Stop { kind, sequence, mut packet } = stop;
+        match kind {
+            Kind::Ok => {
+                // It was read before.
+                let broken = |_| Failure::Lost { next: Some(sequence), silent: false };
+                let ok = OkPacket::read(&packet).map_err(broken)?;
+                let earlier = outcome.gtid.take();
+                outcome.note(&ok);
+                self.confirm(outcome.gtid.as_deref(), self.server.tracks, ok.status, sequence)
+                    .await?;
+                outcome.gtid = outcome.gtid.take().or(earlier);
+                let mut told = BytesMut::new();
+                let token = self.client.token_of(outcome, &self.server.target).await;
+                let more = token.iter().map(|token| (TIMESTAMP, token.as_str()));
+                ok.write(&mut told, self.client.wants, &more.collect::<Vec<_>>());
+                packet = told;
+            }
+            // An EOF packet has no room for a GTID.
+            Kind::End(status) => self.confirm(None, false, status, sequence).await?,
+            Kind::Prepared(id) => {
+                outcome.prepared = Some((id, parameters(&packet)));
+                rename(&mut packet, self.new_id);
+            }
+            Kind::Failed => {
+                let stop = Stop { kind, sequence, packet };
+                if first && NOT_HERE.contains(&stop.error_number()) {
+                    return Err(Failure::Refused(stop));
+                }
+                outcome.failed = Some(stop.error_number());
+                packet = stop.packet;
+            }
+            Kind::WantsFile => {
+                self.client.pipe.put_packet(sequence, &packet);
+                self.client.pipe.flush().await.map_err(|_| Failure::Client)?;
+                let file = command::pass_file(&mut self.client.pipe, &mut self.server.pipe).await;
+                return file.map_err(|side| match side {
+                    Side::Client => Failure::Client,
+                    Side::Server(_) => Failure::Lost { next: None, silent: false },
+                });
+            }
+        }
+        self.client.pipe.put_packet(sequence, &packet);
+        Ok(())
+    }
+
+    /// Holds the end of a result back until the quorum has what it committed. `tracked`: the server had a way to
+    /// report a GTID.
+    async fn confirm(
+        &mut self,
+        gtid: Option<&[u8]>,
+        tracked: bool,
+        status: Status,
+        sequence: u8,
+    ) -> Result<(), Failure> {
+        let before = std::mem::replace(&mut self.in_transaction, status.in_transaction());
+        let possible = self
+            .effect
+            .is_some_and(|effect| effect.may_have_committed(before, self.in_transaction));
+        let (fleet, target) = (&self.client.fleet, &self.server.target);
+        let commit = match gtid {
+            Some(gtid) if self.effect.is_some() => Commit::reported(gtid),
+            _ if !possible || tracked && fleet.trusts_missing_gtid(target) => return Ok(()),
+            _ => Commit::Unidentified,
+        };
+        let confirmed = fleet.confirm(&commit, target).await;
+        confirmed.then_some(()).ok_or(Failure::Lost { next: Some(sequence), silent: false })
+    }
+}
+
+fn not_run(side: Side) -> Failure {
+    match side {
+        Side::Client => Failure::Client,
+        Side::Server(source) => Failure::NotRun(Error::Io { during: "taking a command", source }),
+    }
+}
+
+/// Of the first packet of a prepared statement.
+fn parameters(packet: &[u8]) -> u16 {
+    let mut reader = Reader::new(packet, "prepared statement");
+    let mut read = || {
+        reader.take(7)?;
+        reader.u16()
+    };
+    read().unwrap_or_default()
+}
+
+impl Outcome {
+    /// Takes in what an OK packet says.
+    pub fn note(&mut self, ok: &OkPacket<'_>) {
+        self.status = Some(ok.status);
+        self.last_insert_id = ok.last_insert_id().or(self.last_insert_id);
+        for change in ok.changes() {
+            match change {
+                Change::Gtids(gtid) | Change::Variable(LAST_GTID, gtid) if !gtid.is_empty() => {
+                    self.gtid = Some(gtid.to_vec());
+                    self.gtid_before_end = ok.status.more_results();
+                }
+                Change::Variable(name, value) => {
+                    let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
+                    self.variables.push((text(name), text(value)));
+                }
+                Change::Database(name) => self.database = Some(name.to_vec()),
+                Change::State => self.leaves_state = true,
+                Change::Gtids(_) | Change::Other => {}
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_result_behind_a_write_may_show_more_than_it() {
+        let ok = |status: u16| {
+            let [low, high] = (0x4002 | status).to_le_bytes();
+            [&[0, 1, 0, low, high, 0, 0, 0, 6, 3][..], &[4, 0, 2, b'0', b'1']].concat()
+        };
+        let mut outcome = Outcome::default();
+        for (status, before_end) in [(8, true), (0, false)] {
+            outcome.note(&OkPacket::read(&ok(status)).unwrap());
+            assert_eq!(outcome.gtid.as_deref(), Some(&b"01"[..]));
+            assert_eq!(outcome.gtid_before_end, before_end);
+        }
+    }
+}

@@ -1,0 +1,149 @@
+//! What the router shows to clients of itself: what the cluster's servers say of themselves, as far as it
+//! can be passed on.
+
+use std::time::Duration;
+
+use mysql_common::collations::{Collation, CollationId};
+use mysql_common::constants::{CapabilityFlags, MariadbCapabilities};
+use plimsoll_mysql::protocol;
+use plimsoll_mysql::protocol::login::{Greeting, Manner};
+use plimsoll_mysql::server::Family;
+use plimsoll_node::cluster::causes;
+use plimsoll_node::explain::Code;
+use tokio::time::Instant;
+
+use super::Shared;
+use super::backend::Backend;
+use super::error::Error;
+use super::ok::Status;
+use super::statements::ConnectionNumber;
+use crate::fleet::{Need, Seen, Target};
+use crate::statement::{Facts, is_local};
+
+/// What MySQL's clients expect of a server.
+pub const SHA2: &[u8] = b"caching_sha2_password";
+/// What MariaDB's do.
+pub const NATIVE: &[u8] = b"mysql_native_password";
+
+/// A server's greeting, as the router repeats it.
+#[derive(Debug)]
+pub struct Face {
+    greeting: Greeting,
+    /// What a session begins with.
+    sql_mode: String,
+    pub status: Status,
+}
+
+/// A login waits for it.
+const LEARN_WITHIN: Duration = Duration::from_secs(5);
+
+/// Asks the source, or where there is none any server.
+///
+/// # Errors
+/// Nobody lets any of the router's users in.
+pub async fn learn(shared: &Shared, source: Option<Target>) -> Result<(Target, Face), Error> {
+    let deadline = Instant::now() + LEARN_WITHIN;
+    let target = match source {
+        Some(source) => source,
+        None => shared.fleet.reader(Need::Any, &Seen::default(), deadline).await?.target.clone(),
+    };
+    let (manner, tls) = (Manner::default(), &shared.config.server_tls);
+    let mut failed = None;
+    for user in shared.users.any() {
+        match Backend::open(&target, user, &manner, tls, ConnectionNumber(0)).await {
+            Ok((backend, outcome)) => {
+                let mode = outcome.variables.into_iter().find(|(name, _)| name == "sql_mode");
+                let sql_mode = mode.map(|(_, value)| value).unwrap_or_default();
+                let status = outcome.status.unwrap_or(Status::FRESH).lasting();
+                return Ok((target, Face { greeting: backend.greeting, sql_mode, status }));
+            }
+            Err(error) => {
+                tracing::warn!(
+                    code = %Code::ROUTER_SERVER,
+                    server = %target.name,
+                    user = user.server_user,
+                    error = causes(&error),
+                    "a user of the router cannot log in at a server"
+                );
+                failed = Some(error);
+            }
+        }
+    }
+    // There is one user at least.
+    let source = failed.unwrap_or(protocol::Error::Closed { during: "the login" });
+    Err(Error::Server { server: target.name.to_string(), source })
+}
+
+impl Face {
+    /// What the reading of a new session's SQL depends on.
+    pub fn facts(&self, manner: &Manner) -> Facts {
+        let mut facts = Facts::new(if self.is_mariadb() { Family::Mariadb } else { Family::Mysql });
+        facts.told("sql_mode", &self.sql_mode);
+        facts.autocommit = self.status.autocommit();
+        let collation = Collation::resolve(CollationId::from(u16::from(manner.collation)));
+        facts.told("character_set_client", collation.charset());
+        facts.local_database = manner.database.as_deref().is_some_and(is_local);
+        facts
+    }
+
+    /// As clients see it.
+    pub fn version(&self) -> &str {
+        self.greeting.version_as_sent()
+    }
+
+    /// What a client may ask for.
+    pub fn capabilities(&self) -> CapabilityFlags {
+        self.greeting.capabilities & RELAYED
+    }
+
+    /// The same, of MariaDB's own.
+    pub fn mariadb_capabilities(&self) -> MariadbCapabilities {
+        self.greeting.mariadb_capabilities & RELAYED_MARIADB
+    }
+
+    /// The server's default.
+    pub fn collation(&self) -> u8 {
+        self.greeting.collation
+    }
+
+    /// How clients prove themselves unless they say otherwise.
+    pub fn plugin(&self) -> &'static [u8] {
+        if self.is_mariadb() { NATIVE } else { SHA2 }
+    }
+
+    /// The cluster's family.
+    pub fn is_mariadb(&self) -> bool {
+        self.greeting.is_mariadb()
+    }
+}
+
+/// What a client may ask for through the router: whatever changes only how packets look is the server's
+/// affair. Not compression, expired passwords, more than one factor, results without their columns.
+const RELAYED: CapabilityFlags = CapabilityFlags::CLIENT_LONG_PASSWORD
+    .union(CapabilityFlags::CLIENT_FOUND_ROWS)
+    .union(CapabilityFlags::CLIENT_LONG_FLAG)
+    .union(CapabilityFlags::CLIENT_CONNECT_WITH_DB)
+    .union(CapabilityFlags::CLIENT_NO_SCHEMA)
+    .union(CapabilityFlags::CLIENT_ODBC)
+    .union(CapabilityFlags::CLIENT_LOCAL_FILES)
+    .union(CapabilityFlags::CLIENT_IGNORE_SPACE)
+    .union(CapabilityFlags::CLIENT_PROTOCOL_41)
+    .union(CapabilityFlags::CLIENT_INTERACTIVE)
+    .union(CapabilityFlags::CLIENT_IGNORE_SIGPIPE)
+    .union(CapabilityFlags::CLIENT_TRANSACTIONS)
+    .union(CapabilityFlags::CLIENT_SECURE_CONNECTION)
+    .union(CapabilityFlags::CLIENT_MULTI_STATEMENTS)
+    .union(CapabilityFlags::CLIENT_MULTI_RESULTS)
+    .union(CapabilityFlags::CLIENT_PS_MULTI_RESULTS)
+    .union(CapabilityFlags::CLIENT_PLUGIN_AUTH)
+    .union(CapabilityFlags::CLIENT_CONNECT_ATTRS)
+    .union(CapabilityFlags::CLIENT_PLUGIN_AUTH_LENENC_CLIENT_DATA)
+    .union(CapabilityFlags::CLIENT_SESSION_TRACK)
+    .union(CapabilityFlags::CLIENT_DEPRECATE_EOF)
+    .union(CapabilityFlags::CLIENT_QUERY_ATTRIBUTES);
+
+/// Of MariaDB's own ones. Not metadata that is left out: what a client knows already may come from
+/// another server.
+const RELAYED_MARIADB: MariadbCapabilities =
+    MariadbCapabilities::MARIADB_CLIENT_STMT_BULK_OPERATIONS
+        .union(MariadbCapabilities::MARIADB_CLIENT_EXTENDED_METADATA);

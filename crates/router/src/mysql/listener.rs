@@ -1,0 +1,187 @@
+//! The port: so many sessions and no more, each on a task of its own.
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::BytesMut;
+use plimsoll_node::certificate;
+use plimsoll_node::config::{RouterConfig, RouterTls};
+use plimsoll_node::explain::Code;
+use rustls::ServerConfig;
+use rustls::crypto::ring::default_provider;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::{Mutex, Semaphore};
+use tokio::time::timeout;
+use tokio_rustls::TlsAcceptor;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+use super::client::Client;
+use super::door::{Door, Refused};
+use super::error::Error;
+use super::pipe::Pipe;
+use super::session::Session;
+use super::sessions::{Seat, Sessions};
+use super::users::Users;
+use super::{Shared, table};
+use crate::fleet::Fleet;
+
+/// Who has not said who he is by then is gone: as the servers' own `connect_timeout`.
+const LOGIN_WITHIN: Duration = Duration::from_secs(10);
+/// Logins at a time. More wait in the kernel's queue, and sessions that are there do not notice.
+const LOGINS: usize = 256;
+/// Before accepting again after an error (most likely: out of file descriptors).
+const PAUSE: Duration = Duration::from_millis(100);
+/// How long sessions may take to end after the stop.
+const STOP_WITHIN: Duration = Duration::from_secs(2);
+
+/// The port, and what stands behind it.
+pub struct Front {
+    listener: TcpListener,
+    shared: Arc<Shared>,
+    tls: Option<TlsAcceptor>,
+}
+
+impl Front {
+    /// Binds `router.listen`, and reads the certificates.
+    ///
+    /// # Errors
+    /// The port is taken, or a file cannot be used.
+    pub async fn bind(config: RouterConfig, fleet: Fleet) -> anyhow::Result<Front> {
+        let tls = config.tls.as_ref().map(acceptor).transpose()?;
+        let listener = TcpListener::bind(&config.listen).await.map_err(|source| {
+            let address = config.listen.clone();
+            plimsoll_node::wire::Error::Bind { address, source }
+        })?;
+        let users = Users::new(&config.users);
+        let (sessions, face) = (Arc::default(), Mutex::default());
+        let shared = Arc::new(Shared { config, fleet, users, sessions, face });
+        Ok(Front { listener, shared, tls })
+    }
+
+    /// Who is connected.
+    pub fn sessions(&self) -> Arc<Sessions> {
+        self.shared.sessions.clone()
+    }
+
+    /// What was bound, its port too.
+    ///
+    /// # Errors
+    /// What the system says.
+    pub fn address(&self) -> io::Result<SocketAddr> {
+        self.listener.local_addr()
+    }
+
+    /// Serves clients until `stop`.
+    pub async fn serve(self, stop: CancellationToken) {
+        let tasks = TaskTracker::new();
+        let logins = Arc::new(Semaphore::new(LOGINS));
+        loop {
+            let place = logins.clone().acquire_owned();
+            let accepted = async {
+                let place = place.await;
+                (place, self.listener.accept().await)
+            };
+            let Some((place, accepted)) = stop.run_until_cancelled(accepted).await else { break };
+            let (stream, from) = match accepted {
+                Ok(accepted) => accepted,
+                Err(error) => {
+                    tracing::warn!(code = %Code::ACCEPT_FAILED, %error, "cannot accept a client");
+                    tokio::time::sleep(PAUSE).await;
+                    continue;
+                }
+            };
+            let (shared, tls, stop) = (self.shared.clone(), self.tls.clone(), stop.clone());
+            tasks.spawn(async move {
+                let served = Box::pin(serve(&shared, stream, from, tls.as_ref(), place.ok()));
+                if let Some(Err(error)) = stop.run_until_cancelled(served).await {
+                    tracing::debug!(%from, %error, "a client's connection broke");
+                }
+            });
+        }
+        tasks.close();
+        // Whatever is left then holds nothing that must be closed in order.
+        drop(timeout(STOP_WITHIN, tasks.wait()).await);
+    }
+}
+
+async fn serve(
+    shared: &Arc<Shared>,
+    stream: TcpStream,
+    from: SocketAddr,
+    tls: Option<&TlsAcceptor>,
+    login: Option<tokio::sync::OwnedSemaphorePermit>,
+) -> io::Result<()> {
+    // An answer is one small write that somebody waits for.
+    stream.set_nodelay(true)?;
+    let mut pipe = Pipe::new(Box::new(stream));
+    let limit = shared.config.connections;
+    let Some(seat) = shared.sessions.enter(limit) else {
+        pipe.put_packet(0, &Error::Full { limit }.packet_before_greeting());
+        return pipe.flush().await;
+    };
+    let entering = timeout(LOGIN_WITHIN, enter(shared, pipe, from, tls, &seat));
+    let Ok(entered) = entering.await else { return Ok(()) };
+    let Some(session) = entered? else { return Ok(()) };
+    drop(login);
+    seat.end.run_until_cancelled(Box::pin(session.run())).await.unwrap_or(Ok(()))
+}
+
+/// Lets a client in; `None` if it was told why not.
+async fn enter(
+    shared: &Arc<Shared>,
+    mut pipe: Pipe,
+    from: SocketAddr,
+    tls: Option<&TlsAcceptor>,
+    seat: &Seat<'_>,
+) -> io::Result<Option<Session>> {
+    let face = match shared.face().await {
+        Ok(face) => face,
+        Err(error) => {
+            pipe.put_packet(0, &error.packet_before_greeting());
+            pipe.flush().await?;
+            return Ok(None);
+        }
+    };
+    let (id, from) = (seat.id, from.ip());
+    let door = Door { face: &face, users: &shared.users, tls, id, from };
+    let guest = match door.admit(&mut pipe).await {
+        Ok(guest) => guest,
+        Err(Refused::Gone(error)) => return Err(error),
+        Err(Refused::Told(sequence, error)) => {
+            tracing::info!(%from, error = %error, "a client was not let in");
+            pipe.put_packet(sequence, &error.packet());
+            pipe.flush().await?;
+            return Ok(None);
+        }
+    };
+    shared.sessions.is(id, &guest.user.name);
+    let sequence = guest.sequence.wrapping_add(1);
+    let facts = face.facts(&guest.manner);
+    let client = Client::new(pipe, id, from, guest, shared.fleet.clone());
+    let mut session = Session::new(shared.clone(), client, facts, face.status);
+    let told = match session.begin().await {
+        Ok(()) => {
+            let mut packet = BytesMut::new();
+            table::ok(&mut packet, 0, session.status);
+            packet
+        }
+        Err(error) => error.packet(),
+    };
+    let refused = told.first() != Some(&0);
+    session.client.pipe.put_packet(sequence, &told);
+    session.client.pipe.flush().await?;
+    Ok((!refused).then_some(session))
+}
+
+fn acceptor(tls: &RouterTls) -> anyhow::Result<TlsAcceptor> {
+    let (chain, key) = (certificate::chain(&tls.cert)?, certificate::key(&tls.key)?);
+    let config = ServerConfig::builder_with_provider(Arc::new(default_provider()))
+        .with_safe_default_protocol_versions()?
+        .with_no_client_auth()
+        .with_single_cert(chain, key)
+        .map_err(plimsoll_node::http::Error::Tls)?;
+    Ok(TlsAcceptor::from(Arc::new(config)))
+}

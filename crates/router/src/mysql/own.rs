@@ -1,0 +1,172 @@
+//! What the router answers by itself: `SHOW PLIMSOLL …`, `SET plimsoll_…`, KILL, and new beginnings.
+
+use bytes::BytesMut;
+
+use super::answer::Expected;
+use super::backend::Backend;
+use super::command::Command;
+use super::door::{Door, Refused};
+use super::error::Error;
+use super::ok::Status;
+use super::places::Errand;
+use super::session::{Session, Stopped};
+use super::sessions::Sessions;
+use super::state::State;
+use super::table;
+use crate::level::Wish;
+use crate::statement::{Facts, Own, Trace};
+
+impl Session {
+    pub(super) async fn answer(&mut self, command: &mut Command, own: Own) -> Result<(), Stopped> {
+        match own {
+            Own::Set(wish) => {
+                self.reads.set(&wish, &self.shared.fleet)?;
+                self.say_ok(command);
+            }
+            Own::Timestamp => {
+                let token = self.token().await?;
+                self.say_table(command, &["plimsoll_timestamp"], &[vec![token]]);
+            }
+            Own::Status => {
+                let rows = self.told().await;
+                self.say_table(command, &["Variable_name", "Value"], &rows);
+            }
+            // The servers' own ids are lower: the source knows whom is meant, and who may.
+            Own::Kill { id, .. } if !Sessions::is_own(id) => {
+                self.at_home(command, &Errand::new(Expected::Results)).await?;
+            }
+            Own::Kill { query, id } => self.kill(command, id, query).await?,
+        }
+        Ok(())
+    }
+
+    async fn token(&mut self) -> Result<String, Error> {
+        let (fleet, deadline) = (self.shared.fleet.clone(), self.deadline(&Wish::default()));
+        let token = self.reads.token(&fleet, deadline).await?;
+        Ok(token.map(|token| token.to_string()).unwrap_or_default())
+    }
+
+    /// How the session stands, for a person.
+    async fn told(&mut self) -> Vec<Vec<String>> {
+        let source = match self.shared.fleet.source() {
+            Ok(target) => target.name.to_string(),
+            Err(error) => error.to_string(),
+        };
+        let at = |target: &crate::fleet::Target| target.name.to_string();
+        let connected: Vec<String> = self.backends.iter().map(|b| at(&b.target)).collect();
+        let token = self.token().await.unwrap_or_else(|error| error.to_string());
+        let rows = [
+            ("router_version", env!("CARGO_PKG_VERSION").to_owned()),
+            ("connection_id", self.client.id.to_string()),
+            ("user", self.client.user.name.clone()),
+            ("consistency", self.reads.level().to_string()),
+            ("timestamp", token),
+            ("source", source),
+            ("last_statement_at", self.last.as_ref().map(at).unwrap_or_default()),
+            ("connected_to", connected.join(", ")),
+            ("reads_at_source_only", if self.facts.pinned { "YES" } else { "NO" }.to_owned()),
+        ];
+        rows.map(|(name, value)| vec![name.to_owned(), value]).to_vec()
+    }
+
+    fn say_table(&mut self, command: &Command, columns: &[&str], rows: &[Vec<String>]) {
+        let mut sequence = command.sequence;
+        for packet in table::table(columns, rows, self.status, &self.client.manner) {
+            sequence = sequence.wrapping_add(1);
+            self.client.pipe.put_packet(sequence, &packet);
+        }
+    }
+
+    /// `COM_PROCESS_KILL`: the id stands behind the command.
+    pub(super) async fn process_kill(&mut self, command: &mut Command) -> Result<(), Stopped> {
+        let id = command.payload().get(1..5).and_then(|id| <[u8; 4]>::try_from(id).ok());
+        let id = id.ok_or(Error::Malformed { what: "COM_PROCESS_KILL" })?;
+        self.kill(command, u64::from(u32::from_le_bytes(id)), false).await
+    }
+
+    async fn kill(&mut self, command: &Command, id: u64, query: bool) -> Result<(), Stopped> {
+        let sessions = &self.shared.sessions;
+        let Some(running) = sessions.kill(id, &self.client.user.name, query)? else {
+            self.say_ok(command);
+            return Ok(());
+        };
+        let (target, thread) = running;
+        let mut manner = self.client.manner.clone();
+        manner.database = None;
+        let (user, tls) = (&self.client.user, &self.shared.config.server_tls);
+        let number = super::statements::ConnectionNumber(0);
+        // Whatever it ran may be over, and its server gone: then nothing is left to kill.
+        if let Ok((mut backend, _)) = Backend::open(&target, user, &manner, tls, number).await {
+            let kill = format!("KILL QUERY {thread}");
+            let attributes = self.client.has_attributes();
+            drop(backend.run(&[super::state::query(kill.as_bytes(), attributes)]).await);
+        }
+        self.say_ok(command);
+        Ok(())
+    }
+
+    /// `COM_RESET_CONNECTION`: a pool hands the connection on.
+    pub(super) async fn reset(&mut self, command: &Command) -> Result<(), Stopped> {
+        let mut kept = Vec::new();
+        for mut backend in std::mem::take(&mut self.backends) {
+            if let Ok(outcome) = backend.reset(self.client.has_attributes()).await {
+                self.note_variables(&outcome);
+                kept.push(backend);
+            }
+        }
+        self.backends = kept;
+        self.state.reset();
+        let status = self.shared.face().await?.status;
+        self.begin_anew(status);
+        self.say_ok(command);
+        Ok(())
+    }
+
+    fn begin_anew(&mut self, status: Status) {
+        self.status = status;
+        (self.home, self.last, self.left) = (None, None, Trace::None);
+        self.in_doubt = false;
+        self.last_insert_id = None;
+        let facts = Facts::new(self.facts.family);
+        let (sql_mode, charset) = (self.facts.sql_mode, self.facts.charset);
+        let (local_database, autocommit) = (self.facts.local_database, status.autocommit());
+        self.facts = Facts { sql_mode, charset, local_database, autocommit, ..facts };
+        self.statements.clear();
+        self.next_at_home = false;
+        self.reads.reset();
+        self.client.reset_wants();
+    }
+
+    /// `COM_CHANGE_USER`: a login on a connection that is there.
+    pub(super) async fn change_user(&mut self, command: &mut Command) -> Result<(), Stopped> {
+        let shared = self.shared.clone();
+        let face = shared.face().await?;
+        let door = Door {
+            face: &face,
+            users: &shared.users,
+            tls: None,
+            id: self.client.id,
+            from: self.client.from,
+        };
+        let payload = command.payload().get(1..).unwrap_or_default().to_vec();
+        let before = self.client.manner.clone();
+        let guest = match door.change(&mut self.client.pipe, &payload, &before).await {
+            Ok(guest) => guest,
+            Err(Refused::Gone(_)) => return Err(Stopped::Gone),
+            Err(Refused::Told(sequence, error)) => {
+                return Err(Stopped::Told(error, Some(sequence)));
+            }
+        };
+        let sequence = guest.sequence.wrapping_add(1);
+        self.backends.clear();
+        self.state = State::new(guest.manner.database.clone());
+        self.client.change(guest);
+        shared.sessions.is(self.client.id, &self.client.user.name);
+        self.begin_anew(face.status);
+        self.facts = face.facts(&self.client.manner);
+        let mut packet = BytesMut::new();
+        table::ok(&mut packet, 0, self.status);
+        self.client.pipe.put_packet(sequence, &packet);
+        Ok(())
+    }
+}

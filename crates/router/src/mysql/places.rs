@@ -1,0 +1,484 @@
+//! Where a session's commands run: at home (the source), at a server that is fresh enough for a read, or
+//! where the last one ran; and what happens when a connection is lost.
+//!
+//! What certainly did not run is given again, as long as nothing is lost with the connection. What may
+//! have run is an error that says so, unless it is a read that has certainly written nothing: it ran in a session
+//! that can only read, or names no table.
+
+use std::time::Duration;
+
+use plimsoll_mysql::protocol;
+use plimsoll_node::cluster::ErrorClass;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::answer::Expected;
+use super::backend::{Backend, LOGIN_WITHIN};
+use super::command::Command;
+use super::commits::Effect;
+use super::error::Error;
+use super::exchange::{Exchange, Failure, Outcome};
+use super::prepared::of_statement;
+use super::session::{Session, Stopped};
+use super::state::query;
+use super::statements::{ConnectionNumber, Execution};
+use crate::fleet::{Need, Seen, Target, Unserved};
+use crate::level::Wish;
+use crate::statement::{Place, Trace, Transaction, is_refused_whole, stays_in_transaction};
+
+/// Between two tries to reach a server that should be there.
+const PAUSE: Duration = Duration::from_millis(20);
+
+/// What a command is for.
+#[derive(Debug, Clone, Copy)]
+pub struct Errand {
+    pub expected: Expected,
+    /// A prepared statement's id, as the client knows it: each server has its own.
+    pub statement: Option<u32>,
+    /// It is to be executed.
+    pub execution: Option<Execution>,
+    /// Its cursor, or what was sent ahead for it, is there and nowhere else.
+    pub only_at: Option<ConnectionNumber>,
+    /// What it leaves at the source.
+    pub trace: Trace,
+    /// It may wait for its COMMIT, which a source that was replaced never answers.
+    pub may_write: bool,
+    pub effect: Effect,
+}
+
+impl Errand {
+    /// Of a command that says all by itself.
+    pub fn new(expected: Expected) -> Errand {
+        let (statement, execution, only_at) = (None, None, None);
+        Errand {
+            expected,
+            statement,
+            execution,
+            only_at,
+            trace: Trace::None,
+            may_write: true,
+            effect: Effect::None,
+        }
+    }
+
+    /// With what is known of its SQL.
+    pub fn judged(self, place: &Place) -> Errand {
+        let effect = Effect::of(place);
+        match place {
+            Place::Source { why, trace } => {
+                Errand { trace: *trace, may_write: why.may_write(), effect, ..self }
+            }
+            _ => Errand { effect, ..self },
+        }
+    }
+}
+
+impl Session {
+    /// Runs at the source.
+    pub(super) async fn at_home(
+        &mut self,
+        command: &mut Command,
+        errand: &Errand,
+    ) -> Result<Outcome, Stopped> {
+        let deadline = self.deadline(&Wish::default());
+        loop {
+            let target = self.go_home(deadline).await?;
+            let bound = self.facts.transaction != Transaction::None;
+            let server = target.name.to_string();
+            match self.give(&target, command, errand).await {
+                Ok(outcome) => {
+                    self.next_at_home = false;
+                    return Ok(self.answered_at_home(&target, command, errand, outcome).await);
+                }
+                Err(Failure::Client) => return Err(Stopped::Gone),
+                Err(Failure::Refused(stop)) => {
+                    // It was source until a moment ago, or has closed itself for another one, which is not known
+                    // yet: the statement belongs to the next one.
+                    let elsewhere = self.shared.fleet.source().is_ok_and(|now| now != target);
+                    let next = elsewhere || stop.is_closed();
+                    let again = !bound && command.held && next && Instant::now() < deadline;
+                    // Of many rows of parameters some may be committed.
+                    let once = errand.statement.is_none() || errand.execution.is_some();
+                    if again && once && self.sql(command, errand, is_refused_whole) != Some(false) {
+                        if !elsewhere {
+                            sleep(PAUSE).await;
+                        }
+                        continue;
+                    }
+                    if bound && stop.is_closed() && errand.trace != Trace::Unknown {
+                        // What it has written can never be committed there: it ends with the connection.
+                        self.forget(&target);
+                        self.end_transaction();
+                        return Err(Error::RolledBack { server }.into());
+                    }
+                    let outcome = self.pass_refusal(&stop);
+                    return Ok(self.answered_at_home(&target, command, errand, outcome).await);
+                }
+                Err(Failure::Unprepared(source)) => {
+                    return Err(Error::Server { server, source }.into());
+                }
+                Err(Failure::NotRun(source)) => {
+                    // What is lost with the connection is found when the next one is looked for.
+                    self.forget(&target);
+                    if !command.held || Instant::now() >= deadline {
+                        return Err(Error::Server { server, source }.into());
+                    }
+                }
+                Err(Failure::Lost { next, .. }) => {
+                    // What else was lost is told when it is looked for.
+                    self.forget(&target);
+                    let open = (bound || !self.facts.autocommit) && command.held;
+                    let undone =
+                        open && self.sql(command, errand, stays_in_transaction) == Some(true);
+                    self.end_transaction();
+                    let next = next.ok_or(Stopped::Gone)?;
+                    if undone {
+                        return Err(Stopped::Told(Error::RolledBack { server }, Some(next)));
+                    }
+                    // Whoever looks whether it has run should see it.
+                    self.reads.saw_at_source(self.shared.fleet.may_have_written(&target));
+                    return Err(Stopped::Told(Error::Uncertain { server }, Some(next)));
+                }
+            }
+        }
+    }
+
+    /// Notes what the source has answered, and asks it what an error leaves open.
+    async fn answered_at_home(
+        &mut self,
+        target: &Target,
+        command: &Command,
+        errand: &Errand,
+        mut outcome: Outcome,
+    ) -> Outcome {
+        if errand.trace == Trace::Unknown {
+            self.doubt(target, command, errand, &mut outcome).await;
+        } else if outcome.failed.is_some() && self.facts.transaction != Transaction::None {
+            // A deadlock ends the transaction, a duplicate key does not.
+            self.ask_what_changed(target, &mut outcome).await;
+        }
+        self.reads.saw_at_source(self.shared.fleet.saw(target));
+        self.absorb(target, errand, &outcome);
+        outcome
+    }
+
+    /// Connects to any server: a replica, or the source if that refuses, which may only be behind.
+    pub(super) async fn look_in(&mut self) -> Result<(), Stopped> {
+        let deadline = self.deadline(&Wish::default());
+        let reading = self.shared.fleet.reader(Need::Any, &Seen::default(), deadline).await?;
+        if self.connect(&reading.target, !reading.source).await.is_ok() {
+            return Ok(());
+        }
+        self.go_home(deadline).await.map(drop)
+    }
+
+    /// The connection at home, if the session can go on there.
+    async fn stay_home(&mut self, deadline: Instant) -> Result<Option<Target>, Unserved> {
+        let Some((home, number)) = self.home.clone() else { return Ok(None) };
+        let alive = self.is_alive(&home)
+            && self.backend(&home).is_some_and(|backend| backend.number == number);
+        // A transaction ends where it began, whoever is source meanwhile.
+        let bound = self.facts.transaction != Transaction::None;
+        let stays = bound || self.shared.fleet.source_by(deadline).await? == home;
+        Ok((alive && stays && self.catch_up(&home, false).await.is_ok()).then_some(home))
+    }
+
+    /// Whether the next statement has to be told if the connection at home is lost.
+    fn depends_on_home(&self) -> bool {
+        let bound = self.facts.transaction != Transaction::None || self.next_at_home;
+        bound || self.in_doubt || self.left >= Trace::Connection
+    }
+
+    /// Connects to the source for what has no answer: nothing is lost there that would have to be told.
+    pub(super) async fn go_home_silently(&mut self) -> Result<Option<Target>, Stopped> {
+        let deadline = self.deadline(&Wish::default());
+        if self.depends_on_home() && self.stay_home(deadline).await?.is_none() {
+            return Ok(None);
+        }
+        self.go_home(deadline).await.map(Some)
+    }
+
+    /// Connects to the source, or stays there.
+    async fn go_home(&mut self, deadline: Instant) -> Result<Target, Stopped> {
+        if let Some(home) = self.stay_home(deadline).await? {
+            return Ok(home);
+        }
+        if let Some((home, _)) = self.home.take() {
+            // A transaction that was to begin there would not be as SET TRANSACTION has said.
+            let bound = self.facts.transaction != Transaction::None || self.next_at_home;
+            self.next_at_home = false;
+            // Nobody can be asked any more what a CALL has left there.
+            let in_doubt = std::mem::take(&mut self.in_doubt);
+            self.facts.pinned = self.left == Trace::Session;
+            self.forget(&home);
+            self.end_transaction();
+            let server = home.name.to_string();
+            if in_doubt || self.left >= Trace::Connection {
+                let what = match self.left {
+                    _ if in_doubt => "what a CALL may have left",
+                    Trace::Session => "temporary tables, locks or settings",
+                    _ => "variables or locks",
+                };
+                return Err(Error::StateLost { server, what }.into());
+            }
+            if bound {
+                return Err(Error::RolledBack { server }.into());
+            }
+        }
+        loop {
+            let target = self.shared.fleet.source_by(deadline).await?;
+            let shared = self.shared.clone();
+            let connected = tokio::select! {
+                connected = self.connect(&target, false) => connected,
+                // A lost machine refuses nobody.
+                () = shared.fleet.replaced(&target) => {
+                    self.forget(&target);
+                    continue;
+                }
+            };
+            let source = match connected {
+                Ok(number) => {
+                    self.home = Some((target.clone(), number));
+                    self.carry_insert_id(&target).await?;
+                    return Ok(target);
+                }
+                Err(source) => source,
+            };
+            let settled = is_refusal(&source) || source.class() == ErrorClass::Fatal;
+            if settled || Instant::now() >= deadline {
+                return Err(Error::Server { server: target.name.to_string(), source }.into());
+            }
+            sleep(PAUSE).await;
+        }
+    }
+
+    /// It is gone with its connection.
+    fn end_transaction(&mut self) {
+        self.facts.transaction = Transaction::None;
+        self.status = self.status.rolled_back();
+    }
+
+    /// `LAST_INSERT_ID()` outlives the connection on which it was made.
+    async fn carry_insert_id(&mut self, target: &Target) -> Result<(), Stopped> {
+        let attributes = self.client.has_attributes();
+        let (Some(id), Some(backend)) = (self.last_insert_id, self.backend(target)) else {
+            return Ok(());
+        };
+        let command = query(format!("SET last_insert_id={id}").as_bytes(), attributes);
+        let set = backend.run(&[command]).await;
+        let server = target.name.to_string();
+        set.map(drop).map_err(|source| Error::Server { server, source }.into())
+    }
+
+    /// Runs where the last statement ran: it asks about that.
+    pub(super) async fn at_last(
+        &mut self,
+        command: &mut Command,
+        errand: &Errand,
+    ) -> Result<Outcome, Stopped> {
+        let home = self.home.as_ref().map(|(home, _)| home);
+        let last = self.last.clone().filter(|last| Some(last) != home);
+        let Some(target) = last.filter(|last| self.is_alive(last)) else {
+            return self.at_home(command, errand).await;
+        };
+        match self.give(&target, command, errand).await {
+            Ok(outcome) => {
+                self.absorb(&target, errand, &outcome);
+                Ok(outcome)
+            }
+            Err(Failure::Client) => Err(Stopped::Gone),
+            Err(Failure::Refused(stop)) => Ok(self.pass_refusal(&stop)),
+            Err(Failure::NotRun(source) | Failure::Unprepared(source)) => {
+                self.forget(&target);
+                Err(Error::Server { server: target.name.to_string(), source }.into())
+            }
+            Err(Failure::Lost { next, .. }) => {
+                self.forget(&target);
+                let next = next.ok_or(Stopped::Gone)?;
+                let server = target.name.to_string();
+                Err(Stopped::Told(Error::Uncertain { server }, Some(next)))
+            }
+        }
+    }
+
+    /// Runs where the session is connected already; it is repeated elsewhere when that is needed.
+    pub(super) async fn anywhere(
+        &mut self,
+        command: &mut Command,
+        errand: &Errand,
+    ) -> Result<Outcome, Stopped> {
+        if self.home.is_some() || self.facts.pinned {
+            return self.at_home(command, errand).await;
+        }
+        let wish = Wish::default();
+        self.at_reader(command, errand, &wish).await
+    }
+
+    fn pass_refusal(&mut self, stop: &super::relay::Stop) -> Outcome {
+        self.client.pipe.put_packet(stop.sequence, &stop.packet);
+        Outcome { failed: Some(stop.error_number()), ..Outcome::default() }
+    }
+
+    /// Notes what an answer says about the session.
+    pub(super) fn absorb(&mut self, target: &Target, errand: &Errand, outcome: &Outcome) {
+        self.last = Some(target.clone());
+        if let Some(status) = outcome.status {
+            self.status = status.lasting();
+            self.facts.autocommit = status.autocommit();
+            self.facts.transaction = match () {
+                () if status.in_read_only_transaction() => Transaction::ReadOnly,
+                () if status.in_transaction() => Transaction::ReadWrite,
+                () => Transaction::None,
+            };
+        }
+        self.note_variables(outcome);
+        match outcome.database.as_deref() {
+            Some([]) if self.state.database().is_some() => {
+                self.state.leave_database();
+                self.facts.local_database = false;
+                self.backends.retain(|backend| backend.target == *target);
+            }
+            Some(name) if !name.is_empty() && self.state.database() != Some(name) => {
+                self.set_database(name);
+            }
+            _ => {}
+        }
+        match &outcome.gtid {
+            // A CALL may have read behind its last write.
+            Some(gtid) if outcome.gtid_before_end || errand.trace >= Trace::Unknown => {
+                self.reads.wrote(gtid.clone(), target.clone());
+            }
+            Some(gtid) => self.reads.wrote_last(gtid.clone(), target.clone()),
+            None => {}
+        }
+        self.last_insert_id = outcome.last_insert_id.or(self.last_insert_id);
+    }
+
+    /// Notes what a server has told of how it reads the session's SQL.
+    pub(super) fn note_variables(&mut self, outcome: &Outcome) {
+        for (name, value) in &outcome.variables {
+            self.facts.told(name, value);
+            self.state.reported(name, value);
+        }
+    }
+
+    /// Gives a command to a server that the session is connected to.
+    pub(super) async fn give(
+        &mut self,
+        target: &Target,
+        command: &mut Command,
+        errand: &Errand,
+    ) -> Result<Outcome, Failure> {
+        let at = self.backends.iter().position(|backend| backend.target == *target);
+        let Some(server) = at.and_then(|at| self.backends.get_mut(at)) else {
+            let source = protocol::Error::Closed { during: "connecting" };
+            return Err(Failure::NotRun(source));
+        };
+        let (client, new_id) = (&mut self.client, self.statements.next_id());
+        let at_home = self.home.as_ref().is_some_and(|(home, _)| home == target);
+        // SET @id = next_id() may write, too.
+        let waits = errand.may_write || errand.trace != Trace::None;
+        let source = (at_home && waits).then_some((&self.shared.fleet, target));
+        let mut own = match errand.statement {
+            Some(id) => {
+                let session = (&self.state, &*client);
+                Some(
+                    of_statement(server, &mut self.statements, session, id, command, errand)
+                        .await?,
+                )
+            }
+            None => None,
+        };
+        self.shared.sessions.runs(client.id, Some((target.clone(), server.greeting.session)));
+        let effect = at_home.then_some(errand.effect);
+        let in_transaction = self.facts.transaction != Transaction::None;
+        let exchange = Exchange {
+            client,
+            server,
+            expected: errand.expected,
+            new_id,
+            source,
+            effect,
+            in_transaction,
+        };
+        let outcome = exchange.run(own.as_mut().unwrap_or(command)).await;
+        if let Some(own) = own {
+            command.go_on_behind(&own);
+        }
+        self.shared.sessions.runs(self.client.id, None);
+        outcome
+    }
+
+    pub(super) fn backend(&mut self, target: &Target) -> Option<&mut Backend> {
+        self.backends.iter_mut().find(|backend| backend.target == *target)
+    }
+
+    fn is_alive(&mut self, target: &Target) -> bool {
+        self.backend(target).is_some_and(|backend| !backend.pipe.is_disturbed())
+    }
+
+    pub(super) fn forget(&mut self, target: &Target) {
+        self.backends.retain(|backend| backend.target != *target);
+    }
+
+    /// Makes sure of a connection to this server, with the session's state as it is now; `to_read` only,
+    /// or to write too.
+    pub(super) async fn connect(
+        &mut self,
+        target: &Target,
+        to_read: bool,
+    ) -> Result<ConnectionNumber, protocol::Error> {
+        if !self.is_alive(target) {
+            self.forget(target);
+            self.opened += 1;
+            let mut manner = self.client.manner.clone();
+            manner.database = self.state.database().map(<[u8]>::to_vec);
+            let (user, tls) = (&self.client.user, &self.shared.config.server_tls);
+            let number = ConnectionNumber(self.opened);
+            let (mut backend, mut outcome) =
+                Backend::open(target, user, &manner, tls, number).await?;
+            if self.state.was_reset() {
+                let reset = timeout(LOGIN_WITHIN, backend.reset(self.client.has_attributes()));
+                outcome =
+                    reset.await.map_err(|_| protocol::Error::Closed { during: "the login" })??;
+            }
+            self.note_variables(&outcome);
+            self.backends.push(backend);
+        }
+        self.catch_up(target, to_read).await
+    }
+
+    /// Repeats on a connection what the session has set elsewhere meanwhile.
+    async fn catch_up(
+        &mut self,
+        target: &Target,
+        to_read: bool,
+    ) -> Result<ConnectionNumber, protocol::Error> {
+        let (attributes, version) = (self.client.has_attributes(), self.state.version());
+        let gone = protocol::Error::Closed { during: "connecting" };
+        let found = self.backends.iter_mut().find(|backend| backend.target == *target);
+        let backend = found.ok_or(gone)?;
+        let number = backend.number;
+        let mut commands = Vec::new();
+        if backend.read_only && !to_read {
+            // Whatever the client has set of this kind comes behind it.
+            commands.push(query(b"SET SESSION TRANSACTION READ WRITE", attributes));
+            backend.repeated = 0;
+        }
+        commands.extend(self.state.since(backend.repeated, attributes));
+        if to_read && !(backend.read_only && commands.is_empty()) {
+            commands.push(query(b"SET SESSION TRANSACTION READ ONLY", attributes));
+        }
+        (backend.repeated, backend.read_only) = (version, to_read);
+        if !commands.is_empty() {
+            let outcome = backend.run(&commands).await.inspect_err(|_| self.forget(target))?;
+            // A new connection has told of what it began with.
+            self.note_variables(&outcome);
+        }
+        Ok(number)
+    }
+}
+
+/// The server has answered: another try would end the same way.
+pub(super) fn is_refusal(error: &protocol::Error) -> bool {
+    matches!(error, protocol::Error::Server { .. })
+}

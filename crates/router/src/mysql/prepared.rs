@@ -1,0 +1,271 @@
+//! Commands about prepared statements.
+
+use bytes::{Bytes, BytesMut};
+use plimsoll_mysql::protocol;
+use plimsoll_mysql::server::Family;
+
+use super::answer::Expected;
+use super::backend::Backend;
+use super::client::Client;
+use super::command::{Command, STMT_BULK_EXECUTE, STMT_PREPARE, Side};
+use super::commits::Effect;
+use super::error::Error;
+use super::exchange::{Failure, Outcome};
+use super::places::Errand;
+use super::session::{Session, Stopped};
+use super::state::State;
+use super::statements::{ConnectionNumber, Statement, Statements, id_of, rename};
+use crate::fleet::Target;
+use crate::level::Wish;
+use crate::statement::{Place, Trace, is_local};
+
+impl Session {
+    /// `COM_STMT_PREPARE`: where it would run, too.
+    pub(super) async fn prepare(&mut self, command: &mut Command) -> Result<(), Stopped> {
+        // Drivers send EXECUTE of -1 without waiting: if this fails, that must run nothing.
+        self.statements.forget_latest();
+        let sql = Bytes::copy_from_slice(command.payload().get(1..).unwrap_or_default());
+        let limit = super::command::HELD_MAX;
+        if !command.held {
+            return Err(Error::Statements { limit }.into());
+        }
+        self.statements.room_for(sql.len())?;
+        let verdict = self.judge(&sql, Wish::default())?;
+        let errand = Errand::new(Expected::Prepared);
+        let outcome = match verdict.place {
+            Place::Read => self.at_reader(command, &errand, &verdict.wish).await?,
+            Place::Last => self.at_last(command, &errand).await?,
+            Place::Own(_) => return Err(Error::NotPrepared.into()),
+            _ => self.at_home(command, &errand).await?,
+        };
+        if let (Some((id, parameters)), Some(number)) = (outcome.prepared, self.last_number()) {
+            self.statements.add_in(self.state.parse_context(), sql, parameters, (number, id));
+        }
+        if self.facts.family == Family::Mysql {
+            // Only MariaDB knows the id -1.
+            self.statements.forget_latest();
+        }
+        Ok(())
+    }
+
+    /// `COM_STMT_EXECUTE`.
+    pub(super) async fn execute(&mut self, command: &mut Command) -> Result<(), Stopped> {
+        let attributes = self.client.has_attributes();
+        let execution = self.statements.execution(command.payload(), attributes)?;
+        let id = id_of(command.payload()).map_err(|_| Error::Malformed { what: "an execution" })?;
+        let statement = self.statements.get(id, "mysqld_stmt_execute")?;
+        let (sql, sent_ahead) = (statement.sql.clone(), statement.has_long_data);
+        let local = statement.context.database.as_deref().is_some_and(is_local);
+        let only_at = statement.at.filter(|_| sent_ahead);
+        let said = statement.wish(command.payload(), &execution, command.held);
+        statement.has_long_data = false;
+        let verdict = self.judge_free(&sql, said?).await?;
+        let has_cursor = execution.has_cursor;
+        let (statement, execution) = (Some(id), Some(execution));
+        let errand = Errand { statement, execution, only_at, ..Errand::new(Expected::Results) };
+        let errand = errand.judged(&verdict.place);
+        // A cursor is read later, and what was sent ahead lies at home.
+        let bound = has_cursor || sent_ahead || !command.held;
+        match verdict.place {
+            Place::Read if !bound && !local => {
+                self.at_reader(command, &errand, &verdict.wish).await?;
+            }
+            Place::Last if !bound => {
+                self.at_last(command, &errand).await?;
+            }
+            place => {
+                self.fresh_at_home(&errand, &verdict.wish).await?;
+                let outcome = self.at_home(command, &errand).await?;
+                self.executed(place, &outcome);
+            }
+        }
+        Ok(())
+    }
+
+    fn executed(&mut self, place: Place, outcome: &Outcome) {
+        match place {
+            Place::Source { trace, .. } => self.leave(trace, outcome),
+            // Set at home only: it is not known as a text that could be repeated.
+            Place::Settings(_) | Place::Use(_) if outcome.failed.is_none() => {
+                self.leave(Trace::Session, outcome);
+            }
+            _ => {}
+        }
+    }
+
+    /// `COM_STMT_BULK_EXECUTE`, of MariaDB: many rows of parameters.
+    pub(super) async fn bulk_execute(&mut self, command: &mut Command) -> Result<(), Stopped> {
+        let id = self.known(command, "mysqld_stmt_bulk_execute")?;
+        self.statements.note_bulk(id, command.payload());
+        let (statement, trace) = (Some(id), Trace::Unknown);
+        let errand =
+            Errand { statement, trace, effect: Effect::Writes, ..Errand::new(Expected::Results) };
+        let outcome = self.at_home(command, &errand).await?;
+        self.leave(trace, &outcome);
+        Ok(())
+    }
+
+    /// `COM_STMT_SEND_LONG_DATA`: without an answer. What goes wrong is told when it is executed.
+    pub(super) async fn long_data(&mut self, command: &mut Command) -> Result<(), Stopped> {
+        if let Ok(id) = self.known(command, "") {
+            let sent = match self.send_ahead(command, id).await {
+                Err(Stopped::Gone) => return Err(Stopped::Gone),
+                sent => sent.is_ok_and(|sent| sent),
+            };
+            self.statements.get(id, "")?.sent_ahead(sent);
+        }
+        command.pass_rest(&mut self.client.pipe, None).await.map_err(|_| Stopped::Gone)
+    }
+
+    /// Whether it has reached the connection that has the parameters' other parts.
+    async fn send_ahead(&mut self, command: &mut Command, id: u32) -> Result<bool, Stopped> {
+        let Some(target) = self.go_home_silently().await? else { return Ok(false) };
+        let statement = self.statements.get(id, "")?;
+        let only_at = statement.at.filter(|_| statement.has_long_data);
+        let errand = Errand { only_at, ..Errand::new(Expected::One) };
+        let server = self.backends.iter_mut().find(|backend| backend.target == target);
+        let server = server.ok_or(Stopped::Gone)?;
+        let session = (&self.state, &self.client);
+        let prepared =
+            of_statement(server, &mut self.statements, session, id, command, &errand).await;
+        if let Err(Failure::NotRun(_)) = prepared {
+            self.forget(&target);
+            return Ok(false);
+        }
+        let Ok(mut own) = prepared else { return Ok(false) };
+        server.pipe.put(&own.bytes);
+        let passed = own.pass_rest(&mut self.client.pipe, Some(&mut server.pipe)).await;
+        command.go_on_behind(&own);
+        match passed {
+            Ok(()) => Ok(server.pipe.flush().await.is_ok()),
+            Err(Side::Client) => Err(Stopped::Gone),
+            Err(Side::Server(_)) => Ok(false),
+        }
+    }
+
+    /// `COM_STMT_FETCH`: where the cursor is.
+    pub(super) async fn fetch(&mut self, command: &mut Command) -> Result<(), Stopped> {
+        let id = self.known(command, "mysqld_stmt_fetch")?;
+        // Cursors are opened at home.
+        let only_at = self.statements.get(id, "mysqld_stmt_fetch")?.at;
+        let errand = Errand { statement: Some(id), only_at, ..Errand::new(Expected::Rows) };
+        self.at_home(command, &errand).await.map(drop)
+    }
+
+    /// `COM_STMT_RESET`: forgets a cursor and what was sent ahead, where that is.
+    pub(super) async fn reset_statement(&mut self, command: &mut Command) -> Result<(), Stopped> {
+        let id = self.known(command, "mysqld_stmt_reset")?;
+        let statement = self.statements.get(id, "mysqld_stmt_reset")?;
+        statement.has_long_data = false;
+        let at = statement.at;
+        let there = self.backends.iter().find(|backend| Some(backend.number) == at);
+        if there
+            .is_some_and(|there| self.home.as_ref().is_some_and(|(home, _)| there.target == *home))
+        {
+            let errand = Errand { statement: Some(id), ..Errand::new(Expected::One) };
+            return self.at_home(command, &errand).await.map(drop);
+        }
+        // At a reader there is nothing to forget.
+        self.say_ok(command);
+        Ok(())
+    }
+
+    /// `COM_STMT_CLOSE`: without an answer. Its servers are told with their next command.
+    pub(super) fn close_statement(&mut self, command: &Command) {
+        let Ok(id) = id_of(command.payload()) else { return };
+        for (number, there) in self.statements.close(id) {
+            let mut close = command.payload().to_vec();
+            rename(&mut close, there);
+            if let Some(backend) = self.backends.iter_mut().find(|b| b.number == number) {
+                backend.pipe.put(&Command::of(&close).bytes);
+            }
+        }
+    }
+
+    /// The statement's id as the client means it.
+    fn known(&mut self, command: &Command, name: &'static str) -> Result<u32, Error> {
+        let id =
+            id_of(command.payload()).map_err(|_| Error::Malformed { what: "a statement's id" })?;
+        self.statements.get(id, name)?;
+        Ok(self.statements.meant(id))
+    }
+
+    fn last_number(&self) -> Option<ConnectionNumber> {
+        let last: Option<&Target> = self.last.as_ref();
+        self.backends.iter().find(|backend| Some(&backend.target) == last).map(|b| b.number)
+    }
+}
+
+/// The command as a server wants it that knows the statement under an id of its own; prepares it there
+/// first if need be.
+pub(super) async fn of_statement(
+    server: &mut Backend,
+    statements: &mut Statements,
+    session: (&State, &Client),
+    id: u32,
+    command: &mut Command,
+    errand: &Errand,
+) -> Result<Command, Failure> {
+    let gone = || Failure::Unprepared(unknown_statement());
+    let statement = statements.get(id, "").map_err(|_| gone())?;
+    if errand.only_at.is_some_and(|number| number != server.number) {
+        return Err(gone());
+    }
+    let moved = statement.at != Some(server.number);
+    let there = match statement.id_at(server.number) {
+        Some(there) => there,
+        None => {
+            let there = prepare_again(server, statement, session).await?;
+            statement.prepared(server.number, there);
+            there
+        }
+    };
+    statement.at = Some(server.number);
+    let payload = match &errand.execution {
+        Some(execution) => statement.execute(command.payload(), execution, there),
+        None => {
+            let mut payload = match command.payload() {
+                bulk @ [STMT_BULK_EXECUTE, ..] if moved => statement.bulk_with_types(bulk),
+                other => BytesMut::from(other),
+            };
+            rename(&mut payload, there);
+            payload
+        }
+    };
+    command.with(&payload).ok_or_else(gone)
+}
+
+/// Prepares a statement on another connection so that it means what it meant at first; gives its id there.
+async fn prepare_again(
+    server: &mut Backend,
+    statement: &Statement,
+    (state, client): (&State, &Client),
+) -> Result<u32, Failure> {
+    let keeps_login = !state.was_reset() || server.greeting.is_mariadb();
+    let collation = keeps_login.then_some(client.manner.collation);
+    let switch =
+        statement.context.switch(&state.parse_context(), collation, client.has_attributes());
+    let switch = switch.ok_or_else(|| Failure::Unprepared(unknown_statement()))?;
+    let prepared = match server.run(&switch.before).await {
+        Ok(_) => server.prepare(&[&[STMT_PREPARE], &statement.sql[..]].concat()).await,
+        Err(error) => Err(error),
+    };
+    let prepared = match prepared {
+        Ok(id) => Ok(id),
+        Err(refused @ protocol::Error::Server { .. }) => Err(Failure::Unprepared(refused)),
+        Err(lost) => return Err(Failure::NotRun(lost)),
+    };
+    // A connection that cannot be switched back is closed.
+    server.run(&switch.after).await.map_err(Failure::NotRun)?;
+    prepared
+}
+
+/// As a server would say it of a statement that it does not know.
+fn unknown_statement() -> protocol::Error {
+    protocol::Error::Server {
+        during: "looking for a prepared statement",
+        code: 1243,
+        state: "HY000".to_owned(),
+        message: "what the statement had there is lost; prepare it again".to_owned(),
+    }
+}

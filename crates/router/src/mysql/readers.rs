@@ -1,0 +1,118 @@
+//! Reads at servers that are fresh enough for them.
+
+use std::time::Duration;
+
+use plimsoll_node::cluster::ErrorClass;
+use tokio::time::Instant;
+
+use super::answer::Expected;
+use super::command::Command;
+use super::error::Error;
+use super::exchange::{Failure, Outcome};
+use super::places::{Errand, is_refusal};
+use super::session::{Session, Stopped};
+use crate::fleet::{Fleet, Need, Reading, Seen, Target, Unserved};
+use crate::level::Wish;
+use crate::statement::cannot_write;
+
+/// A replica that is not fresh by half of this is left to others.
+const SOON: Duration = Duration::from_millis(200);
+
+impl Session {
+    /// Runs a read at a server that is fresh enough.
+    pub(super) async fn at_reader(
+        &mut self,
+        command: &mut Command,
+        errand: &Errand,
+        wish: &Wish,
+    ) -> Result<Outcome, Stopped> {
+        let mut deadline = self.deadline(wish);
+        let fleet = self.shared.fleet.clone();
+        // In observe mode an application must not depend on the log keeping up.
+        let falls_back = fleet.is_observing() && self.reads.source_suffices(wish);
+        if falls_back {
+            if fleet.log_is_stalled() {
+                return self.at_home(command, errand).await;
+            }
+            deadline = deadline.min(Instant::now() + SOON);
+        }
+        let (need, seen) = self.reads.need(wish, &fleet, deadline).await?;
+        let shows_all = need == Need::Strong || self.reads.shows_all(wish);
+        loop {
+            let reading = match find(&fleet, need, &seen, deadline).await {
+                Err(_) if falls_back => return self.at_home(command, errand).await,
+                found => found?,
+            };
+            let target = reading.target.clone();
+            // Also at the source, until the session writes: then what is lost can be read again.
+            let to_read = !reading.source || self.home.is_none();
+            if let Err(error) = self.connect(&target, to_read).await {
+                if is_refusal(&error) || error.class() == ErrorClass::Fatal {
+                    // It may not know the database or the account yet.
+                    return self.at_home(command, errand).await;
+                }
+                reading.failed();
+                continue;
+            }
+            match self.give(&target, command, errand).await {
+                Ok(outcome) => {
+                    self.reads.saw(reading.seen(), shows_all);
+                    self.absorb(&target, errand, &outcome);
+                    return Ok(outcome);
+                }
+                Err(Failure::Client) => return Err(Stopped::Gone),
+                // It writes after all, or needs what is not there yet.
+                Err(Failure::Refused(_) | Failure::Unprepared(_)) => {
+                    return self.at_home(command, errand).await;
+                }
+                Err(Failure::NotRun(_)) if command.held => {
+                    self.forget(&target);
+                    reading.failed();
+                }
+                Err(Failure::NotRun(source)) => {
+                    self.forget(&target);
+                    return Err(Error::Server { server: target.name.to_string(), source }.into());
+                }
+                Err(Failure::Lost { next, silent }) => {
+                    let harmless = self.wrote_nothing(&target, command, errand);
+                    self.forget(&target);
+                    if silent && harmless && command.held {
+                        reading.failed();
+                        continue;
+                    }
+                    let next = next.ok_or(Stopped::Gone)?;
+                    if !harmless {
+                        // Whoever looks whether it has written should see it.
+                        self.reads.saw_at_source(fleet.may_have_written(&target));
+                    }
+                    let server = target.name.to_string();
+                    return Err(Stopped::Told(Error::Uncertain { server }, Some(next)));
+                }
+            }
+        }
+    }
+
+    /// Whether a read that was lost there has certainly changed nothing.
+    fn wrote_nothing(&mut self, target: &Target, command: &Command, errand: &Errand) -> bool {
+        self.backend(target).is_some_and(|backend| backend.read_only)
+            || errand.expected == Expected::Prepared
+            || self.sql(command, errand, cannot_write) == Some(true)
+    }
+}
+
+/// Where a read may run. The source is taken from half of a patience on: so that is short at first.
+async fn find(
+    fleet: &Fleet,
+    need: Need,
+    seen: &Seen,
+    deadline: Instant,
+) -> Result<Reading, Unserved> {
+    let mut patience = SOON;
+    loop {
+        let until = deadline.min(Instant::now() + patience);
+        match fleet.reader(need, seen, until).await {
+            Err(error) if error.class() == ErrorClass::Retry && until < deadline => patience *= 2,
+            found => return found,
+        }
+    }
+}

@@ -1,0 +1,421 @@
+//! One client's session: command after command, each to where it belongs.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use plimsoll_mysql::server::Family;
+use tokio::time::{Instant, timeout};
+
+use super::answer::Expected;
+use super::backend::Backend;
+use super::client::Client;
+use super::command::{self, Command};
+use super::error::Error;
+use super::exchange::Outcome;
+use super::ok::Status;
+use super::places::Errand;
+use super::reads::Reads;
+use super::state::{State, compute, query};
+use super::statements::{ConnectionNumber, Statements};
+use super::{Shared, attributes, table, tracking};
+use crate::fleet::{Need, Target, Unserved};
+use crate::level::Wish;
+use crate::statement::{
+    Facts, Place, Setting, Trace, Transaction, Verdict, Why, classify, is_local, is_one_set,
+};
+
+/// Why a command is not carried out.
+#[derive(Debug)]
+pub enum Stopped {
+    /// The client is gone, or cannot be told anything any more.
+    Gone,
+    /// It is told, in a packet of this sequence number; by default the answer's first.
+    Told(Error, Option<u8>),
+}
+
+impl From<Error> for Stopped {
+    fn from(error: Error) -> Stopped {
+        Stopped::Told(error, None)
+    }
+}
+
+impl From<Unserved> for Stopped {
+    fn from(error: Unserved) -> Stopped {
+        Stopped::Told(error.into(), None)
+    }
+}
+
+/// A session.
+pub struct Session {
+    pub(super) shared: Arc<Shared>,
+    pub(super) client: Client,
+    /// One at each server at most.
+    pub(super) backends: Vec<Backend>,
+    /// How many there were.
+    pub(super) opened: u32,
+    /// Where the session's writes go, and the connection there that keeps what only one can know.
+    pub(super) home: Option<(Target, ConnectionNumber)>,
+    /// Where the last statement ran.
+    pub(super) last: Option<Target>,
+    pub(super) state: State,
+    pub(super) statements: Statements,
+    pub(super) reads: Reads,
+    pub(super) facts: Facts,
+    pub(super) status: Status,
+    /// What was left at home.
+    pub(super) left: Trace,
+    /// Nobody has asked yet whether something else was left there: all goes there until then.
+    pub(super) in_doubt: bool,
+    /// `SET TRANSACTION` was said: the next statement goes there, too.
+    pub(super) next_at_home: bool,
+    pub(super) last_insert_id: Option<u64>,
+}
+
+impl Session {
+    /// Of a client that was let in.
+    pub fn new(shared: Arc<Shared>, client: Client, facts: Facts, status: Status) -> Session {
+        let state = State::new(client.manner.database.clone());
+        Session {
+            shared,
+            client,
+            backends: Vec::new(),
+            opened: 0,
+            home: None,
+            last: None,
+            state,
+            statements: Statements::default(),
+            reads: Reads::default(),
+            facts,
+            status,
+            left: Trace::None,
+            in_doubt: false,
+            next_at_home: false,
+            last_insert_id: None,
+        }
+    }
+
+    /// A login that names a database ends with an error if there is none.
+    ///
+    /// # Errors
+    /// The server's, or nobody serves.
+    pub async fn begin(&mut self) -> Result<(), Error> {
+        if self.state.database().is_none() {
+            return Ok(());
+        }
+        match self.look_in().await {
+            Ok(()) => Ok(()),
+            Err(Stopped::Told(error, _)) => Err(error),
+            Err(Stopped::Gone) => Err(Error::Killed),
+        }
+    }
+
+    /// Carries out commands until the client leaves.
+    ///
+    /// # Errors
+    /// Its connection broke.
+    pub async fn run(mut self) -> io::Result<()> {
+        let idle = self.shared.config.idle;
+        loop {
+            self.client.pipe.rest();
+            for backend in &mut self.backends {
+                backend.pipe.rest();
+            }
+            if self.client.pipe.received().is_empty() {
+                match timeout(idle, self.client.pipe.more()).await {
+                    Ok(Ok(())) => {}
+                    Ok(Err(error)) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(()),
+                    Ok(Err(error)) => return Err(error),
+                    Err(_) => return self.refuse(0, &Error::Idle { after: idle }).await,
+                }
+            }
+            let mut command = Command::take(&mut self.client.pipe).await?;
+            if command.payload().first() == Some(&command::QUIT) {
+                return Ok(());
+            }
+            match Box::pin(self.carry_out(&mut command)).await {
+                Ok(()) => self.client.pipe.flush().await?,
+                Err(Stopped::Gone) => return Ok(()),
+                Err(Stopped::Told(error, sequence)) => {
+                    if command.pass_rest(&mut self.client.pipe, None).await.is_err() {
+                        return Ok(());
+                    }
+                    let sequence = sequence.unwrap_or(command.sequence.wrapping_add(1));
+                    self.refuse(sequence, &error).await?;
+                    if error.ends_session() {
+                        return Ok(());
+                    }
+                }
+            }
+        }
+    }
+
+    async fn refuse(&mut self, sequence: u8, error: &Error) -> io::Result<()> {
+        self.client.pipe.put_packet(sequence, &error.packet());
+        self.client.pipe.flush().await
+    }
+
+    async fn carry_out(&mut self, command: &mut Command) -> Result<(), Stopped> {
+        let number = *command.payload().first().ok_or(Error::Malformed { what: "no command" })?;
+        match number {
+            command::QUERY => self.query(command).await,
+            command::PING => {
+                self.say_ok(command);
+                Ok(())
+            }
+            command::INIT_DB => self.init_db(command).await,
+            command::SET_OPTION => self.set_option(command).await,
+            command::STMT_PREPARE => self.prepare(command).await,
+            command::STMT_EXECUTE => self.execute(command).await,
+            command::STMT_BULK_EXECUTE => self.bulk_execute(command).await,
+            command::STMT_SEND_LONG_DATA => self.long_data(command).await,
+            command::STMT_FETCH => self.fetch(command).await,
+            command::STMT_RESET => self.reset_statement(command).await,
+            command::STMT_CLOSE => {
+                self.close_statement(command);
+                Ok(())
+            }
+            command::RESET_CONNECTION => self.reset(command).await,
+            command::CHANGE_USER => self.change_user(command).await,
+            command::PROCESS_KILL => self.process_kill(command).await,
+            command::FIELD_LIST => self.pass(command, Expected::Columns).await,
+            command::PROCESS_INFO => self.pass(command, Expected::Results).await,
+            command::REFRESH | command::STATISTICS | command::DEBUG => {
+                self.pass(command, Expected::One).await
+            }
+            command => {
+                let known = command::NOT_RELAYED.iter().find(|(number, _)| *number == command);
+                Err(Error::Command { command, name: known.map_or("it", |(_, name)| name) }.into())
+            }
+        }
+    }
+
+    /// Something that only the source can say, and that changes nothing in the session.
+    async fn pass(&mut self, command: &mut Command, expected: Expected) -> Result<(), Stopped> {
+        self.at_home(command, &Errand::new(expected)).await.map(drop)
+    }
+
+    /// What becomes of some SQL, with what its attributes wish.
+    pub(super) fn judge(&self, sql: &[u8], said: Wish) -> Result<Verdict, Error> {
+        let mut verdict = classify(sql, &self.facts)?;
+        let Wish { level, after, max_wait } = said;
+        let wish = &mut verdict.wish;
+        wish.level = wish.level.take().or(level);
+        wish.after = wish.after.take().or(after);
+        wish.max_wait = wish.max_wait.or(max_wait);
+        if let Some(token) = &wish.after {
+            // A write waits for nothing; but what it is to follow must be here.
+            self.shared.fleet.check(token)?;
+        }
+        // A transaction lives at home, also one that only reads.
+        let bound = self.next_at_home || self.facts.transaction != Transaction::None;
+        if bound && verdict.place == Place::Read {
+            verdict.place = Place::Source { why: Why::Transaction, trace: Trace::None };
+        }
+        Ok(verdict)
+    }
+
+    async fn query(&mut self, command: &mut Command) -> Result<(), Stopped> {
+        let Verdict { place, wish } = if command.held {
+            let sql = command.payload().get(1..).unwrap_or_default();
+            let (said, sql) = self.attributes(sql)?;
+            self.judge_free(sql, said).await?
+        } else {
+            // Nobody has read it to its end: the server says whether something stays.
+            let place = Place::Source { why: Why::Unclear, trace: Trace::Unknown };
+            Verdict { place, wish: Wish::default() }
+        };
+        let errand = Errand::new(Expected::Results).judged(&place);
+        match place {
+            Place::Read => drop(self.at_reader(command, &errand, &wish).await?),
+            Place::Last => drop(self.at_last(command, &errand).await?),
+            Place::Source { trace, .. } => {
+                self.fresh_at_home(&errand, &wish).await?;
+                let outcome = self.at_home(command, &errand).await?;
+                self.leave(trace, &outcome);
+                if matches!(trace, Trace::Next | Trace::Connection)
+                    && outcome.failed.is_none()
+                    && self.sql(command, &errand, is_one_set) == Some(true)
+                {
+                    self.count_set();
+                }
+                if trace >= Trace::Unknown && command.held {
+                    self.track_again(command.payload()).await?;
+                }
+            }
+            Place::Begin { .. } | Place::End => drop(self.at_home(command, &errand).await?),
+            Place::Settings(settings) => self.set(command, settings).await?,
+            Place::Use(name) => self.use_database(command, &errand, &name).await?,
+            Place::Own(own) => self.answer(command, own).await?,
+        }
+        Ok(())
+    }
+
+    /// Waits until the source shows what a read wishes that runs there. In a transaction it sees what that does.
+    pub(super) async fn fresh_at_home(
+        &mut self,
+        errand: &Errand,
+        wish: &Wish,
+    ) -> Result<(), Stopped> {
+        if errand.may_write || self.facts.transaction != Transaction::None {
+            return Ok(());
+        }
+        let fleet = &self.shared.fleet;
+        match self.reads.need_at_source(wish, fleet)? {
+            Need::Any => Ok(()),
+            need => Ok(fleet.shown_by_source(need, self.deadline(wish)).await?),
+        }
+    }
+
+    async fn set(&mut self, command: &mut Command, settings: Vec<Setting>) -> Result<(), Stopped> {
+        let (mut settings, mut wants) = (settings, self.client.wants);
+        let mariadb = self.facts.family == Family::Mariadb;
+        let mut own = tracking::adjust(&mut settings, &mut wants, mariadb).then(|| {
+            let all: Vec<&[u8]> = settings.iter().map(|setting| setting.sql.as_slice()).collect();
+            let sql = [b"SET ", all.join(&b", "[..]).as_slice()].concat();
+            Command::of(&query(&sql, self.client.has_attributes()))
+        });
+        let command = own.as_mut().unwrap_or(command);
+        let errand = Errand::new(Expected::Results);
+        let can_be_kept = self.state.has_room_for(&settings);
+        // A replica's connections may begin with another value.
+        let outcome = if !can_be_kept || settings.iter().any(|setting| setting.computed) {
+            self.at_home(command, &errand).await?
+        } else {
+            self.anywhere(command, &errand).await?
+        };
+        if can_be_kept && outcome.failed.is_some() {
+            return Ok(());
+        }
+        if can_be_kept && compute(&mut settings, &outcome.variables) {
+            self.client.wants = wants;
+            self.state.set(settings);
+            self.repeated_at_last();
+            self.count_set();
+        } else {
+            // Known at home only, then.
+            self.leave(Trace::Session, &outcome);
+        }
+        Ok(())
+    }
+
+    /// The statement may have taken from the session what the router must be told.
+    async fn track_again(&mut self, payload: &[u8]) -> Result<(), Stopped> {
+        let name = b"session_track";
+        if !payload.windows(name.len()).any(|word| word.eq_ignore_ascii_case(name)) {
+            return Ok(());
+        }
+        let attributes = self.client.has_attributes();
+        let Some((home, _)) = self.home.clone() else { return Ok(()) };
+        let Some(backend) = self.backend(&home) else { return Ok(()) };
+        if backend.track(attributes).await.is_err() {
+            // The next command finds it gone, and says what is lost.
+            self.forget(&home);
+        }
+        Ok(())
+    }
+
+    /// Takes attributes and SQL apart; gives what the attributes wish.
+    pub(super) fn attributes<'a>(&self, payload: &'a [u8]) -> Result<(Wish, &'a [u8]), Error> {
+        if !self.client.has_attributes() {
+            return Ok((Wish::default(), payload));
+        }
+        let split = attributes::split(payload);
+        let (all, sql) = split.map_err(|_| Error::Malformed { what: "query attributes" })?;
+        Ok((attributes::wish(all)?, sql))
+    }
+
+    /// What the SQL of a command is, if it has any.
+    pub(super) fn sql(
+        &mut self,
+        command: &Command,
+        errand: &Errand,
+        is: fn(&[u8], &Facts) -> bool,
+    ) -> Option<bool> {
+        if let Some(id) = errand.statement {
+            return self.statements.get(id, "").ok().map(|known| is(&known.sql, &self.facts));
+        }
+        let (_, payload) =
+            command.payload().split_first().filter(|(first, _)| **first == command::QUERY)?;
+        self.attributes(payload).ok().map(|(_, sql)| is(sql, &self.facts))
+    }
+
+    /// Notes what a statement has left at home.
+    pub(super) fn leave(&mut self, trace: Trace, outcome: &Outcome) {
+        let left = match trace {
+            Trace::Next => {
+                self.next_at_home = true;
+                Trace::None
+            }
+            // Whether its reads have to go there, too, is asked before the next one.
+            Trace::Unknown if outcome.leaves_state => Trace::Connection,
+            Trace::Unknown => Trace::None,
+            trace => trace,
+        };
+        self.left = self.left.max(left);
+        self.facts.pinned = self.in_doubt || self.left == Trace::Session;
+    }
+
+    async fn init_db(&mut self, command: &mut Command) -> Result<(), Stopped> {
+        let name = command.payload().get(1..).unwrap_or_default().to_vec();
+        self.use_database(command, &Errand::new(Expected::One), &name).await
+    }
+
+    async fn use_database(
+        &mut self,
+        command: &mut Command,
+        errand: &Errand,
+        name: &[u8],
+    ) -> Result<(), Stopped> {
+        let outcome = self.anywhere(command, errand).await?;
+        // Mostly the server has said so, and it is known already.
+        if outcome.failed.is_none() && self.state.database() != Some(name) {
+            self.set_database(name);
+        }
+        Ok(())
+    }
+
+    pub(super) fn set_database(&mut self, name: &[u8]) {
+        self.state.set_database(name);
+        self.facts.local_database = is_local(name);
+        self.repeated_at_last();
+    }
+
+    async fn set_option(&mut self, command: &mut Command) -> Result<(), Stopped> {
+        let option = command.payload().get(1..3).and_then(|option| option.try_into().ok());
+        let option: [u8; 2] = option.ok_or(Error::Malformed { what: "COM_SET_OPTION" })?;
+        if self.anywhere(command, &Errand::new(Expected::One)).await?.failed.is_none() {
+            self.state.set_option(option);
+            self.repeated_at_last();
+        }
+        Ok(())
+    }
+
+    /// The connection where the last statement ran has the newest setting, since it was made there.
+    fn repeated_at_last(&mut self) {
+        let version = self.state.version();
+        if let Some(backend) = self.last_backend() {
+            // Perhaps it was about that: one that can only read hears this again, and READ ONLY behind it.
+            backend.repeated = version.saturating_sub(u64::from(backend.read_only));
+        }
+    }
+
+    /// The connection where the last statement ran, if it is still there.
+    pub(super) fn last_backend(&mut self) -> Option<&mut Backend> {
+        let last = self.last.as_ref()?;
+        self.backends.iter_mut().find(|backend| backend.target == *last)
+    }
+
+    /// An OK of the router's own.
+    pub(super) fn say_ok(&mut self, command: &Command) {
+        let mut packet = bytes::BytesMut::new();
+        table::ok(&mut packet, 0, self.status);
+        self.client.pipe.put_packet(command.sequence.wrapping_add(1), &packet);
+    }
+
+    /// When a statement that begins now gives up waiting for a server.
+    pub(super) fn deadline(&self, wish: &Wish) -> Instant {
+        let patience: Duration = self.reads.max_wait(wish).unwrap_or(self.shared.config.max_wait);
+        Instant::now() + patience
+    }
+}

@@ -1,0 +1,183 @@
+//! What a request asks for: its headers and its body. Pure.
+
+use axum::http::{HeaderMap, HeaderName};
+use mysql_async::Value;
+use plimsoll_mysql::server::Family;
+use ring::digest::{SHA256, digest};
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+
+use super::Error;
+use super::value::parameter;
+use crate::level::Wish;
+use crate::statement::{Facts, is_refused_whole, stays_in_transaction};
+
+/// A token that the answer must not be older than; in an answer, one that covers it.
+pub const TIMESTAMP: HeaderName = HeaderName::from_static("plimsoll-timestamp");
+/// A [`Level`](crate::level::Level).
+pub const CONSISTENCY: HeaderName = HeaderName::from_static("plimsoll-consistency");
+/// How long a server that is fresh enough may be waited for.
+pub const MAX_WAIT: HeaderName = HeaderName::from_static("plimsoll-max-wait");
+/// The transaction that the statement belongs to.
+pub const TRANSACTION: HeaderName = HeaderName::from_static("plimsoll-transaction");
+/// Names a write, so that it can be sent again.
+pub const KEY: HeaderName = HeaderName::from_static("idempotency-key");
+/// In an answer: the server that gave it.
+pub const SERVED_BY: HeaderName = HeaderName::from_static("plimsoll-served-by");
+
+/// The length of `plimsoll.requests.id`.
+const KEY_MAX: usize = 128;
+
+/// The body of `POST /v1/query`.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Query {
+    sql: String,
+    #[serde(default)]
+    params: Vec<serde_json::Value>,
+}
+
+/// A statement with what it asks for.
+pub struct Ask {
+    /// With a `?` for each parameter.
+    pub sql: String,
+    /// As many as the server counts, or it says so.
+    pub params: Vec<Value>,
+    /// Of the headers.
+    pub wish: Wish,
+    /// Of the header.
+    pub transaction: Option<String>,
+    /// Of the header.
+    pub key: Option<Key>,
+}
+
+/// An `Idempotency-Key`, and a digest of what it was sent with.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Key {
+    /// The header's text.
+    pub id: String,
+    /// SHA-256.
+    pub digest: Vec<u8>,
+}
+
+impl Ask {
+    /// Reads a request.
+    ///
+    /// # Errors
+    /// [`Error::Request`], [`Error::Wish`]: what is wrong, and how it should be.
+    pub fn read(headers: &HeaderMap, body: &[u8]) -> Result<Ask, Error> {
+        let Query { sql, params } = read_body(body)?;
+        let params = params.into_iter().enumerate().map(|(index, value)| {
+            parameter(value).map_err(|why| Error::Request(format!("params[{index}] {why}")))
+        });
+        let params = params.collect::<Result<_, _>>()?;
+        let transaction = header(headers, &TRANSACTION)?.map(str::to_owned);
+        Ok(Ask { sql, params, wish: wish(headers)?, transaction, key: key(headers, body)? })
+    }
+}
+
+/// Servers' settings do not change how SQL is read here: `Pools` sets them.
+impl Ask {
+    /// See [`stays_in_transaction`].
+    pub fn stays_in_transaction(&self) -> bool {
+        stays_in_transaction(self.sql.as_bytes(), &Facts::new(Family::Mysql))
+    }
+
+    /// See [`is_refused_whole`].
+    pub fn is_refused_whole(&self) -> bool {
+        is_refused_whole(self.sql.as_bytes(), &Facts::new(Family::Mysql))
+    }
+}
+
+/// Reads a JSON body.
+///
+/// # Errors
+/// [`Error::Request`].
+pub fn read_body<T: DeserializeOwned>(body: &[u8]) -> Result<T, Error> {
+    let form = "send {\"sql\": \"SELECT ?\", \"params\": [1]}";
+    serde_json::from_slice(body)
+        .map_err(|error| Error::Request(format!("the body: {error}; {form}")))
+}
+
+/// What the headers say about freshness.
+///
+/// # Errors
+/// [`Error::Wish`].
+pub fn wish(headers: &HeaderMap) -> Result<Wish, Error> {
+    let mut wish = Wish::default();
+    let names = [(&CONSISTENCY, "consistency"), (&TIMESTAMP, "after"), (&MAX_WAIT, "max_wait")];
+    for (name, word) in names {
+        if let Some(value) = header(headers, name)? {
+            wish.say(word, value)?;
+        }
+    }
+    Ok(wish)
+}
+
+/// The request's key; its digest covers the body.
+///
+/// # Errors
+/// [`Error::Request`].
+pub fn key(headers: &HeaderMap, body: &[u8]) -> Result<Option<Key>, Error> {
+    let Some(id) = header(headers, &KEY)? else { return Ok(None) };
+    if id.is_empty() || id.len() > KEY_MAX {
+        return Err(Error::Request(format!("{KEY} takes 1 to {KEY_MAX} letters")));
+    }
+    Ok(Some(Key { id: id.to_owned(), digest: digest(&SHA256, body).as_ref().to_vec() }))
+}
+
+/// The one value of a header.
+fn header<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Result<Option<&'a str>, Error> {
+    let mut all = headers.get_all(name).iter();
+    let Some(value) = all.next() else { return Ok(None) };
+    match value.to_str() {
+        Ok(value) if all.next().is_none() => Ok(Some(value)),
+        Ok(_) => Err(Error::Request(format!("{name} is there twice; send it once"))),
+        Err(_) => Err(Error::Request(format!("{name} takes printable ASCII only"))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use axum::http::HeaderValue;
+
+    use super::*;
+    use crate::level::Level;
+
+    #[test]
+    fn a_request_is_read_whole() {
+        let mut headers = HeaderMap::new();
+        headers.insert(TIMESTAMP, HeaderValue::from_static("aYB"));
+        headers.insert(CONSISTENCY, HeaderValue::from_static("bounded=5s"));
+        headers.insert(KEY, HeaderValue::from_static("order-7"));
+        let ask = Ask::read(&headers, br#"{"sql": "SELECT ?", "params": [null, "a"]}"#).unwrap();
+        let params = [Value::NULL, Value::Bytes(b"a".to_vec())];
+        assert_eq!((ask.sql.as_str(), &ask.params[..]), ("SELECT ?", &params[..]));
+        assert_eq!(ask.wish.level, Some(Level::Bounded(Duration::from_secs(5))));
+        assert_eq!(ask.wish.after.as_deref(), Some("aYB"));
+        assert_eq!(ask.key.unwrap().digest.len(), 32);
+    }
+
+    #[test]
+    fn what_is_wrong_is_named() {
+        let none = HeaderMap::new();
+        let refused = |headers: &HeaderMap, body: &str| match Ask::read(headers, body.as_bytes()) {
+            Err(error) => error.to_string(),
+            Ok(_) => panic!("{body}"),
+        };
+        for (body, named) in [
+            ("", "the body"),
+            (r#"{"params": []}"#, "`sql`"),
+            (r#"{"sql": "SELECT 1", "parameters": []}"#, "`parameters`"),
+            (r#"{"sql": "SELECT ?", "params": [1, [2]]}"#, "params[1]"),
+        ] {
+            assert!(refused(&none, body).contains(named), "{body}");
+        }
+        let mut twice = HeaderMap::new();
+        twice.append(KEY, HeaderValue::from_static("a"));
+        twice.append(KEY, HeaderValue::from_static("b"));
+        assert!(refused(&twice, r#"{"sql": "SELECT 1"}"#).contains("twice"));
+    }
+}

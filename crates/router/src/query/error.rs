@@ -1,0 +1,188 @@
+//! Why a request was not answered, as a client is told.
+
+use axum::Json;
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, Response};
+use mysql_async::DriverError;
+use plimsoll_node::explain::Code;
+use plimsoll_node::token;
+use serde_json::json;
+
+use crate::fleet::Unserved;
+use crate::level::BadWish;
+use crate::status::count;
+
+/// No answer, or none to the end.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// What the port does not have.
+    #[error("no such path; /v1/openapi.json has all of them")]
+    NoPath,
+    /// GET for POST, or the other way.
+    #[error("this path takes another method; /v1/openapi.json says which")]
+    NoMethod,
+    /// A body, a header or a parameter.
+    #[error("{0}")]
+    Request(String),
+    /// How fresh a read is to be.
+    #[error(transparent)]
+    Wish(#[from] BadWish),
+    /// What it is to come after.
+    #[error(transparent)]
+    Token(#[from] token::Error),
+    /// What needs a session of its own.
+    #[error("{0}")]
+    Statement(&'static str),
+    /// No server is fresh enough, or there.
+    #[error(transparent)]
+    Unserved(#[from] Unserved),
+    /// The server's own words.
+    #[error("the server says {number} ({state}): {message}")]
+    Server {
+        /// Its error number.
+        number: u16,
+        /// SQLSTATE.
+        state: String,
+        /// Its words.
+        message: String,
+    },
+    /// No connection, or it broke.
+    #[error("the connection to the server: {0}")]
+    Connection(#[source] Box<mysql_async::Error>),
+    /// It broke under a statement that may have changed something.
+    #[error(
+        "the connection to {server} broke under the statement, or the quorum did not confirm its commit: it may have \
+         run, or not. Look, or send it with an Idempotency-Key the next time: then the same request can be repeated"
+    )]
+    Unknown {
+        /// Where it ran.
+        server: String,
+    },
+    /// All connections to a server are in use.
+    #[error(
+        "all {most} connections to {server} are in use; ask again, or raise router.query.connections"
+    )]
+    Full {
+        /// Which.
+        server: String,
+        /// The bound.
+        most: usize,
+    },
+    /// A transaction's number.
+    #[error(
+        "no transaction {0} is open here: it has ended, or was idle for too long and is rolled back"
+    )]
+    NoTransaction(String),
+    /// One request at a time.
+    #[error("a request of this transaction is still under way")]
+    TransactionBusy,
+    /// The server undid it.
+    #[error("the transaction is rolled back: {0}; begin again")]
+    RolledBack(String),
+    /// Too many of them.
+    #[error(
+        "{most} transactions are open at this router, which is the most; end some, or ask again"
+    )]
+    TooManyTransactions {
+        /// The bound.
+        most: usize,
+    },
+    /// The key was used for something else.
+    #[error("this Idempotency-Key was used for another request; take a new key for each")]
+    KeyReused,
+    /// The first request with the key has no answer yet.
+    #[error("the first request with this Idempotency-Key is still under way; ask again")]
+    KeyBusy,
+    /// An answer that cannot be kept for a retry.
+    #[error(
+        "the answer is longer than {max} bytes, which is the most that is kept for a retry; nothing was changed"
+    )]
+    TooLong {
+        /// The bound.
+        max: usize,
+    },
+    /// Nobody reads the answer.
+    #[error("the client has gone")]
+    Gone,
+}
+
+/// Deadlock; lock wait timeout: it may work the next time.
+const PASSING: [u16; 2] = [1213, 1205];
+
+impl Error {
+    /// What the driver says. A broken connection is [`Error::Connection`].
+    pub fn driver(error: mysql_async::Error) -> Error {
+        match error {
+            mysql_async::Error::Server(error) => {
+                Error::Server { number: error.code, state: error.state, message: error.message }
+            }
+            mysql_async::Error::Driver(
+                error @ (DriverError::StmtParamsMismatch { .. }
+                | DriverError::MixedParams
+                | DriverError::Params(_)),
+            ) => Error::Request(format!("params: {error}")),
+            other => Error::Connection(Box::new(other)),
+        }
+    }
+
+    /// Its page.
+    pub fn code(&self) -> Code {
+        match self {
+            Error::NoPath | Error::NoMethod | Error::Request(_) | Error::Gone => Code::HTTP_REQUEST,
+            Error::Wish(error) => error.code(),
+            Error::Token(error) => error.code(),
+            Error::Statement(_) => Code::QUERY_STATEMENT,
+            Error::Unserved(error) => error.code(),
+            Error::Server { .. } => Code::QUERY_SERVER,
+            Error::Connection(_) | Error::Full { .. } => Code::QUERY_CONNECTION,
+            Error::Unknown { .. } => Code::QUERY_UNKNOWN,
+            Error::NoTransaction(_)
+            | Error::TransactionBusy
+            | Error::RolledBack(_)
+            | Error::TooManyTransactions { .. } => Code::QUERY_TRANSACTION,
+            Error::KeyReused | Error::KeyBusy | Error::TooLong { .. } => Code::QUERY_KEY,
+        }
+    }
+
+    /// What tells a client whether to ask again.
+    fn status(&self) -> StatusCode {
+        match self {
+            Error::Request(_)
+            | Error::Wish(_)
+            | Error::Token(_)
+            | Error::Statement(_)
+            | Error::Gone => StatusCode::BAD_REQUEST,
+            // The fleet reads tokens; a wrong one is the client's.
+            Error::Unserved(Unserved::Token(_)) => StatusCode::BAD_REQUEST,
+            Error::NoPath | Error::NoTransaction(_) => StatusCode::NOT_FOUND,
+            Error::NoMethod => StatusCode::METHOD_NOT_ALLOWED,
+            Error::Server { number, .. } if PASSING.contains(number) => StatusCode::CONFLICT,
+            Error::TransactionBusy | Error::RolledBack(_) | Error::KeyBusy => StatusCode::CONFLICT,
+            Error::Server { .. } | Error::KeyReused | Error::TooLong { .. } => {
+                StatusCode::UNPROCESSABLE_ENTITY
+            }
+            Error::Unknown { .. } => StatusCode::BAD_GATEWAY,
+            Error::Unserved(_)
+            | Error::Connection(_)
+            | Error::Full { .. }
+            | Error::TooManyTransactions { .. } => StatusCode::SERVICE_UNAVAILABLE,
+        }
+    }
+
+    /// `{"error", "code"}`, and for a server's error `number` and `state`.
+    pub fn json(&self) -> serde_json::Value {
+        let mut told = json!({ "error": self.to_string(), "code": self.code() });
+        if let Error::Server { number, state, .. } = self {
+            told["number"] = json!(number);
+            told["state"] = json!(state);
+        }
+        told
+    }
+}
+
+impl IntoResponse for Error {
+    fn into_response(self) -> Response {
+        count(self.code());
+        (self.status(), Json(self.json())).into_response()
+    }
+}

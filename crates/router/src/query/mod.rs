@@ -1,0 +1,257 @@
+//! SQL over HTTP: `POST /v1/query`, for programs without a driver, without sessions, or behind a load balancer.
+//!
+//! In: a statement with its parameters, and how fresh it is to be, in headers. Out: typed rows as JSON, the name
+//! of the server that gave them, and a token that covers them. `schemas/openapi.json` has every request and
+//! answer; a test holds the running router against it.
+//!
+//! Invariants: parameters never become part of the SQL. A request leaves nothing in its connection that another
+//! could find. An answer that breaks off says so. With an `Idempotency-Key` a write runs once, however often
+//! and wherever it is sent ([`once`]). Memory is bounded: connections, transactions, bodies, and what is read
+//! ahead of a slow client.
+//!
+//! Does not: keep sessions, but for the transactions that are asked for; or know who may see which table: all
+//! requests run as one account of the servers.
+
+mod answer;
+mod ask;
+mod durable;
+mod error;
+mod once;
+mod pools;
+mod run;
+mod transactions;
+mod value;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::Router;
+use axum::body::Body as HttpBody;
+use axum::extract::{Extension, Path, State};
+use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use axum::routing::{get, post};
+use axum::{Json, body::Bytes};
+use serde::Deserialize;
+use serde_json::json;
+use tokio::sync::{OnceCell, oneshot};
+use tokio::time::{Instant, interval};
+use tokio_util::io::ReaderStream;
+use tokio_util::sync::CancellationToken;
+
+use self::answer::{Begun, Body, Page};
+use self::ask::{Ask, SERVED_BY, TIMESTAMP, key, read_body, wish};
+pub use self::error::Error;
+use self::pools::Pools;
+use self::transactions::Transactions;
+use crate::fleet::{Fleet, Target};
+use plimsoll_mysql::server::Family;
+use plimsoll_node::config::QueryConfig;
+use plimsoll_node::explain::Code;
+use plimsoll_node::http::{BoundedListener, Busy, Door};
+use plimsoll_node::token::Token;
+use plimsoll_node::wire;
+
+/// Every request and answer, for programs.
+const OPENAPI: &str = include_str!("openapi.json");
+/// How long requests under way may take when the router stops.
+const LAST_ANSWERS: Duration = Duration::from_secs(2);
+/// How often transactions are looked at.
+const TICK: Duration = Duration::from_secs(1);
+/// How often old answers are removed.
+const FORGET: Duration = Duration::from_secs(600);
+
+/// What the handlers see. Clones are one.
+#[derive(Clone)]
+pub struct Api(Arc<Parts>);
+
+/// The parts of it.
+pub struct Parts {
+    config: QueryConfig,
+    fleet: Fleet,
+    pools: Pools,
+    transactions: Transactions,
+    family: OnceCell<Family>,
+}
+
+impl std::ops::Deref for Api {
+    type Target = Parts;
+
+    fn deref(&self) -> &Parts {
+        &self.0
+    }
+}
+
+impl Api {
+    /// Connects to nothing yet.
+    pub fn new(config: QueryConfig, fleet: Fleet) -> Api {
+        // The other half is for requests without one.
+        let transactions =
+            Transactions::new(config.connections.div_ceil(2), config.transaction_idle);
+        let pools = Pools::new(config.clone());
+        Api(Arc::new(Parts { config, fleet, pools, transactions, family: OnceCell::new() }))
+    }
+
+    /// Takes its port, for `more` paths, too.
+    ///
+    /// # Errors
+    /// What the system says.
+    pub async fn listen(self, door: Door, more: Router) -> Result<Http, wire::Error> {
+        let address = self.config.http.clone();
+        match BoundedListener::bind(&address, door.clone()).await {
+            Ok(listener) => Ok(Http { api: self, more, listener, door }),
+            Err(source) => Err(wire::Error::Bind { address, source }),
+        }
+    }
+
+    fn routes(&self, more: Router) -> Router {
+        Router::new()
+            .route("/healthz", get(async || "ok\n"))
+            .route("/v1/query", post(query))
+            .route("/v1/transactions", post(begin))
+            .route("/v1/transactions/{name}/commit", post(commit))
+            .route("/v1/transactions/{name}/rollback", post(rollback))
+            .route("/v1/openapi.json", get(openapi))
+            .with_state(self.clone())
+            .merge(more)
+            .fallback(async || Error::NoPath)
+            .method_not_allowed_fallback(async || Error::NoMethod)
+    }
+
+    /// Ends idle transactions, and removes stored answers that are old, until `stop`.
+    async fn tend(&self, stop: CancellationToken) {
+        let (mut tick, mut forget_at) = (interval(TICK), Instant::now() + FORGET);
+        while stop.run_until_cancelled(tick.tick()).await.is_some() {
+            self.transactions.expire();
+            if Instant::now() >= forget_at {
+                forget_at = Instant::now() + FORGET;
+                let forgetting = stop.run_until_cancelled(self.forget()).await;
+                if let Some(Err(error)) = forgetting {
+                    tracing::warn!(code = %error.code(), %error, "old answers stay stored");
+                }
+            }
+        }
+    }
+
+    async fn forget(&self) -> Result<(), Error> {
+        let (_, mut conn) = self.at_source(Instant::now() + self.config.max_wait).await?;
+        once::forget(&mut conn, self.config.keep_answers.as_secs()).await
+    }
+}
+
+/// The port, taken.
+pub struct Http {
+    api: Api,
+    more: Router,
+    listener: BoundedListener,
+    door: Door,
+}
+
+impl Http {
+    /// Answers until `stop`.
+    pub async fn serve(self, stop: CancellationToken) {
+        let Http { api, more, listener, door } = self;
+        let routes = api.routes(more);
+        let served = plimsoll_node::http::serve(listener, door, routes, LAST_ANSWERS, stop.clone());
+        let (served, ()) = tokio::join!(served, api.tend(stop));
+        if let Err(error) = served {
+            tracing::error!(code = %Code::ACCEPT_FAILED, error = %error, "HTTP has stopped");
+        }
+    }
+}
+
+async fn openapi() -> Response {
+    ([(header::CONTENT_TYPE, "application/json")], OPENAPI).into_response()
+}
+
+async fn query(
+    State(api): State<Api>,
+    Extension(busy): Extension<Arc<Busy>>,
+    headers: HeaderMap,
+    body: Bytes,
+) -> Response {
+    let ask = match Ask::read(&headers, &body) {
+        Ok(ask) => ask,
+        Err(error) => return error.into_response(),
+    };
+    let (reply, begun) = oneshot::channel();
+    // A write goes on when its client has gone: what became of it can be asked with its key.
+    tokio::spawn(async move {
+        let mut page = Page::new(reply);
+        match api.answer(&ask, &mut page).await {
+            Ok(token) => page.end(token).await,
+            Err(error) => page.fail(error).await,
+        }
+        drop(busy);
+    });
+    match begun.await {
+        Ok(Ok(Begun { server, token, body })) => {
+            let body = match body {
+                Body::Whole(text) => HttpBody::from(text),
+                Body::Stream(stream) => HttpBody::from_stream(ReaderStream::new(stream)),
+            };
+            answered(StatusCode::OK, &server, token, body)
+        }
+        Ok(Err(error)) => error.into_response(),
+        Err(_) => broken_off(),
+    }
+}
+
+/// The body of `POST /v1/transactions`.
+#[derive(Default, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Beginning {
+    #[serde(default)]
+    read_only: bool,
+}
+
+async fn begin(State(api): State<Api>, headers: HeaderMap, body: Bytes) -> Response {
+    let beginning = async {
+        let Beginning { read_only } = read_body(if body.is_empty() { b"{}" } else { &body })?;
+        let (name, target) = api.begin(read_only, &wish(&headers)?).await?;
+        let idle = plimsoll_node::config::duration_text(api.config.transaction_idle);
+        let told = json!({ "transaction": name, "idle": idle });
+        Ok(answered(StatusCode::CREATED, target.name.as_str(), None, told.to_string().into()))
+    };
+    beginning.await.unwrap_or_else(Error::into_response)
+}
+
+async fn commit(State(api): State<Api>, Path(name): Path<String>, headers: HeaderMap) -> Response {
+    let committing = async {
+        let key = key(&headers, name.as_bytes())?;
+        // It goes on when its client has gone.
+        let done = tokio::spawn(async move { api.commit(&name, key.as_ref()).await }).await;
+        let Ok(done) = done else { return Ok(broken_off()) };
+        let (target, token): (Target, Option<Token>) = done?;
+        let told = json!({ "timestamp": token.map(|token| token.to_string()) });
+        Ok(answered(StatusCode::OK, target.name.as_str(), token, told.to_string().into()))
+    };
+    committing.await.unwrap_or_else(Error::into_response)
+}
+
+async fn rollback(State(api): State<Api>, Path(name): Path<String>) -> Response {
+    match api.transactions.turn(&name) {
+        Ok(mut turn) => {
+            drop(api.transactions.remove(&name, &mut turn));
+            Json(json!({})).into_response()
+        }
+        Err(error) => error.into_response(),
+    }
+}
+
+fn answered(status: StatusCode, server: &str, token: Option<Token>, body: HttpBody) -> Response {
+    let mut answer = (status, [(header::CONTENT_TYPE, "application/json")], body).into_response();
+    let token = token.map(|token| token.to_string());
+    for (name, value) in [(SERVED_BY, Some(server)), (TIMESTAMP, token.as_deref())] {
+        // Names and tokens are printable ASCII.
+        if let Some(value) = value.and_then(|value| HeaderValue::from_str(value).ok()) {
+            answer.headers_mut().insert(name, value);
+        }
+    }
+    answer
+}
+
+fn broken_off() -> Response {
+    let body = json!({ "error": "the request was broken off", "code": Code::DEFECT });
+    (StatusCode::INTERNAL_SERVER_ERROR, Json(body)).into_response()
+}

@@ -1,0 +1,406 @@
+//! One statement from its request to a server and back.
+
+use std::time::Duration;
+
+use mysql_async::Conn;
+use mysql_async::prelude::Queryable;
+use plimsoll_mysql::server::Family;
+use plimsoll_node::token::Token;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::answer::Page;
+use super::ask::{Ask, Key};
+use super::once::{self, ANSWER_MAX, Claim};
+use super::pools::Access;
+use super::transactions::{Home, Open};
+use super::{Api, Error};
+use crate::fleet::{Commit, Need, Reading, Seen, Target};
+use crate::level::{BadWish, Level, Wish};
+use crate::statement::{Facts, Place, classify};
+
+/// Between tries while servers change their roles.
+const PAUSE: Duration = Duration::from_millis(50);
+/// The agent is asked for an answer's token; without one in time the answer comes without.
+const TOKEN_WITHIN: Duration = Duration::from_secs(1);
+/// For a goodbye.
+const CLOSED_WITHIN: Duration = Duration::from_secs(1);
+/// The server runs with an option that forbids the statement: `--read-only` among others.
+const OPTION_PREVENTS: u16 = 1290;
+/// A read-only transaction, or a server in read-only mode.
+const READ_ONLY: [u16; 2] = [1792, 1836];
+/// After these the server has undone the whole transaction, or may have.
+const ROLLED_BACK: [u16; 2] = [1205, 1213];
+
+const NEEDS_SESSION: &str = "this statement changes a session, and a request over HTTP has none: name tables with \
+                             their database, begin a transaction with POST /v1/transactions, say freshness in headers";
+const ONLY_READS: &str =
+    "this transaction only reads, perhaps at a replica: begin one that writes for this statement";
+const COMMITS: &str =
+    "this statement ends its transaction by itself, or may: send it without Plimsoll-Transaction";
+/// A note that it has begun would only turn each lost answer into another error: the client has to look all the same.
+const NO_ONCE: &str = "this statement commits by itself, or may, so that no answer can be stored with what it does: send it \
+                       without Idempotency-Key, and so that a second run does no harm (IF NOT EXISTS, IF EXISTS, a \
+                       procedure that notes a key of yours)";
+
+impl Api {
+    /// Runs a statement and writes its answer; gives a token that covers what it showed or changed.
+    ///
+    /// # Errors
+    /// [`Error`]. Where the page has begun, it must be told there.
+    pub(super) async fn answer(&self, ask: &Ask, page: &mut Page) -> Result<Option<Token>, Error> {
+        // Servers' settings do not change how SQL is read here: `Pools` sets them.
+        let facts = Facts::new(self.family().await?);
+        let verdict = classify(ask.sql.as_bytes(), &facts)?;
+        let wish = verdict.wish.or(ask.wish.clone());
+        self.after(&wish)?;
+        if let Some(name) = &ask.transaction {
+            return self.in_transaction(name, ask, &verdict.place, page).await;
+        }
+        let deadline = Instant::now() + wish.max_wait.unwrap_or(self.config.max_wait);
+        match (verdict.place, &ask.key) {
+            (Place::Read, _) => self.read(ask, self.need(&wish)?, page, deadline).await,
+            (Place::Source { .. }, None) => self.write(ask, page, deadline).await,
+            (Place::Source { .. }, Some(key)) if ask.stays_in_transaction() => {
+                self.write_once(ask, key, page, deadline).await
+            }
+            (Place::Source { .. }, Some(_)) => Err(Error::Statement(NO_ONCE)),
+            _ => Err(Error::Statement(NEEDS_SESSION)),
+        }
+    }
+
+    /// Whose functions there are: asked once.
+    pub(super) async fn family(&self) -> Result<Family, Error> {
+        let ask = async || {
+            let deadline = Instant::now() + self.config.max_wait;
+            let reading = self.fleet.reader(Need::Any, &Seen::default(), deadline).await?;
+            let mut conn = self.pools.get(&reading.target, Access::Read, deadline).await?;
+            let versions = conn.query_first("SELECT @@version, @@version_comment").await;
+            let (version, comment): (String, String) =
+                versions.map_err(Error::driver)?.unwrap_or_default();
+            Ok(Family::detect(&version, &comment))
+        };
+        self.family.get_or_try_init(ask).await.copied()
+    }
+
+    /// The token that a request brings. A write waits for nothing; but what it is to follow must be here.
+    fn after(&self, wish: &Wish) -> Result<Option<Token>, Error> {
+        Ok(wish.after.as_deref().map(|token| self.fleet.check(token)).transpose()?)
+    }
+
+    /// What a read must see. A request has no session: its tokens say what it knows.
+    pub(super) fn need(&self, wish: &Wish) -> Result<Need, Error> {
+        let level = wish.level.unwrap_or_default();
+        Ok(match (level, self.after(wish)?) {
+            (Level::Strong, _) | (Level::Bounded(_), Some(_)) => Need::Strong,
+            (Level::Bounded(age), None) => Need::Within(age),
+            (Level::Token, None) => return Err(BadWish::NoToken.into()),
+            (_, Some(token)) => Need::After(token.timestamp),
+            (_, None) => Need::Any,
+        })
+    }
+
+    /// Reads at a server that is fresh enough; at another one if that breaks off before the answer has begun.
+    async fn read(
+        &self,
+        ask: &Ask,
+        need: Need,
+        page: &mut Page,
+        deadline: Instant,
+    ) -> Result<Option<Token>, Error> {
+        loop {
+            let reading = self.fleet.reader(need, &Seen::default(), deadline).await?;
+            let error = match self.read_at(&reading, ask, page, deadline).await {
+                Ok(token) => return Ok(token),
+                Err(error) => error,
+            };
+            match error {
+                error if page.has_begun() => return Err(error),
+                Error::Connection(_) if Instant::now() < deadline => {
+                    reading.failed();
+                    sleep(PAUSE).await;
+                }
+                // A view that writes: it was refused, and has changed nothing.
+                error if is_read_only(&error) => {
+                    return self.write(ask, page, deadline).await;
+                }
+                error => return Err(error),
+            }
+        }
+    }
+
+    async fn read_at(
+        &self,
+        reading: &Reading,
+        ask: &Ask,
+        page: &mut Page,
+        deadline: Instant,
+    ) -> Result<Option<Token>, Error> {
+        let mut conn = self.pools.get(&reading.target, Access::Read, deadline).await?;
+        let (fleet, seen) = (self.fleet.clone(), reading.seen());
+        let early = async move { fleet.token_of(&seen, soon()).await.ok().flatten() };
+        page.begin(&reading.target.name, Some(Box::pin(early)));
+        let done = run(&mut conn, ask, page).await;
+        release(conn, &done).await;
+        done?;
+        Ok(self.token_at(&reading.target, &reading.seen()).await)
+    }
+
+    /// Runs a statement that may write, at the source, once.
+    async fn write(
+        &self,
+        ask: &Ask,
+        page: &mut Page,
+        deadline: Instant,
+    ) -> Result<Option<Token>, Error> {
+        loop {
+            let (target, mut conn) = self.at_source(deadline).await?;
+            // It may leave anything.
+            conn.reset_connection(true);
+            page.begin(&target.name, None);
+            let writing = async {
+                run(&mut conn, ask, page).await?;
+                self.durable(&mut conn, &target).await
+            };
+            let done = tokio::select! {
+                done = writing => done,
+                () = self.fleet.replaced(&target) => Err(Error::Unknown { server: target.name.to_string() }),
+            };
+            release(conn, &done).await;
+            match done {
+                Ok(()) => return Ok(self.token_at(&target, &self.fleet.saw(&target)).await),
+                Err(error)
+                    if is_read_only(&error)
+                        && ask.is_refused_whole()
+                        && !page.has_begun()
+                        && Instant::now() < deadline =>
+                {
+                    // It was the source a moment ago; nothing was changed.
+                    sleep(PAUSE).await;
+                }
+                Err(Error::Connection(_)) => {
+                    return Err(Error::Unknown { server: target.name.to_string() });
+                }
+                Err(error) => return Err(error),
+            }
+        }
+    }
+
+    /// The source, and a connection that nothing has run on yet.
+    pub(super) async fn at_source(&self, deadline: Instant) -> Result<(Target, Conn), Error> {
+        loop {
+            let target = self.fleet.source_by(deadline).await?;
+            match self.pools.get(&target, Access::Write, deadline).await {
+                Ok(conn) => return Ok((target, conn)),
+                Err(Error::Connection(_)) if Instant::now() < deadline => sleep(PAUSE).await,
+                Err(error) => return Err(error),
+            }
+        }
+    }
+
+    /// Runs a write whose answer is stored with it. A connection that breaks is no riddle here: the key tells.
+    async fn write_once(
+        &self,
+        ask: &Ask,
+        key: &Key,
+        page: &mut Page,
+        deadline: Instant,
+    ) -> Result<Option<Token>, Error> {
+        loop {
+            let (target, mut conn) = self.at_source(deadline).await?;
+            page.begin(&target.name, None);
+            let done = tokio::select! {
+                done = self.once(&mut conn, &target, ask, key) => done,
+                () = self.fleet.replaced(&target) => Err(Error::Unknown { server: target.name.to_string() }),
+            };
+            release(conn, &done).await;
+            match done {
+                Ok(answer) => {
+                    page.repeat(&answer);
+                    return Ok(self.token_at(&target, &self.fleet.saw(&target)).await);
+                }
+                Err(Error::Connection(_) | Error::Unknown { .. }) if Instant::now() < deadline => {
+                    sleep(PAUSE).await;
+                }
+                Err(error) if is_read_only(&error) && Instant::now() < deadline => {
+                    sleep(PAUSE).await
+                }
+                Err(Error::Connection(_)) => {
+                    return Err(Error::Unknown { server: target.name.to_string() });
+                }
+                Err(error) => return Err(error),
+            }
+        }
+    }
+
+    async fn in_transaction(
+        &self,
+        name: &str,
+        ask: &Ask,
+        place: &Place,
+        page: &mut Page,
+    ) -> Result<Option<Token>, Error> {
+        let mut turn = self.transactions.turn(name)?;
+        let Some(open) = turn.as_mut() else { return Err(Error::NoTransaction(name.to_owned())) };
+        match (place, &open.home) {
+            (Place::Read | Place::Last, _) => {}
+            (Place::Source { .. }, Home::Reader(_)) => return Err(Error::Statement(ONLY_READS)),
+            (Place::Source { .. }, Home::Source(_)) if ask.stays_in_transaction() => {}
+            (Place::Source { .. }, _) => return Err(Error::Statement(COMMITS)),
+            _ => return Err(Error::Statement(NEEDS_SESSION)),
+        }
+        page.begin(&open.target().name, None);
+        let why = match run(&mut open.conn, ask, page).await {
+            Err(Error::Server { number, message, .. }) if ROLLED_BACK.contains(&number) => message,
+            Err(error @ (Error::Connection(_) | Error::Gone)) => error.to_string(),
+            // What it has read may be its own: there is a token when it is committed.
+            done => return done.map(|()| None),
+        };
+        if let Some(open) = self.transactions.remove(name, &mut turn) {
+            close(open.conn).await;
+        }
+        Err(Error::RolledBack(why))
+    }
+
+    /// Begins a transaction; gives its name.
+    ///
+    /// # Errors
+    /// [`Error`].
+    pub(super) async fn begin(
+        &self,
+        read_only: bool,
+        wish: &Wish,
+    ) -> Result<(String, Target), Error> {
+        self.transactions.room()?;
+        self.after(wish)?;
+        let deadline = Instant::now() + wish.max_wait.unwrap_or(self.config.max_wait);
+        let (mut conn, home, sql) = if read_only {
+            let reading = self.fleet.reader(self.need(wish)?, &Seen::default(), deadline).await?;
+            let conn = self.pools.get(&reading.target, Access::Read, deadline).await?;
+            (conn, Home::Reader(reading), "START TRANSACTION READ ONLY")
+        } else {
+            let (target, conn) = self.at_source(deadline).await?;
+            (conn, Home::Source(target), "START TRANSACTION")
+        };
+        conn.reset_connection(true);
+        conn.query_drop(sql).await.map_err(Error::driver)?;
+        let open = Open::new(conn, home);
+        let target = open.target().clone();
+        Ok((self.transactions.add(open)?, target))
+    }
+
+    /// Commits a transaction. With a key it can be asked again, at any router.
+    ///
+    /// # Errors
+    /// [`Error`]; [`Error::Unknown`] where it may be committed or not.
+    pub(super) async fn commit(
+        &self,
+        name: &str,
+        key: Option<&Key>,
+    ) -> Result<(Target, Option<Token>), Error> {
+        let mut turn = match (self.transactions.turn(name), key) {
+            (Err(Error::NoTransaction(name)), Some(key)) => {
+                return self.was_committed(key).await?.ok_or(Error::NoTransaction(name));
+            }
+            (turn, _) => turn?,
+        };
+        let gone = || Error::NoTransaction(name.to_owned());
+        let Open { mut conn, home, .. } =
+            self.transactions.remove(name, &mut turn).ok_or_else(gone)?;
+        let committing = async {
+            if let (Some(key), Home::Source(_)) = (key, &home) {
+                once::note(&mut conn, key).await?;
+            }
+            conn.query_drop("COMMIT").await.map_err(Error::driver)
+        };
+        match (committing.await, home) {
+            (Ok(()), Home::Reader(reading)) => {
+                Ok((reading.target.clone(), self.token_at(&reading.target, &reading.seen()).await))
+            }
+            (Ok(()), Home::Source(target)) => {
+                self.durable(&mut conn, &target).await?;
+                let token = self.token_at(&target, &self.fleet.saw(&target)).await;
+                Ok((target, token))
+            }
+            (Err(Error::Connection(_)), Home::Source(target)) => {
+                Err(Error::Unknown { server: target.name.to_string() })
+            }
+            (Err(error), _) => Err(Error::RolledBack(error.to_string())),
+        }
+    }
+
+    async fn was_committed(&self, key: &Key) -> Result<Option<(Target, Option<Token>)>, Error> {
+        let deadline = Instant::now() + self.config.max_wait;
+        let (target, mut conn) = self.at_source(deadline).await?;
+        let found = once::answered(&mut conn, key).await?;
+        if found.is_some() {
+            self.confirmed(&Commit::Unidentified, &target).await?;
+        }
+        let token = self.token_at(&target, &self.fleet.saw(&target)).await;
+        Ok(found.map(|_| (target, token)))
+    }
+
+    /// Runs the statement and stores its answer, or gives the one that is stored.
+    async fn once(
+        &self,
+        conn: &mut Conn,
+        target: &Target,
+        ask: &Ask,
+        key: &Key,
+    ) -> Result<Vec<u8>, Error> {
+        if let Claim::Answered(answer) = once::claim(conn, key).await? {
+            // The first attempt may be visible without the quorum having it.
+            self.confirmed(&Commit::Unidentified, target).await?;
+            return Ok(answer);
+        }
+        let mut page = Page::in_memory(ANSWER_MAX);
+        run(conn, ask, &mut page).await?;
+        let answer = page.into_text();
+        once::commit(conn, key, &answer).await?;
+        self.durable(conn, target).await?;
+        Ok(answer)
+    }
+
+    /// The token of what was written or read at `target`; none while the log cannot follow an observed source.
+    async fn token_at(&self, target: &Target, seen: &Seen) -> Option<Token> {
+        if self.fleet.log_is_stalled() && self.fleet.source().is_ok_and(|source| source == *target)
+        {
+            return None;
+        }
+        self.fleet.token_of(seen, soon()).await.ok().flatten()
+    }
+}
+
+/// Gives a connection back. One with rows that nobody reads is closed: the pool would read them all.
+async fn release<T>(conn: Conn, done: &Result<T, Error>) {
+    if let Err(Error::Gone | Error::TooLong { .. } | Error::Unknown { .. }) = done {
+        close(conn).await;
+    }
+}
+
+async fn close(conn: Conn) {
+    // A server that does not take the goodbye has lost the connection too.
+    drop(timeout(CLOSED_WITHIN, conn.disconnect()).await);
+}
+
+fn soon() -> Instant {
+    Instant::now() + TOKEN_WITHIN
+}
+
+async fn run(conn: &mut Conn, ask: &Ask, page: &mut Page) -> Result<(), Error> {
+    let result = conn.exec_iter(ask.sql.as_str(), ask.params.clone()).await;
+    let mut result = result.map_err(Error::driver)?;
+    page.tell(&mut result).await?;
+    // The driver holds back an error that follows a complete result of a CALL.
+    result.drop_result().await.map_err(Error::driver)
+}
+
+/// The server does not write, and has changed nothing.
+fn is_read_only(error: &Error) -> bool {
+    match error {
+        Error::Server { number, message, .. } if *number == OPTION_PREVENTS => {
+            message.contains("read-only") || message.contains("read_only")
+        }
+        Error::Server { number, .. } => READ_ONLY.contains(number),
+        _ => false,
+    }
+}

@@ -1,0 +1,113 @@
+//! Transactions that go on over several requests: each holds a connection, until it ends or is idle for too long.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use mysql_async::Conn;
+use tokio::sync::{Mutex as Turn, OwnedMutexGuard};
+use tokio::time::Instant;
+
+use super::Error;
+use crate::fleet::{Reading, Target};
+
+/// Where a transaction lives.
+pub enum Home {
+    /// It may write.
+    Source(Target),
+    /// It only reads, perhaps at a replica.
+    Reader(Reading),
+}
+
+/// An open transaction. Dropped, it is rolled back.
+pub struct Open {
+    pub conn: Conn,
+    pub home: Home,
+    used: Instant,
+}
+
+impl Open {
+    /// `conn` has just begun it.
+    pub fn new(mut conn: Conn, home: Home) -> Open {
+        conn.reset_connection(true);
+        Open { conn, home, used: Instant::now() }
+    }
+
+    /// The server.
+    pub fn target(&self) -> &Target {
+        match &self.home {
+            Home::Source(target) => target,
+            Home::Reader(reading) => &reading.target,
+        }
+    }
+}
+
+/// One request's turn in a transaction; empty once that has ended.
+pub type Turned = OwnedMutexGuard<Option<Open>>;
+
+/// All that are open at this router.
+pub struct Transactions {
+    open: Mutex<HashMap<String, Arc<Turn<Option<Open>>>>>,
+    most: usize,
+    idle: Duration,
+}
+
+impl Transactions {
+    /// At most `most`, each idle for at most `idle`.
+    pub fn new(most: usize, idle: Duration) -> Transactions {
+        Transactions { open: Mutex::default(), most, idle }
+    }
+
+    fn all(&self) -> MutexGuard<'_, HashMap<String, Arc<Turn<Option<Open>>>>> {
+        self.open.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Whether another has room.
+    ///
+    /// # Errors
+    /// [`Error::TooManyTransactions`].
+    pub fn room(&self) -> Result<(), Error> {
+        let most = self.most;
+        if self.all().len() < most { Ok(()) } else { Err(Error::TooManyTransactions { most }) }
+    }
+
+    /// Keeps one, under a name that nobody guesses.
+    ///
+    /// # Errors
+    /// [`Error::TooManyTransactions`]: it is rolled back.
+    pub fn add(&self, open: Open) -> Result<String, Error> {
+        self.room()?;
+        let name = format!("{:032x}", rand::random::<u128>());
+        self.all().insert(name.clone(), Arc::new(Turn::new(Some(open))));
+        Ok(name)
+    }
+
+    /// Takes a turn in one.
+    ///
+    /// # Errors
+    /// [`Error::NoTransaction`], [`Error::TransactionBusy`].
+    pub fn turn(&self, name: &str) -> Result<Turned, Error> {
+        let none = || Error::NoTransaction(name.chars().take(64).collect());
+        let found = self.all().get(name).cloned().ok_or_else(none)?;
+        let mut turn = found.try_lock_owned().map_err(|_| Error::TransactionBusy)?;
+        let open = turn.as_mut().ok_or_else(none)?;
+        open.used = Instant::now();
+        Ok(turn)
+    }
+
+    /// Forgets one that has ended; what is left of it is rolled back.
+    pub fn remove(&self, name: &str, turn: &mut Turned) -> Option<Open> {
+        self.all().remove(name);
+        turn.take()
+    }
+
+    /// Rolls back those that are idle for too long.
+    pub fn expire(&self) {
+        let now = Instant::now();
+        self.all().retain(|_, turn| match turn.try_lock() {
+            Ok(open) => open.as_ref().is_some_and(|open| now - open.used < self.idle),
+            // A request is under way.
+            Err(_) => true,
+        });
+    }
+}

@@ -1,0 +1,409 @@
+//! One statement after another: by its first word, then by everything in it.
+
+use super::facts::{Facts, Transaction, is_local};
+use super::lexer::Token;
+use super::set::set;
+use super::tokens::Tokens;
+use super::words::{Call, call};
+use super::{Own, Place, Trace, Why};
+use crate::level::BadWish;
+
+/// How a read may begin.
+const READS: [&str; 4] = ["SELECT", "WITH", "VALUES", "TABLE"];
+/// Statements that change data or the server, and leave nothing in their connection.
+#[rustfmt::skip]
+const PLAIN: [&str; 35] = [
+    "ALTER", "ANALYZE", "BINLOG", "CACHE", "CHANGE", "CHECK", "CHECKSUM", "CLONE", "CREATE", "DELETE",
+    "DROP", "FLUSH", "GRANT", "HELP", "IMPORT", "INSERT", "INSTALL", "LOAD", "OPTIMIZE", "PURGE",
+    "RELEASE", "RENAME", "REPAIR", "REPLACE", "RESET", "RESTART", "REVOKE", "SAVEPOINT",
+    "SHUTDOWN", "START", "STOP", "TRUNCATE", "UNINSTALL", "UNLOCK", "UPDATE",
+];
+/// Statements whose effect only others of their kind see.
+const KEPT: [&str; 4] = ["DEALLOCATE", "HANDLER", "PREPARE", "XA"];
+/// Texts that hold statements of their own, with `;` between.
+const PROGRAMS: [&str; 5] = ["EVENT", "FUNCTION", "PACKAGE", "PROCEDURE", "TRIGGER"];
+/// What else is created and altered: those words may be names behind these.
+const OBJECTS: [&str; 9] =
+    ["DATABASE", "INDEX", "ROLE", "SCHEMA", "SEQUENCE", "SERVER", "TABLE", "USER", "VIEW"];
+
+/// Whether a packet, whatever it does, leaves the transaction open that it runs in, so that what it did can
+/// still be rolled back. A CALL may commit by itself. Tables without transactions are not looked at.
+pub fn stays_in_transaction(sql: &[u8], facts: &Facts) -> bool {
+    every_statement(sql, facts, stays)
+}
+
+/// Whether nothing was done if a server's first answer to a packet is that it takes no writes. A CALL may have
+/// committed a part by then.
+pub fn is_refused_whole(sql: &[u8], facts: &Facts) -> bool {
+    let mut tokens = Tokens::new(sql, facts);
+    tokens.begin_statement();
+    first_word(&tokens).is_some_and(does_what_it_says)
+}
+
+/// Whether a packet that is a [`Place::Read`] has certainly written nothing, whatever its names stand for: a view
+/// may call a function that writes.
+pub fn cannot_write(sql: &[u8], facts: &Facts) -> bool {
+    let mut tokens = Tokens::new(sql, facts);
+    while tokens.begin_statement() {
+        // It opens a view, and does not run it.
+        let shows = first_word(&tokens).is_some_and(|first| first.is("SHOW"));
+        while let Some(token) = tokens.take() {
+            let reads = token.is_any(&["FROM", "TABLE"]) && !shows;
+            if reads || matches!(token, Token::Unclear(_)) {
+                return false;
+            }
+        }
+    }
+    true
+}
+
+/// Whether a packet is one SET and nothing else.
+pub fn is_one_set(sql: &[u8], facts: &Facts) -> bool {
+    let mut tokens = Tokens::new(sql, facts);
+    let sets = tokens.begin_statement() && first_word(&tokens).is_some_and(|first| first.is("SET"));
+    while tokens.take().is_some() {}
+    sets && !tokens.begin_statement()
+}
+
+/// Whether no statement of a packet is a CALL, or another whose text does not say what it does.
+pub fn calls_nothing(sql: &[u8], facts: &Facts) -> bool {
+    every_statement(sql, facts, does_what_it_says)
+}
+
+/// Whether the first word of each statement is such a one, and nothing in them is unclear.
+fn every_statement(sql: &[u8], facts: &Facts, is: fn(Token<'_>) -> bool) -> bool {
+    let mut tokens = Tokens::new(sql, facts);
+    while tokens.begin_statement() {
+        if !first_word(&tokens).is_some_and(is) {
+            return false;
+        }
+        while let Some(token) = tokens.take() {
+            if matches!(token, Token::Unclear(_)) {
+                return false;
+            }
+        }
+    }
+    true
+}
+
+fn first_word<'a>(tokens: &Tokens<'a>) -> Option<Token<'a>> {
+    tokens.ahead().find(|token| *token != Token::Symbol(b'('))
+}
+
+fn does_what_it_says(first: Token<'_>) -> bool {
+    stays(first) || first.is_any(&PLAIN)
+}
+
+fn stays(first: Token<'_>) -> bool {
+    let changes = ["DELETE", "INSERT", "REPLACE", "UPDATE"];
+    first.is_any(&READS) || first.is_any(&changes) || first.is("SHOW")
+}
+
+/// Judges the statement that comes next, and goes to its end.
+///
+/// # Errors
+/// It is for the router, and not understood.
+pub fn judge(tokens: &mut Tokens<'_>, facts: &Facts) -> Result<Place, BadWish> {
+    let Some(first) = tokens.take() else { return Ok(source(Why::Write, Trace::None)) };
+    Ok(match first {
+        Token::Unclear(why) => source(why, Trace::Unknown),
+        Token::Symbol(b'(') => query(tokens, facts),
+        _ if first.is_any(&READS) => read(tokens, facts),
+        _ if first.is_any(&["EXPLAIN", "DESCRIBE", "DESC"]) => read(tokens, facts),
+        _ if first.is("SHOW") => return show(tokens, facts),
+        _ if first.is("SET") => return set(tokens),
+        _ if first.is("DO") => match read(tokens, facts) {
+            Place::Read | Place::Last => source(Why::Write, Trace::None),
+            place => place,
+        },
+        _ if first.is("USE") => use_database(tokens),
+        _ if first.is("BEGIN") => begin(tokens),
+        _ if first.is("START") && tokens.take_if("TRANSACTION") => start_transaction(tokens),
+        _ if first.is_any(&["COMMIT", "ROLLBACK"]) => end(tokens),
+        _ if first.is("KILL") => return kill(tokens),
+        _ => write(first, tokens),
+    })
+}
+
+fn source(why: Why, trace: Trace) -> Place {
+    Place::Source { why, trace }
+}
+
+/// `(SELECT …) UNION …`
+fn query(tokens: &mut Tokens<'_>, facts: &Facts) -> Place {
+    let first = tokens.ahead().find(|token| *token != Token::Symbol(b'('));
+    match first {
+        Some(first) if first.is_any(&READS) => read(tokens, facts),
+        _ => write(Token::Symbol(b'('), tokens),
+    }
+}
+
+/// What a reading statement was found to hold.
+struct Found {
+    /// The first reason against a replica.
+    why: Option<Why>,
+    trace: Trace,
+    /// It asks about the last statement.
+    of_last: bool,
+    /// It reads tables.
+    from: bool,
+}
+
+impl Found {
+    fn note(&mut self, why: Why, trace: Trace) {
+        self.why.get_or_insert(why);
+        self.trace = self.trace.max(trace);
+    }
+}
+
+/// Anything that only reads if nothing in it does more.
+fn read(tokens: &mut Tokens<'_>, facts: &Facts) -> Place {
+    let mut found = Found { why: None, trace: Trace::None, of_last: false, from: false };
+    let mut before = Token::Symbol(b' ');
+    while let Some(token) = tokens.take() {
+        look(&mut found, before, token, tokens, facts);
+        before = token;
+    }
+    match found {
+        Found { why: Some(why), trace, .. } => source(why, trace),
+        // The last statement's server may be too old for the tables that are read beside it.
+        Found { of_last: true, from: true, .. } => source(Why::Server, Trace::None),
+        Found { of_last: true, .. } => Place::Last,
+        _ => Place::Read,
+    }
+}
+
+fn look(found: &mut Found, before: Token<'_>, token: Token<'_>, next: &Tokens<'_>, facts: &Facts) {
+    match token {
+        Token::Unclear(why) => found.note(why, Trace::Unknown),
+        Token::Assign => found.note(Why::Variable, Trace::Connection),
+        Token::Symbol(b'@') if next.is_next(b'@') => {
+            let name = next.ahead().nth(1);
+            if name.is_some_and(|name| name.is_any(&["WARNING_COUNT", "ERROR_COUNT"])) {
+                found.of_last = true;
+            } else {
+                found.note(Why::Server, Trace::None);
+            }
+        }
+        Token::Symbol(b'@') if before != Token::Symbol(b'@') => {
+            found.note(Why::Variable, Trace::None);
+        }
+        Token::Word(name) | Token::Name(name) => {
+            if next.is_next(b'(') {
+                look_at_call(found, before, token, next, facts);
+            } else if is_local(name) {
+                found.note(Why::Server, Trace::None);
+            } else {
+                look_at_keyword(found, before, token, next);
+            }
+        }
+        _ => {}
+    }
+}
+
+/// `WITH name (a, b) AS (`, or `AS name (a, b)`: names of columns, no call.
+fn names_columns(before: Token<'_>, next: &Tokens<'_>) -> bool {
+    let mut ahead = next.ahead().skip(1);
+    loop {
+        match (ahead.next(), ahead.next()) {
+            (Some(Token::Word(_) | Token::Name(_)), Some(Token::Symbol(b','))) => {}
+            (Some(Token::Word(_) | Token::Name(_)), Some(Token::Symbol(b')'))) => break,
+            _ => return false,
+        }
+    }
+    let defined = ahead.next().is_some_and(|token| token.is("AS"));
+    before.is("AS") || defined && ahead.next() == Some(Token::Symbol(b'('))
+}
+
+fn look_at_call(
+    found: &mut Found,
+    before: Token<'_>,
+    token: Token<'_>,
+    next: &Tokens<'_>,
+    facts: &Facts,
+) {
+    let called = match token {
+        // Built-in functions have no quotes and no database.
+        Token::Word(name) if before != Token::Symbol(b'.') => call(name, facts.family),
+        _ => Call::Unknown,
+    };
+    match called {
+        // `NOW ()` is a stored function's name to the servers, unless `sql_mode` has IGNORE_SPACE.
+        Call::Harmless if !next.is_called() => found.note(Why::Function, Trace::Unknown),
+        Call::Harmless => {}
+        Call::Grammar => found.from |= token.is("FROM"),
+        Call::OfLast => found.of_last = true,
+        Call::AtSource(trace) => {
+            let asks = next.ahead().nth(1) == Some(Token::Symbol(b')'));
+            found.note(Why::Function, if asks { Trace::None } else { trace });
+        }
+        Call::Unknown if names_columns(before, next) => {}
+        Call::Unknown => found.note(Why::Function, Trace::Unknown),
+    }
+}
+
+fn look_at_keyword(found: &mut Found, before: Token<'_>, token: Token<'_>, next: &Tokens<'_>) {
+    if token.is("FROM") {
+        found.from = true;
+    } else if token.is("INTO") {
+        found.note(Why::Variable, Trace::Connection);
+    } else if token.is("LOCK") || before.is("FOR") && token.is_any(&["UPDATE", "SHARE"]) {
+        found.note(Why::Lock, Trace::None);
+    } else if token.is_any(&["DELETE", "INSERT", "PROCEDURE", "REPLACE", "UPDATE"]) {
+        found.note(Why::Write, Trace::None);
+    } else if token.is("VALUE") && next.peek().is_some_and(|token| token.is("FOR")) {
+        // NEXT VALUE FOR a sequence; PREVIOUS VALUE FOR is the connection's.
+        found.note(Why::Write, Trace::Connection);
+    } else if token.is_any(&["SQL_CALC_FOUND_ROWS", "SYSTEM_TIME"])
+        || before.is("FOR") && token.is("CONNECTION")
+    {
+        found.note(Why::Server, Trace::None);
+    }
+}
+
+/// The catalog is the same everywhere; what else there is to show is the server's own.
+fn show(tokens: &mut Tokens<'_>, facts: &Facts) -> Result<Place, BadWish> {
+    if tokens.take_if("PLIMSOLL") {
+        let own = match tokens.take() {
+            Some(word) if word.is("STATUS") => Own::Status,
+            Some(word) if word.is("TIMESTAMP") => Own::Timestamp,
+            _ => return Err(BadWish::Show),
+        };
+        return if tokens.take().is_none() { Ok(Place::Own(own)) } else { Err(BadWish::Show) };
+    }
+    tokens.take_if("FULL");
+    let Some(what) = tokens.take() else { return Ok(source(Why::Server, Trace::None)) };
+    if what.is_any(&["COLUMNS", "DATABASES", "FIELDS", "SCHEMAS", "TABLES"]) {
+        return Ok(read(tokens, facts));
+    }
+    if what.is_any(&["COUNT", "ERRORS", "WARNINGS"]) {
+        let rest = read(tokens, facts);
+        return Ok(if rest == Place::Read { Place::Last } else { rest });
+    }
+    while tokens.take().is_some() {}
+    Ok(source(Why::Server, Trace::None))
+}
+
+fn use_database(tokens: &mut Tokens<'_>) -> Place {
+    match (tokens.take(), tokens.take()) {
+        (Some(Token::Word(name) | Token::Name(name)), None)
+            if !name.iter().any(|byte| b"`\"".contains(byte)) =>
+        {
+            Place::Use(name.to_vec())
+        }
+        _ => {
+            while tokens.take().is_some() {}
+            source(Why::Setting, Trace::Session)
+        }
+    }
+}
+
+fn begin(tokens: &mut Tokens<'_>) -> Place {
+    tokens.take_if("WORK");
+    if tokens.take().is_none() {
+        return Place::Begin { read_only: false };
+    }
+    // BEGIN NOT ATOMIC: a program.
+    tokens.skip_all();
+    source(Why::Write, Trace::Unknown)
+}
+
+fn start_transaction(tokens: &mut Tokens<'_>) -> Place {
+    let (mut read_only, mut clear) = (false, true);
+    while let Some(token) = tokens.take() {
+        read_only |= token.is("ONLY");
+        clear &= !matches!(token, Token::Unclear(_));
+    }
+    Place::Begin { read_only: read_only && clear }
+}
+
+fn end(tokens: &mut Tokens<'_>) -> Place {
+    tokens.take_if("WORK");
+    let savepoint = tokens.take_if("TO");
+    while tokens.take().is_some() {}
+    if savepoint { source(Why::Transaction, Trace::None) } else { Place::End }
+}
+
+/// The ids are the router's: at a server they would be a stranger's.
+fn kill(tokens: &mut Tokens<'_>) -> Result<Place, BadWish> {
+    let _ = tokens.take_if("HARD") || tokens.take_if("SOFT");
+    let query = tokens.take_if("QUERY");
+    let _ = query || tokens.take_if("CONNECTION");
+    let id = match (tokens.take(), tokens.take()) {
+        (Some(Token::Number(id)), None) => std::str::from_utf8(id).ok(),
+        _ => None,
+    };
+    let id = id.and_then(|id| id.parse().ok()).ok_or(BadWish::Kill)?;
+    Ok(Place::Own(Own::Kill { query, id }))
+}
+
+/// Whatever is no read.
+fn write(first: Token<'_>, tokens: &mut Tokens<'_>) -> Place {
+    let mut trace = match first {
+        _ if first.is_any(&PLAIN) => Trace::None,
+        _ if first.is_any(&KEPT) => Trace::Connection,
+        _ if first.is_any(&["BACKUP", "LOCK"]) => Trace::Session,
+        _ => Trace::Unknown,
+    };
+    let defines = first.is_any(&["CREATE", "ALTER"]);
+    let mut in_head = true;
+    while let Some(token) = tokens.take() {
+        in_head &= token != Token::Symbol(b'(') && !token.is_any(&OBJECTS);
+        let left = match token {
+            Token::Assign => Trace::Connection,
+            Token::Unclear(_) => Trace::Unknown,
+            _ if defines && in_head && token.is_any(&PROGRAMS) => {
+                tokens.skip_all();
+                Trace::None
+            }
+            _ if first.is("CREATE") && in_head && token.is("TEMPORARY") => Trace::Session,
+            _ if first.is("FLUSH") && token.is_any(&["LOCK", "EXPORT"]) => Trace::Session,
+            _ => Trace::None,
+        };
+        trace = trace.max(left);
+    }
+    source(if first.is("LOCK") { Why::Lock } else { Why::Write }, trace)
+}
+
+/// Two statements of one packet run in one place.
+///
+/// # Errors
+/// One is for the router, which does not take packets apart.
+pub fn both(one: Place, next: Place) -> Result<Place, BadWish> {
+    Ok(match (one, next) {
+        (Place::Own(_), _) | (_, Place::Own(_)) => return Err(BadWish::NotAlone),
+        // The last statement is then the one before it, at the same server.
+        (Place::Read, Place::Read | Place::Last) => Place::Read,
+        (Place::Last, Place::Last) => Place::Last,
+        (one, next) => {
+            let ((why, left), (also, also_left)) = (at_source(&one), at_source(&next));
+            source(why.or(also).unwrap_or(Why::Write), left.max(also_left))
+        }
+    })
+}
+
+/// Why a statement needs the source, if it does, and what it leaves when it runs there among others.
+fn at_source(place: &Place) -> (Option<Why>, Trace) {
+    match place {
+        Place::Source { why, trace } => (Some(*why), *trace),
+        Place::Settings(_) | Place::Use(_) => (Some(Why::Setting), Trace::Session),
+        Place::Begin { .. } | Place::End => (Some(Why::Transaction), Trace::None),
+        Place::Read | Place::Last | Place::Own(_) => (None, Trace::None),
+    }
+}
+
+/// What the session's state makes of a statement.
+pub fn in_session(place: Place, facts: &Facts) -> Place {
+    let writes = facts.transaction == Transaction::ReadWrite;
+    let idle = facts.transaction == Transaction::None;
+    match place {
+        Place::Read if writes || idle && !facts.autocommit => source(Why::Transaction, Trace::None),
+        Place::Read if idle && facts.pinned => source(Why::Pinned, Trace::None),
+        Place::Read if idle && facts.local_database => source(Why::Server, Trace::None),
+        // It first commits what is open.
+        Place::Begin { read_only } => {
+            Place::Begin { read_only: read_only && !writes && !facts.pinned }
+        }
+        place => place,
+    }
+}

@@ -1,0 +1,114 @@
+//! The tokens of one packet, with its hints taken out on the way.
+
+use super::facts::Facts;
+use super::lexer::{Lexer, Token};
+use crate::level::{BadWish, Wish};
+
+/// Goes over the tokens once, one token ahead.
+pub struct Tokens<'a> {
+    sql: &'a [u8],
+    /// Stands behind `upcoming`.
+    lexer: Lexer<'a>,
+    upcoming: Option<Token<'a>>,
+    /// Where the last token taken ended.
+    taken: usize,
+    hint: Option<Result<Wish, BadWish>>,
+}
+
+/// How a comment for the router begins.
+const HINT: &[u8] = b"plimsoll:";
+
+impl<'a> Tokens<'a> {
+    pub fn new(sql: &'a [u8], facts: &Facts) -> Tokens<'a> {
+        let lexer = Lexer::new(sql, facts);
+        let mut tokens = Tokens { sql, lexer, upcoming: None, taken: 0, hint: None };
+        tokens.take_any();
+        tokens
+    }
+
+    /// The next token, whatever it is.
+    fn take_any(&mut self) -> Option<Token<'a>> {
+        self.taken = self.lexer.at();
+        loop {
+            match self.lexer.next() {
+                Some(Token::Comment(body)) => self.read_hint(body),
+                token => return std::mem::replace(&mut self.upcoming, token),
+            }
+        }
+    }
+
+    fn read_hint(&mut self, comment: &[u8]) {
+        let Some((start, wish)) = comment.trim_ascii().split_at_checked(HINT.len()) else { return };
+        if start.eq_ignore_ascii_case(HINT) {
+            let hint = Wish::parse(&String::from_utf8_lossy(wish));
+            let twice = || Err(BadWish::Twice("the hint".to_owned()));
+            self.hint = Some(if self.hint.is_some() { twice() } else { hint });
+        }
+    }
+
+    /// Passes over `;`. Whether there is another statement.
+    pub fn begin_statement(&mut self) -> bool {
+        while self.is_next(b';') {
+            self.take_any();
+        }
+        self.upcoming.is_some()
+    }
+
+    /// The statement's next token; `None` at its end.
+    pub fn take(&mut self) -> Option<Token<'a>> {
+        if self.is_next(b';') { None } else { self.take_any() }
+    }
+
+    /// What comes next, be it `;`.
+    pub fn peek(&self) -> Option<Token<'a>> {
+        self.upcoming
+    }
+
+    /// Whether this letter comes next.
+    pub fn is_next(&self, symbol: u8) -> bool {
+        self.upcoming == Some(Token::Symbol(symbol))
+    }
+
+    /// Whether a bracket follows the last token taken, with nothing between.
+    pub fn is_called(&self) -> bool {
+        self.sql.get(self.taken) == Some(&b'(')
+    }
+
+    /// All that follows, `;` included, without going there.
+    pub fn ahead(&self) -> impl Iterator<Item = Token<'a>> + use<'a> {
+        let rest = self.lexer.clone().filter(|token| !matches!(token, Token::Comment(_)));
+        self.upcoming.into_iter().chain(rest)
+    }
+
+    /// Takes the next token if it is this keyword.
+    pub fn take_if(&mut self, keyword: &str) -> bool {
+        let there = self.upcoming.is_some_and(|token| token.is(keyword));
+        if there {
+            self.take_any();
+        }
+        there
+    }
+
+    /// To the packet's end, whatever stands there.
+    pub fn skip_all(&mut self) {
+        while self.take_any().is_some() {}
+    }
+
+    /// Where the last token taken ended, for [`Tokens::text`].
+    pub fn taken(&self) -> usize {
+        self.taken
+    }
+
+    /// The SQL from there to the end of the last token taken.
+    pub fn text(&self, from: usize) -> &'a [u8] {
+        self.sql.get(from..self.taken).unwrap_or_default().trim_ascii()
+    }
+
+    /// What the hint says.
+    ///
+    /// # Errors
+    /// It is not understood, or there are two.
+    pub fn wish(self) -> Result<Wish, BadWish> {
+        self.hint.unwrap_or_else(|| Ok(Wish::default()))
+    }
+}

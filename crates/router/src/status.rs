@@ -1,0 +1,84 @@
+//! What an operator sees of a router, at the port of SQL over HTTP: `GET /v1/status` and `GET /metrics`.
+
+use std::sync::Arc;
+
+use axum::extract::State;
+use axum::http::header;
+use axum::response::{IntoResponse, Response};
+use axum::routing::get;
+use axum::{Json, Router};
+use metrics::{counter, gauge};
+use plimsoll_node::certificate::CertificateStatus;
+use plimsoll_node::explain::Code;
+use plimsoll_node::metrics as names;
+use plimsoll_node::renewal::Doors;
+use serde::Serialize;
+
+use super::fleet::{Fleet, Role, ServerStatus};
+use super::mysql::Sessions;
+
+/// Whom it asks.
+pub struct Watched {
+    pub fleet: Fleet,
+    pub sessions: Arc<Sessions>,
+    pub doors: Doors,
+    pub exporter: names::Exporter,
+}
+
+/// As `schemas/openapi.json` has it.
+#[derive(Serialize)]
+struct Status {
+    version: &'static str,
+    /// The member whose server takes writes.
+    source: Option<String>,
+    sessions: usize,
+    servers: Vec<ServerStatus>,
+    certificates: Vec<CertificateStatus>,
+}
+
+impl Watched {
+    /// The two paths.
+    pub fn routes(self) -> Router {
+        let routes = Router::new().route("/v1/status", get(status)).route("/metrics", get(metrics));
+        routes.with_state(Arc::new(self))
+    }
+}
+
+/// An error of the router's own was told to a client.
+pub fn count(code: Code) {
+    counter!(names::ROUTER_ERRORS, "code" => code.to_string()).increment(1);
+}
+
+async fn status(State(watched): State<Arc<Watched>>) -> Json<Status> {
+    Json(Status {
+        version: env!("CARGO_PKG_VERSION"),
+        source: watched.fleet.source().ok().map(|source| source.name.to_string()),
+        sessions: watched.sessions.count(),
+        servers: watched.fleet.status(),
+        certificates: watched.doors.certificates(),
+    })
+}
+
+async fn metrics(State(watched): State<Arc<Watched>>) -> Response {
+    let text = watched.exporter.render_with(|| set_gauges(&watched));
+    ([(header::CONTENT_TYPE, "text/plain; version=0.0.4")], text).into_response()
+}
+
+fn set_gauges(watched: &Watched) {
+    gauge!(names::ROUTER_SESSIONS).set(watched.sessions.count() as f64);
+    for server in watched.fleet.status() {
+        let set = |metric: &'static str, value: f64| {
+            gauge!(metric, "server" => server.name.to_string()).set(value);
+        };
+        set(names::ROUTER_USABLE, f64::from(u8::from(server.usable)));
+        set(names::ROUTER_SOURCE, f64::from(u8::from(server.role == Some(Role::Source))));
+        // Not a number: nobody can say.
+        set(names::ROUTER_LAG, server.lag_seconds.unwrap_or(f64::NAN));
+        set(names::ROUTER_READS, f64::from(server.reads));
+        set(names::ROUTER_READ, server.read_seconds);
+    }
+    for certificate in watched.doors.certificates() {
+        let left = certificate.seconds_left as f64;
+        gauge!(names::CERTIFICATE_EXPIRY, "key" => certificate.key).set(left);
+    }
+}
