@@ -61,7 +61,7 @@ fn a_code_is_explained() {
     let page = plimsoll(&["explain", "plm401"]);
     let page = String::from_utf8(page.stdout).expect("UTF-8");
     assert!(page.starts_with("# PLM401: "), "{page}");
-    for section in ["Cause", "Risk", "Way out", "Log lines"] {
+    for section in ["Cause", "Risk", "Resolution", "Log lines"] {
         assert!(page.contains(&format!("\n## {section}\n")), "{section}: {page}");
     }
     let list = plimsoll(&["explain"]);

@@ -47,10 +47,10 @@ impl fmt::Debug for Code {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum BadCode {
     /// Not of the form.
-    #[error("{0:?} is no code; write PLM and three digits, as in PLM201")]
+    #[error("{0:?} is not an error code; use PLM and three digits, such as PLM201")]
     Form(String),
     /// No page.
-    #[error("{code} is no code of this build; {near}; `plimsoll explain` lists all")]
+    #[error("{code} is unknown to this version ({near}); run `plimsoll explain` to list all codes")]
     Unknown {
         /// What was asked for.
         code: Code,

@@ -24,14 +24,14 @@ macro_rules! codes {
 /// What the hundreds stand for.
 pub(super) const RANGES: [(u16, &str); 9] = [
     (1, "configuration and command line"),
-    (2, "the server and its protection"),
-    (3, "the server's binlog"),
-    (4, "the log, its members and the quorum"),
-    (5, "applying on a replica"),
-    (6, "timestamps"),
-    (7, "the coordinator, and what asks it"),
-    (8, "connections, HTTP and tokens"),
-    (9, "verification, and defects"),
+    (2, "database server and commit protection"),
+    (3, "binlog capture"),
+    (4, "log, quorum and archive"),
+    (5, "replicas"),
+    (6, "timestamp service"),
+    (7, "coordinator, failover and change feed"),
+    (8, "network, HTTP, tokens and router"),
+    (9, "internal errors and verification"),
 ];
 
 codes! {

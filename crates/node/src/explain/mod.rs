@@ -1,7 +1,7 @@
 //! Stable codes for what an operator meets, and a page for each. [pure]
 //!
-//! In: nothing. Out: a [`Code`] for each cause that a person can act on, and its page: cause, risk, way
-//! out, and the log lines that carry it. Every `Error` of a folder says its code; the edges (command
+//! In: nothing. Out: a [`Code`] for each cause that a person can act on, and its page: cause, risk,
+//! resolution, and the log lines that carry it. Every `Error` of a folder says its code; the edges (command
 //! line, log, HTTP, status) print it, and `plimsoll explain CODE` prints the page.
 //! Invariants: a code keeps its meaning for ever; no code without a page, no page without a code, no
 //! WARN or ERROR line that no page lists (`tests.rs` reads the source for that).

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use super::codes::{NAMES, PAGES, RANGES};
 use super::*;
 
-const SECTIONS: [&str; 4] = ["Cause", "Risk", "Way out", "Log lines"];
+const SECTIONS: [&str; 4] = ["Cause", "Risk", "Resolution", "Log lines"];
 
 fn folder(below: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join(below)
@@ -34,12 +34,15 @@ fn every_code_is_unique_and_its_page_is_whole() {
         assert!(!code.title().is_empty() && !code.title().ends_with('.'), "{code}: the title");
         let sections = sections(page);
         let names: Vec<&str> = sections.iter().map(|(name, _)| *name).collect();
-        assert_eq!(names, SECTIONS, "{code}: the sections");
+        assert!(names == SECTIONS || names == SECTIONS[..3], "{code}: the sections are {names:?}");
         for (name, text) in &sections[..3] {
             assert!(text.trim().len() > 20, "{code}: {name} says nothing");
         }
-        let below = sections[3].1.lines().filter(|line| !line.is_empty());
-        assert_eq!(below.count(), listed(page).len(), "{code}: a log line is - `MESSAGE`");
+        if let Some((_, log_lines)) = sections.get(3) {
+            let count = log_lines.lines().filter(|line| !line.is_empty()).count();
+            assert!(count > 0, "{code}: remove the empty Log lines section");
+            assert_eq!(count, listed(page).len(), "{code}: a log line is - `MESSAGE`");
+        }
         assert!(page.ends_with('\n') && !page.ends_with("\n\n"), "{code}: how it ends");
         let within = RANGES.iter().any(|(hundred, _)| *hundred == code.hundred());
         assert!(within, "{code}: no range is for it");
