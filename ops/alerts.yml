@@ -1,5 +1,5 @@
-# Prometheus rules for Plimsoll. Scrape every agent and every coordinator; `job="plimsoll"` below is
-# the name of that scrape job. A test finds every metric named here in the /metrics of real processes.
+# Prometheus alert rules for Plimsoll. Scrape every agent and every coordinator. The rules assume that
+# the scrape job is named "plimsoll". A test checks that real processes export every metric used here.
 #
 #   scrape_configs:
 #     - job_name: plimsoll
@@ -15,47 +15,47 @@ groups:
         labels: { severity: page }
         annotations:
           summary: "COMMITs at {{ $labels.instance }} can return without the quorum"
-          action: "plimsoll status names the reason; semi-sync off, another acker, or a changed timeout"
+          action: "Run plimsoll status for the cause: semi-sync off, another semi-sync replica, or a changed timeout"
 
       - alert: PlimsollNobodyLeads
         expr: sum(plimsoll_coordinator_leads) == 0
         for: 30s
         labels: { severity: page }
         annotations:
-          summary: "No coordinator reaches its store: a source that dies now is not followed"
-          action: "plimsoll status says why; start etcd's nodes. COMMITs go on"
+          summary: "No coordinator is the leader: automatic failover is unavailable"
+          action: "Run plimsoll status for the cause, and start the etcd nodes. COMMITs are not affected"
 
       - alert: PlimsollCommitsStopped
         expr: plimsoll_cluster_healthy == 0
         for: 30s
         labels: { severity: page }
         annotations:
-          summary: "COMMITs wait: the quorum, the source or its epoch is missing"
-          action: "plimsoll status says for whom; waiting COMMITs fill max_connections"
+          summary: "COMMITs are blocked: no quorum, no source, or no active epoch"
+          action: "Run plimsoll status to see what is missing. Blocked COMMITs use up max_connections"
 
       - alert: PlimsollQuorumWaits
         expr: plimsoll_alarm{topic="quorum"} == 1
         for: 15s
         labels: { severity: page }
         annotations:
-          summary: "The source {{ $labels.instance }} waits for members to flush"
-          action: "plimsoll_quorum_waits_for names them"
+          summary: "The source {{ $labels.instance }} is waiting for members to flush"
+          action: "The metric plimsoll_quorum_waits_for lists those members"
 
       - alert: PlimsollMarginGone
         expr: sum(plimsoll_member_counts * plimsoll_member_live) < count(plimsoll_member_counts)
         for: 2m
         labels: { severity: ticket }
         annotations:
-          summary: "A member is away or does not count: the next loss may stop COMMITs"
-          action: "plimsoll status; start its agent, or plimsoll member replace"
+          summary: "A member is down or is not a voter: one more failure may block COMMITs"
+          action: "Find it with plimsoll status. Start its agent, or run plimsoll member replace"
 
       - alert: PlimsollQuorumDegraded
         expr: plimsoll_cluster_quorum_degraded == 1
         for: 10m
         labels: { severity: ticket }
         annotations:
-          summary: "The rule was weakened by hand: a COMMIT returns with fewer copies than before"
-          action: "plimsoll status says how to undo it"
+          summary: "An operator weakened the quorum policy: COMMITs return with fewer copies than before"
+          action: "Run plimsoll status for the commands that restore the policy"
 
       - alert: PlimsollMemberDown
         expr: plimsoll_member_live == 0
@@ -69,15 +69,15 @@ groups:
         for: 30s
         labels: { severity: page }
         annotations:
-          summary: "The source beside {{ $labels.instance }} cannot be shipped; COMMITs wait"
+          summary: "The agent {{ $labels.instance }} cannot ship the source's binlog: COMMITs may be blocked"
 
       - alert: PlimsollApplierStopped
         expr: plimsoll_alarm{topic="applier"} == 1
         for: 1m
         labels: { severity: page }
         annotations:
-          summary: "The replica at {{ $labels.instance }} does not apply; its log goes on"
-          action: "the alarm in plimsoll status has LSN, table and the server's words"
+          summary: "The replica at {{ $labels.instance }} has stopped applying; it still receives the log"
+          action: "Run plimsoll status for the LSN, the table and the server's error"
 
       - alert: PlimsollReplicaExcluded
         expr: plimsoll_alarm{topic="eligibility"} == 1
@@ -85,7 +85,7 @@ groups:
         labels: { severity: page }
         annotations:
           summary: "The replica at {{ $labels.instance }} differs from the source and cannot be promoted"
-          action: "plimsoll status names the finding; see plimsoll explain for its code"
+          action: "Run plimsoll status for the finding, then plimsoll explain with its code"
 
       - alert: PlimsollReplicaBlocked
         expr: plimsoll_alarm{topic="blocked"} == 1
@@ -93,7 +93,7 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "A lock blocks writes at the replica at {{ $labels.instance }}"
-          action: "plimsoll status names the session that holds it"
+          action: "Run plimsoll status to find the session that holds the lock"
 
       - alert: PlimsollLag
         expr: plimsoll_lag_seconds > 30
@@ -107,28 +107,28 @@ groups:
         for: 15s
         labels: { severity: page }
         annotations:
-          summary: "No timestamps at {{ $labels.instance }}: COMMITs wait"
-          action: "start the agents that give the time (plimsoll status names them); a majority must answer"
+          summary: "{{ $labels.instance }} cannot get timestamps: COMMITs are blocked"
+          action: "Start the agents that run timestamp servers (see plimsoll status). A majority must be up"
 
       - alert: PlimsollLogDiskFull
         expr: plimsoll_log_no_room == 1
         labels: { severity: page }
         annotations:
-          summary: "The log's disk at {{ $labels.instance }} is full: this member flushes nothing more"
-          action: "make room; it goes on by itself"
+          summary: "The log disk at {{ $labels.instance }} is full: this member cannot write its log"
+          action: "Free disk space. The member resumes automatically"
 
       - alert: PlimsollLogDamaged
-        # It is mended within seconds where another member has the records.
+        # Repair takes seconds if another member has the records.
         expr: plimsoll_alarm{topic="log"} == 1
         for: 2m
         labels: { severity: page }
         annotations:
-          summary: "The log at {{ $labels.instance }} is damaged, and no other member could mend it yet"
-          action: "the alarm in plimsoll status names segment and offset; see plimsoll explain PLM408"
+          summary: "The log at {{ $labels.instance }} is corrupt and could not be repaired from another member yet"
+          action: "Run plimsoll status for the segment and offset, and see plimsoll explain PLM408"
 
       - alert: PlimsollLogGrows
-        # Without agent.keep_age or agent.keep_bytes nothing of it ever goes, and what somebody needs stays.
-        # Set the limit to your disk: here 100 GB within a week.
+        # Without a retention setting (agent.keep_*) the log grows forever. Records still needed are kept.
+        # Adjust the threshold to your disk. This one is 100 GB within a week.
         expr: predict_linear(plimsoll_log_bytes[6h], 7 * 86400) > 100e9
         for: 1h
         labels: { severity: ticket }
@@ -141,25 +141,25 @@ groups:
         labels: { severity: page }
         annotations:
           summary: "The log disk at {{ $labels.instance }} is filling up"
-          action: "add space or set agent.keep_bytes; see plimsoll explain PLM450"
+          action: "Add space or set agent.keep_bytes, and see plimsoll explain PLM450"
 
       - alert: PlimsollLogHeld
-        # A member that is away, a replica whose applier stopped: its disk is not the one that fills.
+        # A member that is down, or a stopped applier, fills the other members' disks.
         expr: plimsoll_log_held_bytes > 10e9
         for: 1h
         labels: { severity: ticket }
         annotations:
-          summary: "10 GB of the log at {{ $labels.instance }} are kept only because somebody needs them"
-          action: "log.held_by in /v1/status says who: bring it back, or take it out"
+          summary: "Over 10 GB of the log at {{ $labels.instance }} are past retention but still needed"
+          action: "Find the member or consumer in log.held_by of /v1/status. Restart or remove it"
 
       - alert: PlimsollArchiveStopped
-        # Commits go on. What is not archived stays in every member's log, whatever keep_age and keep_bytes say.
+        # COMMITs continue. Every member keeps unarchived segments, regardless of keep_age and keep_bytes.
         expr: plimsoll_alarm{topic="archive"} == 1
         for: 30m
         labels: { severity: ticket }
         annotations:
-          summary: "The log at {{ $labels.instance }} does not get into the archive"
-          action: "the alarm in plimsoll status has the storage's words"
+          summary: "Archiving is failing at {{ $labels.instance }}"
+          action: "Run plimsoll status for the object store's error"
 
       - alert: PlimsollFsyncSlow
         expr: |
@@ -167,7 +167,7 @@ groups:
         for: 10m
         labels: { severity: ticket }
         annotations:
-          summary: "1 % of the log's fsyncs at {{ $labels.instance }} take longer than 50 ms"
+          summary: "The p99 log fsync time at {{ $labels.instance }} is over 50 ms"
 
       - alert: PlimsollCommitSlow
         expr: |
@@ -175,19 +175,19 @@ groups:
         for: 10m
         labels: { severity: ticket }
         annotations:
-          summary: "1 % of the commits at {{ $labels.instance }} wait longer than 100 ms for the quorum"
+          summary: "The p99 quorum wait of commits at {{ $labels.instance }} is over 100 ms"
 
       - alert: PlimsollCertificateEnds
         expr: plimsoll_certificate_expiry_seconds < 14 * 86400
         labels: { severity: ticket }
         annotations:
-          summary: "{{ $labels.key }} at {{ $labels.instance }} ends in {{ $value | humanizeDuration }}"
-          action: "put the renewed file in place, then SIGHUP"
+          summary: "{{ $labels.key }} at {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
+          action: "Install the renewed certificate and send SIGHUP"
 
       - alert: PlimsollProcessDown
-        # Of a coordinator: commits go on; no new epoch, status, or change of members until it is back.
+        # Without a coordinator, COMMITs continue, but failover, status and membership changes are unavailable.
         expr: up{job="plimsoll"} == 0
         for: 1m
         labels: { severity: page }
         annotations:
-          summary: "Nobody answers at {{ $labels.instance }}"
+          summary: "The Plimsoll process at {{ $labels.instance }} is not responding"

@@ -39,7 +39,7 @@ pub const CASES: &[Case] = &[
             "DELETE FROM u WHERE b = 2",
         ],
     )
-    .remark("each changed row is searched for by all of its columns, as in native replication"),
+    .remark("each changed row is matched by all its columns, as in native replication"),
     Case::applied(
         "Multi-table UPDATE and DELETE, cascades, triggers",
         BOTH,

@@ -24,10 +24,10 @@ pub use case::{Case, Outcome};
 
 /// The cases, by heading.
 pub const TOPICS: &[(&str, &[Case])] = &[
-    ("Column types", types::CASES),
+    ("Column values", types::CASES),
     ("Statements", changes::CASES),
     ("Tables and other objects", tables::CASES),
-    ("Switches of one session", switches::CASES),
+    ("Session settings", switches::CASES),
     ("XA", xa::CASES),
     ("What stops the replicas", stops::CASES),
 ];

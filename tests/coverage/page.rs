@@ -10,39 +10,41 @@ use super::events::{Fate, ROWS};
 use super::{TOPICS, cases};
 use crate::support::Family;
 
-const HEAD: &str = "# What is replicated, and what stops
+const HEAD: &str = "# Binlog event and column type coverage
 
-Every event of a source's binlog is *applied*, *passed whole*, or *stops* the stream with its position and the reason; nothing is
-skipped (I9). This page is rendered from the table in `tests/coverage/` from which the tests on real servers run: each case writes to
-a source, the source's binlog is checked for the event and column types that the case names, and each replica is compared with the
-source, row by row and by the server's own `CHECKSUM TABLE`. Do not edit it: `PLIMSOLL_COVERAGE=write cargo test coverage`.
+Every event in the source's binlog is applied, is passed through, or stops replication with its position and the reason.
+None is skipped silently ([I9](../ARCHITECTURE.md#i9-no-silent-skip)).
 
-| word | meaning |
+This page is generated from the test cases in `tests/coverage/`, which run on real servers. Each case writes to a source,
+checks that the binlog has the expected event and column types, and compares each replica with the source, row by row and
+with `CHECKSUM TABLE`. To regenerate the page, run `PLIMSOLL_COVERAGE=write cargo test coverage`.
+
+| Outcome | Meaning |
 |---|---|
-| applied | the replicas have it, exactly |
-| passed whole | it is in the log as it came (and in what reads the log); a replica's server needs nothing of it |
-| checked | it steers the stream and changes no data; its content and checksum are verified |
-| stops | the replicas' appliers stop with this code (`plimsoll explain CODE`) or server error in their alarm; nothing of it and nothing after it is applied; the source's COMMITs go on |
-| stops the stream | the source's agent stops with this in its alarm, and COMMITs wait |
-| – | a server of this family does not write it |
-| refused | no supported server writes it; the stream, or the replicas, would stop with its position and name |
+| applied | Replicas reproduce it exactly |
+| passed through | It is stored unchanged in the log and available to the log's readers. Replicas do not need it |
+| checked | It controls the stream and changes no data. Its content and checksum are verified |
+| stops | Replicas stop before it, with this code (`plimsoll explain CODE`) or server error in their alarm. COMMITs on the source continue |
+| stops the stream | The source's agent stops with an alarm, and COMMITs wait |
+| – | This flavor does not write it |
+| refused | No supported server writes it. The stream or the replicas would stop with its position and name |
 
-Whether a session has switched something is told from its events, never from global variables.
+Session settings are read from the session's events, never from global variables.
 ";
 
 const KNOWN: &str = "
 ## Known differences
 
-Native replication has them too; they are the servers' own.
+These come from the servers and also affect native replication.
 
-- MySQL 9.7.4: `REPLACE` of a row that other rows reference with `ON DELETE CASCADE` leaves those rows at the source, and a replica
-  (ours and a native one) deletes them. Seen with `innodb_native_foreign_keys=OFF`, its default.
-- MariaDB 10.11 does not log a `GRANT` that fails at one of several accounts, but has done it for those before. (What a failing
-  `DROP USER` or `DROP TABLE` of several has done is logged, and applied.)
-- MariaDB: cascades of foreign keys are not in the binlog; each replica carries them out itself.
-- `CHECKSUM TABLE` differs between servers with the same rows where a table has a VIRTUAL column (MariaDB 10.11) or an index on an
-  expression (MySQL 9.7).
-- What no binlog holds is no one's to replicate: temporary tables, `SET GLOBAL`, `INSTALL PLUGIN`, `sql_log_bin=0`.
+- MySQL 9.7.4: `REPLACE` of a row referenced with `ON DELETE CASCADE` keeps the child rows on the source, but replicas
+  delete them. This was observed with the default `innodb_native_foreign_keys=OFF`.
+- MariaDB 10.11 does not log a `GRANT` that fails for one of several accounts, although it took effect for the earlier
+  ones. The partial effect of a failed `DROP USER` or `DROP TABLE` is logged and applied.
+- MariaDB does not log foreign key cascades. Each replica performs them itself.
+- `CHECKSUM TABLE` differs between servers with the same rows if the table has a VIRTUAL column (MariaDB 10.11) or a
+  functional index (MySQL 9.7).
+- Changes that are not in the binlog are not replicated: temporary tables, `SET GLOBAL`, `INSTALL PLUGIN`, `sql_log_bin=0`.
 ";
 
 const VERSIONS: &str = "tests/coverage/ran_on.txt";
@@ -79,7 +81,7 @@ fn versions(family: Family) -> String {
 fn word(fate: Fate, foreign: bool) -> String {
     match fate {
         Fate::Applied => "applied".to_owned(),
-        Fate::Whole => "passed whole".to_owned(),
+        Fate::Whole => "passed through".to_owned(),
         Fate::Checked => "checked".to_owned(),
         Fate::Stops(alarm) => format!("stops: {alarm}"),
         Fate::Never if foreign => "refused".to_owned(),
@@ -105,7 +107,7 @@ fn render() -> String {
     let mut page = String::from(HEAD);
     let mut line = |text: String| writeln!(page, "{text}").expect("a String");
     line(format!(
-        "\n## Event types\n\n| event | number | {columns} | shown by |\n|---|---|---|---|---|"
+        "\n## Event types\n\n| event | number | {columns} | tested by |\n|---|---|---|---|---|"
     ));
     for row in ROWS {
         let foreign = row.elsewhere == "refused_by_name";
@@ -119,12 +121,12 @@ fn render() -> String {
         ));
     }
     line(
-        "\nAn event of a type without a name here stops the stream, unless its own flag says that who does not \
-         know it may pass over it; between transactions it then is, and inside of one it stops the replicas."
+        "\nAn event of any other type stops the stream, unless it is flagged as ignorable. An ignorable event \
+         is skipped between transactions, and stops the replicas inside a transaction."
             .to_owned(),
     );
     line(format!(
-        "\n## Column types\n\n| type | code | {columns} | shown by |\n|---|---|---|---|---|"
+        "\n## Column types\n\n| type | code | {columns} | tested by |\n|---|---|---|---|---|"
     ));
     for column in COLUMNS {
         let shown = shown_by(|case| case.columns.contains(&column.code), "");
@@ -134,7 +136,7 @@ fn render() -> String {
         line(format!("| {} | {} | {mariadb} | {mysql} | {shown} |", column.name, column.code));
     }
     for (topic, cases) in TOPICS {
-        line(format!("\n## {topic}\n\n| case | servers | outcome | |\n|---|---|---|---|"));
+        line(format!("\n## {topic}\n\n| case | servers | outcome | note |\n|---|---|---|---|"));
         for case in *cases {
             let on: Vec<&str> = case.on.iter().map(|family| name_of(*family)).collect();
             let outcome = match case.outcome {

@@ -18,7 +18,7 @@ pub const CASES: &[Case] = &[
             "DELETE FROM t WHERE id = 3",
         ],
     )
-    .remark("a source that must undo its tail needs full images: the agent warns where the global is not FULL"),
+    .remark("undoing a former source's extra transactions needs full images, so the agent warns if the global value is not FULL"),
     Case::applied(
         "binlog_row_image=MINIMAL without a primary key",
         BOTH,
@@ -36,7 +36,7 @@ pub const CASES: &[Case] = &[
             "DELETE FROM u WHERE b = 2",
         ],
     )
-    .remark("both families then log the whole row before, so it is found by all of its columns"),
+    .remark("both flavors log the full before image in this case, so the row is matched by all its columns"),
     Case::applied(
         "binlog_row_image=NOBLOB",
         BOTH,
@@ -76,7 +76,7 @@ pub const CASES: &[Case] = &[
         E::UPDATE_ROWS_COMPRESSED_V1,
         E::DELETE_ROWS_COMPRESSED_V1,
     ])
-    .remark("MariaDB has it for the whole server only; it changes from one event to the next"),
+    .remark("a global setting in MariaDB, which can change from one event to the next"),
     Case::applied(
         "binlog_transaction_compression",
         MYSQL,
@@ -147,7 +147,7 @@ pub const CASES: &[Case] = &[
             "INSERT INTO t VALUES (3, 3, 3)",
         ],
     )
-    .remark("applied when its second half comes"),
+    .remark("applied when the second phase is logged"),
     Case::applied(
         "binlog_format=MIXED, where the server chooses rows",
         BOTH,

@@ -31,7 +31,7 @@ pub const CASES: &[Case] = &[
             "DROP EVENT e3",
         ],
     )
-    .remark("on a replica an event is DISABLE ON SLAVE: it never runs there"),
+    .remark("events are DISABLE ON SLAVE on replicas and never run there"),
     Case::applied(
         "Accounts, privileges, roles",
         MYSQL,
@@ -105,7 +105,7 @@ pub const CASES: &[Case] = &[
             "DELETE FROM m WHERE id = 2",
         ],
     )
-    .remark("each transaction is a barrier with an intent; a crash in the middle of one stops the replica by name"),
+    .remark("each transaction is applied alone, after an intent record is written; a crash during it stops the replica with an alarm"),
     Case::applied(
         "ARCHIVE and BLACKHOLE",
         MYSQL,
@@ -180,7 +180,7 @@ pub const CASES: &[Case] = &[
             "DELETE HISTORY FROM t BEFORE SYSTEM_TIME '2001-01-01'",
         ],
     )
-    .remark("history is the source's own, to the microsecond"),
+    .remark("history matches the source to the microsecond"),
     Case::applied(
         "History written by hand",
         MARIADB,
@@ -219,7 +219,7 @@ pub const CASES: &[Case] = &[
             "DROP PACKAGE k",
         ],
     )
-    .remark("neither family logs INSTALL PLUGIN: install it on each server"),
+    .remark("neither flavor logs INSTALL PLUGIN, so install plugins on each server"),
     Case::applied(
         "Tablespaces, servers, components, hidden keys",
         MYSQL,
@@ -236,5 +236,5 @@ pub const CASES: &[Case] = &[
             "UPDATE t SET a = 5 LIMIT 1",
         ],
     )
-    .remark("neither family logs INSTALL PLUGIN: install it on each server"),
+    .remark("neither flavor logs INSTALL PLUGIN, so install plugins on each server"),
 ];
