@@ -14,7 +14,7 @@ use crate::usage::Usage;
 
 /// The server's own level of Zstandard, by default.
 const SERVER_LEVEL: i32 = 3;
-/// `agent/recompression.rs`.
+/// `agent/storage/recompression.rs`.
 const RECOMPRESSION_LEVEL: i32 = 3;
 
 /// Each as `x` (bytes for a byte of the binlog) and `ms_per_mb` (of a processor, for a MB of the binlog).

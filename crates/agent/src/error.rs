@@ -52,7 +52,7 @@ pub enum Error {
         /// Each with its way out.
         problems: String,
     },
-    /// The binlog ends before the adopted log, or holds something else there (design.md section 5).
+    /// The binlog ends before the adopted log, or holds something else there.
     #[error(
         "{server} has lost acknowledged data: the log has its transactions up to {position}{gtid}, but \
          {found}. It is refused as source. Rebuild it from a replica's backup, or promote another"

@@ -13,8 +13,9 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use wal::Lsn;
 
-use super::eligibility::Inventory;
-use super::{Parts, readiness};
+use crate::Parts;
+use crate::eligibility::Inventory;
+use crate::source::switchover_target;
 
 const CONNECT: Duration = Duration::from_secs(3);
 /// The source waits this long for a new inventory before it answers that there is none.
@@ -34,12 +35,12 @@ pub enum Inquiry {
     Hello,
     /// To the source. Answer: an [`Inventory`] with another id than `known`, or `null`.
     Inventory { known: Option<u32> },
-    /// To the target of a switchover. Answer: [`readiness::Readiness`].
+    /// To the target of a switchover. Answer: [`switchover_target::Readiness`].
     Ready { through: Option<Lsn> },
 }
 
 /// Answers `message` and the inquiries after it. The work runs on `runtime`, away from the log's thread.
-pub(super) async fn serve(
+pub(crate) async fn serve(
     (mut to, mut from): (Sender, Receiver),
     mut message: Message,
     parts: &Parts,
@@ -67,13 +68,13 @@ async fn answer(parts: Parts, inquiry: Inquiry) -> serde_json::Result<Vec<u8>> {
             serde_json::to_vec(&new.as_deref())
         }
         Inquiry::Ready { through } => {
-            serde_json::to_vec(&Box::pin(readiness::of(&parts, through)).await)
+            serde_json::to_vec(&Box::pin(switchover_target::of(&parts, through)).await)
         }
     }
 }
 
 /// A connection to another member's agent.
-pub(super) struct Peer(Sender, Receiver);
+pub(crate) struct Peer(Sender, Receiver);
 
 impl Peer {
     /// `None`: the agent is of an older build, which takes no inquiries.
@@ -116,7 +117,7 @@ impl Peer {
 
 /// What a replica last got from the source.
 #[derive(Clone)]
-pub(super) enum Fetched {
+pub(crate) enum Fetched {
     Nothing,
     /// The source's agent is of an older build.
     Unsupported,
@@ -124,7 +125,7 @@ pub(super) enum Fetched {
 }
 
 /// Fetches each new inventory from whichever other member is the source.
-pub(super) async fn fetch_inventories(parts: Parts, fetched: watch::Sender<Fetched>) {
+pub(crate) async fn fetch_inventories(parts: Parts, fetched: watch::Sender<Fetched>) {
     let mut view = parts.view.clone();
     loop {
         let source = view.borrow().as_ref().map(|view| view.source.clone());

@@ -4,90 +4,33 @@
 //! coordinator's view says; without one it is a *witness*. Its log answers other members in every
 //! role, also when its server is down or its applier has stopped.
 //!
-//! `member` opens the log and serves it; `timekeeping` hosts a timestamp server; `keeping` looks after
-//! the log's files, by what `retention` decides; `archiving` puts them into the archive, and `restoring`
-//! fills a new log from there; `source` makes a reign and `reign` runs it; `replica` runs the applier;
-//! `state` is what all of them tell, and `http` and the coordinator link show.
+//! Transactions flow from the server (`mysql`) through `source` into the log, over the member port
+//! (`peers`) to the other logs, and through `replica` into the other servers. `storage` looks after the
+//! log's files. `rejoin` and `native` bring a server into or out of the cluster, and `eligibility` and
+//! `verify` check its data. All of them write to `state`, which `http` and `coordinator` report.
 //!
 //! Decides nothing about data: who may append is `log`'s, what is committed `quorum`'s, what is
 //! acknowledged `ack`'s.
 
-mod archiving;
-mod arming;
-mod attach;
-mod blocked;
-mod catch_up;
-mod binlog_backup;
-mod commit_watch;
-mod confirming;
-mod counter;
-mod drain;
+mod coordinator;
 mod eligibility;
 mod error;
-#[doc(hidden)]
-pub mod evidence;
-mod event_scheduler;
-mod feed_catalog;
-mod feed_http;
-mod fence;
-mod filters;
-mod fitness;
-mod gtid_baseline;
-mod guard;
-mod handover;
-#[doc(hidden)]
-pub mod held_tail;
-mod hold;
 mod http;
 mod inquiry;
-mod intake;
-mod keeping;
-mod locks;
-mod measuring;
-mod member;
-mod memory;
-mod mending;
-mod metrics;
+mod mysql;
 mod native;
-mod opener;
-mod persist;
-mod position;
-mod probe;
-mod protection;
-mod pulse;
-mod quiesced;
-mod purge;
-mod readiness;
-mod recompression;
-mod reign;
+mod peers;
 mod rejoin;
-#[doc(hidden)]
-pub mod replay;
 mod replica;
-mod replication_account;
-mod retention;
-mod restoring;
-mod resume;
-mod rollover;
-mod routers;
-mod showing;
-mod shutdown;
 #[cfg(feature = "sim")]
 #[doc(hidden)]
 pub mod simulated;
 mod source;
 mod state;
-mod stuck;
-mod tailing;
-mod tenure;
+mod storage;
 #[cfg(test)]
 mod tests;
-mod throttle;
-mod timekeeping;
-mod undo;
-mod undone;
-mod verification;
-mod verify_http;
+mod verify;
 
 use std::sync::Arc;
 
@@ -99,25 +42,25 @@ use tokio_util::task::TaskTracker;
 use wal::Disk;
 
 #[doc(hidden)]
+pub use coordinator::view_cache::load as last_view;
+#[doc(hidden)]
 pub use eligibility::{Inventory, Verified};
 pub use error::Error;
 #[doc(hidden)]
 pub use inquiry::Inquiry;
-#[doc(hidden)]
-pub use memory::load as last_view;
 pub use native::{Ask as NativeAsk, Done as NativeDone, Place as NativePlace};
+pub use rejoin::source_marker::Rewind;
 #[doc(hidden)]
-pub use readiness::Readiness;
-pub use tenure::Rewind;
+pub use rejoin::source_marker::RewindAnswer;
 #[doc(hidden)]
-pub use tenure::RewindAnswer;
+pub use rejoin::{evidence, held_tail, replay};
+#[doc(hidden)]
+pub use source::switchover_target::Readiness;
 
-use archiving::Archived;
-use catch_up::CatchUp;
+use coordinator::performance::Measured;
+use coordinator::timestamp_roster::Timekeeping;
 use eligibility::Eligibility;
-use hold::Hold;
-use keeping::HeldNow;
-use measuring::Measured;
+use http::throttle::Committed;
 use native::{Custody, Grip};
 use plimsoll_mysql_backend::feed::Feeds;
 use plimsoll_node::config::AgentConfig;
@@ -130,10 +73,12 @@ use plimsoll_node::wire::{Identity, PeerRole};
 use plimsoll_replication::log::LogHandle;
 use plimsoll_replication::report::{Handle, MemberRole, View};
 use plimsoll_replication::timestamp::Server;
-use state::{AppliedWatch, Shared};
-use throttle::Committed;
-use timekeeping::Timekeeping;
-use verification::Verifications;
+use replica::pause::Hold;
+use source::catch_up::CatchUp;
+use state::shared::{AppliedWatch, Shared};
+use storage::archive_upload::Archived;
+use storage::maintenance::HeldNow;
+use verify::snapshot::Verifications;
 
 /// What every part of an agent is handed.
 #[derive(Clone)]
@@ -254,21 +199,26 @@ pub async fn run(
     let tasks = TaskTracker::new();
     // The doors open before the log is there: an address that is taken ends the start at once.
     let door = Door::new(&config.access)?;
-    let http = http::bind(&config.http, door.clone()).await?;
-    let listener = member::bind(&config.listen, identity.clone()).await?;
+    let http = http::server::bind(&config.http, door.clone()).await?;
+    let listener = peers::listener::bind(&config.listen, identity.clone()).await?;
     let doors = Doors { identity: identity.clone(), http: Some(door.clone()) };
     tokio::spawn(log_unsupported_server(config.clone()));
-    let (link, view) = member::link(&config, &identity, &Disk::system(), &tasks, &stop);
+    let (link, view) = peers::listener::link(&config, &identity, &Disk::system(), &tasks, &stop);
     let opened = tokio::select! {
         () = told_to_stop.cancelled() => return Ok(()),
-        opened = member::open(&config, view.clone(), &stop) => opened?,
+        opened = peers::listener::open(&config, view.clone(), &stop) => opened?,
     };
     let (opened, archived) = opened;
     let (server, time_ended) = Server::start(&config.data_dir, stop.clone())?;
-    let (log, log_ended) = member::start_log(&config, opened, &link, server.standing())?;
+    let (log, log_ended) = peers::listener::start_log(&config, opened, &link, server.standing())?;
     let (rosters, roster) = watch::channel(None);
-    let following =
-        timekeeping::follow(server.clone(), link.clone(), view.clone(), rosters, stop.clone());
+    let following = coordinator::timestamp_roster::follow(
+        server.clone(),
+        link.clone(),
+        view.clone(),
+        rosters,
+        stop.clone(),
+    );
     tasks.spawn(following);
     let parts = Parts::new(
         config,
@@ -279,11 +229,11 @@ pub async fn run(
         &stop,
     );
     eligibility::start(&parts, &tasks, &stop)?;
-    tasks.spawn(http::serve(http, door, parts.clone(), stop.clone()));
-    tasks.spawn(member::serve(listener, parts.clone(), stop.clone()));
+    tasks.spawn(http::server::serve(http, door, parts.clone(), stop.clone()));
+    tasks.spawn(peers::listener::serve(listener, parts.clone(), stop.clone()));
     tasks.spawn(parts.doors.clone().follow(renewals, stop.clone()));
     start_upkeep(&parts, &tasks, &stop);
-    tokio::spawn(shutdown::run(parts.clone(), told_to_stop.clone(), stop.clone()));
+    tokio::spawn(source::shutdown::run(parts.clone(), told_to_stop.clone(), stop.clone()));
     let role = tokio::spawn(play_role(parts, stop.clone()));
     let ended = tokio::select! {
         Ok(Err(error)) = time_ended => Err(error).context("the timestamp server has stopped"),
@@ -309,7 +259,7 @@ async fn log_unsupported_server(config: Arc<AgentConfig>) {
     // The spare port's few connections are for shipping.
     let server =
         plimsoll_node::config::ServerConfig { fallback_port: None, ..server.connection.clone() };
-    match plimsoll_mysql::server::Session::connect(&server, replica::CONNECT).await {
+    match plimsoll_mysql::server::Session::connect(&server, replica::role::CONNECT).await {
         Ok(session) => session.close().await,
         Err(error) if error.code() == plimsoll_node::explain::Code::SERVER_VERSION => {
             tracing::error!(code = %error.code(), %error, "the server is refused");
@@ -322,17 +272,17 @@ async fn log_unsupported_server(config: Arc<AgentConfig>) {
 /// What a member does whatever its role.
 fn start_upkeep(parts: &Parts, tasks: &TaskTracker, stop: &CancellationToken) {
     tasks.spawn(parts.committed.clone().follow(parts.log.progress(), stop.clone()));
-    recompression::start(parts, tasks, stop);
-    archiving::start(parts, tasks, stop);
-    tasks.spawn(commit_watch::run(parts.clone(), stop.clone()));
-    tasks.spawn(mending::run(parts.clone(), stop.clone()));
-    tasks.spawn(state::tell_coordinator(parts.clone(), stop.clone()));
-    tasks.spawn(filters::watch(parts.clone(), stop.clone()));
-    tasks.spawn(keeping::keep(parts.clone(), stop.clone()));
-    tasks.spawn(pulse::reach(parts.clone(), stop.clone()));
-    tasks.spawn(probe::run(parts.clone(), stop.clone()));
-    tasks.spawn(position::report(parts.clone(), stop.clone()));
-    tasks.spawn(measuring::watch(parts.clone(), stop.clone()));
+    storage::recompression::start(parts, tasks, stop);
+    storage::archive_upload::start(parts, tasks, stop);
+    tasks.spawn(rejoin::commit_watch::run(parts.clone(), stop.clone()));
+    tasks.spawn(storage::repair::run(parts.clone(), stop.clone()));
+    tasks.spawn(state::shared::tell_coordinator(parts.clone(), stop.clone()));
+    tasks.spawn(mysql::health::filters::watch(parts.clone(), stop.clone()));
+    tasks.spawn(storage::maintenance::keep(parts.clone(), stop.clone()));
+    tasks.spawn(mysql::health::port_check::reach(parts.clone(), stop.clone()));
+    tasks.spawn(mysql::health::source_probe::run(parts.clone(), stop.clone()));
+    tasks.spawn(coordinator::position::report(parts.clone(), stop.clone()));
+    tasks.spawn(coordinator::performance::watch(parts.clone(), stop.clone()));
 }
 
 /// Source, replica or witness, as the coordinator says.
@@ -357,9 +307,11 @@ async fn play_role(parts: Parts, stop: CancellationToken) -> Result<(), Error> {
                 tokio::spawn(native::leave_alone(parts.clone(), term.clone()))
             }
             Some(source) if *source == parts.config.name => {
-                on_own_thread(source::run(parts.clone(), server.clone(), term.clone()))
+                on_own_thread(source::role::run(parts.clone(), server.clone(), term.clone()))
             }
-            Some(_) => on_own_thread(replica::run(parts.clone(), server.clone(), term.clone())),
+            Some(_) => {
+                on_own_thread(replica::role::run(parts.clone(), server.clone(), term.clone()))
+            }
         };
         let moved = async {
             let now = parts.view.borrow().as_ref().map(|view| view.source.clone());

@@ -24,8 +24,9 @@ use super::findings::{Findings, Start};
 use super::inventory::{Inventory, Listing, Object, Objects};
 use super::{Event, Request};
 use crate::inquiry::{self, Fetched};
-use crate::state::Topic;
-use crate::{Error, Parts, locks};
+use crate::mysql::locks;
+use crate::state::shared::Topic;
+use crate::{Error, Parts};
 
 const FILE: &str = "eligibility.json";
 /// A check is one statement while the replica's binlog does not grow.
@@ -205,7 +206,7 @@ impl Checker {
             self.now.findings.start = if tables { Start::Settled } else { Start::Empty };
         }
         match self.check_binlog(&mut session).await {
-            // Such a server cannot be the source, which `fitness` reports.
+            // Such a server cannot be the source, which `promotion_check` reports.
             Err(Error::Server(server::Error::NoBinlog | server::Error::Privilege { .. })) => {}
             checked => checked?,
         }

@@ -9,7 +9,6 @@ mod checker;
 mod ddl;
 mod errant;
 mod findings;
-pub(super) mod http;
 mod inventory;
 mod publish;
 

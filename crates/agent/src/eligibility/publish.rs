@@ -12,7 +12,8 @@ use wal::LogPoint;
 
 use super::ddl::Ddl;
 use super::inventory::{Inventory, Listing};
-use crate::{Error, Parts, locks};
+use crate::mysql::locks;
+use crate::{Error, Parts};
 
 /// Between two looks at the process list.
 const PERIOD: Duration = Duration::from_secs(2);

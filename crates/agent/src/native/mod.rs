@@ -10,6 +10,7 @@
 //! keeps off (`apply/worker.rs`): so that alone says whose a replica is, also after a crash at any point. How the
 //! source is held stands in a file beside the log: nothing at the server would tell a restarted agent.
 
+pub(crate) mod account_check;
 mod replica;
 mod source;
 
@@ -31,9 +32,9 @@ use tokio::sync::{Mutex, MutexGuard, watch};
 use tokio_util::sync::CancellationToken;
 use wal::{BinlogPosition, Disk, Lsn};
 
-use super::http::refuse;
-use super::state::Topic;
-use super::{Error, Parts};
+use crate::http::server::refuse;
+use crate::state::shared::Topic;
+use crate::{Error, Parts};
 
 /// Beside the log of a source whose COMMITs do not wait for the quorum.
 const FILE: &str = "native";

@@ -11,8 +11,8 @@ use tokio::time::{Instant, sleep, timeout};
 use wal::{Body, LogReader, Lsn, Timestamp};
 
 use super::{Place, refused};
-use crate::drain::apply_through;
-use crate::rejoin::prepared;
+use crate::rejoin::demote::prepared;
+use crate::source::drain::apply_through;
 use crate::{Error, Parts};
 
 /// A replica that is further behind is late anyway.

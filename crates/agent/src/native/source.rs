@@ -11,7 +11,8 @@ use tokio::time::{Instant, sleep};
 use wal::BinlogPosition;
 
 use super::{Grip, Place, refused};
-use crate::{Error, Parts, arming};
+use crate::mysql::semi_sync::switch;
+use crate::{Error, Parts};
 
 /// One statement.
 const DEADLINE: Duration = Duration::from_secs(30);
@@ -213,7 +214,7 @@ pub(super) async fn hold(parts: &Parts, server: &AgentServer) -> Result<String, 
         Grip::Gone => return refused(format!("{name} was handed back meanwhile: ask again")),
     }
     session.close().await;
-    if arming::mode(parts) == arming::Mode::Observe {
+    if switch::mode(parts) == switch::Mode::Observe {
         return Ok(format!(
             "{name} is in observe mode: its COMMITs wait for the quorum after `plimsoll protect on`"
         ));

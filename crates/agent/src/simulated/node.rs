@@ -20,14 +20,17 @@ use turmoil::net::TcpListener;
 use wal::{BinlogPosition, Body, Disk, EpochStart, Lsn, Record};
 
 use super::{Server, events, number};
-use crate::counter::{FromStamper, reaches};
-use crate::drain::begun;
-use crate::opener::Reached;
-use crate::reign::{self, Begun};
-use crate::resume::{Resume, resume};
-use crate::tailing::{From, Reader};
-use crate::timekeeping::{self, Timekeeping};
-use crate::{Error, Parts, member, pulse, source, state, wait_for};
+use crate::coordinator::timestamp_roster::{self, Timekeeping};
+use crate::mysql::capture::reader::{From, Reader};
+use crate::mysql::capture::resume::{Resume, resume};
+use crate::mysql::health::port_check;
+use crate::peers::listener;
+use crate::source::acknowledge::{FromStamper, reaches};
+use crate::source::drain::begun;
+use crate::source::enable_writes::Reached;
+use crate::source::epoch::run::{self, Begun};
+use crate::state::shared;
+use crate::{Error, Parts, source, wait_for};
 
 /// Where a server takes transactions of clients.
 #[doc(hidden)]
@@ -60,16 +63,16 @@ pub async fn run(host: Host) -> anyhow::Result<()> {
         server.outlive_agent();
         tasks.spawn(server.clone().watch_commits());
     }
-    let listener = member::bind(&config.listen, identity.clone()).await?;
-    let (link, view) = member::link(&config, &identity, &disk, &tasks, &stop);
-    let log = member::open_or_make(&disk, &config, view.clone()).await?;
+    let listener = listener::bind(&config.listen, identity.clone()).await?;
+    let (link, view) = listener::link(&config, &identity, &disk, &tasks, &stop);
+    let log = listener::open_or_make(&disk, &config, view.clone()).await?;
     let (time, keeping_time) =
         timestamp::Server::new(&disk, &config.data_dir, &runtime, stop.clone())?;
     let (log, mut service) = LogService::new(&config.log_dir(), log, &runtime)?;
     let logging = tokio::spawn(async move { service.run().await });
-    member::announce(&config, &log, &link, time.standing());
+    listener::announce(&config, &log, &link, time.standing());
     let (rosters, roster) = watch::channel(None);
-    tasks.spawn(timekeeping::follow(
+    tasks.spawn(timestamp_roster::follow(
         time.clone(),
         link.clone(),
         view.clone(),
@@ -86,12 +89,12 @@ pub async fn run(host: Host) -> anyhow::Result<()> {
         timekeeping,
         &stop,
     );
-    tasks.spawn(member::serve(listener, parts.clone(), stop.clone()));
-    tasks.spawn(state::tell_coordinator(parts.clone(), stop.clone()));
+    tasks.spawn(listener::serve(listener, parts.clone(), stop.clone()));
+    tasks.spawn(shared::tell_coordinator(parts.clone(), stop.clone()));
     if server.is_some() {
         tasks.spawn(super::probe::run(parts.clone()));
     }
-    tasks.spawn(pulse::reach(parts.clone(), stop.clone()));
+    tasks.spawn(port_check::reach(parts.clone(), stop.clone()));
     tokio::select! {
         ended = keeping_time => ended?,
         ended = logging => ended??,
@@ -152,8 +155,8 @@ async fn one(
     // Semi-sync that is off goes unreported, so that failovers leave tails for rejoin to judge.
     parts.shared.change(|state| state.commits = Some(Commits::Protected));
     let grant = parts.link.grant(parts.log.incarnation()).await?;
-    let standing = source::adopt(parts, &grant).await?;
-    let last = source::last_transaction(parts, standing.context.as_ref())?;
+    let standing = source::role::adopt(parts, &grant).await?;
+    let last = source::role::last_transaction(parts, standing.context.as_ref())?;
     let context = standing.context.as_ref();
     let ascends = context.is_some_and(|context| *context.server_uuid != *server.uuid)
         || context.is_some() && server.reign().is_none();
@@ -184,11 +187,11 @@ async fn one(
         format_description: events::format_description(),
     };
     let begun = Begun { grant, standing, start, reader, from, ascends };
-    reign::run(parts, timestamps, begun, (None, None), stop).await.1
+    run::run(parts, timestamps, begun, (None, None), stop).await.1
 }
 
 impl Server {
-    /// As the agent's `opener`: once everything that the binlog held is committed.
+    /// As the agent's `enable_writes`: once everything that the binlog held is committed.
     pub(crate) async fn open_when_committed(
         self,
         parts: Parts,

@@ -1,4 +1,4 @@
-//! As the agent's `probe`: asks a doubted source's server whether it holds its COMMITs.
+//! As the agent's `source_probe`: asks a doubted source's server whether it holds its COMMITs.
 
 use std::time::Duration;
 

@@ -13,7 +13,7 @@ use super::Patience;
 /// What is seen of the source.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Seen {
-    /// Its agent says that the server takes no connections, or is stuck (`agent/stuck.rs`).
+    /// Its agent says that the server takes no connections, or is stuck (`agent/mysql/health/stuck.rs`).
     pub gone: bool,
     /// How long nothing was heard of its agent.
     pub silence: Duration,

@@ -2,8 +2,8 @@
 //!
 //! The steps of a change of source, each in a file: **detect** ([`detect`]) and **choose** ([`choose`])
 //! here; the successor's agent then **fences** (`ship/fence.rs`), **fetches** the greatest log
-//! (`ship/fetch.rs`), **drains** (`agent/drain.rs`) and **opens** (`agent/opener.rs`); views **route**
-//! (`coordinator/engine/view.rs`); the old source **rejoins** (`agent/rejoin.rs`). A protected source that was
+//! (`ship/fetch.rs`), **drains** (`agent/source/drain.rs`) and **opens** (`agent/source/enable_writes.rs`); views **route**
+//! (`coordinator/engine/view.rs`); the old source **rejoins** (`agent/rejoin/demote.rs`). A protected source that was
 //! given up too early is fenced and loses nothing; [`veto`] keeps any other from being replaced.
 
 pub mod choose;

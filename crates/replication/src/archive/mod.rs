@@ -44,7 +44,7 @@ use plimsoll_node::metrics as names;
 /// larger by itself goes alone.
 pub const PARCEL_RAW: u64 = 64 << 20;
 
-/// Of Zstandard: as for segments that a member compresses again (`agent/recompression.rs`).
+/// Of Zstandard: as for segments that a member compresses again (`agent/storage/recompression.rs`).
 pub const LEVEL: i32 = 3;
 
 /// The largest object that anybody reads: one frame of the greatest size, and what goes with it.

@@ -8,8 +8,8 @@ use plimsoll_mysql::server::committed::Committed;
 use wal::BinlogPosition;
 
 use super::{Server, State, events};
-use crate::commit_watch::{History, PERIOD, Sample};
-use crate::evidence::{Evidence, Findings};
+use crate::rejoin::commit_watch::{History, PERIOD, Sample};
+use crate::rejoin::evidence::{Evidence, Findings};
 
 #[derive(Debug, Default)]
 pub(super) struct Bypass {

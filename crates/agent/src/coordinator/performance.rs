@@ -1,0 +1,96 @@
+//! Measures what this member would be like as the source: round trips to the others, and how busy the machine is.
+//! What is learned from it is [`plimsoll_replication::performance`]'s.
+
+use std::fs::read_to_string;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use plimsoll_node::cluster::MemberName;
+use plimsoll_node::wire::{self, PeerRole};
+use plimsoll_replication::log::Progress;
+use plimsoll_replication::performance::pressure::{Pressure, pressure};
+use plimsoll_replication::performance::{Meter, Performance};
+use tokio::time::{Instant, MissedTickBehavior, interval};
+use tokio_util::sync::CancellationToken;
+use wal::{Lsn, Timestamp};
+
+use crate::Parts;
+
+/// What Linux says is an average over ten seconds, too.
+const EVERY: Duration = Duration::from_secs(10);
+/// A member farther away than this does not count as one to commit with.
+const TRIP: Duration = Duration::from_secs(1);
+/// A connection is made and both sides have proved themselves after two round trips; with TLS after three, for
+/// every member alike.
+const TRIPS: u32 = 2;
+
+/// Shared between who measures and who reports.
+#[derive(Clone, Default)]
+pub(crate) struct Measured(Arc<Mutex<Meter>>);
+
+impl Measured {
+    /// The figures of now. `applied`: of a server that follows.
+    pub fn figures(&self, progress: &Progress, applied: Option<(Lsn, Timestamp)>) -> Performance {
+        let now = Instant::now();
+        let reached = progress.visible.zip(applied);
+        let reached = reached.map(|(visible, (applied, _))| (visible.get(), applied.get()));
+        self.with(|meter| {
+            meter.flushed(progress.flushed, progress.fsync, now);
+            meter.applies(reached, now);
+            meter.figures(now)
+        })
+    }
+
+    /// A replica's server has answered a ping.
+    pub fn answered(&self, took: Duration) {
+        self.with(|meter| meter.answered(took));
+    }
+
+    fn with<T>(&self, measure: impl FnOnce(&mut Meter) -> T) -> T {
+        // A panic elsewhere leaves at worst a figure that lacks something.
+        measure(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+}
+
+/// Measures until `stop`. A trip is a connection that is made and closed again: through whatever stands between two
+/// members, and to an agent that has to be given its processor like for a commit.
+pub(crate) async fn watch(parts: Parts, stop: CancellationToken) {
+    if pressure_now().is_none_or(|known| known.disk.is_none()) {
+        tracing::info!(
+            "this kernel has no /proc/pressure: the load stands for it, and waits for the disk are not known"
+        );
+    }
+    let mut view = parts.view.clone();
+    if !matches!(stop.run_until_cancelled(view.wait_for(Option::is_some)).await, Some(Ok(_))) {
+        return;
+    }
+    let mut every = interval(EVERY);
+    every.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    while stop.run_until_cancelled(every.tick()).await.is_some() {
+        parts.measured.with(|meter| meter.press(pressure_now()));
+        let Some(view) = parts.view.borrow().clone() else { continue };
+        let others = view.members.iter().filter(|member| member.member != parts.config.name);
+        let others: Vec<(MemberName, String)> =
+            others.map(|member| (member.member.clone(), member.listen.clone())).collect();
+        let names: Vec<MemberName> = others.iter().map(|(name, _)| name.clone()).collect();
+        parts.measured.with(|meter| meter.keep(&names));
+        for (name, address) in others {
+            let began = Instant::now();
+            let met = wire::connect(&address, &parts.identity, PeerRole::Member, TRIP);
+            // One that is away is told of by whoever needs it.
+            if let Some(Ok(connection)) = stop.run_until_cancelled(met).await {
+                let took = began.elapsed() / TRIPS;
+                parts.measured.with(|meter| meter.trip(&name, took, Instant::now()));
+                connection.close().await;
+            }
+        }
+    }
+}
+
+fn pressure_now() -> Option<Pressure> {
+    let read = |path: &str| read_to_string(path).ok();
+    let (cpu, disk) = (read("/proc/pressure/cpu"), read("/proc/pressure/io"));
+    let load = read("/proc/loadavg");
+    let processors = std::thread::available_parallelism().map_or(1, usize::from);
+    pressure(cpu.as_deref(), disk.as_deref(), load.as_deref(), processors)
+}

@@ -1,0 +1,47 @@
+//! The timestamp server that every agent hosts, appointed or not, and who the appointed ones are.
+
+use plimsoll_replication::report::{Handle, View};
+use plimsoll_replication::timestamp::{Roster, Server};
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+
+/// What the other parts see of it.
+#[derive(Debug, Clone)]
+pub(crate) struct Timekeeping {
+    /// At the member port, for whoever comes as a timestamp client.
+    pub server: Server,
+    /// Whom to ask for timestamps.
+    pub rosters: watch::Receiver<Option<Roster>>,
+}
+
+/// Carries the coordinator's word to the server and to clients, and the server's to the coordinator,
+/// until `stop`. While there is no coordinator, all go on with what they know.
+pub(crate) async fn follow(
+    server: Server,
+    link: Handle,
+    mut view: watch::Receiver<Option<View>>,
+    rosters: watch::Sender<Option<Roster>>,
+    stop: CancellationToken,
+) {
+    let mut standing = server.standing();
+    loop {
+        if let Some(view) = &*view.borrow_and_update() {
+            server.hear(&view.timestamps);
+            rosters.send_if_modified(|known| {
+                let now = view.roster();
+                let changed = now.is_some() && *known != now;
+                if changed {
+                    *known = now;
+                }
+                changed
+            });
+        }
+        link.timestamps(standing);
+        tokio::select! {
+            () = stop.cancelled() => return,
+            // Its end is the link's, and so the agent's.
+            Ok(()) = view.changed() => {}
+            moved = server.moved(standing.configuration) => standing = moved,
+        }
+    }
+}

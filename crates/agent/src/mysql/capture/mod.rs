@@ -1,0 +1,8 @@
+//! Reads the source's binlog as a replica does, from exactly where the log ends (I17).
+
+pub(crate) mod attach;
+pub(crate) mod gtid_baseline;
+pub(crate) mod purge;
+pub(crate) mod read_ahead;
+pub(crate) mod reader;
+pub(crate) mod resume;

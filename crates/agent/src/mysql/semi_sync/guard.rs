@@ -1,0 +1,120 @@
+//! Watches that only our quorum can let COMMITs go (I3), once a second.
+
+use std::time::{Duration, Instant};
+
+use plimsoll_mysql::server::{Error, Session, Variables};
+use plimsoll_node::config::ServerConfig;
+use plimsoll_node::explain::{Code, Coded};
+use plimsoll_replication::report::Commits;
+use tokio_util::sync::CancellationToken;
+
+use super::protection::{Look, Memory};
+use super::rollover::{Detector, Sample};
+use crate::state::shared::{Shared, Topic};
+
+const PERIOD: Duration = Duration::from_secs(1);
+/// With these, every COMMIT can return before the quorum has it although semi-sync is on.
+const BYPASSES: [Code; 2] = [Code::UNPROTECTED_ROLLOVER, Code::UNPROTECTED_FOREIGN_ACK];
+const CONNECT: Duration = Duration::from_secs(5);
+
+/// A session of its own, which asks each second and must not wait behind another, and what was seen so
+/// far. Kept from reign to reign.
+pub(crate) struct Guard {
+    session: Session,
+    memory: Memory,
+    rollover: Detector,
+}
+
+impl Guard {
+    /// Connects.
+    ///
+    /// # Errors
+    /// As [`Session::connect`].
+    pub async fn connect(server: &ServerConfig) -> Result<Guard, Error> {
+        let mut session = Session::connect(server, CONNECT).await?;
+        let status = Variables::semi_sync_status(&mut session).await?;
+        let rollover = Detector::new(Sample::new(&status, None));
+        Ok(Guard { session, memory: Memory::default(), rollover })
+    }
+
+    /// Watches until `stop`; gives itself back, for the next reign.
+    pub async fn run(
+        mut self,
+        server: ServerConfig,
+        shared: Shared,
+        stop: CancellationToken,
+    ) -> Guard {
+        // The tail has just connected: the server may not count it yet.
+        loop {
+            tokio::select! {
+                () = stop.cancelled() => return self,
+                () = tokio::time::sleep(PERIOD) => {}
+            }
+            let Err(error) = self.look(&shared).await else { continue };
+            tracing::debug!(error = %error, "the guard's session was lost");
+            let text = format!("the server does not answer the guard: {error}");
+            let unknown = Coded::new(Code::UNPROTECTED_UNKNOWN, text);
+            shared.protect(|shield| shield.reasons = vec![unknown]);
+            // Whether COMMITs still wait is not known either.
+            shared.alarm(Topic::Binlog, None);
+            let anew = tokio::select! {
+                () = stop.cancelled() => return self,
+                anew = Session::connect(&server, CONNECT) => anew,
+            };
+            if let Ok(anew) = anew {
+                self.session = anew;
+            }
+        }
+    }
+
+    async fn look(&mut self, shared: &Shared) -> Result<(), Error> {
+        let observing = shared.now().observing;
+        let variables = Variables::global(&mut self.session).await?;
+        let status = Variables::semi_sync_status(&mut self.session).await?;
+        if shared.now().observing != observing {
+            // The answers may be from either side of the switch.
+            self.memory.forget_commits();
+            return Ok(());
+        }
+        let let_go = shared.let_go().clone();
+        let acknowledged = let_go.acknowledged.as_ref().map(|position| position.to_string());
+        let mut told = self.memory.look(&Look {
+            family: self.session.family(),
+            variables: &variables,
+            status: &status,
+            acknowledged: acknowledged.as_deref(),
+            released: let_go.released.map(|released| released.lsn),
+            now: Instant::now(),
+            observing,
+        });
+        let (file, sample) =
+            (shared.let_go().file.take(), Sample::new(&status, let_go.acknowledged));
+        match observing || file.switched_off {
+            // Switching semi-sync off is the fix for a rollover.
+            true => self.rollover = Detector::new(sample),
+            false => told.reasons.extend(self.rollover.check(&file, sample)),
+        }
+        metrics::counter!(plimsoll_node::metrics::UNACKNOWLEDGED_COMMITS).increment(told.passed);
+        shared.alarm(Topic::Protection, alarm(&told.reasons));
+        let bypassed = told.reasons.iter().any(|reason| BYPASSES.contains(&reason.code));
+        shared.change(|state| {
+            if std::mem::replace(&mut state.bypassed, bypassed) && !bypassed {
+                // Until `switch` has seen the log catch up.
+                state.commits = Some(Commits::Asynchronous);
+            }
+        });
+        shared.alarm(Topic::Binlog, told.stuck);
+        shared.protect(|shield| {
+            shield.looked = true;
+            shield.reasons = told.reasons;
+        });
+        Ok(())
+    }
+}
+
+/// All reasons in one alarm, under the code of the first.
+fn alarm(reasons: &[Coded]) -> Option<Coded> {
+    let texts: Vec<&str> = reasons.iter().map(|reason| &*reason.text).collect();
+    let text = texts.join(". ");
+    reasons.first().map(|first| Coded::new(first.code, text).of("unprotected"))
+}

@@ -1,0 +1,93 @@
+//! `POST /v1/native/check`: tries the account that `plimsoll detach` was given, from this replica's machine.
+//! Changes nothing.
+
+use std::time::Duration;
+
+use axum::Json;
+use axum::extract::State;
+use axum::extract::rejection::JsonRejection;
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, Response};
+use mysql_common::packets::ComRegisterSlave;
+use mysql_common::proto::MySerialize;
+use plimsoll_mysql::protocol::login::{Connection, Manner};
+use plimsoll_mysql::server::{self, Family, Session, Upstream};
+use plimsoll_node::cluster::causes;
+use plimsoll_node::config::{Secret, ServerConfig, TlsMode};
+use plimsoll_node::explain::Code;
+
+use crate::http::server::refuse;
+use crate::{Error, NativeDone, Parts};
+
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+pub(crate) async fn check(
+    State(parts): State<Parts>,
+    asked: Result<Json<Upstream>, JsonRejection>,
+) -> Response {
+    let Ok(Json(upstream)) = asked else {
+        let why = r#"send "host", "port", "user" and "password" as JSON"#;
+        return refuse(StatusCode::BAD_REQUEST, Code::HTTP_REQUEST, why);
+    };
+    let Some(server) = &parts.config.server else {
+        return refuse(StatusCode::CONFLICT, Code::WRONG_MEMBER, "a witness has no server");
+    };
+    match Box::pin(can_replicate(&server.connection, &upstream)).await {
+        Ok(()) => {
+            let done = format!("{} can replicate from {}", parts.config.name, upstream.address());
+            Json(NativeDone { done }).into_response()
+        }
+        Err(error) => refuse(StatusCode::CONFLICT, error.code(), causes(&error)),
+    }
+}
+
+async fn can_replicate(own: &ServerConfig, upstream: &Upstream) -> Result<(), Error> {
+    let mut session = Session::connect(own, TIMEOUT).await?;
+    let (family, channels) = (session.family(), server::native(&mut session).await?);
+    session.close().await;
+    let (user, address) = (&upstream.user, upstream.address());
+    if channels.iter().any(|channel| channel.source == address) {
+        // Detached already: it keeps the account that it has.
+        return Ok(());
+    }
+    // Longer passwords log in, but CHANGE MASTER refuses them.
+    let longest = match family {
+        Family::Mysql => 32,
+        Family::Mariadb => 96,
+    };
+    let problem = match tokio::time::timeout(TIMEOUT, register(own, upstream)).await {
+        Ok(Ok(())) if upstream.password.len() <= longest => return Ok(()),
+        Ok(Ok(())) => format!("{family} takes replication passwords of at most {longest} bytes"),
+        Ok(Err(problem)) => problem,
+        Err(_) => format!("no answer within {} s", TIMEOUT.as_secs()),
+    };
+    Err(Error::Native { why: format!("user {user:?} cannot replicate from {address}: {problem}") })
+}
+
+/// Logs in and registers as a replica, which needs the same privilege as reading the binlog.
+async fn register(own: &ServerConfig, upstream: &Upstream) -> Result<(), String> {
+    let source = ServerConfig {
+        host: upstream.host.clone(),
+        port: upstream.port,
+        fallback_port: None,
+        user: upstream.user.clone(),
+        password: Secret::new(upstream.password.as_str()),
+        tls: match &own.tls {
+            // Native replication is set up without a check of the host name.
+            TlsMode::VerifyFull { ca } => TlsMode::VerifyCa { ca: ca.clone() },
+            other => other.clone(),
+        },
+    };
+    let opened = Box::pin(Connection::open(&source, &Manner::default())).await;
+    let mut connection = opened.map_err(|error| {
+        format!("{}; check --user, --password-file and --source", causes(&error))
+    })?;
+    let mut command = Vec::new();
+    ComRegisterSlave::new(rand::random_range(1 << 31..u32::MAX)).serialize(&mut command);
+    connection
+        .command("registering as a replica", &command)
+        .await
+        .map_err(|error| causes(&error))?;
+    let registered = connection.expect_ok().await;
+    registered.map_err(|error| format!("{}; grant it REPLICATION SLAVE on *.*", causes(&error)))
+}

@@ -1,0 +1,227 @@
+//! Serves one router: what this member's server shows, pushed at each change; its questions answered.
+//!
+//! On the process's common threads, away from the shipper and the log: a COMMIT waits for no router.
+
+use std::time::Duration;
+
+use plimsoll_node::freshness::message::{
+    self, CommitMode, Description, NAMES_MAX, Server, Standing, decode_find, decode_number,
+    encode_answer, encode_names, kind,
+};
+use plimsoll_node::wire::{Connection, Error, Message, Sender};
+use plimsoll_replication::report::MemberRole;
+use tokio::task::{JoinSet, spawn_blocking};
+use tokio::time::{Instant, sleep_until, timeout};
+use wal::{Epoch, Find, Gtid, Timestamp};
+
+use super::confirm::Confirming;
+use crate::Parts;
+
+/// Changes of the standing within so short a time are sent together. Committed GTIDs go out at once,
+/// because clients' OKs wait for them.
+const PAUSE: Duration = Duration::from_millis(1);
+/// A sign of life.
+const ALIVE: Duration = Duration::from_millis(250);
+/// A router that takes nothing for so long is given up.
+const PATIENCE: Duration = Duration::from_secs(2);
+/// Questions of one router under way; the next ones wait in its connection.
+const ASKS_MAX: usize = 64;
+/// A question that waits for the quorum gives up its slot after this. The router asks again.
+const ANSWER_WITHIN: Duration = Duration::from_secs(5);
+
+/// The answer to a question: its kind, its number, and the timestamp.
+type Answer = (u8, u64, Option<Timestamp>);
+
+/// Serves the router until its connection is over.
+pub(crate) async fn serve(connection: Connection, parts: Parts) -> Result<(), Error> {
+    let Some(server) = &parts.config.server else { return Ok(()) };
+    let peer = connection.peer().address.to_string();
+    let (to, from) = connection.split();
+    let mut from = from.with_limit(message::LIMIT);
+    let at = Server { host: server.connection.host.clone(), port: server.connection.port };
+    let to = to.with_deadline(PATIENCE);
+    let mut shows = parts.freshness.shown.watch();
+    let mut acknowledged = parts.applied.watch();
+    let mut state = parts.shared.watch();
+    let mut telling = Telling {
+        to,
+        peer,
+        at,
+        mode: None,
+        named: 0,
+        said: None,
+        confirming: Confirming::default(),
+    };
+    let mut answers: JoinSet<Answer> = JoinSet::new();
+    loop {
+        shows.borrow_and_update();
+        let source = state.borrow_and_update().role == MemberRole::Source;
+        telling.changes(&parts).await?;
+        let (told, alive) = (Instant::now() + PAUSE, Instant::now() + ALIVE);
+        loop {
+            let changed = async {
+                sleep_until(told).await;
+                tokio::select! {
+                    _ = shows.changed() => {}
+                    _ = state.changed() => {}
+                }
+            };
+            tokio::select! {
+                () = changed => break,
+                Ok(()) = acknowledged.changed(), if source => telling.commits(&parts).await?,
+                () = sleep_until(alive) => {
+                    telling.said = None;
+                    break;
+                }
+                message = from.next(), if answers.len() < ASKS_MAX => match message? {
+                    Some(message) => telling.hear(&message, &parts, &mut answers).await?,
+                    None => return Ok(()),
+                },
+                Some(Ok((kind, number, timestamp))) = answers.join_next() => {
+                    telling.to.send(kind, &[&encode_answer(number, timestamp)]).await?;
+                }
+            }
+        }
+    }
+}
+
+struct Telling {
+    to: Sender,
+    /// For errors.
+    peer: String,
+    /// How many transactions were named.
+    named: u64,
+    said: Option<Standing>,
+    at: Server,
+    /// As last sent.
+    mode: Option<CommitMode>,
+    confirming: Confirming,
+}
+
+impl Telling {
+    /// Sends the GTIDs that the quorum has, and no others: the router takes them as proof (I4).
+    async fn commits(&mut self, parts: &Parts) -> Result<(), Error> {
+        let released = parts.shared.let_go().released.map(|released| released.lsn);
+        loop {
+            let (names, named) =
+                parts
+                    .freshness
+                    .names
+                    .behind_while(self.named, NAMES_MAX, |named| Some(named.lsn) <= released);
+            if named == self.named {
+                return Ok(());
+            }
+            self.named = named;
+            self.to.send(kind::NAMED, &[&encode_names(&names)]).await?;
+        }
+    }
+
+    /// The standing comes last: the router interprets it by the other two.
+    async fn changes(&mut self, parts: &Parts) -> Result<(), Error> {
+        let standing = standing(parts, 0);
+        let commits = Some(commit_mode(parts));
+        if self.mode != commits {
+            (self.mode, self.said) = (commits, None);
+            self.to
+                .send_json(kind::SERVER, &Description { server: self.at.clone(), commits })
+                .await?;
+        }
+        self.commits(parts).await?;
+        if self.said != Some(standing) {
+            self.said = Some(standing);
+            self.to.send(kind::STANDING, &[&standing.encode()]).await?;
+        }
+        Ok(())
+    }
+
+    async fn hear(
+        &mut self,
+        message: &Message,
+        parts: &Parts,
+        answers: &mut JoinSet<Answer>,
+    ) -> Result<(), Error> {
+        let source = parts.shared.watch().borrow().role == MemberRole::Source;
+        let (which, number) = (message.kind, decode_number(&message.body));
+        match (which, number, decode_find(&message.body)) {
+            (kind::ASK, Some(number), _) => {
+                let standing = standing(parts, number).encode();
+                return self.to.send(kind::STANDING, &[&standing]).await;
+            }
+            (kind::CLOSE, Some(number), _) if source => {
+                let parts = parts.clone();
+                answers.spawn(async move { (kind::CLOSED, number, close(&parts).await) });
+            }
+            (kind::CONFIRM, Some(number), _) => {
+                let (parts, confirming) = (parts.clone(), self.confirming.clone());
+                answers.spawn(async move {
+                    let confirmed = timeout(ANSWER_WITHIN, confirming.confirm(&parts)).await;
+                    (kind::FOUND, number, confirmed.ok().flatten())
+                });
+            }
+            (kind::CLOSE, Some(number), _) => {
+                return self.to.send(kind::CLOSED, &[&encode_answer(number, None)]).await;
+            }
+            (kind::FIND, _, Some((number, gtid))) => {
+                let parts = parts.clone();
+                answers.spawn(async move {
+                    let found = find(&parts, gtid).await;
+                    (kind::FOUND, number, found.map(|(_, timestamp)| timestamp))
+                });
+            }
+            (kind::SHOW, Some(timestamp), _) => {
+                if let Some(timestamp) = Timestamp::from_bits(timestamp).filter(|_| source) {
+                    parts.freshness.shown.want(timestamp);
+                }
+            }
+            _ => return Err(Error::Garbage { peer: self.peer.clone() }),
+        }
+        Ok(())
+    }
+}
+
+/// A timestamp later than that of every COMMIT that has returned, even one that did not wait for the log.
+async fn close(parts: &Parts) -> Option<Timestamp> {
+    let closing = async {
+        parts.catch_up.wait().await;
+        parts.freshness.closings.ask().await.ok()
+    };
+    timeout(ANSWER_WITHIN, closing).await.ok()?
+}
+
+fn commit_mode(parts: &Parts) -> CommitMode {
+    let state = parts.shared.watch();
+    let state = state.borrow();
+    CommitMode { observing: state.observing, stalled: !state.waiting_for.is_empty() }
+}
+
+/// What this member's server is and shows now.
+fn standing(parts: &Parts, answers: u64) -> Standing {
+    let (source, serving) = {
+        let state = parts.shared.watch();
+        let state = state.borrow();
+        (state.role == MemberRole::Source, state.serves_reads())
+    };
+    let shows = parts.freshness.shown.now();
+    let epoch = parts.log.progress().borrow().promised.map(|shipper| shipper.epoch);
+    // After the life: a ceiling is never too low for the life that it is said with.
+    // A source whose COMMITs do not wait may show more than the log has.
+    let ceiling = if source && parts.shared.server_may_be_ahead() {
+        None
+    } else {
+        parts.freshness.shown.ceiling()
+    };
+    Standing { answers, source, serving, epoch, life: shows.life, up_to: shows.up_to, ceiling }
+}
+
+/// When the transaction was committed, by this member's log; nothing that is not is handed out (I4).
+pub(crate) async fn find(parts: &Parts, gtid: Gtid) -> Option<(Epoch, Timestamp)> {
+    let (reader, visible) = (parts.log.reader().clone(), *parts.log.visible().borrow());
+    let released = parts.shared.let_go().released.map(|released| released.lsn);
+    let committed = visible.max(released);
+    let find = move || {
+        let lsn = reader.find(&Find::Gtid(gtid)).ok()?.filter(|lsn| Some(*lsn) <= committed)?;
+        let (point, record) = (reader.point_at(lsn).ok()??, reader.record_at(lsn).ok()??);
+        Some((point.epoch, record.timestamp))
+    };
+    spawn_blocking(find).await.ok()?
+}

@@ -1,0 +1,81 @@
+//! A change of members or of the rule while a reign goes on (I6).
+
+use plimsoll_node::cluster::{MemberAddress, QuorumConfig, Voter};
+use plimsoll_replication::quorum::rule::missing_for_fence;
+use plimsoll_replication::report::{MemberView, View};
+use tokio::sync::oneshot;
+use wal::Body;
+
+use super::run::Reign;
+use crate::Error;
+use crate::source::acknowledge::FromStamper;
+use crate::source::retry::persist;
+use crate::state::shared::Topic;
+
+impl Reign<'_> {
+    /// A joint change (I6): commit under old and new, log the Membership record, go over to the new
+    /// when that is committed under both, and only then tell the store.
+    pub(super) async fn follow_change(&mut self, view: Option<View>) -> Result<(), Error> {
+        let Some(view) = view else { return Ok(()) };
+        if view.shipper != Some(self.grant.shipper) {
+            return self.give_way(&view);
+        }
+        let others = view.members.iter().filter(|one| one.member != self.parts.config.name);
+        let others: Vec<MemberAddress> = others.map(MemberView::address).collect();
+        self.senders.send_to(&others);
+        self.own_log.ask(&others);
+        if view.config.len() < 2 || view.config == self.configs {
+            return Ok(());
+        }
+        self.change(view.config).await
+    }
+
+    /// A store that was rebuilt without some members knows a later epoch than this one, which nobody has. This reign
+    /// ends for a new one as soon as that could begin, and at once where a person has given up its rule.
+    fn give_way(&self, view: &View) -> Result<(), Error> {
+        if view.source != self.parts.config.name {
+            return Ok(());
+        }
+        if !self.configs.iter().any(|config| view.config.contains(config)) {
+            return Err(Error::RuleGivenUp);
+        }
+        let troubled = self.parts.shared.now().peers;
+        let there = |voter: &Voter| {
+            let known = view.member(&voter.member).and_then(|known| known.incarnation);
+            let counts = known == Some(voter.incarnation) && !view.shortened.contains(voter);
+            counts && !troubled.contains_key(&voter.member)
+        };
+        let fenced = view.config.iter().all(|config| missing_for_fence(config, there).is_none());
+        if fenced && view.epoch > Some(self.grant.shipper.epoch) {
+            return Err(Error::Fenced { by: "the coordinator".to_owned() });
+        }
+        Ok(())
+    }
+
+    pub(super) async fn change(&mut self, configs: Vec<QuorumConfig>) -> Result<(), Error> {
+        let Some(new) = configs.last().cloned() else { return Ok(()) };
+        tracing::info!(generation = new.generation, "changing members or rule under both");
+        self.configs.clone_from(&configs);
+        let (counts, counted) = oneshot::channel();
+        self.tell(FromStamper::Configs(configs, counts)).await?;
+        // Only then the record: members' reports of it come another way, and by the old rule alone they could commit it.
+        counted.await.map_err(|_| Error::RoleTask)?;
+        let record = serde_json::to_vec(&new).expect("a rule is plain data");
+        let lsn = self.ship(vec![Body::Membership(record.into())]).await?;
+        let committed = self.when_committed(lsn).await?;
+        let (link, shipper) = (self.parts.link.clone(), self.grant.shipper);
+        let shared = self.parts.shared.clone();
+        let to_counter = self.to_counter.clone();
+        self.duties.spawn(async move {
+            if committed.await.is_err() {
+                return Ok(());
+            }
+            let generation = new.generation;
+            let over = FromStamper::Configs(vec![new], oneshot::channel().0);
+            to_counter.send(over).await.map_err(|_| Error::RoleTask)?;
+            tracing::info!(generation, %lsn, "the change is committed under both rules");
+            persist(&shared, Topic::Change, || link.config_committed(shipper, generation)).await
+        });
+        Ok(())
+    }
+}

@@ -1,0 +1,108 @@
+//! Takes timestamps, closes them for routers, and names what is shipped.
+
+use std::time::Duration;
+
+use plimsoll_node::backoff::Backoff;
+use plimsoll_node::cluster::{ErrorClass, causes};
+use plimsoll_node::explain::Coded;
+use plimsoll_node::freshness::{Named, Shows};
+use plimsoll_replication::timestamp;
+use wal::{Body, LogPoint, Lsn, Timestamp};
+
+use super::run::Reign;
+use crate::Error;
+use crate::state::shared::Topic;
+
+/// Pauses while the timestamp servers do not answer.
+const TIMESTAMP_PAUSE_MIN: Duration = Duration::from_millis(5);
+const TIMESTAMP_PAUSE_MAX: Duration = Duration::from_millis(500);
+
+impl Reign<'_> {
+    /// What was known of another reign is not true of this one.
+    pub(super) fn begin_freshness(&self) {
+        let life = u64::from(self.grant.shipper.epoch.get());
+        self.parts.freshness.names.begin();
+        self.parts.freshness.shown.set(Shows { life, up_to: None });
+    }
+
+    /// Takes timestamps for as many records. Whoever asked for a closed one before they were taken gets
+    /// the first (I11): it is greater than that of every COMMIT that had returned by then.
+    pub(super) async fn close(&self, count: usize) -> Result<Vec<Timestamp>, Error> {
+        let asked = self.parts.freshness.closings.take();
+        let timestamps = self.take_timestamps(count).await?;
+        if let Some(first) = timestamps.first() {
+            for asker in asked {
+                // Gone: its router is.
+                let _ = asker.send(*first);
+            }
+        }
+        Ok(timestamps)
+    }
+
+    async fn take_timestamps(&self, count: usize) -> Result<Vec<Timestamp>, Error> {
+        let count = u32::try_from(count).unwrap_or(u32::MAX);
+        let mut pause = Backoff::new(TIMESTAMP_PAUSE_MIN, TIMESTAMP_PAUSE_MAX);
+        let mut alarmed = false;
+        loop {
+            let error = match self.timestamps.take(count).await {
+                Ok(run) => {
+                    if alarmed {
+                        self.parts.shared.alarm(Topic::Timestamps, None);
+                        self.parts.shared.change(|state| state.waiting_for.clear());
+                    }
+                    return Ok(run.iter().collect());
+                }
+                Err(error) => error,
+            };
+            if error.class() == ErrorClass::Fatal {
+                return Err(error.into());
+            }
+            alarmed = true;
+            let text = format!("COMMITs wait: no timestamps: {}", causes(&error));
+            let alarm = Coded::new(error.code(), text);
+            self.parts.shared.alarm(Topic::Timestamps, Some(alarm));
+            if let timestamp::Error::Unavailable { silent, .. } = error {
+                let silent = silent.into_iter().map(|server| server.member).collect();
+                self.parts.shared.change(|state| state.waiting_for = silent);
+            }
+            pause.wait().await;
+        }
+    }
+
+    /// Transactions that have come answer as well as a heartbeat, and cost nothing more.
+    pub(super) async fn answer_closings(&mut self) -> Result<(), Error> {
+        let shipped = match self.intake.try_next() {
+            Some(tailed) => self.take_batch(tailed).await?,
+            None => false,
+        };
+        if shipped { Ok(()) } else { self.heartbeat().await }
+    }
+
+    pub(super) async fn heartbeat(&mut self) -> Result<(), Error> {
+        // The stamper fills in the timestamp that it closes.
+        let closed = Timestamp::from_bits(1).ok_or(Error::RoleTask)?;
+        self.ship(vec![Body::Heartbeat { closed }]).await.map(drop)
+    }
+}
+
+/// The transactions among `bodies`, which follow the record `before`. An EpochStart stands for the log's
+/// last one: the COMMITs that waited through the change of shippers are acknowledged with it.
+pub(super) fn named(
+    bodies: &[Body],
+    timestamps: &[Timestamp],
+    before: Option<LogPoint>,
+) -> Vec<Named> {
+    let first = Lsn::after(before.map(|point| point.lsn));
+    let numbered = (0u64..).zip(bodies).zip(timestamps);
+    let named = numbered.filter_map(|((index, body), &timestamp)| {
+        let (gtid, end) = match body {
+            Body::Transaction(transaction) | Body::ChunkEnd(transaction) => {
+                (&transaction.gtid, &transaction.end)
+            }
+            Body::EpochStart(start) => (&start.last_gtid, &start.position),
+            _ => return None,
+        };
+        Some(Named { lsn: first.plus(index), timestamp, gtid: gtid.clone(), end: end.clone() })
+    });
+    named.collect()
+}

@@ -1,0 +1,248 @@
+//! Puts this member's log into the archive: in the background, giving way to everything else.
+//!
+//! In: sealed segments, what of them is committed, the archive's own names. Out: parcels there; up to
+//! where this log is known to be archived, on which `retention` rests. Any member may upload. They take
+//! turns by waiting: the first in line at once, each next one a while longer, the source last, since
+//! its machine has the most to do. Whoever is gone is so replaced by the next, without a word between
+//! them; two that upload the same are no matter (`archive`). Where it fails there is an alarm, and
+//! it is tried again: no COMMIT waits for it.
+
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use plimsoll_node::backoff::Backoff;
+use plimsoll_node::cluster::{LogFormat, MemberName, causes};
+use plimsoll_node::explain::{Code, Coded};
+use plimsoll_replication::archive::{
+    Archive, Catalog, Due, Error, LEVEL, PARCEL_RAW, due, proven, reached,
+};
+use plimsoll_replication::report::View;
+use tokio::runtime::Handle;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+use wal::Lsn;
+
+use super::recompression::{give_way, paced, sleep};
+use crate::Parts;
+use crate::state::shared::Topic;
+
+/// How often it is looked for sealed segments: this costs the storage nothing.
+const EVERY: Duration = Duration::from_secs(1);
+/// How often whoever is not the first in line looks whether others have done it: a request each time.
+const WAITING: Duration = Duration::from_secs(5);
+/// How much longer each next member waits.
+const TURN: Duration = Duration::from_secs(60);
+/// How often all names are read anew: what somebody removed by mistake is then put there again.
+const LOOK_AT_ALL: Duration = Duration::from_secs(3600);
+/// Between attempts.
+const PAUSE_MIN: Duration = Duration::from_secs(1);
+const PAUSE_MAX: Duration = Duration::from_secs(300);
+
+/// The archive, and up to where this log is in it.
+#[derive(Debug, Clone)]
+pub(crate) struct Archived {
+    pub archive: Archive,
+    through: Arc<Mutex<Option<Lsn>>>,
+}
+
+impl Archived {
+    pub fn new(archive: Archive) -> Archived {
+        Archived { archive, through: Arc::default() }
+    }
+
+    /// The last record up to which all of this log is there; `None`: nothing is known to be.
+    pub fn through(&self) -> Option<Lsn> {
+        // No code that can panic runs under the lock.
+        *self.through.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The archive, once it is known to have this log's history.
+    pub fn proven(&self) -> Option<Archive> {
+        self.through().map(|_| self.archive.clone())
+    }
+
+    fn reached(&self, lsn: Option<Lsn>) {
+        let mut through = self.through.lock().unwrap_or_else(PoisonError::into_inner);
+        *through = lsn;
+    }
+}
+
+/// Starts it, if there is an archive. `tasks` has it until it ends.
+pub(crate) fn start(parts: &Parts, tasks: &TaskTracker, stop: &CancellationToken) {
+    let Some(archived) = parts.archived.clone() else { return };
+    let (parts, stop) = (parts.clone(), stop.clone());
+    // Ends with the process, as the thread that compresses again.
+    tasks.spawn_blocking(move || {
+        give_way();
+        let runtime = Handle::current();
+        let (catalog, looked, noted, since) = (Catalog::default(), None, 0, None);
+        Uploading { parts, archived, stop, runtime, catalog, looked, noted, since }.run();
+    });
+}
+
+struct Uploading {
+    parts: Parts,
+    archived: Archived,
+    stop: CancellationToken,
+    runtime: Handle,
+    catalog: Catalog,
+    /// When all names were read.
+    looked: Option<Instant>,
+    /// How many of them the manifest has.
+    noted: usize,
+    /// Since when something is due that nobody has uploaded.
+    since: Option<Instant>,
+}
+
+/// What a round has come to.
+enum Round {
+    /// All that is due is there.
+    Done,
+    /// It is another member's turn.
+    Waiting,
+    /// The agent stops.
+    Stopped,
+}
+
+impl Uploading {
+    fn run(mut self) {
+        let mut pause = Backoff::new(PAUSE_MIN, PAUSE_MAX);
+        let mut wait = EVERY;
+        while sleep(wait, &self.stop) {
+            let alarm = match self.round() {
+                Ok(Round::Stopped) => return,
+                Ok(Round::Done) => {
+                    wait = EVERY;
+                    None
+                }
+                Ok(Round::Waiting) => {
+                    wait = WAITING;
+                    None
+                }
+                // Removed, or cut off by an adoption, while it was read: the next round sees that.
+                Err(Error::Log(wal::Error::Gone { .. } | wal::Error::Cut(_))) => continue,
+                Err(error) => {
+                    wait = pause.pause();
+                    let text = format!("the log is not archived now: {}", causes(&error));
+                    Some(Coded::new(error.code(), text))
+                }
+            };
+            if alarm.is_none() {
+                pause.reset();
+            }
+            self.parts.shared.alarm(Topic::Archive, alarm);
+        }
+    }
+
+    /// Brings the archive up to date, as far as it is this member's turn.
+    fn round(&mut self) -> Result<Round, Error> {
+        let format = self.parts.view.borrow().as_ref().map(|view| view.log_format);
+        if format < Some(LogFormat::ZSTD) {
+            return Ok(Round::Done);
+        }
+        if self.looked.is_none_or(|looked| looked.elapsed() > LOOK_AT_ALL) {
+            let archive = self.archived.archive.clone();
+            let Some(catalog) = self.wait_for(archive.look_at_all())? else {
+                return Ok(Round::Stopped);
+            };
+            self.looked = Some(Instant::now());
+            self.catalog = catalog;
+        }
+        self.prove()?;
+        while self.due().is_some() {
+            let (archive, before) = (self.archived.archive.clone(), self.catalog.last());
+            let Some(catalog) = self.wait_for(archive.look())? else { return Ok(Round::Stopped) };
+            if catalog.last() > before {
+                // Somebody is at it.
+                self.since = None;
+            }
+            self.catalog = catalog;
+            self.prove()?;
+            let Some(due) = self.due() else { break };
+            let since = *self.since.get_or_insert_with(Instant::now);
+            let view = self.parts.view.borrow().clone();
+            let place = view.map_or(0, |view| place(&view, &self.parts.config.name));
+            if since.elapsed() < TURN * place {
+                return Ok(Round::Waiting);
+            }
+            if !self.upload(due)? {
+                return Ok(Round::Stopped);
+            }
+        }
+        self.since = None;
+        Ok(Round::Done)
+    }
+
+    /// `None` where the agent stops meanwhile.
+    fn wait_for<T>(
+        &self,
+        work: impl Future<Output = Result<T, Error>>,
+    ) -> Result<Option<T>, Error> {
+        self.runtime.block_on(self.stop.run_until_cancelled(work)).transpose()
+    }
+
+    fn due(&self) -> Option<Due> {
+        let committed = self.parts.log.progress().borrow().visible;
+        due(&self.parts.log.reader().segments(), &self.catalog, committed)
+    }
+
+    /// What of the archive is this log's.
+    fn prove(&self) -> Result<(), Error> {
+        let reader = self.parts.log.reader();
+        // What is not committed may still be cut. Before a shipper has said what is, the checksum decides.
+        let written = reader.written().map(|written| written.lsn);
+        let end = self.parts.log.progress().borrow().visible.or(written);
+        if reached(reader, &self.catalog, end)
+            .is_some_and(|label| Some(label.last.lsn) == self.archived.through())
+        {
+            return Ok(());
+        }
+        let proven = proven(reader, &self.archived.archive, &self.catalog, end);
+        self.archived.reached(*proven.as_ref().unwrap_or(&None));
+        proven.map(drop)
+    }
+
+    /// `false` where the agent stops meanwhile.
+    fn upload(&mut self, due: Due) -> Result<bool, Error> {
+        let reader = self.parts.log.reader();
+        self.tell_gap(due);
+        let packed = reader.parcel(due.first, due.through, PARCEL_RAW, LEVEL, paced(&self.stop))?;
+        let Some(parcel) = packed else { return Ok(false) };
+        let (archive, began) = (self.archived.archive.clone(), Instant::now());
+        let Some(new) = self.wait_for(archive.put(&parcel))? else { return Ok(false) };
+        let (label, bytes) = (parcel.label(), parcel.bytes().len());
+        if new {
+            tracing::info!(first = %label.first, last = %label.last.lsn, bytes, "archived");
+        }
+        self.catalog.extend([*label]);
+        self.prove()?;
+        let count = self.catalog.labels().len();
+        if (count - self.noted.min(count)) * 100 > count {
+            if self.wait_for(archive.note(&self.catalog))?.is_none() {
+                return Ok(false);
+            }
+            self.noted = count;
+        }
+        // Half of the link at most.
+        Ok(sleep(began.elapsed(), &self.stop))
+    }
+
+    /// What was removed here before it was there is lost to the archive.
+    fn tell_gap(&self, due: Due) {
+        if let Some(last) = self.catalog.last().filter(|last| last.next() < due.first) {
+            tracing::warn!(code = %Code::ARCHIVE_GAP, last = %last, next = %due.first,
+                "the archive has a gap: records were removed before they were archived");
+        }
+    }
+}
+
+/// How many members come before this one. [pure]
+fn place(view: &View, me: &MemberName) -> u32 {
+    let is_source = |name: &MemberName| *name == view.source;
+    let others = view.members.iter().map(|member| &member.member);
+    let before = match is_source(me) {
+        true => others.filter(|name| !is_source(name)).count(),
+        false => others.filter(|name| !is_source(name)).take_while(|name| *name != me).count(),
+    };
+    u32::try_from(before).unwrap_or(u32::MAX)
+}

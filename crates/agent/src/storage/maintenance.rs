@@ -1,0 +1,317 @@
+//! Looks after the log's files, away from the log's thread: no COMMIT waits for it. Writes indexes,
+//! keeps the disk's reserve, warns of a filling disk, and removes what `retention` says may go.
+
+use std::path::Path;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, SystemTime};
+
+use plimsoll_mysql_backend::apply;
+use plimsoll_mysql_backend::feed::{self, Unfinished};
+use plimsoll_node::cluster::causes;
+use plimsoll_node::config::Keep;
+use plimsoll_node::explain::{Code, Coded};
+use plimsoll_replication::log::commit_mark::CommitMark;
+use plimsoll_replication::log::reserve::Reserve;
+use plimsoll_replication::report::{Consumer, LinkState, MemberRole};
+use serde::Serialize;
+use tokio::time::MissedTickBehavior;
+use tokio_util::sync::CancellationToken;
+use wal::{LogReader, Lsn};
+
+use super::retention::{self, Decision, Facts, Holder, Kind, Sealed};
+use crate::Parts;
+use crate::state::shared::Topic;
+
+/// How often. A segment takes longer to fill on most disks, and a quarter of a second to read.
+const EVERY: Duration = Duration::from_secs(1);
+
+/// What keeps the log from becoming shorter, for status and metrics.
+#[derive(Debug, Clone, Default, Serialize)]
+pub(crate) struct Held {
+    /// Who, the one that needs most first.
+    pub held_by: Vec<Holder>,
+    /// Bytes that would have gone without them.
+    pub held_bytes: u64,
+    /// Age of the oldest of those.
+    pub held_seconds: u64,
+}
+
+/// [`Held`], shared.
+#[derive(Clone, Default)]
+pub(crate) struct HeldNow(Arc<Mutex<Held>>);
+
+impl HeldNow {
+    /// Looked at, never held.
+    pub fn lock(&self) -> MutexGuard<'_, Held> {
+        // No code that can panic runs under the lock.
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Until stopped: writes the index of each sealed segment that has none, one at a time, and removes
+/// the segments that may go.
+pub(crate) async fn keep(parts: Parts, stop: CancellationToken) {
+    let mut due = tokio::time::interval(EVERY);
+    due.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut said = None;
+    let mut unfinished = Unfinished::default();
+    loop {
+        tokio::select! {
+            () = stop.cancelled() => return,
+            _ = due.tick() => {}
+        }
+        let done = async {
+            let prepared = prepare_for_full_disk(&parts).await;
+            prepared.and(index(&parts).await).and(trim(&parts, &mut unfinished).await)
+        };
+        let failed = tokio::select! {
+            () = stop.cancelled() => return,
+            done = done => done.err(),
+        };
+        // Once for each reason: it is tried again every second.
+        if let Some(failed) = failed.as_ref().filter(|_| said != failed) {
+            tracing::warn!(code = %failed.code, error = failed.text, "the log's files are not in order");
+        }
+        said = failed;
+    }
+}
+
+fn recovery_files(parts: &Parts) -> (Reserve, CommitMark) {
+    let folder = &parts.config.data_dir;
+    (Reserve::new(folder, parts.config.segment_bytes), CommitMark::new(parts.log.clone(), folder))
+}
+
+/// Keeps what a member needs to delete segments from a full disk, also where no retention is configured yet.
+async fn prepare_for_full_disk(parts: &Parts) -> Result<(), Coded> {
+    let ((reserve, mark), folder) = (recovery_files(parts), parts.config.data_dir.clone());
+    blocking(move || {
+        if let Err(error) = reserve.adjust(wal::free_bytes(&folder)?) {
+            tracing::debug!(%error, "the disk reserve could not be resized");
+        }
+        mark.advance()
+    })
+    .await
+}
+
+/// Without its index, `find` reads a segment: nothing but time depends on it.
+async fn index(parts: &Parts) -> Result<(), Coded> {
+    let reader = parts.log.reader().clone();
+    blocking(move || reader.index_sealed(1)).await.map(|_| ())
+}
+
+/// File work, on a thread that may wait for it.
+async fn blocking<T: Send + 'static, E: Into<feed::Error> + Send + 'static>(
+    work: impl FnOnce() -> Result<T, E> + Send + 'static,
+) -> Result<T, Coded> {
+    match tokio::task::spawn_blocking(work).await {
+        Ok(done) => done.map_err(|error| {
+            let error = error.into();
+            Coded::new(error.code(), causes(&error))
+        }),
+        Err(error) => Err(Coded::new(Code::DEFECT, error.to_string())),
+    }
+}
+
+async fn trim(parts: &Parts, unfinished: &mut Unfinished) -> Result<(), Coded> {
+    let (mut limits, segment_bytes) = (parts.config.keep, parts.config.segment_bytes);
+    if parts.log.progress().borrow().no_room {
+        // A smaller `keep_free` would be met while no new segment fits.
+        limits.free = limits.free.map(|free| free.max(2 * segment_bytes));
+    }
+    let (reserve, mark) = recovery_files(parts);
+    let (reader, known) = (parts.log.reader().clone(), mark.clone());
+    let (mut facts, committed) =
+        blocking(move || look(&reader, limits).map(|facts| (facts, known.committed()))).await?;
+    if let Some(free) = facts.free {
+        metrics::gauge!(plimsoll_node::metrics::LOG_DISK_FREE).set(free as f64);
+    }
+    facts.holders = holders(parts, committed);
+    // Asks the server only where it matters.
+    if retention::decide(&facts).remove > 0 {
+        facts.holders.extend(own_needs(parts).await?);
+        facts.holders.extend(prepared_for_consumers(parts, &facts, unfinished).await?);
+    }
+    let decision = retention::decide(&facts);
+    tell(parts, &decision, retention::is_filling(&facts, &decision, segment_bytes));
+    let Some(last) = decision.remove.checked_sub(1).and_then(|index| facts.sealed.get(index))
+    else {
+        return Ok(());
+    };
+    let through = last.last;
+    let removed = blocking(move || {
+        let removal = match mark.remove_before(through.next()) {
+            Err(wal::Error::Full { .. }) if reserve.spend() => {
+                mark.remove_before(through.next())?
+            }
+            removal => removal?,
+        };
+        let (segments, bytes) = (removal.segments(), removal.bytes());
+        removal.finish()?;
+        Ok::<_, wal::Error>((segments, bytes))
+    });
+    let (segments, bytes) = removed.await?;
+    tracing::info!(segments, bytes, %through, "old segments removed");
+    Ok(())
+}
+
+/// The log as its files are.
+fn look(reader: &LogReader, limits: Keep) -> Result<Facts, wal::Error> {
+    let mut sealed = Vec::new();
+    let mut newest_bytes = 0;
+    let segments = reader.segments();
+    for (index, segment) in segments.iter().enumerate() {
+        match segment.last_lsn.filter(|_| index + 1 < segments.len()) {
+            Some(last) => {
+                // An unlimited log may have very many files, whose age decides nothing.
+                let age =
+                    if limits == Keep::default() { Duration::ZERO } else { age(&segment.path) };
+                sealed.push(Sealed { last, bytes: segment.bytes, age });
+            }
+            None => newest_bytes = segment.bytes,
+        }
+    }
+    let free = wal::free_bytes(reader.dir()).ok();
+    let first = reader.first_lsn();
+    Ok(Facts { first, sealed, newest_bytes, limits, holders: Vec::new(), free })
+}
+
+/// Since it was last written. A clock that was set back makes it young: it is kept longer.
+fn age(path: &Path) -> Duration {
+    let written = std::fs::metadata(path).and_then(|file| file.modified()).ok();
+    let age = written.and_then(|written| SystemTime::now().duration_since(written).ok());
+    age.unwrap_or_default()
+}
+
+/// Who needs the log from where on, as far as this process knows it by itself.
+fn holders(parts: &Parts, committed: Option<Lsn>) -> Vec<Holder> {
+    let me = parts.config.name.to_string();
+    let mut holders = vec![Holder { kind: Kind::Visible, name: me.clone(), lsn: committed }];
+    if parts.config.server.is_some() && parts.shared.now().role == MemberRole::Replica {
+        let applied = parts.applied.now().map(|(lsn, _)| lsn.next());
+        holders.push(Holder { kind: Kind::Applier, name: me, lsn: applied });
+    }
+    holders.extend(members(parts));
+    holders.extend(consumers(parts));
+    match &parts.archived {
+        Some(archived) => retention::with_archive(holders, archived.through()),
+        None => holders,
+    }
+}
+
+/// The other members, connected to the coordinator or not. What it says is old where it cannot be
+/// reached, and they have more by now: that only keeps more.
+fn members(parts: &Parts) -> Vec<Holder> {
+    let unknown = |name: &str| Holder { kind: Kind::Member, name: name.to_owned(), lsn: None };
+    let view = parts.view.borrow();
+    let Some(view) = view.as_ref() else {
+        return vec![unknown("all")];
+    };
+    let registered = matches!(parts.link.state(), LinkState::Registered { .. });
+    let others = view.members.iter().filter(|member| member.member != parts.config.name);
+    let holder = |member: &plimsoll_replication::report::MemberView| Holder {
+        kind: Kind::Member,
+        name: member.member.to_string(),
+        // A view from before the coordinator was lost may name a log folder that was replaced since.
+        lsn: member.reached.filter(|_| registered).map(Lsn::next),
+    };
+    others.map(holder).collect()
+}
+
+/// Named consumers, wherever they read: the next one may ask this member.
+fn consumers(parts: &Parts) -> Vec<Holder> {
+    let view = parts.view.borrow();
+    let known = view.iter().flat_map(|view| &view.consumers);
+    let holder = |consumer: &Consumer| Holder {
+        kind: Kind::Consumer,
+        name: consumer.name.to_string(),
+        lsn: Some(consumer.needs()),
+    };
+    known.map(holder).collect()
+}
+
+/// Of what would go, the XA transactions that the consumer that is furthest behind has yet to see
+/// committed. What the others need of that kind is among these, or behind where this one stands.
+async fn prepared_for_consumers(
+    parts: &Parts,
+    facts: &Facts,
+    unfinished: &mut Unfinished,
+) -> Result<Option<Holder>, Coded> {
+    let last = retention::decide(facts).remove.checked_sub(1);
+    let Some(last) = last.and_then(|index| facts.sealed.get(index)).map(|sealed| sealed.last)
+    else {
+        return Ok(None);
+    };
+    let slowest = parts.view.borrow().as_ref().and_then(|view| {
+        view.consumers.iter().min_by_key(|consumer| consumer.acknowledged).cloned()
+    });
+    // Who has acknowledged nothing, or less than that, is given up if it goes.
+    let Some((slowest, acknowledged)) = slowest
+        .and_then(|one| one.acknowledged.map(|acknowledged| (one, acknowledged)))
+        .filter(|(_, acknowledged)| *acknowledged >= last)
+    else {
+        return Ok(None);
+    };
+    let (reader, mut reading) = (parts.log.reader().clone(), std::mem::take(unfinished));
+    let (reading, needed) = blocking(move || {
+        let needed = reading.first_needed(&reader, last, acknowledged)?;
+        Ok::<_, feed::Error>((reading, needed))
+    })
+    .await?;
+    *unfinished = reading;
+    let name = slowest.name.to_string();
+    Ok(needed.map(|lsn| Holder { kind: Kind::Consumer, name, lsn: Some(lsn) }))
+}
+
+/// What this member's own server will ask of the log again.
+async fn own_needs(parts: &Parts) -> Result<Vec<Holder>, Coded> {
+    let mut holders = Vec::new();
+    let me = parts.config.name.to_string();
+    let standing = parts.log.standing().await;
+    let standing = standing.map_err(|error| Coded::new(error.code(), causes(&error)))?;
+    let last = standing.context.and_then(|context| context.last_transaction);
+    if let Some((lsn, _)) = last {
+        holders.push(Holder { kind: Kind::Resume, name: me.clone(), lsn: Some(lsn) });
+    }
+    if let Some(server) = &parts.config.server {
+        match apply::needs(&server.connection).await {
+            Ok(needs) => {
+                let kinds = [(Kind::Prepared, needs.prepared), (Kind::Applier, needs.next)];
+                let there = kinds.into_iter().filter(|(_, lsn)| lsn.is_some());
+                holders.extend(there.map(|(kind, lsn)| Holder { kind, name: me.clone(), lsn }));
+            }
+            // A server that is away may have parked anything.
+            Err(_) => holders.push(Holder { kind: Kind::Prepared, name: me, lsn: None }),
+        }
+    }
+    Ok(holders)
+}
+
+/// To status, metrics and alarms.
+fn tell(parts: &Parts, decision: &Decision, filling: bool) {
+    *parts.held.lock() = Held {
+        held_by: decision.held_by.clone(),
+        held_bytes: decision.held_bytes,
+        held_seconds: decision.held_age.as_secs(),
+    };
+    let name = |holder: &Holder| holder.name.clone();
+    if !decision.given_up.is_empty() {
+        let names: Vec<String> = decision.given_up.iter().map(name).collect();
+        tracing::error!(code = %Code::LOG_DISK_LOW, names = names.join(", "),
+            "the log's disk is nearly full: records that somebody needs are removed");
+    }
+    let alarm = decision.too_full.then(|| {
+        let names: Vec<String> = decision.held_by.iter().map(name).collect();
+        let text = format!(
+            "less than agent.keep_free is free on the log's disk, and nothing more may go (held by {}): \
+             make room",
+            if names.is_empty() { "its newest segment".to_owned() } else { names.join(", ") }
+        );
+        Coded::new(Code::LOG_DISK_LOW, text)
+    });
+    let warning = filling.then(|| {
+        let text = "the log's disk is filling up, and COMMITs wait once too few members have space: add space, or \
+                    bound the log with agent.keep_bytes and agent.keep_free";
+        Coded::new(Code::LOG_DISK_FILLING, text)
+    });
+    parts.shared.alarm(Topic::Room, alarm.or(warning));
+}

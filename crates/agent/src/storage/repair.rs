@@ -1,0 +1,172 @@
+//! Reads the log for damage, and mends what it finds from another member.
+//!
+//! In: the log as it lies on the disk; a word from whoever met damage while it served, shipped or
+//! applied. Out: damaged segments written anew with the records of a member that has them whole; an
+//! alarm for as long as that takes. A log that cannot be opened is not its business: the agent does
+//! not start then, and `plimsoll log repair` mends it.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use plimsoll_node::backoff::Backoff;
+use plimsoll_node::cluster::{MemberAddress, causes};
+use plimsoll_node::explain::{Code, Coded, of_log};
+use plimsoll_node::metrics as names;
+use plimsoll_replication::report::MemberView;
+use plimsoll_replication::{log, ship};
+use tokio::sync::mpsc;
+use tokio::task::spawn_blocking;
+use tokio_util::sync::CancellationToken;
+use wal::{Lsn, Mended};
+
+use crate::Parts;
+use crate::state::shared::Topic;
+
+/// An agent that has just started may have lost its machine: it looks soon, but not before it serves.
+const FIRST: Duration = Duration::from_secs(5);
+
+/// Disks lose bits in years. Read less often, two members could have lost the same ones.
+const EVERY: Duration = Duration::from_secs(24 * 3600);
+
+/// Pause behind each segment, in times of what its reading took: at most a tenth of a core.
+const REST: u32 = 9;
+
+/// Between attempts to find a member that has the records.
+const PAUSE_MIN: Duration = Duration::from_secs(1);
+const PAUSE_MAX: Duration = Duration::from_secs(30);
+
+/// Damaged segments that were found and are not looked at yet: reading waits for more.
+const FOUND: usize = 16;
+
+/// A damaged segment: its file, and what is wrong with it.
+type Found = (String, String);
+
+/// Reads all segments now and then, and at once when somebody met damage; mends what that finds.
+pub(crate) async fn run(parts: Parts, stop: CancellationToken) {
+    let (found, to_mend) = mpsc::channel(FOUND);
+    let both = async { tokio::join!(read(&parts, &found), mend(&parts, to_mend)) };
+    stop.run_until_cancelled(both).await;
+}
+
+async fn read(parts: &Parts, found: &mpsc::Sender<Found>) {
+    let mut wait = FIRST;
+    loop {
+        tokio::select! {
+            () = tokio::time::sleep(wait) => {}
+            () = parts.shared.damage() => {}
+        }
+        wait = EVERY;
+        for segment in parts.log.reader().segments() {
+            let began = Instant::now();
+            match check(parts, segment.base_lsn).await {
+                Ok(()) => {}
+                Err(wal::Error::Damaged { segment: file, offset, fault }) => {
+                    let what = format!("{file} is damaged at offset {offset}: {fault}");
+                    if found.send((file, what)).await.is_err() {
+                        return;
+                    }
+                }
+                Err(error) => {
+                    tracing::warn!(code = %of_log(&error), error = causes(&error), "cannot check the log");
+                }
+            }
+            tokio::time::sleep(began.elapsed() * REST).await;
+        }
+    }
+}
+
+async fn check(parts: &Parts, base: Lsn) -> Result<(), wal::Error> {
+    let reader = parts.log.reader().clone();
+    // A panic there is told by the runtime.
+    spawn_blocking(move || reader.check(base)).await.unwrap_or(Ok(()))
+}
+
+/// Tries each damaged segment until a member has its records, or an adoption has cut them off. One that
+/// nobody has now holds no other up.
+async fn mend(parts: &Parts, mut found: mpsc::Receiver<Found>) {
+    let mut damaged = BTreeMap::new();
+    let mut pause = Backoff::new(PAUSE_MIN, PAUSE_MAX);
+    loop {
+        tokio::select! {
+            one = found.recv() => {
+                let Some((file, what)) = one else { return };
+                damaged.insert(file, what);
+                pause.reset();
+            }
+            () = pause.wait(), if !damaged.is_empty() => {}
+        }
+        let mut left = Vec::new();
+        for (file, what) in damaged.clone() {
+            if !parts.shared.now().alarms.contains_key(&Topic::Log) {
+                alarm(parts, &format!("{what}; fetching its records from another member"));
+            }
+            match attempt(parts, &file).await {
+                Ok(None) => {
+                    damaged.remove(&file);
+                    applier_goes_on(parts);
+                }
+                Ok(Some(reasons)) => {
+                    left.push(format!("{what}; nobody has its records now ({reasons})"));
+                }
+                // The log has stopped, and says why.
+                Err(_) => return,
+            }
+        }
+        match left.is_empty() {
+            true => parts.shared.alarm(Topic::Log, None),
+            false => alarm(parts, &left.join("; ")),
+        }
+    }
+}
+
+fn alarm(parts: &Parts, text: &str) {
+    parts.shared.alarm(Topic::Log, Some(Coded::new(Code::LOG_DAMAGED, text)));
+}
+
+/// Asks each member once, and then the archive. `None`: the segment is whole again, or gone; else why it is not.
+async fn attempt(parts: &Parts, file: &str) -> Result<Option<String>, log::Error> {
+    let Some(damage) = parts.log.damage(file.to_owned()).await? else { return Ok(None) };
+    let mut reasons = Vec::new();
+    for member in others(parts) {
+        match ship::mend::fetch(&member, &parts.identity, damage.clone()).await {
+            Ok(mended) => return mended_from(parts, file, member.member.as_str(), mended).await,
+            Err(error) => reasons.push(format!("{}: {}", member.member, causes(&error))),
+        }
+    }
+    if let Some(archived) = &parts.archived {
+        match archived.archive.mend(damage).await {
+            Ok(mended) => return mended_from(parts, file, "the archive", mended).await,
+            Err(error) => reasons.push(causes(&error)),
+        }
+    }
+    Ok(Some(reasons.join("; ")))
+}
+
+async fn mended_from(
+    parts: &Parts,
+    file: &str,
+    from: &str,
+    mended: Mended,
+) -> Result<Option<String>, log::Error> {
+    if parts.log.mend(mended).await? {
+        metrics::counter!(names::LOG_MENDED).increment(1);
+        tracing::info!(segment = file, from, "mended");
+    }
+    Ok(None)
+}
+
+fn others(parts: &Parts) -> Vec<MemberAddress> {
+    let view = parts.view.borrow();
+    let members = view.iter().flat_map(|view| &view.members);
+    let others = members.filter(|member| member.member != parts.config.name);
+    others.map(MemberView::address).collect()
+}
+
+/// An applier that stopped at the damage begins anew.
+fn applier_goes_on(parts: &Parts) {
+    let state = parts.shared.now();
+    let applier = state.alarms.get(&Topic::Applier);
+    if applier.is_some_and(|alarm| alarm.code == Code::LOG_DAMAGED) {
+        parts.adopted.notify_one();
+    }
+}
