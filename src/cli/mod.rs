@@ -13,6 +13,7 @@ mod agents;
 mod api;
 mod attach;
 mod changing;
+mod completions;
 mod config;
 mod confirm;
 mod detach;
@@ -20,6 +21,7 @@ mod doctor;
 mod explain;
 mod failure;
 mod log;
+mod man;
 mod measure;
 mod member;
 mod promote;
@@ -111,6 +113,13 @@ enum Command {
     Config(config::Args),
     /// Say what a code means, and what to do.
     Explain(explain::Args),
+    /// Print a shell completion script.
+    ///
+    /// For example, add `source <(plimsoll completions bash)` to ~/.bashrc.
+    Completions(completions::Args),
+    /// Write the manual pages.
+    #[command(hide = true)]
+    Man(man::Args),
 }
 
 /// Runs what the command line says.
@@ -158,6 +167,8 @@ fn carry_out(command: Command) -> anyhow::Result<ExitCode> {
         Command::Log(args) => printed(log::run(args)),
         Command::Config(args) => printed(config::run(args)),
         Command::Explain(args) => printed(explain::run(args)),
+        Command::Completions(args) => printed(completions::run(args)),
+        Command::Man(args) => man::run(args),
     }
 }
 

@@ -140,3 +140,34 @@ fn the_log_verbs_end_with_0_1_or_2() {
         assert!(words.contains(name) && words.contains("at offset"), "{verb}: {words}");
     }
 }
+
+#[test]
+fn completions_cover_nested_subcommands_and_flags() {
+    for (shell, marker) in
+        [("bash", "complete -F"), ("zsh", "#compdef plimsoll"), ("fish", "complete -c plimsoll")]
+    {
+        let output = plimsoll(&["completions", shell]);
+        assert_eq!(output.status.code(), Some(0), "{shell}: {}", said(&output));
+        let script = String::from_utf8(output.stdout).expect("UTF-8");
+        for word in [marker, "switchover", "finalize", "if-source-died"] {
+            assert!(script.contains(word), "{shell}: {word}");
+        }
+    }
+}
+
+#[test]
+fn man_writes_a_page_per_visible_subcommand() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let out = dir.path().join("share/man1");
+    let output = plimsoll(&["man", "--out", out.to_str().expect("UTF-8")]);
+    assert_eq!(output.status.code(), Some(0), "{}", said(&output));
+    for (page, word) in [
+        ("plimsoll.1", "switchover"),
+        ("plimsoll-status.1", "watch"),
+        ("plimsoll-log-dump.1", "heads"),
+    ] {
+        let text = std::fs::read_to_string(out.join(page)).expect(page);
+        assert!(text.contains(".TH plimsoll") && text.contains(word), "{page}: {text}");
+    }
+    assert!(!out.join("plimsoll-man.1").exists());
+}
