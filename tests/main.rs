@@ -1,9 +1,5 @@
-//! Integration tests. `servers` starts real servers of both families (`cargo xtask servers` brings
-//! them), one cluster at a time; `command_line`, `coverage`, `roles`, `timestamps` and `differential` need none.
-//!
-//! `PLIMSOLL_TEST_FAMILY=mariadb|mysql` restricts the families, `PLIMSOLL_TEST_SEED=N` repeats a run's
-//! random choices, `PLIMSOLL_TEST_KEEP=1` leaves the folders of failed clusters behind.
-//! `PLIMSOLL_TEST_VERSION=8.4` runs one flavor's tests on that server version.
+//! Integration tests. `servers` starts real MariaDB and MySQL servers, which `cargo xtask servers`
+//! installs; the other modules need none. docs/testing.md says how to select tests and repeat a failure.
 
 mod support;
 

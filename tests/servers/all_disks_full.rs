@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use super::full::{disk, may_mount, shell};
+use super::full::{disk, shell};
 use crate::support::{Family, Playground, Result, Signal, compare, ensure, http, run, sql, wait};
 
 const SOON: Duration = Duration::from_secs(90);
@@ -26,9 +26,6 @@ async fn alarm(play: &Playground, code: &str, raised: bool) -> Result<()> {
 }
 
 async fn recovers(family: Family) -> Result<()> {
-    if !may_mount().await {
-        return Ok(());
-    }
     let arguments = ["--replicas", "1", "--agent-option", "segment = \"1MiB\""];
     let play = Playground::start_in_own_mounts(family, &arguments).await?;
     for agent in AGENTS {

@@ -20,8 +20,8 @@ on_both_families!(
     a_source_that_ships_is_not_made_a_replica,
     a_changed_setting_is_unprotected_until_mended,
     a_foreign_acker_is_unprotected_until_it_is_gone,
-    a_commit_that_a_kill_let_go_is_told_of,
-    a_binlog_that_was_reset_is_told_of,
+    a_binlog_that_was_reset_is_told_of;
+    mariadb: a_commit_that_a_kill_let_go_is_told_of
 );
 
 /// An alarm is to be there by then.
@@ -434,9 +434,6 @@ async fn a_foreign_acker_is_unprotected_until_it_is_gone(family: Family) -> Resu
 
 /// MariaDB tells a COMMIT whose session is killed OK; MySQL keeps it waiting.
 async fn a_commit_that_a_kill_let_go_is_told_of(family: Family) -> Result<()> {
-    if family == Family::Mysql {
-        return Ok(());
-    }
     let play = Playground::start_with(family, &["--replicas", "1"]).await?;
     let source = play.source()?;
     sql::run(&source, &["CREATE DATABASE k", "CREATE TABLE k.t (id INT PRIMARY KEY)"]).await?;

@@ -28,22 +28,8 @@ fn the_cluster_goes_on_without_the_source_s_log() {
     run(Family::Mariadb, source_without_room);
 }
 
-/// Whether this user may mount.
-pub async fn may_mount() -> bool {
-    let mut probe = Command::new("unshare");
-    probe.args(["--mount", "mount", "-t", "tmpfs", "none", "/mnt"]);
-    let may = probe.output().await.is_ok_and(|done| done.status.success());
-    if !may {
-        println!("left out: this user may not mount");
-    }
-    may
-}
-
 /// COMMITs need the source's own log no more than any other. What it lacks comes from the others.
 async fn source_without_room(family: Family) -> Result<()> {
-    if !may_mount().await {
-        return Ok(());
-    }
     let play = Playground::start_in_own_mounts(family, &SMALL_SEGMENTS).await?;
     let log = play.source()?.agent.log;
     let folder = log.parent().context("the log has no folder")?.to_owned();
@@ -96,9 +82,6 @@ async fn source_without_room(family: Family) -> Result<()> {
 }
 
 async fn without_room(family: Family) -> Result<()> {
-    if !may_mount().await {
-        return Ok(());
-    }
     let play = Playground::start_in_own_mounts(family, &SMALL_SEGMENTS).await?;
     let source = play.source()?;
     let replica = play.server("s2")?;

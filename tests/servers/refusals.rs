@@ -11,8 +11,8 @@ on_both_families!(
     a_wrong_password,
     an_unreachable_server,
     a_missing_privilege,
-    semi_sync_not_available,
-    a_config_with_an_unknown_key,
+    a_config_with_an_unknown_key;
+    mysql: semi_sync_not_available
 );
 
 const SOON: Duration = Duration::from_secs(30);
@@ -82,9 +82,6 @@ async fn a_missing_privilege(family: Family) -> Result<()> {
 
 /// MariaDB has semi-sync built in; MySQL's is a plugin, which may be missing.
 async fn semi_sync_not_available(family: Family) -> Result<()> {
-    if family == Family::Mariadb {
-        return Ok(());
-    }
     let play = Playground::start(family).await?;
     for name in ["s1-agent", "s1"] {
         play.signal(name, Signal::Kill).await?;

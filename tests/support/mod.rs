@@ -7,13 +7,13 @@ pub mod ledger;
 pub mod network;
 pub mod operator;
 pub mod playground;
+pub mod privileges;
 pub mod random;
 pub mod schema;
 pub mod sql;
 pub mod storage;
 pub mod tail_checks;
 pub mod verify;
-pub mod wait;
 
 use std::fmt;
 use std::future::Future;
@@ -23,9 +23,10 @@ use tokio::sync::Semaphore;
 
 pub use anyhow::{Context, Result, bail, ensure};
 pub use playground::{Playground, Signal};
+pub use plimsoll_driver::wait;
 
-/// Tests run as threads of one process. A cluster waits half of its time, for flushes and deadlines, so that two of them
-/// fill a small machine; with more, deadlines are missed for want of a processor.
+/// Limits the clusters of a plain `cargo test`, whose tests are threads of one process.
+/// `cargo xtask test` gives each test a process, and schedules by `.config/nextest.toml`.
 static CLUSTERS: Semaphore = Semaphore::const_new(2);
 
 /// A test that is not done by then hangs.
@@ -60,11 +61,6 @@ pub fn run_within<F>(within: Duration, family: Family, test: impl FnOnce(Family)
 where
     F: Future<Output = Result<()>>,
 {
-    let wanted = std::env::var("PLIMSOLL_TEST_FAMILY").unwrap_or_default();
-    if !wanted.is_empty() && wanted != family.to_string() {
-        println!("left out: PLIMSOLL_TEST_FAMILY={wanted}");
-        return;
-    }
     in_turn(&format!("on {family}"), within, test(family));
 }
 
@@ -83,19 +79,23 @@ pub fn in_turn(what: &str, within: Duration, test: impl Future<Output = Result<(
     }
 }
 
-/// Makes each named `async fn(Family) -> Result<()>` a test on both families.
+/// Makes each named `async fn(Family) -> Result<()>` a test on both flavors, and those in a trailing
+/// `; mariadb: ...` or `; mysql: ...` list a test on that flavor only.
 macro_rules! on_both_families {
-    ($($test:ident),+ $(,)?) => {
-        mod mariadb {
+    ($($test:ident),+ $(,)? $(; mariadb: $($mariadb:ident),+)? $(; mysql: $($mysql:ident),+)?) => {
+        crate::support::on_one_family!(mariadb, Mariadb, $($test)+ $($($mariadb)+)?);
+        crate::support::on_one_family!(mysql, Mysql, $($test)+ $($($mysql)+)?);
+    };
+}
+pub(crate) use on_both_families;
+
+macro_rules! on_one_family {
+    ($module:ident, $family:ident, $($test:ident)+) => {
+        mod $module {
             $(#[test] fn $test() {
-                crate::support::run(crate::support::Family::Mariadb, super::$test);
-            })+
-        }
-        mod mysql {
-            $(#[test] fn $test() {
-                crate::support::run(crate::support::Family::Mysql, super::$test);
+                crate::support::run(crate::support::Family::$family, super::$test);
             })+
         }
     };
 }
-pub(crate) use on_both_families;
+pub(crate) use on_one_family;

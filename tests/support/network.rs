@@ -75,19 +75,10 @@ struct Switch {
     late: UnboundedSender<(Instant, usize, Vec<u8>)>,
 }
 
-/// Whether this user may make hosts.
-pub fn may_make_hosts() -> bool {
-    let probe = Command::new("unshare").args(["--net", "test", "-w", "/dev/net/tun"]).status();
-    let may = probe.is_ok_and(|status| status.success());
-    if !may {
-        println!("cables stay whole: this user may not make network namespaces");
-    }
-    may
-}
-
 impl Network {
     /// A host for each name.
     pub async fn start(names: &[String]) -> Result<Network> {
+        super::privileges::require_network_namespaces()?;
         let (number, own) = free_number()?;
         let (mut hosts, mut devices) = (Vec::new(), vec![own]);
         for (index, name) in names.iter().enumerate() {

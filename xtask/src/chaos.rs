@@ -1,19 +1,19 @@
 //! `cargo xtask chaos`: faults on clusters of real servers, in full size.
 
-use anyhow::{Result, ensure};
+use anyhow::Result;
 
 use crate::{cargo, servers};
 
 /// Options of `cargo xtask chaos`.
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// So many on both families together, with three members and with five. As root also cut cables and full disks.
+    /// Faults on both flavors together, with three members and with five. Needs root. 0 leaves them out.
     #[arg(long, default_value_t = 200)]
     faults: usize,
     /// Operator actions (reboots, purges, backups, release...) on both flavors together. 0 leaves them out.
     #[arg(long, default_value_t = 300)]
     actions: usize,
-    /// The same faults as a run that has printed this.
+    /// Repeat the faults of the run that printed this seed.
     #[arg(long)]
     seed: Option<u64>,
 }
@@ -34,12 +34,8 @@ fn plan(args: &Args, tests: &str, (variable, count): (&str, usize), threads: &st
     if count == 0 {
         return Ok(());
     }
-    let mut command = cargo::command();
-    command.args(["test", "--test", "main", "--", "--nocapture", "--test-threads", threads]);
-    command.arg(format!("servers::chaos::{tests}")).env(variable, count.to_string());
-    if let Some(seed) = args.seed {
-        command.env("PLIMSOLL_TEST_SEED", seed.to_string());
-    }
-    ensure!(command.status()?.success(), "the cluster has broken a promise; the seed stands above");
-    Ok(())
+    let mut variables = vec![(variable, count.to_string())];
+    variables.extend(args.seed.map(|seed| ("PLIMSOLL_TEST_SEED", seed.to_string())));
+    let arguments = ["--test", "main", "--", "--test-threads", threads];
+    cargo::run_tests(&variables, &arguments, &format!("servers::chaos::{tests}"))
 }

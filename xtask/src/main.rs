@@ -1,70 +1,54 @@
-//! Sets a fresh machine up and runs the project: `cargo xtask servers|test|timestamps|chaos|model|sim|demo|bench|fuzz`.
+//! `cargo xtask`: installs what a fresh machine lacks, then builds, tests, demonstrates or measures Plimsoll.
 
-mod bench;
-mod cargo;
 mod chaos;
-mod cluster;
-mod demo;
 mod fuzz;
 mod model;
-mod servers;
-mod shell;
 mod simulation;
 mod test;
 mod timestamps;
+mod workloads;
 
 use std::process::ExitCode;
 
-use anyhow::Result;
-use clap::{Parser, Subcommand};
+use clap::Parser;
+use xtask::{cargo, servers, shell};
 
+/// Installs what is missing, then builds, tests, demonstrates or measures Plimsoll.
 #[derive(Parser)]
-#[command(name = "cargo xtask", about = "Sets a fresh machine up and runs the project")]
-struct Arguments {
-    #[command(subcommand)]
-    verb: Verb,
-}
-
-#[derive(Subcommand)]
-enum Verb {
-    /// Install what is missing: every supported server version, without containers, and what the build needs.
-    Servers,
-    /// Format, lints, and every test; the last lines are cargo test's own.
+#[command(bin_name = "cargo xtask")]
+enum Task {
+    /// Run a cluster of real servers under load, kill its processes, and check the data.
+    Demo(workloads::DemoArgs),
+    /// Check format and lints, and run the tests.
     Test(test::Args),
-    /// Time never turns back: twenty million timestamps while servers are killed.
-    Timestamps(timestamps::Args),
-    /// Hundreds of faults on real servers: nothing acknowledged is lost, doubled or torn.
+    /// Install every supported server version and the tests' client libraries, without containers.
+    Servers,
+    /// Measure Plimsoll against native replication and other peers; `bench --help` lists the benchmarks.
+    #[command(disable_help_flag = true)]
+    Bench(workloads::BenchArgs),
+    /// Inject hundreds of faults and operator actions into real clusters, and check that no commit is lost.
     Chaos(chaos::Args),
-    /// The epoch protocol in every order of events: no acknowledged transaction is lost in any.
+    /// Model-check the epoch protocol at full size.
     Model(model::Args),
-    /// The whole cluster in one process, under a network, disks and clocks that a seed decides.
+    /// Simulate whole clusters with seeded network, disk and clock faults.
     Sim(simulation::Args),
-    /// A cluster of real servers, its commits, and what it does while processes are killed.
-    Demo(demo::Args),
-    /// Figures: ours and the server's own replication, alternating, in one run.
-    Bench(bench::Args),
-    /// Hostile bytes for every reader of bytes from outside; executions, coverage and findings.
+    /// Check the order of twenty million timestamps while timestamp servers are killed.
+    Timestamps(timestamps::Args),
+    /// Fuzz the parsers; prints executions, coverage and findings.
     Fuzz(fuzz::Args),
 }
 
 fn main() -> ExitCode {
-    let done: Result<()> = match Arguments::parse().verb {
-        Verb::Servers => servers::install(servers::Mysql::Wanted)
+    xtask::exit_code(match Task::parse() {
+        Task::Demo(args) => workloads::demo(&args),
+        Task::Test(args) => test::run(&args),
+        Task::Servers => servers::install(servers::Mysql::Wanted)
             .and_then(|()| servers::versions::install().map(drop)),
-        Verb::Test(args) => test::run(&args),
-        Verb::Timestamps(args) => timestamps::run(&args),
-        Verb::Chaos(args) => chaos::run(&args),
-        Verb::Model(args) => model::run(&args),
-        Verb::Sim(args) => simulation::run(&args),
-        Verb::Demo(args) => demo::run(&args),
-        Verb::Bench(args) => bench::run(&args),
-        Verb::Fuzz(args) => fuzz::run(&args),
-    };
-    match done {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => {
-            eprintln!("error: {error:#}");
-            ExitCode::FAILURE
-        }
-    }
+        Task::Bench(args) => workloads::bench(&args),
+        Task::Chaos(args) => chaos::run(&args),
+        Task::Model(args) => model::run(&args),
+        Task::Sim(args) => simulation::run(&args),
+        Task::Timestamps(args) => timestamps::run(&args),
+        Task::Fuzz(args) => fuzz::run(&args),
+    })
 }

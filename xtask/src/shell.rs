@@ -39,6 +39,18 @@ impl Root {
         }
     }
 
+    /// Lets sudo ask for the password now, before a build's output would hide the prompt.
+    ///
+    /// # Errors
+    /// There is no way to become root.
+    pub fn authorize(self) -> Result<()> {
+        if let Root::Sudo { may_ask: true } = self {
+            let accepted = Command::new("sudo").arg("-v").status()?.success();
+            anyhow::ensure!(accepted, "installing the servers needs root, and sudo refused");
+        }
+        Ok(())
+    }
+
     /// The command, to be run as root.
     ///
     /// # Errors
@@ -56,7 +68,9 @@ impl Root {
                     command.arg("-n");
                 }
                 // `env` because sudo drops variables: apt must not ask questions.
-                command.args(["env", "DEBIAN_FRONTEND=noninteractive", program]).args(arguments);
+                command
+                    .args(["env", "DEBIAN_FRONTEND=noninteractive", "LC_ALL=C", program])
+                    .args(arguments);
                 Ok(command)
             }
             Root::Missing => bail!(
@@ -66,6 +80,22 @@ impl Root {
             ),
         }
     }
+}
+
+/// Runs both at once, and waits for both.
+///
+/// # Errors
+/// The error of the first, else of the second.
+pub fn in_parallel<T: Send>(
+    first: impl FnOnce() -> Result<T> + Send,
+    second: impl FnOnce() -> Result<()>,
+) -> Result<T> {
+    std::thread::scope(|scope| {
+        let first = scope.spawn(first);
+        let second = second();
+        let value = first.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
+        second.map(|()| value)
+    })
 }
 
 /// Whether this process has root's rights.

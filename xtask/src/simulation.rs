@@ -1,16 +1,16 @@
 //! `cargo xtask sim`: the whole cluster in one process, as often as one likes.
 
-use anyhow::{Result, ensure};
+use anyhow::Result;
 
 use crate::cargo;
 
 /// Options of `cargo xtask sim`.
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// So many worlds, each decided by a seed.
+    /// Number of runs, one for each seed.
     #[arg(long, default_value_t = 10_000)]
     seeds: u64,
-    /// The first of them. A world that was found broken names its own.
+    /// The first seed. A run that fails prints its own.
     #[arg(long, default_value_t = 0)]
     from: u64,
 }
@@ -20,20 +20,10 @@ pub struct Args {
 /// # Errors
 /// An invariant breaks: the seed is printed, and runs the same again.
 pub fn run(args: &Args) -> Result<()> {
-    let mut command = cargo::command();
+    let variables = [
+        ("PLIMSOLL_TEST_SEEDS", args.seeds.to_string()),
+        ("PLIMSOLL_TEST_SEED", args.from.to_string()),
+    ];
     let test = "simulation::nothing_acknowledged_is_lost_whatever_fails";
-    command.args([
-        "test",
-        "--release",
-        "--package",
-        "plimsoll",
-        "--lib",
-        "--",
-        "--nocapture",
-        test,
-    ]);
-    command.env("PLIMSOLL_TEST_SEEDS", args.seeds.to_string());
-    command.env("PLIMSOLL_TEST_SEED", args.from.to_string());
-    ensure!(command.status()?.success(), "the simulation has found something");
-    Ok(())
+    cargo::run_tests(&variables, &["--release", "--package", "plimsoll", "--lib", "--"], test)
 }

@@ -1,6 +1,6 @@
 //! `cargo xtask timestamps`: the check of I10 in full size.
 
-use anyhow::{Result, ensure};
+use anyhow::Result;
 
 use crate::cargo;
 
@@ -19,9 +19,6 @@ pub struct Args {
 /// A timestamp was out of order, or something could not be done.
 pub fn run(args: &Args) -> Result<()> {
     let wanted = (args.millions * 1_000_000).to_string();
-    let mut command = cargo::command();
-    command.args(["test", "--release", "--test", "main", "--", "--nocapture", "timestamps::"]);
-    command.env("PLIMSOLL_TEST_TIMESTAMPS", wanted);
-    ensure!(command.status()?.success(), "the check has failed");
-    Ok(())
+    let arguments = ["--release", "--test", "main", "--"];
+    cargo::run_tests(&[("PLIMSOLL_TEST_TIMESTAMPS", wanted)], &arguments, "timestamps::")
 }

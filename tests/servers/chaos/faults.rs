@@ -22,7 +22,7 @@ const ROW: usize = 1 << 20;
 /// A cluster and what is around it.
 pub struct Site {
     pub play: Playground,
-    pub network: Option<Network>,
+    pub network: Network,
     /// Members whose agents have a disk of their own.
     pub disks: BTreeSet<String>,
 }
@@ -56,7 +56,7 @@ pub async fn strike(site: &mut Site, fault: &Fault) -> Result<Damage> {
         Kind::AgentStopped => return stop(play, agent(&victim)).await,
         Kind::DiskFull => return fill(site, victim).await,
         Kind::Reset => {
-            site.network.as_ref().context("no network")?.reset(&victim).await?;
+            site.network.reset(&victim).await?;
             return Ok(Damage::default());
         }
         Kind::Cut => (Cable::Cut, Way::Both),
@@ -65,15 +65,13 @@ pub async fn strike(site: &mut Site, fault: &Fault) -> Result<Damage> {
         Kind::Lossy => (Cable::Loses(20), Way::Both),
         Kind::Slow => (Cable::Slow, Way::Both),
     };
-    site.network.as_ref().context("no network")?.between(&[&victim], way, cable);
+    site.network.between(&[&victim], way, cable);
     Ok(Damage::default())
 }
 
 /// Undoes it. Who does not come back in time on a busy machine may still do so: that is looked at later.
 pub async fn heal(site: &Site, damage: Damage) -> Result<()> {
-    if let Some(network) = &site.network {
-        network.mend();
-    }
+    site.network.mend();
     for name in &damage.stopped {
         signal(&site.play, name, Signal::Continue).await?;
     }

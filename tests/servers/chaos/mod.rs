@@ -24,10 +24,9 @@ use tokio::task::JoinSet;
 use self::faults::Site;
 use self::plan::Fault;
 use self::session::Session;
-use crate::servers::full::may_mount;
 use crate::servers::router::changes::as_an_application;
 use crate::support::ledger::Ledger;
-use crate::support::network::{Network, may_make_hosts};
+use crate::support::network::Network;
 use crate::support::playground::Server;
 use crate::support::random::{self, Choices};
 use crate::support::{
@@ -75,14 +74,13 @@ async fn nothing_is_lost(family: Family) -> Result<()> {
 
 /// One cluster, and what happens to it.
 async fn survive(family: Family, members: usize, count: usize, seed: u64) -> Result<()> {
-    let (network, mounts) = (may_make_hosts(), may_mount().await);
     let mut random = Choices::from_seed(seed.wrapping_add(members as u64));
-    let mut plan = plan::plan(&mut random, count, network, mounts);
+    let mut plan = plan::plan(&mut random, count);
     if std::env::var_os(WANTED).is_none() {
         // Beside other tests, one thing at a time: several at once may need longer than anybody waits here.
         plan.iter_mut().for_each(|fault| fault.rested = true);
     }
-    let mut site = start(family, members, network, mounts).await?;
+    let mut site = start(family, members).await?;
     let clients = Clients::start(&site.play, &mut random).await?;
     clients.ledger.grows(50, SOON).await.context("before the first fault")?;
     let began = Instant::now();
@@ -97,7 +95,7 @@ async fn survive(family: Family, members: usize, count: usize, seed: u64) -> Res
     site.end().await
 }
 
-async fn start(family: Family, members: usize, network: bool, mounts: bool) -> Result<Site> {
+async fn start(family: Family, members: usize) -> Result<Site> {
     let replicas = (members - 1).to_string();
     let arguments = ["--promote", "auto", "--routers", "1", "--coordinators", "2"];
     let mut arguments: Vec<String> = arguments.map(str::to_owned).to_vec();
@@ -107,13 +105,10 @@ async fn start(family: Family, members: usize, network: bool, mounts: bool) -> R
     let mut hosts: Vec<String> = (1..=members).map(|number| format!("s{number}")).collect();
     let others = ["coordinator-1", "coordinator-2", "etcd-1", "etcd-2", "etcd-3", "router-1"];
     hosts.extend(others.map(str::to_owned));
-    let network = if network { Some(Network::start(&hosts).await?) } else { None };
-    arguments.extend(network.iter().flat_map(Network::arguments));
+    let network = Network::start(&hosts).await?;
+    arguments.extend(network.arguments());
     let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
-    let play = match mounts {
-        true => Playground::start_in_own_mounts(family, &arguments).await?,
-        false => Playground::start_with(family, &arguments).await?,
-    };
+    let play = Playground::start_in_own_mounts(family, &arguments).await?;
     as_an_application(&play.source()?, family).await?;
     Ok(Site { play, network, disks: BTreeSet::new() })
 }

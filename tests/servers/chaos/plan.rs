@@ -48,23 +48,6 @@ impl Kind {
         Kind::Reset,
         Kind::DiskFull,
     ];
-
-    fn needs(self) -> Needs {
-        match self {
-            Kind::Cut | Kind::Deaf | Kind::Mute | Kind::Lossy | Kind::Slow | Kind::Reset => {
-                Needs::Network
-            }
-            Kind::DiskFull => Needs::Mounts,
-            _ => Needs::Nothing,
-        }
-    }
-}
-
-#[derive(PartialEq, Eq)]
-enum Needs {
-    Nothing,
-    Network,
-    Mounts,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -96,16 +79,11 @@ impl fmt::Display for Fault {
 }
 
 /// So many faults; no kind comes again before each has come.
-pub fn plan(random: &mut Choices, count: usize, network: bool, mounts: bool) -> Vec<Fault> {
-    let possible = |kind: &Kind| match kind.needs() {
-        Needs::Nothing => true,
-        Needs::Network => network,
-        Needs::Mounts => mounts,
-    };
+pub fn plan(random: &mut Choices, count: usize) -> Vec<Fault> {
     let (mut left, mut faults) = (Vec::new(), Vec::new());
     while faults.len() < count {
         if left.is_empty() {
-            left = Kind::ALL.into_iter().filter(possible).collect();
+            left = Kind::ALL.to_vec();
         }
         let kind = left.swap_remove(random.pick(0..left.len() as u64) as usize);
         faults.push(Fault {
@@ -126,14 +104,12 @@ mod tests {
 
     #[test]
     fn a_seed_gives_the_same_plan_and_every_kind_its_turn() {
-        let of = |seed| plan(&mut Choices::from_seed(seed), Kind::ALL.len() * 2, true, true);
+        let of = |seed| plan(&mut Choices::from_seed(seed), Kind::ALL.len() * 2);
         assert_eq!(of(7), of(7));
         assert_ne!(of(7), of(8));
         for half in of(7).chunks(Kind::ALL.len()) {
             let kinds: BTreeSet<Kind> = half.iter().map(|fault| fault.kind).collect();
             assert_eq!(kinds.len(), Kind::ALL.len());
         }
-        let without = plan(&mut Choices::from_seed(7), 100, false, false);
-        assert!(without.iter().all(|fault| fault.kind < Kind::Cut));
     }
 }

@@ -14,6 +14,7 @@ const FOLDER: &str = "WAL_TEST_WRITER_FOLDER";
 
 /// Not a test by itself: what the tests below start. Tells the LSN that each fsync reached.
 #[test]
+#[ignore = "the child process of the tests below"]
 fn writer_process() {
     let Some(dir) = env::var_os(FOLDER).map(PathBuf::from) else {
         return;
@@ -42,7 +43,7 @@ fn writer_process() {
 /// Lets a writer run until `enough` fsyncs, kills it, and gives the last LSN that it flushed.
 fn run_writer(folder: &Folder, enough: usize, mut meanwhile: impl FnMut()) -> u64 {
     let mut child = Command::new(env::current_exe().unwrap())
-        .args(["crash::writer_process", "--exact", "--nocapture"])
+        .args(["crash::writer_process", "--exact", "--ignored", "--nocapture"])
         .env(FOLDER, &folder.path)
         .stdout(Stdio::piped())
         .spawn()

@@ -3,6 +3,7 @@
 
 use std::path::Path;
 use std::process::Command;
+use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 
@@ -12,40 +13,76 @@ use crate::shell::{Root, output_of, run_quietly};
 const POLICY: &str = "/usr/sbin/policy-rc.d";
 /// Marks the switch as ours, so that a run that was killed is tidied up by the next.
 const POLICY_TEXT: &str = "#!/bin/sh\n# plimsoll: cargo xtask servers\nexit 101\n";
+/// What apt and dpkg print when another process holds one of their locks.
+const LOCKED: [&str; 2] = ["Could not get lock", "lock was locked by another process"];
+const LOCK_PAUSE: Duration = Duration::from_secs(5);
+/// 30 minutes.
+const LOCK_ATTEMPTS: u32 = 360;
 
 /// Installs those of `wanted` that are not there.
 pub fn install(wanted: &[&str], root: Root, cache: &Path) -> Result<()> {
     remove_own_policy(root);
-    let missing: Vec<&str> = wanted.iter().copied().filter(|name| !is_installed(name)).collect();
+    let missing = missing(wanted);
     if missing.is_empty() {
-        println!("packages: nothing missing ({})", wanted.join(" "));
         return Ok(());
     }
     println!("packages: installing {}", missing.join(" "));
     // --no-remove: a package of the user's that stands in the way is his to take away, not ours.
     let mut arguments = vec!["install", "-y", "--no-install-recommends", "--no-remove"];
     arguments.extend(&missing);
-    let policy = NoServices::ordered(root)?;
     let log = cache.join("apt-get.log");
+    let install = || {
+        // Only while we install: another package manager's services must restart as usual.
+        let _policy = NoServices::ordered(root)?;
+        apt_get(root, &arguments, &log)
+    };
     let mut updated = false;
     if missing.iter().any(|name| !is_known(name)) {
         update(root, cache)?;
         updated = true;
     }
-    let mut done = run_quietly(&mut root.command("apt-get", &arguments)?, &log);
+    let mut done = when_unlocked(LOCK_PAUSE, install);
     if done.is_err() && !updated {
         // Old package lists name files that the mirror no longer has.
         update(root, cache)?;
-        done = run_quietly(&mut root.command("apt-get", &arguments)?, &log);
+        done = when_unlocked(LOCK_PAUSE, install);
     }
-    drop(policy);
     done.context("cannot install the packages")
 }
 
 /// Fetches the package lists.
 pub fn update(root: Root, cache: &Path) -> Result<()> {
     println!("packages: apt-get update");
-    run_quietly(&mut root.command("apt-get", &["update"])?, &cache.join("apt-get-update.log"))
+    when_unlocked(LOCK_PAUSE, || apt_get(root, &["update"], &cache.join("apt-get-update.log")))
+}
+
+/// Those of `wanted` that are not installed.
+pub fn missing<'a>(wanted: &[&'a str]) -> Vec<&'a str> {
+    wanted.iter().copied().filter(|name| !is_installed(name)).collect()
+}
+
+fn apt_get(root: Root, arguments: &[&str], log: &Path) -> Result<()> {
+    run_quietly(root.command("apt-get", arguments)?.env("LC_ALL", "C"), log)
+}
+
+/// Repeats `attempt` while another package manager holds a lock, as unattended-upgrades does after a first boot.
+/// apt's own `DPkg::Lock::Timeout` covers neither the package lists nor the archives.
+fn when_unlocked(pause: Duration, attempt: impl Fn() -> Result<()>) -> Result<()> {
+    for waited in 0..LOCK_ATTEMPTS {
+        let Err(error) = attempt() else { return Ok(()) };
+        let text = format!("{error:#}");
+        let Some(holder) = text.lines().find(|line| LOCKED.iter().any(|sign| line.contains(sign)))
+        else {
+            return Err(error);
+        };
+        if waited % 12 == 0 {
+            println!("packages: waiting for another package manager ({})", holder.trim());
+        }
+        std::thread::sleep(pause);
+    }
+    attempt().context(
+        "another package manager has been running for 30 minutes; try again when it has finished",
+    )
 }
 
 /// The mirror of Debian proper that this machine's apt uses, for `debootstrap`.
@@ -141,7 +178,29 @@ fn remove_own_policy(root: Root) {
 
 #[cfg(test)]
 mod tests {
-    use super::mirror_in;
+    use std::cell::Cell;
+
+    use super::*;
+
+    #[test]
+    fn a_busy_package_manager_is_waited_for_and_other_errors_are_not() {
+        let attempts_until_done = |message: &str, failures: u32| {
+            let attempts = Cell::new(0);
+            let done = when_unlocked(Duration::ZERO, || {
+                attempts.set(attempts.get() + 1);
+                if attempts.get() > failures {
+                    Ok(())
+                } else {
+                    bail!("apt-get failed:\n  {message}")
+                }
+            });
+            (attempts.get(), done.is_ok())
+        };
+        let busy = "E: Could not get lock /var/lib/apt/lists/lock. It is held by process 7 (apt)";
+        assert_eq!(attempts_until_done(busy, 3), (4, true));
+        assert_eq!(attempts_until_done(busy, u32::MAX), (LOCK_ATTEMPTS + 1, false));
+        assert_eq!(attempts_until_done("E: Unable to locate package x", 3), (1, false));
+    }
 
     #[test]
     fn the_mirror_is_debians_own_main_archive() {

@@ -4,11 +4,11 @@
 //! root and what the tests' applications are made of in the servers cache (`$PLIMSOLL_SERVERS`, or `~/.cache/plimsoll/servers`). Does only what is
 //! missing, says what it does, and never leaves a system-wide server running that it started.
 
-mod apt;
+pub mod apt;
 mod libraries;
 mod mariadb;
-mod mysql;
-mod router;
+pub mod mysql;
+pub mod tools;
 pub mod versions;
 
 use std::path::PathBuf;
@@ -16,9 +16,26 @@ use std::process::Command;
 
 use anyhow::{Context, Result, bail};
 
-pub use router::MysqlRouter;
-
 use crate::shell::Root;
+
+/// The flavor of a cluster's servers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+pub enum Family {
+    /// MariaDB
+    Mariadb,
+    /// MySQL
+    Mysql,
+}
+
+impl Family {
+    /// As `--server` takes it.
+    pub fn name(self) -> &'static str {
+        match self {
+            Family::Mariadb => "mariadb",
+            Family::Mysql => "mysql",
+        }
+    }
+}
 
 /// The distribution, as far as it matters here.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -26,6 +43,11 @@ enum Distribution {
     Debian,
     Ubuntu,
 }
+
+/// What the build needs: a C compiler for zstd and ring.
+const BUILD_PACKAGES: [&str; 2] = ["gcc", "libc6-dev"];
+/// What the tests' build needs besides: OpenSSL for the test oracle mysql_cdc.
+const TEST_BUILD_PACKAGES: [&str; 2] = ["pkg-config", "libssl-dev"];
 
 /// Everything on every supported machine, whatever its family of distributions.
 const PACKAGES: &[&str] = &[
@@ -35,11 +57,6 @@ const PACKAGES: &[&str] = &[
     "sysbench",
     // The store of several coordinators.
     "etcd-server",
-    // What the build needs: a C compiler for zstd and ring, OpenSSL for the test oracle mysql_cdc.
-    "gcc",
-    "libc6-dev",
-    "pkg-config",
-    "libssl-dev",
     // Certificates for MariaDB in the tests; MySQL makes its own.
     "openssl",
     // The second reader of the log's format, in the tests.
@@ -54,7 +71,9 @@ const PACKAGES: &[&str] = &[
 /// What is wanted of MySQL, whose root is large. MariaDB and the tools are always wanted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Mysql {
+    /// MySQL and the client libraries too.
     Wanted,
+    /// MariaDB and the tools only.
     NotNow,
 }
 
@@ -64,24 +83,63 @@ pub enum Mysql {
 /// What could not be done, with the way out.
 pub fn install(mysql: Mysql) -> Result<()> {
     let distribution = Distribution::of_this_machine()?;
+    let mut wanted = [PACKAGES, &BUILD_PACKAGES, &TEST_BUILD_PACKAGES].concat();
+    if mysql == Mysql::NotNow {
+        return install_packages(&wanted);
+    }
+    wanted.extend(distribution.tools_for_mysql());
+    wanted.extend(libraries::node_packages());
+    install_packages(&wanted)?;
+    distribution.install_mysql()?;
+    libraries::install(&cache_dir()?)
+}
+
+/// Installs what the build needs, and returns the installation of one flavor's server, which can run beside the build.
+///
+/// # Errors
+/// What could not be done, with the fix.
+pub fn installer(family: Family) -> Result<impl FnOnce() -> Result<()> + Send> {
+    let distribution = Distribution::of_this_machine()?;
+    let (packages, present) = match family {
+        Family::Mariadb => (&["mariadb-server", "mariadb-client"][..], true),
+        Family::Mysql => (distribution.tools_for_mysql(), mysql::place(&cache_dir()?).exists()),
+    };
+    if !present || !apt::missing(packages).is_empty() {
+        Root::find().authorize()?;
+    }
+    install_packages(&BUILD_PACKAGES)?;
+    Ok(move || {
+        install_packages(packages)?;
+        if family == Family::Mysql { distribution.install_mysql() } else { Ok(()) }
+    })
+}
+
+/// Installs what the tests need to compile. `servers_next`: [`install`] will run beside the build.
+///
+/// # Errors
+/// What could not be done, with the fix.
+pub fn install_for_test_build(servers_next: bool) -> Result<()> {
+    if servers_next && !(apt::missing(PACKAGES).is_empty() && mysql::place(&cache_dir()?).exists())
+    {
+        Root::find().authorize()?;
+    }
+    if Distribution::of_this_machine().is_err() && !servers_next {
+        // No apt here. If something is missing, the build names it.
+        return Ok(());
+    }
+    install_packages(
+        &[&BUILD_PACKAGES[..], &TEST_BUILD_PACKAGES, &["python3", "libzstd1"]].concat(),
+    )
+}
+
+/// Installs those of the distribution's packages that are missing.
+///
+/// # Errors
+/// What could not be done, with the fix.
+pub fn install_packages(wanted: &[&str]) -> Result<()> {
     let cache = cache_dir()?;
     std::fs::create_dir_all(&cache).with_context(|| format!("cannot make {}", cache.display()))?;
-    let root = Root::find();
-
-    let mut wanted = PACKAGES.to_vec();
-    if distribution == Distribution::Debian && mysql == Mysql::Wanted {
-        wanted.push("debootstrap");
-    }
-    if mysql == Mysql::Wanted {
-        wanted.extend(libraries::node_packages());
-    }
-    apt::install(&wanted, root, &cache)?;
-    match (mysql, distribution) {
-        (Mysql::NotNow, _) => return Ok(()),
-        (Mysql::Wanted, Distribution::Debian) => mysql::from_debian_unstable(&cache, root)?,
-        (Mysql::Wanted, Distribution::Ubuntu) => mysql::from_own_packages(&cache)?,
-    }
-    libraries::install(&cache)
+    apt::install(wanted, Root::find(), &cache)
 }
 
 /// A client program of the MySQL that [`install`] brought. The machine's own of that name, if any, is
@@ -106,6 +164,20 @@ pub fn cache_dir() -> Result<PathBuf> {
 }
 
 impl Distribution {
+    fn tools_for_mysql(self) -> &'static [&'static str] {
+        match self {
+            Distribution::Debian => &["debootstrap"],
+            Distribution::Ubuntu => &[],
+        }
+    }
+
+    fn install_mysql(self) -> Result<()> {
+        match self {
+            Distribution::Debian => mysql::from_debian_unstable(&cache_dir()?, Root::find()),
+            Distribution::Ubuntu => mysql::from_own_packages(&cache_dir()?),
+        }
+    }
+
     fn of_this_machine() -> Result<Distribution> {
         let text =
             std::fs::read_to_string("/etc/os-release").context("cannot read /etc/os-release")?;

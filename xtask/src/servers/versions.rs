@@ -3,13 +3,13 @@
 
 use std::fmt;
 use std::path::Path;
-use std::process::Command;
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 
 use super::libraries::once;
+use super::tools::{conda, conda_client};
 use super::{Distribution, apt, cache_dir, mariadb, mysql};
-use crate::shell::{Root, output_of, run_quietly};
+use crate::shell::{Root, output_of};
 
 /// A release series, and where its build comes from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -38,12 +38,10 @@ pub const VERSIONS: [Version; 5] = [
     Version { flavor: "mysql", series: "9", origin: Origin::CondaForge("mysql-server=9") },
 ];
 
-/// Programs that install from conda-forge, the fastest first.
-const CONDA_CLIENTS: [&str; 3] = ["micromamba", "mamba", "conda"];
-
 /// A version that this machine has no means to install.
 #[derive(Debug)]
 pub struct Unavailable {
+    /// The version.
     pub version: Version,
     needs: &'static str,
 }
@@ -95,8 +93,7 @@ impl Version {
                 mariadb::unpack(&apt::debian_mirror(Root::find(), cache)?, suite, place, log)
             })?,
             Origin::CondaForge(package) => {
-                let works = |client: &&str| output_of(client, &["--version"]).is_some();
-                let Some(client) = CONDA_CLIENTS.into_iter().find(works) else {
+                let Some(client) = conda_client() else {
                     return lacking("micromamba, mamba or conda on PATH");
                 };
                 once(cache, &name, package, |place, log| conda(client, package, place, log))?;
@@ -104,14 +101,4 @@ impl Version {
         }
         Ok(None)
     }
-}
-
-fn conda(client: &str, package: &str, place: &Path, log: &Path) -> Result<()> {
-    if place.join("conda-meta").exists() {
-        std::fs::remove_dir_all(place).context("remove an unfinished installation")?;
-    }
-    let mut create = Command::new(client);
-    create.args(["create", "--yes", "--override-channels", "--channel", "conda-forge"]);
-    create.arg("--prefix").arg(place).arg(package);
-    run_quietly(&mut create, log).with_context(|| format!("cannot install {package}"))
 }

@@ -1,0 +1,58 @@
+//! Signals to child processes.
+
+use std::os::unix::process::CommandExt;
+use std::path::Path;
+use std::process::Command;
+
+use anyhow::{Result, bail, ensure};
+
+/// What can be sent to a process.
+#[allow(missing_docs)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Signal {
+    Kill,
+    Stop,
+    Continue,
+    Terminate,
+    Hangup,
+}
+
+/// Has the playground end in order when the test's thread is gone: a run of tests that was killed
+/// leaves nothing.
+#[allow(unsafe_code)]
+pub fn end_with_this_thread(command: &mut Command) {
+    let ask = || {
+        // SAFETY: prctl with these arguments takes plain numbers only.
+        match unsafe { libc::prctl(libc::PR_SET_PDEATHSIG, libc::SIGTERM) } {
+            0 => Ok(()),
+            _ => Err(std::io::Error::last_os_error()),
+        }
+    };
+    // SAFETY: between fork and exec `ask` makes one system call; it neither allocates nor locks.
+    unsafe { command.pre_exec(ask) };
+}
+
+/// Whether a process of this pid is there, as a zombie too.
+pub fn exists(pid: u32) -> bool {
+    Path::new(&format!("/proc/{pid}")).exists()
+}
+
+/// Sends a signal by pid.
+#[allow(unsafe_code)]
+pub fn send(pid: u32, signal: Signal) -> Result<()> {
+    let number = match signal {
+        Signal::Kill => libc::SIGKILL,
+        Signal::Stop => libc::SIGSTOP,
+        Signal::Continue => libc::SIGCONT,
+        Signal::Terminate => libc::SIGTERM,
+        Signal::Hangup => libc::SIGHUP,
+    };
+    let pid = libc::pid_t::try_from(pid)?;
+    ensure!(pid > 1, "{pid} is no child of the playground");
+    // SAFETY: plain numbers only.
+    let done = unsafe { libc::kill(pid, number) };
+    if done != 0 {
+        bail!("signal {signal:?} to {pid}: {}", std::io::Error::last_os_error());
+    }
+    Ok(())
+}

@@ -1,0 +1,23 @@
+//! Privileges that some tests need. Without them those tests fail: `cargo xtask test` reports them as
+//! skipped instead of running them.
+
+use std::process::Command;
+
+use anyhow::{Result, ensure};
+
+/// Fails unless this user can mount a tmpfs in a private mount namespace.
+pub fn require_mounts() -> Result<()> {
+    require("mount a file system", &["--mount", "mount", "-t", "tmpfs", "none", "/mnt"])
+}
+
+/// Fails unless this user can make network namespaces with TUN devices.
+pub fn require_network_namespaces() -> Result<()> {
+    require("make network namespaces", &["--net", "test", "-w", "/dev/net/tun"])
+}
+
+fn require(privilege: &str, probe: &[&str]) -> Result<()> {
+    let allowed =
+        Command::new("unshare").args(probe).output().is_ok_and(|done| done.status.success());
+    ensure!(allowed, "this test needs the privilege to {privilege}: run it as root");
+    Ok(())
+}

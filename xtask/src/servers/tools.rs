@@ -1,0 +1,58 @@
+//! Programs that the distribution does not package: from conda-forge or crates.io, into the servers cache.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::{Context, Result};
+
+use super::cache_dir;
+use super::libraries::once;
+use crate::cargo;
+use crate::shell::{output_of, run_quietly};
+
+/// Programs that install from conda-forge, the fastest first.
+const CONDA_CLIENTS: [&str; 3] = ["micromamba", "mamba", "conda"];
+/// The version that is installed, and the oldest that is used if the machine has one.
+const NEXTEST: (u32, u32, u32) = (0, 9, 132);
+
+/// The test runner cargo-nextest: the machine's own, or else one that this installs.
+///
+/// # Errors
+/// The installation failed.
+pub fn nextest() -> Result<PathBuf> {
+    let found = output_of("cargo-nextest", &["--version"]).and_then(|said| {
+        let mut numbers = said.split_whitespace().nth(1)?.split('.').map(|n| n.parse::<u32>().ok());
+        Some((numbers.next()??, numbers.next()??, numbers.next()??))
+    });
+    if found.is_some_and(|version| version >= NEXTEST) {
+        return Ok(PathBuf::from("cargo-nextest"));
+    }
+    let (cache, version) = (cache_dir()?, format!("{}.{}.{}", NEXTEST.0, NEXTEST.1, NEXTEST.2));
+    once(&cache, "nextest", &version, |place, log| {
+        if let Some(client) = conda_client() {
+            return conda(client, &format!("cargo-nextest={version}"), place, log);
+        }
+        let mut install = cargo::command();
+        // Outside the workspace, whose compiler flags are not meant for it.
+        install.current_dir(&cache).args(["install", "cargo-nextest", "--locked", "--debug"]);
+        install.args(["--version", &version, "--root"]).arg(place);
+        run_quietly(install.env("CARGO_PROFILE_DEV_DEBUG", "false"), log)
+            .context("cannot build cargo-nextest")
+    })?;
+    Ok(cache.join("nextest/bin/cargo-nextest"))
+}
+
+/// The machine's client for conda-forge, if it has one.
+pub(super) fn conda_client() -> Option<&'static str> {
+    CONDA_CLIENTS.into_iter().find(|client| output_of(client, &["--version"]).is_some())
+}
+
+pub(super) fn conda(client: &str, package: &str, place: &Path, log: &Path) -> Result<()> {
+    if place.join("conda-meta").exists() {
+        std::fs::remove_dir_all(place).context("remove an unfinished installation")?;
+    }
+    let mut create = Command::new(client);
+    create.args(["create", "--yes", "--override-channels", "--channel", "conda-forge"]);
+    create.arg("--prefix").arg(place).arg(package);
+    run_quietly(&mut create, log).with_context(|| format!("cannot install {package}"))
+}

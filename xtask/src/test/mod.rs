@@ -1,0 +1,124 @@
+//! `cargo xtask test`: installs what is missing, then runs the checks and the tests in stages.
+
+mod selection;
+mod skipped;
+mod stages;
+
+use std::path::Path;
+
+use anyhow::{Context, Result, bail, ensure};
+
+use self::selection::{REAL_SERVERS, Selection};
+use self::stages::Stages;
+use crate::servers::versions::{self, Unavailable, VERSIONS};
+use crate::servers::{self, Family};
+use crate::{cargo, shell};
+
+/// Options of `cargo xtask test`.
+#[derive(Debug, clap::Args)]
+pub struct Args {
+    /// Run only these areas' tests, without the lints. An area is a crate (router, agent, wal) or a
+    /// module or test name (failover, simulation, servers::verify).
+    #[arg(value_name = "AREA")]
+    areas: Vec<String>,
+    /// Leave out the tests on real servers.
+    #[arg(long)]
+    quick: bool,
+    /// Leave out the other flavor's tests on real servers.
+    #[arg(long, value_enum, conflicts_with = "quick")]
+    server: Option<Family>,
+    /// Also run the event coverage, failover, detach and attach tests on every supported server version.
+    /// Without this, each version gets one short test.
+    #[arg(long, conflicts_with_all = ["quick", "areas", "server"])]
+    all_versions: bool,
+}
+
+/// The tests that depend most on the server's version.
+const ON_ALL_VERSIONS: &str = "coverage|failover|native";
+
+/// Runs every stage, and prints how long each took.
+///
+/// # Errors
+/// The first stage that fails. In CI also a test that had to be skipped.
+pub fn run(args: &Args) -> Result<()> {
+    let mut stages = Stages::default();
+    let done = run_stages(args, &mut stages);
+    print!("{stages}");
+    done
+}
+
+fn run_stages(args: &Args, stages: &mut Stages) -> Result<()> {
+    let selection = Selection::new(&args.areas, args.server, &selection::packages()?)?;
+    let lints = args.areas.is_empty();
+    if lints {
+        stages.run("format", || cargo::run(&["fmt", "--all", "--check"]))?;
+    }
+    let (nextest, unavailable) = stages.run("install and build", || {
+        servers::install_for_test_build(!args.quick)?;
+        let install = || Ok((servers::tools::nextest()?, install_servers(args)?));
+        shell::in_parallel(install, || cargo::run(&["test", "--workspace", "--no-run"]))
+    })?;
+    if lints {
+        let clippy = ["clippy", "--workspace", "--all-targets", "--", "-D", "warnings"];
+        stages.run("clippy", || cargo::run(&clippy))?;
+        stages.run("fuzz/ and bench/ compile", check_other_workspaces)?;
+    }
+    let skips = if args.quick { Vec::new() } else { skipped::find(&unavailable) };
+    let strict = args.all_versions || std::env::var_os("CI").is_some_and(|value| !value.is_empty());
+    if let Some(skip) = skips.first().filter(|_| strict) {
+        bail!("{skip}; with CI set or --all-versions, no test may be skipped");
+    }
+    let wanted = selection.filter(&skips);
+    let without_servers = format!("({wanted}) & not {REAL_SERVERS}");
+    if args.quick {
+        return stages.run("tests without servers", || run_tests(&nextest, &without_servers, &[]));
+    }
+    let done = stages.run("tests", || run_tests(&nextest, &wanted, &[]));
+    for skip in &skips {
+        println!("SKIPPED: {skip}");
+    }
+    done?;
+    if args.all_versions { on_other_versions(&nextest, stages) } else { Ok(()) }
+}
+
+fn install_servers(args: &Args) -> Result<Vec<Unavailable>> {
+    if args.quick {
+        return Ok(Vec::new());
+    }
+    servers::install(servers::Mysql::Wanted)?;
+    versions::install()
+}
+
+/// They are workspaces of their own, which no other stage compiles.
+fn check_other_workspaces() -> Result<()> {
+    let target = format!("--target-dir={}", cargo::target_dir()?.display());
+    // A check links nothing, so libFuzzer's C++ need not be compiled.
+    let no_libfuzzer = [("CUSTOM_LIBFUZZER_PATH", "/nonexistent/libfuzzer.a")];
+    for manifest in ["--manifest-path=fuzz/Cargo.toml", "--manifest-path=bench/Cargo.toml"] {
+        cargo::run_with(&no_libfuzzer, &["check", "--locked", manifest, &target])?;
+    }
+    Ok(())
+}
+
+/// Fails also when the filter matches no test.
+fn run_tests(nextest: &Path, filter: &str, variables: &[(&str, &str)]) -> Result<()> {
+    println!("$ cargo nextest run --workspace -E '{filter}'");
+    let mut command = cargo::in_workspace(nextest);
+    command.args(["nextest", "run", "--workspace", "--no-tests=fail", "-E", filter]);
+    let status =
+        command.envs(variables.iter().copied()).status().context("cannot start cargo-nextest")?;
+    ensure!(status.success(), "the tests failed ({status})");
+    Ok(())
+}
+
+/// The default versions have had every test already.
+fn on_other_versions(nextest: &Path, stages: &mut Stages) -> Result<()> {
+    let cache = servers::cache_dir()?;
+    for version in VERSIONS.into_iter().filter(|version| !version.is_default(&cache)) {
+        let filter = format!("test(/^servers::({ON_ALL_VERSIONS})::{}::/)", version.flavor);
+        stages.run(&format!("tests on {} {}", version.flavor, version.series), || {
+            run_tests(nextest, &filter, &[("PLIMSOLL_TEST_VERSION", version.series)])
+        })?;
+    }
+    Ok(())
+}

@@ -1,0 +1,49 @@
+//! The tests that this machine cannot run, and why.
+
+use std::fmt;
+
+use crate::servers::versions::Unavailable;
+use crate::shell::output_of;
+
+/// Tests that are left out.
+pub struct Skip {
+    /// A regular expression for the start of their names.
+    pub tests: String,
+    pub reason: String,
+}
+
+impl fmt::Display for Skip {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}: {}", self.tests, self.reason)
+    }
+}
+
+/// A privilege, `unshare`'s arguments that try it, and the tests that need it. A test that is missing here fails
+/// without the privilege (`tests/support/privileges.rs`).
+const PRIVILEGES: [(&str, &[&str], &str); 2] = [
+    (
+        "mount a file system",
+        &["--mount", "mount", "-t", "tmpfs", "none", "/mnt"],
+        "servers::(full::|all_disks_full::|chaos::nothing_is_lost)",
+    ),
+    (
+        "make network namespaces",
+        &["--net", "test", "-w", "/dev/net/tun"],
+        "servers::chaos::nothing_is_lost",
+    ),
+];
+
+/// Tries the privileges, and adds the server versions that could not be installed.
+pub fn find(unavailable: &[Unavailable]) -> Vec<Skip> {
+    let denied =
+        PRIVILEGES.into_iter().filter(|(_, probe, _)| output_of("unshare", probe).is_none());
+    let denied = denied.map(|(privilege, _, tests)| Skip {
+        tests: tests.to_owned(),
+        reason: format!("this user may not {privilege}; run the tests as root"),
+    });
+    let versions = unavailable.iter().map(|missing| {
+        let (flavor, series) = (missing.version.flavor, missing.version.series.replace('.', "_"));
+        Skip { tests: format!("servers::versions::{flavor}_{series}"), reason: missing.to_string() }
+    });
+    denied.chain(versions).collect()
+}

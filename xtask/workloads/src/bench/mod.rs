@@ -1,0 +1,213 @@
+//! `cargo xtask bench`: figures of ours and of the server's own replication, in one run.
+//!
+//! In: which bench, a server family, how many runs. Out: a table, and JSON with every single figure.
+//! The sides take turns (A B A B …), each on fresh servers with the same options, and each must prove
+//! that it did the work: the replicas equal the source at the end.
+//!
+//! Does not: compare with figures of another run or another machine, nor fail because an aim is
+//! missed. Method and limits of each bench: `docs/benchmarks.md`.
+
+mod apply;
+mod capture;
+mod clients;
+mod commit;
+mod coordinator_down;
+mod data;
+mod failover;
+mod group;
+mod host;
+mod lag;
+mod log;
+mod machine;
+mod mysql_router;
+mod native;
+mod ours;
+mod random;
+mod ranking;
+mod reads;
+mod report;
+mod router;
+mod side;
+mod slow_member;
+mod slowed;
+mod statistics;
+mod switchover;
+mod sysbench;
+mod timestamps;
+mod writers;
+
+use std::path::PathBuf;
+
+use anyhow::{Context, Result, bail, ensure};
+use tokio::signal::unix::{SignalKind, signal};
+
+use crate::cluster::Family;
+use machine::Machine;
+use report::Report;
+use xtask::servers;
+
+/// What is measured.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+enum What {
+    /// A binlog read, stamped, compressed, checked and flushed; beside mariadb-binlog or mysqlbinlog.
+    Capture,
+    /// Single-row updates with 1, 16 and 64 threads; beside native semi-synchronous replication.
+    Commit,
+    /// A replica's catch-up; beside the native parallel replica.
+    Apply,
+    /// From COMMIT at the source until a replica shows it; beside native replication.
+    Lag,
+    /// The log alone: appends, reading, finding, opening, bytes; beside the `raft-engine` crate.
+    Log,
+    /// Timestamps from 1, 3 and 5 servers, and with one of them killed.
+    Timestamps,
+    /// Reads through the router; beside MySQL Router, and without any.
+    Router,
+    /// Reads of one's own writes at a replica, beside waiting for a GTID there; and what each level costs.
+    Reads,
+    /// From the death of the source's server until a write is acknowledged; beside Group Replication.
+    Failover,
+    /// For how long writes pause while the source hands over, and what clients are told.
+    Switchover,
+    /// Commits of five members, one of them 20 times slower: weighted logs beside equal ones.
+    SlowMember,
+    /// Commits while the coordinator is dead, beside those while it lives.
+    CoordinatorDown,
+    /// Whom the ranking names where one replica is slow; beside chance and the most advanced.
+    Ranking,
+}
+
+/// Options of `cargo xtask bench`.
+#[derive(Debug, clap::Args)]
+pub struct Args {
+    #[arg(value_enum)]
+    what: What,
+    /// Server family; if not given, MariaDB, and for `log` MySQL, whose own compression it is beside.
+    #[arg(long, value_enum)]
+    server: Option<Family>,
+    /// How often each side is measured; what is shown is the median. `failover`: how often the source dies.
+    #[arg(long, visible_alias = "kills", default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..=99))]
+    runs: u32,
+    /// `failover`: the agent dies with the server, and nobody hears of it, as when a host is lost.
+    #[arg(long)]
+    host: bool,
+    /// Write every figure here, too.
+    #[arg(long, value_name = "FILE")]
+    json: Option<PathBuf>,
+    /// Small sizes: shows that the bench works. Its figures mean nothing.
+    #[arg(long)]
+    quick: bool,
+}
+
+/// What every bench needs to know.
+#[derive(Debug, Clone, Copy)]
+struct Bench {
+    family: Family,
+    runs: u32,
+    quick: bool,
+    /// The whole host is lost, not the server alone.
+    host: bool,
+}
+
+impl Bench {
+    /// The full size, or the small one.
+    fn size<T>(self, full: T, quick: T) -> T {
+        if self.quick { quick } else { full }
+    }
+
+    /// The options of every server on every side: room enough that neither the buffer pool nor the
+    /// redo log decides, and no binlog of the replica's own on either side.
+    fn server_options(self) -> Vec<&'static str> {
+        let redo = match self.family {
+            Family::Mariadb => "innodb_log_file_size=512M",
+            Family::Mysql => "innodb_redo_log_capacity=512M",
+        };
+        let no_own_binlog = match self.family {
+            Family::Mariadb => "log_slave_updates=OFF",
+            Family::Mysql => "log_replica_updates=OFF",
+        };
+        let mut options = Vec::new();
+        for line in ["innodb_buffer_pool_size=512M", redo, no_own_binlog] {
+            options.extend(["--server-option", line]);
+        }
+        options
+    }
+}
+
+/// Installs what is missing, builds, measures, prints.
+///
+/// # Errors
+/// Something could not be done, or a side did not do its work.
+pub fn run(args: &Args) -> Result<()> {
+    ensure!(!args.host || args.what == What::Failover, "--host is for `bench failover`");
+    let family = match (args.what, args.server) {
+        (What::Log, Some(Family::Mariadb)) => bail!("`bench log` needs MySQL: leave --server away"),
+        (What::Log, _) => Family::Mysql,
+        (_, family) => family.unwrap_or(Family::Mariadb),
+    };
+    servers::install(match family {
+        Family::Mariadb => servers::Mysql::NotNow,
+        Family::Mysql => servers::Mysql::Wanted,
+    })?;
+    let bench = Bench { family, runs: args.runs, quick: args.quick, host: args.host };
+    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
+    let runtime = runtime.context("start the runtime")?;
+    // On this thread: the clusters end with the thread that starts them.
+    let report = runtime.block_on(until_interrupted(measure(args.what, bench)))?;
+    println!("\n{report}");
+    if let Some(file) = &args.json {
+        let text = serde_json::to_string_pretty(&report).context("the report as JSON")?;
+        std::fs::write(file, text + "\n").with_context(|| format!("write {}", file.display()))?;
+        println!("every figure: {}", file.display());
+    }
+    Ok(())
+}
+
+async fn measure(what: What, bench: Bench) -> Result<Report> {
+    let machine = Machine::describe().context("describe the machine")?;
+    println!("{machine}");
+    let name = match what {
+        What::Capture => "capture",
+        What::Commit => "commit",
+        What::Apply => "apply",
+        What::Lag => "lag",
+        What::Log => "log",
+        What::Timestamps => "timestamps",
+        What::Router => "router",
+        What::Reads => "reads",
+        What::Failover if bench.host => "failover, host lost",
+        What::Failover => "failover",
+        What::Switchover => "switchover",
+        What::SlowMember => "slow-member",
+        What::CoordinatorDown => "coordinator-down",
+        What::Ranking => "ranking",
+    };
+    let mut report = Report::new(name, bench, machine);
+    match what {
+        What::Capture => Box::pin(capture::run(bench, &mut report)).await?,
+        What::Commit => Box::pin(commit::run(bench, &mut report)).await?,
+        What::Apply => Box::pin(apply::run(bench, &mut report)).await?,
+        What::Lag => Box::pin(lag::run(bench, &mut report)).await?,
+        What::Log => Box::pin(log::run(bench, &mut report)).await?,
+        What::Timestamps => Box::pin(timestamps::run(bench, &mut report)).await?,
+        What::Router => Box::pin(router::run(bench, &mut report)).await?,
+        What::Reads => Box::pin(reads::run(bench, &mut report)).await?,
+        What::Failover => Box::pin(failover::run(bench, &mut report)).await?,
+        What::Switchover => Box::pin(switchover::run(bench, &mut report)).await?,
+        What::Ranking => Box::pin(ranking::run(bench, &mut report)).await?,
+        What::SlowMember => Box::pin(slow_member::run(bench, &mut report)).await?,
+        What::CoordinatorDown => Box::pin(coordinator_down::run(bench, &mut report)).await?,
+    }
+    Ok(report)
+}
+
+/// An interrupted bench drops what it has, so that clusters end and folders go.
+async fn until_interrupted<T>(work: impl Future<Output = Result<T>>) -> Result<T> {
+    let mut interrupt = signal(SignalKind::interrupt()).context("listen for SIGINT")?;
+    let mut terminate = signal(SignalKind::terminate()).context("listen for SIGTERM")?;
+    tokio::select! {
+        done = work => done,
+        _ = interrupt.recv() => bail!("interrupted"),
+        _ = terminate.recv() => bail!("terminated"),
+    }
+}

@@ -1,0 +1,25 @@
+//! The demo and the benchmarks: workloads on clusters of real servers. `cargo xtask` builds and starts this.
+
+mod bench;
+mod cluster;
+mod demo;
+
+use std::process::ExitCode;
+
+use clap::Parser;
+
+#[derive(Parser)]
+#[command(bin_name = "cargo xtask")]
+enum Workload {
+    /// Run a cluster of real servers under load, kill its processes, and check the data.
+    Demo(demo::Args),
+    /// Measure Plimsoll against a peer, alternating in one run.
+    Bench(bench::Args),
+}
+
+fn main() -> ExitCode {
+    xtask::exit_code(match Workload::parse() {
+        Workload::Demo(args) => demo::run(&args),
+        Workload::Bench(args) => bench::run(&args),
+    })
+}
