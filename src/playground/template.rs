@@ -10,7 +10,7 @@ use super::installation::{Installation, ServerFamily};
 use super::settings;
 
 /// Grows whenever the way a template is made changes.
-const FORM: u32 = 1;
+const FORM: u32 = 2;
 
 /// Makes `target` a fresh data folder that has never been started.
 ///
@@ -42,6 +42,7 @@ fn find_or_make(installation: &Installation) -> Result<PathBuf> {
     fs::write(&options, settings::initial_options(installation)).context("write options")?;
     run(&mut initialise(installation, &options, &building)?)?;
     tidy(&building)?;
+    make_sparse(&building)?;
     fs::rename(&building, &place).context("put the template into its place")?;
     fs::remove_file(&options).context("remove the options")?;
     Ok(place)
@@ -64,6 +65,24 @@ fn initialise(installation: &Installation, options: &Path, data: &Path) -> Resul
             Ok(command)
         }
     }
+}
+
+/// Most of a new data directory is zeros. As holes they cost no time to copy.
+fn make_sparse(data: &Path) -> Result<()> {
+    let mut find = Command::new("find");
+    find.arg(data).args([
+        "-type",
+        "f",
+        "-size",
+        "+1M",
+        "-exec",
+        "fallocate",
+        "--dig-holes",
+        "{}",
+        ";",
+    ]);
+    // A file system without holes keeps the zeros: find ignores the exit code of `-exec ... ;`.
+    run(&mut find)
 }
 
 /// Takes away what must differ between servers.

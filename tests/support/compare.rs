@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use mysql_async::prelude::Queryable;
-use mysql_async::{Conn, Row, Value};
+use mysql_async::{Conn, Row, from_value};
 
 use super::playground::{Playground, Server};
 use super::{http, sql};
@@ -108,8 +108,9 @@ async fn same_table(source: &mut Conn, replica: &mut Conn, table: &str, at: &Ser
     let (ours, theirs) = (rows(source, table).await?, rows(replica, table).await?);
     let (count, expected) = (theirs.len(), ours.len());
     ensure!(count == expected, "{name}: {table} has {count} rows, the source {expected}");
-    let different = ours.iter().zip(&theirs).find(|(ours, theirs)| ours != theirs);
-    ensure!(different.is_none(), "{name}: {table} differs: {:.500}", format!("{different:?}"));
+    if let Some((ours, theirs)) = ours.iter().zip(&theirs).find(|(ours, theirs)| ours != theirs) {
+        bail!("{name}: {table} has {}, the source {}", shown(theirs), shown(ours));
+    }
 
     let (ours, theirs) =
         (checksum(source, table, hidden).await?, checksum(replica, table, hidden).await?);
@@ -160,13 +161,19 @@ fn without_counter((_, text): (String, String)) -> String {
     kept.collect::<Vec<_>>().join(" ")
 }
 
-async fn rows(conn: &mut Conn, table: &str) -> Result<Vec<String>> {
+/// Each value as the server sends it in the text protocol; `None` is NULL.
+async fn rows(conn: &mut Conn, table: &str) -> Result<Vec<Vec<Option<Vec<u8>>>>> {
     let rows: Vec<Row> = conn.query(format!("SELECT * FROM {table}")).await?;
-    let as_text = |row: Row| {
-        let values = row.unwrap();
-        values.iter().map(|value: &Value| value.as_sql(true)).collect::<Vec<_>>().join(",")
-    };
-    let mut rows: Vec<String> = rows.into_iter().map(as_text).collect();
+    let values = |row: Row| row.unwrap().into_iter().map(from_value).collect();
+    let mut rows: Vec<_> = rows.into_iter().map(values).collect();
     rows.sort_unstable();
     Ok(rows)
+}
+
+fn shown(row: &[Option<Vec<u8>>]) -> String {
+    let value = |value: &Option<Vec<u8>>| match value {
+        Some(bytes) => format!("'{}'", bytes[..bytes.len().min(100)].escape_ascii()),
+        None => "NULL".to_owned(),
+    };
+    row.iter().map(value).collect::<Vec<_>>().join(",")
 }

@@ -8,10 +8,12 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail, ensure};
 use tempfile::TempDir;
 
-use crate::process::{Signal, end_with_this_thread, exists, send};
+use crate::process::{Signal, end_with_this_thread, exists, in_own_session, send};
 use crate::ready::{Ready, Router, Server};
 use crate::wait;
 
+/// The environment variable that says where clusters keep their files, if not with other temporary files.
+const DIRECTORY: &str = "PLIMSOLL_TEST_DIR";
 /// The first start on a machine makes templates.
 const START_MAX: Duration = Duration::from_secs(150);
 /// What the playground promises for its end.
@@ -28,12 +30,15 @@ impl Playground {
     /// Starts `command`, which runs `program playground` with the caller's arguments.
     /// [`Playground::usable`] waits for the cluster.
     pub fn spawn(program: &Path, mut command: Command) -> Result<Playground> {
-        let home = tempfile::tempdir().context("make a folder")?;
+        let parent = std::env::var_os(DIRECTORY).map_or_else(std::env::temp_dir, PathBuf::from);
+        let home = tempfile::tempdir_in(&parent)
+            .with_context(|| format!("make a folder in {}", parent.display()))?;
         let words = File::create(home.path().join("playground.log"))?;
         command.arg("--dir").arg(home.path().join("play"));
         command.arg("--ready-file").arg(home.path().join("ready.json"));
         command.stdin(Stdio::null()).stdout(words.try_clone()?).stderr(words);
         end_with_this_thread(&mut command);
+        in_own_session(&mut command);
         let child = command.spawn().with_context(|| format!("start {}", program.display()))?;
         Ok(Playground { program: program.to_owned(), child: Some(child), home })
     }

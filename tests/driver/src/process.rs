@@ -32,6 +32,19 @@ pub fn end_with_this_thread(command: &mut Command) {
     unsafe { command.pre_exec(ask) };
 }
 
+/// Starts the child in a session of its own. Linux shares processors equally between sessions (autogroup
+/// scheduling), so a busy cluster does not starve another one, or another one's low-priority threads.
+#[allow(unsafe_code)]
+pub(crate) fn in_own_session(command: &mut Command) {
+    // SAFETY: setsid is one system call without arguments; it neither allocates nor locks.
+    let ask = || match unsafe { libc::setsid() } {
+        -1 => Err(std::io::Error::last_os_error()),
+        _ => Ok(()),
+    };
+    // SAFETY: `ask` is safe between fork and exec, as said above.
+    unsafe { command.pre_exec(ask) };
+}
+
 /// Whether a process of this pid is there, as a zombie too.
 pub fn exists(pid: u32) -> bool {
     Path::new(&format!("/proc/{pid}")).exists()

@@ -167,7 +167,11 @@ fn of_server(kind: &str, value: mysql_async::Value) -> Result<Option<String>> {
 }
 
 fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02X}")).collect()
+    // Values have up to 20 MiB.
+    let mut text = vec![0; bytes.len() * 2];
+    hex::encode_to_slice(bytes, &mut text).expect("twice the length");
+    text.make_ascii_uppercase();
+    String::from_utf8(text).expect("ASCII")
 }
 
 /// The same text from a line, which must have the shape that the page promises.

@@ -1,5 +1,6 @@
 //! `cargo xtask test`: installs what is missing, then runs the checks and the tests in stages.
 
+mod scratch;
 mod selection;
 mod skipped;
 mod stages;
@@ -8,6 +9,7 @@ use std::path::Path;
 
 use anyhow::{Context, Result, bail, ensure};
 
+use self::scratch::Scratch;
 use self::selection::{REAL_SERVERS, Selection};
 use self::stages::Stages;
 use crate::servers::versions::{self, Unavailable, VERSIONS};
@@ -104,6 +106,8 @@ fn check_other_workspaces() -> Result<()> {
 fn run_tests(nextest: &Path, filter: &str, variables: &[(&str, &str)]) -> Result<()> {
     println!("$ cargo nextest run --workspace -E '{filter}'");
     let mut command = cargo::in_workspace(nextest);
+    let scratch = Scratch::in_memory();
+    command.envs(scratch.as_ref().map(Scratch::variable));
     command.args(["nextest", "run", "--workspace", "--no-tests=fail", "-E", filter]);
     let status =
         command.envs(variables.iter().copied()).status().context("cannot start cargo-nextest")?;
