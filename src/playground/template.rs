@@ -69,20 +69,13 @@ fn initialise(installation: &Installation, options: &Path, data: &Path) -> Resul
 
 /// Most of a new data directory is zeros. As holes they cost no time to copy.
 fn make_sparse(data: &Path) -> Result<()> {
-    let mut find = Command::new("find");
-    find.arg(data).args([
-        "-type",
-        "f",
-        "-size",
-        "+1M",
-        "-exec",
-        "fallocate",
-        "--dig-holes",
-        "{}",
-        ";",
-    ]);
-    // A file system without holes keeps the zeros: find ignores the exit code of `-exec ... ;`.
-    run(&mut find)
+    let mut dense = data.as_os_str().to_owned();
+    dense.push(".dense");
+    // Left by a playground that was killed here.
+    drop(fs::remove_dir_all(&dense));
+    fs::rename(data, &dense).context("rename the new template")?;
+    run(Command::new("cp").args(["-a", "--sparse=always"]).arg(&dense).arg(data))?;
+    fs::remove_dir_all(&dense).context("remove the template's first copy")
 }
 
 /// Takes away what must differ between servers.
