@@ -3,12 +3,13 @@
 use plimsoll_node::cluster::{AckWhen, LogFormat, MemberName};
 use plimsoll_node::config::Config;
 use plimsoll_node::explain::{Code, Coded};
-use plimsoll_replication::report::Protection;
+use plimsoll_replication::report::{MemberRole, Protection, View};
 use plimsoll_replication::timestamp::Succession;
 use tempfile::TempDir;
 use wal::{BinlogPosition, ClusterId, Epoch, Lsn, Timestamp};
 
-use super::state::shared::{Released, Topic};
+use super::roles::play_role;
+use super::state::{Released, Topic};
 use super::*;
 
 /// Nobody listens at port 1.
@@ -43,7 +44,7 @@ fn member() -> Member {
     let config = Config::load(&file).unwrap().into_agent().unwrap();
     let identity = Identity::new(&config.cluster, PeerRole::Member, config.name.as_str()).unwrap();
     let (tasks, stop) = (TaskTracker::new(), CancellationToken::new());
-    let (link, _) = peers::listener::link(&config, &identity, &Disk::system(), &tasks, &stop);
+    let (link, _) = link::link(&config, &identity, &Disk::system(), &tasks, &stop);
     let log = plimsoll_replication::log::fixtures::start(&config.log_dir());
     let (view, watched) = watch::channel(None);
     let (server, _) = Server::start(&config.data_dir, stop.clone()).unwrap();
@@ -113,7 +114,7 @@ async fn what_a_source_has_told_is_gone_when_it_is_a_replica() {
     tell_as_source(&member.parts);
 
     member.view.send_replace(led_by("s2"));
-    let replica = |state: &state::shared::AgentState| {
+    let replica = |state: &state::AgentState| {
         state.role == MemberRole::Replica && state.alarms.contains_key(&Topic::Applier)
     };
     let now = state.wait_for(replica).await.unwrap().clone();
@@ -122,8 +123,8 @@ async fn what_a_source_has_told_is_gone_when_it_is_a_replica() {
     assert_eq!(alarms, expected, "its server is away; the log is as it was");
     assert_ne!(now.alarms[&Topic::Applier].text, "as it was");
     assert_eq!((now.serving, now.waiting_for.len(), now.peers.len()), (false, 0, 0));
-    assert_eq!(now.shield, state::shared::Shield::default());
-    assert_eq!(*shared.let_go(), state::shared::LetGo::default());
+    assert_eq!(now.shield, state::Shield::default());
+    assert_eq!(*shared.let_go(), state::LetGo::default());
     assert_eq!(member.parts.applied.now(), None);
     stop.cancel();
     playing.await.unwrap().unwrap();
@@ -160,7 +161,7 @@ async fn a_member_proves_itself_while_the_log_is_busy() {
     let address = listener.local_addr().to_string();
     let stop = CancellationToken::new();
     let serving =
-        tokio::spawn(peers::listener::serve(listener, member.parts.clone(), stop.clone()));
+        tokio::spawn(peers::listener::serve(listener, member.parts.peers(), stop.clone()));
     let (go_on, held) = std::sync::mpsc::channel::<()>();
     let busy = member.parts.log.runtime().spawn(async move { held.recv().is_err() });
     let within = std::time::Duration::from_secs(4);
@@ -186,7 +187,7 @@ async fn a_source_that_was_told_to_start_again_is_not_given_up_meanwhile() {
     let watching = tokio::spawn(watching);
     parts.shared.suspect();
     parts.shared.watch().wait_for(|state| state.gone).await.unwrap();
-    rejoin::source_marker::rewind(axum::extract::State(parts.clone())).await;
+    http::rewind::rewind(axum::extract::State(parts.clone())).await;
     tokio::time::sleep(std::time::Duration::from_millis(200)).await;
     assert!(!parts.shared.now().gone, "its port still refuses");
     stop.cancel();

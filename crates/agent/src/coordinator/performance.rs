@@ -2,19 +2,15 @@
 //! What is learned from it is [`plimsoll_replication::performance`]'s.
 
 use std::fs::read_to_string;
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use plimsoll_node::cluster::MemberName;
 use plimsoll_node::wire::{self, PeerRole};
-use plimsoll_replication::log::Progress;
 use plimsoll_replication::performance::pressure::{Pressure, pressure};
-use plimsoll_replication::performance::{Meter, Performance};
 use tokio::time::{Instant, MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
-use wal::{Lsn, Timestamp};
 
-use crate::Parts;
+use super::CoordinatorParts;
 
 /// What Linux says is an average over ten seconds, too.
 const EVERY: Duration = Duration::from_secs(10);
@@ -24,37 +20,9 @@ const TRIP: Duration = Duration::from_secs(1);
 /// every member alike.
 const TRIPS: u32 = 2;
 
-/// Shared between who measures and who reports.
-#[derive(Clone, Default)]
-pub(crate) struct Measured(Arc<Mutex<Meter>>);
-
-impl Measured {
-    /// The figures of now. `applied`: of a server that follows.
-    pub fn figures(&self, progress: &Progress, applied: Option<(Lsn, Timestamp)>) -> Performance {
-        let now = Instant::now();
-        let reached = progress.visible.zip(applied);
-        let reached = reached.map(|(visible, (applied, _))| (visible.get(), applied.get()));
-        self.with(|meter| {
-            meter.flushed(progress.flushed, progress.fsync, now);
-            meter.applies(reached, now);
-            meter.figures(now)
-        })
-    }
-
-    /// A replica's server has answered a ping.
-    pub fn answered(&self, took: Duration) {
-        self.with(|meter| meter.answered(took));
-    }
-
-    fn with<T>(&self, measure: impl FnOnce(&mut Meter) -> T) -> T {
-        // A panic elsewhere leaves at worst a figure that lacks something.
-        measure(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
-    }
-}
-
 /// Measures until `stop`. A trip is a connection that is made and closed again: through whatever stands between two
 /// members, and to an agent that has to be given its processor like for a commit.
-pub(crate) async fn watch(parts: Parts, stop: CancellationToken) {
+pub(crate) async fn watch(parts: CoordinatorParts, stop: CancellationToken) {
     if pressure_now().is_none_or(|known| known.disk.is_none()) {
         tracing::info!(
             "this kernel has no /proc/pressure: the load stands for it, and waits for the disk are not known"

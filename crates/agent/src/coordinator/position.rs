@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 use wal::{BinlogPosition, Body, Gtid, LogReader, Lsn};
 
-use crate::Parts;
+use super::CoordinatorParts;
 
 const PERIOD: Duration = Duration::from_millis(200);
 
@@ -17,7 +17,7 @@ struct Position {
 }
 
 /// Reports the last transaction that the server has; at a witness, the last committed one in the log.
-pub(crate) async fn report(parts: Parts, stop: CancellationToken) {
+pub(crate) async fn report(parts: CoordinatorParts, stop: CancellationToken) {
     let mut known: Option<Position> = None;
     let mut searched = None;
     while stop.run_until_cancelled(tokio::time::sleep(PERIOD)).await.is_some() {

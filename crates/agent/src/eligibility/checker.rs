@@ -18,15 +18,16 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use wal::Disk;
 
+use super::EligibilityParts;
 use super::ddl::Ddl;
 use super::errant::{self, Checked};
+use super::fetch::{Fetched, fetch_inventories};
 use super::findings::{Findings, Start};
+use super::handle::{Event, Request};
 use super::inventory::{Inventory, Listing, Object, Objects};
-use super::{Event, Request};
-use crate::inquiry::{self, Fetched};
+use crate::error::Error;
 use crate::mysql::locks;
-use crate::state::shared::Topic;
-use crate::{Error, Parts};
+use crate::state::Topic;
 
 const FILE: &str = "eligibility.json";
 /// A check is one statement while the replica's binlog does not grow.
@@ -54,7 +55,7 @@ struct Stored {
 /// # Errors
 /// They cannot be read.
 pub(crate) fn start(
-    parts: &Parts,
+    parts: &EligibilityParts,
     tasks: &TaskTracker,
     stop: &CancellationToken,
 ) -> anyhow::Result<()> {
@@ -77,7 +78,7 @@ pub(crate) fn start(
         verifying: None,
     };
     checker.announce();
-    let fetching = inquiry::fetch_inventories(parts.clone(), fetches);
+    let fetching = fetch_inventories(parts.clone(), fetches);
     tasks.spawn(stop.clone().run_until_cancelled_owned(Box::pin(fetching)));
     tasks.spawn(stop.clone().run_until_cancelled_owned(Box::pin(checker.run(requests, fetched))));
     Ok(())
@@ -89,7 +90,7 @@ fn load(path: &Path) -> anyhow::Result<Stored> {
 }
 
 struct Checker {
-    parts: Parts,
+    parts: EligibilityParts,
     server: AgentServer,
     session: Option<Session>,
     now: Stored,

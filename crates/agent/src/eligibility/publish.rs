@@ -11,17 +11,26 @@ use tokio::time::{Instant, sleep, timeout};
 use wal::LogPoint;
 
 use super::ddl::Ddl;
+use super::handle::Eligibility;
 use super::inventory::{Inventory, Listing};
+use crate::error::Error;
 use crate::mysql::locks;
-use crate::{Error, Parts};
+use crate::state::{CatchUp, Shared};
 
 /// Between two looks at the process list.
 const PERIOD: Duration = Duration::from_secs(2);
 /// An inventory whose DDL is not in the committed log by then is dropped.
 const CAPTURE_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// The handles that [`publish`] uses.
+pub(crate) struct PublishParts {
+    pub shared: Shared,
+    pub catch_up: CatchUp,
+    pub eligibility: Eligibility,
+}
+
 /// Runs until it is dropped with its epoch.
-pub(crate) async fn publish(parts: Parts, server: ServerConfig) -> Result<(), Error> {
+pub(crate) async fn publish(parts: PublishParts, server: ServerConfig) -> Result<(), Error> {
     parts.eligibility.published.send_replace(None);
     let mut state = parts.shared.watch();
     state.wait_for(|state| state.serving).await.map(drop).map_err(|_| Error::RoleTask)?;
@@ -35,7 +44,10 @@ pub(crate) async fn publish(parts: Parts, server: ServerConfig) -> Result<(), Er
     }
 }
 
-async fn in_one_session(parts: &Parts, server: &ServerConfig) -> Result<Infallible, server::Error> {
+async fn in_one_session(
+    parts: &PublishParts,
+    server: &ServerConfig,
+) -> Result<Infallible, server::Error> {
     let mut session = locks::yielding_session(server).await?;
     let mut due = Instant::now();
     loop {
@@ -50,7 +62,7 @@ async fn in_one_session(parts: &Parts, server: &ServerConfig) -> Result<Infallib
 
 /// Publishes an inventory, and returns the pause before the next.
 async fn take(
-    parts: &Parts,
+    parts: &PublishParts,
     session: &mut Session,
     agent: &str,
 ) -> Result<Duration, server::Error> {

@@ -9,11 +9,12 @@ use plimsoll_node::explain::Code;
 use plimsoll_replication::report::MemberRole;
 use serde_json::json;
 
-use super::server::refuse;
-use crate::Parts;
-use crate::eligibility::{Event, Verified};
+use super::response::refuse;
+use crate::eligibility::findings::Verified;
+use crate::eligibility::handle::Event;
+use crate::parts::Parts;
 
-pub(crate) async fn verified(
+pub(super) async fn verified(
     State(parts): State<Parts>,
     run: Result<Json<Verified>, JsonRejection>,
 ) -> Response {
@@ -23,7 +24,7 @@ pub(crate) async fn verified(
     }
 }
 
-pub(crate) async fn accept(State(parts): State<Parts>) -> Response {
+pub(super) async fn accept(State(parts): State<Parts>) -> Response {
     record(&parts, Event::Accepted).await
 }
 

@@ -30,9 +30,9 @@ use tokio_util::io::ReaderStream;
 use wal::{Find, Lsn};
 
 use super::feed_catalog::catalog;
-use super::server::refuse;
-use crate::Parts;
-use crate::storage::archive_upload::Archived;
+use super::response::refuse;
+use crate::parts::Parts;
+use crate::storage::archived::Archived;
 
 /// Between the feed and the socket.
 const BUFFER: usize = 64 << 10;
@@ -58,7 +58,7 @@ impl Refused {
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Asked {
+pub(super) struct Asked {
     consumer: Option<String>,
     from: Option<String>,
     tables: Option<String>,
@@ -78,7 +78,7 @@ enum Format {
 }
 
 /// Lines from a consumer's place on, or from `from` on.
-pub(crate) async fn changes(
+pub(super) async fn changes(
     State(parts): State<Parts>,
     Extension(busy): Extension<Arc<Busy>>,
     asked: Result<Query<Asked>, QueryRejection>,
@@ -246,12 +246,12 @@ async fn hand_on(mut feed: Feed, mut write: DuplexStream, _busy: Arc<Busy>) {
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Acknowledged {
+pub(super) struct Acknowledged {
     token: String,
 }
 
 /// Durable when it is answered.
-pub(crate) async fn acknowledge(
+pub(super) async fn acknowledge(
     State(parts): State<Parts>,
     Path(consumer): Path<String>,
     body: Result<Json<Acknowledged>, JsonRejection>,
@@ -269,14 +269,14 @@ pub(crate) async fn acknowledge(
         .map_or_else(Refused::into_response, |consumer: Consumer| Json(consumer).into_response())
 }
 
-pub(crate) async fn list(State(parts): State<Parts>) -> Response {
+pub(super) async fn list(State(parts): State<Parts>) -> Response {
     match parts.link.consumer(ConsumerAsk::List).await {
         Ok(consumers) => Json(json!({ "consumers": consumers })).into_response(),
         Err(error) => no_answer(error).into_response(),
     }
 }
 
-pub(crate) async fn remove(State(parts): State<Parts>, Path(consumer): Path<String>) -> Response {
+pub(super) async fn remove(State(parts): State<Parts>, Path(consumer): Path<String>) -> Response {
     let done = async {
         let name = name(consumer)?;
         parts.link.consumer(ConsumerAsk::Remove { name }).await.map_err(no_answer)

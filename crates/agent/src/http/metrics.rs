@@ -7,10 +7,10 @@ use plimsoll_node::metrics as names;
 use plimsoll_replication::report::{MemberRole, Protection};
 use wal::{LogPoint, Lsn};
 
-use crate::Parts;
-use crate::state::shared::{AgentState, Topic};
+use crate::parts::Parts;
+use crate::state::{AgentState, Topic};
 
-pub(crate) async fn metrics(State(parts): State<Parts>) -> Response {
+pub(super) async fn metrics(State(parts): State<Parts>) -> Response {
     parts.exporter.render_with(|| set_gauges(&parts)).into_response()
 }
 
@@ -48,7 +48,7 @@ fn set_state(parts: &Parts, state: &AgentState) {
         gauge!(names::PROTECTED).set(flag(protection == Protection::Protected));
     }
     if state.role == MemberRole::Replica
-        && let Some(lag) = crate::http::throttle::lag(parts)
+        && let Some(lag) = parts.committed.lag(&parts.applied)
     {
         gauge!(names::LAG).set(lag.as_secs_f64());
     }

@@ -1,9 +1,16 @@
 //! The agent's HTTP API. `server` lists the routes; the other files hold their handlers.
 
-pub(crate) mod eligibility;
-pub(crate) mod feed;
-pub(crate) mod feed_catalog;
-pub(crate) mod metrics;
+mod adopt;
+mod eligibility;
+mod feed;
+mod feed_catalog;
+mod metrics;
+mod native;
+mod rejoin;
+mod response;
+pub(crate) mod rewind;
 pub(crate) mod server;
-pub(crate) mod throttle;
-pub(crate) mod verify;
+mod status;
+mod throttle;
+mod token;
+mod verify;

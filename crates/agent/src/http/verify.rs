@@ -11,15 +11,16 @@ use plimsoll_mysql_backend::verify::{
 };
 use plimsoll_node::cluster::{ErrorClass, causes};
 
-use crate::Parts;
+use crate::parts::Parts;
+use crate::verify::VerifyParts;
 use crate::verify::snapshot::{hold, replica_snapshot, source_snapshot};
 
 /// Most that a replica may be waited for: its applier is held for as long.
 const WAIT_MAX: Duration = Duration::from_secs(3600);
 
-pub(crate) async fn verify(State(parts): State<Parts>, Json(request): Json<Request>) -> Response {
+pub(super) async fn verify(State(parts): State<Parts>, Json(request): Json<Request>) -> Response {
     let Request { id, ask } = request;
-    match Box::pin(answer(&parts, &id, ask)).await {
+    match Box::pin(answer(&parts.verify(), &id, ask)).await {
         Ok(answer) => answer,
         Err(error) => {
             let again = matches!(error, Error::Changed { .. });
@@ -33,7 +34,7 @@ pub(crate) async fn verify(State(parts): State<Parts>, Json(request): Json<Reque
     }
 }
 
-async fn answer(parts: &Parts, id: &str, ask: Ask) -> Result<Response, Error> {
+async fn answer(parts: &VerifyParts, id: &str, ask: Ask) -> Result<Response, Error> {
     let member = parts.config.name.as_str();
     Ok(match ask {
         Ask::Hold => json(Held { at: hold(parts, id).await? }),

@@ -8,7 +8,7 @@ use std::time::Duration;
 use plimsoll_mysql::server::{Error, Row, Session, quote, quote_name, text};
 use plimsoll_node::config::ServerConfig;
 
-use crate::replica::role::CONNECT;
+use super::session::CONNECT;
 
 const LOCK_WAIT_TIMEOUT: u16 = 1205;
 /// Sessions that one description names.

@@ -1,47 +1,19 @@
-//! `POST /v1/native/check`: tries the account that `plimsoll detach` was given, from this replica's machine.
-//! Changes nothing.
+//! Tries the account that `plimsoll detach` was given, from this replica's machine. Changes nothing.
 
 use std::time::Duration;
 
-use axum::Json;
-use axum::extract::State;
-use axum::extract::rejection::JsonRejection;
-use axum::http::StatusCode;
-use axum::response::{IntoResponse, Response};
 use mysql_common::packets::ComRegisterSlave;
 use mysql_common::proto::MySerialize;
 use plimsoll_mysql::protocol::login::{Connection, Manner};
 use plimsoll_mysql::server::{self, Family, Session, Upstream};
 use plimsoll_node::cluster::causes;
 use plimsoll_node::config::{Secret, ServerConfig, TlsMode};
-use plimsoll_node::explain::Code;
 
-use crate::http::server::refuse;
-use crate::{Error, NativeDone, Parts};
+use crate::error::Error;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-pub(crate) async fn check(
-    State(parts): State<Parts>,
-    asked: Result<Json<Upstream>, JsonRejection>,
-) -> Response {
-    let Ok(Json(upstream)) = asked else {
-        let why = r#"send "host", "port", "user" and "password" as JSON"#;
-        return refuse(StatusCode::BAD_REQUEST, Code::HTTP_REQUEST, why);
-    };
-    let Some(server) = &parts.config.server else {
-        return refuse(StatusCode::CONFLICT, Code::WRONG_MEMBER, "a witness has no server");
-    };
-    match Box::pin(can_replicate(&server.connection, &upstream)).await {
-        Ok(()) => {
-            let done = format!("{} can replicate from {}", parts.config.name, upstream.address());
-            Json(NativeDone { done }).into_response()
-        }
-        Err(error) => refuse(StatusCode::CONFLICT, error.code(), causes(&error)),
-    }
-}
-
-async fn can_replicate(own: &ServerConfig, upstream: &Upstream) -> Result<(), Error> {
+pub(crate) async fn can_replicate(own: &ServerConfig, upstream: &Upstream) -> Result<(), Error> {
     let mut session = Session::connect(own, TIMEOUT).await?;
     let (family, channels) = (session.family(), server::native(&mut session).await?);
     session.close().await;

@@ -10,10 +10,12 @@ use plimsoll_node::config::{AgentServer, TlsMode};
 use tokio::time::{Instant, sleep, timeout};
 use wal::{Body, LogReader, Lsn, Timestamp};
 
-use super::{Place, refused};
-use crate::rejoin::demote::prepared;
-use crate::source::drain::apply_through;
-use crate::{Error, Parts};
+use super::NativeParts;
+use super::request::{Place, refused};
+use crate::error::Error;
+use crate::mysql::applier::apply_through;
+use crate::mysql::session::prepared;
+use crate::state::KeptOff;
 
 /// A replica that is further behind is late anyway.
 const CATCHES_UP: Duration = Duration::from_secs(30);
@@ -27,8 +29,8 @@ const DEADLINE: Duration = Duration::from_secs(30);
 
 /// Ends our applier between two transactions, and begins native replication there. Can be asked again wherever it
 /// was cut short: until it is set up at the server, our applier goes on.
-pub(super) async fn follow(
-    parts: &Parts,
+pub(crate) async fn follow(
+    parts: &NativeParts,
     server: &AgentServer,
     upstream: &Upstream,
     from: Place,
@@ -89,10 +91,10 @@ pub(super) async fn follow(
 
 /// Keeps our applier off once nothing of it is half done. What was applied last.
 async fn end_applier<'a>(
-    parts: &'a Parts,
+    parts: &'a NativeParts,
     server: &AgentServer,
     session: &mut Session,
-) -> Result<(super::KeptOff<'a>, Option<Lsn>), Error> {
+) -> Result<(KeptOff<'a>, Option<Lsn>), Error> {
     let until = Instant::now() + XA_ENDS;
     loop {
         let off = parts.custody.keep_off();
@@ -100,7 +102,7 @@ async fn end_applier<'a>(
             Rest::At(lsn) => return Ok((off, lsn)),
             Rest::Interrupted(lsn) => {
                 session.execute("DO RELEASE_LOCK('plimsoll.applier')").await?;
-                apply_through(parts, server, lsn).await?;
+                apply_through(&parts.config.name, &parts.log, server, lsn).await?;
             }
             Rest::Prepared(xid) if Instant::now() >= until => {
                 return refused(format!(
@@ -176,7 +178,7 @@ fn is_whole(name: &MemberName, native: &Native) -> Result<(), Error> {
 
 /// Stops native replication between two transactions, finds that place in the log, and lets our applier go on there.
 /// Where it is not found, native replication goes on.
-pub(super) async fn take(parts: &Parts, server: &AgentServer) -> Result<String, Error> {
+pub(crate) async fn take(parts: &NativeParts, server: &AgentServer) -> Result<String, Error> {
     let name = &parts.config.name;
     let mut session = Session::connect(&server.connection, DEADLINE).await?;
     let runs = match server::native(&mut session).await?.as_slice() {
@@ -228,7 +230,7 @@ pub(super) async fn take(parts: &Parts, server: &AgentServer) -> Result<String, 
 
 /// Finds the place where native replication has stopped, and writes it down for our applier.
 async fn adopt(
-    parts: &Parts,
+    parts: &NativeParts,
     server: &AgentServer,
     session: &mut Session,
 ) -> Result<(Lsn, String), Error> {

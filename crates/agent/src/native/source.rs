@@ -6,13 +6,17 @@ use plimsoll_mysql::server::{self, Session};
 use plimsoll_mysql_backend::verify::{self, UpTo};
 use plimsoll_node::cluster::AckWhen;
 use plimsoll_node::config::AgentServer;
+use plimsoll_node::explain::{Code, Coded};
 use plimsoll_replication::report::MemberRole;
 use tokio::time::{Instant, sleep};
+use tokio_util::sync::CancellationToken;
 use wal::BinlogPosition;
 
-use super::{Grip, Place, refused};
+use super::NativeParts;
+use super::request::{Place, refused};
+use crate::error::Error;
 use crate::mysql::semi_sync::switch;
-use crate::{Error, Parts};
+use crate::state::{Grip, Topic};
 
 /// One statement.
 const DEADLINE: Duration = Duration::from_secs(30);
@@ -32,7 +36,10 @@ const MARK: &str = "CREATE DATABASE IF NOT EXISTS plimsoll";
 
 /// What the server has executed at one moment, in which writers wait, and the record of that. `None`: it was handed
 /// back.
-pub(super) async fn place(parts: &Parts, server: &AgentServer) -> Result<Option<Place>, Error> {
+pub(crate) async fn place(
+    parts: &NativeParts,
+    server: &AgentServer,
+) -> Result<Option<Place>, Error> {
     if parts.custody.grip() == Grip::Gone {
         return Ok(None);
     }
@@ -56,7 +63,7 @@ pub(super) async fn place(parts: &Parts, server: &AgentServer) -> Result<Option<
 }
 
 /// How many servers must have applied a transaction before its COMMIT returns; 0 where it waits for none.
-fn appliers(parts: &Parts) -> usize {
+fn appliers(parts: &NativeParts) -> usize {
     let view = parts.view.borrow();
     let view = view.as_ref().filter(|view| view.ack == AckWhen::Applied);
     let view = view.filter(|_| parts.custody.grip() == Grip::Firm);
@@ -65,7 +72,7 @@ fn appliers(parts: &Parts) -> usize {
 }
 
 /// Returns when the server is open and a reign ships it; one that has just begun is waited for.
-async fn is_shipped(parts: &Parts) -> Result<(), Error> {
+async fn is_shipped(parts: &NativeParts) -> Result<(), Error> {
     let until = Instant::now() + BEGINS;
     loop {
         let now = parts.shared.now();
@@ -82,7 +89,7 @@ async fn is_shipped(parts: &Parts) -> Result<(), Error> {
 }
 
 /// The transaction that ends there.
-async fn record_at(parts: &Parts, end: &BinlogPosition) -> Result<Option<wal::Lsn>, Error> {
+async fn record_at(parts: &NativeParts, end: &BinlogPosition) -> Result<Option<wal::Lsn>, Error> {
     let until = Instant::now() + IN_LOG;
     while Instant::now() < until {
         let (reader, up_to) = (parts.log.reader().clone(), UpTo::Position(end.clone()));
@@ -98,7 +105,7 @@ async fn record_at(parts: &Parts, end: &BinlogPosition) -> Result<Option<wal::Ls
 }
 
 /// The next reign begins, with another grip. Whoever waits for a server that is shipped waits for that one.
-fn begin_anew(parts: &Parts, grip: Grip) -> Result<(), Error> {
+fn begin_anew(parts: &NativeParts, grip: Grip) -> Result<(), Error> {
     parts.custody.write(grip)?;
     parts.shared.change(|state| state.serving = false);
     parts.custody.grip.send_replace(grip);
@@ -107,7 +114,7 @@ fn begin_anew(parts: &Parts, grip: Grip) -> Result<(), Error> {
 
 /// Switches semi-sync off while no COMMIT waits: none is told OK that its quorum does not have (I3). The note comes
 /// first: an agent that dies in between ships on, and holds COMMITs until it is asked again.
-pub(super) async fn release(parts: &Parts, server: &AgentServer) -> Result<String, Error> {
+pub(crate) async fn release(parts: &NativeParts, server: &AgentServer) -> Result<String, Error> {
     let name = &parts.config.name;
     let before = parts.custody.grip();
     if before != Grip::Gone {
@@ -142,7 +149,7 @@ async fn waits(session: &mut Session) -> Result<bool, Error> {
 }
 
 /// The agent does nothing with the server any more.
-pub(super) async fn leave(parts: &Parts, server: &AgentServer) -> Result<String, Error> {
+pub(crate) async fn leave(parts: &NativeParts, server: &AgentServer) -> Result<String, Error> {
     release(parts, server).await?;
     if parts.custody.grip() != Grip::Gone {
         parts.custody.take(Grip::Gone)?;
@@ -152,7 +159,7 @@ pub(super) async fn leave(parts: &Parts, server: &AgentServer) -> Result<String,
 
 /// A server that was handed back is shipped again, from where the log ends, if it is the source still and its binlog
 /// goes back to there. No COMMIT waits for that, however much there is to ship.
-pub(super) async fn take(parts: &Parts, server: &AgentServer) -> Result<String, Error> {
+pub(crate) async fn take(parts: &NativeParts, server: &AgentServer) -> Result<String, Error> {
     let name = &parts.config.name;
     if parts.custody.grip() == Grip::Firm {
         return Ok(format!("{name} is the source"));
@@ -187,7 +194,7 @@ pub(super) async fn take(parts: &Parts, server: &AgentServer) -> Result<String, 
 }
 
 /// Returns when the log has what the binlog had a moment ago.
-async fn catch_up(parts: &Parts, session: &mut Session) -> Result<(), Error> {
+async fn catch_up(parts: &NativeParts, session: &mut Session) -> Result<(), Error> {
     let until = Instant::now() + CATCHES_UP;
     is_shipped(parts).await?;
     while Instant::now() < until {
@@ -201,7 +208,7 @@ async fn catch_up(parts: &Parts, session: &mut Session) -> Result<(), Error> {
 }
 
 /// COMMITs wait for the quorum from here on: the reign that begins now switches semi-sync on.
-pub(super) async fn hold(parts: &Parts, server: &AgentServer) -> Result<String, Error> {
+pub(crate) async fn hold(parts: &NativeParts, server: &AgentServer) -> Result<String, Error> {
     let name = &parts.config.name;
     let mut session = Session::connect(&server.connection, DEADLINE).await?;
     match parts.custody.grip() {
@@ -214,10 +221,20 @@ pub(super) async fn hold(parts: &Parts, server: &AgentServer) -> Result<String, 
         Grip::Gone => return refused(format!("{name} was handed back meanwhile: ask again")),
     }
     session.close().await;
-    if switch::mode(parts) == switch::Mode::Observe {
+    if switch::mode(&parts.semi_sync) == switch::Mode::Observe {
         return Ok(format!(
             "{name} is in observe mode: its COMMITs wait for the quorum after `plimsoll protect on`"
         ));
     }
     Ok(format!("the COMMITs of {name} wait for the quorum"))
+}
+
+/// The role of a source that was handed back: says so, and does nothing.
+pub(crate) async fn leave_alone(parts: NativeParts, term: CancellationToken) -> Result<(), Error> {
+    parts.shared.phase(MemberRole::Source, "handed back to native replication");
+    let text = "the server was handed back to native replication: its COMMITs wait for no quorum. `plimsoll \
+                attach` takes it again; otherwise stop the agents";
+    parts.shared.alarm(Topic::Source, Some(Coded::new(Code::HANDED_BACK, text)));
+    term.cancelled().await;
+    Ok(())
 }

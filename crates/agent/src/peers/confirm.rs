@@ -10,8 +10,8 @@ use tokio::sync::Mutex;
 use tokio::time::Instant;
 use wal::{Gtid, Timestamp};
 
-use crate::Parts;
-use crate::replica::role::CONNECT;
+use super::PeerParts;
+use crate::mysql::session::CONNECT;
 
 /// One for each router's connection.
 #[derive(Clone, Default)]
@@ -27,7 +27,7 @@ struct Checker {
 impl Confirming {
     /// A committed timestamp that covers every commit that returned before this call. Without a quorum it may
     /// never return. Cancel-safe.
-    pub async fn confirm(&self, parts: &Parts) -> Option<Timestamp> {
+    pub async fn confirm(&self, parts: &PeerParts) -> Option<Timestamp> {
         let asked = Instant::now();
         let mut checker = self.0.lock().await;
         if let Some((_, timestamp)) = checker.confirmed.filter(|(began, _)| *began > asked) {
@@ -54,7 +54,7 @@ impl Confirming {
 
 /// The usual case: the server has made nothing visible after the last acknowledged transaction. Other sessions'
 /// waiting COMMITs neither count nor delay the answer.
-async fn is_covered(parts: &Parts, session: &mut Session) -> Result<bool, verify::Error> {
+async fn is_covered(parts: &PeerParts, session: &mut Session) -> Result<bool, verify::Error> {
     let acknowledged = || {
         let released = parts.shared.let_go().released?;
         parts.freshness.names.last(released.lsn)

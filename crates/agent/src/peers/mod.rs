@@ -1,5 +1,30 @@
 //! Serves the member port: other agents, routers and timestamp clients.
 
-pub(crate) mod confirm;
+mod confirm;
+mod inquiries;
 pub(crate) mod listener;
+mod readiness;
 pub(crate) mod routers;
+
+use std::sync::Arc;
+
+use plimsoll_node::config::AgentConfig;
+use plimsoll_node::freshness::Freshness;
+use plimsoll_replication::log::LogHandle;
+
+use crate::coordinator::timestamp_roster::Timekeeping;
+use crate::eligibility::handle::Eligibility;
+use crate::state::{AppliedWatch, CatchUp, Shared};
+
+/// The handles that this folder uses.
+#[derive(Clone)]
+pub(crate) struct PeerParts {
+    pub config: Arc<AgentConfig>,
+    pub log: LogHandle,
+    pub shared: Shared,
+    pub applied: AppliedWatch,
+    pub catch_up: CatchUp,
+    pub eligibility: Eligibility,
+    pub freshness: Freshness,
+    pub timekeeping: Timekeeping,
+}

@@ -9,13 +9,15 @@ use plimsoll_node::freshness::message::{
     encode_answer, encode_names, kind,
 };
 use plimsoll_node::wire::{Connection, Error, Message, Sender};
+use plimsoll_replication::log::LogHandle;
 use plimsoll_replication::report::MemberRole;
 use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::{Instant, sleep_until, timeout};
 use wal::{Epoch, Find, Gtid, Timestamp};
 
+use super::PeerParts;
 use super::confirm::Confirming;
-use crate::Parts;
+use crate::state::Shared;
 
 /// Changes of the standing within so short a time are sent together. Committed GTIDs go out at once,
 /// because clients' OKs wait for them.
@@ -33,7 +35,7 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(5);
 type Answer = (u8, u64, Option<Timestamp>);
 
 /// Serves the router until its connection is over.
-pub(crate) async fn serve(connection: Connection, parts: Parts) -> Result<(), Error> {
+pub(crate) async fn serve(connection: Connection, parts: PeerParts) -> Result<(), Error> {
     let Some(server) = &parts.config.server else { return Ok(()) };
     let peer = connection.peer().address.to_string();
     let (to, from) = connection.split();
@@ -100,7 +102,7 @@ struct Telling {
 
 impl Telling {
     /// Sends the GTIDs that the quorum has, and no others: the router takes them as proof (I4).
-    async fn commits(&mut self, parts: &Parts) -> Result<(), Error> {
+    async fn commits(&mut self, parts: &PeerParts) -> Result<(), Error> {
         let released = parts.shared.let_go().released.map(|released| released.lsn);
         loop {
             let (names, named) =
@@ -117,7 +119,7 @@ impl Telling {
     }
 
     /// The standing comes last: the router interprets it by the other two.
-    async fn changes(&mut self, parts: &Parts) -> Result<(), Error> {
+    async fn changes(&mut self, parts: &PeerParts) -> Result<(), Error> {
         let standing = standing(parts, 0);
         let commits = Some(commit_mode(parts));
         if self.mode != commits {
@@ -137,7 +139,7 @@ impl Telling {
     async fn hear(
         &mut self,
         message: &Message,
-        parts: &Parts,
+        parts: &PeerParts,
         answers: &mut JoinSet<Answer>,
     ) -> Result<(), Error> {
         let source = parts.shared.watch().borrow().role == MemberRole::Source;
@@ -164,7 +166,7 @@ impl Telling {
             (kind::FIND, _, Some((number, gtid))) => {
                 let parts = parts.clone();
                 answers.spawn(async move {
-                    let found = find(&parts, gtid).await;
+                    let found = find(&parts.log, &parts.shared, gtid).await;
                     (kind::FOUND, number, found.map(|(_, timestamp)| timestamp))
                 });
             }
@@ -180,7 +182,7 @@ impl Telling {
 }
 
 /// A timestamp later than that of every COMMIT that has returned, even one that did not wait for the log.
-async fn close(parts: &Parts) -> Option<Timestamp> {
+async fn close(parts: &PeerParts) -> Option<Timestamp> {
     let closing = async {
         parts.catch_up.wait().await;
         parts.freshness.closings.ask().await.ok()
@@ -188,14 +190,14 @@ async fn close(parts: &Parts) -> Option<Timestamp> {
     timeout(ANSWER_WITHIN, closing).await.ok()?
 }
 
-fn commit_mode(parts: &Parts) -> CommitMode {
+fn commit_mode(parts: &PeerParts) -> CommitMode {
     let state = parts.shared.watch();
     let state = state.borrow();
     CommitMode { observing: state.observing, stalled: !state.waiting_for.is_empty() }
 }
 
 /// What this member's server is and shows now.
-fn standing(parts: &Parts, answers: u64) -> Standing {
+fn standing(parts: &PeerParts, answers: u64) -> Standing {
     let (source, serving) = {
         let state = parts.shared.watch();
         let state = state.borrow();
@@ -214,9 +216,13 @@ fn standing(parts: &Parts, answers: u64) -> Standing {
 }
 
 /// When the transaction was committed, by this member's log; nothing that is not is handed out (I4).
-pub(crate) async fn find(parts: &Parts, gtid: Gtid) -> Option<(Epoch, Timestamp)> {
-    let (reader, visible) = (parts.log.reader().clone(), *parts.log.visible().borrow());
-    let released = parts.shared.let_go().released.map(|released| released.lsn);
+pub(crate) async fn find(
+    log: &LogHandle,
+    shared: &Shared,
+    gtid: Gtid,
+) -> Option<(Epoch, Timestamp)> {
+    let (reader, visible) = (log.reader().clone(), *log.visible().borrow());
+    let released = shared.let_go().released.map(|released| released.lsn);
     let committed = visible.max(released);
     let find = move || {
         let lsn = reader.find(&Find::Gtid(gtid)).ok()?.filter(|lsn| Some(*lsn) <= committed)?;

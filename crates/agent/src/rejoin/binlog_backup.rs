@@ -14,8 +14,10 @@ use plimsoll_node::config::AgentServer;
 use tokio::sync::mpsc;
 use wal::{BinlogPosition, Epoch};
 
+use super::RejoinParts;
 use super::tail_export::MAGIC;
-use crate::{Error, Parts};
+use crate::error::Error;
+use crate::mysql::capture::reader::replica_uuid;
 
 /// Events between the dump and the disk (I14).
 const QUEUE: usize = 16;
@@ -27,7 +29,7 @@ const HEARTBEAT: Duration = Duration::from_millis(100);
 /// # Errors
 /// [`Error::Tenure`] if the copy fails, or would take more than half of the space that the log has left.
 pub(crate) async fn back_up(
-    parts: &Parts,
+    parts: &RejoinParts,
     server: &AgentServer,
     session: &mut Session,
     epoch: Epoch,
@@ -51,7 +53,7 @@ pub(crate) async fn back_up(
     let connection = server.connection.clone();
     // The server would first wait for the end of an earlier dump with the same id.
     let id = rand::random_range(1 << 31..=u32::MAX);
-    let mut options = TailOptions::new(connection, id, parts.replica_uuid(), start);
+    let mut options = TailOptions::new(connection, id, replica_uuid(&parts.log), start);
     options.heartbeat = HEARTBEAT;
     let mut dump = Box::pin(RawDump::connect(options)).await?;
     let ((events, received), into) = (mpsc::channel(QUEUE), folder.clone());

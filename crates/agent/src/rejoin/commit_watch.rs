@@ -18,10 +18,11 @@ use plimsoll_replication::report::MemberRole;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
+use super::RejoinParts;
 use super::evidence::Evidence;
-use crate::replica::role::CONNECT;
-use crate::state::shared::AgentState;
-use crate::{Error, Parts};
+use crate::error::Error;
+use crate::mysql::session::CONNECT;
+use crate::state::AgentState;
 
 pub(crate) const PERIOD: Duration = Duration::from_millis(200);
 /// After this long without a sample the watch has lapsed. It is the smallest `wait_timeout`.
@@ -38,7 +39,7 @@ fn takes_writes(state: &AgentState) -> bool {
 }
 
 /// Watches whenever this member is the source, until `stop`.
-pub(crate) async fn run(parts: Parts, stop: CancellationToken) {
+pub(crate) async fn run(parts: RejoinParts, stop: CancellationToken) {
     let Some(server) = &parts.config.server else { return };
     // The fallback port has few connections, and ACKs depend on them.
     let server = ServerConfig { fallback_port: None, ..server.connection.clone() };
@@ -65,7 +66,7 @@ pub(crate) async fn outlived(session: &mut Session) -> Result<Option<u64>, serve
 
 /// One watch, until a session is lost or the server no longer takes writes as the source.
 async fn watch(
-    parts: &Parts,
+    parts: &RejoinParts,
     server: &ServerConfig,
     stop: &CancellationToken,
 ) -> Result<(), Error> {
@@ -119,7 +120,7 @@ fn is_down(error: &server::Error) -> bool {
 
 /// Keeps the evidence current; returns only with an error.
 async fn sample(
-    parts: &Parts,
+    parts: &RejoinParts,
     session: &mut Session,
     id: u64,
     sampled: &mut Instant,

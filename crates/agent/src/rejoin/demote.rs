@@ -13,10 +13,12 @@ use plimsoll_node::explain::Code;
 use tokio::sync::watch;
 use wal::{Body, Epoch, EpochStart, LogReader, Lsn, SourceContext, Timestamp};
 
+use super::RejoinParts;
 use super::source_marker::Tenure;
 use super::undo::undo;
-use crate::mysql::capture::reader::{From, Reader};
-use crate::{Error, Parts, replica};
+use crate::error::Error;
+use crate::mysql::capture::reader::{From, Reader, replica_uuid};
+use crate::mysql::session::{CONNECT, prepared};
 
 /// Where a server's last reign ended.
 #[derive(Debug, Clone, PartialEq)]
@@ -35,11 +37,11 @@ pub(crate) struct End {
 /// [`Error::StillOpen`]: clients may still write there. [`Error::Ahead`]: it has more than the log, and that
 /// cannot be undone.
 pub(crate) async fn rejoin(
-    parts: &Parts,
+    parts: &RejoinParts,
     server: &AgentServer,
     decided: watch::Receiver<Option<Lsn>>,
 ) -> Result<bool, Error> {
-    let mut session = Session::connect(&server.connection, replica::role::CONNECT).await?;
+    let mut session = Session::connect(&server.connection, CONNECT).await?;
     server::create_schema(&mut session).await?;
     let cluster = parts.log.cluster();
     let found = apply::read_checkpoint(&mut session).await?;
@@ -61,8 +63,8 @@ pub(crate) async fn rejoin(
     // It may have been opened while that was decided; and its own events must not write any more.
     closed(&mut session).await?;
     server::make_replica(&mut session).await?;
-    let mut reader =
-        Reader::new(server.clone(), identity.uuid, parts.replica_uuid()).with_log(parts);
+    let mut reader = Reader::new(server.clone(), identity.uuid, replica_uuid(&parts.log))
+        .with_log(&parts.log, &parts.config.data_dir);
     if apply::undone_up_to(&mut session).await?.is_none() {
         let from = behind(parts.log.reader(), &end.context)?;
         let rest = reader.rest(&from).await?;
@@ -94,11 +96,15 @@ pub(crate) async fn rejoin(
 
 /// A source that was given up as stuck may not tell its checkpoint any more; whether it is open it still does.
 /// Gives [`Error::StillOpen`] where this agent has opened it and it is; else `error`, with which [`rejoin`] has ended.
-pub(crate) async fn or_still_open(parts: &Parts, server: &AgentServer, error: Error) -> Error {
+pub(crate) async fn or_still_open(
+    parts: &RejoinParts,
+    server: &AgentServer,
+    error: Error,
+) -> Error {
     let opened = || matches!(Tenure::load(&parts.config.data_dir), Ok(Some(_)));
     if error.code() == Code::SERVER_SILENT
         && opened()
-        && let Ok(mut session) = Session::connect(&server.connection, replica::role::CONNECT).await
+        && let Ok(mut session) = Session::connect(&server.connection, CONNECT).await
         && let Err(open @ Error::StillOpen { .. }) = closed(&mut session).await
     {
         return open;
@@ -117,18 +123,10 @@ async fn closed(session: &mut Session) -> Result<(), Error> {
     }
 }
 
-/// A prepared XA transaction at the server, if there is one.
-pub(crate) async fn prepared(session: &mut Session) -> Result<Option<String>, server::Error> {
-    let row = session.row("XA RECOVER").await?;
-    let Some(format) = row.first() else { return Ok(None) };
-    let format = format.as_ref().map(|format| String::from_utf8_lossy(format).into_owned());
-    Ok(Some(format!("a prepared XA transaction (format {})", format.unwrap_or_default())))
-}
-
 /// Waits until the next source's start is visible here: only then is it decided what of this server's
 /// binlog is in the log for good. `None` where the log does not hold that reign (any more).
 async fn ended(
-    parts: &Parts,
+    parts: &RejoinParts,
     epoch: Epoch,
     uuid: &str,
     mut decided: watch::Receiver<Option<Lsn>>,

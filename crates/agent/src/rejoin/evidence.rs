@@ -11,7 +11,8 @@ use plimsoll_mysql::server::committed::Committed;
 use serde::{Deserialize, Serialize};
 use wal::{BinlogPosition, Disk, Epoch};
 
-use crate::{Error, Parts};
+use super::RejoinParts;
+use crate::error::Error;
 
 const FILE: &str = "tail-evidence.json";
 
@@ -87,7 +88,7 @@ impl Evidence {
     }
 
     /// The evidence for the tail of `epoch`.
-    pub(crate) fn of_epoch(parts: &Parts, epoch: Epoch) -> Evidence {
+    pub(crate) fn of_epoch(parts: &RejoinParts, epoch: Epoch) -> Evidence {
         let stored = Evidence::load(&parts.config.data_dir);
         let view = parts.view.borrow();
         let forced = view.iter().flat_map(|view| &view.given_up).any(|lost| lost.epoch >= epoch);
@@ -108,14 +109,14 @@ impl Evidence {
     }
 
     /// Stores it durably.
-    pub(crate) async fn store(self, parts: &Parts) -> Result<(), Error> {
+    pub(crate) async fn store(self, parts: &RejoinParts) -> Result<(), Error> {
         self.store_if(parts, |_| true).await
     }
 
     /// Stores it durably if `replaces` accepts the stored evidence.
     pub(crate) async fn store_if(
         self,
-        parts: &Parts,
+        parts: &RejoinParts,
         replaces: fn(&Evidence) -> bool,
     ) -> Result<(), Error> {
         static WRITER: Mutex<()> = Mutex::new(());

@@ -20,9 +20,10 @@ use plimsoll_node::explain::Code;
 use tokio::time::{Instant, sleep};
 use tokio_util::task::AbortOnDropHandle;
 
+use super::RejoinParts;
 use super::evidence::Evidence;
-use crate::replica::role::CONNECT;
-use crate::{Error, Parts};
+use crate::error::Error;
+use crate::mysql::session::CONNECT;
 
 const POLL: Duration = Duration::from_millis(10);
 /// Running statements get this long to reach their COMMIT, if none waits yet.
@@ -39,7 +40,7 @@ const KILL_DENIED: u16 = 1095;
 /// # Errors
 /// Why the server is not fenced, for the alarm.
 pub(crate) async fn fence(
-    parts: &Parts,
+    parts: &RejoinParts,
     server: &AgentServer,
     hook: &mut Option<String>,
 ) -> Result<(), String> {
@@ -103,7 +104,7 @@ impl Fence {
         Ok(Fence { control, lock, lock_id, killed: BTreeSet::new() })
     }
 
-    async fn close(&mut self, parts: &Parts) -> Result<(), Error> {
+    async fn close(&mut self, parts: &RejoinParts) -> Result<(), Error> {
         let locked = self.settle().await?;
         let waiting = self.kill_all_but_waiting().await?;
         let now = Committed::read(&mut self.control).await?;
@@ -167,7 +168,7 @@ impl Fence {
     }
 
     /// Withdraws the lock request, and with it the evidence if the server still runs.
-    async fn abandon(mut self, parts: &Parts) {
+    async fn abandon(mut self, parts: &RejoinParts) {
         if self.control.ping().await.is_ok() {
             record(parts, Evidence::Missing("it could not be fenced".into())).await;
             // The session may have ended already.
@@ -232,7 +233,7 @@ impl Fence {
 }
 
 /// A full disk must not keep clients hanging. Without evidence the tail waits for an operator.
-async fn record(parts: &Parts, evidence: Evidence) {
+async fn record(parts: &RejoinParts, evidence: Evidence) {
     if let Err(error) = evidence.store(parts).await {
         tracing::info!(error = causes(&error), "the fence could not be recorded");
     }

@@ -4,7 +4,7 @@
 //! transactions if the `evidence` shows that no client heard OK for them; otherwise they wait for an
 //! operator in `held_tail`.
 
-pub(crate) mod binlog_backup;
+mod binlog_backup;
 pub(crate) mod commit_watch;
 pub(crate) mod demote;
 pub mod evidence;
@@ -12,5 +12,25 @@ pub(crate) mod fence;
 pub mod held_tail;
 pub mod replay;
 pub(crate) mod source_marker;
-pub(crate) mod tail_export;
-pub(crate) mod undo;
+mod tail_export;
+mod undo;
+
+use std::sync::Arc;
+
+use plimsoll_node::config::AgentConfig;
+use plimsoll_replication::log::LogHandle;
+use plimsoll_replication::report::View;
+use tokio::sync::watch;
+
+use self::held_tail::Slot;
+use crate::state::Shared;
+
+/// The handles that this folder uses.
+#[derive(Clone)]
+pub(crate) struct RejoinParts {
+    pub config: Arc<AgentConfig>,
+    pub log: LogHandle,
+    pub view: watch::Receiver<Option<View>>,
+    pub shared: Shared,
+    pub held_tail: Slot,
+}

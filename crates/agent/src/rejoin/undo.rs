@@ -16,14 +16,13 @@ use plimsoll_node::config::AgentServer;
 use plimsoll_node::explain::Code;
 use wal::{BinlogPosition, Epoch, Gtid, LogReader};
 
-use super::demote::prepared;
 use super::evidence::{Evidence, Findings};
 use super::held_tail::{HeldTail, PAGE, Summary};
 use super::tail_export::{self, Special};
-use super::{binlog_backup, commit_watch, replay};
-use crate::http::feed_catalog;
+use super::{RejoinParts, binlog_backup, commit_watch, replay};
+use crate::error::Error;
 use crate::mysql::capture::reader::Rest;
-use crate::{Error, Parts};
+use crate::mysql::session::{listed, prepared};
 
 /// A question about foreign keys goes through all tables of a MariaDB.
 const WITHIN: Duration = Duration::from_secs(60);
@@ -33,7 +32,7 @@ const WITHIN: Duration = Duration::from_secs(60);
 /// # Errors
 /// [`Error::Ahead`]: the tail is held. Others may pass; then nothing has changed, or all of it.
 pub(crate) async fn undo(
-    parts: &Parts,
+    parts: &RejoinParts,
     server: &AgentServer,
     (epoch, end): (Epoch, &BinlogPosition),
     rest: Rest,
@@ -46,7 +45,7 @@ pub(crate) async fn undo(
     }
     let mut special = Special::new();
     for table in tail_export::tables(&rest) {
-        let listed = feed_catalog::listed(&mut session, &table.0, &table.1).await?;
+        let listed = listed(&mut session, &table.0, &table.1).await?;
         special.insert(table, listed);
     }
     let mut tail = FormerTail { parts, session, epoch, end, rest: Arc::new(rest), special };
@@ -68,7 +67,7 @@ pub(crate) async fn undo(
 }
 
 struct FormerTail<'a> {
-    parts: &'a Parts,
+    parts: &'a RejoinParts,
     session: Session,
     epoch: Epoch,
     end: &'a BinlogPosition,

@@ -9,16 +9,16 @@ use plimsoll_node::config::ServerConfig;
 use plimsoll_node::explain::{Code, Coded};
 use tokio::time::{Instant, sleep};
 
-use crate::Parts;
+use super::ReplicaParts;
 use crate::mysql::locks;
-use crate::state::shared::Topic;
+use crate::state::Topic;
 
 const PERIOD: Duration = Duration::from_millis(500);
 /// Shorter locks affect the ranking, but raise no alarm.
 const ALARM_AFTER: Duration = Duration::from_secs(2);
 
 /// Runs until it is dropped with its role.
-pub(crate) async fn watch(parts: Parts, server: ServerConfig) {
+pub(crate) async fn watch(parts: ReplicaParts, server: ServerConfig) {
     loop {
         let Err(error) = in_one_session(&parts, &server).await;
         tracing::debug!(error = causes(&error), "the replica's locks are not known");
@@ -28,7 +28,10 @@ pub(crate) async fn watch(parts: Parts, server: ServerConfig) {
     }
 }
 
-async fn in_one_session(parts: &Parts, server: &ServerConfig) -> Result<Infallible, server::Error> {
+async fn in_one_session(
+    parts: &ReplicaParts,
+    server: &ServerConfig,
+) -> Result<Infallible, server::Error> {
     let mut session = locks::yielding_session(server).await?;
     let mut free = Instant::now();
     loop {

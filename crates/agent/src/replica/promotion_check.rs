@@ -10,8 +10,8 @@ use plimsoll_node::config::ServerConfig;
 use plimsoll_node::explain::{Code, Coded};
 use tokio::time::{Instant, sleep};
 
-use super::role::CONNECT;
-use crate::Parts;
+use super::ReplicaParts;
+use crate::mysql::session::CONNECT;
 
 /// Settings change seldom; a look asks for all of them.
 const EVERY: Duration = Duration::from_secs(10);
@@ -20,7 +20,7 @@ const PING_EVERY: Duration = Duration::from_millis(200);
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// Looks again and again. A server that does not answer is told of by the applier.
-pub(crate) async fn look(parts: Parts, server: ServerConfig) {
+pub(crate) async fn look(parts: ReplicaParts, server: ServerConfig) {
     loop {
         let Err(error) = in_one_session(&parts, &server).await;
         tracing::debug!(error = causes(&error), "the server's fitness is not known");
@@ -28,7 +28,10 @@ pub(crate) async fn look(parts: Parts, server: ServerConfig) {
     }
 }
 
-async fn in_one_session(parts: &Parts, server: &ServerConfig) -> Result<Infallible, server::Error> {
+async fn in_one_session(
+    parts: &ReplicaParts,
+    server: &ServerConfig,
+) -> Result<Infallible, server::Error> {
     let mut session = Session::connect(server, CONNECT).await?;
     loop {
         let unfit = unfit(&mut session, server).await?;

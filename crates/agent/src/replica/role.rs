@@ -2,59 +2,51 @@
 
 use std::time::Duration;
 
-use axum::Json;
-use axum::extract::State;
-use axum::extract::rejection::JsonRejection;
-use axum::http::StatusCode;
-use axum::response::{IntoResponse, Response};
-use plimsoll_mysql_backend::apply::{
-    self, Applied, Applier, ApplierOptions, ApplierState, At, Exit, Limits, Seen,
-};
+use plimsoll_mysql::server::Session;
+use plimsoll_mysql_backend::apply::{self, Applied, Applier, ApplierState, Exit, Seen};
 use plimsoll_node::backoff::Backoff;
 use plimsoll_node::cluster::{ErrorClass, causes};
-use plimsoll_node::config::AgentServer;
+use plimsoll_node::config::{AgentServer, ServerConfig};
 use plimsoll_node::explain::{Code, Coded};
 use plimsoll_node::freshness::Shows;
 use plimsoll_replication::report::MemberRole;
-use serde::Deserialize;
-use serde_json::json;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use wal::Lsn;
 
-use super::{blocked, promotion_check};
-use crate::eligibility::Event;
-use crate::http::server::refuse;
+use super::{ReplicaParts, blocked, promotion_check};
+use crate::eligibility::handle::Event;
+use crate::error::Error;
+use crate::mysql::applier::applier_options;
+use crate::mysql::event_scheduler;
 use crate::mysql::health::source_probe;
+use crate::mysql::session::CONNECT;
 use crate::rejoin::demote::{or_still_open, rejoin};
 use crate::rejoin::fence::fence;
-use crate::state::shared::Topic;
-use crate::{Error, Parts};
+use crate::rejoin::source_marker::Tenure;
+use crate::state::Topic;
 
-/// A server that does not answer a connection attempt.
-pub(crate) const CONNECT: Duration = Duration::from_secs(5);
 /// Pauses between attempts to let a former source follow.
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(2);
+/// Between attempts to reach a former source's server.
+const RETRY: Duration = Duration::from_millis(250);
 
 /// Applies what is visible until `stop`. An applier that stopped by an error stays stopped, with its
 /// reason as an alarm, until the replica is adopted anew or the agent restarted: the log goes on.
 pub(crate) async fn run(
-    parts: Parts,
+    parts: ReplicaParts,
     server: AgentServer,
     stop: CancellationToken,
 ) -> Result<(), Error> {
     parts.shared.phase(MemberRole::Replica, "following");
     let (visible, watched) = watch::channel(None);
     // It ends with this role's thread.
-    tokio::spawn(crate::mysql::event_scheduler::stop_at_former_source(
-        parts.clone(),
-        server.connection.clone(),
-    ));
+    tokio::spawn(stop_at_former_source(parts.clone(), server.connection.clone()));
     let feeding = tokio::spawn(feed(parts.clone(), visible));
     let looking = tokio::spawn(promotion_check::look(parts.clone(), server.connection.clone()));
     // Ends with this role's thread.
-    tokio::spawn(source_probe::check_login(parts.clone(), server.connection.clone()));
+    tokio::spawn(source_probe::check_login(parts.link.clone(), server.connection.clone()));
     tokio::spawn(blocked::watch(parts.clone(), server.connection.clone()));
     while !stop.is_cancelled() {
         let follows = stop.run_until_cancelled(follows_again(&parts, &server)).await;
@@ -85,12 +77,12 @@ pub(crate) async fn run(
 
 /// Waits until the server may be applied to, if it was the source before; `false` where it may not. One
 /// that does not answer is the applier's to wait for.
-async fn follows_again(parts: &Parts, server: &AgentServer) -> bool {
+async fn follows_again(parts: &ReplicaParts, server: &AgentServer) -> bool {
     let mut pause = Backoff::new(PAUSE_MIN, PAUSE_MAX);
     let (mut hook, mut unfenced) = (server.on_fenced.clone(), None);
     loop {
-        let rejoined = match rejoin(parts, server, parts.log.visible()).await {
-            Err(error) => Err(or_still_open(parts, server, error).await),
+        let rejoined = match rejoin(&parts.rejoin, server, parts.log.visible()).await {
+            Err(error) => Err(or_still_open(&parts.rejoin, server, error).await),
             done => done,
         };
         let error = match rejoined {
@@ -110,29 +102,19 @@ async fn follows_again(parts: &Parts, server: &AgentServer) -> bool {
             return false;
         }
         if code == Code::FORMER_OPEN {
-            unfenced = Box::pin(fence(parts, server, &mut hook)).await.err();
+            unfenced = Box::pin(fence(&parts.rejoin, server, &mut hook)).await.err();
         }
         pause.wait().await;
     }
 }
 
-/// How this member's server is applied to.
-pub(crate) fn applier_options(parts: &Parts, server: &AgentServer) -> ApplierOptions {
-    ApplierOptions {
-        member: parts.config.name.clone(),
-        server: server.connection.clone(),
-        replica_binlog: server.replica_binlog,
-        limits: Limits::default(),
-    }
-}
-
 async fn apply_until_stopped(
-    parts: &Parts,
+    parts: &ReplicaParts,
     server: &AgentServer,
     visible: watch::Receiver<Option<Lsn>>,
     stop: &CancellationToken,
 ) -> Exit {
-    let options = applier_options(parts, server);
+    let options = applier_options(&parts.config.name, server);
     let (applied_to, mut applied) = watch::channel(Applied::unknown());
     let applier = Applier::new(
         options,
@@ -158,7 +140,7 @@ async fn apply_until_stopped(
 }
 
 /// What may be applied, from the log's thread (I4), as far as nobody holds the applier.
-async fn feed(parts: Parts, visible: watch::Sender<Option<Lsn>>) {
+async fn feed(parts: ReplicaParts, visible: watch::Sender<Option<Lsn>>) {
     let mut committed = parts.log.visible();
     let mut held = parts.hold.changes();
     loop {
@@ -177,7 +159,7 @@ async fn feed(parts: Parts, visible: watch::Sender<Option<Lsn>>) {
 }
 
 /// Tells how far the applier is, and whether it goes on: the second changes rarely, and is `told` once.
-fn tell(parts: &Parts, applied: &Applied, told: &mut Option<(ApplierState, bool)>) {
+fn tell(parts: &ReplicaParts, applied: &Applied, told: &mut Option<(ApplierState, bool)>) {
     parts.applied.set(applied.lsn.zip(applied.timestamp));
     parts.freshness.shown.set(Shows { life: applied.life, up_to: applied.timestamp });
     let serving = applied.state == ApplierState::Running && applied.lsn.is_some();
@@ -200,67 +182,12 @@ fn tell(parts: &Parts, applied: &Applied, told: &mut Option<(ApplierState, bool)
     parts.shared.change(|state| state.serving = serving);
 }
 
-/// Gives the applier's session a moment to end at the server.
-async fn applier_ended(server: &AgentServer) -> Result<(), plimsoll_mysql::server::Error> {
-    let mut session = plimsoll_mysql::server::Session::connect(&server.connection, CONNECT).await?;
-    session.execute("DO GET_LOCK('plimsoll.applier', 3), RELEASE_LOCK('plimsoll.applier')").await?;
-    session.close().await;
-    Ok(())
-}
-
-/// How long an adoption waits to hear from the epoch's shipper what is committed.
-const KNOWN_SOON: Duration = Duration::from_secs(10);
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(crate) struct Adopt {
-    /// GTID set, or `FILE:POS`.
-    at: String,
-}
-
-/// Declares where a restored replica stands (`plimsoll adopt`).
-pub(crate) async fn adopt(
-    State(parts): State<Parts>,
-    asked: Result<Json<Adopt>, JsonRejection>,
-) -> Response {
-    let Ok(Json(adopt)) = asked else {
-        let why = r#"say {"at": "GTID set or FILE:POS"} as JSON"#;
-        return refuse(StatusCode::BAD_REQUEST, Code::HTTP_REQUEST, why);
-    };
-    let Some(server) = &parts.config.server else {
-        return refuse(StatusCode::CONFLICT, Code::WRONG_MEMBER, "a witness has no server");
-    };
-    if parts.shared.now().role != MemberRole::Replica {
-        return refuse(StatusCode::CONFLICT, Code::WRONG_MEMBER, "only a replica can be adopted");
-    }
-    let at: At = match adopt.at.parse() {
-        Ok(at) => at,
-        Err(error) => return refuse(StatusCode::BAD_REQUEST, error.code(), causes(&error)),
-    };
-    // A member that has just started learns with the shipper's first word what is committed.
-    let mut progress = parts.log.progress();
-    let known = progress.wait_for(|progress| progress.visible.is_some());
-    let visible = match tokio::time::timeout(KNOWN_SOON, known).await {
-        Ok(Ok(progress)) => progress.visible,
-        Ok(Err(_)) => {
-            return refuse(StatusCode::SERVICE_UNAVAILABLE, Code::STOPPING, "the log has stopped");
+/// Stops a former source's scheduler as soon as its server answers, even if it cannot rejoin yet.
+async fn stop_at_former_source(parts: ReplicaParts, server: ServerConfig) {
+    while matches!(Tenure::load(&parts.config.data_dir), Ok(Some(_))) {
+        if let Ok(mut session) = Session::connect(&server, CONNECT).await {
+            return event_scheduler::switch(&mut session, false).await;
         }
-        // The refusal that follows says that nothing is committed here yet.
-        Err(_) => None,
-    };
-    // A running applier refuses adoption, but a replica with findings is expected to be restored under it.
-    let restored = parts.shared.now().in_doubt().is_some();
-    let _applier_off = restored.then(|| parts.custody.keep_off());
-    if restored && let Err(error) = applier_ended(server).await {
-        return refuse(StatusCode::CONFLICT, error.code(), causes(&error));
-    }
-    let (reader, me) = (parts.log.reader(), &parts.config.name);
-    match Box::pin(apply::adopt(reader, &server.connection, me, visible, at)).await {
-        Ok(lsn) => {
-            parts.eligibility.notify(Event::Adopted).await;
-            parts.adopted.notify_one();
-            Json(json!({ "lsn": lsn })).into_response()
-        }
-        Err(error) => refuse(StatusCode::CONFLICT, error.code(), causes(&error)),
+        tokio::time::sleep(RETRY).await;
     }
 }

@@ -3,13 +3,13 @@
 //! Real are log, shipping, quorum, acknowledging, timestamps, the reign and the link to the coordinators. Of the
 //! simulation are: the server's rows, its applier, and the way from one role to the next.
 
+mod dump;
 mod events;
 mod node;
 mod probe;
 mod server;
 
-pub(crate) use events::number;
 #[doc(hidden)]
-pub use node::{CLIENTS, Host, run};
+pub use node::{Host, run};
 #[doc(hidden)]
-pub use server::Server;
+pub use server::{CLIENTS, Server};

@@ -8,7 +8,7 @@ use plimsoll_node::config::AgentConfig;
 use plimsoll_node::metrics::Exporter;
 use plimsoll_node::renewal::Doors;
 use plimsoll_node::wire::{Identity, PeerRole};
-use plimsoll_replication::log::LogService;
+use plimsoll_replication::log::{LogHandle, LogService};
 use plimsoll_replication::report::{Commits, MemberRole};
 use plimsoll_replication::timestamp::{self, TimestampClient};
 use tokio::runtime::Handle;
@@ -19,22 +19,25 @@ use tokio_util::task::TaskTracker;
 use turmoil::net::TcpListener;
 use wal::{BinlogPosition, Body, Disk, EpochStart, Lsn, Record};
 
-use super::{Server, events, number};
+use super::events::{self, number};
+use super::server::{CLIENTS, Server};
+use crate::coordinator::link;
+use crate::coordinator::report::tell_coordinator;
 use crate::coordinator::timestamp_roster::{self, Timekeeping};
-use crate::mysql::capture::reader::{From, Reader};
+use crate::error::Error;
+use crate::mysql::capture::reader::{From, Reader, replica_uuid};
 use crate::mysql::capture::resume::{Resume, resume};
 use crate::mysql::health::port_check;
+use crate::parts::Parts;
 use crate::peers::listener;
+use crate::roles::wait_for;
 use crate::source::acknowledge::{FromStamper, reaches};
 use crate::source::drain::begun;
 use crate::source::enable_writes::Reached;
 use crate::source::epoch::run::{self, Begun};
-use crate::state::shared;
-use crate::{Error, Parts, source, wait_for};
-
-/// Where a server takes transactions of clients.
-#[doc(hidden)]
-pub const CLIENTS: u16 = 4000;
+use crate::source::epoch::simulation::{SimulatedServer, Task};
+use crate::source::{self, SourceParts};
+use crate::storage::open::open_or_make;
 
 const PAUSE: Duration = Duration::from_millis(50);
 
@@ -64,13 +67,13 @@ pub async fn run(host: Host) -> anyhow::Result<()> {
         tasks.spawn(server.clone().watch_commits());
     }
     let listener = listener::bind(&config.listen, identity.clone()).await?;
-    let (link, view) = listener::link(&config, &identity, &disk, &tasks, &stop);
-    let log = listener::open_or_make(&disk, &config, view.clone()).await?;
+    let (link, view) = link::link(&config, &identity, &disk, &tasks, &stop);
+    let log = open_or_make(&disk, &config, view.clone()).await?;
     let (time, keeping_time) =
         timestamp::Server::new(&disk, &config.data_dir, &runtime, stop.clone())?;
     let (log, mut service) = LogService::new(&config.log_dir(), log, &runtime)?;
     let logging = tokio::spawn(async move { service.run().await });
-    listener::announce(&config, &log, &link, time.standing());
+    link::announce(&config, &log, &link, time.standing());
     let (rosters, roster) = watch::channel(None);
     tasks.spawn(timestamp_roster::follow(
         time.clone(),
@@ -89,12 +92,12 @@ pub async fn run(host: Host) -> anyhow::Result<()> {
         timekeeping,
         &stop,
     );
-    tasks.spawn(listener::serve(listener, parts.clone(), stop.clone()));
-    tasks.spawn(shared::tell_coordinator(parts.clone(), stop.clone()));
+    tasks.spawn(listener::serve(listener, parts.peers(), stop.clone()));
+    tasks.spawn(tell_coordinator(parts.coordinator(), stop.clone()));
     if server.is_some() {
         tasks.spawn(super::probe::run(parts.clone()));
     }
-    tasks.spawn(port_check::reach(parts.clone(), stop.clone()));
+    tasks.spawn(port_check::reach(parts.health(), stop.clone()));
     tokio::select! {
         ended = keeping_time => ended?,
         ended = logging => ended??,
@@ -117,7 +120,9 @@ async fn play(parts: Parts, server: Option<Server>, stop: CancellationToken) -> 
         let (of, at, until) = (parts.clone(), server.clone(), term.clone());
         let playing = match &source {
             None => tokio::spawn(wait_for(until)),
-            Some(source) if *source == parts.config.name => tokio::spawn(reigns(of, at, until)),
+            Some(source) if *source == parts.config.name => {
+                tokio::spawn(reigns(of.source(), at, until))
+            }
             Some(_) => tokio::spawn(follow(of, at, until)),
         };
         while view.borrow().as_ref().map(|view| view.source.clone()) == source {
@@ -130,7 +135,7 @@ async fn play(parts: Parts, server: Option<Server>, stop: CancellationToken) -> 
 }
 
 /// One reign after another.
-async fn reigns(parts: Parts, server: Server, stop: CancellationToken) -> Result<(), Error> {
+async fn reigns(parts: SourceParts, server: Server, stop: CancellationToken) -> Result<(), Error> {
     let Timekeeping { server: own, rosters } = parts.timekeeping.clone();
     let timestamps = TimestampClient::new(rosters, Some(own), &parts.identity);
     let timestamps = timestamps.with_deadline(Duration::from_secs(1));
@@ -147,7 +152,7 @@ async fn reigns(parts: Parts, server: Server, stop: CancellationToken) -> Result
 }
 
 async fn one(
-    parts: &Parts,
+    parts: &SourceParts,
     server: &Server,
     timestamps: &TimestampClient,
     stop: &CancellationToken,
@@ -175,8 +180,7 @@ async fn one(
         }
     };
     let known = parts.config.server.clone().ok_or(Error::RoleTask)?;
-    let mut reader = Reader::new(known, server.uuid.to_string(), parts.replica_uuid());
-    reader.simulated = Some(server.clone());
+    let reader = Reader::new(known, server.uuid.to_string(), replica_uuid(&parts.log));
     let start = EpochStart {
         member: parts.config.name.to_string(),
         server_uuid: server.uuid.to_string(),
@@ -186,42 +190,54 @@ async fn one(
         end_crc: context.filter(|_| !ascends).and_then(|context| context.end_crc),
         format_description: events::format_description(),
     };
-    let begun = Begun { grant, standing, start, reader, from, ascends };
+    let begun = Begun {
+        grant,
+        standing,
+        start,
+        reader,
+        from,
+        ascends,
+        simulated: Some(Arc::new(server.clone())),
+    };
     run::run(parts, timestamps, begun, (None, None), stop).await.1
 }
 
-impl Server {
-    /// As the agent's `enable_writes`: once everything that the binlog held is committed.
-    pub(crate) async fn open_when_committed(
-        self,
-        parts: Parts,
+impl SimulatedServer for Server {
+    fn open_when_committed(
+        &self,
+        parts: SourceParts,
         epoch: u32,
         mut reached: watch::Receiver<Reached>,
         counter: mpsc::Sender<FromStamper>,
-    ) -> Result<(), Error> {
-        let end = self.end();
-        let there = |reached: &Reached| reached.as_ref().is_some_and(|(at, _)| *at >= end);
-        let found = reached.wait_for(there).await.map_err(|_| Error::RoleTask)?.clone();
-        let last = found.map_or(Lsn::FIRST, |(_, last)| last);
-        reaches(&counter, FromStamper::WhenCommitted, last).await?;
-        self.open(epoch);
-        parts.shared.change(|state| state.serving = true);
-        parts.shared.phase(MemberRole::Source, "shipping");
-        Ok(())
+    ) -> Task<()> {
+        let server = self.clone();
+        Box::pin(async move {
+            let end = server.end();
+            let there = |reached: &Reached| reached.as_ref().is_some_and(|(at, _)| *at >= end);
+            let found = reached.wait_for(there).await.map_err(|_| Error::RoleTask)?.clone();
+            let last = found.map_or(Lsn::FIRST, |(_, last)| last);
+            reaches(&counter, FromStamper::WhenCommitted, last).await?;
+            server.open(epoch);
+            parts.shared.change(|state| state.serving = true);
+            parts.shared.phase(MemberRole::Source, "shipping");
+            Ok(())
+        })
     }
 
-    /// As the agent's `drain`: it gets everything up to the epoch's start, once that is committed.
-    pub(crate) async fn drain(
-        self,
-        parts: Parts,
+    fn drain(
+        &self,
+        parts: SourceParts,
         start: Lsn,
         committed: oneshot::Receiver<()>,
-    ) -> Result<BinlogPosition, Error> {
-        begun(&parts, start, committed).await?;
-        let mut applied = Applied::default();
-        applied.read(&parts, start)?;
-        self.apply(&applied.numbers);
-        Ok(self.end())
+    ) -> Task<BinlogPosition> {
+        let server = self.clone();
+        Box::pin(async move {
+            begun(&parts, start, committed).await?;
+            let mut applied = Applied::default();
+            applied.read(&parts.log, start)?;
+            server.apply(&applied.numbers);
+            Ok(server.end())
+        })
     }
 }
 
@@ -235,13 +251,13 @@ struct Applied {
 }
 
 impl Applied {
-    fn read(&mut self, parts: &Parts, up_to: Lsn) -> Result<(), Error> {
+    fn read(&mut self, log: &LogHandle, up_to: Lsn) -> Result<(), Error> {
         let next = Lsn::after(self.last.as_ref().map(|record| record.lsn));
         if next > up_to {
             return Ok(());
         }
         let read = |error| Error::from(plimsoll_replication::ship::Error::Read(error));
-        let mut cursor = parts.log.reader().cursor(next).map_err(read)?;
+        let mut cursor = log.reader().cursor(next).map_err(read)?;
         while let Some(frame) = cursor.next_frame(up_to).map_err(read)? {
             for record in frame.records().map_err(read)? {
                 if record.lsn < next || record.lsn > up_to {
@@ -268,7 +284,7 @@ async fn follow(parts: Parts, server: Server, stop: CancellationToken) -> Result
     loop {
         let now = *visible.borrow_and_update();
         if let Some(now) = now {
-            applied.read(&parts, now)?;
+            applied.read(&parts.log, now)?;
             let decided = server.reign().is_none_or(|reign| applied.epoch > reign);
             parts.shared.change(|state| state.former = !decided);
             if let Some(last) = applied.last.as_ref().filter(|_| decided) {

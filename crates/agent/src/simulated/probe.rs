@@ -7,11 +7,8 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{sleep, timeout};
 use turmoil::net::TcpStream;
 
-use super::CLIENTS;
-use crate::Parts;
-
-/// Sent in place of a transaction's number. The answer is 1 if the server commits without ACKs.
-pub(super) const QUESTION: u64 = 0;
+use super::server::{CLIENTS, QUESTION};
+use crate::parts::Parts;
 
 const POLL: Duration = Duration::from_millis(200);
 const ANSWER: Duration = Duration::from_secs(1);

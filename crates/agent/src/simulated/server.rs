@@ -1,26 +1,27 @@
-//! A server: its binlog, its rows, COMMITs that wait for an ACK, and the dump that an agent asks for.
-
-mod bypass;
+//! A server: its binlog, its rows, and COMMITs that wait for an ACK.
 
 use std::collections::VecDeque;
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
 
-use bytes::{Bytes, BytesMut};
-use plimsoll_mysql::protocol::packets::frame;
+use bytes::Bytes;
+use plimsoll_mysql::binlog::commit::{Commit, CommitOrder};
+use plimsoll_mysql::server::committed::Committed;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::{oneshot, watch};
 use turmoil::net::TcpListener;
-use turmoil::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use wal::BinlogPosition;
 
 use super::events;
+use crate::rejoin::commit_watch::{History, PERIOD, Sample};
+use crate::rejoin::evidence::{Evidence, Findings};
 
-const HEARTBEAT: Duration = Duration::from_secs(1);
-const OK: [u8; 7] = [0, 0, 0, 2, 0, 0, 0];
-const COM_BINLOG_DUMP: u8 = 0x12;
-const SEMI_SYNC: u8 = 0xef;
+/// Where a server takes transactions of clients.
+#[doc(hidden)]
+pub const CLIENTS: u16 = 4000;
+
+/// Sent in place of a transaction's number. The answer is 1 if the server commits without ACKs.
+pub(super) const QUESTION: u64 = 0;
 
 /// Why a COMMIT did not return.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -38,7 +39,7 @@ pub enum Refused {
 pub struct Server {
     state: Arc<Mutex<State>>,
     /// Where the binlog ends.
-    end: watch::Sender<u64>,
+    pub(super) end: watch::Sender<u64>,
     pub uuid: Arc<str>,
     /// A planted fault: COMMITs wait for nobody.
     pub hasty: bool,
@@ -47,8 +48,8 @@ pub struct Server {
 }
 
 #[derive(Debug)]
-struct State {
-    binlog: Vec<Written>,
+pub(super) struct State {
+    pub binlog: Vec<Written>,
     /// Transactions of the binlog that are in the rows.
     committed: usize,
     waiting: VecDeque<(u64, oneshot::Sender<()>)>,
@@ -57,15 +58,15 @@ struct State {
     read_only: bool,
     /// The epoch in which it was opened last, unless it has followed since.
     reign: Option<u32>,
-    bypass: bypass::Bypass,
+    bypass: Bypass,
 }
 
 #[derive(Debug)]
-struct Written {
+pub(super) struct Written {
     number: u64,
-    start: u64,
-    end: u64,
-    events: Vec<Bytes>,
+    pub start: u64,
+    pub end: u64,
+    pub events: Vec<Bytes>,
 }
 
 impl Server {
@@ -78,7 +79,7 @@ impl Server {
             rows: Vec::new(),
             read_only: true,
             reign: None,
-            bypass: bypass::Bypass::default(),
+            bypass: Bypass::default(),
         };
         let first = BinlogPosition::FIRST_OFFSET + events::format_description().len() as u64;
         Server {
@@ -90,7 +91,7 @@ impl Server {
         }
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
+    pub(super) fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -175,7 +176,7 @@ impl Server {
             let server = self.clone();
             tokio::spawn(async move {
                 while let Ok(number) = stream.read_u64().await {
-                    if number == super::probe::QUESTION {
+                    if number == QUESTION {
                         let unguarded = server.is_open() && server.state().bypass.semi_sync_off;
                         return drop(stream.write_u64(unguarded.into()).await);
                     }
@@ -189,22 +190,11 @@ impl Server {
             });
         }
     }
-
-    /// Takes replication connections until its host is gone.
-    pub async fn serve(self, listener: TcpListener) -> io::Result<()> {
-        loop {
-            let (stream, _) = listener.accept().await?;
-            let (reader, writer) = stream.into_split();
-            // Whoever breaks off a connection needs no more words.
-            let dump = Dump { server: self.clone(), reader, writer };
-            tokio::spawn(async move { dump.run().await.ok() });
-        }
-    }
 }
 
 impl State {
     /// An ACK of everything up to `end`.
-    fn release(&mut self, end: u64) {
+    pub(super) fn release(&mut self, end: u64) {
         while let Some(next) = self.binlog.get(self.committed).filter(|next| next.end <= end) {
             self.rows.push(next.number);
             self.committed += 1;
@@ -216,106 +206,139 @@ impl State {
     }
 }
 
-struct Dump {
-    server: Server,
-    reader: OwnedReadHalf,
-    writer: OwnedWriteHalf,
+/// The ways in which a server answers OK without our ACK, and what rejoin makes of them.
+///
+/// The product's `History` judges the samples and its `Evidence` the tail. A held tail is dropped at once,
+/// as an operator could; the world then checks that every missing write was held.
+#[derive(Debug, Default)]
+struct Bypass {
+    semi_sync_off: bool,
+    /// Transactions that returned without an ACK, and how many of them the last sample saw.
+    unacknowledged: Vec<u64>,
+    sampled: usize,
+    evidence: Option<Evidence>,
+    crashed: bool,
+    outlived: bool,
+    /// Shown to an operator.
+    held: Vec<u64>,
+    /// Returned between the last sample and a crash: the documented limit of the evidence.
+    unnoticed: Vec<u64>,
 }
 
-impl Dump {
-    async fn run(mut self) -> io::Result<()> {
-        let greeting = [
-            &b"\x0a9.7.4\0\x01\0\0\0aaaaaaaa\0\xff\xf7\x2d\x02\0\xff\xdf\x15"[..],
-            &[0; 10],
-            b"bbbbbbbbbbbb\0mysql_native_password\0",
-        ];
-        self.send(&greeting.concat()).await?;
-        packet(&mut self.reader).await?;
-        self.send(&OK).await?;
-        let mut semi_sync = false;
-        let command = loop {
-            let command = packet(&mut self.reader).await?;
-            if command[0] == COM_BINLOG_DUMP {
-                break command;
+fn at(offset: u64) -> BinlogPosition {
+    BinlogPosition::new(events::FILE, offset)
+}
+
+impl State {
+    /// Every waiting COMMIT returns OK.
+    fn release_without_ack(&mut self) {
+        let waiting = self.binlog[self.committed..].iter().map(|written| written.number);
+        self.bypass.unacknowledged.extend(waiting);
+        self.release(u64::MAX);
+    }
+
+    fn committed_so_far(&self) -> Committed {
+        Committed::UpTo(at(self.binlog[..self.committed].last().map_or(0, |last| last.end)))
+    }
+
+    fn opened(&mut self) {
+        (self.bypass.evidence, self.bypass.crashed, self.bypass.outlived) = (None, false, false);
+    }
+
+    /// Before the rows that `logged` lacks are undone.
+    fn judge_tail(&mut self, logged: &[u64]) {
+        let in_tail = |number| self.rows.contains(number) && !logged.contains(number);
+        let written = || self.binlog.iter().filter(|written| in_tail(&written.number));
+        let order = CommitOrder::Mysql { last_committed: 0, sequence: 1, session: None };
+        let commit = |end| Commit { gtid: None, end: at(end), order, two_phase: true };
+        let tail: Vec<Commit> = written().map(|written| commit(written.end)).collect();
+        let (crashed, outlived) = (self.bypass.crashed, self.bypass.outlived.then_some(0));
+        let found = Findings { end: &at(0), tail: &tail, crashed, outlived, released: false };
+        if self.bypass.evidence.take().is_none_or(|known| known.objection(&found).is_some()) {
+            self.bypass.held.extend(written().map(|written| written.number));
+        }
+    }
+}
+
+impl Server {
+    /// MariaDB's KILL QUERY of a waiting session.
+    pub fn kill_query(&self) {
+        self.state().release_without_ack();
+    }
+
+    pub fn set_semi_sync(&self, on: bool) {
+        let mut state = self.state();
+        state.bypass.semi_sync_off = !on;
+        if !on {
+            state.release_without_ack();
+        }
+    }
+
+    /// MySQL's clean shutdown.
+    pub fn shut_down(&self) {
+        self.state().release_without_ack();
+        self.restart();
+    }
+
+    pub fn crash(&self) {
+        if self.is_open() {
+            let bypass = &mut self.state().bypass;
+            bypass.crashed = true;
+            if !bypass.outlived && bypass.evidence.is_some() {
+                bypass.unnoticed.extend(&bypass.unacknowledged[bypass.sampled..]);
             }
-            semi_sync |= String::from_utf8_lossy(&command).contains("semi_sync");
-            self.send(&OK).await?;
-        };
-        let start = u64::from(u32::from_le_bytes(command[1..5].try_into().expect("4 bytes")));
-        if semi_sync {
-            // Both families take the position that is asked for as an ACK.
-            self.server.state().release(start);
         }
-        let Dump { server, reader, writer } = self;
-        tokio::select! {
-            ended = heed(&server, reader) => ended,
-            ended = tell(&server, writer, start, semi_sync) => ended,
-        }
+        self.restart();
     }
 
-    async fn send(&mut self, payload: &[u8]) -> io::Result<()> {
-        send(&mut self.writer, payload).await
+    /// The dead man's switch.
+    pub fn outlive_agent(&self) {
+        let mut state = self.state();
+        state.bypass.outlived |= !state.read_only;
     }
-}
 
-async fn send(writer: &mut OwnedWriteHalf, payload: &[u8]) -> io::Result<()> {
-    let mut bytes = BytesMut::new();
-    frame(&mut bytes, 0, payload).map_err(io::Error::other)?;
-    writer.write_all(&bytes).await
-}
-
-async fn packet(reader: &mut OwnedReadHalf) -> io::Result<Vec<u8>> {
-    let mut head = [0; 4];
-    reader.read_exact(&mut head).await?;
-    let len = u32::from_le_bytes([head[0], head[1], head[2], 0]);
-    let mut packet = vec![0; len as usize];
-    reader.read_exact(&mut packet).await?;
-    Ok(packet)
-}
-
-/// ACKs.
-async fn heed(server: &Server, mut reader: OwnedReadHalf) -> io::Result<()> {
-    loop {
-        let ack = packet(&mut reader).await?;
-        assert_eq!(ack[0], SEMI_SYNC, "an ACK");
-        let offset = u64::from_le_bytes(ack[1..9].try_into().expect("8 bytes"));
-        server.state().release(offset);
+    /// As the agent's `fence`.
+    pub fn fence(&self) {
+        let before = self.state().committed_so_far();
+        self.restart();
+        let mut state = self.state();
+        let after = Some(state.committed_so_far());
+        state.bypass.evidence = Some(Evidence::Fenced { before, after });
     }
-}
 
-/// The binlog from `start` on, and what is written meanwhile.
-async fn tell(
-    server: &Server,
-    mut writer: OwnedWriteHalf,
-    start: u64,
-    semi_sync: bool,
-) -> io::Result<()> {
-    let (mut at, mut end) = (start, server.end.subscribe());
-    let first = BinlogPosition::new(events::FILE, start);
-    for event in [events::rotate(&first), events::format_description()] {
-        send(&mut writer, &marked(&event, semi_sync, false)).await?;
-    }
-    loop {
-        let next = {
-            let state = server.state();
-            let next = state.binlog.iter().find(|written| written.start >= at);
-            next.map(|written| (written.events.clone(), written.end))
-        };
-        let Some((events, next)) = next else {
-            let more = end.wait_for(|end| *end > at);
-            if tokio::time::timeout(HEARTBEAT, more).await.is_err() {
-                send(&mut writer, &marked(&events::heartbeat(at), semi_sync, false)).await?;
+    /// As the agent's `commit_watch`.
+    pub async fn watch_commits(self) {
+        let mut history = History::default();
+        loop {
+            tokio::time::sleep(PERIOD).await;
+            let mut state = self.state();
+            if state.read_only {
+                continue;
             }
-            continue;
-        };
-        for (left, event) in (0..events.len()).rev().zip(&events) {
-            send(&mut writer, &marked(event, semi_sync, left == 0)).await?;
+            let (baseline, passed) = (state.committed_so_far(), state.bypass.unacknowledged.len());
+            let doubt = history.doubt(Sample {
+                waits: !state.bypass.semi_sync_off,
+                waiting: state.waiting.len() as u64,
+                acknowledged: (state.committed - passed) as u64,
+                unacknowledged: passed as u64,
+                ..Sample::default()
+            });
+            let bypass = &mut state.bypass;
+            let running = bypass.evidence.take().filter(|_| !bypass.outlived);
+            let watching = running.unwrap_or(Evidence::Watching { baseline, id: 0 });
+            bypass.evidence = doubt.is_none().then_some(watching);
+            (bypass.sampled, bypass.outlived) = (passed, false);
         }
-        at = next;
     }
-}
 
-fn marked(event: &[u8], semi_sync: bool, wants_ack: bool) -> Vec<u8> {
-    let mark: &[u8] = if semi_sync { &[0, SEMI_SYNC, wants_ack as u8] } else { &[0] };
-    [mark, event].concat()
+    /// Whether this transaction returned without an ACK, and rejoin held it for an operator.
+    pub fn has_held(&self, number: u64) -> bool {
+        let bypass = &self.state().bypass;
+        bypass.unacknowledged.contains(&number) && bypass.held.contains(&number)
+    }
+
+    /// Whether it returned without an ACK between the last sample and a crash.
+    pub fn crashed_right_after(&self, number: u64) -> bool {
+        self.state().bypass.unnoticed.contains(&number)
+    }
 }

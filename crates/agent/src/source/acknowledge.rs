@@ -20,8 +20,9 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use wal::{BinlogPosition, Epoch, Lsn};
 
-use crate::state::shared::{AppliedWatch, Released, Shared, Topic};
-use crate::{Error, Parts};
+use super::SourceParts;
+use crate::error::Error;
+use crate::state::{AppliedWatch, Released, Shared, Topic};
 
 /// A quorum that lets COMMITs wait so long is worth an alarm.
 const PATIENCE: Duration = Duration::from_secs(1);
@@ -85,7 +86,7 @@ pub(crate) struct Counter {
 
 impl Counter {
     pub fn new(
-        parts: &Parts,
+        parts: &SourceParts,
         shipper: Shipper,
         me: Voter,
         tracker: Tracker,

@@ -4,16 +4,17 @@
 //! of it be applied (I4).
 
 use plimsoll_mysql::server::{self, Session};
-use plimsoll_mysql_backend::apply::{self, Applied, Applier, Exit, Seen};
+use plimsoll_mysql_backend::apply;
 use plimsoll_node::config::AgentServer;
-use plimsoll_node::freshness::Shown;
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;
-use tokio_util::sync::CancellationToken;
 use wal::{BinlogPosition, Lsn};
 
+use super::SourceParts;
+use crate::error::Error;
+use crate::mysql::applier::apply_through;
+use crate::mysql::session::CONNECT;
 use crate::rejoin::demote::rejoin;
-use crate::{Error, Parts, replica};
 
 /// Where the server's own binlog ends when it has everything: its reign begins there.
 pub(crate) type Draining = JoinHandle<Result<BinlogPosition, Error>>;
@@ -35,7 +36,7 @@ pub(crate) async fn drained(draining: &mut Option<Draining>) -> Result<BinlogPos
 /// # Errors
 /// The reign or the log ended first.
 pub(crate) async fn begun(
-    parts: &Parts,
+    parts: &SourceParts,
     start: Lsn,
     committed: oneshot::Receiver<()>,
 ) -> Result<(), Error> {
@@ -51,7 +52,7 @@ pub(crate) async fn begun(
 /// # Errors
 /// The server takes no rows, or the names of them.
 pub(crate) async fn drain(
-    parts: Parts,
+    parts: SourceParts,
     server: AgentServer,
     start: Lsn,
     committed: oneshot::Receiver<()>,
@@ -60,10 +61,10 @@ pub(crate) async fn drain(
     // One that was the source before another was, and has not followed since: this epoch's start has decided
     // what of its binlog counts.
     let (_decided, decided) = watch::channel(Some(start));
-    if rejoin(&parts, &server, decided).await? {
+    if rejoin(&parts.rejoin, &server, decided).await? {
         return Err(Error::BeginsAnew);
     }
-    let mut session = Session::connect(&server.connection, replica::role::CONNECT).await?;
+    let mut session = Session::connect(&server.connection, CONNECT).await?;
     // The epoch has only begun: who has as much already has it from another history.
     let found = apply::read_checkpoint(&mut session).await?.and_then(|found| found.applied);
     // A long backlog would outlast the server's wait_timeout.
@@ -73,8 +74,8 @@ pub(crate) async fn drain(
         let logged = format!("the start of an epoch at record {start}");
         return Err(apply::Error::GivenUp { has, logged }.into());
     }
-    apply_through(&parts, &server, start).await?;
-    let mut session = Session::connect(&server.connection, replica::role::CONNECT).await?;
+    apply_through(&parts.config.name, &parts.log, &server, start).await?;
+    let mut session = Session::connect(&server.connection, CONNECT).await?;
     // It is a replica's still: nobody's COMMIT waits there, and none of ours may.
     server::disable_semi_sync(&mut session).await?;
     apply::name_applied(&mut session, parts.log.reader()).await?;
@@ -82,32 +83,4 @@ pub(crate) async fn drain(
     session.close().await;
     tracing::info!(through = %start, position = %end, "drained");
     Ok(end)
-}
-
-/// Applies up to `last`, and ends.
-pub(crate) async fn apply_through(
-    parts: &Parts,
-    server: &AgentServer,
-    last: Lsn,
-) -> Result<(), Error> {
-    let (_visible, watched) = watch::channel(Some(last));
-    let (applied_to, mut applied) = watch::channel(Applied::unknown());
-    let options = replica::role::applier_options(parts, server);
-    // No router may read here before the server is the source.
-    let shown = Shown::default();
-    let seen = Seen { visible: watched, written: watch::channel(None).1 };
-    let applier = Applier::new(options, parts.log.reader().clone(), seen, applied_to, shown);
-    let stop = CancellationToken::new();
-    let mut applying = Box::pin(applier.run(stop.clone()));
-    let reached = applied.wait_for(|applied| applied.lsn >= Some(last));
-    tokio::select! {
-        exit = &mut applying => match exit {
-            Exit::Failed(error) => return Err(error.into()),
-            Exit::Stopped => return Err(Error::RoleTask),
-        },
-        reached = reached => drop(reached.map_err(|_| Error::RoleTask)?),
-    }
-    stop.cancel();
-    applying.await;
-    Ok(())
 }

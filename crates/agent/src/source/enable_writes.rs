@@ -16,11 +16,12 @@ use plimsoll_replication::report::MemberRole;
 use tokio::sync::{mpsc, watch};
 use wal::{BinlogPosition, Epoch, Lsn};
 
+use super::SourceParts;
 use super::acknowledge::{FromStamper, reaches};
+use crate::error::Error;
 use crate::mysql::event_scheduler;
 use crate::mysql::semi_sync::switch;
 use crate::rejoin::source_marker::Tenure;
-use crate::{Error, Parts};
 
 /// Where the tail stands, and the record shipped last.
 pub(crate) type Reached = Option<(BinlogPosition, Lsn)>;
@@ -34,7 +35,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// # Errors
 /// Of class `Fatal` only.
 pub(crate) async fn open(
-    parts: Parts,
+    parts: SourceParts,
     server: ServerConfig,
     from: (Epoch, BinlogPosition),
     reached: watch::Receiver<Reached>,
@@ -57,7 +58,7 @@ pub(crate) async fn open(
 }
 
 async fn once(
-    parts: &Parts,
+    parts: &SourceParts,
     server: &ServerConfig,
     (epoch, from): &(Epoch, BinlogPosition),
     mut reached: watch::Receiver<Reached>,
@@ -66,7 +67,7 @@ async fn once(
     // While the quorum is away, SHOW MASTER STATUS would only pile up sessions that hang.
     reached.wait_for(Option::is_some).await.map_err(|_| Error::RoleTask)?;
     let mut session = Session::connect(server, CONNECT).await?;
-    switch::arm(parts, &mut session).await?;
+    switch::arm(&parts.semi_sync, &mut session).await?;
     let last = if server::is_read_only(&mut session).await? {
         let end = server::binlog_end(&mut session).await?;
         let read = |reached: &Reached| reached.as_ref().is_some_and(|(at, _)| *at >= end);
@@ -89,6 +90,6 @@ async fn once(
     if prepared > 0 {
         tracing::info!(prepared, "XA transactions of the former source are prepared here");
     }
-    event_scheduler::make_writable(parts, &mut session).await?;
+    event_scheduler::make_writable(&parts.shared, &parts.link, &mut session).await?;
     Ok(())
 }

@@ -7,8 +7,8 @@ use plimsoll_node::cluster::{ErrorClass, causes};
 use plimsoll_node::explain::Coded;
 use plimsoll_replication::report;
 
-use crate::Error;
-use crate::state::shared::{Shared, Topic};
+use crate::error::Error;
+use crate::state::{Shared, Topic};
 
 /// Pauses while the coordinator does not answer.
 const PAUSE_MIN: Duration = Duration::from_millis(20);

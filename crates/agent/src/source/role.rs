@@ -22,17 +22,16 @@ use tokio_util::sync::CancellationToken;
 use wal::{BinlogPosition, Body, EpochStart, LogPoint, SourceContext, Transaction};
 
 use super::epoch::run::{self, Begun};
-use super::visibility;
+use super::{SourceParts, visibility};
 use crate::coordinator::timestamp_roster::Timekeeping;
-use crate::mysql::capture::reader::Reader;
+use crate::error::Error;
+use crate::mysql::capture::reader::{Reader, replica_uuid};
 use crate::mysql::capture::resume::{Resume, resume};
 use crate::mysql::health::{port_check, stuck};
 use crate::mysql::semi_sync::guard::Guard;
 use crate::mysql::semi_sync::switch;
-use crate::native::Grip;
 use crate::rejoin::demote::{Reigns, end_of};
-use crate::state::shared::Topic;
-use crate::{Error, Parts};
+use crate::state::{Grip, Topic};
 
 /// Pauses between starts of a reign.
 const PAUSE_MIN: Duration = Duration::from_millis(50);
@@ -67,7 +66,7 @@ pub(crate) struct Sessions {
 /// # Errors
 /// None that a later attempt could mend; those are alarms, and tried again.
 pub(crate) async fn run(
-    parts: Parts,
+    parts: SourceParts,
     server: AgentServer,
     stop: CancellationToken,
 ) -> Result<(), Error> {
@@ -79,7 +78,7 @@ pub(crate) async fn run(
     // They end with this role's thread.
     tokio::spawn(stuck::watch(server.connection.clone(), parts.shared.clone()));
     tokio::spawn(visibility::run(parts.clone(), server.connection.clone()));
-    tokio::spawn(switch::watch(parts.clone(), server.connection.clone()));
+    tokio::spawn(switch::watch(parts.semi_sync.clone(), server.connection.clone()));
     let watching = stop.child_token();
     let _ends = watching.clone().drop_guard();
     tokio::spawn(port_check::watch(server.connection.clone(), parts.shared.clone(), watching));
@@ -146,7 +145,7 @@ fn is_local(error: &Error) -> bool {
 /// One reign, from the first connection to its end. The sessions stay for the next one, whatever ends
 /// this one: their places could go to clients whose COMMITs wait for us.
 async fn one(
-    parts: &Parts,
+    parts: &SourceParts,
     server: &AgentServer,
     timestamps: &TimestampClient,
     sessions: &mut Option<Sessions>,
@@ -171,7 +170,7 @@ async fn one(
 }
 
 /// What a person must know where no COMMIT waits for this reign.
-fn loose(parts: &Parts) -> Option<Coded> {
+fn loose(parts: &SourceParts) -> Option<Coded> {
     let text = "the source is shipped, but its COMMITs wait for no quorum: `plimsoll attach` has them wait again, \
                 `plimsoll detach` hands the servers back; whichever it was has not come to its end";
     let loose = parts.custody.grip() == Grip::Loose && !parts.shared.now().acknowledges;
@@ -179,7 +178,11 @@ fn loose(parts: &Parts) -> Option<Coded> {
 }
 
 /// Everything before the reign's first record.
-async fn begin(parts: &Parts, server: &AgentServer, control: &mut Session) -> Result<Begun, Error> {
+async fn begin(
+    parts: &SourceParts,
+    server: &AgentServer,
+    control: &mut Session,
+) -> Result<Begun, Error> {
     applier_ended(parts, control).await?;
     takes_writes_itself(control).await?;
     let end = prepare(parts, control, server).await?;
@@ -198,15 +201,15 @@ async fn begin(parts: &Parts, server: &AgentServer, control: &mut Session) -> Re
         true => Resume::At(server::binlog_end(control).await?),
         false => resume(standing.context.as_ref(), last.as_ref(), &identity.uuid)?,
     };
-    let mut reader =
-        Reader::new(server.clone(), identity.uuid.clone(), parts.replica_uuid()).with_log(parts);
+    let mut reader = Reader::new(server.clone(), identity.uuid.clone(), replica_uuid(&parts.log))
+        .with_log(&parts.log, &parts.config.data_dir);
     if parts.custody.grip() == Grip::Loose {
         // Replicas that go or come apply nothing: no COMMIT waits for that.
         grant.ack = AckWhen::Flushed;
     }
     let proved = reader.prove(control, &resume, end).await;
     if matches!(proved, Err(Error::LostItsTail { .. })) {
-        switch::hold_diverged(parts, control).await?;
+        switch::hold_diverged(&parts.semi_sync, control).await?;
     }
     let proved = proved.map_err(|error| name_bad_start(error, &resume, server))?;
     let context = standing.context.as_ref();
@@ -219,7 +222,16 @@ async fn begin(parts: &Parts, server: &AgentServer, control: &mut Session) -> Re
         end_crc: context.filter(|_| !ascends).and_then(|context| context.end_crc),
         format_description: proved.format_description,
     };
-    Ok(Begun { grant, standing, start, reader, from: proved.from, ascends })
+    Ok(Begun {
+        grant,
+        standing,
+        start,
+        reader,
+        from: proved.from,
+        ascends,
+        #[cfg(feature = "sim")]
+        simulated: None,
+    })
 }
 
 /// At the first start, a dump that the server refuses means a wrong `start`.
@@ -246,7 +258,7 @@ fn name_bad_start(error: Error, resume: &Resume, server: &AgentServer) -> Error 
 /// Whether the server may lack some of the log: its checkpoint says that it applies, or that it was the
 /// source before another was, as this log has it. That one is made a replica before it applies (`drain`).
 async fn is_replica(
-    parts: &Parts,
+    parts: &SourceParts,
     control: &mut Session,
     uuid: &str,
     tail: Option<LogPoint>,
@@ -266,7 +278,7 @@ async fn is_replica(
 
 /// The log's last transaction of the server that it follows.
 pub(crate) fn last_transaction(
-    parts: &Parts,
+    parts: &SourceParts,
     context: Option<&SourceContext>,
 ) -> Result<Option<Transaction>, Error> {
     let Some((lsn, _)) = context.and_then(|context| context.last_transaction.as_ref()) else {
@@ -300,7 +312,7 @@ async fn connected(kept: Option<Sessions>, server: &AgentServer) -> Result<Sessi
 
 /// Waits until nothing is applied any more. A session that was abandoned goes on at the server with its last
 /// statement; where that is written to the binlog, its COMMIT would wait for our ACK, and we for its end.
-async fn applier_ended(parts: &Parts, control: &mut Session) -> Result<(), Error> {
+async fn applier_ended(parts: &SourceParts, control: &mut Session) -> Result<(), Error> {
     while control.value(apply::APPLIER_IS_FREE).await?.as_deref() == Some("0") {
         parts.shared.phase(MemberRole::Source, "waiting for the applier to end");
         tokio::time::sleep(LOOK).await;
@@ -332,11 +344,11 @@ async fn takes_writes_itself(control: &mut Session) -> Result<(), Error> {
 /// Gives the binlog's end, if COMMITs did not wait for ACKs yet: later, on MariaDB, the question for
 /// it waits behind COMMITs that nobody acknowledges before the answer is there.
 async fn prepare(
-    parts: &Parts,
+    parts: &SourceParts,
     control: &mut Session,
     server: &AgentServer,
 ) -> Result<Option<BinlogPosition>, Error> {
-    let gate = switch::inspect(parts, control).await?;
+    let gate = switch::inspect(&parts.semi_sync, control).await?;
     let acknowledges = parts.shared.now().acknowledges;
     // One acknowledging replica may be this agent's own: of a life that was killed, and the server has
     // not noticed yet. A foreign one is the second as soon as the tail is attached, and the guard raises
@@ -369,7 +381,7 @@ async fn prepare(
 }
 
 /// Fences, chooses, fetches: this log then is the chosen one, flushed (I5 to I7).
-pub(crate) async fn adopt(parts: &Parts, grant: &Grant) -> Result<Standing, Error> {
+pub(crate) async fn adopt(parts: &SourceParts, grant: &Grant) -> Result<Standing, Error> {
     let me = Voter { member: parts.config.name.clone(), incarnation: parts.log.incarnation() };
     let own = parts.log.promise(grant.shipper).await?;
     let own = message::Standing { voter: me.clone(), tail: own.tail, epochs: own.epochs };
@@ -414,14 +426,14 @@ pub(crate) async fn adopt(parts: &Parts, grant: &Grant) -> Result<Standing, Erro
 }
 
 /// The promises that this grant waits for may never come, and are not needed any more.
-fn given_up(parts: &Parts, grant: &Grant) -> bool {
+fn given_up(parts: &SourceParts, grant: &Grant) -> bool {
     let view = parts.view.borrow();
     let ours = view.as_ref().filter(|view| view.shipper == Some(grant.shipper));
     // An ordinary change goes from one rule to the next, with one of the two in force all the time.
     ours.is_some_and(|view| !grant.commit.iter().any(|config| view.config.contains(config)))
 }
 
-fn show_missing(parts: &Parts, fencing: &Fencing) {
+fn show_missing(parts: &SourceParts, fencing: &Fencing) {
     let missing = fencing.missing();
     let names: Vec<String> = missing
         .iter()

@@ -11,8 +11,8 @@ use plimsoll_replication::report::{Commits, LinkState, MemberRole};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-use crate::Parts;
-use crate::state::shared::AgentState;
+use super::SourceParts;
+use crate::state::AgentState;
 
 /// A server that was signalled together with the agent has closed its port by then.
 const SIGNAL_SKEW: Duration = Duration::from_millis(500);
@@ -23,7 +23,7 @@ const HANDOVER: Duration = Duration::from_secs(10);
 const SERVER_SHUTDOWN: Duration = Duration::from_secs(60);
 
 /// Cancels `stop` once the agent was told to stop and may exit. It keeps working until then.
-pub(crate) async fn run(parts: Parts, told: CancellationToken, stop: CancellationToken) {
+pub(crate) async fn run(parts: SourceParts, told: CancellationToken, stop: CancellationToken) {
     let ready = async {
         told.cancelled().await;
         prepare(&parts).await;
@@ -32,7 +32,7 @@ pub(crate) async fn run(parts: Parts, told: CancellationToken, stop: Cancellatio
     stop.cancel();
 }
 
-async fn prepare(parts: &Parts) {
+async fn prepare(parts: &SourceParts) {
     let Some(server) = &parts.config.server else { return };
     let protects = |state: &AgentState| state.commits == Some(Commits::Protected) && !state.gone;
     if !protects(&parts.shared.now()) {
@@ -63,11 +63,11 @@ async fn prepare(parts: &Parts) {
     tokio::time::sleep(SIGNAL_SKEW).await;
 }
 
-async fn until(parts: &Parts, within: Duration, done: impl Fn(&AgentState) -> bool) -> bool {
+async fn until(parts: &SourceParts, within: Duration, done: impl Fn(&AgentState) -> bool) -> bool {
     timeout(within, parts.shared.watch().wait_for(done)).await.is_ok()
 }
 
-fn has_coordinator(parts: &Parts) -> bool {
+fn has_coordinator(parts: &SourceParts) -> bool {
     matches!(parts.link.state(), LinkState::Registered { .. })
 }
 
@@ -78,7 +78,7 @@ async fn host_is_shutting_down() -> bool {
     matches!(asked.await, Ok(Ok(output)) if output.stdout.trim_ascii() == b"stopping")
 }
 
-async fn record_stop(parts: &Parts) {
+async fn record_stop(parts: &SourceParts) {
     parts.shared.change(|state| {
         if state.commits == Some(Commits::Protected) {
             state.commits = Some(Commits::AgentStopped);

@@ -13,12 +13,13 @@ use plimsoll_replication::report;
 use tokio::sync::{mpsc, watch};
 use wal::Lsn;
 
+use super::SourceParts;
 use super::acknowledge::{FromStamper, reaches};
 use super::enable_writes::Reached;
 use super::switchover_target::Target;
+use crate::error::Error;
 use crate::mysql::event_scheduler;
-use crate::rejoin::demote::prepared;
-use crate::{Error, Parts, replica};
+use crate::mysql::session::{CONNECT, prepared};
 
 /// Clients may be held up so long by a statement that does not end; then they go on here.
 const CLOSE_WITHIN: Duration = Duration::from_secs(2);
@@ -31,7 +32,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// # Errors
 /// [`Error::Fenced`]: somebody else is the source already.
 pub(crate) async fn hand_over(
-    parts: Parts,
+    parts: SourceParts,
     server: ServerConfig,
     shipper: Shipper,
     reached: watch::Receiver<Reached>,
@@ -83,7 +84,7 @@ async fn reopened(server: &ServerConfig) {
 
 /// On an error the server is writable.
 async fn close_if_target_is_ready(
-    parts: &Parts,
+    parts: &SourceParts,
     server: &ServerConfig,
     reached: watch::Receiver<Reached>,
     counter: &mpsc::Sender<FromStamper>,
@@ -109,7 +110,7 @@ async fn close(
     let id = session.id();
     if let Err(error) = server::set_read_only(&mut session, true).await {
         // Our own statement, which no COMMIT stands behind: it would close the server later.
-        if let Ok(mut other) = Session::connect(server, replica::role::CONNECT).await {
+        if let Ok(mut other) = Session::connect(server, CONNECT).await {
             // Ended by itself meanwhile.
             let _ = other.execute(format!("KILL QUERY {id}")).await;
         }
@@ -131,12 +132,12 @@ async fn close(
     Ok(())
 }
 
-async fn open_again(parts: &Parts, server: &ServerConfig) {
+async fn open_again(parts: &SourceParts, server: &ServerConfig) {
     let mut pause = Backoff::new(PAUSE_MIN, PAUSE_MAX);
     loop {
         let opened = async {
-            let mut session = Session::connect(server, replica::role::CONNECT).await?;
-            event_scheduler::make_writable(parts, &mut session).await
+            let mut session = Session::connect(server, CONNECT).await?;
+            event_scheduler::make_writable(&parts.shared, &parts.link, &mut session).await
         };
         match opened.await {
             Ok(()) => return,

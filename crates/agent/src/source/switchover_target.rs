@@ -1,70 +1,17 @@
-//! Whether the target of a switchover could take writes now: the source's question and the target's answer.
+//! At the source: asks the target of a switchover whether it could take writes now.
 
 use std::time::Duration;
 
-use plimsoll_mysql::server;
-use plimsoll_node::cluster::{MemberName, causes};
-use serde::{Deserialize, Serialize};
+use plimsoll_node::cluster::MemberName;
 use tokio::time::{Instant, timeout};
-use wal::Lsn;
 
-use crate::Parts;
-use crate::eligibility::Event;
-use crate::inquiry::{Inquiry, Peer};
-use crate::mysql::locks;
+use super::SourceParts;
+use crate::inquiry::{Inquiry, Peer, Readiness};
 
-/// A target that needs longer to apply its backlog would stop writes for too long.
-const APPLY_WITHIN: Duration = Duration::from_secs(2);
 /// How long a lagging target may catch up while the source still takes writes.
 const CATCH_UP: Duration = Duration::from_secs(20);
 /// How long a read-only source waits for the target's confirmation.
 const CONFIRM_WITHIN: Duration = Duration::from_secs(3);
-
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-#[doc(hidden)]
-pub enum Readiness {
-    Ready,
-    /// Nothing blocks it, but so many records are still to be applied.
-    Lagging(u64),
-    Refused(String),
-}
-
-/// At the target: waits briefly until `through` is applied, and checks for findings and locks.
-pub(crate) async fn of(parts: &Parts, through: Option<Lsn>) -> Readiness {
-    check(parts, through).await.unwrap_or_else(|error| Readiness::Refused(causes(&error)))
-}
-
-async fn check(parts: &Parts, through: Option<Lsn>) -> Result<Readiness, server::Error> {
-    let Some(server) = parts.config.server.as_ref().map(|server| &server.connection) else {
-        return Ok(Readiness::Refused("it has no server".to_owned()));
-    };
-    parts.eligibility.notify(Event::Check).await;
-    if let Some(reason) = parts.shared.now().eligibility.reasons.into_iter().next() {
-        return Ok(Readiness::Refused(reason.text));
-    }
-    let mut session = locks::yielding_session(server).await?;
-    let mut applied = parts.applied.watch();
-    let reached = applied.wait_for(|applied| applied.map(|(lsn, _)| lsn) >= through);
-    let reached = timeout(APPLY_WITHIN, reached).await.is_ok();
-    let mut lock = locks::backup_lock(&mut session).await?;
-    if lock.is_none() {
-        lock = match reached {
-            true => locks::table_lock(&mut session).await?,
-            false => locks::applier_wait(&mut session).await?,
-        };
-    }
-    let readiness = match lock {
-        Some(lock) => Readiness::Refused(lock.describe(&mut session, &server.user).await?),
-        None if reached => Readiness::Ready,
-        None => {
-            let applied = parts.applied.now().map_or(0, |(lsn, _)| lsn.get());
-            Readiness::Lagging(through.map_or(0, Lsn::get).saturating_sub(applied))
-        }
-    };
-    session.close().await;
-    Ok(readiness)
-}
 
 /// At the source: the member that is to take over.
 pub(crate) struct Target {
@@ -78,8 +25,8 @@ impl Target {
     ///
     /// # Errors
     /// Why it cannot take writes soon.
-    pub async fn prepare(parts: &Parts, name: MemberName) -> Result<Target, String> {
-        let peer = Peer::connect(parts, &name).await;
+    pub async fn prepare(parts: &SourceParts, name: MemberName) -> Result<Target, String> {
+        let peer = Peer::connect(&parts.view, &parts.identity, &name).await;
         let peer = peer.map_err(|why| format!("the agent of {name} cannot be reached: {why}"))?;
         let mut target = Target { name, peer };
         let deadline = Instant::now() + CATCH_UP;
@@ -95,13 +42,13 @@ impl Target {
     ///
     /// # Errors
     /// Why it cannot take writes now.
-    pub async fn confirm(&mut self, parts: &Parts) -> Result<(), String> {
+    pub async fn confirm(&mut self, parts: &SourceParts) -> Result<(), String> {
         let answer = timeout(CONFIRM_WITHIN, self.ask(parts)).await;
         let late = "it has not applied the last transactions in time";
         self.judge(answer.unwrap_or_else(|_| Readiness::Refused(late.to_owned())))
     }
 
-    async fn ask(&mut self, parts: &Parts) -> Readiness {
+    async fn ask(&mut self, parts: &SourceParts) -> Readiness {
         let Some(peer) = &mut self.peer else { return Readiness::Ready };
         let released = parts.shared.let_go().released.map(|released| released.lsn);
         // Replicas learn late that a heartbeat is committed, and do not need it.

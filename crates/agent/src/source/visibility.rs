@@ -18,8 +18,8 @@ use plimsoll_node::freshness::{Named, Shows};
 use tokio::time::{sleep, timeout};
 use wal::Timestamp;
 
-use crate::Parts;
-use crate::state::shared::Released;
+use super::SourceParts;
+use crate::state::Released;
 
 /// A server that does not answer within this shows nothing to anybody else either.
 const ANSWER: Duration = Duration::from_secs(5);
@@ -31,7 +31,7 @@ const LOOK: Duration = Duration::from_millis(1);
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// Runs until it is dropped with its role.
-pub(crate) async fn run(parts: Parts, server: ServerConfig) {
+pub(crate) async fn run(parts: SourceParts, server: ServerConfig) {
     let shown = &parts.freshness.shown;
     let mut wanted = shown.wanted();
     let mut session = None;
@@ -54,7 +54,7 @@ pub(crate) async fn run(parts: Parts, server: ServerConfig) {
 }
 
 async fn find_out(
-    parts: &Parts,
+    parts: &SourceParts,
     server: &ServerConfig,
     goal: Option<Timestamp>,
     session: &mut Option<Session>,

@@ -1,3 +1,25 @@
 //! State that the agent's parts share. HTTP and the reports to the coordinator show it.
 
-pub(crate) mod shared;
+mod acknowledged;
+mod alarm;
+mod applied;
+mod attachment;
+pub(crate) mod binlog_file;
+mod catch_up;
+mod eligibility;
+mod lag;
+mod measured;
+mod shared;
+mod status;
+
+pub(crate) use acknowledged::{FRESH_FOR, LetGo, Released};
+pub(crate) use alarm::Topic;
+pub(crate) use applied::AppliedWatch;
+pub(crate) use attachment::{Custody, Grip, KeptOff};
+pub(crate) use binlog_file::CurrentFile;
+pub(crate) use catch_up::CatchUp;
+pub(crate) use eligibility::Decision;
+pub(crate) use lag::Committed;
+pub(crate) use measured::Measured;
+pub(crate) use shared::Shared;
+pub(crate) use status::{AgentState, Shield};

@@ -7,24 +7,21 @@
 //! them; two that upload the same are no matter (`archive`). Where it fails there is an alarm, and
 //! it is tried again: no COMMIT waits for it.
 
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use plimsoll_node::backoff::Backoff;
 use plimsoll_node::cluster::{LogFormat, MemberName, causes};
 use plimsoll_node::explain::{Code, Coded};
-use plimsoll_replication::archive::{
-    Archive, Catalog, Due, Error, LEVEL, PARCEL_RAW, due, proven, reached,
-};
+use plimsoll_replication::archive::{Catalog, Due, Error, LEVEL, PARCEL_RAW, due, proven, reached};
 use plimsoll_replication::report::View;
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
-use wal::Lsn;
 
+use super::StorageParts;
+use super::archived::Archived;
 use super::recompression::{give_way, paced, sleep};
-use crate::Parts;
-use crate::state::shared::Topic;
+use crate::state::Topic;
 
 /// How often it is looked for sealed segments: this costs the storage nothing.
 const EVERY: Duration = Duration::from_secs(1);
@@ -38,37 +35,8 @@ const LOOK_AT_ALL: Duration = Duration::from_secs(3600);
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(300);
 
-/// The archive, and up to where this log is in it.
-#[derive(Debug, Clone)]
-pub(crate) struct Archived {
-    pub archive: Archive,
-    through: Arc<Mutex<Option<Lsn>>>,
-}
-
-impl Archived {
-    pub fn new(archive: Archive) -> Archived {
-        Archived { archive, through: Arc::default() }
-    }
-
-    /// The last record up to which all of this log is there; `None`: nothing is known to be.
-    pub fn through(&self) -> Option<Lsn> {
-        // No code that can panic runs under the lock.
-        *self.through.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// The archive, once it is known to have this log's history.
-    pub fn proven(&self) -> Option<Archive> {
-        self.through().map(|_| self.archive.clone())
-    }
-
-    fn reached(&self, lsn: Option<Lsn>) {
-        let mut through = self.through.lock().unwrap_or_else(PoisonError::into_inner);
-        *through = lsn;
-    }
-}
-
 /// Starts it, if there is an archive. `tasks` has it until it ends.
-pub(crate) fn start(parts: &Parts, tasks: &TaskTracker, stop: &CancellationToken) {
+pub(crate) fn start(parts: &StorageParts, tasks: &TaskTracker, stop: &CancellationToken) {
     let Some(archived) = parts.archived.clone() else { return };
     let (parts, stop) = (parts.clone(), stop.clone());
     // Ends with the process, as the thread that compresses again.
@@ -81,7 +49,7 @@ pub(crate) fn start(parts: &Parts, tasks: &TaskTracker, stop: &CancellationToken
 }
 
 struct Uploading {
-    parts: Parts,
+    parts: StorageParts,
     archived: Archived,
     stop: CancellationToken,
     runtime: Handle,

@@ -2,7 +2,6 @@
 //! keeps the disk's reserve, warns of a filling disk, and removes what `retention` says may go.
 
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use plimsoll_mysql_backend::apply;
@@ -13,44 +12,21 @@ use plimsoll_node::explain::{Code, Coded};
 use plimsoll_replication::log::commit_mark::CommitMark;
 use plimsoll_replication::log::reserve::Reserve;
 use plimsoll_replication::report::{Consumer, LinkState, MemberRole};
-use serde::Serialize;
 use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
 use wal::{LogReader, Lsn};
 
+use super::StorageParts;
+use super::held::Held;
 use super::retention::{self, Decision, Facts, Holder, Kind, Sealed};
-use crate::Parts;
-use crate::state::shared::Topic;
+use crate::state::Topic;
 
 /// How often. A segment takes longer to fill on most disks, and a quarter of a second to read.
 const EVERY: Duration = Duration::from_secs(1);
 
-/// What keeps the log from becoming shorter, for status and metrics.
-#[derive(Debug, Clone, Default, Serialize)]
-pub(crate) struct Held {
-    /// Who, the one that needs most first.
-    pub held_by: Vec<Holder>,
-    /// Bytes that would have gone without them.
-    pub held_bytes: u64,
-    /// Age of the oldest of those.
-    pub held_seconds: u64,
-}
-
-/// [`Held`], shared.
-#[derive(Clone, Default)]
-pub(crate) struct HeldNow(Arc<Mutex<Held>>);
-
-impl HeldNow {
-    /// Looked at, never held.
-    pub fn lock(&self) -> MutexGuard<'_, Held> {
-        // No code that can panic runs under the lock.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
 /// Until stopped: writes the index of each sealed segment that has none, one at a time, and removes
 /// the segments that may go.
-pub(crate) async fn keep(parts: Parts, stop: CancellationToken) {
+pub(crate) async fn keep(parts: StorageParts, stop: CancellationToken) {
     let mut due = tokio::time::interval(EVERY);
     due.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut said = None;
@@ -76,13 +52,13 @@ pub(crate) async fn keep(parts: Parts, stop: CancellationToken) {
     }
 }
 
-fn recovery_files(parts: &Parts) -> (Reserve, CommitMark) {
+fn recovery_files(parts: &StorageParts) -> (Reserve, CommitMark) {
     let folder = &parts.config.data_dir;
     (Reserve::new(folder, parts.config.segment_bytes), CommitMark::new(parts.log.clone(), folder))
 }
 
 /// Keeps what a member needs to delete segments from a full disk, also where no retention is configured yet.
-async fn prepare_for_full_disk(parts: &Parts) -> Result<(), Coded> {
+async fn prepare_for_full_disk(parts: &StorageParts) -> Result<(), Coded> {
     let ((reserve, mark), folder) = (recovery_files(parts), parts.config.data_dir.clone());
     blocking(move || {
         if let Err(error) = reserve.adjust(wal::free_bytes(&folder)?) {
@@ -94,7 +70,7 @@ async fn prepare_for_full_disk(parts: &Parts) -> Result<(), Coded> {
 }
 
 /// Without its index, `find` reads a segment: nothing but time depends on it.
-async fn index(parts: &Parts) -> Result<(), Coded> {
+async fn index(parts: &StorageParts) -> Result<(), Coded> {
     let reader = parts.log.reader().clone();
     blocking(move || reader.index_sealed(1)).await.map(|_| ())
 }
@@ -112,7 +88,7 @@ async fn blocking<T: Send + 'static, E: Into<feed::Error> + Send + 'static>(
     }
 }
 
-async fn trim(parts: &Parts, unfinished: &mut Unfinished) -> Result<(), Coded> {
+async fn trim(parts: &StorageParts, unfinished: &mut Unfinished) -> Result<(), Coded> {
     let (mut limits, segment_bytes) = (parts.config.keep, parts.config.segment_bytes);
     if parts.log.progress().borrow().no_room {
         // A smaller `keep_free` would be met while no new segment fits.
@@ -183,7 +159,7 @@ fn age(path: &Path) -> Duration {
 }
 
 /// Who needs the log from where on, as far as this process knows it by itself.
-fn holders(parts: &Parts, committed: Option<Lsn>) -> Vec<Holder> {
+fn holders(parts: &StorageParts, committed: Option<Lsn>) -> Vec<Holder> {
     let me = parts.config.name.to_string();
     let mut holders = vec![Holder { kind: Kind::Visible, name: me.clone(), lsn: committed }];
     if parts.config.server.is_some() && parts.shared.now().role == MemberRole::Replica {
@@ -200,7 +176,7 @@ fn holders(parts: &Parts, committed: Option<Lsn>) -> Vec<Holder> {
 
 /// The other members, connected to the coordinator or not. What it says is old where it cannot be
 /// reached, and they have more by now: that only keeps more.
-fn members(parts: &Parts) -> Vec<Holder> {
+fn members(parts: &StorageParts) -> Vec<Holder> {
     let unknown = |name: &str| Holder { kind: Kind::Member, name: name.to_owned(), lsn: None };
     let view = parts.view.borrow();
     let Some(view) = view.as_ref() else {
@@ -218,7 +194,7 @@ fn members(parts: &Parts) -> Vec<Holder> {
 }
 
 /// Named consumers, wherever they read: the next one may ask this member.
-fn consumers(parts: &Parts) -> Vec<Holder> {
+fn consumers(parts: &StorageParts) -> Vec<Holder> {
     let view = parts.view.borrow();
     let known = view.iter().flat_map(|view| &view.consumers);
     let holder = |consumer: &Consumer| Holder {
@@ -232,7 +208,7 @@ fn consumers(parts: &Parts) -> Vec<Holder> {
 /// Of what would go, the XA transactions that the consumer that is furthest behind has yet to see
 /// committed. What the others need of that kind is among these, or behind where this one stands.
 async fn prepared_for_consumers(
-    parts: &Parts,
+    parts: &StorageParts,
     facts: &Facts,
     unfinished: &mut Unfinished,
 ) -> Result<Option<Holder>, Coded> {
@@ -263,7 +239,7 @@ async fn prepared_for_consumers(
 }
 
 /// What this member's own server will ask of the log again.
-async fn own_needs(parts: &Parts) -> Result<Vec<Holder>, Coded> {
+async fn own_needs(parts: &StorageParts) -> Result<Vec<Holder>, Coded> {
     let mut holders = Vec::new();
     let me = parts.config.name.to_string();
     let standing = parts.log.standing().await;
@@ -287,7 +263,7 @@ async fn own_needs(parts: &Parts) -> Result<Vec<Holder>, Coded> {
 }
 
 /// To status, metrics and alarms.
-fn tell(parts: &Parts, decision: &Decision, filling: bool) {
+fn tell(parts: &StorageParts, decision: &Decision, filling: bool) {
     *parts.held.lock() = Held {
         held_by: decision.held_by.clone(),
         held_bytes: decision.held_bytes,

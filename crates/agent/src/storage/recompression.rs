@@ -15,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use wal::{Lsn, Recompressed};
 
-use crate::Parts;
+use super::StorageParts;
 
 /// Of Zstandard. 33,000 commits of 1 to 40 rows, 97 MB, frame by frame, as a share of LZ4's bytes and
 /// in ms per MB: level 1 0.69 and 7, 3 0.62 and 12, 6 0.62 and 31, 9 0.59 and 67, 12 0.58 and 159.
@@ -32,7 +32,7 @@ const STRETCH: u64 = 1 << 20;
 const NICE: i32 = 19;
 
 /// Starts it, if it is wanted. `tasks` has it until it ends.
-pub(crate) fn start(parts: &Parts, tasks: &TaskTracker, stop: &CancellationToken) {
+pub(crate) fn start(parts: &StorageParts, tasks: &TaskTracker, stop: &CancellationToken) {
     let Some(after) = parts.config.recompress_after else { return };
     let (parts, stop) = (parts.clone(), stop.clone());
     // Ends with the process: the thread is given to nobody else with its low priority.
@@ -50,7 +50,12 @@ pub(crate) fn start(parts: &Parts, tasks: &TaskTracker, stop: &CancellationToken
 }
 
 /// Every segment that is old enough, but for those that `failed` since the start.
-fn all(parts: &Parts, after: Duration, failed: &mut BTreeSet<Lsn>, stop: &CancellationToken) {
+fn all(
+    parts: &StorageParts,
+    after: Duration,
+    failed: &mut BTreeSet<Lsn>,
+    stop: &CancellationToken,
+) {
     for (path, base) in parts.log.recompressor().candidates() {
         if stop.is_cancelled() {
             return;
@@ -80,7 +85,11 @@ fn all(parts: &Parts, after: Duration, failed: &mut BTreeSet<Lsn>, stop: &Cancel
     }
 }
 
-fn one(parts: &Parts, base: Lsn, stop: &CancellationToken) -> Result<Recompressed, wal::Error> {
+fn one(
+    parts: &StorageParts,
+    base: Lsn,
+    stop: &CancellationToken,
+) -> Result<Recompressed, wal::Error> {
     parts.log.recompressor().recompress(base, LEVEL, paced(stop))
 }
 

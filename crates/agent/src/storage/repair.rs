@@ -19,8 +19,8 @@ use tokio::task::spawn_blocking;
 use tokio_util::sync::CancellationToken;
 use wal::{Lsn, Mended};
 
-use crate::Parts;
-use crate::state::shared::Topic;
+use super::StorageParts;
+use crate::state::Topic;
 
 /// An agent that has just started may have lost its machine: it looks soon, but not before it serves.
 const FIRST: Duration = Duration::from_secs(5);
@@ -42,13 +42,13 @@ const FOUND: usize = 16;
 type Found = (String, String);
 
 /// Reads all segments now and then, and at once when somebody met damage; mends what that finds.
-pub(crate) async fn run(parts: Parts, stop: CancellationToken) {
+pub(crate) async fn run(parts: StorageParts, stop: CancellationToken) {
     let (found, to_mend) = mpsc::channel(FOUND);
     let both = async { tokio::join!(read(&parts, &found), mend(&parts, to_mend)) };
     stop.run_until_cancelled(both).await;
 }
 
-async fn read(parts: &Parts, found: &mpsc::Sender<Found>) {
+async fn read(parts: &StorageParts, found: &mpsc::Sender<Found>) {
     let mut wait = FIRST;
     loop {
         tokio::select! {
@@ -75,7 +75,7 @@ async fn read(parts: &Parts, found: &mpsc::Sender<Found>) {
     }
 }
 
-async fn check(parts: &Parts, base: Lsn) -> Result<(), wal::Error> {
+async fn check(parts: &StorageParts, base: Lsn) -> Result<(), wal::Error> {
     let reader = parts.log.reader().clone();
     // A panic there is told by the runtime.
     spawn_blocking(move || reader.check(base)).await.unwrap_or(Ok(()))
@@ -83,7 +83,7 @@ async fn check(parts: &Parts, base: Lsn) -> Result<(), wal::Error> {
 
 /// Tries each damaged segment until a member has its records, or an adoption has cut them off. One that
 /// nobody has now holds no other up.
-async fn mend(parts: &Parts, mut found: mpsc::Receiver<Found>) {
+async fn mend(parts: &StorageParts, mut found: mpsc::Receiver<Found>) {
     let mut damaged = BTreeMap::new();
     let mut pause = Backoff::new(PAUSE_MIN, PAUSE_MAX);
     loop {
@@ -119,12 +119,12 @@ async fn mend(parts: &Parts, mut found: mpsc::Receiver<Found>) {
     }
 }
 
-fn alarm(parts: &Parts, text: &str) {
+fn alarm(parts: &StorageParts, text: &str) {
     parts.shared.alarm(Topic::Log, Some(Coded::new(Code::LOG_DAMAGED, text)));
 }
 
 /// Asks each member once, and then the archive. `None`: the segment is whole again, or gone; else why it is not.
-async fn attempt(parts: &Parts, file: &str) -> Result<Option<String>, log::Error> {
+async fn attempt(parts: &StorageParts, file: &str) -> Result<Option<String>, log::Error> {
     let Some(damage) = parts.log.damage(file.to_owned()).await? else { return Ok(None) };
     let mut reasons = Vec::new();
     for member in others(parts) {
@@ -143,7 +143,7 @@ async fn attempt(parts: &Parts, file: &str) -> Result<Option<String>, log::Error
 }
 
 async fn mended_from(
-    parts: &Parts,
+    parts: &StorageParts,
     file: &str,
     from: &str,
     mended: Mended,
@@ -155,7 +155,7 @@ async fn mended_from(
     Ok(None)
 }
 
-fn others(parts: &Parts) -> Vec<MemberAddress> {
+fn others(parts: &StorageParts) -> Vec<MemberAddress> {
     let view = parts.view.borrow();
     let members = view.iter().flat_map(|view| &view.members);
     let others = members.filter(|member| member.member != parts.config.name);
@@ -163,7 +163,7 @@ fn others(parts: &Parts) -> Vec<MemberAddress> {
 }
 
 /// An applier that stopped at the damage begins anew.
-fn applier_goes_on(parts: &Parts) {
+fn applier_goes_on(parts: &StorageParts) {
     let state = parts.shared.now();
     let applier = state.alarms.get(&Topic::Applier);
     if applier.is_some_and(|alarm| alarm.code == Code::LOG_DAMAGED) {

@@ -1,9 +1,5 @@
-//! The agent's side of `plimsoll verify`: a lease, and what is held under it.
-//!
-//! One verification at a time. Whatever is held for it (an applier, a session with its snapshot) goes
-//! with the lease, which each request renews: a verb that was killed leaves nothing behind.
+//! Opens snapshots of the source and of a replica at the same record of the log.
 
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use plimsoll_mysql::server::{Family, Session};
@@ -11,17 +7,12 @@ use plimsoll_mysql_backend::verify::{
     Error, Place, Reading, UpTo, place, place_of_gtids, same_data, settle, snapshot, unheld,
 };
 use plimsoll_node::config::{AgentServer, ServerConfig};
-use plimsoll_node::explain::Code;
 use plimsoll_replication::report::{MemberRole, Protection};
 use tokio::time::Instant;
 use wal::Lsn;
 
-use crate::Parts;
-use crate::eligibility::Event;
-use crate::replica::pause::Hold;
-
-/// Nobody asks for so long: everything is given back.
-const LEASE: Duration = Duration::from_secs(15);
+use super::VerifyParts;
+use crate::eligibility::handle::Event;
 
 /// One statement: a digest of a large table without a key.
 const STATEMENT_MAX: Duration = Duration::from_secs(3600);
@@ -36,98 +27,8 @@ const PAUSE: Duration = Duration::from_millis(20);
 /// A server that does not answer holds no COMMIT longer than this.
 const NO_ACKS_MAX: Duration = Duration::from_secs(1);
 
-/// The verification that is under way here, if one is.
-#[derive(Clone, Default)]
-pub(crate) struct Verifications(Arc<Mutex<Option<Active>>>);
-
-struct Active {
-    id: String,
-    until: Instant,
-    reading: Slot,
-}
-
-/// The open snapshot; taken out while it is read, so that a request that broke off leaves none.
-type Slot = Arc<tokio::sync::Mutex<Option<Reading>>>;
-
-impl Verifications {
-    /// Begins, or goes on with, the verification `id`; its lease runs from now.
-    fn begin(&self, id: &str, member: &str, hold: &Hold) -> Result<Slot, Error> {
-        let mut active = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let now = Instant::now();
-        match active.as_mut().filter(|active| active.until > now) {
-            Some(found) if found.id == id => {
-                found.until = now + LEASE;
-                return Ok(found.reading.clone());
-            }
-            Some(_) => {
-                let (member, seconds) = (member.to_owned(), LEASE.as_secs());
-                return Err(Error::Busy { member, seconds });
-            }
-            None => {}
-        }
-        hold.release();
-        let reading = Slot::default();
-        *active = Some(Active { id: id.to_owned(), until: now + LEASE, reading: reading.clone() });
-        tokio::spawn(watch(self.clone(), id.to_owned(), hold.clone()));
-        Ok(reading)
-    }
-
-    /// Renews the lease.
-    pub fn renew(&self, id: &str, member: &str) -> Result<Slot, Error> {
-        self.renew_and(id, member, || {})
-    }
-
-    /// Renews the lease and changes what is held under it: never behind its end, which takes the same
-    /// lock.
-    fn renew_and(&self, id: &str, member: &str, change: impl FnOnce()) -> Result<Slot, Error> {
-        let mut active = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let now = Instant::now();
-        match active.as_mut().filter(|active| active.id == id && active.until > now) {
-            Some(found) => {
-                found.until = now + LEASE;
-                change();
-                Ok(found.reading.clone())
-            }
-            None => Err(Error::LeaseOver { member: member.to_owned() }),
-        }
-    }
-
-    /// Gives everything back.
-    pub fn end(&self, id: &str, hold: &Hold) {
-        let mut active = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if active.take_if(|active| active.id == id).is_some() {
-            hold.release();
-        }
-    }
-
-    /// Ends whatever is under way: what is held belongs to a role that is over.
-    pub fn end_all(&self, hold: &Hold) {
-        let mut active = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        *active = None;
-        hold.release();
-    }
-
-    /// When the lease of `id` ends; `None` once it is gone.
-    fn until(&self, id: &str) -> Option<Instant> {
-        let active = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        active.as_ref().filter(|active| active.id == id).map(|active| active.until)
-    }
-}
-
-/// Ends the verification when its lease does.
-async fn watch(verifications: Verifications, id: String, hold: Hold) {
-    while let Some(until) = verifications.until(&id) {
-        if until <= Instant::now() {
-            tracing::warn!(code = %Code::VERIFY_LEASE_OVER, id, "a verification's lease has run out; everything is given back");
-            verifications.end(&id, &hold);
-            return;
-        }
-        tokio::time::sleep_until(until).await;
-    }
-}
-
 /// Stops the applier where it is.
-pub(crate) async fn hold(parts: &Parts, id: &str) -> Result<Option<Lsn>, Error> {
+pub(crate) async fn hold(parts: &VerifyParts, id: &str) -> Result<Option<Lsn>, Error> {
     let member = parts.config.name.as_str();
     role(parts, MemberRole::Replica, "only a replica's applier can be held")?;
     parts.verifications.begin(id, member, &parts.hold)?;
@@ -139,7 +40,7 @@ pub(crate) async fn hold(parts: &Parts, id: &str) -> Result<Option<Lsn>, Error> 
 
 /// Opens the source's snapshot at a record at or behind `behind`.
 pub(crate) async fn source_snapshot(
-    parts: &Parts,
+    parts: &VerifyParts,
     id: &str,
     behind: Option<Lsn>,
 ) -> Result<Lsn, Error> {
@@ -177,12 +78,12 @@ pub(crate) async fn source_snapshot(
 }
 
 /// Whether nothing becomes visible at the server without this agent's ACK.
-fn holds_commits(parts: &Parts) -> bool {
+fn holds_commits(parts: &VerifyParts) -> bool {
     parts.shared.now().protection().is_some_and(|(now, _)| now == Protection::Protected)
 }
 
 /// Waits until this member's log has all that the server has committed. In observe mode the server is ahead.
-async fn logged(parts: &Parts) -> Result<Lsn, Error> {
+async fn logged(parts: &VerifyParts) -> Result<Lsn, Error> {
     let logged = async {
         // Without a quorum, asking MariaDB for its position would hang.
         parts.shared.let_go().is_fresh().then_some(())?;
@@ -195,13 +96,13 @@ async fn logged(parts: &Parts) -> Result<Lsn, Error> {
     logged.ok_or(Error::NoMoment { why: "the log did not catch up with the binlog" })
 }
 
-async fn mariadb(parts: &Parts, session: &mut Session) -> Result<Option<Place>, Error> {
+async fn mariadb(parts: &VerifyParts, session: &mut Session) -> Result<Option<Place>, Error> {
     let position = snapshot::open_mariadb(session).await?;
     logged(parts).await?;
     find(parts, UpTo::Position(position), None).await
 }
 
-async fn mysql_unheld(parts: &Parts, session: &mut Session) -> Result<Option<Place>, Error> {
+async fn mysql_unheld(parts: &VerifyParts, session: &mut Session) -> Result<Option<Place>, Error> {
     tokio::time::sleep(unheld::PAUSE).await;
     let Some(executed) = unheld::open(session).await? else { return Ok(None) };
     let through = logged(parts).await?;
@@ -211,7 +112,7 @@ async fn mysql_unheld(parts: &Parts, session: &mut Session) -> Result<Option<Pla
     found.map_err(|_| Error::Answer("reading the log"))?
 }
 
-async fn mysql(parts: &Parts, session: &mut Session) -> Result<Option<Place>, Error> {
+async fn mysql(parts: &VerifyParts, session: &mut Session) -> Result<Option<Place>, Error> {
     // A commit needs no flush here: this log may be behind what its quorum has released.
     let released = || {
         let (released, written) = (parts.shared.let_go().released?, parts.log.reader().written()?);
@@ -233,7 +134,7 @@ async fn mysql(parts: &Parts, session: &mut Session) -> Result<Option<Place>, Er
     tokio::time::timeout(NO_ACKS_MAX, resting).await.unwrap_or(Err(late))
 }
 
-async fn find(parts: &Parts, up_to: UpTo, hint: Option<Lsn>) -> Result<Option<Place>, Error> {
+async fn find(parts: &VerifyParts, up_to: UpTo, hint: Option<Lsn>) -> Result<Option<Place>, Error> {
     let reader = parts.log.reader().clone();
     let found = tokio::task::spawn_blocking(move || place(&reader, &up_to, hint)).await;
     found.map_err(|_| Error::Answer("reading the log"))?
@@ -241,7 +142,7 @@ async fn find(parts: &Parts, up_to: UpTo, hint: Option<Lsn>) -> Result<Option<Pl
 
 /// Opens a replica's snapshot at exactly `at`, and lets its applier go on.
 pub(crate) async fn replica_snapshot(
-    parts: &Parts,
+    parts: &VerifyParts,
     id: &str,
     at: Lsn,
     wait: Duration,
@@ -273,7 +174,7 @@ pub(crate) async fn replica_snapshot(
 
 /// Waits until the server shows what the log holds up to `at`. A transaction in pieces that goes on behind
 /// `at` holds nothing up: its beginning is applied, and shown to nobody.
-async fn shows(parts: &Parts, at: Lsn) -> Result<(), Error> {
+async fn shows(parts: &VerifyParts, at: Lsn) -> Result<(), Error> {
     // A log that ends before `at` cannot tell what is still to come.
     if parts.log.visible().wait_for(|visible| *visible >= Some(at)).await.is_err() {
         return Err(Error::Answer("reading the log"));
@@ -303,7 +204,7 @@ async fn reading_session(server: &ServerConfig) -> Result<Session, Error> {
     Ok(session)
 }
 
-fn role(parts: &Parts, role: MemberRole, wanted: &'static str) -> Result<AgentServer, Error> {
+fn role(parts: &VerifyParts, role: MemberRole, wanted: &'static str) -> Result<AgentServer, Error> {
     let state = parts.shared.now();
     match &parts.config.server {
         Some(server) if state.role == role && state.serving => Ok(server.clone()),
@@ -311,7 +212,7 @@ fn role(parts: &Parts, role: MemberRole, wanted: &'static str) -> Result<AgentSe
     }
 }
 
-fn not_in_order(parts: &Parts, wanted: &'static str) -> Error {
+fn not_in_order(parts: &VerifyParts, wanted: &'static str) -> Error {
     let state = parts.shared.now();
     let role = match state.role {
         MemberRole::Source => "the source",
@@ -323,47 +224,4 @@ fn not_in_order(parts: &Parts, wanted: &'static str) -> Error {
         if alarms.is_empty() { String::new() } else { format!(" ({})", alarms.join("; ")) };
     let found = format!("{role}, {}{alarms}", state.phase);
     Error::Role { member: parts.config.name.to_string(), found, wanted }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[tokio::test]
-    async fn a_lease_that_is_not_renewed_gives_everything_back() {
-        let (verifications, hold) = (Verifications::default(), Hold::default());
-        let slot = verifications.begin("a", "s2", &hold).unwrap();
-        hold.up_to(Lsn::FIRST);
-        assert!(matches!(verifications.begin("b", "s2", &hold), Err(Error::Busy { .. })));
-        let first = verifications.until("a").unwrap();
-        verifications.renew("a", "s2").unwrap();
-        assert!(verifications.until("a").unwrap() > first);
-        verifications.begin("a", "s2", &hold).unwrap();
-        assert_eq!(hold.allow(None, Lsn::new(9)), Some(Lsn::FIRST), "still held");
-        verifications.0.lock().unwrap().as_mut().unwrap().until = Instant::now();
-        assert!(matches!(verifications.renew("a", "s2"), Err(Error::LeaseOver { .. })));
-        watch(verifications.clone(), "a".to_owned(), hold.clone()).await;
-        assert_eq!(hold.allow(None, Lsn::new(9)), Lsn::new(9), "let go");
-        assert_eq!(Arc::strong_count(&slot), 1, "the snapshot is dropped");
-        verifications.begin("b", "s2", &hold).unwrap();
-        verifications.end("a", &hold);
-        verifications.renew("b", "s2").unwrap();
-    }
-
-    #[tokio::test]
-    async fn nothing_is_held_behind_the_end() {
-        let (verifications, hold) = (Verifications::default(), Hold::default());
-        verifications.begin("a", "s2", &hold).unwrap();
-        // The verb gives up while its request is carried out.
-        verifications.end("a", &hold);
-        let late = verifications.renew_and("a", "s2", || hold.here());
-        assert!(matches!(late, Err(Error::LeaseOver { .. })));
-        assert_eq!(hold.allow(None, Lsn::new(9)), Lsn::new(9), "not held");
-        verifications.begin("b", "s2", &hold).unwrap();
-        verifications.renew_and("b", "s2", || hold.here()).unwrap();
-        assert!(verifications.renew_and("a", "s2", || hold.release()).is_err());
-        assert_eq!(hold.allow(None, Lsn::new(9)), None, "held for the other");
-        verifications.end_all(&hold);
-        assert_eq!(hold.allow(None, Lsn::new(9)), Lsn::new(9));
-    }
 }

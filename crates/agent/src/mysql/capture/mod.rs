@@ -2,7 +2,7 @@
 
 pub(crate) mod attach;
 pub(crate) mod gtid_baseline;
-pub(crate) mod purge;
+mod purge;
 pub(crate) mod read_ahead;
 pub(crate) mod reader;
 pub(crate) mod resume;

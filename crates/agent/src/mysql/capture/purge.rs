@@ -3,15 +3,17 @@
 //! The header of the server's oldest file lists the GTIDs of all purged files. Each must be in the log or
 //! in the saved baseline (`gtid_baseline`), and the last logged transaction must be among them.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use plimsoll_mysql::binlog::GtidState;
 use plimsoll_mysql::server::Session;
 use plimsoll_node::config::ServerConfig;
+use plimsoll_replication::log::LogHandle;
 use wal::{Gtid, LogReader, Lsn};
 
 use super::gtid_baseline::{Baseline, server_gtids};
-use crate::{Error, Parts, replica};
+use crate::error::Error;
+use crate::mysql::session::CONNECT;
 
 /// Why purged files cannot be skipped.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -73,8 +75,8 @@ pub(crate) struct ShippedLog {
 }
 
 impl ShippedLog {
-    pub fn of(parts: &Parts) -> ShippedLog {
-        ShippedLog { reader: parts.log.reader().clone(), data_dir: parts.config.data_dir.clone() }
+    pub fn of(log: &LogHandle, data_dir: &Path) -> ShippedLog {
+        ShippedLog { reader: log.reader().clone(), data_dir: data_dir.to_owned() }
     }
 
     /// Collects the evidence for the server `uuid`, whose last logged transaction is `last`.
@@ -84,7 +86,7 @@ impl ShippedLog {
         uuid: &str,
         last: Option<Gtid>,
     ) -> Result<Evidence, Error> {
-        let mut session = Session::connect(server, replica::role::CONNECT).await?;
+        let mut session = Session::connect(server, CONNECT).await?;
         let now = server_gtids(&mut session).await?;
         session.close().await;
         let uuid = uuid.to_owned();

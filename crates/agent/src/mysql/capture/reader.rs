@@ -1,5 +1,6 @@
 //! Opens the tail where the log ends, and proves that the binlog goes on from there (I17).
 
+use std::path::Path;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -8,11 +9,13 @@ use plimsoll_mysql::server::{self, Session};
 use plimsoll_mysql::tail::{self, AckSender, DumpRefusal, StartAt, Tail, TailOptions, Tailed};
 use plimsoll_mysql_backend::apply::Obstacle;
 use plimsoll_node::config::{AgentServer, StartAt as ConfiguredStart};
+use plimsoll_replication::log::LogHandle;
+use uuid::Uuid;
 use wal::{BinlogPosition, SourceContext, Transaction};
 
 use super::purge::{Refusal, ShippedLog};
 use super::resume::{Known, Resume, file_start};
-use crate::{Error, Parts};
+use crate::error::Error;
 
 /// Reading the last logged transaction once more, or a piece of it.
 const VERIFY: Duration = Duration::from_secs(60);
@@ -100,6 +103,11 @@ pub(crate) struct Proved {
     pub format_description: Bytes,
 }
 
+/// This agent's name to its server as a replica: no two log folders have the same.
+pub(crate) fn replica_uuid(log: &LogHandle) -> String {
+    Uuid::from_bytes(*log.incarnation().bytes()).to_string()
+}
+
 /// How the agent reads this server's binlog.
 #[derive(Debug, Clone)]
 pub(crate) struct Reader {
@@ -114,28 +122,16 @@ pub(crate) struct Reader {
     other_id: Option<u32>,
     /// Without it, a purged file is always an error.
     log: Option<ShippedLog>,
-    /// A server of the simulation: it speaks the replication protocol and no SQL.
-    #[cfg(feature = "sim")]
-    pub simulated: Option<crate::simulated::Server>,
 }
 
 impl Reader {
     pub fn new(server: AgentServer, uuid: String, replica_uuid: String) -> Reader {
-        Reader {
-            server,
-            uuid,
-            replica_uuid,
-            acknowledges: true,
-            other_id: None,
-            log: None,
-            #[cfg(feature = "sim")]
-            simulated: None,
-        }
+        Reader { server, uuid, replica_uuid, acknowledges: true, other_id: None, log: None }
     }
 
     /// Lets the reader skip purged binlog files whose transactions are all in this member's log.
-    pub fn with_log(self, parts: &Parts) -> Reader {
-        Reader { log: Some(ShippedLog::of(parts)), ..self }
+    pub fn with_log(self, log: &LogHandle, data_dir: &Path) -> Reader {
+        Reader { log: Some(ShippedLog::of(log, data_dir)), ..self }
     }
 
     /// Looks, as an ordinary replica, whether the binlog goes on where the log ends.

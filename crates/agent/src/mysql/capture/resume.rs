@@ -6,7 +6,7 @@
 
 use wal::{BinlogPosition, Gtid, SourceContext, Transaction};
 
-use crate::Error;
+use crate::error::Error;
 
 /// Where to start, and what must be found there.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -16,16 +16,16 @@ use plimsoll_replication::report::MemberRole;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use crate::Parts;
-use crate::replica::role::CONNECT;
-use crate::state::shared::Topic;
+use super::HealthParts;
+use crate::mysql::session::CONNECT;
+use crate::state::Topic;
 
 const EVERY: Duration = Duration::from_secs(1);
 /// Long, because each abandoned statement occupies a server connection until the quorum is back.
 const STATEMENT_TIMEOUT: Duration = Duration::from_secs(3600);
 
 /// Watches in every role, until `stop`.
-pub(crate) async fn watch(parts: Parts, stop: CancellationToken) {
+pub(crate) async fn watch(parts: HealthParts, stop: CancellationToken) {
     let Some(server) = &parts.config.server else { return };
     // The spare port's few connections are for shipping.
     let server = ServerConfig { fallback_port: None, ..server.connection.clone() };
@@ -44,7 +44,7 @@ pub(crate) async fn watch(parts: Parts, stop: CancellationToken) {
 }
 
 async fn in_session(
-    parts: &Parts,
+    parts: &HealthParts,
     server: &ServerConfig,
     mut session: Session,
 ) -> Result<Infallible, server::Error> {

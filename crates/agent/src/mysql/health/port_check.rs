@@ -10,8 +10,8 @@ use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 
-use crate::Parts;
-use crate::state::shared::Shared;
+use super::HealthParts;
+use crate::state::Shared;
 
 /// Between two tries of a port that refuses.
 const AGAIN: Duration = Duration::from_millis(50);
@@ -95,7 +95,7 @@ async fn flushed_to_quorum(shared: &Shared) {
 }
 
 /// Tries the port of a source whose agent is silent, as long as the coordinator asks for it.
-pub(crate) async fn reach(parts: Parts, stop: CancellationToken) {
+pub(crate) async fn reach(parts: HealthParts, stop: CancellationToken) {
     let mut view = parts.view.clone();
     let mut since = None;
     loop {

@@ -13,7 +13,7 @@ use plimsoll_node::config::ServerConfig;
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 
-use crate::replica::role::CONNECT;
+use crate::mysql::session::CONNECT;
 
 /// Busy sessions have met the shutdown and rolled back by then.
 const SETTLE: Duration = Duration::from_secs(1);

@@ -6,11 +6,11 @@ use plimsoll_mysql::server::{self, CommitGate, Session};
 use plimsoll_node::cluster::causes;
 use plimsoll_node::config::ServerConfig;
 use plimsoll_node::explain::Code;
-use plimsoll_replication::report::Probe;
+use plimsoll_replication::report::{Handle, Probe};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
-use crate::Parts;
+use super::HealthParts;
 
 const POLL: Duration = Duration::from_millis(200);
 /// A server that takes longer for a login or a status query counts as frozen.
@@ -21,7 +21,7 @@ const QUIET: Duration = Duration::from_secs(3);
 const AFTER_REFUSAL: Duration = Duration::from_secs(60);
 
 /// Probes whichever server the coordinator doubts, until `stop`.
-pub(crate) async fn run(parts: Parts, stop: CancellationToken) {
+pub(crate) async fn run(parts: HealthParts, stop: CancellationToken) {
     let Some(own) = parts.config.server.as_ref().map(|server| &server.connection) else { return };
     let mut view = parts.view.clone();
     let doubted = |view: &Option<plimsoll_replication::report::View>| {
@@ -47,8 +47,8 @@ pub(crate) async fn run(parts: Parts, stop: CancellationToken) {
 }
 
 /// Warns if a later probe of the source would be refused.
-pub(crate) async fn check_login(parts: Parts, own: ServerConfig) {
-    let mut controls = parts.link.watch_controls();
+pub(crate) async fn check_login(link: Handle, own: ServerConfig) {
+    let mut controls = link.watch_controls();
     let source = |now: &plimsoll_replication::report::Controls| {
         at(&own, now.servers.get(now.source.as_ref()?)?)
     };
@@ -70,7 +70,7 @@ fn at(own: &ServerConfig, address: &str) -> Option<ServerConfig> {
     Some(ServerConfig { host, port: port.parse().ok()?, fallback_port: None, ..own.clone() })
 }
 
-async fn probe(parts: &Parts, own: &ServerConfig, address: &str) {
+async fn probe(parts: &HealthParts, own: &ServerConfig, address: &str) {
     let Some(source) = at(own, address) else { return };
     let report = |probe| parts.link.details(|all| all.probe = Some((address.to_owned(), probe)));
     let (mut session, mut history) = (None, History::default());

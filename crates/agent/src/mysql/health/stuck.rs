@@ -13,8 +13,8 @@ use plimsoll_node::explain::Code;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
-use crate::replica::role::CONNECT;
-use crate::state::shared::{Shared, Topic};
+use crate::mysql::session::CONNECT;
+use crate::state::{Shared, Topic};
 
 const LOOK: Duration = Duration::from_secs(1);
 /// A server that has sent no transaction for so long is written to, and then as often.
@@ -90,7 +90,7 @@ mod tests {
     use wal::{Epoch, Lsn, Timestamp};
 
     use super::*;
-    use crate::state::shared::Released;
+    use crate::state::Released;
     use plimsoll_node::explain::Coded;
 
     /// COMMITs wait for a minute behind record 100, the last that the server has sent. `released`: how far the quorum

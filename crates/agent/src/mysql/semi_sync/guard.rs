@@ -10,7 +10,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::protection::{Look, Memory};
 use super::rollover::{Detector, Sample};
-use crate::state::shared::{Shared, Topic};
+use crate::state::{Shared, Topic};
 
 const PERIOD: Duration = Duration::from_secs(1);
 /// With these, every COMMIT can return before the quorum has it although semi-sync is on.

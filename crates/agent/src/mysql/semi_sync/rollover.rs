@@ -7,46 +7,14 @@
 use plimsoll_mysql::server::Variables;
 use plimsoll_node::explain::{Code, Coded};
 
+use crate::state::CurrentFile;
+use crate::state::binlog_file::number;
+
 /// Servers pad the file number to this width.
 const DIGITS: usize = 6;
 
 /// The warning begins this many files before a rollover.
 const WARN_FILES: u64 = 10_000;
-
-/// The binlog file that capture reads.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct CurrentFile {
-    name: String,
-    /// The number gained a digit under semi-sync since the guard last asked.
-    rolled_over: bool,
-    /// Capture ran without semi-sync since the guard last asked, and after any rollover.
-    pub switched_off: bool,
-}
-
-impl CurrentFile {
-    /// An epoch begins in `name`.
-    pub fn new(name: &str) -> CurrentFile {
-        CurrentFile { name: name.to_owned(), ..CurrentFile::default() }
-    }
-
-    /// Capture goes on in `name`.
-    pub fn rotate(&mut self, name: &str, semi_sync: bool) {
-        if !semi_sync || number(name).len() > number(&self.name).len() {
-            (self.rolled_over, self.switched_off) = (semi_sync, !semi_sync);
-        }
-        name.clone_into(&mut self.name);
-    }
-
-    /// For one check by the guard.
-    pub fn take(&mut self) -> CurrentFile {
-        let next = CurrentFile::new(&self.name);
-        std::mem::replace(self, next)
-    }
-}
-
-fn number(file: &str) -> &str {
-    file.rsplit_once('.').map_or("", |(_, number)| number)
-}
 
 /// How many rotations lead from `file` to the next rollover, if they are few.
 pub(crate) fn rotations_left(file: &str) -> Option<u64> {

@@ -13,11 +13,12 @@ use plimsoll_node::explain::Coded;
 use plimsoll_replication::report::Commits;
 use tokio::time::{Instant, sleep, timeout};
 
+use super::SemiSyncParts;
+use crate::error::Error;
+use crate::mysql::event_scheduler;
 use crate::mysql::health::quiesced::LastSession;
-use crate::native::Grip;
-use crate::replica::role::CONNECT;
-use crate::state::shared::Topic;
-use crate::{Error, Parts};
+use crate::mysql::session::CONNECT;
+use crate::state::{Grip, Topic};
 
 /// How soon `plimsoll release`, `plimsoll protect` and a change by hand are noticed.
 const POLL: Duration = Duration::from_millis(250);
@@ -36,7 +37,7 @@ pub(crate) enum Mode {
 }
 
 /// The mode, by the newest controls and the release mark as last read.
-pub(crate) fn mode(parts: &Parts) -> Mode {
+pub(crate) fn mode(parts: &SemiSyncParts) -> Mode {
     let controls = parts.link.controls();
     // An order for a successor must not release the COMMITs that wait at its predecessor.
     let ordered = controls.observe && controls.source.as_ref() == Some(&parts.config.name);
@@ -51,7 +52,10 @@ pub(crate) fn mode(parts: &Parts) -> Mode {
 }
 
 /// Before an epoch: reads how COMMITs stand. Never makes them wait.
-pub(crate) async fn inspect(parts: &Parts, session: &mut Session) -> Result<CommitGate, Error> {
+pub(crate) async fn inspect(
+    parts: &SemiSyncParts,
+    session: &mut Session,
+) -> Result<CommitGate, Error> {
     let _switching = parts.custody.switches().await;
     let gate = CommitGate::read(session).await?;
     read_mark(parts, session).await?;
@@ -70,7 +74,7 @@ pub(crate) async fn inspect(parts: &Parts, session: &mut Session) -> Result<Comm
 
 /// Disables semi-sync in observe mode, and tells the shipper how to connect.
 async fn switch_to(
-    parts: &Parts,
+    parts: &SemiSyncParts,
     session: &mut Session,
     mode: Mode,
     gate: &CommitGate,
@@ -111,14 +115,14 @@ fn acknowledges(mode: Mode, gate: &CommitGate) -> bool {
     }
 }
 
-async fn read_mark(parts: &Parts, session: &mut Session) -> Result<(), Error> {
+async fn read_mark(parts: &SemiSyncParts, session: &mut Session) -> Result<(), Error> {
     let mark = server::release_mark(session).await?;
     parts.shared.change(|state| state.release_mark = mark);
     Ok(())
 }
 
 /// Once the epoch's start is committed: returns when COMMITs are protected, or are not meant to be.
-pub(crate) async fn arm(parts: &Parts, session: &mut Session) -> Result<(), Error> {
+pub(crate) async fn arm(parts: &SemiSyncParts, session: &mut Session) -> Result<(), Error> {
     while mode(parts) == Mode::Protect && !try_arm(parts, session).await? {
         sleep(POLL).await;
     }
@@ -126,7 +130,10 @@ pub(crate) async fn arm(parts: &Parts, session: &mut Session) -> Result<(), Erro
 }
 
 /// Holds the COMMITs of a protected source that has lost acknowledged data: they would fork its history.
-pub(crate) async fn hold_diverged(parts: &Parts, session: &mut Session) -> Result<(), Error> {
+pub(crate) async fn hold_diverged(
+    parts: &SemiSyncParts,
+    session: &mut Session,
+) -> Result<(), Error> {
     let _switching = parts.custody.switches().await;
     read_mark(parts, session).await?;
     if mode(parts) == Mode::Protect && !parts.shared.now().observing {
@@ -136,7 +143,7 @@ pub(crate) async fn hold_diverged(parts: &Parts, session: &mut Session) -> Resul
 }
 
 /// One attempt; `false` if the agent is not attached or the log is too far behind.
-async fn try_arm(parts: &Parts, session: &mut Session) -> Result<bool, Error> {
+async fn try_arm(parts: &SemiSyncParts, session: &mut Session) -> Result<bool, Error> {
     if !caught_up(parts).await {
         return Ok(false);
     }
@@ -156,7 +163,7 @@ async fn try_arm(parts: &Parts, session: &mut Session) -> Result<bool, Error> {
 }
 
 /// With semi-sync on: reports protection once the COMMITs from before are in the log too.
-async fn confirm(parts: &Parts) -> bool {
+async fn confirm(parts: &SemiSyncParts) -> bool {
     let protected = caught_up(parts).await && mode(parts) == Mode::Protect;
     if protected && parts.shared.is_asynchronous() {
         tracing::info!("protection is on: COMMITs wait for the quorum");
@@ -168,12 +175,12 @@ async fn confirm(parts: &Parts) -> bool {
     protected
 }
 
-async fn caught_up(parts: &Parts) -> bool {
+async fn caught_up(parts: &SemiSyncParts) -> bool {
     timeout(CAUGHT_UP, parts.catch_up.wait()).await.is_ok()
 }
 
 /// Follows changes of the mode for as long as this member is the source.
-pub(crate) async fn watch(parts: Parts, server: ServerConfig) {
+pub(crate) async fn watch(parts: SemiSyncParts, server: ServerConfig) {
     // The admin port has few slots, and ACKs do not depend on this session.
     let server = ServerConfig { fallback_port: None, ..server };
     let requests = parts.link.controls().protect_requests;
@@ -193,7 +200,7 @@ pub(crate) async fn watch(parts: Parts, server: ServerConfig) {
 }
 
 struct Watcher {
-    parts: Parts,
+    parts: SemiSyncParts,
     /// The last `plimsoll protect on` that was seen.
     requests: u64,
     /// When it was seen, until it is carried out.
@@ -217,7 +224,7 @@ impl Watcher {
             if mode == Mode::Protect {
                 self.protect(&mut session, &gate).await?;
             }
-            crate::mysql::event_scheduler::record(&self.parts, &mut session).await?;
+            event_scheduler::record(&self.parts.shared, &mut session).await?;
             let mark = self.parts.shared.now().release_mark;
             if mark.is_some() && mark == self.parts.link.controls().released {
                 server::clear_release_mark(&mut session).await?;

@@ -6,11 +6,11 @@ use plimsoll_replication::report::{MemberView, View};
 use tokio::sync::oneshot;
 use wal::Body;
 
-use super::run::Reign;
-use crate::Error;
+use super::context::Reign;
+use crate::error::Error;
 use crate::source::acknowledge::FromStamper;
 use crate::source::retry::persist;
-use crate::state::shared::Topic;
+use crate::state::Topic;
 
 impl Reign<'_> {
     /// A joint change (I6): commit under old and new, log the Membership record, go over to the new

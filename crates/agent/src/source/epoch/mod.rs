@@ -1,7 +1,12 @@
 //! One epoch at the source: transactions are stamped, appended to the log and sent to the other members.
 
-pub(crate) mod membership;
+mod connection;
+mod context;
+mod membership;
 pub(crate) mod run;
-pub(crate) mod senders;
-pub(crate) mod start;
-pub(crate) mod timestamps;
+mod senders;
+mod ship;
+#[cfg(feature = "sim")]
+pub(crate) mod simulation;
+mod start;
+mod timestamps;

@@ -2,16 +2,16 @@
 
 use plimsoll_mysql::tail::StartAt;
 use plimsoll_replication::report::{MemberRole, View};
-use tokio::sync::oneshot;
 use wal::{BinlogPosition, Body, Lsn};
 
-use super::run::Reign;
-use crate::mysql::capture::gtid_baseline::Saver;
+use super::context::Reign;
+use crate::eligibility::publish::{PublishParts, publish};
+use crate::error::Error;
 use crate::mysql::capture::reader::From;
 use crate::source::acknowledge::FromStamper;
 use crate::source::drain::drain;
-use crate::source::{enable_writes, switchover};
-use crate::{Error, eligibility};
+use crate::source::save_baseline::Saver;
+use crate::source::{catch_up, enable_writes, switchover};
 
 impl Reign<'_> {
     /// Attaches once everything up to `lsn` is released, and opens the server, whose part of the log
@@ -19,19 +19,25 @@ impl Reign<'_> {
     pub(super) async fn attach(&mut self, lsn: Lsn, position: BinlogPosition) -> Result<(), Error> {
         self.open_when_released(lsn).await?;
         #[cfg(feature = "sim")]
-        if let Some(server) = &self.reader.simulated {
+        if let Some(server) = &self.simulated {
             let (parts, reached) = (self.parts.clone(), self.reached.subscribe());
             let (epoch, counter) = (self.grant.shipper.epoch.get(), self.to_counter.clone());
-            self.duties.spawn(server.clone().open_when_committed(parts, epoch, reached, counter));
+            self.duties.spawn(server.open_when_committed(parts, epoch, reached, counter));
             return Ok(());
         }
-        self.duties.spawn(self.parts.catch_up.clone().serve(
+        self.duties.spawn(catch_up::serve(
+            self.parts.catch_up.clone(),
             self.reader.server.connection.clone(),
             self.reached.clone(),
             self.to_counter.clone(),
         ));
         let server = self.reader.server.connection.clone();
-        self.duties.spawn(eligibility::publish(self.parts.clone(), server));
+        let publishing = PublishParts {
+            shared: self.parts.shared.clone(),
+            catch_up: self.parts.catch_up.clone(),
+            eligibility: self.parts.eligibility.clone(),
+        };
+        self.duties.spawn(publish(publishing, server));
         let saver = Saver {
             parts: self.parts.clone(),
             reader: self.reader.clone(),
@@ -55,8 +61,8 @@ impl Reign<'_> {
         self.parts.shared.phase(MemberRole::Source, "applying what is left");
         let committed = self.when_committed(start).await?;
         #[cfg(feature = "sim")]
-        if let Some(server) = &self.reader.simulated {
-            let drained = server.clone().drain(self.parts.clone(), start, committed);
+        if let Some(server) = &self.simulated {
+            let drained = server.drain(self.parts.clone(), start, committed);
             self.draining = Some(tokio::spawn(drained));
             return Ok(());
         }
@@ -93,11 +99,5 @@ impl Reign<'_> {
                 self.to_counter.clone(),
             ));
         }
-    }
-
-    pub(super) async fn when_committed(&self, lsn: Lsn) -> Result<oneshot::Receiver<()>, Error> {
-        let (done, committed) = oneshot::channel();
-        self.tell(FromStamper::WhenCommitted(lsn, done)).await?;
-        Ok(committed)
     }
 }

@@ -9,9 +9,9 @@ use plimsoll_node::freshness::{Named, Shows};
 use plimsoll_replication::timestamp;
 use wal::{Body, LogPoint, Lsn, Timestamp};
 
-use super::run::Reign;
-use crate::Error;
-use crate::state::shared::Topic;
+use super::context::Reign;
+use crate::error::Error;
+use crate::state::Topic;
 
 /// Pauses while the timestamp servers do not answer.
 const TIMESTAMP_PAUSE_MIN: Duration = Duration::from_millis(5);
@@ -67,21 +67,6 @@ impl Reign<'_> {
             }
             pause.wait().await;
         }
-    }
-
-    /// Transactions that have come answer as well as a heartbeat, and cost nothing more.
-    pub(super) async fn answer_closings(&mut self) -> Result<(), Error> {
-        let shipped = match self.intake.try_next() {
-            Some(tailed) => self.take_batch(tailed).await?,
-            None => false,
-        };
-        if shipped { Ok(()) } else { self.heartbeat().await }
-    }
-
-    pub(super) async fn heartbeat(&mut self) -> Result<(), Error> {
-        // The stamper fills in the timestamp that it closes.
-        let closed = Timestamp::from_bits(1).ok_or(Error::RoleTask)?;
-        self.ship(vec![Body::Heartbeat { closed }]).await.map(drop)
     }
 }
 

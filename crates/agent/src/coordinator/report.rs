@@ -1,0 +1,91 @@
+//! Sends this member's status to the coordinator.
+
+use std::time::Duration;
+
+use plimsoll_node::explain::{Code, Coded};
+use plimsoll_replication::report::{Commits, Mark, MemberRole, Report};
+use tokio_util::sync::CancellationToken;
+
+use super::CoordinatorParts;
+use crate::state::{FRESH_FOR, Topic};
+
+/// Changes within so short a time are told together: the log's progress changes with every commit, and
+/// the coordinator needs to know far less often.
+const REPORT_PAUSE: Duration = Duration::from_millis(20);
+
+/// Reports to the coordinator whenever something has changed, but not more often than it needs.
+pub(crate) async fn tell_coordinator(parts: CoordinatorParts, stop: CancellationToken) {
+    let mut state = parts.shared.watch();
+    let mut progress = parts.log.progress();
+    let mut applied = parts.applied.watch();
+    loop {
+        parts.link.report(report(&parts));
+        tokio::select! {
+            () = stop.cancelled() => return,
+            () = tokio::time::sleep(REPORT_PAUSE) => {}
+        }
+        tokio::select! {
+            () = stop.cancelled() => return,
+            Ok(()) = state.changed() => {}
+            Ok(()) = progress.changed() => {}
+            Ok(()) = applied.changed() => {}
+            () = tokio::time::sleep(Duration::from_millis(200)) => {}
+        }
+    }
+}
+
+fn report(parts: &CoordinatorParts) -> Report {
+    let state = parts.shared.now();
+    let progress = parts.log.progress().borrow().clone();
+    let applied = parts.applied.now();
+    let mark = |(lsn, timestamp)| Mark { lsn, timestamp: Some(timestamp) };
+    let commit = match parts.shared.let_go().released {
+        Some(released) => Some(mark((released.lsn, released.timestamp))),
+        None => progress.visible.map(|lsn| Mark { lsn, timestamp: None }),
+    };
+    let matched = progress.visible.and_then(|lsn| parts.log.reader().point_at(lsn).ok().flatten());
+    let mut alarms: Vec<Coded> = state.alarms.values().cloned().collect();
+    if progress.no_room {
+        let text = "the disk of the log is full: make room, it goes on by itself";
+        alarms.push(Coded::new(Code::DISK_FULL, text));
+    }
+    alarms.extend(parts.doors.warnings());
+    let (protection, reasons) = state.protection().unzip();
+    let follows = state.role == MemberRole::Replica;
+    let performance = parts.measured.figures(&progress, applied.filter(|_| follows));
+    let writable = state.role == MemberRole::Source && state.serving;
+    let log_stalled =
+        writable && parts.shared.let_go().at.is_some_and(|at| at.elapsed() >= FRESH_FOR);
+    parts.link.details(|details| {
+        details.findings.clone_from(&state.eligibility.reasons);
+        details.locked.clone_from(&state.locked);
+        (details.log_stalled, details.dump_lost) =
+            (log_stalled, writable && !state.shield.attached);
+        details.commits = if state.bypassed { Some(Commits::Asynchronous) } else { state.commits };
+        details.cannot_start = state.cannot_start;
+        details.event_scheduler = state.event_scheduler;
+        details.released.clone_from(&state.release_mark);
+    });
+    Report {
+        role: state.role,
+        shipper: progress.promised,
+        written: progress.written,
+        flushed: progress.flushed,
+        applied: applied.map(mark),
+        commit,
+        matched_committed: matched,
+        serving: state.serves_reads(),
+        waiting_for: state.waiting_for,
+        state: state.phase,
+        alarms,
+        protection,
+        reasons: reasons.unwrap_or_default(),
+        gone: state.gone || state.stuck,
+        unfit: state
+            .unfit
+            .or_else(|| state.alarms.get(&Topic::Filters).filter(|_| follows).cloned()),
+        reaches: state.reaches,
+        former: state.former,
+        performance,
+    }
+}

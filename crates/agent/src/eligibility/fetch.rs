@@ -1,0 +1,68 @@
+//! At a replica: fetches the source's inventory.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use plimsoll_node::cluster::MemberName;
+use tokio::sync::watch;
+use tokio::time::sleep;
+
+use super::EligibilityParts;
+use super::inventory::Inventory;
+use crate::inquiry::{Inquiry, Peer};
+
+const RETRY: Duration = Duration::from_millis(500);
+/// An older agent logs each inquiry as an error.
+const RETRY_UNSUPPORTED: Duration = Duration::from_secs(30);
+
+/// What a replica last got from the source.
+#[derive(Clone)]
+pub(super) enum Fetched {
+    Nothing,
+    /// The source's agent is of an older build.
+    Unsupported,
+    Inventory(Arc<Inventory>),
+}
+
+/// Fetches each new inventory from whichever other member is the source.
+pub(super) async fn fetch_inventories(parts: EligibilityParts, fetched: watch::Sender<Fetched>) {
+    let mut view = parts.view.clone();
+    loop {
+        let source = view.borrow().as_ref().map(|view| view.source.clone());
+        let fetching = async {
+            while let Some(source) = source.as_ref().filter(|source| **source != parts.config.name)
+            {
+                if let Err(error) = fetch_from(&parts, source, &fetched).await {
+                    tracing::debug!(error, "no inventory from the source");
+                }
+                sleep(RETRY).await;
+            }
+            std::future::pending::<()>().await;
+        };
+        let moved = view.wait_for(|view| view.as_ref().map(|view| &view.source) != source.as_ref());
+        tokio::select! {
+            () = fetching => {}
+            moved = moved => if moved.is_err() { return },
+        }
+    }
+}
+
+async fn fetch_from(
+    parts: &EligibilityParts,
+    source: &MemberName,
+    fetched: &watch::Sender<Fetched>,
+) -> Result<(), String> {
+    let Some(mut peer) = Peer::connect(&parts.view, &parts.identity, source).await? else {
+        fetched.send_replace(Fetched::Unsupported);
+        sleep(RETRY_UNSUPPORTED).await;
+        return Ok(());
+    };
+    let mut known = None;
+    loop {
+        if let Some(inventory) = peer.ask::<Option<Inventory>>(Inquiry::Inventory { known }).await?
+        {
+            known = Some(inventory.id);
+            fetched.send_replace(Fetched::Inventory(Arc::new(inventory)));
+        }
+    }
+}

@@ -1,0 +1,65 @@
+//! How the other parts send events to the checker, and read the source's inventory.
+
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use tokio::sync::{mpsc, oneshot, watch};
+
+use super::findings::Verified;
+use super::inventory::Inventory;
+
+/// The checker may be waiting for a server that does not answer.
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+/// What the checker is told. It checks the server before it handles each.
+pub(crate) enum Event {
+    /// Nothing changed, but the caller needs a current decision.
+    Check,
+    /// The operator restored the data and declared its position.
+    Adopted,
+    /// The run of `plimsoll verify` with this id is about to open a snapshot.
+    Verifying(String),
+    Verified(Verified),
+    /// The operator overrides all current findings.
+    Accepted,
+}
+
+/// An event, and where to say whether its result is stored.
+pub(super) type Request = (Event, oneshot::Sender<Result<(), String>>);
+
+/// The handle that the agent's other parts hold.
+#[derive(Clone, Default)]
+pub(crate) struct Eligibility {
+    /// Unset at a witness.
+    pub(super) checker: Arc<OnceLock<mpsc::Sender<Request>>>,
+    pub(super) published: watch::Sender<Option<Arc<Inventory>>>,
+}
+
+impl Eligibility {
+    /// Returns when the event is reflected in the agent's state and on disk.
+    ///
+    /// # Errors
+    /// Why it is not stored yet. The checker keeps trying.
+    pub async fn record(&self, event: Event) -> Result<(), String> {
+        let checker = self.checker.get().ok_or("this member has no server")?;
+        let (done, result) = oneshot::channel();
+        let recorded = async {
+            checker.send((event, done)).await.ok()?;
+            result.await.ok()
+        };
+        let result = tokio::time::timeout(TIMEOUT, recorded).await.ok().flatten();
+        result.ok_or("the server or the agent's disk does not answer")?
+    }
+
+    /// As [`Eligibility::record`], for a caller that goes on in any case.
+    pub async fn notify(&self, event: Event) {
+        if let Err(error) = self.record(event).await {
+            tracing::debug!(error, "the eligibility check is not finished");
+        }
+    }
+
+    /// The newest inventory that this member took as the source.
+    pub fn published(&self) -> watch::Receiver<Option<Arc<Inventory>>> {
+        self.published.subscribe()
+    }
+}

@@ -1,0 +1,118 @@
+//! `GET /v1/status` and `GET /v1/role`.
+
+use axum::Json;
+use axum::extract::rejection::QueryRejection;
+use axum::extract::{Query, State};
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, Response};
+use plimsoll_node::certificate::CertificateStatus;
+use plimsoll_node::explain::{Code, Coded};
+use plimsoll_replication::report::{MemberRole, Protection};
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use wal::{LogPoint, Lsn, Timestamp};
+
+use super::response::refuse;
+use crate::parts::Parts;
+use crate::state::{AgentState, LetGo};
+use crate::storage::archived::Archived;
+use crate::storage::held::Held;
+
+#[derive(Serialize)]
+pub(super) struct Status {
+    #[serde(flatten)]
+    state: AgentState,
+    #[serde(flatten)]
+    let_go: LetGo,
+    /// `None` unless this is the source.
+    protection: Option<Protection>,
+    reasons: Vec<Coded>,
+    cluster: wal::ClusterId,
+    incarnation: wal::Incarnation,
+    promised: Option<plimsoll_node::cluster::Shipper>,
+    written: Option<LogPoint>,
+    flushed: Option<LogPoint>,
+    visible: Option<Lsn>,
+    applied: Option<Lsn>,
+    applied_timestamp: Option<Timestamp>,
+    no_room: bool,
+    /// The lowest record that a named consumer of the change feed still needs, as the coordinator last
+    /// said.
+    consumers_need: Option<Lsn>,
+    log: LogStatus,
+    certificates: Vec<CertificateStatus>,
+}
+
+/// How much of the log there is, and why not less.
+#[derive(Serialize)]
+struct LogStatus {
+    first: Option<Lsn>,
+    bytes: u64,
+    /// Up to here it is in the archive too; what is older than `first` may be there only.
+    archived: Option<Lsn>,
+    #[serde(flatten)]
+    held: Held,
+}
+
+pub(super) async fn status(State(parts): State<Parts>) -> Json<Status> {
+    let progress = parts.log.progress().borrow().clone();
+    let applied = parts.applied.now();
+    let state = parts.shared.now();
+    let (protection, reasons) = state.protection().unzip();
+    Json(Status {
+        state: AgentState { serving: state.serves_reads(), ..state },
+        let_go: parts.shared.let_go().clone(),
+        protection,
+        reasons: reasons.unwrap_or_default(),
+        cluster: parts.log.cluster(),
+        incarnation: parts.log.incarnation(),
+        promised: progress.promised,
+        written: progress.written,
+        flushed: progress.flushed,
+        visible: progress.visible,
+        applied: applied.map(|(lsn, _)| lsn),
+        applied_timestamp: applied.map(|(_, timestamp)| timestamp),
+        no_room: progress.no_room,
+        consumers_need: parts
+            .view
+            .borrow()
+            .as_ref()
+            .and_then(plimsoll_replication::report::View::lowest_needed),
+        log: LogStatus {
+            first: parts.log.reader().first_lsn(),
+            bytes: parts.log.reader().bytes(),
+            archived: parts.archived.as_ref().and_then(Archived::through),
+            held: parts.held.lock().clone(),
+        },
+        certificates: parts.doors.certificates(),
+    })
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Is {
+    /// `source` (also where nothing is said) or `replica`.
+    is: Option<MemberRole>,
+}
+
+/// For load balancers: 200 if this member's server takes writes, or with `is=replica` if it serves reads
+/// as a replica; else 503.
+pub(super) async fn role(
+    State(parts): State<Parts>,
+    asked: Result<Query<Is>, QueryRejection>,
+) -> Response {
+    let Ok(Query(Is { is })) = asked else {
+        let why = "say is=source or is=replica";
+        return refuse(StatusCode::BAD_REQUEST, Code::HTTP_REQUEST, why);
+    };
+    let state = parts.shared.now();
+    // One that was cut off does not know of its successor, but nothing is committed there any more.
+    let alive =
+        state.role != MemberRole::Source || state.observing || parts.shared.let_go().is_fresh();
+    let right = state.role == is.unwrap_or(MemberRole::Source)
+        && (state.serves_reads() || state.observing && state.writable)
+        && !state.gone
+        && !state.stuck;
+    let status = if right && alive { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
+    (status, Json(json!({ "role": state.role, "state": state.phase }))).into_response()
+}

@@ -1,0 +1,165 @@
+//! `GET /v1/token` and `GET /v1/wait`: read-your-writes for clients without a router.
+
+use std::time::Duration;
+
+use axum::Json;
+use axum::extract::rejection::QueryRejection;
+use axum::extract::{Query, State};
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, Response};
+use plimsoll_node::config::duration;
+use plimsoll_node::explain::{Code, Coded};
+use plimsoll_node::token::Token;
+use plimsoll_replication::report::MemberRole;
+use serde::Deserialize;
+use serde_json::json;
+use tokio::time::{Instant, timeout_at};
+use wal::{Gtid, Lsn};
+
+use super::response::refuse;
+use crate::parts::Parts;
+use crate::peers::routers;
+
+/// A wait is bounded: a client that went away holds its place no longer.
+const WAIT_MAX: Duration = Duration::from_secs(60);
+const WAIT_DEFAULT: Duration = Duration::from_secs(1);
+
+/// In observe mode, how long a token waits for the log to catch up with the source.
+const CATCH_UP: Duration = Duration::from_secs(5);
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Of {
+    gtid: Option<Gtid>,
+}
+
+/// A token that covers everything acknowledged before this request came; with `gtid`, of that
+/// transaction, which any member knows.
+pub(super) async fn token(
+    State(parts): State<Parts>,
+    asked: Result<Query<Of>, QueryRejection>,
+) -> Response {
+    match asked {
+        Ok(Query(Of { gtid: None })) => {}
+        Ok(Query(Of { gtid: Some(gtid) })) => return token_of(&parts, gtid).await,
+        Err(error) => {
+            let why =
+                format!("say gtid=GTID of one transaction, or nothing: {}", error.body_text());
+            return refuse(StatusCode::BAD_REQUEST, Code::HTTP_REQUEST, why);
+        }
+    }
+    if tokio::time::timeout(CATCH_UP, parts.catch_up.wait()).await.is_err() {
+        let why = "no token: COMMITs do not wait for the quorum, and the log has not caught up with the \
+                   source; see `plimsoll status`";
+        return refuse(StatusCode::SERVICE_UNAVAILABLE, Code::NO_TOKEN, why);
+    }
+    let released = parts.shared.let_go().released;
+    match released {
+        Some(released) => {
+            let token = Token {
+                cluster: parts.log.cluster(),
+                epoch: released.epoch,
+                timestamp: released.timestamp,
+            };
+            Json(json!({ "token": token.to_string() })).into_response()
+        }
+        None => {
+            let state = parts.shared.now();
+            let why = format!(
+                "{} hands out no token now: it is {:?} and {}; ask the source's agent",
+                state.name, state.role, state.phase
+            );
+            refuse(StatusCode::SERVICE_UNAVAILABLE, Code::NO_TOKEN, why)
+        }
+    }
+}
+
+async fn token_of(parts: &Parts, gtid: Gtid) -> Response {
+    let name = gtid.to_string();
+    match routers::find(&parts.log, &parts.shared, gtid).await {
+        Some((epoch, timestamp)) => {
+            let token = Token { cluster: parts.log.cluster(), epoch, timestamp };
+            Json(json!({ "token": token.to_string() })).into_response()
+        }
+        None => {
+            let why = format!("{name} is not committed in this member's log");
+            refuse(StatusCode::NOT_FOUND, Code::NOT_NAMED, why)
+        }
+    }
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Wait {
+    after: Option<String>,
+    timeout: Option<String>,
+}
+
+/// 200 as soon as this member's server has applied everything that the token covers.
+pub(super) async fn wait(
+    State(parts): State<Parts>,
+    asked: Result<Query<Wait>, QueryRejection>,
+) -> Response {
+    let Ok(Query(Wait { after: Some(after), timeout })) = asked else {
+        let why =
+            "say after=TOKEN (from /v1/token of the source's agent), and timeout=500ms or not";
+        return refuse(StatusCode::BAD_REQUEST, Code::HTTP_REQUEST, why);
+    };
+    let token = match parts.token(&after) {
+        Ok(token) => token,
+        Err(error) => return refuse(StatusCode::BAD_REQUEST, error.code(), error),
+    };
+    let patience = match timeout.as_deref().map(duration).transpose() {
+        Ok(patience) => patience.unwrap_or(WAIT_DEFAULT).min(WAIT_MAX),
+        Err(error) => {
+            let why = format!("timeout: {error}");
+            return refuse(StatusCode::BAD_REQUEST, Code::HTTP_REQUEST, why);
+        }
+    };
+    if parts.shared.now().role == MemberRole::Witness {
+        let why = format!("{} is a witness: it applies nothing", parts.config.name);
+        return refuse(StatusCode::CONFLICT, Code::WRONG_MEMBER, why);
+    }
+    let mut applied = parts.applied.watch();
+    let reached = |applied: &plimsoll_replication::ship::serve::AppliedPoint| {
+        applied.is_some_and(|(_, timestamp)| timestamp >= token.timestamp)
+    };
+    let deadline = Instant::now() + patience;
+    // A new replica is in doubt for a moment only. The outcome is read below.
+    let _ = timeout_at(deadline, parts.shared.watch().wait_for(|state| state.in_doubt().is_none()))
+        .await;
+    let waited = timeout_at(deadline, applied.wait_for(reached)).await;
+    let found = match &waited {
+        Ok(Ok(found)) => **found,
+        _ => parts.applied.now(),
+    };
+    if let Some(Coded { code, text }) = parts.shared.watch().borrow().in_doubt() {
+        let why = format!("{} serves no reads: {text}", parts.config.name);
+        return refuse(StatusCode::SERVICE_UNAVAILABLE, *code, why);
+    }
+    let place = json!({
+        "applied": found.map(|(lsn, _)| lsn),
+        "applied_timestamp": found.map(|(_, timestamp)| timestamp),
+    });
+    if matches!(waited, Ok(Ok(_))) {
+        return Json(place).into_response();
+    }
+    late(&parts, &token, found.map(|(lsn, _)| lsn))
+}
+
+fn late(parts: &Parts, token: &Token, applied: Option<Lsn>) -> Response {
+    let visible = parts.log.progress().borrow().visible;
+    let number = |lsn: Option<Lsn>| lsn.map_or(0, Lsn::get);
+    let state = parts.shared.now();
+    let body = json!({
+        "error": format!(
+            "{} has not applied timestamp {} yet; it is {}", state.name, token.timestamp, state.phase
+        ),
+        "code": Code::REPLICA_LATE,
+        "lag_records": number(visible).saturating_sub(number(applied)),
+        "applied": applied,
+        "commit": visible,
+        "alarms": state.alarms,
+    });
+    (StatusCode::GATEWAY_TIMEOUT, Json(body)).into_response()
+}

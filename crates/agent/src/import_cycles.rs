@@ -1,0 +1,133 @@
+//! Reads the agent's sources, and fails if files or folders import each other in a cycle.
+//!
+//! A `mod` line is no import. Everything else is, so a file imports its sibling directly and not through
+//! a re-export of their parent.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::path::Path;
+
+/// A path from the crate's root, which is the empty path.
+type Module = Vec<String>;
+
+/// The code of each file, without comments and unit tests.
+fn read(folder: &Path, parent: &[String], sources: &mut BTreeMap<Module, String>) {
+    for entry in fs::read_dir(folder).unwrap() {
+        let path = entry.unwrap().path();
+        let name = path.file_stem().unwrap().to_str().unwrap();
+        let module = [parent, &[name.to_owned()]].concat();
+        if path.is_dir() {
+            read(&path, &module, sources);
+        } else if path.extension() == Some("rs".as_ref())
+            && !["tests", "import_cycles"].contains(&name)
+        {
+            let text = fs::read_to_string(&path).unwrap();
+            let lines = text.lines().take_while(|line| *line != "mod tests {");
+            let code: Vec<&str> = lines.filter_map(|line| line.split("//").next()).collect();
+            let module = if ["mod", "lib"].contains(&name) { parent.to_vec() } else { module };
+            sources.insert(module, code.join("\n"));
+        }
+    }
+}
+
+/// Every `a::b` in `code`, with `a::{b, c}` expanded.
+fn paths(code: &str) -> Vec<String> {
+    let (mut found, mut prefixes) = (Vec::new(), Vec::<String>::new());
+    let is_separator = |one: char| !one.is_alphanumeric() && !"_:".contains(one);
+    for token in code.split_inclusive(is_separator) {
+        let word = token.trim_end_matches(is_separator);
+        let path = format!("{}{word}", prefixes.last().map_or("", String::as_str));
+        if token.ends_with("::{") {
+            prefixes.push(path);
+            continue;
+        }
+        if !word.is_empty() && path.contains("::") {
+            found.push(path);
+        }
+        if token.ends_with('}') {
+            prefixes.pop();
+        }
+    }
+    found
+}
+
+/// The file that `path` leads to from the file `from`; `from` itself for a path into another crate.
+fn resolve(path: &str, from: &Module, sources: &BTreeMap<Module, String>) -> Module {
+    let mut module = from.clone();
+    for name in path.split("::") {
+        match name {
+            "crate" => module.clear(),
+            "super" => drop(module.pop()),
+            "self" => {}
+            _ => {
+                let child = [&module[..], &[name.to_owned()]].concat();
+                if !sources.contains_key(&child) {
+                    break;
+                }
+                module = child;
+            }
+        }
+    }
+    module
+}
+
+/// The imports that lie on a cycle, or between two.
+fn cycles(sources: &BTreeMap<Module, String>) -> Vec<String> {
+    let mut imports = BTreeMap::new();
+    for (from, code) in sources {
+        for path in paths(code) {
+            let to = resolve(&path, from, sources);
+            // An import between two files is one between the siblings that contain them.
+            let common = from.iter().zip(&to).take_while(|(one, other)| one == other).count();
+            let sibling = |file: &Module| {
+                format!(
+                    "{}/{}",
+                    file[..common].join("/"),
+                    file.get(common).map_or("", String::as_str)
+                )
+            };
+            if to != *from {
+                let import = format!("crate::{} uses {path}", from.join("::"));
+                imports.insert((sibling(from), sibling(&to)), import);
+            }
+        }
+    }
+    loop {
+        let (importers, imported): (BTreeSet<_>, BTreeSet<_>) = imports.keys().cloned().unzip();
+        let before = imports.len();
+        imports.retain(|(from, to), _| imported.contains(from) && importers.contains(to));
+        if imports.len() == before {
+            return imports.into_values().collect();
+        }
+    }
+}
+
+fn agent() -> BTreeMap<Module, String> {
+    let mut sources = BTreeMap::new();
+    read(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src"), &[], &mut sources);
+    sources
+}
+
+#[test]
+fn the_agent_has_no_import_cycle() {
+    let found = cycles(&agent());
+    assert!(found.is_empty(), "these imports form a cycle:\n{}", found.join("\n"));
+}
+
+#[test]
+fn a_planted_cycle_is_found() {
+    for (file, code) in [
+        // Between files, between folders, with a parent, and with the composition root.
+        ("storage/retention", "use super::{held::Held, maintenance};"),
+        ("mysql/locks", "fn f() { crate::source::retry::persist(); }"),
+        ("state/alarm", "use super::Shared;"),
+        ("storage/repair", "use crate::{error::{self}, parts::Parts};"),
+        ("error", "use crate::run;"),
+    ] {
+        let mut sources = agent();
+        let module: Module = file.split('/').map(str::to_owned).collect();
+        sources.get_mut(&module).unwrap().push_str(code);
+        let planted = format!("crate::{} uses", module.join("::"));
+        assert!(cycles(&sources).iter().any(|import| import.starts_with(&planted)), "{code}");
+    }
+}

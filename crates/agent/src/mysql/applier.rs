@@ -1,0 +1,51 @@
+//! Configures the applier, and runs it up to a given record.
+
+use plimsoll_mysql_backend::apply::{Applied, Applier, ApplierOptions, Exit, Limits, Seen};
+use plimsoll_node::cluster::MemberName;
+use plimsoll_node::config::AgentServer;
+use plimsoll_node::freshness::Shown;
+use plimsoll_replication::log::LogHandle;
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+use wal::Lsn;
+
+use crate::error::Error;
+
+/// How this member's server is applied to.
+pub(crate) fn applier_options(member: &MemberName, server: &AgentServer) -> ApplierOptions {
+    ApplierOptions {
+        member: member.clone(),
+        server: server.connection.clone(),
+        replica_binlog: server.replica_binlog,
+        limits: Limits::default(),
+    }
+}
+
+/// Applies up to `last`, and ends.
+pub(crate) async fn apply_through(
+    member: &MemberName,
+    log: &LogHandle,
+    server: &AgentServer,
+    last: Lsn,
+) -> Result<(), Error> {
+    let (_visible, watched) = watch::channel(Some(last));
+    let (applied_to, mut applied) = watch::channel(Applied::unknown());
+    let options = applier_options(member, server);
+    // No router may read here before the server is the source.
+    let shown = Shown::default();
+    let seen = Seen { visible: watched, written: watch::channel(None).1 };
+    let applier = Applier::new(options, log.reader().clone(), seen, applied_to, shown);
+    let stop = CancellationToken::new();
+    let mut applying = Box::pin(applier.run(stop.clone()));
+    let reached = applied.wait_for(|applied| applied.lsn >= Some(last));
+    tokio::select! {
+        exit = &mut applying => match exit {
+            Exit::Failed(error) => return Err(error.into()),
+            Exit::Stopped => return Err(Error::RoleTask),
+        },
+        reached = reached => drop(reached.map_err(|_| Error::RoleTask)?),
+    }
+    stop.cancel();
+    applying.await;
+    Ok(())
+}

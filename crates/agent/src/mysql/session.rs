@@ -1,0 +1,29 @@
+//! What several parts need of a SQL session.
+
+use std::time::Duration;
+
+use plimsoll_mysql::server::{self, Session, quote, text};
+use plimsoll_mysql_backend::feed::sql::LIST;
+
+/// A server that does not answer a connection attempt.
+pub(crate) const CONNECT: Duration = Duration::from_secs(5);
+
+/// A prepared XA transaction at the server, if there is one.
+pub(crate) async fn prepared(session: &mut Session) -> Result<Option<String>, server::Error> {
+    let row = session.row("XA RECOVER").await?;
+    let Some(format) = row.first() else { return Ok(None) };
+    let format = format.as_ref().map(|format| String::from_utf8_lossy(format).into_owned());
+    Ok(Some(format!("a prepared XA transaction (format {})", format.unwrap_or_default())))
+}
+
+/// The special columns of a table, and their kinds.
+pub(crate) async fn listed(
+    session: &mut Session,
+    database: &str,
+    table: &str,
+) -> Result<Vec<(String, String)>, server::Error> {
+    let (schema, name) = (quote(database), quote(table));
+    let sql = format!("{LIST} AND TABLE_SCHEMA={schema} AND TABLE_NAME={name}");
+    let rows = session.rows(sql).await?;
+    Ok(rows.iter().map(|row| (text(row, 0), text(row, 1))).collect())
+}

@@ -1,0 +1,160 @@
+//! Stamps transactions and heartbeats, and hands them to the log and the senders.
+
+use plimsoll_mysql::tail::Tailed;
+use plimsoll_node::cluster::LogFormat;
+use plimsoll_node::explain::{Code, Coded};
+use plimsoll_replication::ship::Turn;
+use plimsoll_replication::stamp::{self, Stamped};
+use tokio::task::spawn_blocking;
+use tokio::time::Instant;
+use wal::{Body, Codec, Lsn, Timestamp};
+
+use super::context::Reign;
+use super::timestamps;
+use crate::error::Error;
+use crate::mysql::capture::reader::From;
+use crate::mysql::semi_sync::rollover;
+use crate::source::acknowledge::FromStamper;
+use crate::state::Topic;
+
+/// Transactions that are stamped together: they were waiting already (I1, I11).
+const BATCH_BYTES: usize = 1 << 20;
+const BATCH_COUNT: usize = 1024;
+
+impl Reign<'_> {
+    /// Stamps and ships `first` and whatever else has arrived already, as one run; says whether there
+    /// was anything to ship.
+    pub(super) async fn take_batch(&mut self, first: Tailed) -> Result<bool, Error> {
+        let mut bodies = Vec::new();
+        let (mut bytes, mut next) = (0, Some(first));
+        while let Some(tailed) = next.take() {
+            match tailed {
+                Tailed::Transaction(transaction, _) => {
+                    bytes += transaction.events.len();
+                    self.from = From::behind(&transaction);
+                    bodies.push(Body::Transaction(transaction));
+                }
+                Tailed::Piece(events) => {
+                    bytes += events.len();
+                    let before = self.before.map_or(Lsn::FIRST, |point| point.lsn);
+                    self.whole.get_or_insert(before.plus(bodies.len() as u64));
+                    bodies.push(Body::Chunk(events));
+                }
+                Tailed::Pieced(transaction, _) => {
+                    bytes += transaction.events.len();
+                    self.from = From::behind(&transaction);
+                    self.whole = None;
+                    bodies.push(Body::ChunkEnd(transaction));
+                }
+                Tailed::FormatDescription { position, event } => {
+                    self.from.pass_header(&position, &event);
+                    bodies.push(Body::FormatDescription { position, event });
+                }
+                Tailed::Rotated(next) => self.reads_file(&next.file),
+                Tailed::Heartbeat { .. } => {}
+            }
+            if bytes < BATCH_BYTES && bodies.len() < BATCH_COUNT {
+                next = self.intake.try_next();
+            }
+        }
+        if bodies.is_empty() {
+            return Ok(false);
+        }
+        let last = self.ship(bodies).await?;
+        self.parts.shared.let_go().received = Some((Instant::now(), last));
+        Ok(true)
+    }
+
+    /// Tells the guard which binlog file is read, and warns before its number rolls over.
+    pub(super) fn reads_file(&self, file: &str) {
+        self.parts.shared.let_go().file.rotate(file, self.reader.acknowledges);
+        if let Some(rotations_left) = rollover::rotations_left(file) {
+            tracing::warn!(code = %Code::ROLLOVER_NEAR, file, rotations_left,
+                "semi-sync will stop waiting when the binlog file number gains a digit");
+        }
+    }
+
+    /// Stamps `bodies` and hands them to the log and to every member; gives the last one's number.
+    pub(super) async fn ship(&mut self, bodies: Vec<Body>) -> Result<Lsn, Error> {
+        let timestamps = self.close(bodies.len()).await?;
+        // Before they can be acknowledged: routers are sent their GTIDs at that moment.
+        self.parts.freshness.names.add(timestamps::named(&bodies, &timestamps, self.before));
+        let mut last = self.before.map_or(Lsn::FIRST, |point| point.lsn);
+        for Stamped { frame, shipped } in self.stamp(bodies, timestamps).await? {
+            last = shipped.last;
+            self.tell(FromStamper::Shipped(shipped)).await?;
+            let before = self.before.replace(frame.last());
+            self.window.push(frame.clone());
+            let turn = self.own_log.take(before, frame).await?;
+            self.own_log_turned(turn).await?;
+        }
+        Ok(last)
+    }
+
+    /// The cluster goes on without this member's log, as without any other's.
+    pub(super) async fn own_log_turned(&mut self, turn: Turn) -> Result<(), Error> {
+        let shared = &self.parts.shared;
+        match turn {
+            Turn::Same => {}
+            Turn::Aside(why) => {
+                let text = format!("this member's own log does not count for now: {why}");
+                shared.alarm(Topic::OwnLog, Some(Coded::new(Code::OWN_LOG_ASIDE, text)));
+            }
+            Turn::Takes => {
+                if self.own_log.rejoin().await? {
+                    shared.alarm(Topic::OwnLog, None);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// A large run is stamped and compressed on another thread: nothing else waits for that, least of
+    /// all the ACKs of what came before it, and the next run is read meanwhile.
+    async fn stamp(
+        &mut self,
+        bodies: Vec<Body>,
+        timestamps: Vec<Timestamp>,
+    ) -> Result<Vec<Stamped>, Error> {
+        let mut stamper = self.stamper.take().ok_or(Error::RoleTask)?;
+        let bulk = bodies.iter().map(stamp::size).sum::<usize>() > BATCH_BYTES;
+        let codec = if bulk { self.bulk_codec() } else { Codec::Lz4 };
+        let stamping = move || {
+            stamper.set_codec(codec);
+            let stamped = stamper.stamp(bodies, timestamps);
+            (stamper, stamped)
+        };
+        let (stamper, stamped) = match bulk {
+            true => {
+                let stamping = self.intake.beside(spawn_blocking(stamping));
+                stamping.await.map_err(|_| Error::RoleTask)?
+            }
+            false => stamping(),
+        };
+        self.stamper = Some(stamper);
+        Ok(stamped?)
+    }
+
+    /// What comes in bulk is compressed more: then the disk and the network are what it waits for, and
+    /// no COMMIT waits for the difference. Only once every member reads such frames.
+    fn bulk_codec(&self) -> Codec {
+        let view = self.parts.view.borrow();
+        let format = view.as_ref().map(|view| view.log_format).unwrap_or_default();
+        if format >= LogFormat::ZSTD { Codec::Zstd } else { Codec::Lz4 }
+    }
+
+    /// Transactions that have come answer as well as a heartbeat, and cost nothing more.
+    pub(super) async fn answer_closings(&mut self) -> Result<(), Error> {
+        let shipped = match self.intake.try_next() {
+            Some(tailed) => self.take_batch(tailed).await?,
+            None => false,
+        };
+        if shipped { Ok(()) } else { self.heartbeat().await }
+    }
+
+    pub(super) async fn heartbeat(&mut self) -> Result<(), Error> {
+        // The stamper fills in the timestamp that it closes.
+        let closed = Timestamp::from_bits(1).ok_or(Error::RoleTask)?;
+        self.ship(vec![Body::Heartbeat { closed }]).await.map(drop)
+    }
+}

@@ -1,0 +1,53 @@
+//! How far the source has acknowledged its server's transactions.
+
+use std::time::Duration;
+
+use serde::{Serialize, Serializer};
+use tokio::time::Instant;
+use wal::{BinlogPosition, Epoch, Lsn, Timestamp};
+
+use super::binlog_file::CurrentFile;
+
+/// What the source has let go. Changes with every ACK: looked at, never waited for.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
+pub(crate) struct LetGo {
+    /// While the epoch is not fenced: the newest released record. What a token covers.
+    pub released: Option<Released>,
+    /// The last binlog position that was acknowledged.
+    #[serde(serialize_with = "as_text")]
+    pub acknowledged: Option<BinlogPosition>,
+    /// When something was released last: an idle source commits a heartbeat each second.
+    #[serde(skip)]
+    pub at: Option<Instant>,
+    /// When the server last sent a transaction, or a piece of one, in this reign; and its record.
+    #[serde(skip)]
+    pub received: Option<(Instant, Lsn)>,
+    /// The binlog file that capture reads.
+    #[serde(skip)]
+    pub file: CurrentFile,
+    /// The server reads no ACKs now, so they would only fill the socket.
+    #[serde(skip)]
+    pub semi_sync_off: bool,
+}
+
+/// Three heartbeats are missing.
+pub(crate) const FRESH_FOR: Duration = Duration::from_secs(3);
+
+impl LetGo {
+    /// Whether commits were seen to go on a moment ago.
+    pub fn is_fresh(&self) -> bool {
+        self.released.is_some() && self.at.is_some_and(|at| at.elapsed() < FRESH_FOR)
+    }
+}
+
+/// A released record of the present reign.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+pub(crate) struct Released {
+    pub epoch: Epoch,
+    pub lsn: Lsn,
+    pub timestamp: Timestamp,
+}
+
+fn as_text<S: Serializer>(position: &Option<BinlogPosition>, to: S) -> Result<S::Ok, S::Error> {
+    position.as_ref().map(BinlogPosition::to_string).serialize(to)
+}

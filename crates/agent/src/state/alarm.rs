@@ -1,0 +1,96 @@
+//! The topics of an agent's alarms, and how long each one lives.
+
+use serde::Serialize;
+
+/// Why something needs a person, by topic: a topic has one alarm at a time.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Topic {
+    /// Somebody other than our quorum can let COMMITs go (I3).
+    Protection,
+    /// The source cannot be shipped.
+    Source,
+    /// The source's binlog does not go on as it must.
+    Binlog,
+    /// The quorum is not there.
+    Quorum,
+    /// No timestamps.
+    Timestamps,
+    /// The coordinator does not take note that the epoch is complete.
+    Completion,
+    /// The coordinator does not take note that a change of members is committed.
+    Change,
+    /// The source's own log takes nothing.
+    OwnLog,
+    /// The applier has stopped.
+    Applier,
+    /// The log is damaged, and being mended.
+    Log,
+    /// The log's disk is nearly full.
+    Room,
+    /// The log does not get into the archive.
+    Archive,
+    /// The server has a binlog or replication filter.
+    Filters,
+    /// Findings exclude the replica from promotion.
+    Eligibility,
+    /// A lock blocks writes at the replica.
+    Blocked,
+}
+
+impl Topic {
+    /// Raised by the checks of a replica.
+    pub const OF_CHECKS: [Topic; 2] = [Topic::Eligibility, Topic::Blocked];
+
+    /// All others.
+    pub const ALL: [Topic; 13] = [
+        Topic::Protection,
+        Topic::Source,
+        Topic::Binlog,
+        Topic::Quorum,
+        Topic::Completion,
+        Topic::Change,
+        Topic::Timestamps,
+        Topic::OwnLog,
+        Topic::Applier,
+        Topic::Log,
+        Topic::Room,
+        Topic::Archive,
+        Topic::Filters,
+    ];
+
+    /// Of the log, and the filters: whoever raises them goes on through every role.
+    pub const OF_THE_LOG: [Topic; 4] = [Topic::Log, Topic::Room, Topic::Archive, Topic::Filters];
+
+    /// Who raises them, and would clear them, lives no longer than a reign.
+    pub const OF_A_REIGN: [Topic; 7] = [
+        Topic::Protection,
+        Topic::Binlog,
+        Topic::Quorum,
+        Topic::Completion,
+        Topic::Change,
+        Topic::Timestamps,
+        Topic::OwnLog,
+    ];
+
+    /// As in `/v1/status`.
+    pub fn name(self) -> &'static str {
+        match self {
+            Topic::Protection => "protection",
+            Topic::Source => "source",
+            Topic::Binlog => "binlog",
+            Topic::Quorum => "quorum",
+            Topic::Completion => "completion",
+            Topic::Change => "change",
+            Topic::Timestamps => "timestamps",
+            Topic::OwnLog => "own_log",
+            Topic::Applier => "applier",
+            Topic::Log => "log",
+            Topic::Room => "room",
+            Topic::Archive => "archive",
+            Topic::Filters => "filters",
+            Topic::Eligibility => "eligibility",
+            Topic::Blocked => "blocked",
+        }
+    }
+}

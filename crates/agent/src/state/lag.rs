@@ -1,0 +1,51 @@
+//! A replica's lag, from the times at which it learned that records are committed.
+
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use plimsoll_node::lag::History;
+use plimsoll_replication::log::Progress;
+use tokio::sync::watch;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+use wal::Lsn;
+
+use super::applied::AppliedWatch;
+
+/// A source writes a heartbeat each second, and others see it one append later: a commit point that
+/// stands still for longer has not been heard from, and what was committed since is not known here.
+const SILENCE: Duration = Duration::from_secs(3);
+
+/// When this member learned that records are committed.
+#[derive(Clone, Default)]
+pub(crate) struct Committed(Arc<Mutex<History<Lsn>>>);
+
+impl Committed {
+    /// Notes each move of the commit point until `stop`.
+    pub async fn follow(self, mut progress: watch::Receiver<Progress>, stop: CancellationToken) {
+        let mut known = None;
+        loop {
+            let visible = progress.borrow_and_update().visible;
+            if visible > known
+                && let Some(lsn) = visible
+            {
+                known = visible;
+                self.0.lock().unwrap_or_else(PoisonError::into_inner).note(lsn, Instant::now());
+            }
+            if !matches!(stop.run_until_cancelled(progress.changed()).await, Some(Ok(()))) {
+                return;
+            }
+        }
+    }
+
+    /// How long this replica lacks the oldest committed record that it has not applied, counted from when
+    /// its agent learned of it; where nothing is lacking but nothing was heard either, the silence. `None`
+    /// before the first word of a shipper.
+    pub fn lag(&self, applied: &AppliedWatch) -> Option<Duration> {
+        let applied = applied.now().map(|(lsn, _)| lsn);
+        let history = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let silence = history.newest()?.elapsed();
+        let silence = if silence > SILENCE { silence } else { Duration::ZERO };
+        Some(history.passed(applied).map_or(silence, |at| at.elapsed().max(silence)))
+    }
+}

@@ -1,0 +1,37 @@
+//! Performance figures, by which the coordinator ranks the candidates for promotion.
+
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use plimsoll_replication::log::Progress;
+use plimsoll_replication::performance::{Meter, Performance};
+use tokio::time::Instant;
+use wal::{Lsn, Timestamp};
+
+/// Shared between who measures and who reports.
+#[derive(Clone, Default)]
+pub(crate) struct Measured(Arc<Mutex<Meter>>);
+
+impl Measured {
+    /// The figures of now. `applied`: of a server that follows.
+    pub fn figures(&self, progress: &Progress, applied: Option<(Lsn, Timestamp)>) -> Performance {
+        let now = Instant::now();
+        let reached = progress.visible.zip(applied);
+        let reached = reached.map(|(visible, (applied, _))| (visible.get(), applied.get()));
+        self.with(|meter| {
+            meter.flushed(progress.flushed, progress.fsync, now);
+            meter.applies(reached, now);
+            meter.figures(now)
+        })
+    }
+
+    /// A replica's server has answered a ping.
+    pub fn answered(&self, took: Duration) {
+        self.with(|meter| meter.answered(took));
+    }
+
+    pub fn with<T>(&self, measure: impl FnOnce(&mut Meter) -> T) -> T {
+        // A panic elsewhere leaves at worst a figure that lacks something.
+        measure(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+}

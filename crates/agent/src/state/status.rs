@@ -1,0 +1,135 @@
+//! The agent's status: role, phase, alarms, and what is known about its server.
+
+use std::collections::BTreeMap;
+
+use plimsoll_node::cluster::MemberName;
+use plimsoll_node::explain::{Code, Coded};
+use plimsoll_replication::report::{Commits, MemberRole, Protection};
+use serde::Serialize;
+use tokio::time::Instant;
+
+use super::alarm::Topic;
+use super::eligibility::Decision;
+
+/// The state of an agent.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub(crate) struct AgentState {
+    pub name: MemberName,
+    pub role: MemberRole,
+    /// One short phrase.
+    pub phase: String,
+    pub alarms: BTreeMap<Topic, Coded>,
+    /// Members that the quorum waits for, while a commit waits.
+    pub waiting_for: Vec<MemberName>,
+    /// Members whose connection is not in order.
+    pub peers: BTreeMap<MemberName, String>,
+    /// The server is writable as the source, or applies as a replica. See [`AgentState::serves_reads`].
+    pub serving: bool,
+    /// At the source: the server takes no connections.
+    pub gone: bool,
+    /// At the source: the server answers, and commits nothing although its quorum is there.
+    pub stuck: bool,
+    /// At a replica: why its server could not be the source.
+    pub unfit: Option<Coded>,
+    /// At a replica: the findings against its data.
+    #[serde(skip)]
+    pub eligibility: Decision,
+    /// The lock that keeps the server from taking writes, and its holder.
+    #[serde(skip)]
+    pub locked: Option<String>,
+    /// Whether a doubted source's server answers here.
+    #[serde(skip)]
+    pub reaches: Option<bool>,
+    /// The server was the source and is closed; it waits until the log tells how its reign ended.
+    #[serde(skip)]
+    pub former: bool,
+    /// When the server was last told to start again as the source that it is.
+    #[serde(skip)]
+    pub goes_on: Option<Instant>,
+    /// At the source: what is known of its COMMITs' protection.
+    #[serde(skip)]
+    pub shield: Shield,
+    /// At the source: its COMMITs deliberately do not wait for the quorum, or not yet.
+    pub observing: bool,
+    /// At the source: whether the event scheduler ran when the server was last seen writable.
+    #[serde(skip)]
+    pub event_scheduler: Option<bool>,
+    /// At the source, once its server was inspected: whether the log has all that clients heard OK for.
+    #[serde(skip)]
+    pub commits: Option<Commits>,
+    /// At the source: its server was not read-only when it was last polled.
+    #[serde(skip)]
+    pub writable: bool,
+    /// At the source: at the guard's last check, semi-sync was on but did not wait for our ACKs.
+    #[serde(skip)]
+    pub bypassed: bool,
+    /// At the source: the shipper is to connect as a semi-synchronous replica.
+    #[serde(skip)]
+    pub acknowledges: bool,
+    /// At the source: the mark of `plimsoll release`, as last read.
+    #[serde(skip)]
+    pub release_mark: Option<String>,
+    /// At the source: epochs keep failing, for a cause on this host.
+    #[serde(skip)]
+    pub cannot_start: bool,
+}
+
+/// What stands between a COMMIT and a return without the quorum (I3), in this reign.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Shield {
+    /// We are attached as the semi-synchronous replica.
+    pub attached: bool,
+    /// The guard has looked at the server.
+    pub looked: bool,
+    /// What the guard found.
+    pub reasons: Vec<Coded>,
+}
+
+impl Shield {
+    /// The guard has not seen the server since: somebody else may have attached meanwhile.
+    pub fn attach(&mut self) {
+        (self.attached, self.looked) = (true, false);
+    }
+}
+
+impl AgentState {
+    /// Why this replica's data must not be read.
+    pub fn in_doubt(&self) -> Option<&Coded> {
+        self.eligibility.unreadable().filter(|_| self.role == MemberRole::Replica)
+    }
+
+    /// Whether reads may be sent to the server.
+    pub fn serves_reads(&self) -> bool {
+        self.serving && self.in_doubt().is_none()
+    }
+
+    /// Whether COMMITs at this member's server depend on the quorum alone, and why not; `None` where
+    /// it takes no writes.
+    pub fn protection(&self) -> Option<(Protection, Vec<Coded>)> {
+        if self.role != MemberRole::Source {
+            return None;
+        }
+        let Shield { attached, looked, reasons } = &self.shield;
+        let mut reasons = reasons.clone();
+        reasons.extend(self.alarms.get(&Topic::Filters).cloned());
+        if self.observing && !self.acknowledges {
+            let text = "observe mode: COMMITs do not wait for the quorum, and there is no automatic \
+                        failover; `plimsoll protect on` turns both on";
+            reasons.insert(0, Coded::new(Code::OBSERVE_MODE, text));
+        } else if !attached {
+            let text =
+                "the agent is not attached to the server as its semi-synchronous replica yet";
+            let text = format!("{text}: {}", self.phase);
+            reasons.insert(0, Coded::new(Code::UNPROTECTED_UNKNOWN, text));
+        } else if !looked {
+            let text = "the guard has not looked at the server yet";
+            reasons.push(Coded::new(Code::UNPROTECTED_UNKNOWN, text));
+        } else if reasons.is_empty() && self.commits == Some(Commits::Asynchronous) {
+            let text = "the log is catching up with COMMITs that did not wait for the quorum";
+            reasons.push(Coded::new(Code::UNPROTECTED_UNKNOWN, text));
+        }
+        let protection =
+            if reasons.is_empty() { Protection::Protected } else { Protection::Unprotected };
+        Some((protection, reasons))
+    }
+}

@@ -1,0 +1,30 @@
+//! Who keeps old segments from being deleted.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use serde::Serialize;
+
+use super::retention::Holder;
+
+/// What keeps the log from becoming shorter, for status and metrics.
+#[derive(Debug, Clone, Default, Serialize)]
+pub(crate) struct Held {
+    /// Who, the one that needs most first.
+    pub held_by: Vec<Holder>,
+    /// Bytes that would have gone without them.
+    pub held_bytes: u64,
+    /// Age of the oldest of those.
+    pub held_seconds: u64,
+}
+
+/// [`Held`], shared.
+#[derive(Clone, Default)]
+pub(crate) struct HeldNow(Arc<Mutex<Held>>);
+
+impl HeldNow {
+    /// Looked at, never held.
+    pub fn lock(&self) -> MutexGuard<'_, Held> {
+        // No code that can panic runs under the lock.
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
