@@ -22,6 +22,7 @@ mod explain;
 mod failure;
 mod log;
 mod man;
+pub(crate) mod log_filter;
 mod measure;
 mod member;
 mod promote;

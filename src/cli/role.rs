@@ -60,10 +60,12 @@ where
 
 fn start_log(json: bool) -> anyhow::Result<()> {
     let filter = match std::env::var("PLIMSOLL_LOG") {
-        Ok(text) => EnvFilter::try_new(&text).map_err(anyhow::Error::new).with_context(|| {
-            let text = format!("PLIMSOLL_LOG={text:?}: write a level or target=level,...");
-            Coded::new(Code::LOG_FILTER, text)
-        })?,
+        Ok(text) => EnvFilter::try_new(super::log_filter::translate(&text))
+            .map_err(anyhow::Error::new)
+            .with_context(|| {
+                let text = format!("PLIMSOLL_LOG={text:?}: write a level or target=level,...");
+                Coded::new(Code::LOG_FILTER, text)
+            })?,
         Err(_) => EnvFilter::new("info"),
     };
     let builder = tracing_subscriber::fmt().with_env_filter(filter).with_writer(io::stderr);
