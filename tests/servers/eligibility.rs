@@ -254,7 +254,9 @@ async fn locks_refuse_a_switchover(family: Family) -> Result<()> {
         holder.disconnect().await?;
     }
     ensure!(
-        !play.words("s1-agent").contains("closed, all acknowledged"),
+        !play
+            .words("s1-agent")
+            .contains("the source is read-only, and all its transactions are acknowledged"),
         "the source was made read-only"
     );
     ensure!(!play.words("s2-agent").contains("excluded from"), "lag was taken for missing objects");

@@ -261,7 +261,7 @@ async fn who_is_given_up_is_told_the_way_out(family: Family) -> Result<()> {
     write(&source).await?;
     begins_behind(&source, lost).await?;
     let words = play.words("s1-agent");
-    ensure!(words.contains("PLM423") && words.contains("records that somebody needs"), "{words}");
+    ensure!(words.contains("PLM423") && words.contains("records that are still needed"), "{words}");
 
     play.restart("s3-agent").await?;
     wait::until("the source says what its member lacks", SOON, async || {

@@ -54,8 +54,9 @@ pub enum Error {
     },
     /// The binlog ends before the adopted log, or holds something else there.
     #[error(
-        "{server} has lost acknowledged data: the log has its transactions up to {position}{gtid}, but \
-         {found}. It is refused as source. Rebuild it from a replica's backup, or promote another"
+        "{server} has lost acknowledged data: the log has its transactions up to \
+         {position}{gtid}, but {found}. It cannot be the source. Rebuild it from a replica's \
+         backup, or promote another server"
     )]
     LostItsTail {
         /// The server's identity.
@@ -69,8 +70,8 @@ pub enum Error {
     },
     /// Another server than the one the log follows.
     #[error(
-        "the log follows server {logged}, but the server here is {here}, which was never a replica of \
-         it: it cannot become the source"
+        "the log was captured from server {logged}, but this agent's server is {here}, which was \
+         never a replica of it and cannot become the source"
     )]
     OtherServer {
         /// In the log.
@@ -80,8 +81,8 @@ pub enum Error {
     },
     /// Another server is the source, and clients may still write to this one.
     #[error(
-        "another server is the source now, and this one still takes clients ({waiting} COMMITs wait \
-         there, which nobody will acknowledge)"
+        "another server is the source now, and this one still takes clients ({waiting} COMMITs \
+         wait there and will never be acknowledged)"
     )]
     StillOpen {
         /// Sessions whose COMMIT waits.
@@ -89,9 +90,9 @@ pub enum Error {
     },
     /// A former source has what no quorum had, and it is not undone automatically.
     #[error(
-        "this server was the source, and its binlog goes on where its part of the log ends, at {end}: with \
-         {what}. That is not undone: {why}. Run `plimsoll rejoin --replica NAME` to see the \
-         transactions and to replay or drop them"
+        "this server was the source, and after {end} it has {what}, which the cluster's log \
+         lacks. That is not undone automatically: {why}. Run `plimsoll rejoin --replica NAME` to \
+         see the transactions and to replay or drop them"
     )]
     Ahead {
         /// The log's end in its binlog.
@@ -102,7 +103,7 @@ pub enum Error {
         why: String,
     },
     /// A source that is to hand over has a transaction that only its own XA COMMIT ends.
-    #[error("{what} is under way there: end it by XA COMMIT or XA ROLLBACK, and ask again")]
+    #[error("the source has {what}: end it with XA COMMIT or XA ROLLBACK, then retry")]
     Prepared {
         /// Which.
         what: String,
@@ -114,17 +115,18 @@ pub enum Error {
         why: String,
     },
     /// A file of rejoin in the agent's `data_dir` cannot be written or removed.
-    #[error("the agent's folder cannot be written")]
+    #[error("cannot write to agent.data_dir")]
     Tenure(#[source] std::io::Error),
     /// A newer reign was promised.
-    #[error("{by} has promised a newer reign")]
+    #[error("this source is fenced: {by} has accepted a newer epoch")]
     Fenced {
         /// Who, or the coordinator.
         by: String,
     },
     /// The rule was changed without the consent of the one under which this reign begins.
     #[error(
-        "the rule was given up for another while this epoch began: another one begins under that"
+        "the quorum policy was replaced while this epoch was starting: a new epoch starts under \
+         the new policy"
     )]
     RuleGivenUp,
     /// The server was restarted under the agent: a new shipper start (I17).
@@ -132,10 +134,10 @@ pub enum Error {
     Restarted,
     /// What this server had beyond the log was undone in the reign that it began: the place where that
     /// began is no more (I17).
-    #[error("the server's binlog begins anew, and so does the reign")]
+    #[error("the server's binlog was reset after an undo, so a new epoch starts")]
     BeginsAnew,
     /// The system gave a role no event queue.
-    #[error("the agent cannot start its work; look at the limits of open files and threads")]
+    #[error("the agent cannot start a runtime: check the limits on open files and threads")]
     Runtime(#[source] std::io::Error),
     /// A panic in a task.
     #[error("a task of the agent failed")]

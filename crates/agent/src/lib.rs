@@ -124,7 +124,7 @@ pub async fn run(
         Ok(Err(error)) = time_ended => Err(error).context("the timestamp server has stopped"),
         ended = log_ended => match ended {
             Ok(ended) => ended.context("the log has stopped; this member acknowledges nothing"),
-            Err(_) => Err(Error::RoleTask).context("the log's thread ended without a word"),
+            Err(_) => Err(Error::RoleTask).context("the log's thread ended unexpectedly"),
         },
         role = role => match role.context("the agent's main task failed") {
             Ok(ended) => ended.map_err(Into::into),

@@ -25,7 +25,8 @@ const TRIPS: u32 = 2;
 pub(crate) async fn watch(parts: CoordinatorParts, stop: CancellationToken) {
     if pressure_now().is_none_or(|known| known.disk.is_none()) {
         tracing::info!(
-            "this kernel has no /proc/pressure: the load stands for it, and waits for the disk are not known"
+            "this kernel has no /proc/pressure: using the load average instead; disk waits are \
+             not measured"
         );
     }
     let mut view = parts.view.clone();

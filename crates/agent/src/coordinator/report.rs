@@ -46,7 +46,7 @@ fn report(parts: &CoordinatorParts) -> Report {
     let matched = progress.visible.and_then(|lsn| parts.log.reader().point_at(lsn).ok().flatten());
     let mut alarms: Vec<Coded> = state.alarms.values().cloned().collect();
     if progress.no_room {
-        let text = "the disk of the log is full: make room, it goes on by itself";
+        let text = "the log's disk is full: free some space, and the agent resumes automatically";
         alarms.push(Coded::new(Code::DISK_FULL, text));
     }
     alarms.extend(parts.doors.warnings());

@@ -93,7 +93,7 @@ async fn write(
                 Ok(Err(error)) if !told => {
                     told = true;
                     tracing::warn!(code = %Code::RECOVER, error = causes(&error),
-                        "what the coordinator says cannot be kept");
+                        "cannot save the cluster view to disk");
                 }
                 _ => {}
             }

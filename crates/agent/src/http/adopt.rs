@@ -36,7 +36,7 @@ pub(super) async fn adopt(
     asked: Result<Json<Adopt>, JsonRejection>,
 ) -> Response {
     let Ok(Json(adopt)) = asked else {
-        let why = r#"say {"at": "GTID set or FILE:POS"} as JSON"#;
+        let why = r#"send {"at": "GTID set or FILE:POS"} as JSON"#;
         return refuse(StatusCode::BAD_REQUEST, Code::HTTP_REQUEST, why);
     };
     let Some(server) = &parts.config.server else {

@@ -109,7 +109,7 @@ async fn begin(
     let consumer = consumer.map(name).transpose()?;
     let behind = match &consumer {
         None => {
-            let from = from.ok_or_else(|| bad("say from=TOKEN, earliest or latest"))?;
+            let from = from.ok_or_else(|| bad("pass from=TOKEN, earliest or latest"))?;
             behind(parts, &from).await?
         }
         Some(name) => place(parts, name, from.as_deref()).await?.acknowledged,
@@ -141,7 +141,7 @@ async fn place(
         return goes_on(parts, known).await;
     }
     let Some(from) = from else {
-        let text = format!("{name} is new: say from=TOKEN, earliest or latest");
+        let text = format!("consumer {name} is new: pass from=TOKEN, earliest or latest");
         return Err(Refused::new(StatusCode::NOT_FOUND, Code::CONSUMER, text));
     };
     let behind = behind(parts, from).await?;
@@ -156,7 +156,7 @@ async fn behind(parts: &Parts, from: &str) -> Result<Option<Lsn>, Refused> {
         "latest" => {
             let visible = parts.log.progress().borrow().visible;
             let unknown = || {
-                let text = "this member does not know yet what is committed: ask again";
+                let text = "this member does not know the commit position yet: retry";
                 Refused::new(StatusCode::SERVICE_UNAVAILABLE, Code::CONSUMER, text)
             };
             visible.map(Some).ok_or_else(unknown)
@@ -212,7 +212,10 @@ async fn covered(parts: &Parts, text: &str) -> Result<(Token, Option<Lsn>), Refu
         }
     };
     let late = || {
-        let text = format!("{} has not got what this token covers yet", parts.config.name);
+        let text = format!(
+            "{} has not yet received the transactions that this token covers",
+            parts.config.name
+        );
         Refused::new(StatusCode::SERVICE_UNAVAILABLE, Code::REPLICA_LATE, text)
     };
     // The first record of that time or a later one: an earlier time is covered by the one before.
@@ -260,7 +263,7 @@ pub(super) async fn acknowledge(
         let name = name(consumer)?;
         let Json(Acknowledged { token }) = body.map_err(|error| bad(error.body_text()))?;
         let (token, lsn) = covered(&parts, &token).await?;
-        let lsn = lsn.ok_or_else(|| bad("this token covers nothing of the log"))?;
+        let lsn = lsn.ok_or_else(|| bad("this token is older than the first record of the log"))?;
         let ask = ConsumerAsk::Acknowledge { name, lsn, token: token.to_string() };
         let now = parts.link.consumer(ask).await.map_err(no_answer)?;
         now.into_iter().next().ok_or_else(broken_off)
@@ -302,5 +305,9 @@ fn no_answer(error: report::Error) -> Refused {
 }
 
 fn broken_off() -> Refused {
-    Refused::new(StatusCode::INTERNAL_SERVER_ERROR, Code::DEFECT, "the request was broken off")
+    Refused::new(
+        StatusCode::INTERNAL_SERVER_ERROR,
+        Code::DEFECT,
+        "the request was aborted by an internal error",
+    )
 }

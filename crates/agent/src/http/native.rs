@@ -24,7 +24,7 @@ pub(super) async fn native(
 ) -> Response {
     let Ok(Json(ask)) = asked else {
         let why =
-            r#"say {"ask": "take"}, or what else `plimsoll detach` and `attach` ask, as JSON"#;
+            r#"send JSON such as {"ask": "take"}, as `plimsoll detach` and `plimsoll attach` do"#;
         return refuse(StatusCode::BAD_REQUEST, Code::HTTP_REQUEST, why);
     };
     let Some(server) = parts.config.server.clone() else {
@@ -57,7 +57,10 @@ async fn answer(parts: &NativeParts, server: &AgentServer, ask: Ask) -> Result<R
         (Ask::Take, Some(false)) => replica::take(parts, server).await?,
         _ => {
             let source = source.map_or("not known yet".to_owned(), |source| source.to_string());
-            let why = format!("at {name} the source is {source}: ask again when nothing changes");
+            let why = format!(
+                "this step does not fit {name}, for which the source is {source}: \
+                               retry when no failover or switchover is running"
+            );
             return Err(Error::Native { why });
         }
     };

@@ -59,8 +59,8 @@ pub(crate) async fn rewind(State(parts): State<Parts>) -> Response {
             Json(Rewind { end: None }).into_response()
         }
         Ok(_) => {
-            let why =
-                "another source is taking over, and its start is not known to be committed yet";
+            let why = "another server is being promoted, and its epoch is not known to be committed \
+                 yet: retry";
             refuse(StatusCode::SERVICE_UNAVAILABLE, Code::REWIND, why)
         }
         Err(error) => refuse(StatusCode::INTERNAL_SERVER_ERROR, error.code(), causes(&error)),

@@ -102,7 +102,7 @@ pub(super) async fn role(
     asked: Result<Query<Is>, QueryRejection>,
 ) -> Response {
     let Ok(Query(Is { is })) = asked else {
-        let why = "say is=source or is=replica";
+        let why = "pass is=source or is=replica";
         return refuse(StatusCode::BAD_REQUEST, Code::HTTP_REQUEST, why);
     };
     let state = parts.shared.now();

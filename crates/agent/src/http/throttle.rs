@@ -20,7 +20,8 @@ pub(super) async fn throttle(State(parts): State<Parts>, Query(asked): Query<Max
     };
     let state = parts.shared.now();
     if state.role != MemberRole::Replica {
-        let why = format!("{} is no replica now: ask one, or the coordinator", state.name);
+        let why =
+            format!("{} is not a replica: ask a replica's agent or the coordinator", state.name);
         return refuse(StatusCode::CONFLICT, Code::NO_REPLICA, why);
     }
     let lag = parts.committed.lag(&parts.applied);

@@ -43,8 +43,10 @@ pub(super) async fn token(
         Ok(Query(Of { gtid: None })) => {}
         Ok(Query(Of { gtid: Some(gtid) })) => return token_of(&parts, gtid).await,
         Err(error) => {
-            let why =
-                format!("say gtid=GTID of one transaction, or nothing: {}", error.body_text());
+            let why = format!(
+                "pass gtid=GTID of one transaction, or no parameter: {}",
+                error.body_text()
+            );
             return refuse(StatusCode::BAD_REQUEST, Code::HTTP_REQUEST, why);
         }
     }
@@ -66,7 +68,7 @@ pub(super) async fn token(
         None => {
             let state = parts.shared.now();
             let why = format!(
-                "{} hands out no token now: it is {:?} and {}; ask the source's agent",
+                "{} issues no token now (role: {:?}, state: {}); ask the source's agent",
                 state.name, state.role, state.phase
             );
             refuse(StatusCode::SERVICE_UNAVAILABLE, Code::NO_TOKEN, why)
@@ -101,8 +103,8 @@ pub(super) async fn wait(
     asked: Result<Query<Wait>, QueryRejection>,
 ) -> Response {
     let Ok(Query(Wait { after: Some(after), timeout })) = asked else {
-        let why =
-            "say after=TOKEN (from /v1/token of the source's agent), and timeout=500ms or not";
+        let why = "pass after=TOKEN (from /v1/token of the source's agent), and optionally a timeout \
+             such as timeout=500ms";
         return refuse(StatusCode::BAD_REQUEST, Code::HTTP_REQUEST, why);
     };
     let token = match parts.token(&after) {
@@ -153,7 +155,7 @@ fn late(parts: &Parts, token: &Token, applied: Option<Lsn>) -> Response {
     let state = parts.shared.now();
     let body = json!({
         "error": format!(
-            "{} has not applied timestamp {} yet; it is {}", state.name, token.timestamp, state.phase
+            "{} has not applied timestamp {} yet (state: {})", state.name, token.timestamp, state.phase
         ),
         "code": Code::REPLICA_LATE,
         "lag_records": number(visible).saturating_sub(number(applied)),

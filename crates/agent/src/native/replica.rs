@@ -48,8 +48,8 @@ pub(crate) async fn follow(
         [native, ..] => {
             let (other, wanted) = (&native.source, upstream.address());
             return refused(format!(
-                "{name} replicates natively from {other}, not from {wanted}: point it there yourself, or \
-                 take it back with `plimsoll attach` first"
+                "{name} replicates natively from {other}, not from {wanted}: change its \
+                 replication source, or run `plimsoll attach` first"
             ));
         }
     }
@@ -63,8 +63,8 @@ pub(crate) async fn follow(
     };
     if timeout(CATCHES_UP, reached).await != Ok(true) {
         return refused(format!(
-            "{name} has not applied record {} within {} s: wait until `plimsoll status` shows no lag, and \
-             ask again",
+            "{name} has not applied record {} within {} s: wait until `plimsoll status` shows no \
+             lag, then retry",
             from.lsn,
             CATCHES_UP.as_secs()
         ));
@@ -106,8 +106,8 @@ async fn end_applier<'a>(
             }
             Rest::Prepared(xid) if Instant::now() >= until => {
                 return refused(format!(
-                    "XA transaction {xid} is prepared, which native replication would not know at its XA \
-                     COMMIT: end it at the source by XA COMMIT or XA ROLLBACK, and ask again"
+                    "XA transaction {xid} is prepared, and native replication would fail at its \
+                     XA COMMIT: end it at the source with XA COMMIT or XA ROLLBACK, then retry"
                 ));
             }
             Rest::Prepared(_) => {
@@ -138,10 +138,7 @@ fn at(reader: &LogReader, from: Place, lsn: Option<Lsn>) -> Result<Place, Error>
                 }
                 // From there on positions are in another binlog.
                 Body::EpochStart(start) if start.member != from.member.as_str() => {
-                    return refused(format!(
-                        "{} became the source meanwhile: ask again",
-                        start.member
-                    ));
+                    return refused(format!("{} became the source meanwhile: retry", start.member));
                 }
                 _ => {}
             }
@@ -158,9 +155,10 @@ fn is_unnamed(name: &MemberName, native: &Native) -> Result<(), Error> {
         return Ok(());
     }
     refused(format!(
-        "native replication at {name} has the connection name {connection:?}: set it up from {source} without a name, at \
-         the place where it stands (STOP SLAVE {connection:?}; RESET SLAVE {connection:?} ALL; CHANGE MASTER TO …, \
-         MASTER_USE_GTID=slave_pos; START SLAVE), and ask again"
+        "native replication at {name} has the connection name {connection:?}: set it up from \
+         {source} without a name, at its current position (STOP SLAVE {connection:?}; RESET SLAVE \
+         {connection:?} ALL; CHANGE MASTER TO …, MASTER_USE_GTID=slave_pos; START SLAVE), then \
+         retry"
     ))
 }
 
@@ -170,8 +168,9 @@ fn is_whole(name: &MemberName, native: &Native) -> Result<(), Error> {
         return Ok(());
     }
     refused(format!(
-        "{name} does not replicate everything ({}), so that its source's tables are not all there: take that out of \
-         its option file, rebuild it from a backup of the source, and say where it stands with `plimsoll adopt`",
+        "{name} does not replicate everything ({}), so it lacks some of the source's data: remove \
+         the filter from its option file, rebuild it from a backup of the source, and set its \
+         position with `plimsoll adopt`",
         native.filters.join(", ")
     ))
 }
@@ -185,7 +184,7 @@ pub(crate) async fn take(parts: &NativeParts, server: &AgentServer) -> Result<St
         [] if is_placed(&mut session).await? => return Ok(format!("{name} follows")),
         [] => {
             return refused(format!(
-                "no native replication is set up at {name}: where it stands is for `plimsoll adopt` to say"
+                "no native replication is set up at {name}: set its position with `plimsoll adopt`"
             ));
         }
         [native] => {
@@ -211,7 +210,7 @@ pub(crate) async fn take(parts: &NativeParts, server: &AgentServer) -> Result<St
                 parts.adopted.notify_one();
                 tracing::info!(%lsn, at = place, "taken over from native replication");
                 return Ok(format!(
-                    "{name} follows from record {lsn} on, where it stood by {place}"
+                    "{name} follows from record {lsn} on, which matches its position {place}"
                 ));
             }
             Err(error) => error,
@@ -238,7 +237,7 @@ async fn adopt(
     // At its XA COMMIT our applier writes the same rows, and would wait for their locks for ever.
     if let Some(what) = prepared(session).await? {
         return refused(format!(
-            "{name} has {what}: end it at the source by XA COMMIT or XA ROLLBACK, and ask again"
+            "{name} has {what}: end it at the source with XA COMMIT or XA ROLLBACK, then retry"
         ));
     }
     let at = stands(session).await?;
@@ -267,6 +266,6 @@ async fn stands(session: &mut Session) -> Result<At, Error> {
     }
     match server::native(session).await?.into_iter().next() {
         Some(native) => Ok(At::Position(native.applied)),
-        None => refused("native replication was ended by somebody else meanwhile: ask again"),
+        None => refused("another session removed native replication meanwhile: retry"),
     }
 }

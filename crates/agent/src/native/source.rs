@@ -58,7 +58,7 @@ pub(crate) async fn place(
         }
     }
     refused(
-        "the log has no record of the binlog's end: does the quorum commit? See `plimsoll status`",
+        "the log has not reached the end of the binlog: check the quorum with `plimsoll status`",
     )
 }
 
@@ -82,7 +82,9 @@ async fn is_shipped(parts: &NativeParts) -> Result<(), Error> {
         if Instant::now() >= until {
             let alarms = now.alarms.values().map(|alarm| &*alarm.text).collect::<Vec<_>>();
             let (phase, alarms) = (&now.phase, alarms.join(". "));
-            return refused(format!("the source is not shipped ({phase}): {alarms}"));
+            return refused(format!(
+                "the source's binlog is not being replicated ({phase}): {alarms}"
+            ));
         }
         sleep(LOOK).await;
     }
@@ -139,9 +141,9 @@ pub(crate) async fn release(parts: &NativeParts, server: &AgentServer) -> Result
         }
         done?;
         session.close().await;
-        tracing::info!("COMMITs wait for nobody");
+        tracing::info!("semi-sync is off: COMMITs do not wait for the quorum");
     }
-    Ok(format!("{name} takes writes, and its COMMITs wait for nobody"))
+    Ok(format!("{name} takes writes, and its COMMITs do not wait for the quorum"))
 }
 
 async fn waits(session: &mut Session) -> Result<bool, Error> {
@@ -154,7 +156,7 @@ pub(crate) async fn leave(parts: &NativeParts, server: &AgentServer) -> Result<S
     if parts.custody.grip() != Grip::Gone {
         parts.custody.take(Grip::Gone)?;
     }
-    Ok(format!("{} is left alone", parts.config.name))
+    Ok(format!("{} is detached", parts.config.name))
 }
 
 /// A server that was handed back is shipped again, from where the log ends, if it is the source still and its binlog
@@ -168,29 +170,31 @@ pub(crate) async fn take(parts: &NativeParts, server: &AgentServer) -> Result<St
     if parts.custody.grip() == Grip::Gone {
         if let Some(native) = server::native(&mut session).await?.first() {
             return refused(format!(
-                "{name} replicates natively from {}: since it was handed back another server has become the source, \
-                 which this cluster's log does not follow. Make {name} the source again first, or begin a new cluster \
-                 there (README), with new data folders",
+                "{name} replicates natively from {}: another server became the source after \
+                 `plimsoll detach`, and this cluster's log lacks its transactions. Make {name} \
+                 the source again first, or create a new cluster there with new data directories \
+                 (docs/getting-started.md)",
                 native.source
             ));
         }
         if server::is_read_only(&mut session).await? {
             return refused(format!(
-                "{name} is read-only, so it is not the server that takes writes now. If it is to be: make sure that no other \
-                 one takes any, then SET GLOBAL read_only=0 there, and ask again"
+                "{name} is read-only, so it is not the server that takes writes now. To make it \
+                 the source, check that no other server takes writes, run SET GLOBAL read_only=0 \
+                 on it, then retry"
             ));
         }
         begin_anew(parts, Grip::Loose)?;
         if let Err(error) = is_shipped(parts).await {
             parts.custody.take(Grip::Gone)?;
             return refused(format!(
-                "{error}. So {name} stays handed back. Where its binlog does not go back any more to where the log ends, \
-                 begin a new cluster (README), with new data folders"
+                "{error}. {name} stays detached. If its binlog was purged past the end of the \
+                 log, create a new cluster with new data directories (docs/getting-started.md)"
             ));
         }
     }
     catch_up(parts, &mut session).await?;
-    Ok(format!("{name} is shipped, and its COMMITs wait for nobody yet"))
+    Ok(format!("{name} is being replicated, and its COMMITs do not wait for the quorum yet"))
 }
 
 /// Returns when the log has what the binlog had a moment ago.
@@ -204,7 +208,7 @@ async fn catch_up(parts: &NativeParts, session: &mut Session) -> Result<(), Erro
             return Ok(());
         }
     }
-    refused("the log does not have yet what was written meanwhile: that goes on; ask again")
+    refused("the log is still catching up with the binlog: retry later")
 }
 
 /// COMMITs wait for the quorum from here on: the reign that begins now switches semi-sync on.
@@ -218,7 +222,7 @@ pub(crate) async fn hold(parts: &NativeParts, server: &AgentServer) -> Result<St
             begin_anew(parts, Grip::Firm)?;
             is_shipped(parts).await?;
         }
-        Grip::Gone => return refused(format!("{name} was handed back meanwhile: ask again")),
+        Grip::Gone => return refused(format!("{name} was detached meanwhile: retry")),
     }
     session.close().await;
     if switch::mode(&parts.semi_sync) == switch::Mode::Observe {
@@ -232,8 +236,8 @@ pub(crate) async fn hold(parts: &NativeParts, server: &AgentServer) -> Result<St
 /// The role of a source that was handed back: says so, and does nothing.
 pub(crate) async fn leave_alone(parts: NativeParts, term: CancellationToken) -> Result<(), Error> {
     parts.shared.phase(MemberRole::Source, "handed back to native replication");
-    let text = "the server was handed back to native replication: its COMMITs wait for no quorum. `plimsoll \
-                attach` takes it again; otherwise stop the agents";
+    let text = "the server was handed back to native replication: its COMMITs wait for no quorum. \
+                Run `plimsoll attach` to attach it again, or stop the agents";
     parts.shared.alarm(Topic::Source, Some(Coded::new(Code::HANDED_BACK, text)));
     term.cancelled().await;
     Ok(())

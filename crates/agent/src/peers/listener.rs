@@ -95,7 +95,7 @@ async fn answer_router(
 ) {
     let name = router.peer().name.clone();
     let Ok(_place) = places.try_acquire() else {
-        tracing::info!(router = name, "too many routers; it tries again");
+        tracing::info!(router = name, "too many router connections; the router will retry");
         return;
     };
     if let Some(Err(error)) = stop.run_until_cancelled(routers::serve(router, parts)).await {

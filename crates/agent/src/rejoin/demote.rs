@@ -71,7 +71,7 @@ pub(crate) async fn rejoin(
         if !rest.is_empty() {
             Box::pin(undo(parts, server, (began, position), rest)).await?;
         } else if let Some(what) = prepared(&mut session).await? {
-            let why = "only its own XA COMMIT or XA ROLLBACK ends it".to_owned();
+            let why = "only XA COMMIT or XA ROLLBACK on this server can end it".to_owned();
             return Err(Error::Ahead { end: position.clone(), what, why });
         }
     }
@@ -79,7 +79,7 @@ pub(crate) async fn rejoin(
     if let Some(up_to) = &undone
         && let Some(since) = reader.since(up_to).await?
     {
-        let why = format!("it was written after all up to {up_to} was undone");
+        let why = format!("it was written after the transactions up to {up_to} were undone");
         return Err(Error::Ahead { end: position.clone(), what: since.to_string(), why });
     }
     Tenure::end(&parts.config).map_err(Error::Tenure)?;
@@ -90,7 +90,7 @@ pub(crate) async fn rejoin(
     apply::place(&mut session, cluster, &parts.config.name, Some(end.last)).await?;
     parts.held_tail.send_replace(None);
     tracing::info!(lsn = %end.last.0, position = %end.context.position,
-        "this server was the source; it follows again");
+        "the former source has rejoined as a replica");
     Ok(undone.is_some())
 }
 

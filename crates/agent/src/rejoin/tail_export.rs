@@ -72,7 +72,7 @@ fn script(rest: &Rest, special: Special) -> Vec<u8> {
         // Writing to memory cannot fail.
         let _ = writeln!(text, "\n-- {name}, up to {}, {time}\nBEGIN;", transaction.end);
         if let Err(error) = say(transaction, dialect, &mut speaker, &mut text) {
-            let _ = writeln!(text, "-- the rest is not understood: {error}");
+            let _ = writeln!(text, "-- the rest cannot be decoded: {error}");
         }
         text.extend_from_slice(b"COMMIT;\n");
     }

@@ -132,7 +132,7 @@ impl FormerTail<'_> {
         }
         undo.run(&server.connection, &self.up_to(), before.as_deref()).await?;
         tracing::warn!(code = %Code::UNDONE, what = %self.rest, behind = %self.end,
-            kept_in = %file.display(), "undone: no quorum had it");
+            kept_in = %file.display(), "undid transactions that no quorum had stored");
         Ok(())
     }
 

@@ -23,7 +23,10 @@ const PAUSE: Duration = Duration::from_secs(1);
 pub(crate) async fn look(parts: ReplicaParts, server: ServerConfig) {
     loop {
         let Err(error) = in_one_session(&parts, &server).await;
-        tracing::debug!(error = causes(&error), "the server's fitness is not known");
+        tracing::debug!(
+            error = causes(&error),
+            "cannot check whether the server could be promoted"
+        );
         sleep(PAUSE).await;
     }
 }

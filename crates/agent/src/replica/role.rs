@@ -67,7 +67,7 @@ pub(crate) async fn run(
         }
         tokio::select! {
             () = stop.cancelled() => {}
-            () = parts.adopted.notified() => tracing::info!("adopted; applying from there"),
+            () = parts.adopted.notified() => tracing::info!("restarting the applier"),
         }
     }
     feeding.abort();
@@ -169,9 +169,10 @@ fn tell(parts: &ReplicaParts, applied: &Applied, told: &mut Option<(ApplierState
     *told = Some((applied.state.clone(), serving));
     let (phase, alarm) = match &applied.state {
         ApplierState::Running => ("following", None),
-        ApplierState::Retrying(why) => {
-            ("waiting for its server", Some(why.of("the server does not take rows now")))
-        }
+        ApplierState::Retrying(why) => (
+            "waiting for its server",
+            Some(why.of("the server does not accept writes from the applier")),
+        ),
         ApplierState::Stopped(why) => ("applier stopped", Some(why.of("the applier has stopped"))),
     };
     if alarm.as_ref().is_some_and(|alarm| alarm.code == Code::LOG_DAMAGED) {

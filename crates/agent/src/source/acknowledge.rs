@@ -192,7 +192,7 @@ impl Counter {
             PeerEvent::Reported { voter, reported } => self.tracker.report(voter, reported),
             PeerEvent::Fenced { member, promised } => {
                 tracing::warn!(code = %Code::FENCED, peer = %member, epoch = %promised.epoch,
-                    "fenced by a newer reign");
+                    "fenced by a newer epoch");
                 return Err(Error::Fenced { by: member.to_string() });
             }
             PeerEvent::State { member, trouble } => self.shared.change(|state| {

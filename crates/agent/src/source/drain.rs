@@ -81,6 +81,6 @@ pub(crate) async fn drain(
     apply::name_applied(&mut session, parts.log.reader()).await?;
     let end = server::binlog_end(&mut session).await?;
     session.close().await;
-    tracing::info!(through = %start, position = %end, "drained");
+    tracing::info!(through = %start, position = %end, "applied the backlog");
     Ok(end)
 }

@@ -47,7 +47,7 @@ pub(crate) async fn open(
             Ok(()) => break,
             Err(error) if error.class() == ErrorClass::Fatal => return Err(error),
             Err(error) => {
-                tracing::info!(error = causes(&error), "the server is not opened yet");
+                tracing::info!(error = causes(&error), "cannot make the server writable yet");
                 pause.wait().await;
             }
         }

@@ -104,7 +104,7 @@ pub(crate) async fn run(
         match error.class() {
             // The next reign starts at once; it alone says whether it can.
             ErrorClass::Fenced => {
-                tracing::warn!(code = %error.code(), error = text, "the reign is over; starting another")
+                tracing::warn!(code = %error.code(), error = text, "the epoch has ended; starting a new one")
             }
             _ => {
                 let what = match parts.shared.now().commits {
@@ -171,8 +171,9 @@ async fn one(
 
 /// What a person must know where no COMMIT waits for this reign.
 fn loose(parts: &SourceParts) -> Option<Coded> {
-    let text = "the source is shipped, but its COMMITs wait for no quorum: `plimsoll attach` has them wait again, \
-                `plimsoll detach` hands the servers back; whichever it was has not come to its end";
+    let text = "an attach or detach has not finished, so the source is replicated but its COMMITs \
+                wait for no quorum: run `plimsoll attach` to protect them again, or `plimsoll \
+                detach` to return to native replication";
     let loose = parts.custody.grip() == Grip::Loose && !parts.shared.now().acknowledges;
     loose.then(|| Coded::new(Code::HANDED_BACK, text))
 }
@@ -190,7 +191,7 @@ async fn begin(
     parts.shared.phase(MemberRole::Source, "waiting for an epoch");
     let mut grant = parts.link.grant(parts.log.incarnation()).await?;
     let epoch = grant.shipper.epoch;
-    tracing::info!(%epoch, "granted");
+    tracing::info!(%epoch, "the coordinator assigned an epoch");
     parts.shared.phase(MemberRole::Source, format!("fencing for epoch {epoch}"));
     let standing = adopt(parts, &grant).await?;
     parts.shared.phase(MemberRole::Source, format!("starting epoch {epoch}"));
@@ -332,8 +333,9 @@ async fn takes_writes_itself(control: &mut Session) -> Result<(), Error> {
     };
     let Some(native) = native else { return Ok(()) };
     let why = format!(
-        "it is read-only and replicates natively from {}, and is not opened beside that: the cluster's source has to \
-         be the server that takes writes. If that is this one: STOP REPLICA; RESET REPLICA ALL",
+        "the server is read-only and replicates natively from {}, so the agent does not make it \
+         writable: the cluster's source must be the server that takes writes. If that is this \
+         server, run STOP REPLICA; RESET REPLICA ALL",
         native.source
     );
     Err(Error::Native { why })
@@ -412,12 +414,12 @@ pub(crate) async fn adopt(parts: &SourceParts, grant: &Grant) -> Result<Standing
         match fetch::adopt(log, grant.shipper, &chosen, from, archive, identity).await {
             Ok(()) => {
                 tracing::info!(epoch = %grant.shipper.epoch, from = %chosen.voter.member,
-                    tail = ?chosen.tail, "adopted");
+                    tail = ?chosen.tail, "recovered the most advanced log");
                 return Ok(parts.log.standing().await?);
             }
             Err(error) if error.class() == ErrorClass::Reconnect => {
                 tracing::warn!(code = %Code::CHOSEN_LOG_LOST, peer = %chosen.voter.member,
-                    error = causes(&error), "the chosen log was lost on the way");
+                    error = causes(&error), "lost the connection to the member with the most advanced log");
                 fencing.lost(&chosen.voter.member);
             }
             Err(error) => return Err(error.into()),
@@ -442,7 +444,8 @@ fn show_missing(parts: &SourceParts, fencing: &Fencing) {
             None => member.to_string(),
         })
         .collect();
-    let text = format!("the new epoch waits for promises; missing: {}", names.join(", "));
+    let text =
+        format!("the new epoch waits for more members to accept it; missing: {}", names.join(", "));
     parts.shared.alarm(Topic::Quorum, Some(Coded::new(Code::EPOCH_WAITS, text)));
     parts.shared.change(|state| {
         state.waiting_for = missing.into_iter().map(|(member, _)| member).collect();

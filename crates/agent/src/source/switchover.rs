@@ -93,7 +93,7 @@ async fn close_if_target_is_ready(
     let mut target = Target::prepare(parts, name.ok_or("the switchover was called off")?).await?;
     let closed = match close(server, reached, counter).await {
         Ok(()) => target.confirm(parts).await,
-        Err(error) => Err(format!("it could not be closed: {}", causes(&error))),
+        Err(error) => Err(format!("it could not be made read-only: {}", causes(&error))),
     };
     if closed.is_err() {
         open_again(parts, server).await;
@@ -128,7 +128,7 @@ async fn close(
     let last = last.map_or(Lsn::FIRST, |(_, last)| last);
     reaches(counter, FromStamper::WhenReleased, last).await?;
     session.close().await;
-    tracing::info!(position = %end, lsn = %last, "closed, all acknowledged");
+    tracing::info!(position = %end, lsn = %last, "the source is read-only, and all its transactions are acknowledged");
     Ok(())
 }
 
@@ -141,7 +141,9 @@ async fn open_again(parts: &SourceParts, server: &ServerConfig) {
         };
         match opened.await {
             Ok(()) => return,
-            Err(error) => tracing::info!(error = causes(&error), "not opened again yet"),
+            Err(error) => {
+                tracing::info!(error = causes(&error), "cannot make the server writable again yet")
+            }
         }
         pause.wait().await;
     }

@@ -46,7 +46,10 @@ pub(crate) async fn run(parts: SourceParts, server: ServerConfig) {
             }
         };
         if let Err(error) = find_out(&parts, &server, goal, &mut session).await {
-            tracing::debug!(error = causes(&error), "what the source shows is not known");
+            tracing::debug!(
+                error = causes(&error),
+                "cannot check which transactions are visible at the source"
+            );
             session = None;
             sleep(PAUSE).await;
         }

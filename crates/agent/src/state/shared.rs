@@ -188,7 +188,7 @@ impl Shared {
                     state.alarms.insert(topic, alarm);
                 }
                 None => {
-                    tracing::info!(topic = ?topic, "alarm is over");
+                    tracing::info!(topic = ?topic, "alarm cleared");
                     state.alarms.remove(&topic);
                 }
             }

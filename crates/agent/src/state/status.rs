@@ -122,7 +122,7 @@ impl AgentState {
             let text = format!("{text}: {}", self.phase);
             reasons.insert(0, Coded::new(Code::UNPROTECTED_UNKNOWN, text));
         } else if !looked {
-            let text = "the guard has not looked at the server yet";
+            let text = "the server's semi-sync settings have not been checked yet";
             reasons.push(Coded::new(Code::UNPROTECTED_UNKNOWN, text));
         } else if reasons.is_empty() && self.commits == Some(Commits::Asynchronous) {
             let text = "the log is catching up with COMMITs that did not wait for the quorum";

@@ -91,5 +91,5 @@ fn run(
 
 fn tell(error: &archive::Error) {
     tracing::warn!(code = %error.code(), error = causes(error),
-        "a new log does without the archive, or without the rest of it");
+        "cannot fill the new log from the archive; the source sends the rest");
 }

@@ -91,7 +91,7 @@ impl Uploading {
                 Err(Error::Log(wal::Error::Gone { .. } | wal::Error::Cut(_))) => continue,
                 Err(error) => {
                     wait = pause.pause();
-                    let text = format!("the log is not archived now: {}", causes(&error));
+                    let text = format!("the log cannot be archived: {}", causes(&error));
                     Some(Coded::new(error.code(), text))
                 }
             };

@@ -46,7 +46,7 @@ pub(crate) async fn keep(parts: StorageParts, stop: CancellationToken) {
         };
         // Once for each reason: it is tried again every second.
         if let Some(failed) = failed.as_ref().filter(|_| said != failed) {
-            tracing::warn!(code = %failed.code, error = failed.text, "the log's files are not in order");
+            tracing::warn!(code = %failed.code, error = failed.text, "log maintenance failed; retrying");
         }
         said = failed;
     }
@@ -273,13 +273,13 @@ fn tell(parts: &StorageParts, decision: &Decision, filling: bool) {
     if !decision.given_up.is_empty() {
         let names: Vec<String> = decision.given_up.iter().map(name).collect();
         tracing::error!(code = %Code::LOG_DISK_LOW, names = names.join(", "),
-            "the log's disk is nearly full: records that somebody needs are removed");
+            "the log's disk is nearly full: deleting records that are still needed");
     }
     let alarm = decision.too_full.then(|| {
         let names: Vec<String> = decision.held_by.iter().map(name).collect();
         let text = format!(
-            "less than agent.keep_free is free on the log's disk, and nothing more may go (held by {}): \
-             make room",
+            "less than agent.keep_free is free on the log's disk, and no more segments can be \
+             deleted (held by {}): free some space",
             if names.is_empty() { "its newest segment".to_owned() } else { names.join(", ") }
         );
         Coded::new(Code::LOG_DISK_LOW, text)

@@ -54,11 +54,11 @@ pub(crate) async fn open_or_make(
             view.changed().await.map_err(|_| plimsoll_replication::report::Error::Stopped)?;
         };
         disk.create_folders(&config.data_dir)
-            .with_context(|| format!("making agent.data_dir = {}", config.data_dir.display()))?;
+            .with_context(|| format!("creating agent.data_dir = {}", config.data_dir.display()))?;
         let incarnation = Incarnation::from_bytes(rand::random());
-        tracing::info!(%cluster, %incarnation, "making a new log");
+        tracing::info!(%cluster, %incarnation, "creating a new log");
         Log::create_on(disk, &folder, cluster, incarnation, options)
-            .with_context(|| format!("making the log in {}", folder.display()))?
+            .with_context(|| format!("creating the log in {}", folder.display()))?
     };
     Ok(log)
 }

@@ -65,7 +65,7 @@ fn all(
         }
         match one(parts, base, stop) {
             Ok(Recompressed::Done { before, after }) => {
-                tracing::info!(segment = %path.display(), before, after, "compressed again");
+                tracing::info!(segment = %path.display(), before, after, "segment recompressed");
                 metrics::counter!(names::LOG_RECOMPRESSED).increment(1);
                 let saved = before.saturating_sub(after);
                 metrics::counter!(names::LOG_RECOMPRESSION_SAVED).increment(saved);
@@ -73,12 +73,12 @@ fn all(
             Ok(Recompressed::NotOne | Recompressed::Stopped) => {}
             // The next look tries again: there may be room by then.
             Err(error @ wal::Error::Full { .. }) => {
-                tracing::debug!(%error, "no room to compress a segment again");
+                tracing::debug!(%error, "no disk space to recompress a segment");
                 return;
             }
             Err(error) => {
                 tracing::warn!(code = %of_log(&error), error = %causes(&error),
-                    "a segment cannot be compressed again");
+                    "cannot recompress a segment");
                 failed.insert(base);
             }
         }

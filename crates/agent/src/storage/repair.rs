@@ -106,7 +106,9 @@ async fn mend(parts: &StorageParts, mut found: mpsc::Receiver<Found>) {
                     applier_goes_on(parts);
                 }
                 Ok(Some(reasons)) => {
-                    left.push(format!("{what}; nobody has its records now ({reasons})"));
+                    left.push(format!(
+                        "{what}; no other copy of its records is available ({reasons})"
+                    ));
                 }
                 // The log has stopped, and says why.
                 Err(_) => return,
@@ -150,7 +152,7 @@ async fn mended_from(
 ) -> Result<Option<String>, log::Error> {
     if parts.log.mend(mended).await? {
         metrics::counter!(names::LOG_MENDED).increment(1);
-        tracing::info!(segment = file, from, "mended");
+        tracing::info!(segment = file, from, "segment repaired");
     }
     Ok(None)
 }

@@ -97,7 +97,7 @@ impl Verifications {
 async fn watch(verifications: Verifications, id: String, hold: Hold) {
     while let Some(until) = verifications.until(&id) {
         if until <= Instant::now() {
-            tracing::warn!(code = %Code::VERIFY_LEASE_OVER, id, "a verification's lease has run out; everything is given back");
+            tracing::warn!(code = %Code::VERIFY_LEASE_OVER, id, "a verification's lease has expired; releasing its applier pause and snapshot");
             verifications.end(&id, &hold);
             return;
         }

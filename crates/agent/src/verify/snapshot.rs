@@ -61,7 +61,7 @@ pub(crate) async fn source_snapshot(
             Family::Mysql => mysql_unheld(parts, &mut session).await?,
         };
         match found {
-            None => why = "the server did not come to rest",
+            None => why = "the server never paused between commits",
             Some(found) => {
                 // No transaction lies between the two: the data is the same at both.
                 let at = Some(found.lsn).max(behind).unwrap_or(found.lsn);

@@ -56,7 +56,7 @@ pub(crate) async fn open_tail(
         };
         match opened {
             Err(error) if error.class() != ErrorClass::Fatal => {
-                tracing::warn!(code = %error.code(), error = causes(&error), "the tail is not open yet");
+                tracing::warn!(code = %error.code(), error = causes(&error), "cannot open the binlog connection; retrying");
                 pause.wait().await;
             }
             done => return (control, done),

@@ -345,7 +345,10 @@ impl Reader {
         let mut connected = Box::pin(Tail::connect(self.options(start, semi_sync))).await;
         if is_stuck(&connected) && self.other_id.is_none() {
             let other = *self.other_id.insert(rand::random_range(1 << 31..=u32::MAX));
-            tracing::info!(server_id = other, "the dump does not begin; trying another id");
+            tracing::info!(
+                server_id = other,
+                "the binlog dump does not start; trying another server_id"
+            );
             connected = Box::pin(Tail::connect(self.options(start, semi_sync))).await;
         }
         let (mut tail, ack) = connected?;
@@ -388,11 +391,11 @@ async fn difference(tail: &mut Tail, known: &Known) -> Result<Option<String>, ta
     if known.header {
         let same =
             crc_of(tail.format_description()) == known.end_crc && tail.skip_to(&known.end).await?;
-        return Ok((!same).then(|| "its binlog file of that name is a different one".to_owned()));
+        return Ok((!same).then(|| "its binlog file of that name has different content".to_owned()));
     }
     Ok(match first_transaction(tail).await? {
         Some(found) => known.differs(&found),
-        None => Some("its binlog ends before that".to_owned()),
+        None => Some("its binlog ends before that position".to_owned()),
     })
 }
 

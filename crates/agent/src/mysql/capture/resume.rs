@@ -95,14 +95,14 @@ impl Known {
     pub(crate) fn differs(&self, found: &Transaction) -> Option<String> {
         if found.gtid != self.gtid {
             let name = found.gtid.as_ref().map_or("no GTID".to_owned(), ToString::to_string);
-            return Some(format!("there its binlog has a transaction with {name}"));
+            return Some(format!("at that position its binlog has a transaction with {name}"));
         }
         if found.end != self.end {
-            return Some(format!("there that transaction ends at {}", found.end));
+            return Some(format!("in its binlog that transaction ends at {}", found.end));
         }
         (found.end_crc != self.end_crc).then(|| {
             format!(
-                "there that transaction has CRC {:08x}, not {:08x}",
+                "in its binlog that transaction has CRC {:08x}, not {:08x}",
                 found.end_crc, self.end_crc
             )
         })

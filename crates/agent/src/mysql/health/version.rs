@@ -16,7 +16,7 @@ pub(crate) async fn log_unsupported_server(config: Arc<AgentConfig>) {
     match Session::connect(&server, CONNECT).await {
         Ok(session) => session.close().await,
         Err(error) if error.code() == Code::SERVER_VERSION => {
-            tracing::error!(code = %error.code(), %error, "the server is refused");
+            tracing::error!(code = %error.code(), %error, "the server version is not supported");
         }
         // The roles report every other error.
         Err(_) => {}

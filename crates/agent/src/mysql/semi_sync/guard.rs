@@ -51,8 +51,8 @@ impl Guard {
                 () = tokio::time::sleep(PERIOD) => {}
             }
             let Err(error) = self.look(&shared).await else { continue };
-            tracing::debug!(error = %error, "the guard's session was lost");
-            let text = format!("the server does not answer the guard: {error}");
+            tracing::debug!(error = %error, "the session for the semi-sync check was lost");
+            let text = format!("the server does not answer the semi-sync check: {error}");
             let unknown = Coded::new(Code::UNPROTECTED_UNKNOWN, text);
             shared.protect(|shield| shield.reasons = vec![unknown]);
             // Whether COMMITs still wait is not known either.

@@ -64,15 +64,16 @@ impl Memory {
         }
         if let Some((_, commits)) = self.grew {
             let text = format!(
-                "{commits} COMMITs returned without our acknowledgement (a KILL, or semi-sync was off): \
-                 they are shipped like the others, but until then stand on the source's disk alone"
+                "{commits} COMMITs returned without our acknowledgement (a KILL, or semi-sync was \
+                 off): they are replicated as usual, but until then exist only on the source's \
+                 disk"
             );
             told.reasons.push(Coded::new(Code::UNPROTECTED_PASSED, text));
         }
         if self.was_reset(look.family, look.variables) {
-            let text = "the server's binlog was RESET under the agent: what is written now is in no \
-                        log, and COMMITs wait; stop the clients, end the server with SIGKILL, and \
-                        rebuild it from a replica's backup";
+            let text = "the server's binlog was RESET while the agent was reading it: new \
+                        transactions are not replicated, and COMMITs wait; stop the clients, kill \
+                        the server with SIGKILL, and rebuild it from a replica's backup";
             told.reasons.push(Coded::new(Code::UNPROTECTED_RESET, text));
         }
         told.stuck = self.stuck(semi_sync.map_or(0, |now| now.waiting), look);
@@ -131,9 +132,9 @@ impl Memory {
                 let quorum = look.released > *released;
                 (long && quorum).then(|| {
                     let text = format!(
-                        "{waiting} COMMITs wait at the server, but it sends nothing that could be \
-                         acknowledged, and the quorum is there: was its binlog RESET, or does a large \
-                         transaction come slowly?"
+                        "{waiting} COMMITs wait at the server although the quorum is available, \
+                         and the server sends nothing to acknowledge: check whether its binlog \
+                         was RESET or a large transaction is still being sent"
                     );
                     Coded::new(Code::COMMITS_STUCK, text)
                 })

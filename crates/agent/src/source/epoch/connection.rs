@@ -20,7 +20,7 @@ impl Reign<'_> {
         if error.class() == ErrorClass::Fatal {
             return Err(error);
         }
-        tracing::warn!(code = %error.code(), error = causes(&error), "the tail was lost");
+        tracing::warn!(code = %error.code(), error = causes(&error), "the binlog connection was lost; reconnecting");
         self.reconnect().await
     }
 
@@ -74,7 +74,7 @@ impl Reign<'_> {
         self.opening = None;
         self.control = control;
         let (tail, ack) = opened?;
-        tracing::info!(position = %tail.position(), "tailing");
+        tracing::info!(position = %tail.position(), "reading the binlog");
         self.reads_file(&tail.position().file);
         self.intake.attach(tail);
         if self.reader.acknowledges {

@@ -54,7 +54,10 @@ impl Reign<'_> {
 
     pub(super) async fn change(&mut self, configs: Vec<QuorumConfig>) -> Result<(), Error> {
         let Some(new) = configs.last().cloned() else { return Ok(()) };
-        tracing::info!(generation = new.generation, "changing members or rule under both");
+        tracing::info!(
+            generation = new.generation,
+            "changing members or quorum policy; commits need both configurations"
+        );
         self.configs.clone_from(&configs);
         let (counts, counted) = oneshot::channel();
         self.tell(FromStamper::Configs(configs, counts)).await?;
@@ -73,7 +76,7 @@ impl Reign<'_> {
             let generation = new.generation;
             let over = FromStamper::Configs(vec![new], oneshot::channel().0);
             to_counter.send(over).await.map_err(|_| Error::RoleTask)?;
-            tracing::info!(generation, %lsn, "the change is committed under both rules");
+            tracing::info!(generation, %lsn, "the change is committed under both configurations");
             persist(&shared, Topic::Change, || link.config_committed(shipper, generation)).await
         });
         Ok(())

@@ -97,7 +97,9 @@ impl Reign<'_> {
         match turn {
             Turn::Same => {}
             Turn::Aside(why) => {
-                let text = format!("this member's own log does not count for now: {why}");
+                let text = format!(
+                    "this member's own log does not count toward the quorum for now: {why}"
+                );
                 shared.alarm(Topic::OwnLog, Some(Coded::new(Code::OWN_LOG_ASIDE, text)));
             }
             Turn::Takes => {
