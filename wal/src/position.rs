@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 /// A place in a server's binlog: the boundary *after* an event, as the server counts it.
 ///
 /// Ordered by the file's number, then the offset: `bin.999999` comes before `bin.1000000`, which a
-/// comparison of names gets wrong (MariaDB's own semi-sync does; protocol-review in ARCHITECTURE.md).
+/// comparison of names gets wrong (MariaDB's own semi-sync compares them that way).
 /// Positions of different base names are ordered by base name; do not rely on that.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct BinlogPosition {

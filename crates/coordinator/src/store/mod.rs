@@ -2,7 +2,7 @@
 //!
 //! In: a state and the revision it was made from. Out: the next revision, durable. Of several coordinators
 //! on one store, the one with the lease leads, and the others stand by.
-//! Invariants: of two that read the same revision, one at most can write (protocol-review: an epoch granted
+//! Invariants: of two that read the same revision, one at most can write (otherwise an epoch could be granted
 //! twice); and nobody writes whose lease is another's by now, whatever his clock says. A lease is told as
 //! shorter than it is, so that its holder stops answering before another one begins.
 //! [`embedded`]: one file with one owner. [`etcd`]: for several.

@@ -39,22 +39,22 @@ pub enum Admission {
 #[serde(rename_all = "snake_case")]
 pub enum Refusal {
     /// A newer reign, or another granting of this one, was promised.
-    #[error("promised to epoch {} under another grant", .promised.epoch)]
+    #[error("fenced: this member has accepted epoch {} under another grant", .promised.epoch)]
     Fenced {
         /// To whom.
         promised: Shipper,
     },
     /// The record named as the one before is not in this log.
-    #[error("this log lacks the record that the append follows")]
+    #[error("this log lacks the record that precedes the append")]
     NotMatched,
     /// A frame is damaged, or does not continue this log.
-    #[error("a frame is damaged or does not continue this member's log")]
+    #[error("a frame is corrupt or does not continue this member's log")]
     BadFrame,
     /// The disk is full; the member keeps what it has and goes on when there is room.
-    #[error("no room on this member's disk")]
+    #[error("this member's disk is full")]
     NoRoom,
     /// The records asked for were removed.
-    #[error("this member's log begins with record {first}")]
+    #[error("this member's log starts at LSN {first}")]
     Removed {
         /// The first one that is there.
         first: Lsn,
@@ -191,7 +191,7 @@ mod tests {
         }
     }
 
-    /// protocol-review, 87,703 states: a member with an uncommitted tail 6..9 of epoch 1 must not use
+    /// A member with an uncommitted tail 6..9 of epoch 1 must not use
     /// epoch 2's commit point 6 for its own record 6, nor report its 9 to epoch 2.
     #[test]
     fn an_unmatched_tail_is_neither_reported_nor_visible() {

@@ -80,12 +80,13 @@ impl Tracker {
     fn count(&mut self) {
         let flushed = |voter: &Voter| self.reported.get(voter)?.flushed;
         // I2: by counting a record of this epoch only; an older tail comes with the EpochStart.
-        let commit = under_all(&self.configs, flushed).filter(|&lsn| lsn >= self.epoch_start);
+        let commit =
+            rule::committed_all(&self.configs, flushed).filter(|&lsn| lsn >= self.epoch_start);
         self.commit = self.commit.max(commit);
         let released = match self.ack {
             AckWhen::Flushed => self.commit,
             AckWhen::Applied => {
-                under_all(&self.appliers, |voter| self.applied(voter)).min(self.commit)
+                rule::committed_all(&self.appliers, |voter| self.applied(voter)).min(self.commit)
             }
         };
         self.release = self.release.max(released);
@@ -126,11 +127,6 @@ impl Tracker {
         behind.dedup();
         behind
     }
-}
-
-fn under_all(configs: &[QuorumConfig], reached: impl Fn(&Voter) -> Option<Lsn>) -> Option<Lsn> {
-    // `None` is less than any LSN: a rule that nobody satisfies commits nothing.
-    configs.iter().map(|config| rule::committed(config, &reached)).min().flatten()
 }
 
 fn unweighted(configs: &[QuorumConfig]) -> Vec<QuorumConfig> {

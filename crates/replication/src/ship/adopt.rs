@@ -87,7 +87,7 @@ impl Fence {
     /// The log to adopt, once the promises satisfy the fence rule of every config in the grant (I6).
     pub fn choose(&self, grant: &Grant) -> Option<&Standing> {
         let voters: BTreeSet<Voter> = self.promised.keys().cloned().collect();
-        let complete = grant.fence.iter().all(|config| rule::fenced(config, &voters));
+        let complete = grant.fence.is_empty() || rule::fenced_all(&grant.fence, &voters);
         complete.then(|| self.promised.values().max_by_key(|standing| standing.tail)).flatten()
     }
 
@@ -165,8 +165,7 @@ mod tests {
         assert_eq!(fence.choose(&grant).unwrap().voter, voter(3));
     }
 
-    /// protocol-review, 4,564 states: the fence of the last rule only misses a commit of the one
-    /// before it.
+    /// A fence that satisfies only the newest rule can miss a commit made under the previous one.
     #[test]
     fn the_fence_satisfies_every_rule_since_the_last_complete_epoch() {
         let grant = grant(vec![any(3, &[1, 2, 3]), any(2, &[1, 2, 3])]);
