@@ -6,6 +6,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use bytes::Bytes;
+use rand_xoshiro::SplitMix64;
+use rand_xoshiro::rand_core::{RngCore, SeedableRng};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use wal::{
@@ -164,11 +166,9 @@ fn start(reign: u32, mariadb: bool) -> Body {
 
 fn some(number: u64, mariadb: bool) -> Body {
     // From bytes that LZ4 makes much smaller to bytes that it cannot.
-    let mut state = number | 1;
+    let mut random = SplitMix64::seed_from_u64(number);
     let mut event = |_| {
-        state =
-            state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        if number.is_multiple_of(3) { (state >> 56) as u8 } else { (number % 7) as u8 }
+        if number.is_multiple_of(3) { random.next_u64() as u8 } else { (number % 7) as u8 }
     };
     let events: Bytes = (0..number * 13 % 2000).map(&mut event).collect();
     let classes = [

@@ -7,6 +7,8 @@ use std::hint::black_box;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use rand_xoshiro::SplitMix64;
+use rand_xoshiro::rand_core::{RngCore, SeedableRng};
 use wal::{
     BinlogPosition, Body, ClusterId, Epoch, Find, FrameBuilder, Gtid, Incarnation, Log, LogOptions,
     LogReader, Lsn, Timestamp, Transaction, TransactionClass,
@@ -66,11 +68,8 @@ const KINDS: [(&str, Question); 5] = [
 ];
 
 fn ask(name: &str, reader: &LogReader, records: u64, question: Question) {
-    let mut state = 7u64;
-    let mut next = || {
-        state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
-        question(1 + (state >> 16) % records)
-    };
+    let mut random = SplitMix64::seed_from_u64(7);
+    let mut next = || question(1 + random.next_u64() % records);
     // Warm: what the page cache and the indexes' can hold, they do.
     for _ in 0..QUESTIONS / 4 {
         black_box(reader.find(&next()).unwrap());
@@ -130,10 +129,9 @@ fn fill(log: &mut Log, bytes: u64) -> u64 {
 
 /// Half of it repeats, half does not: row events compress to about half.
 fn events(seed: u64) -> Bytes {
-    let mut state = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15);
+    let mut random = SplitMix64::seed_from_u64(seed);
     let mut byte = |index: u32| {
-        state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
-        if index % 16 < 6 { (state >> 56) as u8 } else { (index % 16) as u8 }
+        if index % 16 < 6 { random.next_u64() as u8 } else { (index % 16) as u8 }
     };
     (0..400).map(&mut byte).collect::<Vec<u8>>().into()
 }

@@ -6,6 +6,8 @@ use std::hint::black_box;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use rand_xoshiro::SplitMix64;
+use rand_xoshiro::rand_core::{RngCore, SeedableRng};
 use wal::{
     BinlogPosition, Body, ClusterId, Epoch, Frame, FrameBuilder, Gtid, Incarnation, Log,
     LogOptions, Lsn, Timestamp, Transaction, TransactionClass,
@@ -30,12 +32,9 @@ fn main() {
 
 fn transaction(number: u64) -> Body {
     // Half of it repeats, half does not: row events compress to about half.
-    let mut state = number.wrapping_mul(0x9e37_79b9_7f4a_7c15);
+    let mut random = SplitMix64::seed_from_u64(number);
     let events: Vec<u8> = (0..400u32)
-        .map(|index| {
-            state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
-            if index % 16 < 6 { (state >> 56) as u8 } else { (index % 16) as u8 }
-        })
+        .map(|index| if index % 16 < 6 { random.next_u64() as u8 } else { (index % 16) as u8 })
         .collect();
     Body::Transaction(Transaction {
         class: TransactionClass::Rows,

@@ -55,7 +55,7 @@ pub fn any_subset(history: &History) -> u64 {
         let subsets: Vec<u64> = if pending.len() <= ALL_SUBSETS {
             (0..1 << pending.len()).collect()
         } else {
-            let mut random = Random(steps as u64);
+            let mut random = Random::new(steps as u64);
             // The oldest so many, as a disk that keeps the order leaves them; then any.
             let ordered = (0..=pending.len().min(63)).map(|count| (1u64 << count) - 1);
             ordered.chain((0..SAMPLES).map(|_| random.next())).collect()
@@ -107,7 +107,7 @@ fn pieces_of_all_writes_by_chance_and_a_second_crash_in_the_recovery() {
     each_step(&history, |steps, platter| {
         for sample in 0..12 {
             let seed = (steps as u64) << 8 | sample;
-            let mut random = Random(seed);
+            let mut random = Random::new(seed);
             let image = by_chance(platter, &mut random);
             let mark = history.at(steps);
             check(image.clone(), mark, &|| format!("step {steps}, seed {seed:#x}"));
@@ -143,7 +143,7 @@ fn what_a_killed_process_wrote_is_flushed_by_the_next() {
         check(lost, &mark, &|| format!("killed at step {steps}, then nothing kept"));
         for sample in 0..4 {
             let seed = (steps as u64) << 8 | sample;
-            let image = by_chance(&platter, &mut Random(seed));
+            let image = by_chance(&platter, &mut Random::new(seed));
             check(image, &mark, &|| format!("killed at step {steps}, then seed {seed:#x}"));
         }
     });

@@ -11,6 +11,8 @@ mod upkeep;
 use std::path::Path;
 
 use bytes::Bytes;
+use rand_xoshiro::SplitMix64;
+use rand_xoshiro::rand_core::{RngCore, SeedableRng};
 
 use crate::sim::SimDisk;
 use crate::{
@@ -63,7 +65,7 @@ fn place(log: &Log) -> BinlogPosition {
 }
 
 fn noise(log: &Log, bytes: usize, salt: u64) -> Bytes {
-    let mut random = Random(place(log).offset ^ (salt << 32));
+    let mut random = Random::new(place(log).offset ^ (salt << 32));
     let kept = if salt % 2 == 1 { 0x0f } else { 0xff };
     (0..bytes).map(|_| random.next() as u8 & kept).collect()
 }
@@ -87,15 +89,15 @@ fn frames(log: &Log) -> Vec<Frame> {
 }
 
 /// `SplitMix64`: the same numbers from the same seed, for ever.
-struct Random(u64);
+struct Random(SplitMix64);
 
 impl Random {
+    fn new(seed: u64) -> Random {
+        Random(SplitMix64::seed_from_u64(seed))
+    }
+
     fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut mixed = self.0;
-        mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        mixed ^ (mixed >> 31)
+        self.0.next_u64()
     }
 
     fn below(&mut self, bound: usize) -> usize {

@@ -34,7 +34,7 @@ fn nothing_flushed_is_missing_whatever_was_done_to_old_segments() {
     each_step(&history, |steps, platter| {
         for sample in 0..2 {
             let seed = (steps as u64) << 8 | sample;
-            let image = by_chance(platter, &mut Random(seed));
+            let image = by_chance(platter, &mut Random::new(seed));
             check(image, history.at(steps), &|| format!("step {steps}, seed {seed:#x}"));
         }
     });
@@ -85,7 +85,7 @@ fn a_repair_that_broke_off_is_done_by_the_next() {
         platter.apply(step);
         for sample in 0..8 {
             let seed = (index as u64) << 8 | sample;
-            let again = SimDisk::starting_with(by_chance(&platter, &mut Random(seed)));
+            let again = SimDisk::starting_with(by_chance(&platter, &mut Random::new(seed)));
             mend(&again, &sound);
             verify_on(&Disk::simulated(&again), dir()).unwrap();
             let found = frames(&open(&again).unwrap());

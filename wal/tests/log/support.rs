@@ -4,6 +4,8 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
+use rand_xoshiro::SplitMix64;
+use rand_xoshiro::rand_core::{RngCore, SeedableRng};
 use wal::{
     BinlogPosition, Body, ClusterId, Codec, Epoch, EpochStart, Error, Frame, FrameBuilder,
     FrameHeader, Gtid, Incarnation, Log, LogOptions, Lsn, Record, Timestamp, Transaction,
@@ -87,6 +89,7 @@ pub fn transaction(number: u64, event_bytes: usize) -> Transaction {
 }
 
 /// Sixteen letters without repeats: LZ4 stores it, the entropy coding of Zstandard halves it.
+/// The golden logs hold these exact bytes, so the generator must not change.
 pub fn hexadecimal(number: u64, event_bytes: usize) -> Transaction {
     let mut state = number;
     let letters = (0..event_bytes).map(|_| {
@@ -98,12 +101,9 @@ pub fn hexadecimal(number: u64, event_bytes: usize) -> Transaction {
 
 /// Bytes that do not compress.
 pub fn noise(seed: u64, bytes: usize) -> Bytes {
-    let mut state = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
-    let mut next = || {
-        state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
-        (state >> 56) as u8
-    };
-    (0..bytes).map(|_| next()).collect::<Vec<u8>>().into()
+    let mut noise = vec![0; bytes];
+    SplitMix64::seed_from_u64(seed).fill_bytes(&mut noise);
+    noise.into()
 }
 
 pub fn epoch_start(member: &str) -> EpochStart {

@@ -149,7 +149,7 @@ impl Sum {
     }
 
     fn finish(self) -> Fingerprint {
-        self.0.finish().as_ref().iter().map(|byte| format!("{byte:02x}")).collect()
+        hex::encode(self.0.finish())
     }
 }
 

@@ -130,7 +130,7 @@ pub fn shown(key: &Key, columns: &[KeyColumn]) -> String {
         KeyKind::Number => value.clone(),
         KeyKind::Word => format!("'{value}'"),
         KeyKind::Binary => format!("X'{}'", cut(value)),
-        KeyKind::Text(_) => match unhex(value).map(String::from_utf8) {
+        KeyKind::Text(_) => match hex::decode(value).ok().map(String::from_utf8) {
             Some(Ok(text)) if !text.contains(char::is_control) => format!("'{}'", cut(&text)),
             _ => format!("X'{}'", cut(value)),
         },
@@ -148,12 +148,6 @@ fn cut(text: &str) -> String {
         Some((end, _)) => format!("{}…", &text[..end]),
         None => text.to_owned(),
     }
-}
-
-fn unhex(text: &str) -> Option<Vec<u8>> {
-    let digits: Option<Vec<u8>> = text.chars().map(|c| Some(c.to_digit(16)? as u8)).collect();
-    let digits = digits.filter(|digits| digits.len() % 2 == 0)?;
-    Some(digits.chunks(2).map(|pair| pair[0] << 4 | pair[1]).collect())
 }
 
 /// A range for people.

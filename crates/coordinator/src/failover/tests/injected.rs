@@ -3,6 +3,9 @@
 use plimsoll_replication::performance::Meter;
 use plimsoll_replication::performance::pressure::Pressure;
 
+use rand_xoshiro::SplitMix64;
+use rand_xoshiro::rand_core::{RngCore, SeedableRng};
+
 use super::*;
 
 /// A server whose machine grows slower under load.
@@ -67,13 +70,8 @@ fn choices(mut below: impl FnMut(u64) -> u64) -> [f64; 3] {
 
 #[test]
 fn whoever_is_named_is_writable_soonest() {
-    let mut random = 0x9e37_79b9_7f4a_7c15u64;
-    let mut below = |bound: u64| {
-        random ^= random << 13;
-        random ^= random >> 7;
-        random ^= random << 17;
-        random % bound
-    };
+    let mut random = SplitMix64::seed_from_u64(0);
+    let mut below = |bound: u64| random.next_u64() % bound;
     let mut sums = [0.0; 3];
     for round in 0..100 {
         let took = choices(&mut below);

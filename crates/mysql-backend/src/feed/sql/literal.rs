@@ -8,9 +8,6 @@ const BIT: u8 = 16;
 const BIGINT: u8 = 8;
 const SET: u8 = 248;
 
-/// Two letters a byte.
-const HEX: &[u8; 16] = b"0123456789ABCDEF";
-
 /// The value of a column; `None` where SQL has no words for it.
 pub fn literal(column: &Column, special: Option<Special>, value: &Value) -> Option<String> {
     Some(match value {
@@ -66,13 +63,7 @@ pub fn shown_as_hex(value: &Value) -> Option<String> {
 
 /// Two letters for each byte.
 pub fn digits(bytes: &[u8]) -> String {
-    let letter = |index: u8| char::from(HEX.get(usize::from(index)).copied().unwrap_or(b'0'));
-    let mut text = String::with_capacity(2 * bytes.len());
-    for &byte in bytes {
-        text.push(letter(byte >> 4));
-        text.push(letter(byte & 15));
-    }
-    text
+    hex::encode_upper(bytes)
 }
 
 fn binary(bytes: &[u8]) -> String {
@@ -107,7 +98,7 @@ fn uuid(bytes: &[u8]) -> Option<String> {
         true => [&stored[12..], &stored[10..12], &stored[8..10], &stored[6..8], &stored[..6]],
         false => [&stored[..4], &stored[4..6], &stored[6..8], &stored[8..10], &stored[10..]],
     };
-    Some(parts.map(digits).join("-").to_lowercase())
+    Some(uuid::Uuid::from_slice(&parts.concat()).ok()?.to_string())
 }
 
 fn address(bytes: &[u8]) -> Option<String> {
