@@ -80,7 +80,7 @@ mod tests {
         let error: anyhow::Result<()> = Err(log::Error::Log(cause)).context("the log has stopped");
         let found = coded(&error.unwrap_err(), Code::SYSTEM);
         assert_eq!(found.code, Code::DISK_FULL);
-        assert!(found.text.starts_with("the log has stopped: the log cannot go on"), "{found}");
+        assert!(found.text.starts_with("the log has stopped: the log has failed"), "{found}");
         let unknown = anyhow::anyhow!("no thread").context("start the runtime");
         assert_eq!(coded(&unknown, Code::SYSTEM).code, Code::SYSTEM);
     }

@@ -154,7 +154,7 @@ async fn refuses_what_is_not_in_the_log(play: &Playground, family: Family) -> Re
         let done = adopt(play, "s2", nonsense).await?;
         let said = String::from_utf8_lossy(&done.stderr);
         ensure!(done.status.code() == Some(1), "{nonsense}: {}: {said}", done.status);
-        ensure!(said.contains("no record of the log stands at"), "{nonsense}: {said}");
+        ensure!(said.contains("no log record matches the position"), "{nonsense}: {said}");
         println!("{nonsense}: {said}");
     }
     stops_and_says_what_to_do(play, "s2").await

@@ -89,7 +89,7 @@ async fn a_sound_cluster_is_good(family: Family) -> Result<()> {
     }
     let (code, text) = run(&play, &["s1", "s2", "s3"], &[]).await?;
     ensure!(code == 0, "{text}");
-    for line in ["s1, source", "s2, replica", "every server has a server_id of its own"] {
+    for line in ["s1, source", "s2, replica", "every server has a unique server_id"] {
         ensure!(text.contains(line), "no {line:?} in\n{text}");
     }
     // The playground's replicas take packets as large as the source's.

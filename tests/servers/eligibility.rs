@@ -103,7 +103,8 @@ async fn unseeded_replicas_are_not_promoted(family: Family) -> Result<()> {
     }
     has_findings(&play, "s3", &["PLM530", "PLM534"]).await?;
     status_until(&play, "nobody is promoted", |status| {
-        status["source"] == "s1" && status["alarms"].to_string().contains("nobody can follow")
+        status["source"] == "s1"
+            && status["alarms"].to_string().contains("no replica can be promoted")
     })
     .await?;
     refused(&play, &["switchover", "--to", "s3"], "never seeded").await?;

@@ -108,7 +108,7 @@ async fn a_cluster_grows_and_shrinks_under_load(family: Family) -> Result<()> {
     explained(&play, "2 of s1, s2, s3, w1 flushed").await?;
 
     let early = w2.add(&play, &["--wait", "1"]).await;
-    let why = "its agent has to register: start it; then ask again";
+    let why = "its agent has not registered: start it; then ask again";
     ensure!(early.as_ref().is_err_and(|error| error.to_string().contains(why)), "{early:?}");
     ensure!(status(&play).await?["joining_generation"].is_null(), "nothing has begun");
     w2.start(&play)?;
@@ -117,7 +117,8 @@ async fn a_cluster_grows_and_shrinks_under_load(family: Family) -> Result<()> {
     explained(&play, "3 of s1, s2, s3, w1, w2 flushed").await?;
     ledger.grows(100, SOON).await.context("with five members")?;
     refused(&play, &["member", "remove", "s1"], "s1 is the source").await?;
-    refused(&play, &["quorum", "set", "--tolerate", "5"], "set tolerate from 0 to 4").await?;
+    refused(&play, &["quorum", "set", "--tolerate", "5"], "set tolerate to a value from 0 to 4")
+        .await?;
 
     a_change_outlives_the_coordinator(&play, &w1).await?;
     explained(&play, "2 of s1, s2, s3, w1, w2 flushed").await?;
@@ -170,7 +171,7 @@ async fn logs_weigh_for_a_while(play: &Playground, ledger: &Ledger) -> Result<()
         verb(play, &["quorum", "set", "--weighted"]).await
     });
     let said = said.await?;
-    ensure!(said.contains("WARNING: with these weights writes wait at s1 while"), "{said}");
+    ensure!(said.contains("WARNING: with these weights, writes block at s1 while"), "{said}");
     explained(play, "2 of s1 (12), s2 (").await?;
     ledger.grows(100, SOON).await.context("with logs that weigh")?;
     println!("{}", verb(play, &["status", "--if-source-died"]).await?);
@@ -198,7 +199,7 @@ async fn a_person_goes_on_with_fewer(family: Family) -> Result<()> {
     let ledger = Ledger::start(&play.source()?, 4).await?;
     ledger.grows(50, SOON).await?;
     let degrade = ["quorum", "degrade", "--i-accept-data-loss"];
-    refused(&play, &degrade, "nothing is to be given up").await?;
+    refused(&play, &degrade, "no need to degrade it").await?;
     for name in ["s2-agent", "s3-agent"] {
         play.signal(name, Signal::Kill).await?;
     }
@@ -252,7 +253,7 @@ async fn those_left_out_take_over_by_force(family: Family) -> Result<()> {
     .await?;
     let force = ["promote", "--force", "--to", "s2", "--yes"];
     let said = wait::until("s2 can take over", SOON, async || verb(&play, &force).await).await?;
-    ensure!(said.contains("in no log of s2, s3"), "{said}");
+    ensure!(said.contains("not in the logs of s2, s3"), "{said}");
     sql::run(&s2, &["INSERT INTO k.t VALUES (4)"]).await?;
     wait::until("both have rows 1 and 4", SOON, async || {
         for name in ["s2", "s3"] {
@@ -296,7 +297,7 @@ async fn a_person_gives_up_what_is_lost(family: Family) -> Result<()> {
     let force = ["promote", "--force", "--to", "s2", "--yes"];
     let said = wait::until("s2 can take over", SOON, async || verb(&play, &force).await).await?;
     println!("{said}");
-    ensure!(said.contains("are lost") && said.contains("If s1 still runs"), "{said}");
+    ensure!(said.contains("are lost") && said.contains("If s1 is still running"), "{said}");
     sql::run(&s2, &["INSERT INTO k.t VALUES (3)"]).await?;
     ensure!(sql::number(&s2, "SELECT SUM(id) FROM k.t").await? == 4, "rows 1 and 3");
     let asked = [

@@ -56,7 +56,7 @@ async fn connection(incoming: Incoming, id: ConnectionId, seats: watch::Receiver
     let connection = match Box::pin(incoming.handshake()).await {
         Ok(connection) => connection,
         Err(error) => {
-            info!(peer = %address, %error, "no handshake");
+            info!(peer = %address, %error, "handshake failed");
             return;
         }
     };
@@ -68,12 +68,12 @@ async fn connection(incoming: Incoming, id: ConnectionId, seats: watch::Receiver
     if peer.role == PeerRole::Router {
         let told = tell_router(connection, term.core.watch(), term.tenure.clone());
         let why = term.over.run_until_cancelled(told).await.unwrap_or_else(over);
-        info!(router = peer.name, peer = %address, %why, "router gone");
+        info!(router = peer.name, peer = %address, %why, "router disconnected");
         return;
     }
     let member = MemberName::new(peer.name.clone()).ok().filter(|_| peer.role == PeerRole::Member);
     let Some(member) = member else {
-        info!(peer = %address, role = %peer.role, "only agents and routers are served here");
+        info!(peer = %address, role = %peer.role, "rejected a peer that is neither an agent nor a router");
         return;
     };
     let (sender, receiver) = connection.split();
@@ -91,11 +91,11 @@ async fn connection(incoming: Incoming, id: ConnectionId, seats: watch::Receiver
     let why = term.over.run_until_cancelled(served).await.unwrap_or_else(over);
     session.board.lock().gone(&session.member, id);
     session.board.alert();
-    info!(member = %session.member, peer = %address, %why, "agent gone");
+    info!(member = %session.member, peer = %address, %why, "agent disconnected");
 }
 
 fn over() -> String {
-    "this coordinator leads no more".to_owned()
+    "this coordinator is no longer the leader".to_owned()
 }
 
 /// An agent is told that it must ask elsewhere; a router sees it by the end of the connection.
@@ -178,7 +178,7 @@ impl Session {
                 },
                 _ = sign_of_life.tick(), if registered => self.push_view().await,
                 () = sleep_until(heard + SILENCE) => {
-                    Err(format!("nothing heard for {} s", SILENCE.as_secs()))
+                    Err(format!("no message received for {} s", SILENCE.as_secs()))
                 }
             };
             if let Err(why) = done {
@@ -250,10 +250,10 @@ impl Session {
             | Ask::Consumer(_) => &self.member,
         };
         if *speaks_for != self.member {
-            return Some(format!("{} cannot speak for {speaks_for}", self.member));
+            return Some(format!("{} is not allowed to act as {speaks_for}", self.member));
         }
         let first = matches!(ask, Ask::Register(_)) || registered;
-        (!first).then(|| "register first".to_owned())
+        (!first).then(|| "the agent must register first".to_owned())
     }
 
     async fn push_view(&mut self) -> Result<(), String> {

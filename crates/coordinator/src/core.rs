@@ -32,9 +32,9 @@ const REACHED_EVERY: Duration = Duration::from_secs(1);
 /// How often the source is looked at, when nothing happens that asks for a look.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
-const TOO_EARLY: &str = "COMMITs have returned a moment ago, or this coordinator leads for less than ten seconds, so that \
-                         members that live may not have found it yet: what is lost cannot be told. Ask again soon; as \
-                         long as COMMITs return, the source is reached by others";
+const TOO_EARLY: &str = "cannot yet tell what would be lost: COMMITs returned a moment ago, or this coordinator has \
+     been the leader for less than ten seconds and running members may not have connected yet. \
+     Try again shortly; as long as COMMITs return, other members can reach the source";
 
 /// The board, shared between the connections that write it and those who read it.
 #[derive(Debug, Clone, Default)]
@@ -212,7 +212,7 @@ impl<S: DocumentStore> Core<S> {
         let (engine, commands) = Engine::start(stored, settings, fresh);
         for difference in engine.differences() {
             warn!(code = %Code::CONFIG_DIFFERS, %difference,
-                "the configuration file is not what the cluster has");
+                "the configuration file differs from the cluster's stored configuration");
         }
         let picture = Arc::new(Picture::of(&engine, revision.unwrap_or(0)));
         let (picture, picture_receiver) = watch::channel(picture);
@@ -374,7 +374,7 @@ impl<S: DocumentStore> Core<S> {
                 Command::Replacing(_, outcome) => {
                     info!(
                         ?outcome,
-                        "other members, another rule or timestamp server are asked for"
+                        "a change of members, quorum policy or timestamp servers was requested"
                     );
                     if let Answering::Replacer(to) =
                         std::mem::replace(&mut answering, Answering::Nobody)
@@ -384,7 +384,7 @@ impl<S: DocumentStore> Core<S> {
                     }
                 }
                 Command::Switching(_, outcome) => {
-                    info!(?outcome, "another source is asked for");
+                    info!(?outcome, "a change of source was requested");
                     if let Answering::Switcher(to) =
                         std::mem::replace(&mut answering, Answering::Nobody)
                     {
@@ -393,7 +393,7 @@ impl<S: DocumentStore> Core<S> {
                     }
                 }
                 Command::Finalizing(_, outcome) => {
-                    info!(?outcome, "the log's format is to be raised");
+                    info!(?outcome, "a log format upgrade was requested");
                     if let Answering::Finalizer(to) =
                         std::mem::replace(&mut answering, Answering::Nobody)
                     {
@@ -416,7 +416,7 @@ impl<S: DocumentStore> Core<S> {
     pub(super) async fn set_controls(&mut self, controls: Controls) -> Result<(), Error> {
         if controls != self.controls {
             let Controls { observe, paused, unprotected, .. } = &controls;
-            info!(observe, paused, ?unprotected, "controls changed");
+            info!(observe, paused, ?unprotected, "protection mode or failover pause changed");
             self.check_tenure()?;
             self.controls = controls;
             self.save(self.engine.state().clone()).await?;
@@ -446,7 +446,7 @@ fn note(reply: &Reply) {
             fence = grant.fence.len(),
             "epoch granted"
         ),
-        Reply::Fenced => info!("told a shipper that it is over"),
+        Reply::Fenced => info!("told a shipper that it is fenced"),
         Reply::Refused { code, reason } => info!(%code, %reason, "refused"),
         Reply::Registered { .. } | Reply::Noted | Reply::Consumers(_) => {}
     }

@@ -114,11 +114,13 @@ impl<'a> Delays<'a> {
             let fast = self.until_flushed(source, light)?;
             let slow = self.until_flushed(source, heavy)?;
             #[expect(clippy::cast_precision_loss, reason = "an estimate")]
-            let better = slow.saturating_sub(fast) > NOTICED_US && slow as f64 > fast as f64 * FASTER;
+            let better =
+                slow.saturating_sub(fast) > NOTICED_US && slow as f64 > fast as f64 * FASTER;
             let lighter = rule.weight(light) < rule.weight(heavy) && alike(light, heavy);
             (lighter && better).then(|| {
                 format!(
-                    "{light} has a transaction after {:.1} ms and weighs less than {heavy}, which takes {:.1} ms",
+                    "{light} stores a transaction in {:.1} ms but has less weight than {heavy}, \
+                     which takes {:.1} ms",
                     millis(fast),
                     millis(slow)
                 )
@@ -129,14 +131,15 @@ impl<'a> Delays<'a> {
 }
 
 /// The way out.
-pub const WEIGH_ANEW: &str = "`plimsoll quorum set --weighted` weighs them by what is measured now";
+pub const WEIGH_ANEW: &str =
+    "`plimsoll quorum set --weighted` recomputes the weights from current measurements";
 
 /// Since logs were weighed another one has become the source; `None` also where nothing weighs.
 pub fn outweighed(state: &State) -> Option<String> {
     let (source, config) = (&state.source, state.newest()?);
     let weight = |voter: &&Voter| config.rule.weight(&voter.member);
     let heaviest = config.voters.iter().max_by_key(weight)?;
-    let text = format!("{source} is the source and weighs less than {}", heaviest.member);
+    let text = format!("{source} is the source but has less weight than {}", heaviest.member);
     (weight(&heaviest) > config.rule.weight(source)).then_some(text)
 }
 

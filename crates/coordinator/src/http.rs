@@ -183,7 +183,7 @@ async fn get_replica(api: Leading, Query(query): Query<After>) -> Response {
         return error(
             StatusCode::BAD_REQUEST,
             Code::HTTP_REQUEST,
-            "say after=TOKEN, from /v1/token of the source's agent",
+            "pass after=TOKEN, with a token from /v1/token of the source's agent",
         );
     };
     let picture = api.core.picture();
@@ -227,7 +227,7 @@ async fn get_quorum(api: Leading) -> Response {
     let picture = api.core.picture();
     let configs = picture.state.commit();
     if configs.is_empty() {
-        let text = "no rule is in force yet: the cluster is being set up";
+        let text = "no quorum policy is active yet: the cluster is being set up";
         return error(StatusCode::SERVICE_UNAVAILABLE, Code::BOOTSTRAP, text);
     }
     let mut explained = explain(&configs, &picture.setting(api.api.automatic));
@@ -330,8 +330,8 @@ async fn set_rule(
         Some(true) => match api.order() {
             Some(order) => Weighing::By(order),
             None => {
-                let text = "nothing is known yet of how fast the members are: their agents measure it every ten \
-                            seconds, and the source's has to report";
+                let text = "no latency measurements yet: agents measure every ten seconds, and the \
+                     source's agent must be reporting";
                 return error(StatusCode::CONFLICT, Code::CHANGE_REFUSED, text);
             }
         },
@@ -359,7 +359,7 @@ fn replacing(outcome: Option<Replacing>, member: &str) -> Response {
             Json(under_way(generation, "counts")).into_response()
         }
         Some(Replacing::Unknown) => {
-            let text = format!("{member} is no member of this cluster");
+            let text = format!("{member} is not a member of this cluster");
             error(StatusCode::NOT_FOUND, Code::WRONG_MEMBER, &text)
         }
         Some(Replacing::Refused(why)) => error(StatusCode::CONFLICT, why.code, &why.text),
@@ -424,7 +424,8 @@ async fn promote(
     };
     match look_ahead(&api, to) {
         Ok(Outlook { here, .. }) if gone(&here) => {
-            let text = "a member whose log was counted on is not here any more: look again at what is lost";
+            let text = "a member whose log was included in the loss estimate is no longer available: \
+                 check again what would be lost";
             error(StatusCode::CONFLICT, Code::CHANGE_REFUSED, text)
         }
         Ok(Outlook { to, kept, .. }) => {

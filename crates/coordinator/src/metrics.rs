@@ -42,35 +42,43 @@ impl Metrics {
     }
 }
 
-const LEADS: &str = "1 if this coordinator leads, 0 if it stands by";
+const LEADS: &str = "1 if this coordinator is the leader, 0 if it is a standby";
 
 fn describe() {
     describe_gauge!(names::COORDINATOR_LEADS, LEADS);
-    describe_gauge!(names::CLUSTER_HEALTHY, "1 if commits can go on");
+    describe_gauge!(names::CLUSTER_HEALTHY, "1 if the cluster can commit");
     let protected = "1 if a COMMIT returns only when the quorum has it";
     describe_gauge!(names::CLUSTER_PROTECTED, protected);
-    describe_gauge!(names::CLUSTER_DEGRADED, "1 while the rule is one that was weakened by hand");
+    describe_gauge!(names::CLUSTER_DEGRADED, "1 while an operator has degraded the quorum policy");
     describe_gauge!(names::CLUSTER_EPOCH, "The last epoch granted");
     describe_gauge!(
         names::CLUSTER_EPOCH_COMPLETE,
         "1 if that epoch's start is known to be committed"
     );
-    describe_gauge!(names::CLUSTER_COMMIT_LSN, "The highest commit point reported");
+    describe_gauge!(names::CLUSTER_COMMIT_LSN, "The highest committed LSN reported");
     describe_gauge!(names::CLUSTER_ALARMS, Unit::Count, "Alarms in /v1/status");
-    describe_gauge!(names::CLUSTER_WAITING_FOR, Unit::Count, "Members that are waited for");
+    describe_gauge!(
+        names::CLUSTER_WAITING_FOR,
+        Unit::Count,
+        "Members that the cluster is waiting for"
+    );
     describe_gauge!(names::MEMBER_LIVE, "1 if the member's agent is connected and reports");
-    describe_gauge!(names::MEMBER_COUNTS, "1 if the member's log counts for commit and fence");
+    describe_gauge!(names::MEMBER_COUNTS, "1 if the member is a voter");
     describe_gauge!(names::MEMBER_SERVING, "1 if the member's server may serve reads");
-    describe_gauge!(names::MEMBER_WRITTEN, "Last record of the member's log");
-    describe_gauge!(names::MEMBER_FLUSHED, "Fsynced in the member's log up to here");
-    describe_gauge!(names::MEMBER_APPLIED, "In the member's server up to here");
+    describe_gauge!(names::MEMBER_WRITTEN, "Last LSN written to the member's log");
+    describe_gauge!(names::MEMBER_FLUSHED, "Last LSN fsynced to the member's log");
+    describe_gauge!(names::MEMBER_APPLIED, "Last LSN applied to the member's server");
     describe_gauge!(
         names::MEMBER_LAG_RECORDS,
         Unit::Count,
         "Committed records that the member does not have"
     );
-    describe_gauge!(names::MEMBER_LAG, Unit::Seconds, "Since when the member lacks one");
-    let expiry = "Until the certificate ends";
+    describe_gauge!(
+        names::MEMBER_LAG,
+        Unit::Seconds,
+        "Age of the oldest committed record that the member lacks"
+    );
+    let expiry = "Time until the certificate expires";
     describe_gauge!(names::CERTIFICATE_EXPIRY, Unit::Seconds, expiry);
     describe_gauge!(names::MEMBER_REPORT_AGE, Unit::Seconds, "Age of the member's newest report");
 }

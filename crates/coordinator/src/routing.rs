@@ -92,7 +92,7 @@ pub fn routes(
     let error = match &nearest {
         None => "no replica is up and serving reads".to_owned(),
         Some(near) => format!(
-            "no replica has applied this yet; the nearest is {}, {} records and {:.1} s behind",
+            "no replica has applied this yet; the closest is {}, {} records and {:.1} s behind",
             near.name, near.lag_records, near.lag_seconds
         ),
     };

@@ -127,7 +127,7 @@ impl Coordinator {
         // Whatever is left then holds nothing that must be closed in order.
         let _ = tokio::time::timeout(STOP_WITHIN, rest).await;
         match first {
-            Some(ended) => ended.context("a part of the coordinator broke off")?,
+            Some(ended) => ended.context("a coordinator task failed")?,
             None => Ok(()),
         }
     }
@@ -181,7 +181,7 @@ impl<S: DocumentStore> Turns<S> {
             (_, Seat::Behind(leader)) => info!(leader = leader.http, "standing by"),
             (Seat::Blind(_), Seat::Blind(_)) => {}
             (_, Seat::Blind(why)) => {
-                warn!(code = %Code::ETCD, why, "the store does not let this coordinator lead");
+                warn!(code = %Code::ETCD, why, "cannot become the leader: the store is unusable");
             }
             _ => {}
         }
@@ -220,7 +220,7 @@ impl<S: DocumentStore> Turns<S> {
         *known = Some(pictures.borrow().state.knowledge());
         self.seat.send_replace(Seat::Begins);
         if let Err(error) = &ended {
-            info!(error = causes(error), "this coordinator leads no more");
+            info!(error = causes(error), "this coordinator is no longer the leader");
         }
         ended
     }
@@ -235,7 +235,7 @@ impl<S: DocumentStore> Turns<S> {
                 Ok(Ok(Lease::Theirs(_))) | Err(_) => return,
                 Ok(Err(error)) if error.class() == ErrorClass::Fenced => return,
                 // Until it has run out, another try may succeed.
-                Ok(Err(error)) => debug!(error = causes(&error), "the lease is not renewed"),
+                Ok(Err(error)) => debug!(error = causes(&error), "cannot renew the lease"),
             }
         }
     }

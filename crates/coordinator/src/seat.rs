@@ -62,15 +62,16 @@ impl Seat {
     pub fn term(&self) -> Result<Arc<Term>, Coded> {
         let text = match self {
             Seat::Leads(term) if term.tenure.holds() => return Ok(term.clone()),
-            Seat::Leads(_) => "this coordinator does not lead any more: ask again".to_owned(),
-            Seat::Begins => "this coordinator has just started: ask again".to_owned(),
+            Seat::Leads(_) => "this coordinator is no longer the leader: try again".to_owned(),
+            Seat::Begins => "this coordinator has just started: try again".to_owned(),
             Seat::Behind(Leader { http, .. }) => {
-                format!("this coordinator stands by: the one at {http} leads, ask there")
+                format!("this coordinator is a standby: send the request to the leader at {http}")
             }
             Seat::Blind(why) => {
                 let text = format!(
-                    "this coordinator cannot lead: {why}. COMMITs and reads go on; promotions, new epochs and \
-                     changes wait until a coordinator reaches its store"
+                    "this coordinator cannot become the leader: {why}. COMMITs and reads \
+                     continue; promotions, new epochs and configuration changes wait until a \
+                     coordinator reaches its store"
                 );
                 return Err(Coded::new(Code::ETCD, text));
             }

@@ -25,52 +25,52 @@ mod timestamps;
 pub use full::{Extras, MemberExtras, Mode};
 pub use timestamps::{TimestampServerStatus, TimestampStatus};
 
-/// The cluster at one moment.
+/// A snapshot of the cluster's state.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Status {
     /// The cluster's id: 32 hexadecimal digits.
     pub cluster: String,
-    /// Its name, from the configuration.
+    /// The cluster's name, from the configuration.
     pub name: String,
-    /// The source is writable, a quorum is there, and nothing is known to make COMMITs wait.
+    /// The source is writable, a quorum is available, and nothing is known to block COMMITs.
     pub healthy: bool,
-    /// Whether a COMMIT at the source returns only when the quorum has it, as the source's agent says.
+    /// Whether a COMMIT returns only when the quorum has it, as reported by the source's agent.
     pub protection: Protection,
-    /// Why it does not, or why that is not known; one sentence each, with the way out.
+    /// Why commits are unprotected, or why that is unknown; one sentence each, with the resolution.
     pub reasons: Vec<Coded>,
     /// The last epoch granted.
     pub epoch: Option<u32>,
-    /// The member it was granted to.
+    /// The member that was granted the last epoch.
     pub shipper: Option<String>,
-    /// Whether that epoch's start is known to be committed.
+    /// Whether the first record of the last epoch is known to be committed.
     pub complete: bool,
-    /// The member whose server takes writes.
+    /// The member whose server accepts writes.
     pub source: String,
-    /// It was told to hand over to another one, and closes its server.
+    /// A switchover is in progress, and the source is making its server read-only.
     #[serde(default)]
     pub handing_over: bool,
-    /// The rule in words; during a joint change both.
+    /// The quorum policy as text; both the old and the new one during a change.
     pub rule: String,
-    /// Number of the configuration in force; `null` until every member has registered once.
+    /// Number of the active configuration; `null` until every member has registered once.
     pub generation: Option<u64>,
-    /// Number of the configuration that a joint change is going over to.
+    /// Number of the new configuration during a change of members or quorum policy.
     pub joining_generation: Option<u64>,
-    /// What releases COMMIT.
+    /// When a COMMIT is acknowledged.
     pub ack: AckWhen,
-    /// The log's format in force: no member writes what only a later one has.
+    /// The active log format. No member uses features of a later one.
     #[serde(default)]
     pub log_format: LogFormat,
-    /// A later one, which this coordinator puts in force with `plimsoll upgrade finalize` once every
-    /// member reads it; `null`: the newest is in force.
+    /// A later log format that `plimsoll upgrade finalize` enables once every member can read it;
+    /// `null` if the newest format is active.
     #[serde(default)]
     pub log_format_available: Option<LogFormat>,
-    /// The highest commit point that was reported.
+    /// The highest committed LSN reported.
     pub commit_lsn: Option<u64>,
-    /// Its timestamp: 64 bits.
+    /// The 64-bit timestamp of `commit_lsn`.
     pub commit_timestamp: Option<u64>,
-    /// For whom commits, an epoch or the bootstrap wait.
+    /// Members that commits, a new epoch or the bootstrap are waiting for.
     pub waiting_for: Vec<String>,
-    /// What a person must look at, the worst first, each with its code.
+    /// Problems that need an operator's attention, most severe first.
     pub alarms: Vec<Coded>,
     /// The coordinator's own certificates; an agent's `/v1/status` shows the agent's.
     #[serde(default)]
@@ -90,50 +90,50 @@ pub struct Status {
 pub struct ConsumerStatus {
     /// Name.
     pub name: String,
-    /// It has acknowledged everything up to this record.
+    /// The consumer has acknowledged everything up to this LSN.
     pub acknowledged_lsn: Option<u64>,
-    /// With this token.
+    /// The token of its last acknowledgement.
     pub token: Option<String>,
-    /// When, by the coordinator's clock; at first: when it was made.
+    /// Time of its last acknowledgement (or of its creation), by the coordinator's clock.
     pub since: String,
     /// Committed records that it has not acknowledged.
     pub lag_records: Option<u64>,
-    /// How long ago the commit point passed what it has acknowledged.
+    /// Age of the oldest committed record that it has not acknowledged.
     pub lag_seconds: f64,
 }
 
-/// One member at one moment. LSNs and timestamps as it last reported them.
+/// A snapshot of one member's state, with the LSNs and timestamps that it last reported.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct MemberStatus {
     /// Name.
     pub name: String,
     /// `source`, `replica` or `witness`.
     pub role: String,
-    /// `counts`, `unknown` (never registered), `joining` or `excluded`.
+    /// `counts` (a voter), `unknown` (never registered), `joining` or `excluded`.
     pub standing: String,
-    /// Why it is excluded, with the way out.
+    /// Why it is excluded, with the resolution.
     pub reason: Option<String>,
     /// Where other members reach it.
     pub listen: String,
-    /// Its agent's HTTP.
+    /// Its agent's HTTP address.
     pub http: Option<String>,
     /// Its server.
     pub server: Option<ServerStatus>,
     /// Its agent is connected and reports.
     pub live: bool,
-    /// One short phrase.
+    /// Its current state, as a short phrase.
     pub state: String,
-    /// Last record of its log.
+    /// The last LSN written to its log.
     pub written_lsn: Option<u64>,
-    /// Fsynced up to here.
+    /// The last LSN fsynced to its log.
     pub flushed_lsn: Option<u64>,
-    /// In its server up to here.
+    /// The last LSN applied to its server.
     pub applied_lsn: Option<u64>,
-    /// The timestamp of that: 64 bits.
+    /// The 64-bit timestamp of `applied_lsn`.
     pub applied_timestamp: Option<u64>,
     /// Committed records that its server (a witness: its log) does not have.
     pub lag_records: Option<u64>,
-    /// How long ago the commit point passed what it has.
+    /// Age of the oldest committed record that it lacks.
     pub lag_seconds: Option<f64>,
     /// Its server answers and may serve reads.
     pub serving: bool,
@@ -141,7 +141,7 @@ pub struct MemberStatus {
     pub alarms: Vec<Coded>,
     /// Age of its newest report, milliseconds.
     pub report_age_ms: Option<u64>,
-    /// What its agent measures: by this a successor is chosen, and logs are weighed when that is asked for.
+    /// Its agent's measurements, used to rank promotion candidates and to compute quorum weights.
     #[serde(default)]
     pub performance: Performance,
 }
@@ -153,7 +153,7 @@ pub struct ServerStatus {
     pub host: String,
     /// TCP port.
     pub port: u16,
-    /// `mysql` or `mariadb`; left out while the agent has not said.
+    /// `mysql` or `mariadb`; omitted until the agent has reported it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub family: Option<String>,
 }
@@ -222,7 +222,7 @@ fn protection(picture: &Picture, board: &Board, now: Instant) -> (Protection, Ve
     match report.and_then(|report| Some((report.protection?, report.reasons.clone()))) {
         Some(said) => said,
         None => {
-            let why = format!("the agent of the source {source} does not report");
+            let why = format!("the agent of the source {source} is not reporting");
             (Protection::Unprotected, vec![Coded::new(Code::UNPROTECTED_UNKNOWN, why)])
         }
     }

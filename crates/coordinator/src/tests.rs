@@ -406,7 +406,7 @@ async fn strangers_and_false_names_get_nothing() {
     liar.handle.register(liar.registration.clone());
     let mut state = liar.handle.watch_state();
     let refused = state.wait_for(|state| match state {
-        LinkState::Refused { reason } => reason == "s2 cannot speak for s1",
+        LinkState::Refused { reason } => reason == "s2 is not allowed to act as s1",
         _ => false,
     });
     tokio::time::timeout(SOON, refused).await.unwrap().unwrap();

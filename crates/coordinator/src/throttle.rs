@@ -42,7 +42,7 @@ pub fn throttle(status: &Status, max_lag: Duration) -> Throttle {
 fn reason(member: &MemberStatus, lag: Option<f64>) -> String {
     match lag {
         Some(lag) => format!("{} lags {lag:.1} s", member.name),
-        None => format!("{} serves no reads: {}", member.name, member.state),
+        None => format!("{} is not serving reads: {}", member.name, member.state),
     }
 }
 
@@ -86,7 +86,7 @@ mod tests {
             ),
             (
                 vec![replica("s2", true, Some(9.0)), replica("s3", false, Some(0.0))],
-                Some("s3 serves no reads: following"),
+                Some("s3 is not serving reads: following"),
                 9.0,
             ),
         ];

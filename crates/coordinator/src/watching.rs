@@ -42,7 +42,7 @@ impl<S: DocumentStore> Core<S> {
                     if let Some(address) = address {
                         info!(
                             server = address,
-                            "the source's agent is silent: who reaches its server?"
+                            "the source's agent is not reporting; asking the members to probe its server"
                         );
                         tokio::spawn(try_port(address, self.board.clone()));
                     }
@@ -56,7 +56,7 @@ impl<S: DocumentStore> Core<S> {
                 }
                 Act::Tell(trouble) => {
                     if let Some(Coded { code, text }) = &trouble {
-                        error!(%code, reason = text, "the source is not followed");
+                        error!(%code, reason = text, "the failed source is not being replaced");
                     }
                     self.board.lock().tell(trouble);
                 }
@@ -97,13 +97,13 @@ impl<S: DocumentStore> Core<S> {
         let refused = match wanted {
             None => Some(refuse(match to {
                 Some(to) if to == from => format!("{to} is the source"),
-                Some(to) => format!("{to} is no member of this cluster"),
-                None => "there is nobody else".to_owned(),
+                Some(to) => format!("{to} is not a member of this cluster"),
+                None => "there is no other member to promote".to_owned(),
             })),
             Some(one) => one
                 .why_not
                 .as_ref()
-                .map(|why| refuse(format!("{} cannot be the source now: {why}", one.member))),
+                .map(|why| refuse(format!("{} cannot be promoted now: {why}", one.member))),
         };
         let (Some(wanted), None) = (wanted, &refused) else {
             // Gone: the operator broke off.
@@ -134,7 +134,7 @@ impl<S: DocumentStore> Core<S> {
         let picture = self.picture.borrow();
         let Some(known) = picture.state.succession.clone() else { return };
         let took = Time::now().micros().saturating_sub(known.at) / 1000;
-        info!(source = %known.to, before = %known.from, took_ms = took, "the new source is open");
+        info!(source = %known.to, before = %known.from, took_ms = took, "the new source is writable");
         let Some(command) = self.on_promoted.clone() else { return };
         let server = picture.registered.get(&known.to).and_then(|known| known.server.clone());
         let (host, port) =

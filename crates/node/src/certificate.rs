@@ -42,18 +42,18 @@ pub struct Expiry {
     pub not_after: u64,
 }
 
-/// An [`Expiry`] as `/v1/status` shows it.
+/// When a certificate expires, as shown in `/v1/status`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct CertificateStatus {
-    /// What it is for, as in the configuration: `cluster.tls.cert`.
+    /// The configuration key that names the file, such as `cluster.tls.cert`.
     pub key: String,
     /// The file.
     pub file: String,
-    /// Seconds since 1970 at which the first certificate in it ends.
+    /// Unix time at which the first certificate in the file expires.
     pub not_after: u64,
-    /// Seconds until then; negative once it is over.
+    /// Seconds until it expires; negative once it has expired.
     pub seconds_left: i64,
-    /// The same in whole days.
+    /// Whole days until it expires.
     pub days_left: i64,
 }
 

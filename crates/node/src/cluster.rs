@@ -204,14 +204,14 @@ impl QuorumConfig {
     }
 }
 
-/// When the master's COMMIT is released.
+/// When a COMMIT on the source is acknowledged.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum AckWhen {
     /// The record is committed.
     #[default]
     Flushed,
-    /// Committed, and as many members as the rule asks for have applied it, whatever their logs weigh. The
+    /// Committed, and applied by as many members as the quorum policy requires, ignoring weights. The
     /// source counts as one once the record is committed; witnesses never count.
     Applied,
 }
@@ -245,8 +245,8 @@ pub struct Grant {
     pub reached: Vec<(Voter, wal::LogPoint)>,
 }
 
-/// A version of the log's format (`wal/FORMAT.md`). One is in force in the cluster: no shipper writes
-/// what only a later one has, so that members of neighbouring builds understand each other.
+/// A log format version (`wal/FORMAT.md`). One version is active in the cluster, and no shipper uses
+/// features of a later one, so members that run different Plimsoll versions stay compatible.
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema,
 )]

@@ -123,7 +123,9 @@ impl Wish {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum BadWish {
     /// No level.
-    #[error("{0:?} is no consistency; write strong, session, token, bounded=500ms or eventual")]
+    #[error(
+        "{0:?} is not a consistency level; use strong, session, token, bounded=500ms or eventual"
+    )]
     Level(String),
     /// No duration.
     #[error("{name}: {why}")]
@@ -135,14 +137,14 @@ pub enum BadWish {
     },
     /// No such word.
     #[error(
-        "{0:?} is no wish; write consistency=…, after=… or max_wait=…, without blanks around ="
+        "{0:?} is not a valid option; use consistency=…, after=… or max_wait=…, without spaces around ="
     )]
     Name(String),
     /// One word, two values.
-    #[error("{0} is said twice; say it once")]
+    #[error("{0} is given twice; give it once")]
     Twice(String),
     /// `after=` and nothing.
-    #[error("after= names no token; write the 28 characters that came with the write")]
+    #[error("after= is not a valid token; use the 28-character token that the write returned")]
     NoToken,
     /// `SET plimsoll_consistency = CONCAT(…)`.
     #[error("{0} takes one string or word, as in SET plimsoll_consistency = 'strong'")]
@@ -156,10 +158,10 @@ pub enum BadWish {
     #[error("SHOW PLIMSOLL shows STATUS and TIMESTAMP, nothing else")]
     Show,
     /// `KILL USER`, `KILL QUERY ID`, or a value that is computed.
-    #[error("KILL and KILL QUERY take the number of one session of this router")]
+    #[error("KILL and KILL QUERY take the id of one session of this router")]
     Kill,
     /// A hint without a word.
-    #[error("the hint says nothing; write consistency=…, after=… or max_wait=… behind plimsoll:")]
+    #[error("the hint is empty; put consistency=…, after=… or max_wait=… after plimsoll:")]
     Empty,
 }
 

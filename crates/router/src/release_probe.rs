@@ -20,7 +20,7 @@ pub(super) async fn run(config: RouterConfig, fleet: Fleet) {
         let Some(mut session) = log_in(&config, &target).await else { continue };
         match needs_no_agent(&mut session, observing).await {
             Ok(true) => {
-                tracing::info!(server = %target.name, "the source waits for no quorum; using it without its agent");
+                tracing::info!(server = %target.name, "the source does not wait for a quorum; using it without its agent");
                 fleet.use_without_agent(&target);
             }
             Ok(false) => {}

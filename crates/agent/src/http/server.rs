@@ -57,6 +57,6 @@ pub(crate) async fn serve(
         .fallback(async || refuse(StatusCode::NOT_FOUND, Code::HTTP_REQUEST, "no such path"))
         .with_state(parts);
     if let Err(error) = plimsoll_node::http::serve(listener, door, app, LAST_ANSWERS, stop).await {
-        tracing::error!(code = %Code::ACCEPT_FAILED, error = %error, "HTTP has stopped");
+        tracing::error!(code = %Code::ACCEPT_FAILED, error = %error, "the HTTP server has stopped");
     }
 }

@@ -75,8 +75,8 @@ impl Engine {
             return Err(Replacing::Refused(why));
         }
         let Some(config) = self.state.config.clone() else {
-            let text =
-                "the cluster is still being set up: every member counts with the log it registers";
+            let text = "the cluster is still being set up: each member becomes a voter with the log that \
+                 it registers";
             return Err(Replacing::Refused(Coded::new(Code::BOOTSTRAP, text)));
         };
         // A shortened log's promise counts for nothing (I16): waited for, it would hold every epoch up.
@@ -100,7 +100,7 @@ impl Engine {
                 return Ok(generation);
             }
             let text = format!(
-                "the change to generation {} is still under way: wait until it is committed",
+                "the change to generation {} is still in progress: wait until it is committed",
                 incoming.generation
             );
             return Err(Replacing::Refused(Coded::new(Code::CHANGE_UNDER_WAY, text)));
@@ -132,7 +132,8 @@ impl Engine {
             Wanted::Replaced(member) => {
                 let voter = self.log_of(&member)?;
                 let known = voters.iter_mut().find(|known| known.member == member);
-                let never = || refused(format!("{member} is new: ask for `plimsoll member add`"));
+                let never =
+                    || refused(format!("{member} is a new member: use `plimsoll member add`"));
                 *known.ok_or_else(never)? = voter;
             }
             Wanted::Added(member) => {
@@ -185,8 +186,8 @@ impl Engine {
             return Ok(());
         };
         Err(refused(format!(
-            "the agent of {} has not said to this coordinator that it knows weights: start it, from the version \
-             of plimsoll that the others run, or remove the member",
+            "the agent of {} has not reported support for weighted quorums to this coordinator: \
+             start it with the same Plimsoll version as the other members, or remove the member",
             old.name
         )))
     }
@@ -204,8 +205,8 @@ impl Engine {
         let voter = Voter { member: member.clone(), incarnation: log.incarnation };
         if self.state.shortened.contains(&voter) {
             let text = format!(
-                "{member} still has the log that was shortened: stop its agent, remove its log folder, \
-                 start it, and ask again"
+                "{member} still has its truncated log: stop its agent, remove its log directory, \
+                 start it, and try again"
             );
             return Err(Replacing::Refused(Coded::new(Code::LOG_SHORTENED, text)));
         }
@@ -218,9 +219,9 @@ impl Engine {
         let name = member.name.clone();
         match self.state.member(&name) {
             Some(known) if known.has_server != member.has_server => {
-                let is = if known.has_server { "with a server" } else { "a witness" };
+                let is = if known.has_server { "with a server" } else { "as a witness" };
                 return Err(refused(format!(
-                    "{name} is a member already, {is}: ask for it as it is, or remove it first"
+                    "{name} is already a member, {is}: add it with the same role, or remove it first"
                 )));
             }
             Some(known) => {
@@ -238,19 +239,21 @@ impl Engine {
             }
         }
         if self.registered.get(&name).is_none_or(|known| known.log.is_none()) {
-            return Err(Replacing::Expected("its agent has to register: start it"));
+            return Err(Replacing::Expected("its agent has not registered: start it"));
         }
         let voter = self.log_of(&name)?;
         if self.state.votes(&voter) || ready.contains(&voter) {
             return Ok(voter);
         }
-        Err(Replacing::Expected("its agent has to run, and its log to catch up"))
+        Err(Replacing::Expected("its agent must be running and its log must catch up"))
     }
 
     fn check_free(&self, Member { name, listen, .. }: &Member) -> Result<(), Replacing> {
         let mut others = self.state.members.iter().filter(|known| known.name != *name);
         match others.find(|known| known.listen == *listen) {
-            Some(taken) => Err(refused(format!("{} is at {listen} already", taken.name))),
+            Some(taken) => {
+                Err(refused(format!("{} already uses the address {listen}", taken.name)))
+            }
             None => Ok(()),
         }
     }
@@ -259,7 +262,7 @@ impl Engine {
         let counted = self.state.newest().is_some_and(|config| config.rule.domains() > 0);
         if counted && domain.is_none() {
             return Err(refused(format!(
-                "the rule counts failure domains: say with --domain where {name} stands"
+                "the quorum policy uses failure domains: pass --domain for {name}"
             )));
         }
         Ok(())
@@ -278,9 +281,9 @@ impl Engine {
         }
         if self.state.timestamps.needs(member) {
             return Err(refused(format!(
-                "the timestamp server of {member} counts: have another member's take over first, with \
-                 `plimsoll timestamp replace {member} --with NAME`; where all others have one that counts, \
-                 add a member before that"
+                "{member} runs an active timestamp server: move it first with `plimsoll timestamp \
+                 replace {member} --with NAME`; if every other member already runs one, add a \
+                 member before that"
             )));
         }
         if !self.state.counts(member) {
@@ -296,8 +299,8 @@ impl Engine {
             return Ok(());
         }
         Err(refused(format!(
-            "the rule in force cannot commit without the log that {member} had: put its old data folder \
-             back and start its agent"
+            "the active quorum policy cannot commit without the previous log of {member}: restore \
+             its old data directory and start its agent"
         )))
     }
 
@@ -309,7 +312,8 @@ impl Engine {
         next: &QuorumConfig,
         ready: &[Voter],
     ) -> Result<(), Replacing> {
-        let mut needed = vec![("rule in force", now.clone()), ("new rule", next.clone())];
+        let mut needed =
+            vec![("active quorum policy", now.clone()), ("new quorum policy", next.clone())];
         if self.state.ack == AckWhen::Applied {
             let applies = |voter: &Voter| {
                 self.state.member(&voter.member).is_some_and(|member| member.has_server)
@@ -317,16 +321,16 @@ impl Engine {
             let mut appliers = next.unweighted();
             appliers.voters.retain(applies);
             rule::check(&appliers).map_err(|error| {
-                refused(format!("with ack = \"applied\" witnesses do not help: {error}"))
+                refused(format!("witnesses do not count toward ack = \"applied\": {error}"))
             })?;
-            needed.push(("new rule", appliers));
+            needed.push(("new quorum policy", appliers));
         }
         for (which, config) in needed {
             if let Some(missing) = rule::missing_for_commit(&config, |voter| ready.contains(voter))
             {
                 return Err(refused(format!(
-                    "under the {which} COMMITs would wait for {missing}: start what is stopped, let it \
-                     catch up, and ask again"
+                    "under the {which}, COMMITs would wait for {missing}: start the stopped \
+                     members, let them catch up, and try again"
                 )));
             }
         }
@@ -354,7 +358,7 @@ impl Engine {
             let reply = if known >= Some(generation) {
                 Reply::Noted
             } else {
-                let reason = format!("generation {generation} is not under way");
+                let reason = format!("no change to generation {generation} is in progress");
                 Reply::Refused { code: Code::COORDINATOR_ANSWER, reason }
             };
             return vec![Command::Answer(asker, reply)];

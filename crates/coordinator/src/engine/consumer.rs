@@ -63,8 +63,8 @@ impl Engine {
         }
         if self.state.consumers.len() >= CONSUMERS_MAX {
             let text = format!(
-                "there are {CONSUMERS_MAX} consumers already; remove one that nobody needs \
-                 (DELETE /v1/consumers/NAME at any agent)"
+                "the limit of {CONSUMERS_MAX} consumers is reached; remove an unused one (DELETE \
+                 /v1/consumers/NAME at any agent)"
             );
             return Err(Coded::new(Code::CONSUMER, text));
         }

@@ -48,7 +48,8 @@ impl Engine {
         let there = |voter: &Voter| here.contains(voter);
         if !opening && here.iter().any(|voter| voter.member == before.source) {
             return Err(refused(format!(
-                "the source {} is here: let it go on with `plimsoll quorum degrade`, or end its agent and server first",
+                "the source {} is still running: keep it with `plimsoll quorum degrade`, or stop \
+                 its agent and server first",
                 before.source
             )));
         }
@@ -62,7 +63,8 @@ impl Engine {
             return Err(match asked {
                 Some(now) => Replacing::Counts { generation: now.generation },
                 None => refused(
-                    "enough members are here to lose nothing: ask for `plimsoll switchover`",
+                    "enough members are available to fail over without data loss: use `plimsoll \
+                     switchover`",
                 ),
             });
         }
@@ -90,8 +92,8 @@ impl Engine {
         if self.is_opening() {
             let source = &self.state.source;
             return Err(refused(format!(
-                "{source} is taking over, and may lack what others have: `plimsoll promote --force --to {source}` says \
-                 what would be lost"
+                "{source} is being promoted and may lack records that other members have: \
+                 `plimsoll promote --force --to {source}` shows what would be lost"
             )));
         }
         let state = &self.state;
@@ -160,8 +162,8 @@ impl Engine {
         voters.retain(|voter| here.contains(voter));
         if !voters.iter().any(|voter| voter.member == state.source) {
             return Err(refused(format!(
-                "the source {} is not here, or its log does not count: start its agent first; where it does not come \
-                 back, have another server take over with `plimsoll promote --force`",
+                "the source {} is unavailable or is not a voter: start its agent first; if it \
+                 cannot be recovered, promote another server with `plimsoll promote --force`",
                 state.source
             )));
         }
@@ -175,7 +177,7 @@ impl Engine {
             QuorumConfig { generation: now.generation + 1, rule, voters: voters.clone() }
         };
         let next = (0..=now.rule.domains()).rev().map(of).find(|next| rule::check(next).is_ok());
-        next.ok_or_else(|| refused("those who are here are no quorum under any rule"))
+        next.ok_or_else(|| refused("the available members cannot form a quorum under any policy"))
     }
 
     /// A rule is in force that asks for no less than the one that was given up, and as many give the time as before: that
@@ -191,9 +193,9 @@ impl Engine {
 }
 
 const SET_UP: &str =
-    "the cluster is still being set up: every member counts with the log it registers";
-const STAND_STILL: &str = "COMMITs return, or did a moment ago: as long as they do, the source reaches members that this \
-                           coordinator does not hear; mend that connection, or wait until COMMITs have stood still \
-                           for some seconds";
-const ENOUGH: &str = "those who are here can commit under the rule in force, and nothing is to be given up: change it \
-                      with `plimsoll quorum set` or `plimsoll member remove`";
+    "the cluster is still being set up: each member becomes a voter with the log that it registers";
+const STAND_STILL: &str = "COMMITs are returning, or were a moment ago, so the source can reach members that this \
+     coordinator cannot: repair that connection, or wait until COMMITs have been blocked for \
+     several seconds";
+const ENOUGH: &str = "the available members can commit under the active quorum policy, so there is no need to \
+     degrade it: change it with `plimsoll quorum set` or `plimsoll member remove`";

@@ -35,8 +35,8 @@ impl Engine {
             members.filter_map(|member| self.why_not_format(&member.name, to)).collect();
         if !in_the_way.is_empty() {
             let text = format!(
-                "format {to} of the log cannot be written yet: {}. Upgrade and start their agents, \
-                 then ask again",
+                "log format {to} cannot be enabled yet: {}. Upgrade and start their agents, then \
+                 try again",
                 in_the_way.join("; ")
             );
             return vec![answer(Finalizing::Refused(Coded::new(Code::FINALIZE_REFUSED, text)))];
@@ -48,8 +48,8 @@ impl Engine {
     fn why_not_format(&self, member: &MemberName, format: LogFormat) -> Option<String> {
         match self.registered.get(member) {
             None => Some(format!(
-                "{member} has not registered since this coordinator started, so what it reads is not \
-                 known"
+                "{member} has not registered since this coordinator started, so its supported \
+                 formats are unknown"
             )),
             Some(known) if !known.log_formats.read(format) => {
                 Some(format!("{member} reads formats up to {}", known.log_formats.newest))

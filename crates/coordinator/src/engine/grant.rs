@@ -17,7 +17,7 @@ fn unreachable_point() -> Option<LogPoint> {
 
 fn waits_for(who: &str) -> Coded {
     let text = format!(
-        "this waits until {who} registers with this coordinator, to tell whether its store is the newest"
+        "waiting for {who} to register, so that this coordinator can check that its store is up to date"
     );
     Coded::new(Code::EPOCH_WAITS, text)
 }
@@ -60,12 +60,12 @@ impl Engine {
         }
         let registered = self.registered.get(member).and_then(|known| known.log);
         if registered.map(|log| log.incarnation) != Some(voter.incarnation) {
-            let text = format!("{member} has not registered with this log");
+            let text = format!("{member} has not registered with this log directory");
             return Some(Coded::new(Code::COORDINATOR_ANSWER, text));
         }
         if let Standing::Excluded { code, reason } = standing(&self.state, &self.registered, member)
         {
-            return Some(Coded::new(code, format!("{member} does not count: {reason}")));
+            return Some(Coded::new(code, format!("{member} is not a voter: {reason}")));
         }
         self.unheard()
     }
@@ -94,8 +94,9 @@ impl Engine {
     pub fn store_is_old(&self) -> Option<Coded> {
         let ahead = self.ahead.as_ref()?;
         let text = format!(
-            "{ahead}, which this coordinator's store lacks: the store is an older copy, and nothing is decided by it; \
-             give the coordinator its newest store back, or rebuild it with `plimsoll coordinator recover`"
+            "{ahead}, which this coordinator's store lacks: the store is an older copy, so the \
+             coordinator makes no decisions. Restore its newest store, or rebuild it with \
+             `plimsoll coordinator recover`"
         );
         Some(Coded::new(Code::STORE_OLD, text))
     }

@@ -16,7 +16,7 @@ impl Engine {
         let member = registration.member.clone();
         let Some(configured) = self.state.member(&member) else {
             let text = format!(
-                "{member} is no member of this cluster: count it in with `plimsoll member add {member}`"
+                "{member} is not a member of this cluster: add it with `plimsoll member add {member}`"
             );
             return refused(asker, Coded::new(Code::NOT_A_MEMBER, text));
         };
@@ -27,8 +27,8 @@ impl Engine {
         }
         if let Some(log) = registration.log.filter(|log| log.cluster != self.state.cluster) {
             let text = format!(
-                "the log of {member} belongs to cluster {}, this coordinator has cluster {}: give \
-                 the agent another data_dir, or the coordinator its own store back",
+                "the log of {member} belongs to cluster {}, but this coordinator manages cluster \
+                 {}: give the agent another data_dir, or restore the coordinator's own store",
                 log.cluster, self.state.cluster
             );
             return refused(asker, Coded::new(Code::MEMBER_OF_OTHER_CLUSTER, text));
@@ -36,8 +36,8 @@ impl Engine {
         let format = self.state.log_format;
         if !registration.log_formats.read(format) {
             let text = format!(
-                "{member} cannot read format {format} of the log, which is in force here: start its \
-                 agent from the version of plimsoll that the others run"
+                "{member} cannot read the active log format {format}: start its agent with the \
+                 same Plimsoll version as the other members"
             );
             return refused(asker, Coded::new(Code::LOG_FORMAT, text));
         }
@@ -46,8 +46,8 @@ impl Engine {
         let weighs = |config: &QuorumConfig| config.rule.weights().is_some();
         if !registration.weights && self.state.fence.iter().chain(&self.state.config).any(weighs) {
             let text = format!(
-                "the logs here weigh, which the agent of {member} does not know: start it from the version of \
-                 plimsoll that the others run"
+                "this cluster uses a weighted quorum, which the agent of {member} does not \
+                 support: start it with the same Plimsoll version as the other members"
             );
             return refused(asker, Coded::new(Code::LOG_FORMAT, text));
         }

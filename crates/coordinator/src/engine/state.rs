@@ -248,8 +248,8 @@ impl State {
         let mut found = Vec::new();
         let mut differs = |what: &str, file: &dyn std::fmt::Debug, store: &dyn std::fmt::Debug| {
             found.push(format!(
-                "the configuration file says {what} {file:?}, the cluster has {store:?}: the cluster's \
-                 stays in force"
+                "the configuration file says {what} {file:?}, but the cluster has {store:?}: the \
+                 cluster's value stays active"
             ));
         };
         // The file names the first one; a successor is no difference.
@@ -275,25 +275,27 @@ impl State {
         for member in &settings.members {
             match self.member(&member.name) {
                 None => found.push(format!(
-                    "the configuration file names {0}, which is no member of the cluster: count it in with \
-                     `plimsoll member add {0}`",
+                    "the configuration file lists {0}, which is not a member of the cluster: add \
+                     it with `plimsoll member add {0}`",
                     member.name
                 )),
                 Some(known) if settings.shared && known.moved_by(member).is_some() => {
                     found.push(format!(
-                        "the configuration file has {0} elsewhere than the cluster, which knows it at {1}: if it \
-                         has moved, say so with `plimsoll member add {0} --listen {2}`",
+                        "the configuration file has a different address for {0} than the \
+                         cluster's {1}: if it has moved, run `plimsoll member add {0} --listen \
+                         {2}`",
                         member.name, known.listen, member.listen
                     ));
                 }
                 Some(known) if known.has_server != member.has_server => found.push(format!(
-                    "the configuration file changes whether {} is a witness: the cluster's record stays",
+                    "the configuration file changes whether {} is a witness: the cluster keeps \
+                     the stored role",
                     member.name
                 )),
                 Some(_) if store > 1 && rule.domain(&member.name) != member.domain.as_ref() => {
                     found.push(format!(
-                        "the configuration file gives {} another failure domain: the rule in force counts \
-                         it where it was",
+                        "the configuration file gives {} another failure domain: the active \
+                         quorum policy keeps the stored one",
                         member.name
                     ));
                 }
@@ -303,8 +305,8 @@ impl State {
         for known in &self.members {
             if !settings.members.iter().any(|member| member.name == known.name) {
                 found.push(format!(
-                    "the configuration file does not name {}, which is a member of the cluster: it stays \
-                     one",
+                    "the configuration file does not list {}, which is a member of the cluster: \
+                     it remains a member",
                     known.name
                 ));
             }

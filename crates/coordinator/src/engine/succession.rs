@@ -70,7 +70,7 @@ impl Engine {
             return Some(old.text);
         }
         let Some(member) = self.state.member(to) else {
-            return Some(format!("{to} is no member of this cluster"));
+            return Some(format!("{to} is not a member of this cluster"));
         };
         if !member.has_server {
             return Some(format!("{to} is a witness: it has no server"));
@@ -83,7 +83,7 @@ impl Engine {
             Standing::Counts | Standing::Unknown => {
                 Some("the cluster is still being set up".to_owned())
             }
-            Standing::Joining => Some(format!("{to} is being counted in")),
+            Standing::Joining => Some(format!("{to} is still joining the cluster")),
             Standing::Excluded { reason, .. } => Some(reason),
         }
     }
@@ -114,13 +114,13 @@ impl Engine {
                 let from = known.from.clone();
                 return vec![Command::Switching(asker, Switching::Started { from, to })];
             }
-            return refused(format!("{} is taking over from {} already", known.to, known.from));
+            return refused(format!("{} is already taking over from {}", known.to, known.from));
         }
         if let Some(why) = self.why_not_source(&to) {
             return refused(why);
         }
         if !self.state.granted.as_ref().is_some_and(|granted| granted.complete) {
-            return refused("the source's own epoch is not complete yet".to_owned());
+            return refused("the source has not finished starting its epoch".to_owned());
         }
         let from = self.state.source.clone();
         let step = Step::Closing;

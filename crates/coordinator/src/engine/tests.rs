@@ -245,17 +245,26 @@ fn before_the_bootstrap_ends_the_newest_log_counts() {
 fn only_the_sources_counted_log_is_granted() {
     let mut rig = Rig::three();
     assert_eq!(told(&rig.ask_grant(1, 1)), ["refused: the source is s1, not s2"]);
-    assert_eq!(told(&rig.ask_grant(0, 2)), ["refused: s1 has not registered with this log"]);
+    assert_eq!(
+        told(&rig.ask_grant(0, 2)),
+        ["refused: s1 has not registered with this log directory"]
+    );
     rig.register(0, 2);
     let excluded =
-        "refused: s1 does not count: its log folder is new; run `plimsoll member replace s1`";
+        "refused: s1 is not a voter: its log directory is new; run `plimsoll member replace s1`";
     assert_eq!(told(&rig.ask_grant(0, 2)), [excluded]);
-    assert_eq!(told(&rig.ask_grant(0, 1)), ["refused: s1 has not registered with this log"]);
+    assert_eq!(
+        told(&rig.ask_grant(0, 1)),
+        ["refused: s1 has not registered with this log directory"]
+    );
     rig.restart();
-    assert_eq!(told(&rig.ask_grant(0, 1)), ["refused: s1 has not registered with this log"]);
+    assert_eq!(
+        told(&rig.ask_grant(0, 1)),
+        ["refused: s1 has not registered with this log directory"]
+    );
     rig.register(0, 1);
     let alone = told(&rig.ask_grant(0, 1));
-    assert!(alone[0].starts_with("refused: this waits until 1 of s2, s3"), "{alone:?}");
+    assert!(alone[0].starts_with("refused: waiting for 1 of s2, s3 to register"), "{alone:?}");
     rig.register(2, 1);
     assert_eq!(rig.granted(0, 1).shipper.epoch, Epoch::FIRST);
 }
@@ -279,7 +288,7 @@ fn each_start_takes_a_new_epoch_and_fences_the_older() {
 fn strangers_and_foreign_logs_are_refused() {
     let mut rig = Rig::three();
     let texts = rig.register(7, 1);
-    assert!(texts[0].starts_with("refused: s8 is no member"), "{texts:?}");
+    assert!(texts[0].starts_with("refused: s8 is not a member"), "{texts:?}");
     let mut foreign = registration(1, 1, None);
     foreign.log =
         Some(LogIdentity { cluster: ClusterId::from_bytes([3; 16]), incarnation: life(1) });
@@ -308,7 +317,7 @@ fn a_new_log_counts_after_a_joint_change() {
     assert_eq!(rig.fence(), [1, 2], "the shipper may be under the old rule alone");
     rig.restart();
     let texts = rig.changed(first, 3);
-    assert!(texts[0].starts_with("refused: generation 3 is not under way"), "{texts:?}");
+    assert!(texts[0].starts_with("refused: no change to generation 3 is in progress"), "{texts:?}");
     assert_eq!(rig.changed(first, 2), ["save", "noted", "publish"]);
     assert_eq!(rig.changed(first, 2), ["noted"]);
     assert_eq!(rig.fence(), [2]);

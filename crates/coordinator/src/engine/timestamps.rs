@@ -129,8 +129,8 @@ impl Engine {
         let known = timestamps.change.as_ref().map_or(in_force, |change| change.number);
         (told > known).then(|| {
             format!(
-                "a member knows configuration {told} of the timestamp servers, this coordinator's store only \
-                 {known}: the store is an older copy; give the coordinator its newest store back"
+                "a member knows timestamp server configuration {told}, but this coordinator's \
+                 store has only {known}: the store is an older copy; restore the newest one"
             )
         })
     }
@@ -174,20 +174,20 @@ impl Engine {
                 "there are no timestamp servers yet: the cluster is still being set up".to_owned(),
             ),
             Replaced::HostsNone => {
-                refused(format!("{member} hosts no timestamp server of this cluster"))
+                refused(format!("{member} does not run a timestamp server for this cluster"))
             }
             Replaced::HostsAnother => refused(format!(
-                "{with} already hosts another timestamp server: name a member that hosts none"
+                "{with} already runs a timestamp server: name a member that does not"
             )),
             Replaced::Busy(number) => {
                 let text = format!(
-                    "the change to configuration {number} of the timestamp servers is still under way"
+                    "the change to timestamp server configuration {number} is still in progress"
                 );
                 answer(Replacing::Refused(Coded::new(Code::TIMESTAMPS_CHANGE, text)))
             }
             Replaced::Only => refused(format!(
-                "{member} hosts the only timestamp server, and nobody else knows how far it had come: \
-                 bring its newest timestamp.state back"
+                "{member} runs the only timestamp server, so no other member knows the last \
+                 timestamp issued: restore its newest timestamp.state"
             )),
         }
     }

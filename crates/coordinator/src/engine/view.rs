@@ -67,8 +67,8 @@ pub(super) fn standing(
     };
     if state.is_left_out(name) {
         let reason = format!(
-            "it was left out by hand; `plimsoll member add` counts it in again, and where no source is left for that, \
-             `plimsoll promote --force --to {name}`"
+            "an operator removed it from the quorum; add it again with `plimsoll member add`, or, \
+             if no source is left, run `plimsoll promote --force --to {name}`"
         );
         return Standing::Excluded { code: Code::CHANGE_REFUSED, reason };
     }
@@ -82,8 +82,8 @@ pub(super) fn standing(
     };
     if state.shortened.contains(&voter) {
         let reason = format!(
-            "its log ends before a record that it once reported as committed; stop its agent, remove \
-             its log folder, start it, and run `plimsoll member replace {name}`"
+            "its log ends before a record that it once reported as committed; stop its agent, \
+             remove its log directory, start it, and run `plimsoll member replace {name}`"
         );
         return Standing::Excluded { code: Code::LOG_SHORTENED, reason };
     }
@@ -93,7 +93,7 @@ pub(super) fn standing(
     } else if joining {
         Standing::Joining
     } else {
-        let reason = format!("its log folder is new; run `plimsoll member replace {name}`");
+        let reason = format!("its log directory is new; run `plimsoll member replace {name}`");
         Standing::Excluded { code: Code::LOG_NEW, reason }
     }
 }

@@ -111,11 +111,11 @@ pub fn lines(ranking: &[Candidate]) -> Vec<String> {
         None => {
             let fell = match one.falls {
                 falls if falls < 0.05 => String::new(),
-                falls => format!(", fell {falls:.1} times of late"),
+                falls => format!(", {falls:.1} recent failures as source"),
             };
             let doubt = one.doubt.iter().map(|doubt| format!(" ({doubt})")).collect::<String>();
             let commit = match one.commit_us {
-                Some(micros) => format!(", a COMMIT in about {:.1} ms", millis(micros)),
+                Some(micros) => format!(", commit latency about {:.1} ms", millis(micros)),
                 None => String::new(),
             };
             format!(
@@ -166,12 +166,12 @@ fn time_to_apply(backlog: u64, measured: &Performance) -> (f64, Option<String>) 
     // Who knows no more about it expects that what took so long takes as long again.
     let busy = measured.busy_ms as f64 / 1000.0;
     let doubt = if busy > 0.0 {
-        Some(format!("it has been busy with one of them for {busy:.0} s"))
+        Some(format!("one record has been applying for {busy:.0} s"))
     } else if pace.is_none() {
-        Some("a guess: it was never seen behind".to_owned())
+        Some("a guess: its apply rate has not been measured".to_owned())
     } else {
         let new = pace.is_some_and(|pace| pace.new);
-        new.then(|| "its machine was never seen so busy".to_owned())
+        new.then(|| "its apply rate has not been measured under this load".to_owned())
     };
     (backlog as f64 * record + busy, doubt)
 }
@@ -192,7 +192,7 @@ fn why_not(
     match picture.view.member(&member.name).map(|view| &view.standing) {
         Some(Standing::Counts) => {}
         Some(Standing::Excluded { reason, .. }) => return Some(reason.clone()),
-        Some(Standing::Joining) => return Some("it is being counted in".to_owned()),
+        Some(Standing::Joining) => return Some("it is still joining the cluster".to_owned()),
         Some(Standing::Unknown) | None => return Some("it has never registered".to_owned()),
     }
     not_ready(&member.name, board, now, former)
@@ -207,7 +207,7 @@ pub(super) fn not_ready(
 ) -> Option<String> {
     let entry = board.member(member).filter(|entry| entry.live(now));
     let Some((_, report)) = entry.and_then(|entry| entry.report.as_ref()) else {
-        return Some("its agent does not report".to_owned());
+        return Some("its agent is not reporting".to_owned());
     };
     if let Some(finding) = entry.and_then(|entry| entry.details.findings.first()) {
         return Some(format!("{} ({})", finding.text, finding.code));
@@ -217,7 +217,7 @@ pub(super) fn not_ready(
     }
     let ready = report.serving || former && report.former;
     if report.role != MemberRole::Replica || !ready {
-        return Some(format!("its server does not follow: {}", report.state));
+        return Some(format!("its server is not replicating: {}", report.state));
     }
     report.unfit.as_ref().map(|unfit| unfit.text.clone())
 }

@@ -57,12 +57,12 @@ impl fmt::Display for Cause {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Cause::Server => {
-                "its server takes no connections or commits nothing: it has ended or hangs"
+                "its server accepts no connections or commits nothing: it has crashed or hangs"
             }
-            Cause::Host => "neither its agent nor its server answers anybody",
-            Cause::Agent => "its agent stays away",
+            Cause::Host => "its agent and its server are both unreachable",
+            Cause::Agent => "its agent has been unreachable for too long",
             Cause::CannotStart => "its agent cannot start an epoch",
-            Cause::Stuck => "it was to take over and does not open its server",
+            Cause::Stuck => "it was promoted but has not made its server writable",
         })
     }
 }

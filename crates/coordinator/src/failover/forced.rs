@@ -44,13 +44,14 @@ fn successor(
         Some(to) => ranking.iter().find(|one| one.member == *to),
         None => ranking.first(),
     };
-    let chosen = chosen.ok_or_else(|| format!("nobody beside {} has that name", state.source))?;
+    let chosen =
+        chosen.ok_or_else(|| format!("no member other than {} has that name", state.source))?;
     let why_not = match to.filter(|to| state.is_left_out(to)) {
         Some(to) => choose::not_ready(&to, board, now, false),
         None => chosen.why_not.clone(),
     };
     match why_not {
-        Some(why) => Err(format!("{} cannot be the source now: {why}", chosen.member)),
+        Some(why) => Err(format!("{} cannot be promoted now: {why}", chosen.member)),
         None => Ok(chosen.member.clone()),
     }
 }
@@ -82,8 +83,9 @@ pub fn outlook(
     let mut lost = vec![compared(picture, board, &there, &names(&there))];
     if !away.is_empty() {
         lost.push(format!(
-            "Lost is also whatever {} acknowledged together since this coordinator heard of them last. If {} still runs \
-             anywhere, end its server and agent first: it may go on acknowledging what this cluster will never have.",
+            "Any transaction acknowledged by only {} since their last report to this coordinator \
+             is also lost. If {} is still running, stop its server and agent first: it may keep \
+             acknowledging transactions that this cluster will never have.",
             names(&away),
             state.source
         ));
@@ -103,7 +105,8 @@ fn compared(picture: &Picture, board: &Board, there: &[&Voter], names: &str) -> 
         reached.filter(|reached| Some(reached.epoch) > kept.map(|kept| kept.epoch))
     {
         return format!(
-            "Epoch {}, in which record {} was committed, is in no log of {names}: whatever was written in it is lost.",
+            "Epoch {}, in which LSN {} was committed, is not in the logs of {names}: everything \
+             written in that epoch is lost.",
             reached.epoch, reached.lsn
         );
     }
@@ -112,10 +115,11 @@ fn compared(picture: &Picture, board: &Board, there: &[&Voter], names: &str) -> 
     let committed = committed.map_or(0, Lsn::get);
     match committed.saturating_sub(kept) {
         0 => format!(
-            "Every record that is known to be committed, up to {committed}, is in a log of {names}."
+            "Every record known to be committed, up to LSN {committed}, is in the logs of {names}."
         ),
         _ => format!(
-            "Of what was committed, records {} to {committed} are in no log of {names}: they are lost.",
+            "The committed records from LSN {} to {committed} are not in the logs of {names}: \
+             they are lost.",
             kept + 1
         ),
     }

@@ -208,27 +208,29 @@ impl Failover {
         let source = &picture.state.source;
         if picture.state.loose && cause != Cause::Server {
             let text = format!(
-                "{cause}, but COMMITs at {source} wait for nobody while servers go over to native replication or come \
-                 back from it: its clients may go on writing. End its server, then ask for `plimsoll switchover`, or \
-                 start its agent"
+                "{cause}, but COMMITs at {source} do not wait for the quorum during a migration \
+                 to or from native replication, so its clients may still be writing. Stop its \
+                 server and run `plimsoll switchover`, or start its agent"
             );
             return Some(Coded::new(Code::NO_SUCCESSOR, text));
         }
         if let Some(veto) = veto::automatic(cause, picture, board, now) {
             return Some(veto);
         }
-        let why = format!("the source {source} is given up: {cause}");
+        let why = format!("the source {source} is considered failed: {cause}");
         if !self.patience.automatic {
             let text = format!(
-                "{why}. promote = \"manual\": see who could follow with `plimsoll status --if-source-died`, \
-                 and say so with `plimsoll switchover`"
+                "{why}. promote = \"manual\": list the candidates with `plimsoll status \
+                 --if-source-died`, and promote one with `plimsoll switchover`"
             );
             return Some(Coded::new(Code::NO_SUCCESSOR, text));
         }
         let ranking = choose::rank(picture, board, now, wall);
         let Some(best) = ranking.first().filter(|best| best.why_not.is_none()) else {
-            let text =
-                format!("{why}, and nobody can follow: {}", choose::lines(&ranking).join("; "));
+            let text = format!(
+                "{why}, and no replica can be promoted: {}",
+                choose::lines(&ranking).join("; ")
+            );
             return Some(Coded::new(Code::NO_SUCCESSOR, text));
         };
         if let Some(missing) = unfenced(picture, board, now) {
@@ -241,7 +243,8 @@ impl Failover {
         let last = picture.state.falls.last().filter(|_| open);
         if last.is_some_and(|fall| since(fall, wall) < self.patience.pause) {
             let pause = self.patience.pause.as_secs();
-            let text = format!("{why}; the last promotion is less than {pause} s ago: waiting");
+            let text =
+                format!("{why}; waiting, because the last promotion was less than {pause} s ago");
             return Some(Coded::new(Code::NO_SUCCESSOR, text));
         }
         let (to, ranking) = (best.member.clone(), choose::lines(&ranking));

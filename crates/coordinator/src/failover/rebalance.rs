@@ -54,7 +54,8 @@ impl Rebalance {
         }
         self.0 = None;
         let why = format!(
-            "for {} minutes a COMMIT has taken about {:.1} ms at {}, and would take {:.1} ms there",
+            "for {} minutes commit latency has been about {:.1} ms at {}, and would be {:.1} ms \
+             at the new source",
             STEADY.as_secs() / 60,
             millis(here),
             state.source,

@@ -248,7 +248,8 @@ fn a_brake_keeps_sources_from_flapping_but_not_a_promotion_from_its_end() {
 #[test]
 fn a_person_is_told_why_nobody_follows() {
     let manual = Patience { automatic: false, ..Patience::default() };
-    for (patience, words) in [(manual, "plimsoll switchover"), (Patience::default(), "nobody can")]
+    for (patience, words) in
+        [(manual, "plimsoll switchover"), (Patience::default(), "no replica can")]
     {
         let mut rig = Rig::new(patience);
         for member in ["s2", "s3"] {
@@ -279,7 +280,7 @@ fn the_ranking_gives_its_reasons() {
     assert_eq!(
         choose::lines(&ranking),
         [
-            "1. s3: 500 records to apply, about 0.5 s (a guess: it was never seen behind)",
+            "1. s3: 500 records to apply, about 0.5 s (a guess: its apply rate has not been measured)",
             "not s2: log_bin is OFF",
             "not w1: a witness has no server",
         ]
@@ -445,7 +446,7 @@ fn a_source_whose_commits_wait_for_nobody_is_followed_only_once_its_server_is_go
         }
         let told = rig.trouble();
         if let Some(told) = told {
-            assert!(told.contains("wait for nobody"), "{told}");
+            assert!(told.contains("do not wait for the quorum"), "{told}");
         }
         assert_eq!(rig.engine.state().source, name("s1"));
     }

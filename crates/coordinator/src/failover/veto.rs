@@ -75,9 +75,9 @@ pub(crate) fn manual(picture: &Picture, board: &Board, now: Instant) -> Option<C
         && !probes.contains(&&Probe::ReadOnly);
     (committing || presumed).then(|| {
         let text = format!(
-            "no failover: the server of {source} is up and commits without waiting for the cluster. Get its \
-             agent running, which ships what is missing. To give those transactions up, stop that server and \
-             run `plimsoll switchover`"
+            "no failover: the server of {source} is up and commits without waiting for the \
+             cluster. Start its agent, which ships the missing transactions. To discard them \
+             instead, stop that server and run `plimsoll switchover`"
         );
         Coded::new(Code::SOURCE_MAY_COMMIT, text)
     })

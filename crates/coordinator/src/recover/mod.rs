@@ -60,11 +60,11 @@ pub async fn recover(
     let rebuilding = async {
         loop {
             lead(&store).await?;
-            info!(agents = %listener.local_addr(), "asking the members");
+            info!(agents = %listener.local_addr(), "collecting state from the members");
             let document = tokio::select! {
                 document = hear(&listener, &lost, &settings) => document?,
                 () = lease_lost(&store) => {
-                    info!("another coordinator may have led meanwhile: beginning anew");
+                    info!("another coordinator may have been the leader meanwhile; starting over");
                     continue;
                 }
             };
@@ -84,7 +84,7 @@ async fn lease_lost(store: &Configured) {
         match store.lease().await {
             Ok(Lease::Theirs(_)) | Err(Error::Deposed) => return,
             Ok(Lease::Ours(_)) => {}
-            Err(error) => debug!(%error, "the lease is not renewed"),
+            Err(error) => debug!(%error, "cannot renew the lease"),
         }
     }
 }
@@ -96,7 +96,7 @@ async fn lead(store: &Configured) -> anyhow::Result<()> {
             Ok(Lease::Ours(_)) => return Ok(()),
             Ok(Lease::Theirs(leader)) if Instant::now() > until => {
                 let text = format!(
-                    "the coordinator at {} leads: stop it, and all others, first",
+                    "the coordinator at {} is the leader: stop it and all other coordinators first",
                     leader.http
                 );
                 return Err(Coded::new(Code::RECOVER, text).into());
@@ -150,7 +150,7 @@ async fn hear(
                 told.insert(one.registration.member.clone(), one);
                 let rebuilt = rebuild(&told, lost, settings, GrantId(rand::random()), Time::now().micros());
                 if let Some(why) = rebuilt.as_ref().err().filter(|why| **why != lacking) {
-                    info!(why, "not enough yet");
+                    info!(why, "not enough members have answered yet");
                     lacking.clone_from(why);
                 }
                 if found.is_none() {
@@ -182,14 +182,14 @@ async fn ask(incoming: Incoming) -> Result<(Told, Controls), String> {
     let Request { id, ask } = first.json().map_err(words)?;
     let Ask::Register(registration) = ask else { return Err("no registration".to_owned()) };
     if peer.role != PeerRole::Member || peer.name != registration.member.as_str() {
-        return Err(format!("{} cannot speak for {}", peer.name, registration.member));
+        return Err(format!("{} is not allowed to act as {}", peer.name, registration.member));
     }
     let reason = "the coordinator's store is being rebuilt from the members".to_owned();
     let answer = Answer { id, reply: Reply::Refused { code: Code::RECOVER, reason } };
     sender.send_json(ANSWER, &answer).await.map_err(words)?;
     let second = receiver.next().await.map_err(words)?.ok_or("closed")?;
     if second.kind != KNOWN {
-        return Err("its version does not tell what it knows".to_owned());
+        return Err("its version does not report the state that recovery needs".to_owned());
     }
     let view: Option<View> = second.json().map_err(words)?;
     let controls = if view.is_some() { Controls::of(&second)? } else { Controls::default() };
@@ -205,7 +205,8 @@ async fn write(store: &Configured, document: &Document) -> anyhow::Result<()> {
     if let Some(known) = known.filter(lacks_nothing) {
         let epoch = known.epoch().map_or_else(|| "none".to_owned(), |epoch| epoch.to_string());
         let text = format!(
-            "the store knows epoch {epoch}, as its members do: nothing is lost; start the coordinator"
+            "the store already has epoch {epoch}, as its members do: nothing is lost; start the \
+             coordinator"
         );
         return Err(Coded::new(Code::RECOVER, text).into());
     }
@@ -219,31 +220,32 @@ fn summary(Document { state, controls }: &Document, lost: &BTreeSet<MemberName>)
     let epoch = state.epoch().map_or_else(|| "none".to_owned(), |epoch| epoch.to_string());
     let members: Vec<&str> = state.members.iter().map(|member| member.name.as_str()).collect();
     let mut text = format!(
-        "The store is rebuilt: cluster {}, source {}, members {}, last epoch {epoch}, {}.\n\
-         Start the coordinator now.\n\
-         Not known any more: which servers died as the source lately; and how far each log had come, until its \
-         member reports again. A log folder that was put back from a copy meanwhile goes unnoticed.",
+        "The store is rebuilt: cluster {}, source {}, members {}, last epoch {epoch}, {}.\nStart \
+         the coordinator now.\nNot recovered: the history of recent source failures, and each \
+         member's log position until it reports again. A log directory that was restored from a \
+         copy in the meantime will not be detected.",
         state.cluster,
         state.source,
         members.join(", "),
-        if rules.is_empty() { "no rule yet".to_owned() } else { rules.join(", and ") },
+        if rules.is_empty() { "no quorum policy yet".to_owned() } else { rules.join(", and ") },
     );
     if state.granted.as_ref().is_some_and(|granted| !granted.complete) {
         text += &format!(
-            "\nRestart the agent of {} when it suits: until it has begun an epoch of this store, members and rule \
-             cannot be changed.",
+            "\nRestart the agent of {} when convenient: members and quorum policy cannot be \
+             changed until it has started a new epoch.",
             state.source
         );
     }
     text += &format!(
-        "\nProtection is {}, and automatic failover is {}, as the running agents last heard.",
+        "\nProtection is {}, and automatic failover is {}, according to the running agents.",
         if controls.observe { "off" } else { "on" },
         if controls.paused { "paused" } else { "not paused" },
     );
     if !lost.is_empty() {
         let lost: Vec<&str> = lost.iter().map(MemberName::as_str).collect();
         text += &format!(
-            "\nTaken for lost, and still members: {}. Let them go with `plimsoll member remove`, or replace them.",
+            "\nDeclared lost, but still members: {}. Remove them with `plimsoll member remove`, \
+             or replace them.",
             lost.join(", ")
         );
     }

@@ -39,14 +39,14 @@ pub fn rebuild(
     fresh: GrantId,
     now: i64,
 ) -> Result<State, String> {
-    let newest = newest(told).ok_or("no agent has answered yet that knows the cluster")?;
+    let newest = newest(told).ok_or("no agent that knows the cluster has answered yet")?;
     let newest = &newest;
     for (name, told) in told.iter().filter(|(name, _)| !lost.contains(*name)) {
         let log = told.registration.log.filter(|log| log.cluster != newest.cluster);
         if let Some(log) = log {
             let ours = newest.cluster;
             return Err(format!(
-                "the log of {name} is of cluster {}, others' of {ours}",
+                "the log of {name} belongs to cluster {}, but the other logs belong to {ours}",
                 log.cluster
             ));
         }
@@ -69,8 +69,8 @@ pub fn rebuild(
     });
     if let Some((name, number)) = servers.max_by_key(|(_, number)| *number) {
         return Err(format!(
-            "{name} knows of configuration {number} of the timestamp servers, and nobody who has answered \
-             knows who is in it"
+            "{name} knows of timestamp server configuration {number}, but no member that has \
+             answered knows its servers"
         ));
     }
     state.granted = granted(newest, told, !lost.is_empty(), fresh)?;
@@ -117,7 +117,7 @@ fn everybody_answered(
 ) -> Result<(), String> {
     let stranger = lost.iter().find(|name| newest.member(name).is_none());
     if let Some(name) = stranger {
-        return Err(format!("{name}, said to be lost, is no member of this cluster"));
+        return Err(format!("{name} was declared lost, but is not a member of this cluster"));
     }
     let counted = newest.config.iter().flat_map(|config| &config.voters);
     let counted = counted.filter(|voter| !lost.contains(&voter.member));
@@ -138,7 +138,7 @@ fn everybody_answered(
 fn lacks(voter: &Voter, told: &BTreeMap<MemberName, Told>) -> Option<String> {
     let Some(told) = told.get(&voter.member) else { return Some(voter.member.to_string()) };
     let same = told.registration.log.is_some_and(|log| log.incarnation == voter.incarnation);
-    (!same).then(|| format!("{} (with the log that counted)", voter.member))
+    (!same).then(|| format!("{} (with its registered log directory)", voter.member))
 }
 
 /// The present reign goes on, if nobody knows of a later one.
@@ -160,7 +160,10 @@ fn granted(
     let source = newest.config.iter().flat_map(|config| &config.voters);
     let source = source.into_iter().find(|voter| voter.member == newest.source);
     let Some(voter) = source.cloned() else {
-        return Err(format!("the log of the source {} counts nowhere", newest.source));
+        return Err(format!(
+            "the source {} is not a voter in any known configuration",
+            newest.source
+        ));
     };
     // More than one: an older store has granted that epoch again.
     let mut last = shippers.iter().filter(|shipper| shipper.epoch == highest);

@@ -122,7 +122,7 @@ fn who_counts_is_waited_for_unless_lost() {
     assert!(known.rebuild(&[9]).unwrap_err().contains("s9"));
     let other = Told { registration: registration(3, 2), ..third };
     known.told.insert(name(3), other);
-    assert!(known.rebuild(&[]).unwrap_err().contains("s3 (with the log that counted)"));
+    assert!(known.rebuild(&[]).unwrap_err().contains("s3 (with its registered log directory)"));
     // Two logs of three may have been all that had the last COMMIT: the rule that says so stays, and only a person gets
     // past it.
     known.told.remove(&name(2));
@@ -209,10 +209,10 @@ fn what_does_not_fit_together_is_refused() {
     let mut known = Known::new();
     let told = known.told.get_mut(&name(2)).unwrap();
     told.registration.timestamps.as_mut().unwrap().configuration = 2;
-    assert!(known.rebuild(&[]).unwrap_err().contains("timestamp servers"));
+    assert!(known.rebuild(&[]).unwrap_err().contains("timestamp server configuration"));
     let told = known.told.get_mut(&name(2)).unwrap();
     told.registration.log.as_mut().unwrap().cluster = ClusterId::from_bytes([8; 16]);
-    assert!(known.rebuild(&[]).unwrap_err().contains("of cluster"));
+    assert!(known.rebuild(&[]).unwrap_err().contains("belongs to cluster"));
     // Its disk was lost, and it has met a new cluster since.
     known.told.get_mut(&name(2)).unwrap().registration.timestamps = None;
     known.rebuild(&[2]).unwrap();

@@ -84,7 +84,8 @@ impl Findings {
         unseen.iter().for_each(|member| self.waits_for(member.as_str()));
         if !unseen.is_empty() {
             let text = format!(
-                "being set up: no epoch before every member has registered once; waiting for {}",
+                "the cluster is being set up: the first epoch starts once every member has \
+                 registered; waiting for {}",
                 self.waiting_for.join(", ")
             );
             self.alarm(Code::BOOTSTRAP, text);
@@ -131,12 +132,12 @@ impl Findings {
             _ if state.config.is_none() => {}
             None => self.alarm(
                 Code::NO_EPOCH,
-                format!("no epoch yet: waiting for the agent of {} to ask for one", state.source),
+                format!("no epoch yet: waiting for the agent of {} to request one", state.source),
             ),
             Some(granted) if !granted.complete => self.alarm(
                 Code::EPOCH_INCOMPLETE,
                 format!(
-                    "epoch {} is not complete yet: the source is not open for writing",
+                    "epoch {} is still starting: the source is not writable yet",
                     granted.shipper.epoch
                 ),
             ),
@@ -144,8 +145,8 @@ impl Findings {
         }
         if let Some(incoming) = &state.incoming {
             let text = format!(
-                "a change of members or of the rule is under way (to generation {}): commits need old \
-                 and new",
+                "a change of members or quorum policy is in progress (to generation {}): commits \
+                 need both the old and the new quorum",
                 incoming.generation
             );
             self.alarm(Code::CHANGE_UNDER_WAY, text);
@@ -179,13 +180,14 @@ impl Findings {
         back.push(match config.is_some_and(|config| degraded.is_undone_by(&config.rule)) {
             false => format!("`plimsoll quorum set --tolerate {tolerate}{domains}`"),
             true => {
-                "`plimsoll member add` for one more: too few are left to give the time as before"
+                "add a member with `plimsoll member add`: too few are left to run the previous \
+                 number of timestamp servers"
                     .to_owned()
             }
         });
         let text = format!(
-            "the rule was weakened by hand at {}, and a transaction may be lost with fewer members than \
-             before: start those who are away, then {}",
+            "an operator degraded the quorum policy at {}, so fewer failures can now lose a \
+             transaction: start the missing members, then {}",
             Time::from_micros(degraded.at),
             back.join(", ")
         );
@@ -196,8 +198,8 @@ impl Findings {
     pub(super) fn consumers(&mut self, consumers: &[ConsumerStatus]) {
         for late in consumers.iter().filter(|known| known.lag_seconds > CONSUMER_LATE_SECONDS) {
             let text = format!(
-                "consumer {} has acknowledged nothing since {} and lacks {} records, the oldest \
-                 {:.0} s old: every log keeps them for it",
+                "consumer {} has acknowledged nothing since {} and is {} records behind, the \
+                 oldest {:.0} s old: every log retains them for it",
                 late.name,
                 late.since,
                 late.lag_records.unwrap_or(0),
@@ -211,16 +213,16 @@ impl Findings {
     pub(super) fn timestamps(&mut self, now: &TimestampStatus) {
         for lost in now.servers.iter().filter(|server| server.state == "lost") {
             let text = format!(
-                "the timestamp server of {0} has lost its state and does not count; run \
-                 `plimsoll timestamp replace {0}`",
+                "the timestamp server of {0} has lost its state and is not used; run `plimsoll \
+                 timestamp replace {0}`",
                 lost.member
             );
             self.alarm(Code::TIMESTAMP_SERVER_LOST, text);
         }
         if let Some(next) = now.next {
             let text = format!(
-                "a change of timestamp servers is under way (to configuration {next}); until {} make \
-                 way there may be no timestamps",
+                "a change of timestamp servers is in progress (to configuration {next}); \
+                 timestamps may be unavailable until {} stop serving the old configuration",
                 now.waiting_for.join(" or ")
             );
             self.alarm(Code::TIMESTAMPS_CHANGE, text);
@@ -231,7 +233,7 @@ impl Findings {
         for (member, known) in members.iter().zip(&picture.state.members) {
             let name = &member.name;
             match standing(known, picture).1 {
-                Some(why) => self.alarms.push(why.of(format!("{name} does not count"))),
+                Some(why) => self.alarms.push(why.of(format!("{name} is not a voter"))),
                 None if !member.live => {
                     self.alarm(Code::MEMBER_AWAY, format!("{name}: {}", member.state));
                 }

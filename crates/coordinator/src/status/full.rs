@@ -17,10 +17,10 @@ use crate::picture::Picture;
 #[serde(rename_all = "snake_case")]
 #[doc(hidden)]
 pub enum Mode {
-    /// They wait.
+    /// COMMITs wait for the quorum.
     #[default]
     Protect,
-    /// They never wait, and there is no automatic failover.
+    /// COMMITs never wait, and there is no automatic failover.
     Observe,
 }
 
@@ -35,7 +35,7 @@ pub struct Extras {
     pub paused: bool,
     /// Automatic failover is switched on: protect mode, not paused, and `promote = "auto"`.
     pub automatic_failover: Option<bool>,
-    /// Why the source called off the last switchover.
+    /// Why the source canceled the last switchover.
     pub switchover_refused: Option<String>,
     #[schemars(skip)]
     pub members: Vec<MemberExtras>,
@@ -47,11 +47,11 @@ pub struct Extras {
 pub struct MemberExtras {
     /// GTID of the last transaction in its server (a witness: in its log); `null` before the log has one.
     pub gtid: Option<String>,
-    /// How far that is in the source's binlog, as `file:position`.
+    /// The corresponding position in the source's binlog, as `file:position`.
     pub position: Option<String>,
     /// It could be promoted now. `false` for the source.
     pub promotable: bool,
-    /// Why it could not.
+    /// Why it cannot be promoted.
     pub not_promotable: Option<String>,
     /// Findings against its data or accounts. Each excludes it from promotion.
     pub findings: Vec<Coded>,

@@ -223,7 +223,7 @@ fn a_member_with_another_log_is_no_part_of_the_quorum() {
     let status = rig.status();
     assert_eq!(status.waiting_for, ["s2", "s3", "w1"]);
     assert_eq!(status.members[1].standing, "excluded");
-    let told = "s2 does not count: its log folder is new; run `plimsoll member replace s2`";
+    let told = "s2 is not a voter: its log directory is new; run `plimsoll member replace s2`";
     assert!(status.alarms.contains(&Coded::new(Code::LOG_NEW, told)), "{:#?}", status.alarms);
     let wanted = Wanted::Replaced(name("s2"));
     rig.engine.handle(Event::AsksChange { asker: Asker(1), wanted, ready: vec![] });
@@ -275,7 +275,7 @@ fn a_source_that_does_not_report_is_not_called_protected() {
     rig.later(5000);
     let status = rig.status();
     assert_eq!(status.protection, Protection::Unprotected);
-    let why = "the agent of the source s1 does not report";
+    let why = "the agent of the source s1 is not reporting";
     assert_eq!(status.reasons, [Coded::new(Code::UNPROTECTED_UNKNOWN, why)]);
 }
 

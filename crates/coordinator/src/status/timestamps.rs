@@ -8,18 +8,18 @@ use tokio::time::Instant;
 use crate::board::Board;
 use crate::picture::Picture;
 
-/// Who gives the time.
+/// The state of the timestamp service.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct TimestampStatus {
-    /// Number of the configuration in force; `null` until every member has registered once.
+    /// Number of the active configuration; `null` until every member has registered once.
     pub configuration: Option<u64>,
-    /// Number of the one that is to follow; `null` while no change is under way.
+    /// Number of the next configuration; `null` while no change is in progress.
     pub next: Option<u64>,
-    /// Members whose servers can still make way for it.
+    /// Members whose timestamp servers have yet to stop serving the old configuration.
     pub waiting_for: Vec<String>,
-    /// So many of the servers must answer.
+    /// How many of the servers must answer.
     pub needed: usize,
-    /// The servers in force.
+    /// The active timestamp servers.
     pub servers: Vec<TimestampServerStatus>,
 }
 
@@ -28,9 +28,9 @@ pub struct TimestampStatus {
 pub struct TimestampServerStatus {
     /// The member whose agent hosts it.
     pub member: String,
-    /// Low byte of its timestamps.
+    /// The server's id, which is the low byte of its timestamps.
     pub id: u8,
-    /// `serves`, `away` (its agent is not connected), or `lost` (its state is another one).
+    /// `serves`, `away` (its agent is not connected), or `lost` (it has lost its state).
     pub state: String,
 }
 

@@ -131,7 +131,7 @@ const FOR_EVER: Duration = Duration::from_secs(30 * 365 * 86_400);
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// The folder cannot be made.
-    #[error("make the coordinator's folder {}", path.display())]
+    #[error("cannot create the coordinator's directory {}", path.display())]
     Folder {
         /// `data_dir`.
         path: PathBuf,
@@ -140,13 +140,13 @@ pub enum Error {
         source: std::io::Error,
     },
     /// Another process has the file.
-    #[error("{} is in use: does another coordinator run on this data_dir?", path.display())]
+    #[error("{} is in use: is another coordinator running with this data_dir?", path.display())]
     InUse {
         /// The store's file.
         path: PathBuf,
     },
     /// The database says so.
-    #[error("{doing} the coordinator's store {}", path.display())]
+    #[error("cannot {doing} the coordinator's store {}", path.display())]
     Database {
         /// `open`, `read`, `write`.
         doing: &'static str,
@@ -157,7 +157,7 @@ pub enum Error {
         source: Box<redb::Error>,
     },
     /// The bytes are there but are no state that this version knows.
-    #[error("the coordinator's store {} holds no state that this version reads", path.display())]
+    #[error("the coordinator's store {} holds no state that this version can read", path.display())]
     Unreadable {
         /// The store's file.
         path: PathBuf,
@@ -176,13 +176,13 @@ pub enum Error {
         found: Option<Revision>,
     },
     /// Its lease has run out, or is another's.
-    #[error("this coordinator does not lead any more: its lease has run out")]
+    #[error("this coordinator is no longer the leader: its lease has expired")]
     Deposed,
     /// Certificates, or the key, for etcd.
     #[error("coordinator.etcd")]
     Client(#[source] Box<plimsoll_node::http::Error>),
     /// No node of it answers as it should.
-    #[error("etcd: {doing}: {why}")]
+    #[error("etcd: cannot {doing}: {why}")]
     Etcd {
         /// What was asked of it.
         doing: &'static str,
@@ -191,15 +191,16 @@ pub enum Error {
     },
     /// Somebody put an older copy in its place, or emptied it.
     #[error(
-        "the store lacks {lacks}, which this coordinator had read in it: it is an older copy, and nothing is decided by it. \
-         Give it its newest content back, or rebuild it with `plimsoll coordinator recover`"
+        "the store lacks {lacks}, which this coordinator read from it earlier: it is an older \
+         copy, so the coordinator makes no decisions. Restore its newest content, or rebuild it \
+         with `plimsoll coordinator recover`"
     )]
     Older {
         /// What.
         lacks: String,
     },
     /// The task that wrote was ended from outside.
-    #[error("the write to the store was broken off")]
+    #[error("the write to the store was interrupted")]
     BrokenOff,
 }
 

@@ -110,7 +110,10 @@ async fn follows(session: &mut Session) -> Result<Error, Error> {
 fn find(reader: &LogReader, visible: Option<Lsn>, at: &At) -> Result<Place, Error> {
     let mut search = Search::new(at);
     let (Some(visible), Some(first)) = (visible, reader.first_lsn()) else {
-        return Err(search.none("nothing in this member's log is known to be committed yet: is the source's agent there?"));
+        return Err(search.none(
+            "this member's log has no record that is known to be committed yet: check that the \
+             source's agent is running",
+        ));
     };
     search.format = match reader.format_at(first) {
         Ok((lsn, event)) => Some(Format::new(lsn, event)?),
@@ -197,7 +200,8 @@ impl<'a> Search<'a> {
                             }
                             (true, Some(lacking)) => {
                                 let why = format!(
-                                    "it has {name} (record {}) but lacks {lacking} before it",
+                                    "the server has {name} (LSN {}) but lacks the earlier \
+                                     transaction {lacking}",
                                     record.lsn
                                 );
                                 return Err(self.none(&why));
@@ -218,7 +222,7 @@ impl<'a> Search<'a> {
                     At::Gtids(set) if !self.begun => match &start.last_gtid {
                         Some(last) if !set.contains(last) => {
                             let why = format!(
-                                "the log begins after {last}, which it lacks: take a newer backup"
+                                "the log starts after {last}, which the server lacks: use a newer backup"
                             );
                             return Err(self.none(&why));
                         }
@@ -249,7 +253,8 @@ impl<'a> Search<'a> {
         let same = matches!(record.body, Body::EpochStart(_));
         match &self.found {
             Some(found) if !same => {
-                let why = format!("records {} and {} both end there", found.lsn, record.lsn);
+                let why =
+                    format!("LSNs {} and {} both end at that position", found.lsn, record.lsn);
                 Err(self.none(&why))
             }
             Some(_) => Ok(()),
@@ -278,8 +283,8 @@ impl<'a> Search<'a> {
             return Ok(());
         }
         let format = self.format.as_ref();
-        let format =
-            format.ok_or(Error::Malformed { what: "rows before any format description" })?;
+        let format = format
+            .ok_or(Error::Malformed { what: "row events before any format description event" })?;
         let limit = PacketLimit::new(usize::MAX / 2);
         let xid = changes::changes(transaction, format, limit)?.xid.unwrap_or_default();
         match transaction.class {
@@ -293,15 +298,20 @@ impl<'a> Search<'a> {
         if let At::Gtids(set) = self.at {
             // What is in the backup and not (committed) in the log would come twice.
             if let Some(beyond) = self.last.values().map(after).find(|next| set.contains(next)) {
-                return Err(self.none(&format!("it has {beyond}, which the log has not (yet)")));
+                return Err(
+                    self.none(&format!("the server has {beyond}, which is not (yet) in the log"))
+                );
             }
         }
         let why = match self.at {
             At::Gtids(_) => {
-                "the log holds none of it, or it is not committed yet; where the backup was taken at \
-                 the place where the log begins, say FILE:POS, or wait for the first transaction"
+                "none of these GTIDs is in the log, or they are not committed yet; if the backup \
+                 was taken at the position where the log starts, pass FILE:POS or wait for the \
+                 first transaction"
             }
-            At::Position(_) => "no transaction in the log ends there, or it is not committed yet",
+            At::Position(_) => {
+                "no transaction in the log ends at that position, or it is not committed yet"
+            }
         };
         let none = self.none(why);
         self.found.ok_or(none)

@@ -43,7 +43,8 @@ impl Worker<'_> {
 
     async fn barrier_at(&mut self, mark: Mark, apply: &Apply) -> Result<(), Error> {
         let event = apply.changes.statement.as_ref();
-        let event = event.ok_or(Error::Malformed { what: "a DDL without its statement" })?;
+        let event =
+            event.ok_or(Error::Malformed { what: "a DDL transaction without a statement" })?;
         let statement = self.read(event)?;
         if apply.class == TransactionClass::CreateSelect {
             return self.create_select(mark, apply, &statement).await;

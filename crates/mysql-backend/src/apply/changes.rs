@@ -173,7 +173,7 @@ impl Walk {
     fn table(&mut self, map: &TableMap) -> Result<(), Error> {
         // The answers that routers store are data like any other.
         if map.database == b"plimsoll" && map.table != b"requests" {
-            return Err(Error::NotApplicable { what: "a change of plimsoll's own tables".into() });
+            return Err(Error::NotApplicable { what: "a change to Plimsoll's own tables".into() });
         }
         let name = TableName { database: map.database.clone(), table: map.table.clone() };
         if !self.found.tables.contains(&name) {
@@ -194,9 +194,7 @@ impl Walk {
             QueryRole::RollbackTo => self.pieces.push(Piece::RollbackTo(query.text.to_vec())),
             QueryRole::Rollback => {
                 return Err(Error::NotApplicable {
-                    what: "a transaction rolled back as a whole \
-                    that had changed tables without transactions"
-                        .into(),
+                    what: "a rolled-back transaction that changed non-transactional tables".into(),
                 });
             }
             // The second half of a two-phase ALTER is the statement; this one changes nothing.
@@ -222,7 +220,7 @@ impl Walk {
     pub fn finish(mut self, savepoints: bool, limit: PacketLimit) -> Result<Changes, Error> {
         match self.group.is_empty() {
             true => self.so_far(savepoints, limit),
-            false => Err(Error::Malformed { what: "rows without the end of their statement" }),
+            false => Err(Error::Malformed { what: "row events without an end-of-statement flag" }),
         }
     }
 

@@ -72,7 +72,7 @@ impl Worker<'_> {
             }
             Ok(false) => {}
             Err(error) => {
-                tracing::debug!(%error, "not executed early");
+                tracing::debug!(%error, "early execution failed");
                 self.take_back().await?;
             }
         }

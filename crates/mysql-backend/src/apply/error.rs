@@ -27,7 +27,7 @@ pub struct Place {
 
 impl fmt::Display for Place {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "record {}, timestamp {}", self.lsn, self.timestamp)?;
+        write!(f, "LSN {}, timestamp {}", self.lsn, self.timestamp)?;
         if let Some(gtid) = &self.gtid {
             write!(f, ", GTID {gtid}")?;
         }
@@ -51,7 +51,7 @@ pub enum Error {
     #[error("the log cannot be read: {0}")]
     Log(#[from] wal::Error),
     /// An event is not understood.
-    #[error("an event of the source is not understood: {0}")]
+    #[error("cannot decode a binlog event from the source: {0}")]
     Binlog(#[from] binlog::Error),
     /// Something went wrong with one record.
     #[error("{place}: {source}")]
@@ -64,7 +64,7 @@ pub enum Error {
     },
     /// The server refused a transaction made of several; they will be tried one by one.
     #[error(
-        "the server refused a batch up to record {to}, which is tried again one by one: {source}"
+        "the server rejected a batch ending at LSN {to}; retrying its transactions one by one: {source}"
     )]
     Joined {
         /// The batch's last record.
@@ -86,9 +86,10 @@ pub enum Error {
     },
     /// The source wrote a statement where rows are needed (I9).
     #[error(
-        "the source logged a change as a statement ({what}), which may do something else here: set \
-         binlog_format=ROW at the source (also in running sessions), then rebuild this replica or \
-         make the change by hand and move it on with `plimsoll adopt`"
+        "the source logged a change in statement format ({what}), which may give a different \
+         result on a replica: set binlog_format=ROW at the source (also in running sessions), \
+         then rebuild this replica, or make the change by hand and skip the transaction with \
+         `plimsoll adopt`"
     )]
     StatementEvent {
         /// The event or the statement's beginning.
@@ -101,16 +102,16 @@ pub enum Error {
         what: String,
     },
     /// The events of a transaction do not make sense.
-    #[error("the transaction's events are not understood: {what}")]
+    #[error("malformed transaction: {what}")]
     Malformed {
         /// What is wrong.
         what: &'static str,
     },
     /// This server was a source, and its checkpoint says so (I8).
     #[error(
-        "this server was source of epoch {epoch} from {position} on, and may have transactions that \
-         the log has not, which no longer says where that reign ended: rebuild it from a backup of \
-         another server, then say where that stands with `plimsoll adopt --replica NAME --at \
+        "this server was the source of epoch {epoch} from {position} and may have transactions \
+         that the log lacks; the log no longer shows where that epoch ended. Rebuild it from a \
+         backup of another server, then set its position with `plimsoll adopt --replica NAME --at \
          GTID|FILE:POS`"
     )]
     FormerSource {
@@ -121,8 +122,9 @@ pub enum Error {
     },
     /// The server belongs to another cluster.
     #[error(
-        "this server's checkpoint is of cluster {found}, the log is of {expected}: rebuild it from a \
-         backup of a server of this cluster, then `plimsoll adopt --replica NAME --at GTID|FILE:POS`"
+        "this server's checkpoint belongs to cluster {found}, but the log belongs to {expected}: \
+         rebuild it from a backup of a server of this cluster, then run `plimsoll adopt --replica \
+         NAME --at GTID|FILE:POS`"
     )]
     OtherCluster {
         /// In the server.
@@ -132,7 +134,7 @@ pub enum Error {
     },
     /// The server has data and no checkpoint: nobody knows where it stands.
     #[error(
-        "this server has data ({example}) but no checkpoint: say where it stands with `plimsoll \
+        "this server has data ({example}) but no checkpoint: set its position with `plimsoll \
          adopt --replica NAME --at GTID|FILE:POS`, or empty it"
     )]
     Unplaced {
@@ -141,8 +143,8 @@ pub enum Error {
     },
     /// The server replicates by itself.
     #[error(
-        "native replication from {from} is set up at this server: `plimsoll attach` takes it over where it \
-         stands"
+        "native replication from {from} is configured on this server: run `plimsoll attach` to \
+         take over from its current position"
     )]
     Native {
         /// `host:port`.
@@ -150,8 +152,9 @@ pub enum Error {
     },
     /// The server has what is in no log any more.
     #[error(
-        "this server has {has}, and the log has {logged} in that place: the cluster went on without it. Rebuild it \
-         from a backup of another server, then `plimsoll adopt --replica NAME --at GTID|FILE:POS`"
+        "this server has diverged from the cluster: it has {has}, but the log has {logged} at \
+         that position. Rebuild it from a backup of another server, then run `plimsoll adopt \
+         --replica NAME --at GTID|FILE:POS`"
     )]
     GivenUp {
         /// Here.
@@ -161,8 +164,9 @@ pub enum Error {
     },
     /// The log begins after what is needed next.
     #[error(
-        "record {needed} is needed next and the log here begins at {first}: rebuild this server from a \
-         backup that is not older than that, then `plimsoll adopt --replica NAME --at GTID|FILE:POS`"
+        "this server needs LSN {needed} next, but the local log starts at LSN {first}: rebuild it \
+         from a backup that is not older than that, then run `plimsoll adopt --replica NAME --at \
+         GTID|FILE:POS`"
     )]
     LogGone {
         /// Next record.
@@ -171,12 +175,13 @@ pub enum Error {
         first: Lsn,
     },
     /// Another session still applies, or holds what a lost one was doing.
-    #[error("another session at this server is applying still; waiting for it to end")]
+    #[error("another applier session is still running on this server; waiting for it to end")]
     Busy,
     /// An adoption of a replica that is applying.
     #[error(
-        "this replica follows already and stands at record {lsn}, timestamp {timestamp}: it needs no \
-         adoption. To place it elsewhere, stop its server, restore the backup, and adopt it then"
+        "this replica is already replicating, at LSN {lsn}, timestamp {timestamp}, and does not \
+         need `plimsoll adopt`. To change its position, stop its server, restore the backup, and \
+         run the command again"
     )]
     Follows {
         /// The last applied record.
@@ -186,14 +191,14 @@ pub enum Error {
     },
     /// A crash fell into something that leaves no trace by which to tell whether it was done.
     #[error(
-        "a crash interrupted this transaction, which changes tables without transactions, and they \
-         are not as they were before it: compare them with the source, finish it by hand, and move \
-         this replica on with `plimsoll adopt`"
+        "a crash interrupted this transaction and left non-transactional tables partly changed: \
+         compare them with the source, finish the transaction by hand, and skip it with `plimsoll \
+         adopt`"
     )]
     Ambiguous,
     /// The intent does not belong to what comes next.
     #[error(
-        "an unfinished step of record {intent} is noted in plimsoll.intent, but record {next} comes next"
+        "plimsoll.intent records an unfinished step of LSN {intent}, but the next LSN is {next}"
     )]
     StrayIntent {
         /// Noted.
@@ -203,7 +208,8 @@ pub enum Error {
     },
     /// The checkpoint row was not there to be written.
     #[error(
-        "the row of plimsoll.checkpoint is gone, or the server skipped the transaction (is its GTID in gtid_executed already?)"
+        "the row in plimsoll.checkpoint is missing, or the server skipped the transaction (is its \
+         GTID already in gtid_executed?)"
     )]
     CheckpointLost,
     /// XA COMMIT of something that was never prepared in this log.
@@ -221,7 +227,7 @@ pub enum Error {
         found: String,
     },
     /// A row of our tables is not understood.
-    #[error("plimsoll.{table} holds {found:?}, which is not understood")]
+    #[error("plimsoll.{table} contains the invalid value {found:?}")]
     BadRow {
         /// Which table.
         table: &'static str,
@@ -229,7 +235,7 @@ pub enum Error {
         found: String,
     },
     /// No record ends exactly there.
-    #[error("no record of the log stands at {wanted}: {why}")]
+    #[error("no log record matches the position {wanted}: {why}")]
     NoSuchPlace {
         /// What was asked for.
         wanted: String,
@@ -246,7 +252,7 @@ pub enum Error {
     #[error(transparent)]
     Obstacle(#[from] Obstacle),
     /// The thread that reads the log ended without a word.
-    #[error("the thread that reads the log ended")]
+    #[error("the log reader thread has stopped")]
     ReaderGone,
 }
 

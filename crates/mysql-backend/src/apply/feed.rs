@@ -350,7 +350,8 @@ fn place_of(mark: Mark, gtid: Option<Gtid>, position: Option<BinlogPosition>) ->
 }
 
 fn without_beginning(mark: Mark) -> Error {
-    let what = format!("record {}: a piece of a transaction whose beginning is not here", mark.lsn);
+    let what =
+        format!("LSN {}: a transaction chunk whose first chunk is not in this log", mark.lsn);
     Error::NotApplicable { what }
 }
 

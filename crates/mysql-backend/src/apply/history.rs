@@ -25,8 +25,9 @@ pub(super) async fn is_ours(
     if found == Some(timestamp) {
         return Ok(());
     }
-    let logged = found.map_or("nothing".to_owned(), |found| format!("one of timestamp {found}"));
-    Err(Error::GivenUp { has: format!("record {lsn} of timestamp {timestamp}"), logged })
+    let logged =
+        found.map_or("nothing".to_owned(), |found| format!("a record with timestamp {found}"));
+    Err(Error::GivenUp { has: format!("LSN {lsn} with timestamp {timestamp}"), logged })
 }
 
 /// As [`is_ours`], for a log that is only known to be committed up to `now`, before what the server has: timestamps grow
@@ -45,8 +46,8 @@ pub(super) async fn may_be_ours(
     match found.filter(|found| *found >= timestamp) {
         None => Ok(()),
         Some(found) => Err(Error::GivenUp {
-            has: format!("record {lsn} of timestamp {timestamp}"),
-            logged: format!("record {now} of timestamp {found}"),
+            has: format!("LSN {lsn} with timestamp {timestamp}"),
+            logged: format!("LSN {now} with timestamp {found}"),
         }),
     }
 }

@@ -75,7 +75,7 @@ impl Worker<'_> {
         if let Some(table) = tables.iter().find(|table| !self.engines.transactional(table)) {
             let (table, most) = (table.display(), PIECE_BYTES >> 20);
             let what = format!(
-                "a transaction of more than {most} MiB that changes {table}, which has no transactions"
+                "a transaction of more than {most} MiB that changes the non-transactional table {table}"
             );
             return Err(Error::NotApplicable { what });
         }

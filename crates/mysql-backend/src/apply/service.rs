@@ -119,7 +119,7 @@ impl Applier {
             }
             if error.class() == ErrorClass::Fatal {
                 tracing::error!(code = %error.code(), %error, member = %self.parts.options.member,
-                    "applying stopped");
+                    "the applier has stopped");
                 self.say(ApplierState::Stopped(Coded::new(error.code(), error.to_string())));
                 return Exit::Failed(error);
             }
@@ -143,7 +143,7 @@ impl Applier {
         let standing = Standing::of(&self.parts).await?;
         let at = standing.applied;
         if self.applied.borrow().state != ApplierState::Running {
-            tracing::info!(member = %self.parts.options.member, "applying goes on");
+            tracing::info!(member = %self.parts.options.member, "the applier has resumed");
         }
         if let Some((_, timestamp)) = at {
             self.parts.shown.may_show(timestamp);
@@ -173,8 +173,8 @@ impl Applier {
         let code = error.code();
         let now = ApplierState::Retrying(Coded::new(code, error.to_string()));
         match self.applied.borrow().state == now {
-            true => tracing::debug!(%code, %error, %member, "applying is still held up"),
-            false => tracing::warn!(%code, %error, %member, "applying is held up"),
+            true => tracing::debug!(%code, %error, %member, "the applier is still blocked"),
+            false => tracing::warn!(%code, %error, %member, "the applier is blocked"),
         }
         self.say(now);
     }

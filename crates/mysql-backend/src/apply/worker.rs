@@ -315,7 +315,7 @@ impl Worker<'_> {
             Step::Abandon => self.abandon().await?,
             Step::Stray(item) | Step::Piece(item) | Step::LastPiece(item) => {
                 let what =
-                    format!("record {}: a piece of a transaction that none began", item.mark.lsn);
+                    format!("LSN {}: a transaction chunk without a first chunk", item.mark.lsn);
                 return Err(Error::NotApplicable { what });
             }
         }

@@ -29,7 +29,7 @@ impl FormatChange {
         let uptime = text(&session.row("SHOW GLOBAL STATUS LIKE 'Uptime'").await?, 1);
         let row = session.row("SELECT UNIX_TIMESTAMP(), CONNECTION_ID()").await?;
         let number = |found: String| {
-            found.parse::<u64>().map_err(|_| Error::Answer { what: "its uptime", found })
+            found.parse::<u64>().map_err(|_| Error::Answer { what: "the uptime query", found })
         };
         Ok(FormatChange {
             server_started: number(text(&row, 0))?.saturating_sub(number(uptime)?),
@@ -78,7 +78,7 @@ pub(super) async fn with_old_format(
     let rows = match session
         .rows(sql)
         .await
-        .map_err(|error| error.or_privilege("see its sessions", "SELECT"))
+        .map_err(|error| error.or_privilege("list the server's sessions", "SELECT"))
     {
         // Listed among the missing privileges.
         Err(Error::Privilege { .. }) => Vec::new(),

@@ -9,8 +9,8 @@ use plimsoll_node::explain::Code;
 pub enum Error {
     /// A COMMIT waits for an ACK.
     #[error(
-        "{waiting} COMMITs wait for the quorum at this server: some settings cannot be changed \
-         meanwhile without letting them go; bring the quorum back first, then try again"
+        "{waiting} COMMITs wait for the quorum at this server, and changing some settings would \
+         let them return without it: restore the quorum first, then try again"
     )]
     Waiting {
         /// How many.

@@ -37,7 +37,7 @@ pub async fn of_replication(session: &mut Session) -> Result<Vec<String>, Error>
     let rows = match session
         .rows(sql)
         .await
-        .map_err(|error| error.or_privilege("see its filters", "SELECT"))
+        .map_err(|error| error.or_privilege("read the replication filters", "SELECT"))
     {
         // `doctor` lists it among the missing privileges.
         Err(Error::Privilege { .. }) => Vec::new(),

@@ -89,8 +89,8 @@ const GUARDED: Setting = Setting { at_source: AtSource::Guarded, kept: false, ..
 pub(super) const SETTINGS: [Setting; 16] = [
     Setting {
         names: &["log_bin"],
-        why: "there is nothing to ship",
-        mend: How::ByHand("put log_bin into the server's option file and restart it"),
+        why: "the agent needs the binlog to replicate",
+        mend: How::ByHand("add log_bin to the server's option file and restart the server"),
         ..DEMANDED
     },
     Setting {
@@ -98,8 +98,8 @@ pub(super) const SETTINGS: [Setting; 16] = [
         right: Right::OneOf(&["ROW"]),
         wanted: "ROW",
         mysql_default: Some("ROW"),
-        why: "statements may do something else on a replica; clients that are connected keep the old \
-              value: renew their connections",
+        why: "statements may give different results on a replica; existing connections keep the \
+             old value, so reconnect the clients",
         ..DEMANDED
     },
     Setting {
@@ -108,8 +108,8 @@ pub(super) const SETTINGS: [Setting; 16] = [
         wanted: "FULL",
         mysql_default: Some("FULL"),
         verdict: Verdict::Warning,
-        why: "partial images are applied too, but what a rejoining source has to undo needs full \
-              ones; clients that are connected keep the old value: renew their connections",
+        why: "partial row images can be applied, but undoing transactions on a former source needs \
+             full ones; existing connections keep the old value, so reconnect the clients",
         at_source: AtSource::Told,
         ..DEMANDED
     },
@@ -119,8 +119,8 @@ pub(super) const SETTINGS: [Setting; 16] = [
         wanted: "FULL",
         mysql_default: Some("MINIMAL"),
         verdict: Verdict::Warning,
-        why: "rows in the log carry no column names, so only a reader that has the schema of their \
-              moment understands them",
+        why: "row events carry no column names, so a reader of the log needs the schema as it was \
+             when they were written",
         at_source: AtSource::Told,
         ..DEMANDED
     },
@@ -129,7 +129,7 @@ pub(super) const SETTINGS: [Setting; 16] = [
         right: Right::OneOf(&["CRC32"]),
         wanted: "CRC32",
         mysql_default: Some("CRC32"),
-        why: "damage on the way could not be seen, nor a resume position verified",
+        why: "corruption in transit cannot be detected, and a resume position cannot be verified",
         ..DEMANDED
     },
     Setting {
@@ -137,7 +137,7 @@ pub(super) const SETTINGS: [Setting; 16] = [
         right: Right::OneOf(&["1"]),
         wanted: "1",
         mysql_default: Some("1"),
-        why: "a power failure loses the binlog's tail, and with it acknowledged transactions here",
+        why: "a power failure loses the end of the binlog, including acknowledged transactions, on this server",
         ..DEMANDED
     },
     Setting {
@@ -155,40 +155,41 @@ pub(super) const SETTINGS: [Setting; 16] = [
         ],
         right: Right::OneOf(&["1"]),
         wanted: "1",
-        why: "the agent is the only acknowledging replica, so every COMMIT would wait for ever",
+        why: "the agent is the only semi-sync replica, so every COMMIT would wait forever",
         ..DEMANDED
     },
     Setting {
         names: &["rpl_semi_sync_source_timeout", "rpl_semi_sync_master_timeout"],
         right: Right::AtLeast(4_294_967_295),
         wanted: "4294967295",
-        why: "a COMMIT that waits longer (milliseconds) returns without the quorum, and all after it",
+        why: "a COMMIT that waits longer than this (in milliseconds) returns without the quorum, \
+             as do all later ones",
         ..GUARDED
     },
     Setting {
         names: &["rpl_semi_sync_source_wait_point", "rpl_semi_sync_master_wait_point"],
         right: Right::OneOf(&["AFTER_SYNC"]),
         wanted: "AFTER_SYNC",
-        why: "rows are seen before the quorum has them",
+        why: "rows become visible before the quorum has them",
         ..GUARDED
     },
     Setting {
         names: &["rpl_semi_sync_source_wait_no_replica", "rpl_semi_sync_master_wait_no_slave"],
-        why: "while the agent is away, COMMIT returns without the quorum",
+        why: "while the agent is down, COMMIT returns without the quorum",
         ..GUARDED
     },
     Setting {
         names: &["binlog_order_commits"],
         mysql_default: Some("ON"),
         verdict: Verdict::Warning,
-        why: "transactions become visible at the source in another order than on the replicas",
+        why: "transactions become visible in a different order on the source than on the replicas",
         at_source: AtSource::Told,
         ..DEMANDED
     },
     Setting {
         names: &["gtid_mode"],
         verdict: Verdict::Warning,
-        why: "transactions have no names, so leaving for native replication goes by file and offset",
+        why: "transactions have no GTIDs, so a return to native replication must use binlog file and position",
         mend: How::ByHand(
             "switch gtid_mode on, step by step as the server's manual says: enforce_gtid_consistency \
              ON, gtid_mode OFF_PERMISSIVE, ON_PERMISSIVE, and ON once \
@@ -200,8 +201,8 @@ pub(super) const SETTINGS: [Setting; 16] = [
     Setting {
         names: &["read_only"],
         mysql_default: Some("OFF"),
-        why: "a server takes writes from its start until its agent comes, and nobody makes them \
-              durable; the agent opens the source by itself",
+        why: "after a restart the server accepts unprotected writes until its agent connects; the \
+             agent makes the source writable itself",
         running: Some(Role::Replica),
         at_source: AtSource::Told,
         ..DEMANDED
@@ -211,7 +212,7 @@ pub(super) const SETTINGS: [Setting; 16] = [
         mysql_default: Some("OFF"),
         right: Right::OneOf(&["OFF"]),
         wanted: "OFF",
-        why: "it refuses the statements by which the agent applies rows (read_only does not)",
+        why: "it blocks the statements that the agent uses to apply rows (read_only does not)",
         running: Some(Role::Replica),
         at_source: AtSource::Told,
         ..DEMANDED
@@ -221,7 +222,7 @@ pub(super) const SETTINGS: [Setting; 16] = [
         names: &["event_scheduler"],
         right: Right::OneOf(&["OFF", "DISABLED"]),
         wanted: "OFF",
-        why: "events write at the replica what the source's events have written already",
+        why: "scheduled events would repeat on the replica the writes that they already made on the source",
         running: Some(Role::Replica),
         kept: false,
         at_source: AtSource::Told,

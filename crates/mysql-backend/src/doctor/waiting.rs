@@ -54,7 +54,7 @@ pub(super) fn finding(facts: &Facts, stalled: u64) -> Option<Finding> {
         (0, _) => return None,
         (_, 0) => format!("COMMITs wait for an absent agent (waiting sessions: {stalled})"),
         _ => format!(
-            "COMMITs wait and none returns (waiting sessions: {stalled}): the agent hangs or has no quorum"
+            "COMMITs are blocked (waiting sessions: {stalled}): the agent hangs or has no quorum"
         ),
     };
     Some(wrong("semi_sync", what))

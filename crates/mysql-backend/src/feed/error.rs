@@ -12,13 +12,13 @@ use super::sql::Unsaid;
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// The log cannot be read, or begins behind the place.
-    #[error("the log")]
+    #[error("cannot read the log")]
     Log(#[from] wal::Error),
     /// What this log has no more does not come from the archive either.
     #[error(transparent)]
     Archive(#[from] archive::Error),
     /// A record whose changes cannot be told.
-    #[error("record {lsn}")]
+    #[error("LSN {lsn}")]
     Changes {
         /// Which.
         lsn: Lsn,
@@ -27,7 +27,7 @@ pub enum Error {
         source: changes::Error,
     },
     /// A change that a feed in SQL has no words for.
-    #[error("record {lsn}")]
+    #[error("LSN {lsn}")]
     Unsaid {
         /// Which.
         lsn: Lsn,
@@ -36,7 +36,7 @@ pub enum Error {
         what: Unsaid,
     },
     /// An XA COMMIT without its XA PREPARE.
-    #[error("record {lsn} commits the XA transaction {xid}, whose XA PREPARE this log has not")]
+    #[error("LSN {lsn} commits the XA transaction {xid}, whose XA PREPARE is not in this log")]
     NotPrepared {
         /// Which.
         lsn: Lsn,
@@ -44,7 +44,7 @@ pub enum Error {
         xid: String,
     },
     /// The end of a transaction in pieces, of which the first are not in this log.
-    #[error("record {lsn} ends a transaction in pieces, of which this log has not the first")]
+    #[error("cannot read the transaction ending at LSN {lsn}: its first chunk is not in this log")]
     NoBeginning {
         /// Which.
         lsn: Lsn,

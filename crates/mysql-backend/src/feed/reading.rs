@@ -33,7 +33,7 @@ const CHUNK_BYTES: usize = 64 << 10;
 const CHUNKS_AHEAD: usize = 4;
 /// Whoever takes nothing for so long is given up: it asks again from its place.
 const TAKEN_WITHIN: Duration = Duration::from_secs(30);
-const STOPPING: Error = Error::Ended("the agent is stopping; ask another one");
+const STOPPING: Error = Error::Ended("the agent is stopping; use another member's agent");
 /// How often a consumer is told that nothing for it was passed over.
 const PROGRESS_EVERY: Duration = Duration::from_secs(5);
 
@@ -85,7 +85,7 @@ impl Feeds {
         tables: Tables,
         language: Language,
     ) -> Result<Feed, Error> {
-        let full = "32 feeds are open here already; ask another member's agent";
+        let full = "this agent already has 32 open feeds; use another member's agent";
         let place = Arc::clone(&self.places).try_acquire_owned().map_err(|_| Error::Ended(full))?;
         let next = behind.map_or(Lsn::FIRST, Lsn::next);
         let runtime = Handle::current();

@@ -14,7 +14,8 @@ pub struct Tables(Vec<(String, Option<String>)>);
 /// A text that is no such list.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "{0:?} names no table: DATABASE.TABLE or DATABASE.*, at most 1000 of them with ',' between"
+    "{0:?} is not a valid table filter: use DATABASE.TABLE or DATABASE.*, up to 1000 entries \
+     separated by commas"
 )]
 pub struct BadTables(String);
 

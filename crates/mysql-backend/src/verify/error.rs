@@ -14,10 +14,10 @@ pub enum Error {
     #[error(transparent)]
     Server(#[from] server::Error),
     /// This member's log.
-    #[error("reading the log: {0}")]
+    #[error("cannot read the log: {0}")]
     Log(#[from] wal::Error),
     /// It was altered, made or dropped behind the snapshot.
-    #[error("{what} changed while it was verified: {message}")]
+    #[error("{what} changed during verification: {message}")]
     Changed {
         /// The table, or what was read.
         what: String,
@@ -28,10 +28,10 @@ pub enum Error {
     #[error("there is no table {0} in the snapshot's catalog")]
     NoTable(TableName),
     /// A key range that does not fit the table's key.
-    #[error("a key range that does not fit the table's key was asked for")]
+    #[error("the requested key range does not match the table's key")]
     BadKey,
     /// The server gave no digest for some rows.
-    #[error("{table}: {undigested} rows could not be digested by the server")]
+    #[error("{table}: the server could not checksum {undigested} rows")]
     Undigested {
         /// The table.
         table: TableName,
@@ -39,12 +39,11 @@ pub enum Error {
         undigested: u64,
     },
     /// The server gave an answer of another shape.
-    #[error("the server's answer to {0} is not understood")]
+    #[error("unexpected response from the server for {0}")]
     Answer(&'static str),
     /// No snapshot whose place is known came about.
     #[error(
-        "no moment was found at which the source's snapshot has a known place in the log ({why}); \
-         try again under less load"
+        "cannot match a snapshot of the source to a log position ({why}); try again under less load"
     )]
     NoMoment {
         /// What was in the way last.
@@ -52,8 +51,8 @@ pub enum Error {
     },
     /// MySQL without GTIDs: nothing there says which transactions a snapshot shows.
     #[error(
-        "the place of a snapshot is only known with gtid_mode=ON and binlog_order_commits=ON at the \
-         source; it has gtid_mode={gtid_mode} and binlog_order_commits={ordered}"
+        "verification needs gtid_mode=ON and binlog_order_commits=ON at the source to find a \
+         snapshot's position; it has gtid_mode={gtid_mode} and binlog_order_commits={ordered}"
     )]
     NoGtids {
         /// `@@gtid_mode`.
@@ -73,8 +72,8 @@ pub enum Error {
     },
     /// The replica did not come to the snapshot's record in time.
     #[error(
-        "{member} stands at record {applied}, and did not come to {wanted} within {seconds} s; is it \
-         far behind? see `plimsoll status`, or give it more time with --wait"
+        "{member} is at LSN {applied} and did not reach LSN {wanted} within {seconds} s; check \
+         its lag with `plimsoll status`, or allow more time with --wait"
     )]
     Late {
         /// The replica.
@@ -87,7 +86,9 @@ pub enum Error {
         seconds: u64,
     },
     /// It applied more than it was allowed to.
-    #[error("{member} went past record {wanted} to {applied} although it was held")]
+    #[error(
+        "{member} applied past LSN {wanted} to {applied} although it was paused for verification"
+    )]
     Passed {
         /// The replica.
         member: String,
@@ -98,8 +99,7 @@ pub enum Error {
     },
     /// One at a time.
     #[error(
-        "another verification is under way at {member}; it ends by itself within {seconds} s of its \
-         last request"
+        "another verification is running at {member}; it expires within {seconds} s of its last request"
     )]
     Busy {
         /// The member.
@@ -108,9 +108,7 @@ pub enum Error {
         seconds: u64,
     },
     /// Nobody asked for so long that everything was given back.
-    #[error(
-        "{member} knows no such verification: its lease has run out, or its agent was restarted"
-    )]
+    #[error("{member} has no such verification: its lease has expired, or its agent was restarted")]
     LeaseOver {
         /// The member.
         member: String,

@@ -55,7 +55,7 @@ pub(super) fn chunk(
     (rows, sum): (&str, Option<&str>),
     through: Option<Key>,
 ) -> Result<Chunk, Error> {
-    const WHAT: &str = "a digest";
+    const WHAT: &str = "a checksum";
     let rows: u64 = rows.parse().map_err(|_| Error::Answer(WHAT))?;
     let sum = sum.unwrap_or("0");
     let (counted, digest) = match sum.len().checked_sub(UNIT_ZEROS) {

@@ -116,7 +116,7 @@ impl JsonSchema for Code {
 
     fn json_schema(_: &mut SchemaGenerator) -> Schema {
         json_schema!({
-            "description": "What `plimsoll explain` has a page for.",
+            "description": "A PLM code, which `plimsoll explain` describes.",
             "type": "string",
             "pattern": "^PLM[0-9]{3}$",
         })

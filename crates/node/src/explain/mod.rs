@@ -20,11 +20,11 @@ use serde::{Deserialize, Serialize};
 pub use code::{BadCode, Code};
 pub use disk::of_log;
 
-/// A text for a person, with its code: an alarm, a refusal, a failure of the command line.
+/// A message with its PLM code: an alarm, a rejected request or a command-line error.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema, thiserror::Error)]
 #[error("{text}")]
 pub struct Coded {
-    /// `plimsoll explain` has its page.
+    /// The PLM code; see `plimsoll explain`.
     pub code: Code,
     /// One sentence: what, where, what to do.
     pub text: String,

@@ -16,7 +16,7 @@ pub enum Error {
         problem: String,
     },
     /// The storage did not do what it was asked.
-    #[error("the archive {url} does not {what}")]
+    #[error("the archive {url} failed to {what}")]
     Storage {
         /// Which.
         url: String,
@@ -27,13 +27,13 @@ pub enum Error {
         source: Box<object_store::Error>,
     },
     /// It did not say in time what it has.
-    #[error("the archive {url} does not answer")]
+    #[error("the archive {url} is not responding")]
     Silent {
         /// Which.
         url: String,
     },
     /// An object that should be there is not.
-    #[error("the archive {url} has no {name} any more")]
+    #[error("the archive {url} no longer has the object {name}")]
     Missing {
         /// Which.
         url: String,
@@ -41,7 +41,7 @@ pub enum Error {
         name: String,
     },
     /// Records that should be there are not.
-    #[error("the archive {url} has no record {lsn}")]
+    #[error("the archive {url} does not contain LSN {lsn}")]
     Gap {
         /// Which.
         url: String,
@@ -49,7 +49,7 @@ pub enum Error {
         lsn: Lsn,
     },
     /// Nothing in it is as old, or as new.
-    #[error("the archive {url} has no record of the time {timestamp}")]
+    #[error("the archive {url} has no record at timestamp {timestamp}")]
     NoSuchTime {
         /// Which.
         url: String,
@@ -57,7 +57,7 @@ pub enum Error {
         timestamp: Timestamp,
     },
     /// An object is not what was put there.
-    #[error("the archive {url} has a damaged object")]
+    #[error("the archive {url} has a corrupt object")]
     Damaged {
         /// Which.
         url: String,
@@ -67,7 +67,7 @@ pub enum Error {
     },
     /// Another log of this very cluster id is there.
     #[error(
-        "the archive {url} holds another history than this log: they part at or before record {lsn}"
+        "the archive {url} and this log have different histories: they diverge at or before LSN {lsn}"
     )]
     Differs {
         /// Which.
@@ -76,7 +76,7 @@ pub enum Error {
         lsn: Lsn,
     },
     /// This machine's log.
-    #[error("the log")]
+    #[error("cannot access the local log")]
     Log(#[from] wal::Error),
 }
 

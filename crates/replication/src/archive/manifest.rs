@@ -56,6 +56,6 @@ impl Archive {
         // Names and numbers are always JSON.
         let text = serde_json::to_vec(&manifest).unwrap_or_default();
         let put = self.store()?.put(&self.path(NAME), text.into()).await;
-        put.map(drop).map_err(self.failed("take its manifest"))
+        put.map(drop).map_err(self.failed("store its manifest"))
     }
 }

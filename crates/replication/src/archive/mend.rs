@@ -20,6 +20,6 @@ impl Archive {
         }
         // An fsync of a whole segment: not on a thread that others wait for.
         let finished = spawn_blocking(|| repair.finish()).await;
-        Ok(finished.map_err(|broken| self.failed("let itself be read")(broken.into()))??)
+        Ok(finished.map_err(|broken| self.failed("complete a read")(broken.into()))??)
     }
 }

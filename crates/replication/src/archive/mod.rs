@@ -195,7 +195,7 @@ impl Archive {
     }
 
     async fn read(&self, name: &str) -> Result<Option<Bytes>, Error> {
-        let failed = || self.failed(format!("give {name}"));
+        let failed = || self.failed(format!("return {name}"));
         let found = match self.store()?.get(&self.path(name)).await {
             Ok(found) => found,
             Err(object_store::Error::NotFound { .. }) => return Ok(None),
@@ -225,12 +225,12 @@ impl Archive {
             if catalog::name(parcel.label()) == name {
                 return Ok(parcel);
             }
-            let fault = wal::Fault::Field("name: it holds other records");
+            let fault = wal::Fault::Field("name: it does not match the object's records");
             Err(wal::Error::Damaged { segment: name, offset: 0, fault })
         });
         match reading.await {
             Ok(read) => read.map_err(|source| Error::Damaged { url, source }),
-            Err(broken) => Err(self.failed("let itself be read")(broken.into())),
+            Err(broken) => Err(self.failed("complete a read")(broken.into())),
         }
     }
 
@@ -284,7 +284,7 @@ impl Archive {
     pub async fn put(&self, parcel: &Parcel) -> Result<bool, Error> {
         self.goes_on(parcel)?;
         let name = catalog::name(parcel.label());
-        let failed = || self.failed(format!("take {name}"));
+        let failed = || self.failed(format!("store {name}"));
         let (store, path) = (self.store()?, self.path(&name));
         let put = async |mode: PutMode| {
             let payload = parcel.bytes().clone().into();

@@ -34,7 +34,8 @@ pub(super) fn open(config: &ArchiveConfig) -> Result<Arc<dyn ObjectStore>, Error
             let mut builder = $builder.with_http_connector(requests).with_retry(retry());
             for (name, value) in config.options.iter().filter(|(name, _)| !is_authorities(name)) {
                 let known = name.to_ascii_lowercase().parse();
-                let unknown = |_| refused(format!("{name} is nothing that this storage takes"));
+                let unknown =
+                    |_| refused(format!("{name} is not a valid option for this storage type"));
                 builder = builder.with_config(known.map_err(unknown)?, value.reveal());
             }
             Arc::new(builder.build().map_err(|error| refused(causes(&error)))?)
@@ -43,7 +44,7 @@ pub(super) fn open(config: &ArchiveConfig) -> Result<Arc<dyn ObjectStore>, Error
     Ok(match &config.place {
         ArchivePlace::Folder(folder) => {
             // One that is not there may be a disk that is not mounted: it is not made.
-            let missing = format!("{} is no folder; mount or make it", folder.display());
+            let missing = format!("{} is not a directory; mount or create it", folder.display());
             let opened = LocalFileSystem::new_with_prefix(folder).map_err(|_| refused(missing))?;
             Arc::new(opened.with_fsync(true))
         }

@@ -61,7 +61,7 @@ impl LogService {
             Error::Log(wal::Error::BadFrame(_) | wal::Error::Refused(_))
             | Error::OutOfOrder { .. } => {
                 tracing::error!(code = %error.code(), error = %error,
-                    "a frame does not continue this log: not written");
+                    "rejected a frame that does not continue this log");
                 Ok(Refusal::BadFrame)
             }
             error => Err(error),
@@ -117,7 +117,7 @@ impl LogService {
             return Err(Error::CutBelowVisible { epoch: shipper.epoch, keep, visible });
         }
         tracing::info!(epoch = %shipper.epoch, keep = ?keep, tail = ?self.log.tail(),
-            "cutting a tail that the adopted log does not have");
+            "truncating an uncommitted tail that the new epoch's log does not have");
         self.log.truncate_after(keep)?;
         self.note_end();
         Ok(())

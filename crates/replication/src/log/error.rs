@@ -13,12 +13,12 @@ use super::Refusal;
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// The log itself.
-    #[error("the log cannot go on")]
+    #[error("the log has failed")]
     Log(#[from] wal::Error),
     /// The promise could not be read or made durable.
     #[error(
-        "{}: the fencing promise cannot be read or stored; repair the disk, or start this member with \
-         a new log folder and `plimsoll member replace`",
+        "{}: cannot read or write the fencing promise; repair the disk, or start this member with \
+         a new log directory and run `plimsoll member replace`",
         path.display()
     )]
     Promise {
@@ -28,7 +28,7 @@ pub enum Error {
         source: io::Error,
     },
     /// The system gave the log no thread.
-    #[error("{}: no thread could be started for the log", path.display())]
+    #[error("{}: cannot start the log thread", path.display())]
     Thread {
         /// The log's folder.
         path: PathBuf,
@@ -37,8 +37,8 @@ pub enum Error {
     },
     /// A shipper asked to cut what is visible: its log lacks committed records (I13).
     #[error(
-        "epoch {epoch} asks to cut the log behind record {keep:?}, but everything up to {visible} is \
-         committed and may be applied: refused"
+        "refused to truncate the log after LSN {keep:?} for epoch {epoch}: records up to LSN \
+         {visible} are committed and may have been applied"
     )]
     CutBelowVisible {
         /// The shipper's epoch.
@@ -50,7 +50,8 @@ pub enum Error {
     },
     /// A frame names an epoch above its shipper's, or does not follow the record before it.
     #[error(
-        "epoch {epoch} sent a frame that starts at {first} of epoch {frame_epoch} behind {before:?}"
+        "epoch {epoch} sent a frame that starts at LSN {first} of epoch {frame_epoch} and cannot \
+         follow {before:?}"
     )]
     OutOfOrder {
         /// The shipper's epoch.

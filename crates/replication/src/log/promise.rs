@@ -74,7 +74,7 @@ pub fn encode(promised: Shipper) -> serde_json::Result<Vec<u8>> {
 pub fn decode(text: &[u8]) -> Result<Shipper, String> {
     let stored: Stored = serde_json::from_slice(text).map_err(|error| error.to_string())?;
     if stored.crc != checksum(stored.promised) {
-        return Err("checksum does not fit".to_owned());
+        return Err("checksum mismatch".to_owned());
     }
     Ok(stored.promised)
 }

@@ -28,12 +28,12 @@ const RECORDS: u64 = 100;
 /// What keeps a slope flat until samples from calm and busy times speak for one.
 const REGULAR: f64 = 0.5;
 
-/// How fast a server applies when it is behind.
+/// A server's apply time per record while it is catching up.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Pace {
-    /// Nanoseconds for a record, on a machine as busy as it is now.
+    /// Nanoseconds per record under the current machine load.
     pub record_ns: u64,
-    /// It was never seen to apply on a machine as busy as this.
+    /// The apply time has not been measured under the current machine load.
     pub new: bool,
 }
 

@@ -28,30 +28,30 @@ use apply::{Applying, Pace};
 use pressure::Pressure;
 use window::Window;
 
-/// The figures of one member, as it reports them. Whole numbers, so that none of them can be no number.
+/// The measurements that one member reports. All are integers, so none can be NaN.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Performance {
-    /// An fsync of its log, in the last minute.
+    /// The fsync latency of its log over the last minute.
     pub flush: Option<Quantiles>,
-    /// Half of the round trips to each other member took no longer, in microseconds; in the last minute.
+    /// The median round-trip time to each other member over the last minute, in microseconds.
     pub trips_us: BTreeMap<MemberName, u64>,
     /// How busy its machine is.
     pub pressure: Option<Pressure>,
-    /// How fast its server applies, as far as that was ever seen.
+    /// Its server's apply time per record, if it has been measured.
     pub pace: Option<Pace>,
-    /// So long its server has been busy with one record, in milliseconds; 0 below a second.
+    /// How long its server has been applying the current record, in milliseconds; 0 below one second.
     pub busy_ms: u64,
-    /// At a replica: half of the last pings of its server took no longer, in microseconds.
+    /// On a replica: the median time of recent pings of its server, in microseconds.
     pub answer_us: Option<u64>,
 }
 
-/// How long something takes.
+/// Latency quantiles.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Quantiles {
-    /// Half of them took no longer, in microseconds.
+    /// The median, in microseconds.
     pub half_us: u64,
-    /// 99 of 100 took no longer.
+    /// The p99, in microseconds.
     pub most_us: u64,
 }
 

@@ -3,12 +3,12 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// Percent of the last ten seconds in which something that could have gone on had to wait.
+/// Percentage of the last ten seconds in which a task was stalled waiting for a resource.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Pressure {
-    /// For a processor.
+    /// Stalled on CPU.
     pub cpu: u8,
-    /// For the disk. `null`: this kernel has no `/proc/pressure`, and `cpu` is made from the load.
+    /// Stalled on disk I/O. `null` if the kernel has no `/proc/pressure`; `cpu` then comes from the load.
     pub disk: Option<u8>,
 }
 

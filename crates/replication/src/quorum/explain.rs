@@ -186,7 +186,9 @@ fn waits_for(configs: &[QuorumConfig], setting: &Setting) -> String {
     let others = configs.iter().map(rule::may_be_lost).max().unwrap_or(0);
     let applied = match setting.ack {
         AckWhen::Flushed => "",
-        AckWhen::Applied => ", and until as many have applied it (witnesses never do)",
+        AckWhen::Applied => {
+            ", and until the same number of members have applied it (witnesses do not apply)"
+        }
     };
     let always = |member: &&MemberName| {
         let there = |voter: &Voter| voter.member != **member;
@@ -200,7 +202,7 @@ fn waits_for(configs: &[QuorumConfig], setting: &Setting) -> String {
         Some(least) => format!(", so that {least} failure domains have it"),
     };
     let mut text = match others {
-        0 => "A COMMIT waits for one log, mostly the source's own".to_owned(),
+        0 => "A COMMIT waits for one log, usually the source's own".to_owned(),
         1 => {
             format!("A COMMIT waits for the source's own log and the fastest other one{elsewhere}")
         }
@@ -209,11 +211,13 @@ fn waits_for(configs: &[QuorumConfig], setting: &Setting) -> String {
         ),
     };
     if configs.iter().any(|config| config.rule.weights().is_some()) {
-        text.push_str(", and on until those who have it hold more than half of the weight");
+        text.push_str(
+            ", and then until the members that have it hold more than half of the weight",
+        );
     }
     text.push_str(applied);
     if !always.is_empty() {
-        text.push_str(&format!("; never without {}", always.join(", ")));
+        text.push_str(&format!("; it always needs {}", always.join(", ")));
     }
     text + "."
 }
@@ -249,21 +253,21 @@ fn losses(configs: &[QuorumConfig], setting: &Setting) -> Vec<Loss> {
 fn warnings(explained: &Explanation, gone: &[Voter]) -> Vec<String> {
     let lost = |voter: &Voter| {
         format!(
-            "the log of {0} that counts is lost, and with it what it was to survive: `plimsoll member \
-             replace {0}` counts its new one",
+            "the log of voter {0} is lost, which reduces fault tolerance: run `plimsoll member \
+             replace {0}` to make its new log a voter",
             voter.member
         )
     };
     let mut warnings: Vec<String> = gone.iter().map(lost).collect();
     if explained.may_be_lost == 0 && gone.is_empty() {
-        let text = "this rule survives nothing: a COMMIT returns when a single disk has it, and is lost \
-                    with that disk. `tolerate = 1` asks for a second one";
+        let text = "this quorum policy tolerates no disk loss: a COMMIT returns when a single disk has \
+             it, and is lost with that disk. Set `tolerate = 1` to require a second copy";
         warnings.push(text.to_owned());
     }
     if explained.may_be_away == 0 {
-        let text = "nobody can be spared: the table says whose absence makes every COMMIT wait. One \
-                    more member there, a witness will do, changes that; without it a disk that is lost there \
-                    for good cannot be replaced";
+        let text = "there is a single point of failure: the table shows which outage blocks every \
+             COMMIT. Add a member there (a witness is enough); otherwise a disk that is \
+             permanently lost there cannot be replaced";
         warnings.push(text.to_owned());
     }
     warnings
@@ -273,8 +277,8 @@ fn warnings(explained: &Explanation, gone: &[Voter]) -> Vec<String> {
 fn price(config: &QuorumConfig, setting: &Setting) -> Option<String> {
     let away = weights::price(config, &setting.source)?.join(", ");
     Some(format!(
-        "with these weights writes wait at {} while {away} are away; if every log counted the same they would \
-         go on",
+        "with these weights, writes block at {} while {away} are down; with equal weights they \
+         would continue",
         setting.source
     ))
 }
@@ -290,16 +294,16 @@ impl Explanation {
         let mut text = String::new();
         if self.may_be_lost > 0 {
             let lose = of_them(self.may_be_lost, "loses its disk", "lose their disks");
-            text = format!("No acknowledged write is lost when any {lose} for good.\n");
+            text = format!("No acknowledged write is lost when any {lose} permanently.\n");
         }
-        let away = of_them(self.may_be_away, "is away", "are away");
+        let away = of_them(self.may_be_away, "is down", "are down");
         if self.may_fail > 0 && self.may_fail == self.may_be_away {
-            text += &format!("Writes go on while any {away}, also the source.\n");
+            text += &format!("Writes continue while any {away}, including the source.\n");
         } else if self.may_be_away > 0 {
-            text += &format!("Writes go on while any {away}, but not the source. ");
+            text += &format!("Writes continue while any {away}, other than the source. ");
             text += &match self.may_fail {
-                0 => "While the source is away, they may wait.\n".to_owned(),
-                most => format!("With the source among them it may be {most} in all.\n"),
+                0 => "While the source is down, writes may block.\n".to_owned(),
+                most => format!("If the source is one of them, the limit is {most} in total.\n"),
             };
         }
         text
@@ -314,15 +318,15 @@ impl fmt::Display for Explanation {
         }
         let rows = self.losses.iter().map(|loss| {
             let writes = match (loss.writes, &loss.waits_for) {
-                (Writes::GoOn, _) => "go on".to_owned(),
-                (Writes::GoOnElsewhere, _) => "go on at another server".to_owned(),
+                (Writes::GoOn, _) => "continue".to_owned(),
+                (Writes::GoOnElsewhere, _) => "continue after failover".to_owned(),
                 (Writes::Wait, missing) => {
                     format!("wait for {}", missing.as_deref().unwrap_or("them"))
                 }
             };
             let kept = match (loss.keeps_acknowledged, loss.keeps_server) {
                 (true, true) => "all kept",
-                (true, false) => "in the logs alone, for a server from a backup",
+                (true, false) => "kept in the logs only; restore a server from a backup",
                 (false, _) => "MAY BE LOST",
             };
             [loss.lost.clone(), writes, kept.to_owned()]

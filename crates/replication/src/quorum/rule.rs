@@ -16,7 +16,9 @@ use wal::Lsn;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// Nobody would have to flush, or more than there are.
-    #[error("{k} of {voters} members cannot be a quorum: set tolerate from 0 to {most}")]
+    #[error(
+        "{k} of {voters} members is not a valid quorum: set tolerate to a value from 0 to {most}"
+    )]
     Impossible {
         /// What the rule asks for.
         k: usize,
@@ -26,15 +28,15 @@ pub enum Error {
         most: usize,
     },
     /// One name counted twice.
-    #[error("member {0} is named twice among the voters")]
+    #[error("member {0} is listed twice among the voters")]
     Twice(MemberName),
     /// It could stand anywhere.
     #[error(
-        "{0} has no failure domain, and the rule counts domains: set `domain` in coordinator.members"
+        "{0} has no failure domain, which the quorum policy requires: set `domain` in coordinator.members"
     )]
     NoDomain(MemberName),
     /// No commit could ever be in so many.
-    #[error("the members stand in {there} failure domains, and the rule asks for {least}")]
+    #[error("the members are in {there} failure domains, but the quorum policy requires {least}")]
     TooFewDomains {
         /// What the rule asks for.
         least: usize,
@@ -43,8 +45,8 @@ pub enum Error {
     },
     /// Not even all together make a COMMIT return.
     #[error(
-        "these members hold {there} of the weight {all}, and a COMMIT needs more than half: weigh them anew \
-         with `plimsoll quorum set --weighted`"
+        "these members hold {there} of the total weight {all}, but a COMMIT needs more than half: \
+         recompute the weights with `plimsoll quorum set --weighted`"
     )]
     TooLight {
         /// What they weigh.
@@ -324,7 +326,7 @@ fn heaviest<'a>(rule: &Rule, voters: &[&'a Voter]) -> Option<Vec<&'a Voter>> {
     (!way.is_empty()).then_some(way)
 }
 
-/// The rule in words: `2 of s1, s2, s3 flushed (1 may be lost, 1 may be away)`.
+/// The rule in words: `2 of s1, s2, s3 flushed (1 may be lost, 1 may be down)`.
 pub fn in_words(config: &QuorumConfig) -> String {
     let name = |voter: &Voter| match config.rule.weights() {
         Some(_) => format!("{} ({})", voter.member, config.rule.weight(&voter.member)),
@@ -340,7 +342,7 @@ pub fn in_words(config: &QuorumConfig) -> String {
         }
     };
     format!(
-        "{} of {} flushed{half}{domains} ({} may be lost, {} may be away)",
+        "{} of {} flushed{half}{domains} ({} may be lost, {} may be down)",
         config.rule.members(),
         names.join(", "),
         may_be_lost(config),

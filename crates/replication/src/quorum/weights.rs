@@ -49,9 +49,9 @@ impl Weighing {
 pub enum NoWeights {
     /// Too few members, or too many.
     #[error(
-        "weights for {members} members of which {tolerate} may be lost do not exist: it takes at least one that \
-         may, {least} members for that, and {MEMBERS_MAX} at the most. `plimsoll quorum set --weighted=false` lets \
-         every member count the same"
+        "cannot assign weights to {members} members with tolerate = {tolerate}: a weighted quorum \
+         needs tolerate of at least 1, at least {least} members, and at most {MEMBERS_MAX}. Use \
+         equal weights with `plimsoll quorum set --weighted=false`"
     )]
     Members {
         /// Who is there.
@@ -63,8 +63,9 @@ pub enum NoWeights {
     },
     /// Writes would wait for some that may be lost without weights.
     #[error(
-        "if logs weigh, writes wait while {away} are away, and if they do not, writes go on: too many members stand \
-         in one failure domain for weights. `plimsoll quorum set --weighted=false` lets every member count the same"
+        "too many members share one failure domain for a weighted quorum: writes would block \
+         while {away} are down, but continue with equal weights. Use equal weights with `plimsoll \
+         quorum set --weighted=false`"
     )]
     Domain {
         /// The fewest.
@@ -225,7 +226,7 @@ mod tests {
         assert_eq!(weigh(&rule, &voters, &expected).as_ref(), Ok(&rule));
         assert_eq!(Weighing::Stays.instead_of(order(&rule)), Some(expected));
         let few = weigh(&rule, &voters[..2], &by).unwrap_err().to_string();
-        assert!(few.contains("3 members for that"), "{few}");
+        assert!(few.contains("at least 3 members"), "{few}");
     }
 
     /// Two racks of two and one of one: any of them may be lost, though the source's has the two fastest.
@@ -247,7 +248,7 @@ mod tests {
         assert_eq!(weigh(&rule, &voters, &super::order(&rule).unwrap()), Ok(rule));
         let text =
             weigh(&racks(["a", "a", "a", "b", "c"]), &voters, &order).unwrap_err().to_string();
-        assert!(text.contains("writes wait while s1, s2, s3 are away"), "{text}");
+        assert!(text.contains("writes would block while s1, s2, s3 are down"), "{text}");
     }
 
     /// A build that does not know weights reads no rule that has them.

@@ -14,7 +14,7 @@ pub enum Error {
         coordinators: Vec<String>,
     },
     /// The coordinator says no, for now.
-    #[error("the coordinator refuses: {reason}")]
+    #[error("the coordinator refused the request: {reason}")]
     Refused {
         /// Its page.
         code: Code,

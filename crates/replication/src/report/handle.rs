@@ -75,7 +75,10 @@ impl Handle {
     /// # Errors
     /// [`Error::Fenced`] if a newer grant exists, [`Error::NoAnswer`]: try again.
     pub async fn epoch_complete(&self, shipper: Shipper, lsn: Lsn) -> Result<(), Error> {
-        noted("a note of its epoch", self.ask(Ask::EpochComplete { shipper, lsn }).await?)
+        noted(
+            "a record of the start of an epoch",
+            self.ask(Ask::EpochComplete { shipper, lsn }).await?,
+        )
     }
 
     /// Tells that the Membership record of `generation` is committed under the old rule and the new.
@@ -86,7 +89,7 @@ impl Handle {
     /// [`Error::NoAnswer`]: try again.
     pub async fn config_committed(&self, shipper: Shipper, generation: u64) -> Result<(), Error> {
         let ask = Ask::ConfigCommitted { shipper, generation };
-        noted("a note of its change", self.ask(ask).await?)
+        noted("a record of a configuration change", self.ask(ask).await?)
     }
 
     /// Tells that the source is closed and all that it took is committed, or why that cannot be had.
@@ -100,7 +103,10 @@ impl Handle {
         shipper: Shipper,
         why_not: Option<String>,
     ) -> Result<(), Error> {
-        noted("a note of its end", self.ask(Ask::HandedOver { shipper, why_not }).await?)
+        noted(
+            "a record of the end of an epoch",
+            self.ask(Ask::HandedOver { shipper, why_not }).await?,
+        )
     }
 
     /// Asks for named consumers, or changes one. What changed is durable at the coordinator when it
@@ -186,7 +192,7 @@ fn unexpected(asked: &'static str, reply: Reply) -> Error {
         Reply::Fenced => return Error::Fenced,
         Reply::Registered { .. } => "a registration",
         Reply::Granted(_) => "an epoch",
-        Reply::Noted => "a note",
+        Reply::Noted => "an acknowledgement",
         Reply::Consumers(_) => "consumers",
     };
     Error::Unexpected { asked, got }

@@ -78,7 +78,7 @@ impl Knowledge {
             _ => {}
         }
         if newer(self.generations, store.generations) {
-            return Some(format!("generation {} of members and rule", self.generations[1]));
+            return Some(format!("generation {} of the quorum configuration", self.generations[1]));
         }
         newer(self.timestamps, store.timestamps)
             .then(|| format!("configuration {} of the timestamp servers", self.timestamps[1]))
@@ -117,8 +117,14 @@ mod tests {
             (Knowledge { shipper: Some(shipper(4, 1)), ..known }, "epoch 5"),
             (Knowledge { shipper: None, ..known }, "epoch 5"),
             (Knowledge { shipper: Some(shipper(5, 2)), ..known }, "another grant of epoch 5"),
-            (Knowledge { shipper: later, generations: [2, 2], ..known }, "generation 3 of members"),
-            (Knowledge { shipper: later, generations: [1, 3], ..known }, "generation 3 of members"),
+            (
+                Knowledge { shipper: later, generations: [2, 2], ..known },
+                "generation 3 of the quorum",
+            ),
+            (
+                Knowledge { shipper: later, generations: [1, 3], ..known },
+                "generation 3 of the quorum",
+            ),
             (Knowledge { shipper: later, timestamps: [0, 1], ..known }, "configuration 1 of the"),
         ] {
             assert!(told(other).starts_with(lacks), "{other:?}");

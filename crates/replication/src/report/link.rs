@@ -162,7 +162,7 @@ impl CoordinatorLink {
                 End::Lost(why) | End::Refused(Code::ETCD, why) => {
                     if failures + 1 == all {
                         warn!(code = %Code::NO_COORDINATOR, coordinator = %address, %why,
-                            "no coordinator; going on without");
+                            "no coordinator is reachable; continuing without one");
                     } else {
                         debug!(coordinator = %address, %why, "no coordinator");
                     }
@@ -170,14 +170,14 @@ impl CoordinatorLink {
                 }
                 // Another one of the list leads.
                 End::Refused(Code::STANDING_BY, why) => {
-                    debug!(coordinator = %address, %why, "asking the next one");
+                    debug!(coordinator = %address, %why, "trying the next coordinator");
                     standing_by = true;
                     self.state.send_replace(LinkState::Connecting { why });
                 }
                 End::Refused(code, reason) => {
                     if failures == 0 {
                         warn!(%code, coordinator = %address, %reason,
-                            "the coordinator refuses this member");
+                            "the coordinator rejected this member");
                     }
                     self.state.send_replace(LinkState::Refused { reason });
                 }
@@ -270,7 +270,7 @@ impl CoordinatorLink {
     fn keep_view(&self, view: View, controls: Controls) -> Option<End> {
         let lacks = self.heard().and_then(|heard| heard.beyond(&Knowledge::from(&view)));
         if let Some(lacks) = lacks {
-            let why = format!("its store is an older copy: this member knows {lacks}");
+            let why = format!("the coordinator's store is out of date: this member knows {lacks}");
             return Some(End::Refused(Code::STORE_OLD, why));
         }
         if *self.controls.borrow() != controls {
@@ -354,7 +354,7 @@ impl Session<'_> {
                     report_at = sent_at + REPORT_EVERY_AT_LEAST;
                 }
                 () = sleep_until(silent_at) => {
-                    return Err(format!("nothing heard for {} s", SILENCE.as_secs()));
+                    return Err(format!("no message received for {} s", SILENCE.as_secs()));
                 }
             }
         }
@@ -400,7 +400,9 @@ impl Session<'_> {
             (Waiting::Registration, Reply::Refused { code, reason }) => {
                 Some(End::Refused(code, reason))
             }
-            (Waiting::Registration, _) => Some(End::Lost("no answer to a registration".to_owned())),
+            (Waiting::Registration, _) => {
+                Some(End::Lost("no response to the registration request".to_owned()))
+            }
         }
     }
 

@@ -376,13 +376,13 @@ pub struct Report {
     pub performance: Performance,
 }
 
-/// Whether a COMMIT at the source returns only when the quorum has it (I3).
+/// Whether a COMMIT at the source returns only when the quorum has it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Protection {
-    /// It does.
+    /// A COMMIT returns only when the quorum has it.
     Protected,
-    /// It may return before, or without; or that is not known.
+    /// A COMMIT may return without the quorum, or the state is unknown.
     Unprotected,
 }
 

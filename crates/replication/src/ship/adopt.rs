@@ -18,7 +18,7 @@ use crate::quorum::rule;
 pub enum NotCounted {
     /// No rule of the fence names this log folder.
     #[error(
-        "{member}'s log folder is not the one that was counted in: it counts for nothing until \
+        "{member} is not a voter, because its log directory is not the registered one: run \
          `plimsoll member replace {member}`"
     )]
     OtherIncarnation {
@@ -27,8 +27,8 @@ pub enum NotCounted {
     },
     /// The log does not hold what this member once reported.
     #[error(
-        "{member} has reported more than its log holds now: it was shortened (a restored disk?) and \
-         counts for nothing until `plimsoll member replace {member}` with a new log folder"
+        "{member} is not a voter, because its log is shorter than it once reported (was its disk \
+         restored?): give it a new log directory and run `plimsoll member replace {member}`"
     )]
     Shortened {
         /// Who.

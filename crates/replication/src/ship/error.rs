@@ -34,7 +34,7 @@ pub enum Error {
         seconds: u64,
     },
     /// The other side sends, but so slowly that an adoption would never end.
-    #[error("member {member} gave only {bytes} bytes of its log in {seconds} s")]
+    #[error("member {member} sent only {bytes} bytes of its log in {seconds} s")]
     Slow {
         /// Which.
         member: MemberName,
@@ -44,7 +44,7 @@ pub enum Error {
         seconds: u64,
     },
     /// The member answered under another name than its address was given for.
-    #[error("the member at {member}'s address calls itself {answered:?}")]
+    #[error("the member at {member}'s address identifies itself as {answered:?}")]
     WrongMember {
         /// Expected.
         member: MemberName,
@@ -52,7 +52,7 @@ pub enum Error {
         answered: String,
     },
     /// A message that this version does not know, or that is cut short.
-    #[error("member {member} sent a message of kind {kind} that cannot be read: {reason}")]
+    #[error("member {member} sent an invalid message of kind {kind}: {reason}")]
     BadMessage {
         /// Who.
         member: MemberName,
@@ -62,7 +62,7 @@ pub enum Error {
         reason: String,
     },
     /// A newer reign was promised: this one is over.
-    #[error("member {member} has promised epoch {}", .promised.epoch)]
+    #[error("fenced: member {member} has accepted epoch {}", .promised.epoch)]
     Fenced {
         /// Who.
         member: MemberName,
@@ -70,7 +70,9 @@ pub enum Error {
         promised: Shipper,
     },
     /// The chosen log did not arrive up to its end.
-    #[error("member {member} has the log to adopt up to {tail}, but gave it only up to {got:?}")]
+    #[error(
+        "the new epoch needs the log of member {member} up to {tail}, but received it only up to {got:?}"
+    )]
     Incomplete {
         /// Who.
         member: MemberName,
@@ -81,8 +83,9 @@ pub enum Error {
     },
     /// The member lags behind the beginning of this log.
     #[error(
-        "member {member} needs record {needed}, but this log begins with {first}: what lies between was \
-         removed; `plimsoll member replace {member}` with a new log folder"
+        "member {member} needs LSN {needed}, but this log starts at LSN {first} and earlier \
+         records were deleted: give it a new log directory and run `plimsoll member replace \
+         {member}`"
     )]
     Removed {
         /// Who.
@@ -94,8 +97,9 @@ pub enum Error {
     },
     /// This log lags behind the beginning of the one that it is to become.
     #[error(
-        "the log of member {member} begins with record {first}, and what this member needs before that was \
-         removed there: stop this agent, move its log folder away, start it, and `plimsoll member replace` it"
+        "the log of member {member} starts at LSN {first}, and the earlier records that this \
+         member needs were deleted: stop this agent, move its log directory away, start it, and \
+         run `plimsoll member replace` for it"
     )]
     Trimmed {
         /// Whose log was asked for.
@@ -105,8 +109,8 @@ pub enum Error {
     },
     /// The same, and the archive cannot help now.
     #[error(
-        "the log of member {member} begins with record {first}, and what this member needs before that \
-         does not come from the archive"
+        "the log of member {member} starts at LSN {first}, and the earlier records that this \
+         member needs cannot be fetched from the archive"
     )]
     Past {
         /// Whose log was asked for.
@@ -117,7 +121,7 @@ pub enum Error {
         source: Box<archive::Error>,
     },
     /// A member lags behind the beginning of this log, and the archive cannot help now.
-    #[error("member {member} needs record {needed}, which only the archive has")]
+    #[error("member {member} needs LSN {needed}, which is only in the archive")]
     Archive {
         /// Who.
         member: MemberName,
@@ -127,7 +131,7 @@ pub enum Error {
         source: Box<archive::Error>,
     },
     /// The member has not the same records, or they cannot be written here.
-    #[error("a damaged segment could not be written anew with the records of member {member}")]
+    #[error("cannot repair a corrupt segment from the log of member {member}")]
     NotMended {
         /// Who was asked.
         member: MemberName,
@@ -138,7 +142,7 @@ pub enum Error {
     #[error(transparent)]
     Log(#[from] log::Error),
     /// A read of this member's log.
-    #[error("reading the log")]
+    #[error("cannot read the log")]
     Read(#[from] wal::Error),
 }
 

@@ -66,7 +66,7 @@ pub(super) async fn ask(
     let standing: Standing =
         serde_json::from_slice(&message.body).map_err(|error| bad(error.to_string()))?;
     if standing.voter.member != *name {
-        return Err(bad(format!("it speaks for {}", standing.voter.member)));
+        return Err(bad(format!("it identifies itself as {}", standing.voter.member)));
     }
     Ok(standing)
 }
@@ -146,7 +146,7 @@ impl Fencing {
             Err(reason) => {
                 let (code, reason) = (reason.code(), reason.to_string());
                 if self.troubles.insert(member.clone(), reason.clone()).as_ref() != Some(&reason) {
-                    tracing::warn!(%code, peer = %member, reason, "a promise does not count");
+                    tracing::warn!(%code, peer = %member, reason, "ignoring a fencing promise from a member that is not a voter");
                 }
             }
         }
@@ -170,7 +170,7 @@ impl Fencing {
                     let trouble = causes(&error);
                     if self.troubles.insert(member.clone(), trouble.clone()) != Some(trouble) {
                         tracing::info!(peer = %member, error = %causes(&error),
-                            "waiting for a promise");
+                            "waiting for a member to accept the new epoch");
                     }
                 }
             }

@@ -112,7 +112,10 @@ async fn from_member(
                 let frame = Frame::decode(message.body)?;
                 if !missing.allows(&frame) {
                     let epoch = frame.header().epoch;
-                    return Err(bad(kind::FRAME, format!("its record is one of epoch {epoch}")));
+                    return Err(bad(
+                        kind::FRAME,
+                        format!("the frame has the unexpected epoch {epoch}"),
+                    ));
                 }
                 appending.take(frame).await?;
             }

@@ -121,7 +121,7 @@ impl AppendHead {
 /// The reason, for a message that is cut short or carries a damaged frame.
 pub fn decode_append(mut body: Bytes) -> Result<(AppendHead, Vec<Frame>), String> {
     if body.len() < AppendHead::LEN {
-        return Err(format!("{} bytes are no append head", body.len()));
+        return Err(format!("{} bytes are not a valid append header", body.len()));
     }
     let shipper = get_shipper(&mut body)?;
     let commit = Lsn::new(body.get_u64_le());
@@ -129,14 +129,14 @@ pub fn decode_append(mut body: Bytes) -> Result<(AppendHead, Vec<Frame>), String
     let before = match (epoch, lsn) {
         (Some(epoch), Some(lsn)) => Some(LogPoint { epoch, lsn }),
         (None, None) => None,
-        _ => return Err("half a log point".to_owned()),
+        _ => return Err("incomplete log position".to_owned()),
     };
     let mut frames = Vec::new();
     while body.has_remaining() {
         let header = FrameHeader::decode(&body).map_err(|error| error.to_string())?;
         let length = usize::try_from(header.frame_len()).map_err(|error| error.to_string())?;
         if length > body.len() {
-            return Err(format!("a frame of {length} bytes is cut to {}", body.len()));
+            return Err(format!("a frame of {length} bytes is truncated to {}", body.len()));
         }
         let frame = Frame::decode(body.split_to(length));
         frames.push(frame.map_err(|error| error.to_string())?);
@@ -184,7 +184,7 @@ impl Report {
     /// The reason, for any other number of bytes.
     pub fn decode(mut body: Bytes) -> Result<Report, String> {
         if body.len() != Report::LEN {
-            return Err(format!("{} bytes are no report", body.len()));
+            return Err(format!("{} bytes are not a valid progress report", body.len()));
         }
         Ok(Report {
             shipper: get_shipper(&mut body)?,

@@ -159,7 +159,7 @@ impl OwnLog {
 }
 
 fn hangs() -> String {
-    format!("its disk has taken nothing for {} s", HANGS.as_secs())
+    format!("its disk has completed no write for {} s", HANGS.as_secs())
 }
 
 fn append(
@@ -183,7 +183,10 @@ async fn catch_up(context: SenderContext, others: Arc<[MemberAddress]>) -> Resul
             Err(error) if error.class() == ErrorClass::Fenced => return Err(error),
             Err(Error::Log(log::Error::Stopped)) => return Err(log::Error::Stopped.into()),
             Err(error) => {
-                tracing::debug!(error = causes(&error), "this member's own log stays aside");
+                tracing::debug!(
+                    error = causes(&error),
+                    "this member's own log is still out of the quorum"
+                );
             }
         }
     }

@@ -314,7 +314,9 @@ impl Sender<'_> {
                 message if message.kind == kind::REFUSED => return Err(self.refused(&message)),
                 // Of before.
                 message if message.kind == kind::REPORT => {}
-                message => return Err(self.bad(message.kind, "expected begun".to_owned())),
+                message => {
+                    return Err(self.bad(message.kind, "expected a \"begun\" message".to_owned()));
+                }
             }
         }
     }
@@ -449,7 +451,7 @@ impl Sender<'_> {
                 Ok(())
             }
             kind::REFUSED => Err(self.refused(&message)),
-            other => Err(self.bad(other, "not expected from a member".to_owned())),
+            other => Err(self.bad(other, "unexpected message from a member".to_owned())),
         }
     }
 

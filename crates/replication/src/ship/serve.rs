@@ -139,7 +139,7 @@ impl Serving {
                     .map_err(|error| self.bad(message.kind, error))?;
                 self.fetch(fetch).await
             }
-            other => Err(self.bad(other, "not a request to a member")),
+            other => Err(self.bad(other, "not a valid request to a member")),
         }
     }
 
@@ -156,7 +156,7 @@ impl Serving {
         let decoded = message::decode_append(message.body);
         let (head, frames) = decoded.map_err(|reason| self.bad(kind::APPEND, reason))?;
         if self.attached != Some(head.shipper) {
-            return Err(self.bad(kind::APPEND, "its shipper has not attached"));
+            return Err(self.bad(kind::APPEND, "the shipper has not attached"));
         }
         let append = Append {
             shipper: head.shipper,
@@ -170,7 +170,7 @@ impl Serving {
 
     async fn begin(&mut self, message: &Message) -> Result<(), Error> {
         let Some(shipper) = self.attached else {
-            return Err(self.bad(kind::BEGIN, "its shipper has not attached"));
+            return Err(self.bad(kind::BEGIN, "the shipper has not attached"));
         };
         let beginning = Beginning::decode(&message.body, self.log.cluster());
         let beginning = beginning.map_err(|error| self.bad(kind::BEGIN, error))?;

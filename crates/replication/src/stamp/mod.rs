@@ -21,12 +21,12 @@ use crate::ack::Shipped;
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// A record that no frame can hold.
-    #[error("a record cannot be put into a frame")]
+    #[error("cannot encode a record into a frame")]
     Frame(#[from] wal::Error),
     /// The timestamp service gave a time that is not after the last one (I10): nothing is logged.
     #[error(
-        "the timestamp service gave {got} after {last}: a timestamp server was seeded too low or lost \
-         its state; see `plimsoll timestamp`"
+        "the timestamp service returned {got} after {last}: a timestamp server was seeded too low \
+         or lost its state; see `plimsoll timestamp`"
     )]
     Backwards {
         /// The log's last timestamp.

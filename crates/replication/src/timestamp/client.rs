@@ -139,7 +139,7 @@ async fn follow(
         match roster {
             Some(roster) if !roster.is_whole() => {
                 tracing::error!(code = %Code::TIMESTAMP_PROTOCOL, ?roster,
-                    "these cannot be the timestamp servers; going on with the ones of before");
+                    "invalid timestamp server configuration; keeping the previous one");
             }
             // A coordinator that is behind says it; the servers would refuse.
             Some(roster) if older(roster.number) => {}

@@ -17,7 +17,7 @@ use super::message::Refusal;
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// A run of no or too many timestamps was asked for.
-    #[error("a run of {0} timestamps; it must have 1 to {RUN_COUNT_MAX}")]
+    #[error("{0} timestamps were requested; the count must be 1 to {RUN_COUNT_MAX}")]
     RunCount(u32),
     /// Too few servers answered in time.
     #[error(
@@ -36,7 +36,7 @@ pub enum Error {
     },
     /// Nobody has said yet who the servers are.
     #[error(
-        "no timestamp in {waited:?}: the coordinator has not said yet who the timestamp servers are"
+        "no timestamp in {waited:?}: the coordinator has not yet sent the list of timestamp servers"
     )]
     NoServers {
         /// What was waited.
@@ -44,15 +44,16 @@ pub enum Error {
     },
     /// A server's run does not follow what was returned before (I10): some server lost its state.
     #[error(
-        "the timestamp service went back behind a time it had given out; a timestamp server was \
-         started with an older copy of its state. Stop its agent and remove timestamp.state there"
+        "the timestamp service went back before a timestamp that it had issued: a timestamp \
+         server was started with an older copy of its state. Stop its agent and remove \
+         timestamp.state there"
     )]
     Backwards,
     /// The connection to a server.
     #[error(transparent)]
     Wire(#[from] wire::Error),
     /// The other side speaks, but not this protocol.
-    #[error("the timestamp protocol was broken by {0}")]
+    #[error("timestamp protocol violation by {0}")]
     Protocol(String),
     /// A server did not answer, but its connection stands.
     #[error("no answer in {0:?}")]
@@ -62,13 +63,13 @@ pub enum Error {
     Refused(#[from] Refusal),
     /// Another life of a server's state than the one that was counted in.
     #[error(
-        "its timestamp server has a new state; run `plimsoll timestamp replace` for its member"
+        "its timestamp server has lost its state; run `plimsoll timestamp replace` for its member"
     )]
     LostState,
     /// One of the two has not heard yet who the servers are now.
     #[error(
-        "it stands at configuration {server} of the timestamp servers, this client at {client}; one of \
-         them has yet to hear from the coordinator"
+        "it has timestamp server configuration {server} and this client has {client}; one of them \
+         has not yet received the coordinator's update"
     )]
     OtherConfiguration {
         /// The newest that the server knows of.
@@ -77,7 +78,7 @@ pub enum Error {
         client: u64,
     },
     /// The system gives no thread.
-    #[error("start the timestamp server's thread")]
+    #[error("cannot start the timestamp server's thread")]
     Thread {
         /// What the system said.
         #[source]
@@ -95,7 +96,7 @@ pub enum Error {
         source: io::Error,
     },
     /// A write was not confirmed by the disk. Whether it is there, only a restart can tell.
-    #[error("{}: the disk did not confirm a write; the server stops", path.display())]
+    #[error("{}: the disk did not confirm a write; the timestamp server is stopping", path.display())]
     Sync {
         /// File or folder.
         path: PathBuf,

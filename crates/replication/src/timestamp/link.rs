@@ -123,7 +123,7 @@ impl Link {
             // Told once, not at each further try.
             if served || self.status.silent().reason.is_none() {
                 tracing::warn!(code = %error.code(), server = self.place.address,
-                    error = causes(&error), "timestamp server lost");
+                    error = causes(&error), "lost the connection to a timestamp server");
             }
             self.status.note(Some(error));
             // A connection that held for a while earns a quick return.
@@ -169,7 +169,11 @@ impl Link {
         self.status.note(None);
         self.status.up.store(true, Ordering::Release);
         self.nudge.send_replace(());
-        tracing::info!(server = self.place.address, id = self.place.id, "timestamp server there");
+        tracing::info!(
+            server = self.place.address,
+            id = self.place.id,
+            "connected to a timestamp server"
+        );
         Ok(())
     }
 

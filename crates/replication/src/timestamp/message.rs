@@ -37,13 +37,13 @@ pub struct Tick {
 #[repr(u8)]
 pub enum Refusal {
     /// The disk refused.
-    #[error("cannot make its limit durable; its log says why")]
+    #[error("cannot write its timestamp limit to disk; see its agent's log")]
     NotDurable = 1,
     /// All 2^56 counters are used.
     #[error("has used up its counter")]
     Exhausted = 2,
     /// Raised beyond reason.
-    #[error("was asked for a timestamp that no server can have reached")]
+    #[error("was asked for a timestamp higher than any server can have issued")]
     TooFar = 3,
     /// Zero or too many.
     #[error("was asked for no timestamps, or too many at once")]

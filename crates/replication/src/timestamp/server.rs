@@ -136,14 +136,18 @@ impl Server {
         let (connection, runtime) = match connection.hand_to(&self.runtime) {
             Ok(handed) => handed,
             Err(error) => {
-                debug!(peer = peer.name, error = causes(&error), "a client was lost at once");
+                debug!(
+                    peer = peer.name,
+                    error = causes(&error),
+                    "a timestamp client disconnected immediately"
+                );
                 return;
             }
         };
         runtime.spawn(async move {
             let Ok(_place) = shared.clients.try_acquire() else {
                 warn!(code = %Code::TIMESTAMP_CLIENT, address = %peer.address,
-                    error = "there are too many of them", "connection to a client ended");
+                    error = "too many clients", "connection to a client ended");
                 return;
             };
             debug!(peer = peer.name, role = %peer.role, "client connected");
@@ -180,7 +184,7 @@ async fn keep(state: State, shared: &Shared, stop: &CancellationToken) -> Result
             Err(failure) if failure.class() == ErrorClass::Fatal => return Err(failure),
             Err(failure) => {
                 let error = causes(&failure);
-                error!(code = %failure.code(), error, "no new limit on disk; timestamps will run out");
+                error!(code = %failure.code(), error, "cannot write a new timestamp limit to disk; timestamps will run out");
                 shared.disk.send_modify(|disk| disk.failures += 1);
                 tokio::select! {
                     () = tokio::time::sleep(SAVE_PAUSE) => {}

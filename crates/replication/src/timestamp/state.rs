@@ -75,21 +75,21 @@ fn encode(instance: Incarnation, kept: Kept) -> [u8; LEN] {
 }
 
 fn decode(bytes: &[u8]) -> Result<(Incarnation, Kept), &'static str> {
-    const SHORT: &str = "has not 52 bytes";
+    const SHORT: &str = "the file is not 52 bytes long";
     let bytes: &[u8; LEN] = bytes.try_into().map_err(|_| SHORT)?;
     let (body, crc) = bytes.split_last_chunk::<4>().ok_or(SHORT)?;
     if !body.starts_with(&MAGIC) {
-        return Err("is no timestamp server's state of format 2");
+        return Err("not a timestamp state file of format 2");
     }
     if crc32fast::hash(body) != u32::from_le_bytes(*crc) {
-        return Err("its checksum does not hold");
+        return Err("checksum mismatch");
     }
     let number = |at: usize| body[at..].first_chunk().copied().map(u64::from_le_bytes);
     let (configuration, limit) = number(24).zip(number(40)).ok_or(SHORT)?;
     let id = match (body[32], body[33], &body[34..40]) {
         (0, 0, [0, 0, 0, 0, 0, 0]) => None,
         (1, id, [0, 0, 0, 0, 0, 0]) => Some(id),
-        _ => return Err("is of a newer format"),
+        _ => return Err("the file has a newer format"),
     };
     let instance = body[8..24].try_into().map_err(|_| SHORT)?;
     Ok((Incarnation::from_bytes(instance), Kept { configuration, id, limit }))

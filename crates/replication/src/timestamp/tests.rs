@@ -251,7 +251,7 @@ async fn a_server_that_lost_its_state_is_replaced_and_time_goes_on() {
     // It does not stand in for another one.
     let gone = cluster.stop(0).await;
     let text = client.take(1).await.unwrap_err().to_string();
-    assert!(text.contains("has a new state"), "{text}");
+    assert!(text.contains("has lost its state"), "{text}");
     cluster.start_again(0, gone).await;
 
     let instance = cluster.running[1].as_ref().unwrap().server.standing().instance;

@@ -64,7 +64,7 @@ impl Link {
             let ended = stop.run_until_cancelled(self.session(&mut pause)).await;
             self.shared.lost(&self.name);
             let Some(Err(why)) = ended else { return };
-            tracing::debug!(member = %self.name, address = self.address, why, "no word of an agent");
+            tracing::debug!(member = %self.name, address = self.address, why, "no connection to an agent");
             // Nobody may wait for an answer from a connection that is gone.
             while self.asks.try_recv().is_ok() {}
             if stop.run_until_cancelled(pause.wait()).await.is_none() {
@@ -86,7 +86,7 @@ impl Link {
             tokio::select! {
                 message = from.next() => {
                     let message = message.map_err(|error| error.to_string())?;
-                    let message = message.ok_or("it has closed the connection")?;
+                    let message = message.ok_or("the agent closed the connection")?;
                     silent_at = Instant::now() + FRESH_FOR;
                     pause.reset();
                     self.hear(message, &mut waiting)?;
@@ -96,14 +96,14 @@ impl Link {
                     let sent = send(&mut to, ask, number, &mut waiting).await;
                     sent.map_err(|error| error.to_string())?;
                 }
-                () = sleep_until(silent_at) => return Err("it says nothing".to_owned()),
+                () = sleep_until(silent_at) => return Err("the agent is not responding".to_owned()),
             }
         }
     }
 
     fn hear(&self, message: Message, waiting: &mut BTreeMap<u64, Waiting>) -> Result<(), String> {
         let Message { kind: which, body } = &message;
-        let bad = || format!("a message of kind {which} that is none");
+        let bad = || format!("invalid message of kind {which}");
         match *which {
             kind::SERVER => {
                 let server = message.json().map_err(|error| error.to_string())?;

@@ -42,7 +42,7 @@ impl Following {
         for address in self.coordinators.clone().iter().cycle() {
             let ended = stop.run_until_cancelled(self.session(address, &stop, &mut pause)).await;
             let Some(Err(why)) = ended else { return };
-            tracing::debug!(address, why, "no word of a coordinator");
+            tracing::debug!(address, why, "no connection to a coordinator");
             if stop.run_until_cancelled(pause.wait()).await.is_none() {
                 return;
             }
@@ -61,9 +61,11 @@ impl Following {
         let (_to, from) = connecting.await.map_err(|error| error.to_string())?.split();
         let mut from = from.with_limit(MAX_BODY);
         loop {
-            let message = timeout(SILENCE, from.next()).await.map_err(|_| "it says nothing")?;
+            let message = timeout(SILENCE, from.next())
+                .await
+                .map_err(|_| "the coordinator is not responding")?;
             let message = message.map_err(|error| error.to_string())?;
-            let message = message.ok_or("it has closed the connection")?;
+            let message = message.ok_or("the coordinator closed the connection")?;
             if message.kind != VIEW {
                 return Err(format!("message of unknown kind {}", message.kind));
             }

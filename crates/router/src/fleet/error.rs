@@ -11,7 +11,7 @@ use plimsoll_node::token;
 pub enum Unserved {
     /// No coordinator has answered since the start.
     #[error(
-        "the cluster is not known yet: no answer from a coordinator ({coordinators}) since {:.1} s",
+        "the cluster topology is not known yet: no answer from a coordinator ({coordinators}) for {:.1} s",
         .since.as_secs_f64()
     )]
     Unknown {
@@ -21,14 +21,15 @@ pub enum Unserved {
         since: Duration,
     },
     /// Nobody takes writes.
-    #[error("no server takes writes now: {why}")]
+    #[error("no writable source is available: {why}")]
     NoSource {
         /// Who should, and what is known of it.
         why: String,
     },
     /// A strong or bounded read: no timestamp was closed in time.
     #[error(
-        "nothing proves within {:.1} s what is fresh: the source's agent has closed no timestamp ({why})",
+        "cannot guarantee a fresh read within {:.1} s: the source's agent has published no closed \
+         timestamp ({why})",
         .waited.as_secs_f64()
     )]
     NotClosed {
@@ -38,7 +39,7 @@ pub enum Unserved {
         waited: Duration,
     },
     /// No server shows what the read must see.
-    #[error("no server shows within {:.1} s what this read must see: {why}", .waited.as_secs_f64())]
+    #[error("no server caught up with this read's consistency level within {:.1} s: {why}", .waited.as_secs_f64())]
     NoneFresh {
         /// Each server, and what keeps it.
         why: String,
@@ -47,8 +48,8 @@ pub enum Unserved {
     },
     /// The source's agent does not know a transaction that its server named.
     #[error(
-        "{source_name} has committed {gtid}, but its agent has not said within {:.1} s when: the write \
-         is done, only its token is missing",
+        "{source_name} has committed {gtid}, but its agent did not report the commit timestamp \
+         within {:.1} s: the write succeeded, only its token is missing",
         .waited.as_secs_f64()
     )]
     NotNamed {
@@ -60,7 +61,7 @@ pub enum Unserved {
         waited: Duration,
     },
     /// What a server's OK named is no transaction.
-    #[error("{0:?} names no transaction")]
+    #[error("{0:?} is not a valid GTID")]
     BadName(String),
     /// The client's token.
     #[error(transparent)]

@@ -134,9 +134,9 @@ impl Known {
         match self.standing(now) {
             None => {
                 let silent = now.duration_since(self.heard).as_secs_f64();
-                format!("{name}'s agent has said nothing for {silent:.1} s")
+                format!("{name}'s agent has not reported for {silent:.1} s")
             }
-            Some(standing) if !standing.serving => format!("{name} serves nothing now"),
+            Some(standing) if !standing.serving => format!("{name} is not serving reads"),
             Some(_) if self.usable(now).is_none() => format!("{name} could not be reached"),
             Some(standing) if standing.source => format!("{name} is the source"),
             Some(_) => format!("{name} is behind"),

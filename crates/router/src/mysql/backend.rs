@@ -94,7 +94,7 @@ impl Backend {
         };
         match timeout(LOGIN_WITHIN, Box::pin(opening)).await {
             Ok(opened) => opened,
-            Err(_) => Err(Error::Closed { during: "the login" }),
+            Err(_) => Err(Error::Closed { during: "logging in" }),
         }
     }
 
@@ -150,7 +150,7 @@ impl Backend {
     /// The connection is lost.
     pub async fn ask_what_changed(&mut self, outcome: &mut Outcome) -> Result<(), Error> {
         self.pipe.put(&Command::of(&[PING]).bytes);
-        let io = |source| Error::Io { during: "asking what has changed", source };
+        let io = |source| Error::Io { during: "reading session state changes", source };
         self.pipe.flush().await.map_err(io)?;
         self.hear(outcome).await.map(drop)
     }
@@ -161,7 +161,7 @@ impl Backend {
     /// # Errors
     /// The server's, or the connection is lost.
     pub async fn has_hidden_state(&mut self, attributes: bool) -> Result<bool, Error> {
-        let (during, sets) = ("looking at a session", self.sets);
+        let (during, sets) = ("inspecting session state", self.sets);
         let tables = if self.greeting.is_mariadb() {
             "Com_create_temporary_table"
         } else {

@@ -80,7 +80,7 @@ impl Door<'_> {
         let (mut sequence, mut packet) = self.packet(pipe).await?;
         if packet.len() == SSL_REQUEST && flags(&packet).contains(CapabilityFlags::CLIENT_SSL) {
             let Some(tls) = self.tls else {
-                let what = "TLS, which the router does not have";
+                let what = "the client requested TLS, which is not configured on the router";
                 return Err(told(sequence, Error::Handshake { what }));
             };
             pipe.secure(tls).await?;
@@ -89,7 +89,7 @@ impl Door<'_> {
         let response = read_login(&packet).map_err(|error| told(sequence, error))?;
         let capabilities = response.capabilities() & offered;
         if !capabilities.contains(NEEDED) {
-            let what = "the client's protocol is that of before MySQL 4.1";
+            let what = "the client uses a protocol older than MySQL 4.1";
             return Err(told(sequence, Error::Handshake { what }));
         }
         let mut trial = Trial { pipe, sequence, plugin: self.face.plugin().to_vec(), nonce };
@@ -133,7 +133,7 @@ impl Door<'_> {
 
     async fn packet(&self, pipe: &mut Pipe) -> Result<(u8, BytesMut), Refused> {
         let packet = pipe.one(LOGIN_PACKET_MAX).await?;
-        packet.ok_or_else(|| told(1, Error::Handshake { what: "the login is too long" }))
+        packet.ok_or_else(|| told(1, Error::Handshake { what: "the login packet is too long" }))
     }
 
     fn offered(&self) -> CapabilityFlags {
@@ -235,8 +235,9 @@ impl Trial<'_> {
         self.pipe.put_packet(self.sequence.wrapping_add(1), payload);
         self.pipe.flush().await?;
         let answer = self.pipe.one(LOGIN_PACKET_MAX).await?;
-        let (sequence, packet) =
-            answer.ok_or_else(|| told(self.sequence, Error::Handshake { what: "a proof" }))?;
+        let (sequence, packet) = answer.ok_or_else(|| {
+            told(self.sequence, Error::Handshake { what: "no authentication response" })
+        })?;
         self.sequence = sequence;
         Ok(packet.to_vec())
     }
@@ -294,7 +295,7 @@ fn nonce_first(nonce: &[u8], password: &[u8]) -> Vec<u8> {
 /// # Errors
 /// It is none.
 pub fn read_login(packet: &[u8]) -> Result<HandshakeResponse<'_>, Error> {
-    ParseBuf(packet).parse(()).map_err(|_| Error::Handshake { what: "no login" })
+    ParseBuf(packet).parse(()).map_err(|_| Error::Handshake { what: "invalid login packet" })
 }
 
 /// `COM_CHANGE_USER` behind its first byte.

@@ -26,7 +26,7 @@ pub enum Error {
         password: bool,
     },
     /// No place is left.
-    #[error("Too many connections: the router takes {limit} at a time")]
+    #[error("Too many connections: the router's limit is {limit}")]
     Full {
         /// `router.connections`.
         limit: usize,
@@ -44,7 +44,7 @@ pub enum Error {
         what: &'static str,
     },
     /// A command that no router can pass on, or that does not exist.
-    #[error("Unknown command: the router does not pass on {name} (0x{command:02x})")]
+    #[error("Unknown command: the router does not support {name} (0x{command:02x})")]
     Command {
         /// Its number.
         command: u8,
@@ -62,8 +62,8 @@ pub enum Error {
     },
     /// The connection was lost while the statement ran, or its commit was not confirmed.
     #[error(
-        "the connection to {server} was lost while the statement ran, or the quorum did not confirm its commit: it may \
-         have taken effect, or not"
+        "the connection to {server} was lost while the statement ran, or the quorum did not \
+         confirm its commit: it may or may not have taken effect"
     )]
     Uncertain {
         /// Its name.
@@ -105,7 +105,10 @@ pub enum Error {
     #[error(transparent)]
     Wish(#[from] BadWish),
     /// Prepared statements are kept as text, to prepare them again elsewhere.
-    #[error("Can't prepare more: the session's prepared statements take {limit} bytes")]
+    #[error(
+        "Can't prepare more statements: the session's prepared statements have reached the limit \
+         of {limit} bytes"
+    )]
     Statements {
         /// How many they may take.
         limit: usize,

@@ -99,7 +99,7 @@ impl Exchange<'_> {
                 Err(Broken::Client(_)) => return Err(Failure::Client),
                 Err(Broken::Server(error)) => {
                     let server = &self.server.target.name;
-                    tracing::info!(%server, error = causes(&error), "a server was lost while it ran a command");
+                    tracing::info!(%server, error = causes(&error), "lost the connection to a server during a command");
                     let silent = silent && !relay.has_begun();
                     let first = command.sequence.wrapping_add(1);
                     let next = if silent { Some(first) } else { relay.boundary() };
@@ -200,7 +200,7 @@ impl Exchange<'_> {
 fn not_run(side: Side) -> Failure {
     match side {
         Side::Client => Failure::Client,
-        Side::Server(source) => Failure::NotRun(Error::Io { during: "taking a command", source }),
+        Side::Server(source) => Failure::NotRun(Error::Io { during: "sending a command", source }),
     }
 }
 

@@ -63,14 +63,14 @@ pub async fn learn(shared: &Shared, source: Option<Target>) -> Result<(Target, F
                     server = %target.name,
                     user = user.server_user,
                     error = causes(&error),
-                    "a user of the router cannot log in at a server"
+                    "a router user cannot log in to a server"
                 );
                 failed = Some(error);
             }
         }
     }
     // There is one user at least.
-    let source = failed.unwrap_or(protocol::Error::Closed { during: "the login" });
+    let source = failed.unwrap_or(protocol::Error::Closed { during: "logging in" });
     Err(Error::Server { server: target.name.to_string(), source })
 }
 

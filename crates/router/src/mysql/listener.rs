@@ -151,7 +151,7 @@ async fn enter(
         Ok(guest) => guest,
         Err(Refused::Gone(error)) => return Err(error),
         Err(Refused::Told(sequence, error)) => {
-            tracing::info!(%from, error = %error, "a client was not let in");
+            tracing::info!(%from, error = %error, "a client's login was rejected");
             pipe.put_packet(sequence, &error.packet());
             pipe.flush().await?;
             return Ok(None);

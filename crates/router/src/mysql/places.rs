@@ -214,7 +214,7 @@ impl Session {
             let server = home.name.to_string();
             if in_doubt || self.left >= Trace::Connection {
                 let what = match self.left {
-                    _ if in_doubt => "what a CALL may have left",
+                    _ if in_doubt => "state that a CALL may have created",
                     Trace::Session => "temporary tables, locks or settings",
                     _ => "variables or locks",
                 };
@@ -439,7 +439,7 @@ impl Session {
             if self.state.was_reset() {
                 let reset = timeout(LOGIN_WITHIN, backend.reset(self.client.has_attributes()));
                 outcome =
-                    reset.await.map_err(|_| protocol::Error::Closed { during: "the login" })??;
+                    reset.await.map_err(|_| protocol::Error::Closed { during: "logging in" })??;
             }
             self.note_variables(&outcome);
             self.backends.push(backend);

@@ -52,7 +52,8 @@ impl Session {
     pub(super) async fn execute(&mut self, command: &mut Command) -> Result<(), Stopped> {
         let attributes = self.client.has_attributes();
         let execution = self.statements.execution(command.payload(), attributes)?;
-        let id = id_of(command.payload()).map_err(|_| Error::Malformed { what: "an execution" })?;
+        let id = id_of(command.payload())
+            .map_err(|_| Error::Malformed { what: "statement execution" })?;
         let statement = self.statements.get(id, "mysqld_stmt_execute")?;
         let (sql, sent_ahead) = (statement.sql.clone(), statement.has_long_data);
         let local = statement.context.database.as_deref().is_some_and(is_local);
@@ -184,8 +185,7 @@ impl Session {
 
     /// The statement's id as the client means it.
     fn known(&mut self, command: &Command, name: &'static str) -> Result<u32, Error> {
-        let id =
-            id_of(command.payload()).map_err(|_| Error::Malformed { what: "a statement's id" })?;
+        let id = id_of(command.payload()).map_err(|_| Error::Malformed { what: "statement id" })?;
         self.statements.get(id, name)?;
         Ok(self.statements.meant(id))
     }
@@ -266,6 +266,7 @@ fn unknown_statement() -> protocol::Error {
         during: "looking for a prepared statement",
         code: 1243,
         state: "HY000".to_owned(),
-        message: "what the statement had there is lost; prepare it again".to_owned(),
+        message: "the prepared statement was lost with its server connection; prepare it again"
+            .to_owned(),
     }
 }

@@ -156,7 +156,8 @@ impl Session {
     }
 
     async fn carry_out(&mut self, command: &mut Command) -> Result<(), Stopped> {
-        let number = *command.payload().first().ok_or(Error::Malformed { what: "no command" })?;
+        let number =
+            *command.payload().first().ok_or(Error::Malformed { what: "empty command" })?;
         match number {
             command::QUERY => self.query(command).await,
             command::PING => {

@@ -197,7 +197,8 @@ impl Statement {
         }
         let all = attributes::of_execution(&self.types, payload, (flag, flag + 1 + len));
         let all = all.ok().filter(|_| whole && !self.has_long_data);
-        let what = "an attribute plimsoll_… with a long parameter; say it in a comment of the SQL";
+        let what = "a plimsoll_… query attribute cannot be combined with a long parameter; put the \
+             option in an SQL comment";
         Ok(attributes::wish(all.ok_or(Error::Malformed { what })?)?)
     }
 
@@ -285,7 +286,7 @@ impl Execution {
 /// # Errors
 /// It is too short.
 pub fn id_of(payload: &[u8]) -> Result<u32, plimsoll_mysql::binlog::Error> {
-    let mut reader = Reader::new(payload, "statement's id");
+    let mut reader = Reader::new(payload, "statement id");
     reader.u8()?;
     reader.u32()
 }

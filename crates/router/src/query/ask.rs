@@ -96,7 +96,7 @@ impl Ask {
 pub fn read_body<T: DeserializeOwned>(body: &[u8]) -> Result<T, Error> {
     let form = "send {\"sql\": \"SELECT ?\", \"params\": [1]}";
     serde_json::from_slice(body)
-        .map_err(|error| Error::Request(format!("the body: {error}; {form}")))
+        .map_err(|error| Error::Request(format!("invalid request body: {error}; {form}")))
 }
 
 /// What the headers say about freshness.
@@ -121,7 +121,7 @@ pub fn wish(headers: &HeaderMap) -> Result<Wish, Error> {
 pub fn key(headers: &HeaderMap, body: &[u8]) -> Result<Option<Key>, Error> {
     let Some(id) = header(headers, &KEY)? else { return Ok(None) };
     if id.is_empty() || id.len() > KEY_MAX {
-        return Err(Error::Request(format!("{KEY} takes 1 to {KEY_MAX} letters")));
+        return Err(Error::Request(format!("{KEY} must have 1 to {KEY_MAX} characters")));
     }
     Ok(Some(Key { id: id.to_owned(), digest: digest(&SHA256, body).as_ref().to_vec() }))
 }
@@ -132,8 +132,8 @@ fn header<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Result<Option<&'a st
     let Some(value) = all.next() else { return Ok(None) };
     match value.to_str() {
         Ok(value) if all.next().is_none() => Ok(Some(value)),
-        Ok(_) => Err(Error::Request(format!("{name} is there twice; send it once"))),
-        Err(_) => Err(Error::Request(format!("{name} takes printable ASCII only"))),
+        Ok(_) => Err(Error::Request(format!("{name} is given twice; send it once"))),
+        Err(_) => Err(Error::Request(format!("{name} must be printable ASCII"))),
     }
 }
 
@@ -168,7 +168,7 @@ mod tests {
             Ok(_) => panic!("{body}"),
         };
         for (body, named) in [
-            ("", "the body"),
+            ("", "invalid request body"),
             (r#"{"params": []}"#, "`sql`"),
             (r#"{"sql": "SELECT 1", "parameters": []}"#, "`parameters`"),
             (r#"{"sql": "SELECT ?", "params": [1, [2]]}"#, "params[1]"),

@@ -16,10 +16,10 @@ use crate::status::count;
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// What the port does not have.
-    #[error("no such path; /v1/openapi.json has all of them")]
+    #[error("no such path; see /v1/openapi.json")]
     NoPath,
     /// GET for POST, or the other way.
-    #[error("this path takes another method; /v1/openapi.json says which")]
+    #[error("method not allowed for this path; see /v1/openapi.json")]
     NoMethod,
     /// A body, a header or a parameter.
     #[error("{0}")]
@@ -37,7 +37,7 @@ pub enum Error {
     #[error(transparent)]
     Unserved(#[from] Unserved),
     /// The server's own words.
-    #[error("the server says {number} ({state}): {message}")]
+    #[error("the server returned error {number} ({state}): {message}")]
     Server {
         /// Its error number.
         number: u16,
@@ -47,12 +47,13 @@ pub enum Error {
         message: String,
     },
     /// No connection, or it broke.
-    #[error("the connection to the server: {0}")]
+    #[error("the connection to the server failed: {0}")]
     Connection(#[source] Box<mysql_async::Error>),
     /// It broke under a statement that may have changed something.
     #[error(
-        "the connection to {server} broke under the statement, or the quorum did not confirm its commit: it may have \
-         run, or not. Look, or send it with an Idempotency-Key the next time: then the same request can be repeated"
+        "the connection to {server} was lost while the statement ran, or the quorum did not \
+         confirm its commit: it may or may not have taken effect. Check the data; a request with \
+         an Idempotency-Key is safe to retry"
     )]
     Unknown {
         /// Where it ran.
@@ -60,7 +61,7 @@ pub enum Error {
     },
     /// All connections to a server are in use.
     #[error(
-        "all {most} connections to {server} are in use; ask again, or raise router.query.connections"
+        "all {most} connections to {server} are in use; try again, or raise router.query.connections"
     )]
     Full {
         /// Which.
@@ -70,39 +71,40 @@ pub enum Error {
     },
     /// A transaction's number.
     #[error(
-        "no transaction {0} is open here: it has ended, or was idle for too long and is rolled back"
+        "transaction {0} is not open on this router: it has ended, or was rolled back after being \
+         idle for too long"
     )]
     NoTransaction(String),
     /// One request at a time.
-    #[error("a request of this transaction is still under way")]
+    #[error("another request in this transaction is still in progress")]
     TransactionBusy,
     /// The server undid it.
-    #[error("the transaction is rolled back: {0}; begin again")]
+    #[error("the transaction is rolled back: {0}; begin a new one")]
     RolledBack(String),
     /// Too many of them.
     #[error(
-        "{most} transactions are open at this router, which is the most; end some, or ask again"
+        "this router has reached its limit of {most} open transactions; end some, or try again"
     )]
     TooManyTransactions {
         /// The bound.
         most: usize,
     },
     /// The key was used for something else.
-    #[error("this Idempotency-Key was used for another request; take a new key for each")]
+    #[error("this Idempotency-Key was used for another request; use a new key for each request")]
     KeyReused,
     /// The first request with the key has no answer yet.
-    #[error("the first request with this Idempotency-Key is still under way; ask again")]
+    #[error("the first request with this Idempotency-Key is still in progress; try again")]
     KeyBusy,
     /// An answer that cannot be kept for a retry.
     #[error(
-        "the answer is longer than {max} bytes, which is the most that is kept for a retry; nothing was changed"
+        "the response exceeds {max} bytes, the most that can be stored for a retry; nothing was changed"
     )]
     TooLong {
         /// The bound.
         max: usize,
     },
     /// Nobody reads the answer.
-    #[error("the client has gone")]
+    #[error("the client has disconnected")]
     Gone,
 }
 

@@ -127,7 +127,7 @@ impl Api {
                 forget_at = Instant::now() + FORGET;
                 let forgetting = stop.run_until_cancelled(self.forget()).await;
                 if let Some(Err(error)) = forgetting {
-                    tracing::warn!(code = %error.code(), %error, "old answers stay stored");
+                    tracing::warn!(code = %error.code(), %error, "cannot delete expired idempotent responses");
                 }
             }
         }
@@ -155,7 +155,7 @@ impl Http {
         let served = plimsoll_node::http::serve(listener, door, routes, LAST_ANSWERS, stop.clone());
         let (served, ()) = tokio::join!(served, api.tend(stop));
         if let Err(error) = served {
-            tracing::error!(code = %Code::ACCEPT_FAILED, error = %error, "HTTP has stopped");
+            tracing::error!(code = %Code::ACCEPT_FAILED, error = %error, "the HTTP server has stopped");
         }
     }
 }
@@ -252,6 +252,6 @@ fn answered(status: StatusCode, server: &str, token: Option<Token>, body: HttpBo
 }
 
 fn broken_off() -> Response {
-    let body = json!({ "error": "the request was broken off", "code": Code::DEFECT });
+    let body = json!({ "error": "the request was interrupted", "code": Code::DEFECT });
     (StatusCode::INTERNAL_SERVER_ERROR, Json(body)).into_response()
 }

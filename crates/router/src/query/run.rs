@@ -31,16 +31,17 @@ const READ_ONLY: [u16; 2] = [1792, 1836];
 /// After these the server has undone the whole transaction, or may have.
 const ROLLED_BACK: [u16; 2] = [1205, 1213];
 
-const NEEDS_SESSION: &str = "this statement changes a session, and a request over HTTP has none: name tables with \
-                             their database, begin a transaction with POST /v1/transactions, say freshness in headers";
-const ONLY_READS: &str =
-    "this transaction only reads, perhaps at a replica: begin one that writes for this statement";
+const NEEDS_SESSION: &str = "this statement changes session state, but HTTP requests have no session: qualify tables with \
+     their database, begin a transaction with POST /v1/transactions, and set consistency in \
+     headers";
+const ONLY_READS: &str = "this transaction is read-only and may be running on a replica: begin a read-write \
+     transaction for this statement";
 const COMMITS: &str =
-    "this statement ends its transaction by itself, or may: send it without Plimsoll-Transaction";
+    "this statement may end its transaction implicitly: send it without Plimsoll-Transaction";
 /// A note that it has begun would only turn each lost answer into another error: the client has to look all the same.
-const NO_ONCE: &str = "this statement commits by itself, or may, so that no answer can be stored with what it does: send it \
-                       without Idempotency-Key, and so that a second run does no harm (IF NOT EXISTS, IF EXISTS, a \
-                       procedure that notes a key of yours)";
+const NO_ONCE: &str = "this statement may commit implicitly, so its response cannot be stored atomically with its \
+     changes: send it without Idempotency-Key, and make it safe to repeat (IF NOT EXISTS, IF \
+     EXISTS, or a procedure that records your own key)";
 
 impl Api {
     /// Runs a statement and writes its answer; gives a token that covers what it showed or changed.

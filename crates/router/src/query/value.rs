@@ -148,20 +148,20 @@ pub fn parameter(json: Json) -> Result<SqlValue, &'static str> {
             (_, _, Some(number)) if number.fract() != 0.0 || number.abs() < EXACT_MAX => {
                 Ok(SqlValue::Double(number))
             }
-            _ => Err("is a number that may have lost digits on the way: send it as text"),
+            _ => Err("is a number that may have lost precision: send it as a string"),
         },
         Json::Object(mut fields) => {
             const FORM: &str =
-                "is an object: only {\"base64\": \"…\"} is a value; send JSON as text";
+                "is an object: only {\"base64\": \"…\"} is accepted; send JSON as a string";
             match (fields.remove("base64"), fields.is_empty()) {
                 (Some(Json::String(text)), true) => {
                     let bytes = STANDARD.decode(text);
-                    bytes.map(SqlValue::Bytes).map_err(|_| "holds no base64")
+                    bytes.map(SqlValue::Bytes).map_err(|_| "is not valid base64")
                 }
                 _ => Err(FORM),
             }
         }
-        Json::Array(_) => Err("is an array: write a ? for each value; send JSON as text"),
+        Json::Array(_) => Err("is an array: use one ? for each value; send JSON as a string"),
     }
 }
 

@@ -108,14 +108,14 @@ impl fmt::Display for Why {
         f.write_str(match self {
             Why::Write => "it is not known to be a read",
             Why::Transaction => "a transaction that may write is open",
-            Why::Pinned => "an earlier statement left something in the session's connection",
+            Why::Pinned => "an earlier statement left session state on the connection",
             Why::Lock => "it takes locks",
             Why::Variable => "it uses variables",
             Why::Server => "its answer differs from server to server",
             Why::Function => "it calls a function that may write",
-            Why::Setting => "it changes the session in a way that cannot be repeated elsewhere",
-            Why::ExecutableComment => "it has a comment that some servers run",
-            Why::Unclear => "servers may read it in several ways",
+            Why::Setting => "it changes session state that cannot be replayed on another server",
+            Why::ExecutableComment => "it has an executable comment",
+            Why::Unclear => "servers may parse it differently",
         })
     }
 }

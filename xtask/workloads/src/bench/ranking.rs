@@ -87,7 +87,7 @@ async fn trial(
     cluster.kill_server(&old.name)?;
     let dead = Instant::now();
     // Sooner, the dead one would be asked to hand over.
-    while !cluster.status().await?["alarms"].to_string().contains("is given up") {
+    while !cluster.status().await?["alarms"].to_string().contains("is considered failed") {
         ensure!(died.elapsed() < SOON, "the coordinator does not see that {} is dead", old.name);
         tokio::time::sleep(Duration::from_millis(5)).await;
     }

@@ -71,6 +71,9 @@ fn there_are_so_many_and_no_more() {
         assert_eq!(rig.open(&format!("c{number}"), None).len(), 3);
     }
     let refused = rig.open("more", None);
-    assert!(refused[0].starts_with("refused: there are 100 consumers already"), "{refused:?}");
+    assert!(
+        refused[0].starts_with("refused: the limit of 100 consumers is reached"),
+        "{refused:?}"
+    );
     assert_eq!(rig.open("c5", None).len(), 1, "who is there is not refused");
 }

@@ -45,9 +45,9 @@ fn every_member_must_be_known_to_read_it() {
     assert_eq!(
         rig.finalize(),
         [
-            "refused: format 2 of the log cannot be written yet: s2 reads formats up to 1; s3 has not \
-          registered since this coordinator started, so what it reads is not known. Upgrade and \
-          start their agents, then ask again"
+            "refused: log format 2 cannot be enabled yet: s2 reads formats up to 1; s3 has not registered \
+             since this coordinator started, so its supported formats are unknown. Upgrade and start \
+             their agents, then try again"
         ]
     );
     assert_eq!(rig.format(), LogFormat::FIRST);
@@ -66,8 +66,8 @@ fn every_member_must_be_known_to_read_it() {
 #[test]
 fn who_cannot_read_the_format_in_force_is_turned_away() {
     let mut rig = Rig::three();
-    let why = "refused: s2 cannot read format 2 of the log, which is in force here: start its agent \
-               from the version of plimsoll that the others run";
+    let why = "refused: s2 cannot read the active log format 2: start its agent with the same \
+             Plimsoll version as the other members";
     assert_eq!(rig.register_older(1), [why]);
     let mut rig = older(3);
     assert_eq!(rig.register_older(1), ["save", "registered", "publish"]);

@@ -44,17 +44,20 @@ fn a_shortened_log_never_counts_again() {
     assert!(matches!(rig.standing(1), Standing::Excluded { .. }));
     rig.register(0, 1);
     let alone = told(&rig.ask_grant(0, 1));
-    assert!(alone[0].contains("waits until 1 of s2, s3 registers"), "{alone:?}");
+    assert!(alone[0].contains("waiting for 1 of s2, s3 to register"), "{alone:?}");
     rig.register(2, 1);
     let grant = rig.granted(0, 1);
     assert_eq!(grant.reached.len(), 1);
     assert_eq!(grant.reached[0].1.lsn.get(), u64::MAX);
-    assert!(rig.replace(1)[0].starts_with("refused: s2 still has the log"));
+    assert!(rig.replace(1)[0].starts_with("refused: s2 still has its truncated log"));
     rig.register(1, 2);
     assert_eq!(rig.replace(1)[1], "started 2");
     rig.changed(grant.shipper, 2);
     rig.register_with(registration(1, 1, Some(point(2, 20))));
-    assert!(rig.replace(1)[0].starts_with("refused: s2 still has the log"), "it came back");
+    assert!(
+        rig.replace(1)[0].starts_with("refused: s2 still has its truncated log"),
+        "it came back"
+    );
 }
 
 #[test]

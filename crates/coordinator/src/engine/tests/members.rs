@@ -62,24 +62,24 @@ fn shipping() -> (Rig, Shipper) {
 #[test]
 fn a_member_is_named_then_caught_up_then_counted() {
     let (mut rig, shipper) = shipping();
-    assert!(rig.register(3, 1)[0].starts_with("refused: s4 is no member"));
+    assert!(rig.register(3, 1)[0].starts_with("refused: s4 is not a member"));
     let added = || Wanted::Added(member(3, None));
-    let start = "expected: its agent has to register: start it";
+    let start = "expected: its agent has not registered: start it";
     assert_eq!(rig.change(added()), ["save", start, "publish"]);
     assert_eq!(rig.change(added()), [start]);
     rig.restart();
     (0..4).for_each(|index| drop(rig.register(index, 1)));
     assert!(matches!(rig.standing(3), Standing::Excluded { .. }));
     assert!(rig.engine.why_not_source(&name(3)).is_some());
-    rig.refuses(Wanted::Replaced(name(3)), "s4 is new");
+    rig.refuses(Wanted::Replaced(name(3)), "s4 is a new member");
     let others = || (0..3).map(|index| voter(index, 1)).collect();
     let late = rig.change_while(added(), others());
-    assert_eq!(late, ["expected: its agent has to run, and its log to catch up"]);
+    assert_eq!(late, ["expected: its agent must be running and its log must catch up"]);
 
     assert_eq!(rig.change(added()), ["save", "started 2", "publish"]);
     assert_eq!(rig.change_while(added(), others()), ["started 2"], "it is late again, and in");
-    rig.refuses(tolerate(2), "the change to generation 2 is still under way");
-    rig.refuses(Wanted::Removed(name(3)), "the change to generation 2 is still under way");
+    rig.refuses(tolerate(2), "the change to generation 2 is still in progress");
+    rig.refuses(Wanted::Removed(name(3)), "the change to generation 2 is still in progress");
     assert_eq!(rig.changed(shipper, 2), ["save", "noted", "publish"]);
     assert_eq!(rig.change(added()), ["counts 2"]);
     assert_eq!(rig.engine.state().config.as_ref().unwrap().voters.len(), 4);
@@ -99,7 +99,7 @@ fn a_member_that_was_removed_may_come_back() {
     assert_eq!(rig.changed(shipper, 2), ["save", "noted", "publish"]);
     assert_eq!(rig.change(removed()), ["unknown"]);
     assert!(rig.engine.view(1).member(&name(2)).is_none());
-    assert!(rig.register(2, 1)[0].starts_with("refused: s3 is no member"));
+    assert!(rig.register(2, 1)[0].starts_with("refused: s3 is not a member"));
 
     // Its agent has never stopped.
     assert_eq!(rig.change(Wanted::Added(member(2, None))), ["save", "started 3", "publish"]);
@@ -121,7 +121,7 @@ fn a_member_moves_when_it_is_said() {
     assert_eq!(rig.engine.differences().len(), 1, "{:?}", rig.engine.differences());
     let mut moved = member(1, None);
     moved.listen = "new:1".to_owned();
-    rig.refuses(Wanted::Added(moved.clone()), "waits until s1 registers");
+    rig.refuses(Wanted::Added(moved.clone()), "waiting for s1 to register");
     (0..3).for_each(|index| drop(rig.register(index, 1)));
     assert_eq!(rig.change(Wanted::Added(moved.clone())), ["save", "counts 1", "publish"]);
     assert_eq!(rig.change(Wanted::Added(moved.clone())), ["counts 1"]);
@@ -133,13 +133,13 @@ fn a_member_moves_when_it_is_said() {
 fn a_person_may_go_on_with_fewer_until_it_is_undone() {
     let (mut rig, shipper) = shipping();
     let fewer = || Wanted::Degraded { commits: false, now: 7 };
-    rig.refuses(fewer(), "nothing is to be given up");
+    rig.refuses(fewer(), "no need to degrade it");
     let refused = rig.change_while(fewer(), vec![voter(1, 1)]);
-    assert!(refused[0].contains("the source s1 is not here"), "{refused:?}");
+    assert!(refused[0].contains("the source s1 is unavailable"), "{refused:?}");
     let alone = || vec![voter(0, 1)];
     rig.change(Wanted::Removed(name(2)));
     let early = rig.change_while(Wanted::Degraded { commits: true, now: 7 }, alone());
-    assert!(early[0].starts_with("expected: COMMITs return"), "{early:?}");
+    assert!(early[0].starts_with("expected: COMMITs are returning"), "{early:?}");
     // Also out of the middle of a change that cannot be committed any more.
     assert_eq!(rig.change_while(fewer(), alone()), ["save", "started 4", "publish"]);
     assert_eq!(rig.change_while(fewer(), alone()), ["started 4"]);
@@ -163,9 +163,9 @@ fn a_person_may_have_another_server_take_over_with_what_it_has() {
     let forced = || Wanted::Forced { to: name(1), kept: None, now: 7 };
     let alone = || vec![voter(1, 1)];
     let refused = rig.change_while(forced(), vec![voter(0, 1), voter(1, 1)]);
-    assert!(refused[0].contains("the source s1 is here"), "{refused:?}");
+    assert!(refused[0].contains("the source s1 is still running"), "{refused:?}");
     let refused = rig.change_while(forced(), vec![voter(1, 1), voter(2, 1)]);
-    assert!(refused[0].contains("enough members are here"), "{refused:?}");
+    assert!(refused[0].contains("enough members are available"), "{refused:?}");
     for named in [false, true] {
         let mut rig =
             Rig { engine: rig.engine.clone(), stored: rig.stored.clone(), ..Rig::three() };
@@ -234,7 +234,7 @@ fn an_epoch_that_cannot_begin_is_a_reason_to_go_on_with_fewer() {
     let fewer = || Wanted::Degraded { commits: false, now: 7 };
     let shipper = rig.granted(0, 1).shipper;
     rig.complete(shipper);
-    assert!(rig.change_while(fewer(), three())[0].contains("nothing is to be given up"));
+    assert!(rig.change_while(fewer(), three())[0].contains("no need to degrade it"));
     rig.granted(0, 1);
     assert_eq!(rig.change_while(fewer(), three()), ["save", "started 3", "publish"]);
 }
@@ -243,32 +243,37 @@ fn an_epoch_that_cannot_begin_is_a_reason_to_go_on_with_fewer() {
 fn what_would_break_the_cluster_is_refused_with_the_way_out() {
     let (mut rig, shipper) = shipping();
     rig.refuses(Wanted::Removed(name(0)), "s1 is the source");
-    rig.refuses(tolerate(3), "set tolerate from 0 to 2");
+    rig.refuses(tolerate(3), "set tolerate to a value from 0 to 2");
     rig.refuses(in_domains(2), "s1 has no failure domain");
     let mut other = member(1, None);
     other.has_server = false;
-    rig.refuses(Wanted::Added(other), "s2 is a member already, with a server");
+    rig.refuses(Wanted::Added(other), "s2 is already a member, with a server");
     let mut other = member(1, None);
     other.listen = "h1:1".to_owned();
-    rig.refuses(Wanted::Added(other), "s1 is at h1:1 already");
+    rig.refuses(Wanted::Added(other), "s1 already uses the address h1:1");
     let mut other = member(3, None);
     other.listen = "h2:1".to_owned();
-    rig.refuses(Wanted::Added(other), "s2 is at h2:1 already");
+    rig.refuses(Wanted::Added(other), "s2 already uses the address h2:1");
     assert_eq!(rig.change(tolerate(1)), ["counts 1"]);
     assert_eq!(rig.change(tolerate(2))[1], "started 2");
     rig.changed(shipper, 2);
     // s3 has lost its log, and a COMMIT needs all three.
     rig.register(2, 2);
-    rig.refuses(Wanted::Replaced(name(2)), "cannot commit without the log that s3 had");
+    rig.refuses(Wanted::Replaced(name(2)), "cannot commit without the previous log of s3");
     rig.register(2, 1);
-    rig.refuses(Wanted::Removed(name(2)), "3 of 2 members cannot be a quorum");
+    rig.refuses(Wanted::Removed(name(2)), "3 of 2 members is not a valid quorum");
     assert_eq!(rig.change(tolerate(1))[1], "started 3");
     rig.changed(shipper, 3);
 
     let texts = rig.change_while(Wanted::Removed(name(1)), vec![voter(0, 1), voter(1, 1)]);
-    assert!(texts[0].contains("under the new rule COMMITs would wait for s3"), "{texts:?}");
+    assert!(
+        texts[0].contains("under the new quorum policy, COMMITs would wait for s3"),
+        "{texts:?}"
+    );
     let texts = rig.change_while(tolerate(0), vec![voter(0, 1)]);
-    assert!(texts[0].contains("under the rule in force COMMITs would wait for 1 of s2, s3"));
+    assert!(
+        texts[0].contains("under the active quorum policy, COMMITs would wait for 1 of s2, s3")
+    );
     rig.change(Wanted::Removed(name(2)));
     let texts = told(&rig.handle(Event::AsksTimestamps {
         asker: Asker(1),
@@ -285,8 +290,11 @@ fn witnesses_apply_nothing() {
     settings.members[2].has_server = false;
     let mut rig = Rig::of(settings);
     (0..3).for_each(|index| drop(rig.register(index, 1)));
-    rig.refuses(tolerate(2), "witnesses do not help: 3 of 2 members");
-    rig.refuses(Wanted::Removed(name(1)), "witnesses do not help: 2 of 1 members");
+    rig.refuses(tolerate(2), "witnesses do not count toward ack = \"applied\": 3 of 2 members");
+    rig.refuses(
+        Wanted::Removed(name(1)),
+        "witnesses do not count toward ack = \"applied\": 2 of 1 members",
+    );
     assert_eq!(rig.change(tolerate(0))[1], "started 2");
 }
 
@@ -471,11 +479,11 @@ fn weights_stay_in_their_order_when_members_come_and_go() {
     let shipper = rig.granted(0, 1).shipper;
     rig.complete(shipper);
     assert_eq!(rig.change(weighed(&[0, 3, 1, 2]))[1], "started 2");
-    rig.refuses(weighed(&[3, 0, 1, 2]), "still under way");
+    rig.refuses(weighed(&[3, 0, 1, 2]), "still in progress");
     rig.changed(shipper, 2);
     assert_eq!(rig.change(weighed(&[0, 3, 1, 2])), ["counts 2"]);
     assert_eq!(rig.change(tolerate(1)), ["counts 2"]);
-    rig.refuses(tolerate(2), "5 members for that");
+    rig.refuses(tolerate(2), "at least 5 members");
     assert_eq!(rig.change(Wanted::Removed(name(3)))[1], "started 3");
     rig.changed(shipper, 3);
     let rule = rig.engine.state().config.clone().unwrap().rule;
@@ -488,7 +496,7 @@ fn weights_stay_in_their_order_when_members_come_and_go() {
     old.weights = false;
     rig.changed(shipper, 4);
     rig.handle(Event::Registers { asker: Asker(1), registration: old.into() });
-    rig.refuses(weighed(&[0, 1, 2]), "the agent of s3 has not said");
+    rig.refuses(weighed(&[0, 1, 2]), "the agent of s3 has not reported support");
 }
 
 /// It could read neither view nor grant: as the source it would be taken for one that lives.
@@ -498,11 +506,11 @@ fn whoever_does_not_know_weights_is_turned_away_while_there_are_some() {
     let old = |index| Registration { weights: false, ..registration(index, 1, None) };
     rig.restart();
     (0..2).for_each(|index| drop(rig.register(index, 1)));
-    rig.refuses(weighed(&[0, 1, 2]), "the agent of s3 has not said");
+    rig.refuses(weighed(&[0, 1, 2]), "the agent of s3 has not reported support");
     rig.register(2, 1);
     assert_eq!(rig.change(weighed(&[0, 1, 2]))[1], "started 2");
     let turned_away = |texts: &[String]| {
-        assert!(texts.len() == 1 && texts[0].contains("does not know: start it"), "{texts:?}");
+        assert!(texts.len() == 1 && texts[0].contains("does not support: start it"), "{texts:?}");
     };
     turned_away(&rig.register_with(old(0)));
     rig.changed(shipper, 2);

@@ -93,7 +93,10 @@ fn a_store_that_is_an_older_copy_begins_no_configuration() {
     (0..3).for_each(|index| drop(rig.tells_time(index, 1 + index as u8, (0, 0))));
     rig.tells_time(0, 1, (2, 80));
     let texts = rig.replace_time(1, 1);
-    assert!(texts[0].starts_with("refused: a member knows configuration 2"), "{texts:?}");
+    assert!(
+        texts[0].starts_with("refused: a member knows timestamp server configuration 2"),
+        "{texts:?}"
+    );
 }
 
 /// Whoever was left out may be gone for good, and would take the time with it.

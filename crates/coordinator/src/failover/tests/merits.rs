@@ -47,13 +47,13 @@ fn of_two_that_have_everything_the_one_with_the_faster_commits() {
     assert_eq!(
         rig.ranking()[..2],
         [
-            "1. s3: 0 records to apply, about 0.0 s, a COMMIT in about 2.4 ms",
-            "2. s2: 0 records to apply, about 0.0 s, a COMMIT in about 21.9 ms",
+            "1. s3: 0 records to apply, about 0.0 s, commit latency about 2.4 ms",
+            "2. s2: 0 records to apply, about 0.0 s, commit latency about 21.9 ms",
         ],
         "s1 is lost: two of the other three must have it"
     );
     rig.measures("w1", 0, &Performance::default());
-    assert!(rig.ranking()[0].ends_with("a COMMIT in about 21.5 ms"), "s2 alone is left to s3");
+    assert!(rig.ranking()[0].ends_with("commit latency about 21.5 ms"), "s2 alone is left to s3");
     rig.measures("s3", 1000, &Performance::default());
     assert!(rig.ranking()[0].starts_with("1. s2"), "nothing is known of one: the name decides");
 }
@@ -65,7 +65,7 @@ fn a_server_that_keeps_up_and_answers_slowly_comes_behind() {
     rig.measures("s3", 1000, &Performance { answer_us: Some(200), ..measured(900) });
     assert_eq!(
         rig.ranking()[1],
-        "2. s2: 0 records to apply, about 0.4 s, a COMMIT in about 12.0 ms"
+        "2. s2: 0 records to apply, about 0.4 s, commit latency about 12.0 ms"
     );
 }
 
@@ -80,13 +80,12 @@ fn pace_and_stability_come_before_the_commits() {
     rig.measures("s3", 900, &pace(20_000_000, true));
     let ranking = rig.ranking();
     assert!(ranking[0].starts_with("1. s2: 600 records to apply, about 0.1 s"), "{ranking:?}");
-    let seldom = "2. s3: 100 records to apply, about 2.0 s (its machine was never seen so busy)";
+    let seldom = "2. s3: 100 records to apply, about 2.0 s (its apply rate has not been measured under this load)";
     assert!(ranking[1].starts_with(seldom), "{ranking:?}");
     let busy = Performance { busy_ms: 30_000, ..pace(200_000, false) };
     rig.measures("s2", 999, &busy);
     let ranking = rig.ranking();
-    let long =
-        "2. s2: 1 records to apply, about 30.0 s (it has been busy with one of them for 30 s)";
+    let long = "2. s2: 1 records to apply, about 30.0 s (one record has been applying for 30 s)";
     assert!(ranking[0].starts_with("1. s3") && ranking[1].starts_with(long), "{ranking:?}");
 
     rig.measures("s2", 1000, &measured(100));
@@ -122,12 +121,12 @@ fn weights_follow_the_figures_when_somebody_says_so() {
     rig.measures("s3", 1000, &measured(8000));
     let told = rig.delays(|delays| delays.misweighed()).unwrap();
     assert!(
-        told.starts_with("s2 has a transaction after 4.0 ms and weighs less than s3"),
+        told.starts_with("s2 stores a transaction in 4.0 ms but has less weight than s3"),
         "{told}"
     );
     rig.engine.handle(Event::Succeeds { to: name("s2"), now: rig.wall });
     let told = rig.delays(|delays| delays.misweighed()).unwrap();
-    assert!(told.starts_with("s2 is the source and weighs less than s1"), "{told}");
+    assert!(told.starts_with("s2 is the source but has less weight than s1"), "{told}");
     let order = rig.delays(|delays| delays.order()).unwrap();
     assert_eq!(order[0], name("s2"), "measured anew");
 }

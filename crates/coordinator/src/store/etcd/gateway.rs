@@ -76,7 +76,7 @@ impl Gateway {
         let asked = tokio::task::spawn_blocking(move || gateway.ask_all(path, &body)).await;
         let answer = asked.map_err(|_| Error::BrokenOff)?;
         let answer = answer.and_then(|answer| {
-            serde_json::from_value(answer).map_err(|error| format!("its answer: {error}"))
+            serde_json::from_value(answer).map_err(|error| format!("invalid response: {error}"))
         });
         answer.map_err(|why| Error::Etcd { doing, why })
     }
@@ -99,7 +99,9 @@ impl Gateway {
                 }
                 Err(Refusal::Final(error)) => return Err(format!("{endpoint}: {error}")),
                 Err(Refusal::Node(error)) => why = format!("{endpoint}: {error}"),
-                Err(Refusal::Token) => why = format!("{endpoint}: it takes no login"),
+                Err(Refusal::Token) => {
+                    why = format!("{endpoint}: the authentication token was rejected")
+                }
             }
         }
         Err(why)
@@ -116,7 +118,9 @@ impl Gateway {
                 let login = json!({"name": user, "password": password.reveal()});
                 let answer = self.ask_one(endpoint, "/auth/authenticate", &login, None)?;
                 let answer = serde_json::from_value::<Authenticated>(answer);
-                answer.map_err(|_| Refusal::Final("it gives no token".to_owned()))?.token
+                answer
+                    .map_err(|_| Refusal::Final("the login response has no token".to_owned()))?
+                    .token
             }
         };
         let answer = self.ask_one(endpoint, path, body, Some(&token));
@@ -142,7 +146,8 @@ impl Gateway {
         let text = answer.body_mut().with_config().limit(ANSWER_MAX).read_to_string();
         if status == 200 {
             let text = text.map_err(node)?;
-            return serde_json::from_str(&text).map_err(|_| Refusal::Node("no JSON".to_owned()));
+            return serde_json::from_str(&text)
+                .map_err(|_| Refusal::Node("the response is not JSON".to_owned()));
         }
         Err(refusal(status, &text.unwrap_or_default(), token.is_some()))
     }

@@ -147,7 +147,7 @@ impl EtcdStore {
             let holds = self.held().as_ref().is_some_and(|held| Instant::now() < held.until);
             match done {
                 Err(Error::Etcd { why, .. }) if holds && began.elapsed() < WRITES_WITHIN => {
-                    tracing::debug!(why, "asking again");
+                    tracing::debug!(why, "retrying");
                     tokio::time::sleep(PAUSE).await;
                 }
                 done => return done,
@@ -159,7 +159,7 @@ impl EtcdStore {
     async fn revoke(&self, lease: &str) {
         let body = json!({"ID": lease});
         let _: Result<Value, Error> =
-            self.gateway.ask("give the lease back", "/lease/revoke", body).await;
+            self.gateway.ask("release the lease", "/lease/revoke", body).await;
     }
 }
 
@@ -170,7 +170,7 @@ fn until(sent: Instant, granted: &Granted) -> Option<Instant> {
 }
 
 fn odd(doing: &'static str) -> Error {
-    Error::Etcd { doing, why: "its answer lacks what was asked for".to_owned() }
+    Error::Etcd { doing, why: "the response lacks the requested data".to_owned() }
 }
 
 impl Store for EtcdStore {

@@ -25,16 +25,16 @@ pub use server::{finish_undo, undone_up_to};
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Obstacle {
     /// DDL, XA, a change as a statement.
-    #[error("{0:?} is no change of rows")]
+    #[error("{0:?} is not a row change")]
     NoRows(String),
     /// A minimal image, or JSON as differences.
     #[error(
-        "the binlog has only parts of changed rows of {0} (it has all with binlog_row_image=FULL and \
-         without PARTIAL_JSON)"
+        "the binlog has only partial row images for {0} (undo needs binlog_row_image=FULL and no \
+         PARTIAL_JSON)"
     )]
     PartOfRow(String),
     /// Without transactions, or more than its rows.
-    #[error("{table} is no table that can be rolled back: {kind}")]
+    #[error("table {table} cannot be rolled back: {kind}")]
     Table {
         /// Which.
         table: String,
@@ -42,7 +42,9 @@ pub enum Obstacle {
         kind: String,
     },
     /// The engine changed rows that are not in the binlog.
-    #[error("with rows of {table}, foreign key {key} changed others, which are not in the binlog")]
+    #[error(
+        "changes to {table} cascaded through foreign key {key} to rows that are not in the binlog"
+    )]
     Cascade {
         /// Whose rows are in the binlog.
         table: String,
@@ -51,15 +53,15 @@ pub enum Obstacle {
     },
     /// It was acknowledged.
     #[error(
-        "{0} is in the log too, so it was acknowledged: the two contradict each other, and this server \
-         stays as it is"
+        "{0} is also in the log, so it was acknowledged: the binlog and the log conflict, and \
+         this server is left unchanged"
     )]
     Acknowledged(Gtid),
     /// More than is kept in memory.
-    #[error("it is more than {0} MiB")]
+    #[error("the transactions to undo exceed {0} MiB")]
     TooMuch(usize),
     /// The server was upgraded in the middle.
-    #[error("two versions of the server wrote it")]
+    #[error("the transactions to undo were written by two different server versions")]
     TwoVersions,
 }
 

@@ -33,16 +33,16 @@ fn server_ids(all: &[Examined]) -> Vec<Finding> {
         if let Some(other) = all[..index].iter().find(|other| id(other) == id(one)) {
             let id = id(one).unwrap_or_default();
             let what = format!(
-                "server_id is {id} at both {} and {}: servers drop what carries their own",
+                "server_id is {id} at both {} and {}: a server discards events that carry its own \
+                 server_id",
                 other.name, one.name
             );
-            let way_out = "SET GLOBAL server_id to a number of its own at one of them, and in the \
-                           option file";
+            let way_out = "give one of them a unique server_id, with SET GLOBAL server_id and in the option file";
             found.push(Finding::new(topic, Verdict::Wrong, what).by_hand(way_out));
         }
     }
     if found.is_empty() {
-        found.push(Finding::good(topic, "every server has a server_id of its own"));
+        found.push(Finding::good(topic, "every server has a unique server_id"));
     }
     found
 }
@@ -66,13 +66,14 @@ fn packets(all: &[Examined]) -> Vec<Finding> {
                 return Some(Finding::good(topic, what));
             }
             let what = format!(
-                "{topic} of {} is {found}, less than 1.4 times the source's {most}: a row as large as \
-                 the source takes does not fit into the statement that applies it",
+                "{topic} of {} is {found}, less than 1.4 times the source's {most}: the largest \
+                 row that the source accepts would not fit in the statement that applies it",
                 one.name
             );
             // Servers round down to full kibibytes.
             let least = least.div_ceil(1024) * 1024;
-            let way_out = format!("at {}: SET GLOBAL {topic}={least}, and in the option file", one.name);
+            let way_out =
+                format!("at {}: SET GLOBAL {topic}={least}, and in the option file", one.name);
             Some(Finding::new(topic, Verdict::Warning, what).by_hand(way_out))
         })
         .collect()

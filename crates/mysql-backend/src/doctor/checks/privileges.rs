@@ -18,17 +18,17 @@ const MARIADB: Option<Family> = Some(Family::Mariadb);
 /// What a source's agent does, on `*.*`. The first of each is granted: the least.
 const SOURCE: [Need; 12] = [
     need(None, "read the binlog", &["REPLICATION SLAVE"]),
-    need(MYSQL, "ask for the binlog's end", &["REPLICATION CLIENT", "SUPER"]),
-    need(MARIADB, "ask for the binlog's end", &["BINLOG MONITOR"]),
-    need(None, "see who else reads it", &["PROCESS"]),
-    need(None, "look at the tables", &["SELECT"]),
+    need(MYSQL, "read the binlog position", &["REPLICATION CLIENT", "SUPER"]),
+    need(MARIADB, "read the binlog position", &["BINLOG MONITOR"]),
+    need(None, "list other binlog readers", &["PROCESS"]),
+    need(None, "inspect the tables", &["SELECT"]),
     need(MYSQL, "set up semi-sync", &["SYSTEM_VARIABLES_ADMIN", "SUPER"]),
     need(MARIADB, "set up semi-sync", &["REPLICATION MASTER ADMIN"]),
-    need(MYSQL, "write while the server is closed", &["CONNECTION_ADMIN", "SUPER"]),
-    need(MARIADB, "write while the server is closed", &["READ_ONLY ADMIN"]),
+    need(MYSQL, "write while the server is read-only", &["CONNECTION_ADMIN", "SUPER"]),
+    need(MARIADB, "write while the server is read-only", &["READ_ONLY ADMIN"]),
     need(MARIADB, "keep its own writes out of the binlog", &["BINLOG ADMIN"]),
-    need(MYSQL, "log in by the admin port", &["SERVICE_CONNECTION_ADMIN", "SUPER"]),
-    need(MARIADB, "log in although all connections are in use", &["CONNECTION ADMIN"]),
+    need(MYSQL, "log in on the admin port", &["SERVICE_CONNECTION_ADMIN", "SUPER"]),
+    need(MARIADB, "log in when all connections are in use", &["CONNECTION ADMIN"]),
 ];
 
 /// On the schema `plimsoll`, or on `*.*`.
@@ -64,8 +64,8 @@ const APPLY: [Need; 5] = [
     need(MARIADB, "switch the event scheduler off", &["SUPER"]),
     need(MYSQL, "apply row events", &["REPLICATION_APPLIER", "BINLOG_ADMIN", "SUPER"]),
     need(MARIADB, "apply row events", &["BINLOG REPLAY"]),
-    need(MYSQL, "make objects of other definers", &["SET_ANY_DEFINER", "SET_USER_ID", "SUPER"]),
-    need(MARIADB, "make objects of other definers", &["SET USER"]),
+    need(MYSQL, "create objects with other definers", &["SET_ANY_DEFINER", "SET_USER_ID", "SUPER"]),
+    need(MARIADB, "create objects with other definers", &["SET USER"]),
 ];
 
 /// More than any part of us uses. (FILE lets MariaDB name its option files to us.)
@@ -91,11 +91,11 @@ pub(super) fn privileges(facts: &Facts, account: &Account) -> Vec<Finding> {
     if !schema.is_empty() {
         let list = schema.join(", ");
         statements.push(format!("GRANT {list} ON plimsoll.* TO {}", account.grantee));
-        missing.extend(schema.into_iter().map(|name| (name, "keep its own tables")));
+        missing.extend(schema.into_iter().map(|name| (name, "maintain its own tables")));
     }
     if facts.role == Role::Replica && !account.grant_option {
         statements.push(format!("GRANT GRANT OPTION ON *.* TO {}", account.grantee));
-        missing.push(("GRANT OPTION", "repeat grants"));
+        missing.push(("GRANT OPTION", "replicate grants"));
     }
     if !missing.is_empty() {
         let names: Vec<String> =
@@ -107,8 +107,8 @@ pub(super) fn privileges(facts: &Facts, account: &Account) -> Vec<Finding> {
         );
         return vec![Finding::new(topic, Verdict::Wrong, what).by_hand(way_out)];
     }
-    let what = format!("{} may do all that {}", account.grantee, agent(facts.role));
-    let mut found = vec![Finding::good(topic, format!("{what} does"))];
+    let what = format!("{} has every privilege that {}", account.grantee, agent(facts.role));
+    let mut found = vec![Finding::good(topic, format!("{what} needs"))];
     found.extend(superfluous(facts, account));
     found
 }
@@ -127,7 +127,7 @@ fn missing(facts: &Facts, account: &Account) -> Vec<(&'static str, &'static str)
         .collect();
     if facts.role == Role::Replica {
         let repeated = REPEATED.into_iter().filter(|name| !account.may(name));
-        missing.extend(repeated.map(|name| (name, "repeat the source's statements")));
+        missing.extend(repeated.map(|name| (name, "replicate the source's statements")));
     }
     missing
 }
@@ -145,7 +145,7 @@ fn superfluous(facts: &Facts, account: &Account) -> Option<Finding> {
     }
     let unless = if facts.role == Role::Source { ", unless it may become a replica" } else { "" };
     let (who, unused, agent) = (&account.grantee, unused.join(", "), agent(facts.role));
-    let what = format!("{who} may also {unused}, which {agent} does not need{unless}");
+    let what = format!("{who} also has {unused}, which {agent} does not need{unless}");
     Some(Finding::new("privileges", Verdict::Note, what))
 }
 

@@ -32,7 +32,7 @@ pub(in super::super) fn semi_sync(
         let what = "semi-sync is off: COMMITs return without the quorum";
         // Never for `--fix`: without a quorum it would hold every COMMIT.
         let set = format!(
-            "`plimsoll protect on`, or while the quorum is up: SET GLOBAL {}=ON;",
+            "run `plimsoll protect on`, or while the quorum is up: SET GLOBAL {}=ON;",
             now.switch
         );
         return Some(
@@ -48,8 +48,8 @@ pub(in super::super) fn semi_sync(
     }
     if now.clients > own.max(1) {
         let what = format!(
-            "{} semi-sync replicas are attached, {own} of them ours: a foreign replica's ACK releases \
-             every COMMIT without the quorum",
+            "{} semi-sync replicas are attached, {own} of them Plimsoll's: an ACK from any other \
+             replica lets every COMMIT return without the quorum",
             now.clients
         );
         let way_out = "at the other replicas, switch semi-sync off and restart the I/O thread: SET \
@@ -61,14 +61,17 @@ pub(in super::super) fn semi_sync(
     }
     if now.clients > own {
         // Or our own of a moment ago, which the server has not missed yet.
-        let what = "a semi-sync replica is attached, and the agent is not: its ACK releases every COMMIT \
-                    without the quorum";
+        let what = "a semi-sync replica is attached, and the agent is not: its ACK lets every COMMIT \
+             return without the quorum";
         return Some(Finding::new(topic, Verdict::Warning, what).by_hand(
-            "look again; if it stays, \
-            switch semi-sync off at that replica and restart its I/O thread",
+            "check again; if this persists, switch semi-sync off at that replica and restart its \
+             I/O thread",
         ));
     }
-    Some(Finding::good(topic, "COMMIT waits, and nobody but us acknowledges"))
+    Some(Finding::good(
+        topic,
+        "COMMIT waits for an ACK, and no other semi-sync replica is attached",
+    ))
 }
 
 /// Native asynchronous replicas and readers of changes.
@@ -76,16 +79,16 @@ pub(super) fn asynchronous(facts: &Facts) -> Finding {
     let topic = "other_readers";
     let others: Vec<&Reader> = facts.readers.iter().filter(|reader| !reader.ours).collect();
     if others.is_empty() {
-        return Finding::good(topic, "nobody else reads the binlog");
+        return Finding::good(topic, "no other client reads the binlog");
     }
     let names: Vec<String> =
         others.iter().map(|reader| format!("{}@{}", reader.user, reader.host)).collect();
     let what = format!(
-        "others read the binlog, {}: {}. They see a transaction before the quorum has it, and keep it \
-         if it is lost here",
+        "other clients read the binlog, {}: {}. They see a transaction before the quorum has it, \
+         and keep it even if a failover discards it",
         names.len(),
         names.join(", ")
     );
-    let way_out = "let them read from a replica of the cluster instead";
+    let way_out = "point them at a replica of the cluster instead";
     Finding::new(topic, Verdict::Warning, what).by_hand(way_out)
 }

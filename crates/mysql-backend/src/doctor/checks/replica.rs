@@ -22,51 +22,51 @@ fn privileged_events(inventory: &Inventory) -> Finding {
         return Finding::good(topic, "no enabled event writes under read_only");
     }
     let what = format!(
-        "enabled events whose definer may write under read_only, {}: they write while the server is \
-         closed, wherever the event scheduler runs",
+        "enabled events whose definer may write under read_only, {}: they write on any read-only \
+         server where the event scheduler runs",
         inventory.privileged_events.text()
     );
     let way_out = "give them a definer without SUPER, CONNECTION_ADMIN or READ_ONLY ADMIN, or keep \
-                   event_scheduler=OFF in the option files of all servers and switch it on at the \
-                   source once, with SET GLOBAL: the agents carry that over restarts and failovers";
+         event_scheduler=OFF in the option files of all servers and switch it on at the source \
+         once, with SET GLOBAL: the agents preserve that across restarts and failovers";
     Finding::new(topic, Verdict::Warning, what).by_hand(way_out)
 }
 
 fn writers(inventory: &Inventory) -> Finding {
     let topic = "writers";
     if inventory.writers.count == 0 {
-        return Finding::good(topic, "nobody but the agent may write under read_only");
+        return Finding::good(topic, "only the agent may write under read_only");
     }
     let what = format!(
         "accounts that may write at this replica although it is read_only, {}",
         inventory.writers.text()
     );
-    let way_out = "keep them for administrators; what they write here is nowhere else";
+    let way_out =
+        "reserve them for administrators; their writes on this replica are not replicated";
     Finding::new(topic, Verdict::Note, what).by_hand(way_out)
 }
 
 fn native(facts: &Facts, inventory: &Inventory) -> Finding {
     let topic = "native_replication";
     let Some(sources) = &inventory.native_sources else {
-        let what = "whether native replication runs here too cannot be seen";
+        let what = "cannot check whether native replication is running on this server";
         let unseen = Finding::new(topic, Verdict::Warning, what);
-        return unseen.by_hand("grant our account SLAVE MONITOR");
+        return unseen.by_hand("grant SLAVE MONITOR to the agent's account");
     };
     if sources.count == 0 {
-        return Finding::good(topic, "no native replication runs here");
+        return Finding::good(topic, "native replication is not running on this server");
     }
     let what = format!(
-        "native replication runs here, from {}: it and the agent apply the same transactions",
+        "native replication is running on this server, from {}: it and the agent apply the same \
+         transactions",
         sources.text()
     );
     let way_out = match facts.family {
         Family::Mysql => {
-            "STOP REPLICA; RESET REPLICA ALL, once its place is known to the agent \
-                          (plimsoll adopt)"
+            "STOP REPLICA; RESET REPLICA ALL, once the agent knows the position (plimsoll adopt)"
         }
         Family::Mariadb => {
-            "STOP ALL SLAVES; RESET SLAVE ALL, once its place is known to the agent \
-                            (plimsoll adopt)"
+            "STOP ALL SLAVES; RESET SLAVE ALL, once the agent knows the position (plimsoll adopt)"
         }
     };
     Finding::new(topic, Verdict::Wrong, what).by_hand(way_out)

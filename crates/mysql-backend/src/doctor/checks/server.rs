@@ -34,8 +34,8 @@ pub(super) fn server_id(facts: &Facts) -> Option<Finding> {
     if value != "0" {
         return Some(Finding::good("server_id", format!("server_id is {value}")));
     }
-    let what = "server_id is 0: the server gives its binlog to nobody";
-    let way_out = "SET GLOBAL server_id to a number of its own, and in the option file";
+    let what = "server_id is 0: the server refuses replica connections";
+    let way_out = "set a unique server_id, with SET GLOBAL server_id and in the option file";
     Some(Finding::new("server_id", Verdict::Wrong, what).by_hand(way_out).refusing())
 }
 
@@ -44,7 +44,7 @@ pub(super) fn engine_binlog(facts: &Facts) -> Option<Finding> {
     let topic = "binlog_storage_engine";
     let value = facts.variables.get(topic)?;
     if value.is_empty() {
-        return Some(Finding::good(topic, "the binlog is in files"));
+        return Some(Finding::good(topic, "the binlog is stored in files"));
     }
     let what = format!("{topic} is {value}: it has no AFTER_SYNC wait point");
     let way_out = "start the server without binlog_storage_engine";
@@ -54,7 +54,7 @@ pub(super) fn engine_binlog(facts: &Facts) -> Option<Finding> {
 pub(super) fn plugin(facts: &Facts) -> Option<Finding> {
     let topic = "semi_sync_plugin";
     if SemiSync::of(&facts.variables, &facts.status).is_some() {
-        return Some(Finding::good(topic, "semi-synchronous replication is there"));
+        return Some(Finding::good(topic, "semi-synchronous replication is available"));
     }
     let what = "the server has no semi-synchronous replication: COMMIT cannot wait for the quorum";
     Some(match facts.family {
@@ -77,7 +77,7 @@ pub(super) fn expiry(facts: &Facts) -> Finding {
     let seconds = seconds.unwrap_or(days);
     let never = facts.variables.get("binlog_expire_logs_auto_purge") == Some("OFF");
     if seconds <= 0.0 || never {
-        let what = "binlogs are kept for ever: the disk fills unless somebody purges them";
+        let what = "binlogs never expire: the disk fills unless they are purged";
         return Finding::new(topic, Verdict::Note, what);
     }
     if seconds >= KEPT_SECONDS {
@@ -85,8 +85,8 @@ pub(super) fn expiry(facts: &Facts) -> Finding {
         return Finding::good(topic, what);
     }
     let what = format!(
-        "binlogs are kept for {seconds} s only: an agent that is away longer loses its place, and the \
-         server is refused as source"
+        "binlogs are kept for only {seconds} s: an agent that is down for longer loses its binlog \
+         position, and the server is refused as source"
     );
     let (how, option) = match facts.family {
         Family::Mysql => ("PERSIST", None),
@@ -114,22 +114,22 @@ pub(super) fn spare_port(facts: &Facts, inventory: &Inventory) -> Finding {
             return Finding::good(topic, format!("{name} is {port}, and so is fallback_port"));
         }
         (Some(port), _) => format!("{name} is {port}, but fallback_port is not"),
-        (None, _) => "the server has no spare port".to_owned(),
+        (None, _) => "the server has no admin port or extra port".to_owned(),
     };
     let what = format!(
         "{what}: an agent that lost its session cannot log in while waiting COMMITs hold \
                         every connection"
     );
     let way_out = match (facts.family, port) {
-        (_, Some(port)) => format!("write fallback_port = {port} under [agent.server]"),
+        (_, Some(port)) => format!("set fallback_port = {port} under [agent.server]"),
         (Family::Mysql, None) => {
-            "write admin_address and admin_port into the option file, restart the \
-                                  server, and name the port as fallback_port"
+            "set admin_address and admin_port in the option file, restart the server, and set \
+             fallback_port to that port"
                 .to_owned()
         }
         (Family::Mariadb, None) => {
-            "write extra_port and extra_max_connections=5 into the option file, \
-                                    restart the server, and name the port as fallback_port"
+            "set extra_port and extra_max_connections=5 in the option file, restart the server, \
+             and set fallback_port to that port"
                 .to_owned()
         }
     };

@@ -47,8 +47,8 @@ fn one(setting: &Setting, facts: &Facts) -> Option<Finding> {
         }
         Some(AfterRestart::Unknown) => {
             let what = format!(
-                "{name} was set at run time, and it cannot be seen from here whether an option file \
-                 says {} too: {}",
+                "{name} was set at run time, and doctor cannot check whether an option file also \
+                 sets it to {}: {}",
                 setting.wanted, setting.why
             );
             keep(setting, name, facts.family, Finding::new(name, Verdict::Warning, what))
@@ -105,7 +105,7 @@ fn keep(setting: &Setting, name: &str, family: Family, mut finding: Finding) -> 
             finding.run([format!("SET PERSIST_ONLY {name}={}", setting.wanted)])
         }
         _ => {
-            let text = format!("write `{line}` under [mysqld] into the server's option file");
+            let text = format!("add `{line}` under [mysqld] in the server's option file");
             finding.option = Some(line);
             finding.by_hand(text)
         }

@@ -13,7 +13,7 @@ fn without_key(inventory: &Inventory) -> Finding {
         return Finding::good(topic, "every table has a primary key");
     }
     let what = format!(
-        "tables without a primary key, {}: a replica finds each changed row by reading the table",
+        "tables without a primary key, {}: a replica scans the table for each changed row",
         inventory.without_key.text()
     );
     Finding::new(topic, Verdict::Warning, what).by_hand("give them a primary key")
@@ -25,8 +25,8 @@ fn not_transactional(inventory: &Inventory) -> Finding {
         return Finding::good(topic, "every table is transactional");
     }
     let what = format!(
-        "tables without transactions, {}: a crash in the middle of a statement leaves half of it, and \
-         a replica cannot apply them exactly once",
+        "non-transactional tables, {}: a crash can leave a statement half applied, and a replica \
+         cannot apply their changes exactly once",
         inventory.not_transactional.text()
     );
     Finding::new(topic, Verdict::Warning, what).by_hand("ALTER TABLE … ENGINE=InnoDB")

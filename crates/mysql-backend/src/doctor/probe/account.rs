@@ -51,7 +51,7 @@ pub(super) async fn writers(session: &mut Session, own: &str) -> Result<Vec<Stri
         Family::Mysql => mysql_holders(session, &names).await,
         Family::Mariadb => mariadb_holders(session).await,
     };
-    match holders.map_err(|error| error.or_privilege("see who has which role", "SELECT")) {
+    match holders.map_err(|error| error.or_privilege("read role assignments", "SELECT")) {
         Ok(holders) => names.extend(holders),
         // Told of among the privileges that are missing.
         Err(Error::Privilege { .. }) => {}

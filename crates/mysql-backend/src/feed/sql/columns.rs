@@ -49,7 +49,7 @@ pub fn special(
     listed: Vec<(String, String)>,
 ) -> Result<HashMap<String, Special>, Unsaid> {
     if table.detail != Detail::Full {
-        let what = "a change without names of its columns (binlog_row_metadata is not FULL)";
+        let what = "a change without column names (binlog_row_metadata is not FULL)";
         return Err(Unsaid(format!("{}: {what}", table.display())));
     }
     let mut found = HashMap::new();

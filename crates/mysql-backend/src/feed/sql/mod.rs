@@ -36,7 +36,7 @@ pub type Catalog = Arc<dyn Fn(&Table) -> Vec<(String, String)> + Send + Sync>;
 
 /// What cannot be said, for a person.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{0} cannot be said as SQL")]
+#[error("{0} cannot be expressed as SQL")]
 pub struct Unsaid(pub String);
 
 /// A change in SQL.

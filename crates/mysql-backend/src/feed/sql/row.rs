@@ -92,8 +92,10 @@ impl Saying<'_> {
     fn literal(&self, column: &Column, value: &Value) -> Result<String, Unsaid> {
         literal(column, self.special(column), value).ok_or_else(|| {
             let what = match value {
-                Value::Differences(_) => "differences of a JSON document that is not in the log",
-                _ => "a value of a type that SQL has no words for",
+                Value::Differences(_) => {
+                    "a partial update of a JSON document that is not in the log"
+                }
+                _ => "a value of a type that has no SQL literal",
             };
             Unsaid(format!("{}, column {}: {what}", self.table.display(), column.name))
         })
@@ -154,7 +156,7 @@ impl Saying<'_> {
             }
         }
         if all.is_empty() {
-            let what = "a row without a column that could tell it from others";
+            let what = "a row without any column that identifies it";
             return Err(Unsaid(format!("{}: {what}", self.table.display())));
         }
         Ok(all.join(" AND "))

@@ -27,10 +27,11 @@ pub fn say(event: &Event, dialect: Dialect, without_triggers: bool) -> Result<Sa
     };
     if statement::is_about_triggers(query.text) {
         if without_triggers {
-            let sql = format!("-- left out: {}\n", head()).into_bytes();
+            let sql = format!("-- skipped: {}\n", head()).into_bytes();
             return Ok(Said { sql, joins: false });
         }
-        let what = "what it does at the source comes as rows already, and would be done twice";
+        let what =
+            "its effects on the source are already logged as rows and would be applied twice";
         return Err(Unsaid(format!("a trigger or scheduled event ({:?}: {what})", head())));
     }
     if statement::changes_rows(query.text) {
@@ -42,10 +43,7 @@ pub fn say(event: &Event, dialect: Dialect, without_triggers: bool) -> Result<Sa
         Some(drop) => drop,
         None if query.error_code != 0 => {
             let error = query.error_code;
-            return Err(Unsaid(format!(
-                "a statement that failed half way ({:?}: {error})",
-                head()
-            )));
+            return Err(Unsaid(format!("a statement that failed partway ({:?}: {error})", head())));
         }
         None => text,
     };

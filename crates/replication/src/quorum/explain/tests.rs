@@ -37,18 +37,17 @@ fn two_racks_and_a_witness_in_a_third() {
     let (config, setting) = cluster(2, 2, &["s1@rack-1", "s2@rack-1", "w1@rack-2"]);
     let text = explain(&[config], &setting).to_string();
     let expected = "\
-2 of s1, s2, w1 flushed, in 2 of the domains rack-1, rack-2 (1 may be lost, 0 may be away)
+2 of s1, s2, w1 flushed, in 2 of the domains rack-1, rack-2 (1 may be lost, 0 may be down)
 
-A COMMIT waits for the source's own log and the fastest other one, so that 2 failure domains have it; never without w1.
-No acknowledged write is lost when any 1 of them loses its disk for good.
-WARNING: nobody can be spared: the table says whose absence makes every COMMIT wait. One more member there, a witness will do, changes that; \
-without it a disk that is lost there for good cannot be replaced.
+A COMMIT waits for the source's own log and the fastest other one, so that 2 failure domains have it; it always needs w1.
+No acknowledged write is lost when any 1 of them loses its disk permanently.
+WARNING: there is a single point of failure: the table shows which outage blocks every COMMIT. Add a member there (a witness is enough); otherwise a disk that is permanently lost there cannot be replaced.
 
 IF THIS IS LOST  WRITES                   ACKNOWLEDGED WRITES
-s1 (the source)  go on at another server  all kept
-s2               go on                    all kept
+s1 (the source)  continue after failover  all kept
+s2               continue                 all kept
 w1               wait for w1              all kept
-rack-1: s1, s2   wait for 1 of s1, s2     in the logs alone, for a server from a backup
+rack-1: s1, s2   wait for 1 of s1, s2     kept in the logs only; restore a server from a backup
 rack-2: w1       wait for w1              all kept
 ";
     assert_eq!(text, expected);
@@ -58,7 +57,7 @@ rack-2: w1       wait for w1              all kept
 fn a_rule_that_survives_nothing_says_so() {
     let (config, setting) = cluster(1, 1, &["s1", "s2"]);
     let explained = explain(&[config], &setting);
-    assert!(explained.warnings[0].contains("survives nothing"), "{explained}");
+    assert!(explained.warnings[0].contains("tolerates no disk loss"), "{explained}");
     assert!(explained.losses.iter().all(|loss| !loss.keeps_acknowledged));
     let (config, setting) = cluster(2, 1, &["s1", "s2", "w1"]);
     assert_eq!(explain(&[config], &setting).warnings, Vec::<String>::new());
@@ -87,7 +86,10 @@ fn five_members_commit_where_three_cannot_follow() {
     let promised = (explained.may_be_lost, explained.may_be_away, explained.may_fail);
     assert_eq!(promised, (1, 3, 1));
     let text = explained.to_string();
-    assert!(text.contains("any 3 of them are away, but not the source. With the source"), "{text}");
+    assert!(
+        text.contains("any 3 of them are down, other than the source. If the source"),
+        "{text}"
+    );
 }
 
 /// The same with logs that weigh, the first the most.
@@ -105,23 +107,23 @@ fn heavy_logs_are_enough_for_a_successor() {
     setting.timestamps.clear();
     let text = explain(std::slice::from_ref(&config), &setting).to_string();
     let expected = "\
-2 of s1 (12), s2 (10), s3 (8), w1 (7), w2 (6) flushed with more than half of the weight (1 may be lost, 1 may be away)
+2 of s1 (12), s2 (10), s3 (8), w1 (7), w2 (6) flushed with more than half of the weight (1 may be lost, 1 may be down)
 
-A COMMIT waits for the source's own log and the fastest other one, and on until those who have it hold more than half of the weight.
-No acknowledged write is lost when any 1 of them loses its disk for good.
-Writes go on while any 1 of them is away, also the source.
-WARNING: with these weights writes wait at s1 while s2, s3, w1 are away; if every log counted the same they would go on.
+A COMMIT waits for the source's own log and the fastest other one, and then until the members that have it hold more than half of the weight.
+No acknowledged write is lost when any 1 of them loses its disk permanently.
+Writes continue while any 1 of them is down, including the source.
+WARNING: with these weights, writes block at s1 while s2, s3, w1 are down; with equal weights they would continue.
 
 IF THIS IS LOST        WRITES                   ACKNOWLEDGED WRITES
-s1 (the source)        go on at another server  all kept
-s2                     go on                    all kept
-s3                     go on                    all kept
-w1                     go on                    all kept
-w2                     go on                    all kept
+s1 (the source)        continue after failover  all kept
+s2                     continue                 all kept
+s3                     continue                 all kept
+w1                     continue                 all kept
+w2                     continue                 all kept
 s1 and s2              wait for 1 of s1, s2     MAY BE LOST
-s1 and s3              go on at another server  all kept
-s1 and w1              go on at another server  all kept
-s1 and w2              go on at another server  all kept
+s1 and s3              continue after failover  all kept
+s1 and w1              continue after failover  all kept
+s1 and w2              continue after failover  all kept
 a: s1, s2, s3, w1, w2  wait for s1, s2          MAY BE LOST
 ";
     assert_eq!(text, expected);
@@ -129,7 +131,7 @@ a: s1, s2, s3, w1, w2  wait for s1, s2          MAY BE LOST
     // s1 was lost, and another one follows under the same weights.
     setting.source = name("s3");
     let warnings = explain(&[config], &setting).warnings;
-    assert!(warnings[0].contains("wait at s3 while s1, s2 are away"), "{warnings:?}");
+    assert!(warnings[0].contains("block at s3 while s1, s2 are down"), "{warnings:?}");
 }
 
 /// The numbers hold for every set of members, whatever else a COMMIT rests on. And whoever may be lost without weights

@@ -113,7 +113,7 @@ fn refuses_rules_that_cannot_work() {
     assert_eq!(check(&any(1, &[0, 1, 0])), Err(Error::Twice(voter(0, 0).member)));
     assert_eq!(
         in_words(&any(2, &[0, 1, 2])),
-        "2 of s1, s2, s3 flushed (1 may be lost, 1 may be away)"
+        "2 of s1, s2, s3 flushed (1 may be lost, 1 may be down)"
     );
 }
 
@@ -291,7 +291,7 @@ fn domains_in_words() {
     let config = domains(2, 2, &[0, 1, 2], &[0, 0, 1]);
     assert_eq!(
         in_words(&config),
-        "2 of s1, s2, s3 flushed, in 2 of the domains rack-0, rack-1 (1 may be lost, 0 may be away)"
+        "2 of s1, s2, s3 flushed, in 2 of the domains rack-0, rack-1 (1 may be lost, 0 may be down)"
     );
     let there =
         |names: &'static [&str]| move |voter: &Voter| names.contains(&voter.member.as_str());
@@ -415,7 +415,7 @@ fn weights_in_words() {
     assert_eq!(
         in_words(&config),
         "2 of s1 (5), s2 (4), s3 (2), s4 (1) flushed with more than half of the weight, in 2 of the domains \
-         rack-0, rack-1 (1 may be lost, 1 may be away)"
+         rack-0, rack-1 (1 may be lost, 1 may be down)"
     );
     let there =
         |names: &'static [&str]| move |voter: &Voter| names.contains(&voter.member.as_str());
