@@ -1,5 +1,6 @@
 //! `plimsoll`: parse the arguments, run a verb or a role, give its exit code.
 
+use std::io::Write;
 use std::process::ExitCode;
 
 use clap::Parser;
@@ -10,8 +11,11 @@ fn main() -> ExitCode {
         Ok(code) => code,
         Err(failure) => {
             let code = failure.code;
-            eprintln!("plimsoll: {code}: {failure}");
-            eprintln!("`plimsoll explain {code}` says what it means and what to do");
+            // Not `eprintln!`, which panics on a closed pipe.
+            let _ = writeln!(
+                std::io::stderr(),
+                "plimsoll: {code}: {failure}\nRun `plimsoll explain {code}` for the cause and the resolution."
+            );
             ExitCode::FAILURE
         }
     }

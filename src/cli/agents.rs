@@ -7,6 +7,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::api::{Api, CoordinatorAddress};
+use super::discovery::of_member;
 use crate::coordinator::{MemberStatus, Status};
 use crate::explain::{Code, Coded};
 use crate::http::{Answer, Client};
@@ -29,8 +30,8 @@ impl Agents {
     /// # Errors
     /// The coordinator does not answer.
     pub fn of(coordinator: CoordinatorAddress, within: Duration) -> anyhow::Result<Agents> {
-        let client = Client::new(&coordinator.credentials, within)?;
-        let status = Api::new(coordinator)?.get_json("/v1/status")?;
+        let api = Api::new(coordinator)?;
+        let (client, status) = (api.discovery.client(within)?, api.get_json("/v1/status")?);
         Ok(Agents { client, status })
     }
 
@@ -59,11 +60,11 @@ impl Agents {
         body: &impl Serialize,
     ) -> anyhow::Result<T> {
         let name = &member.name;
-        let http = member.http.as_deref().ok_or_else(|| {
+        let http = http_address(member).ok_or_else(|| {
             let text = format!("the agent of {name} has not registered yet: start it first");
             Coded::new(Code::WRONG_MEMBER, text)
         })?;
-        let answer = self.client.post(http, path, Some(body)).map_err(anyhow::Error::new);
+        let answer = self.client.post(&http, path, Some(body)).map_err(anyhow::Error::new);
         let Answer { status, text } = answer.with_context(|| {
             let text = format!("ask the agent of {name} at {http}: is it running?");
             Coded::new(Code::PEER_UNREACHABLE, text)
@@ -77,4 +78,9 @@ impl Agents {
             Err(_) => strange().into(),
         })
     }
+}
+
+/// Where the member's agent serves HTTP; `None` until it has registered.
+pub(super) fn http_address(member: &MemberStatus) -> Option<String> {
+    Some(of_member(member.http.as_deref()?, &member.listen))
 }

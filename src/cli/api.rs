@@ -1,11 +1,13 @@
 //! A coordinator's HTTP API, as the operators' verbs use it.
 
+use std::cell::RefCell;
 use std::time::Duration;
 
 use anyhow::Context;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
+use super::discovery::Discovery;
 use crate::explain::{Code, Coded};
 use crate::http::{Answer, Client, Credentials};
 
@@ -15,16 +17,21 @@ const WITHIN: Duration = Duration::from_secs(5);
 /// Which coordinator to ask, and what to show it.
 #[derive(Debug, Clone, clap::Args)]
 pub struct CoordinatorAddress {
-    /// HTTP address of the coordinator.
-    #[arg(long = "coordinator", value_name = "HOST:PORT")]
-    address: String,
+    /// HTTP address of a coordinator. Default: found through the configuration file.
+    #[arg(long = "coordinator", value_name = "HOST:PORT", help_heading = "Connection options")]
+    address: Option<String>,
     #[command(flatten)]
-    pub(super) credentials: Credentials,
+    credentials: Credentials,
 }
 
-/// A client of one coordinator.
+/// A client of the cluster's coordinator.
 pub(super) struct Api {
-    address: String,
+    /// `--coordinator`.
+    named: Option<String>,
+    /// Otherwise the discovered address. Dropped when it stops answering, so that a command that
+    /// polls moves on to the next leader.
+    found: RefCell<Option<String>>,
+    pub discovery: Discovery,
     client: Client,
 }
 
@@ -38,14 +45,31 @@ struct Refusal {
 
 impl Api {
     /// # Errors
-    /// The credentials cannot be read.
+    /// The configuration or the credentials cannot be read, or they name no coordinator.
     pub(super) fn new(coordinator: CoordinatorAddress) -> anyhow::Result<Api> {
-        let client = Client::new(&coordinator.credentials, WITHIN)?;
-        Ok(Api { address: coordinator.address, client })
+        let CoordinatorAddress { address, credentials } = coordinator;
+        Api::with(Discovery::new(&credentials, "--coordinator", address.as_slice())?, address)
     }
 
-    pub(super) fn address(&self) -> &str {
-        &self.address
+    /// Asks the coordinator at `named`, or else the one that `discovery` finds.
+    pub(super) fn with(discovery: Discovery, named: Option<String>) -> anyhow::Result<Api> {
+        if named.is_none() {
+            discovery.require_coordinator()?;
+        }
+        let client = discovery.client(WITHIN)?;
+        Ok(Api { named, found: RefCell::default(), discovery, client })
+    }
+
+    /// "the coordinator", with its address if that is known.
+    pub(super) fn name(&self) -> String {
+        match self.address() {
+            Some(address) => format!("the coordinator at {address}"),
+            None => "the coordinator".to_owned(),
+        }
+    }
+
+    fn address(&self) -> Option<String> {
+        self.named.clone().or_else(|| self.found.borrow().clone())
     }
 
     /// The body of a 2xx answer.
@@ -68,7 +92,13 @@ impl Api {
         &self,
         ask: impl Fn(&str) -> Result<Answer, crate::http::Error>,
     ) -> anyhow::Result<String> {
-        let answer = ask(&self.address);
+        let address = match self.address() {
+            Some(address) => address,
+            None => {
+                self.found.borrow_mut().insert(self.discovery.coordinator(&self.client)?).clone()
+            }
+        };
+        let answer = ask(&address);
         let said = answer.as_ref().ok().and_then(|Answer { status, text }| {
             (*status == 503).then(|| serde_json::from_str::<Refusal>(text).ok()?.leader)?
         });
@@ -78,18 +108,19 @@ impl Api {
     fn body(&self, answer: Result<Answer, crate::http::Error>) -> anyhow::Result<String> {
         let unreachable = || {
             let text = format!(
-                "ask the coordinator at {}: is it running, and is this its HTTP address?",
-                self.address
+                "cannot reach {} (check that it is running, and that this is its coordinator.http address)",
+                self.name()
             );
+            self.found.take();
             Coded::new(Code::COORDINATOR_UNREACHABLE, text)
         };
         let Answer { status, text } = answer.with_context(unreachable)?;
         if !(200..300).contains(&status) {
             return Err(match serde_json::from_str::<Refusal>(&text) {
                 Ok(Refusal { error, code, .. }) => {
-                    Coded::new(code, format!("the coordinator refuses: {error}"))
+                    Coded::new(code, format!("the coordinator refused the request: {error}"))
                 }
-                Err(_) => self.no_answer(&format!("{status} there")),
+                Err(_) => self.no_answer(&format!("HTTP status {status}")),
             }
             .into());
         }
@@ -97,11 +128,14 @@ impl Api {
     }
 
     fn decode<T: DeserializeOwned>(&self, text: &str) -> anyhow::Result<T> {
-        serde_json::from_str(text).with_context(|| self.no_answer("what it says"))
+        serde_json::from_str(text).with_context(|| self.no_answer("unknown JSON"))
     }
 
     fn no_answer(&self, what: &str) -> Coded {
-        let text = format!("{}: {what} is no answer of a coordinator", self.address);
+        let text = format!(
+            "unexpected response ({what}) from {}; check that this is its coordinator.http address",
+            self.name()
+        );
         Coded::new(Code::NOT_A_COORDINATOR, text)
     }
 }

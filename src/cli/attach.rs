@@ -1,6 +1,5 @@
 //! `plimsoll attach`: servers that replicate natively become replicas of the cluster.
 
-use std::io::Write;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -8,6 +7,7 @@ use anyhow::Context;
 
 use super::agents::Agents;
 use super::api::CoordinatorAddress;
+use super::output::say;
 use crate::agent::{NativeAsk as Ask, NativeDone as Done};
 use crate::coordinator::MemberStatus;
 use crate::explain::{Code, Coded};
@@ -34,7 +34,7 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
         let done: Done = agents
             .post(member, "/v1/native", &ask)
             .with_context(|| format!("take over {}", member.name))?;
-        Ok(writeln!(std::io::stdout(), "{}", done.done)?)
+        Ok(say(done.done)?)
     };
     // What it ships is where the replicas find their places. Where it is gone, one of them may be able to follow it.
     let shipped = ask(source, Ask::Take);

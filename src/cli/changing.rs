@@ -1,12 +1,12 @@
 //! Asks for a joint change, of who counts or of the rule, and waits for it.
 
-use std::io::Write;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use serde::Deserialize;
 
 use super::api::{Api, CoordinatorAddress};
+use super::output::say;
 use crate::coordinator::Status;
 use crate::explain::{Code, Coded};
 
@@ -19,7 +19,7 @@ pub(super) struct Patience {
     #[command(flatten)]
     coordinator: CoordinatorAddress,
     /// Seconds to wait. A change that has begun goes on also if this is over.
-    #[arg(long, default_value_t = 60, value_name = "SECONDS")]
+    #[arg(long, default_value_t = 60, value_name = "SECONDS", value_parser = super::wait::seconds)]
     wait: u64,
 }
 
@@ -54,7 +54,7 @@ pub(super) fn change(what: &str, path: &str, patience: Patience) -> anyhow::Resu
         match api.post_json(path)? {
             Answer::Joining { generation } => break generation,
             Answer::Counts { generation } => {
-                say(&format!("{what}: nothing to change, generation {generation} is in force"))?;
+                say(format!("{what}: nothing to change, generation {generation} is in force"))?;
                 return Ok(ExitCode::SUCCESS);
             }
             Answer::Expected { why } if waiting.goes_on(&why)? => {}
@@ -67,23 +67,21 @@ pub(super) fn change(what: &str, path: &str, patience: Patience) -> anyhow::Resu
             }
         }
     };
-    say(&format!("{what}: the change to generation {generation} has begun"))?;
+    say(format!("{what}: the change to generation {generation} has begun"))?;
     loop {
         // The coordinator may be away for a moment; the change is in its store.
         let now = match api.get_json::<Status>("/v1/status") {
             Ok(status) if status.generation >= Some(generation) => {
-                say(&format!("{what}: generation {generation} is in force: {}", status.rule))?;
+                say(format!("{what}: generation {generation} is in force: {}", status.rule))?;
                 return Ok(ExitCode::SUCCESS);
             }
             Ok(status) => why(&status),
-            Err(_) => format!("the coordinator at {} does not answer", api.address()),
+            Err(_) => format!("{} does not answer", api.name()),
         };
         if !waiting.goes_on(&now)? {
             let text = format!(
-                "the change to generation {generation} is not committed after {} s: {now}; it goes on by \
-                 itself, look with `plimsoll status --coordinator {}`",
-                patience.wait,
-                api.address()
+                "the change to generation {generation} is not committed after {} s: {now}; it continues in the background; check `plimsoll status`",
+                patience.wait
             );
             return Err(Coded::new(Code::CHANGE_NOT_COMMITTED, text).into());
         }
@@ -99,7 +97,7 @@ impl Waiting {
     /// Says `why`, once, and waits a little; `false`: it has been long enough.
     fn goes_on(&mut self, why: &str) -> std::io::Result<bool> {
         if why != self.told {
-            say(&format!("waiting: {why}"))?;
+            say(format!("waiting: {why}"))?;
             why.clone_into(&mut self.told);
         }
         let goes_on = Instant::now() < self.until;
@@ -122,8 +120,4 @@ fn why(status: &Status) -> String {
     } else {
         format!("for {}", status.waiting_for.join(", "))
     }
-}
-
-fn say(text: &str) -> std::io::Result<()> {
-    writeln!(std::io::stdout(), "{text}")
 }

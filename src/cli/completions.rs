@@ -29,7 +29,14 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     };
     // clap_complete panics if a write fails, so it gets a buffer instead of a pipe.
     let mut script = Vec::new();
-    clap_complete::generate(shell, &mut Cli::command(), "plimsoll", &mut script);
+    clap_complete::generate(shell, &mut visible(), "plimsoll", &mut script);
     std::io::stdout().write_all(&script)?;
     Ok(ExitCode::SUCCESS)
+}
+
+/// The command line without its hidden subcommands, which clap_complete would offer too.
+fn visible() -> clap::Command {
+    let all = Cli::command();
+    let subcommands = all.get_subcommands().filter(|command| !command.is_hide_set()).cloned();
+    clap::Command::new("plimsoll").version(env!("CARGO_PKG_VERSION")).subcommands(subcommands)
 }

@@ -4,6 +4,7 @@ use std::io::Write;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
+use super::default_config;
 use crate::config::{Config, EXAMPLE, schema};
 
 /// Check a configuration file, or show what one may hold.
@@ -19,7 +20,10 @@ enum What {
     Check {
         /// The configuration file.
         #[arg(value_name = "FILE")]
-        file: PathBuf,
+        file: Option<PathBuf>,
+        /// The same as FILE.
+        #[arg(long, value_name = "FILE", conflicts_with = "file")]
+        config: Option<PathBuf>,
     },
     /// Print a commented example with every key.
     Example,
@@ -33,7 +37,9 @@ enum What {
 /// The configuration's [`crate::config::Error`], or standard output is closed.
 pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     let text = match args.what {
-        What::Check { file } => summary(&Config::load(&file)?),
+        What::Check { file, config } => {
+            summary(&Config::load(&default_config::or(file.or(config))?)?)
+        }
         What::Example => EXAMPLE.to_owned(),
         What::Schema => schema(),
     };

@@ -1,6 +1,5 @@
 //! `plimsoll detach`: servers go back to native replication.
 
-use std::io::Write;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
@@ -9,6 +8,7 @@ use anyhow::Context;
 
 use super::agents::Agents;
 use super::api::CoordinatorAddress;
+use super::output::{note, say};
 use crate::agent::{NativeAsk as Ask, NativeDone as Done, NativePlace as Place};
 use crate::cluster::reachable;
 use crate::coordinator::{MemberStatus, Status};
@@ -64,7 +64,7 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
         let done: Done = agents
             .post(member, "/v1/native", &ask)
             .with_context(|| format!("hand back {}", member.name))?;
-        Ok(writeln!(std::io::stdout(), "{}", done.done)?)
+        Ok(say(done.done)?)
     };
     if !args.skip_account_check {
         replicas.iter().try_for_each(|replica| check_account(&agents, replica, &upstream))?;
@@ -93,7 +93,7 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
         ask(source, Ask::Leave)?;
         let next = "now stop agents, coordinators and routers, and take read_only out of the source's option \
                     file: nobody opens it after a restart";
-        writeln!(std::io::stdout(), "{next}")?;
+        say(next)?;
     }
     Ok(ExitCode::SUCCESS)
 }
@@ -108,7 +108,7 @@ fn check_account(
     let code =
         checked.as_ref().err().and_then(|error| error.downcast_ref::<Coded>()).map(|why| why.code);
     if code == Some(Code::HTTP_REQUEST) {
-        eprintln!("warning: the agent of {} is too old to check the account", replica.name);
+        note(format!("warning: the agent of {} is too old to check the account", replica.name));
         return Ok(());
     }
     checked.map(drop).with_context(|| {

@@ -10,9 +10,10 @@ use std::time::Duration;
 use anyhow::{Context, bail};
 use serde::Serialize;
 
+use super::default_config;
 use super::status::clean;
 use crate::apply;
-use crate::config::{Config, ServerConfig};
+use crate::config::{AgentPart, Config, ConfigFile, ServerConfig};
 use crate::doctor::{self, Examined, Facts, Finding, Mend, Role, Verdict};
 use crate::explain::Code;
 use crate::server::{self, Session};
@@ -29,7 +30,7 @@ const AGENT_CONNECT: Duration = Duration::from_secs(1);
 pub struct Args {
     /// The configuration file of an agent: its [agent.server] is looked at. Several: also held against
     /// each other (server_id, max_allowed_packet).
-    #[arg(long = "config", value_name = "FILE", required = true)]
+    #[arg(long = "config", value_name = "FILE")]
     configs: Vec<PathBuf>,
     /// What the server is to be. Default: a source if it is writable or was last the cluster's source,
     /// otherwise a replica.
@@ -75,11 +76,20 @@ struct Reports {
 /// # Errors
 /// A configuration cannot be read, a server not be asked, a statement of `--fix` was refused.
 pub fn run(args: Args) -> anyhow::Result<ExitCode> {
-    let configs: Result<Vec<Config>, _> =
-        args.configs.iter().map(|file| Config::load(file)).collect();
-    let configs = configs?;
+    let files = match args.configs.as_slice() {
+        [] => vec![default_config::or(None)?],
+        files => files.to_vec(),
+    };
+    let configs = files.into_iter().map(load).collect::<anyhow::Result<Vec<_>>>()?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     runtime.context("start the runtime")?.block_on(Box::pin(doctor(&args, &configs)))
+}
+
+/// The file's `[agent]`, with no secret but the server's password.
+fn load(path: PathBuf) -> anyhow::Result<Config> {
+    let agent = ConfigFile::read(&path)?.agent(&[AgentPart::Server])?;
+    let cluster = agent.cluster.clone();
+    Ok(Config { path, cluster, http: None, agent: Some(agent), coordinator: None, router: None })
 }
 
 async fn doctor(args: &Args, configs: &[Config]) -> anyhow::Result<ExitCode> {
@@ -125,9 +135,9 @@ async fn examine(args: &Args, configs: &[Config]) -> anyhow::Result<Reports> {
 
 fn server_of(config: &Config) -> anyhow::Result<(&str, &ServerConfig)> {
     let file = config.path.display();
-    let Some(agent) = &config.agent else { bail!("{file} has no [agent]: whose server is it?") };
-    let Some(server) = &agent.server else {
-        bail!("{file} has no [agent.server]: a witness has nothing to look at");
+    let found = config.agent.as_ref().and_then(|agent| Some((agent, agent.server.as_ref()?)));
+    let Some((agent, server)) = found else {
+        bail!("{file} has no [agent.server]: a witness has no server to check");
     };
     Ok((agent.name.as_str(), &server.connection))
 }
@@ -175,7 +185,8 @@ async fn ask(
     let change = fix::format_change(config, member);
     let (facts, mut findings) = doctor::examine(&mut session, server, role, change).await?;
     session.close().await;
-    let will_observe = Config::load_with_mode(&config.path).is_ok_and(|(_, observe)| observe);
+    let will_observe =
+        ConfigFile::read(&config.path).and_then(|file| file.starts_observing()).unwrap_or(false);
     if will_observe && !was_source && role == Role::Source {
         // An observed source must not depend on its agent after a restart.
         findings.retain(|finding| finding.topic != "read_only");

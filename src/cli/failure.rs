@@ -14,6 +14,18 @@ use crate::{
     timestamp, token, wire,
 };
 
+/// A missing argument for which no default was found. The exit code is 2, as for clap's errors.
+#[derive(Debug)]
+pub(super) struct Usage(pub String);
+
+impl std::fmt::Display for Usage {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+impl Error for Usage {}
+
 /// The failure with the code of the first of its causes that has one, or `otherwise`.
 pub(super) fn coded(error: &anyhow::Error, otherwise: Code) -> Coded {
     // A context's type is found by asking the whole, never along the chain.

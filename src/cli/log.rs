@@ -20,7 +20,6 @@ use anyhow::Context;
 use clap::{Args, Subcommand};
 use wal::{BinlogPosition, Find, Gtid, LogReader, Lsn, Timestamp};
 
-use self::progress::Bar;
 use self::rows::{Look, Printer};
 use crate::explain::{Code, Coded};
 use crate::wall_clock::Time;
@@ -175,9 +174,9 @@ fn dump(
 }
 
 fn verify(out: &mut impl Write, dir: &Path, json: bool) -> anyhow::Result<ExitCode> {
-    let bar = Bar::of(dir);
-    let verified = wal::verify_with(dir, &|bytes| bar.passed(bytes));
-    bar.end();
+    let bar = progress::bar(dir);
+    let verified = wal::verify_with(dir, &|bytes| bar.inc(bytes));
+    drop(bar);
     let verified = verified.with_context(|| {
         format!(
             "the log at {} is not sound; if it is damaged, mend it from another member (its \

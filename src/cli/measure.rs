@@ -14,7 +14,6 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use super::api::{Api, CoordinatorAddress};
-use crate::config::Config;
 use crate::explain::{Code, Coded};
 use crate::timestamp::{Roster, RunOfTimestamps, TimestampClient};
 use crate::wire::{Identity, PeerRole};
@@ -90,14 +89,14 @@ struct Taken {
 /// # Errors
 /// No configuration with the cluster's secret; the coordinator does not answer; no timestamps at all.
 pub fn run(args: Args) -> anyhow::Result<ExitCode> {
-    let file = args.coordinator.credentials.config().with_context(|| {
-        let text = "--config FILE is missing: the file whose [cluster] has the secret";
+    let api = Api::new(args.coordinator.clone())?;
+    let file = api.discovery.file().with_context(|| {
+        let text = "this command needs the cluster secret: pass --config FILE with the cluster's configuration file";
         Coded::new(Code::CONFIG_UNREADABLE, text)
     })?;
-    let cluster = Config::load(file)?.cluster;
+    let cluster = file.cluster()?;
     let name = format!("measure-{}", std::process::id());
     let me = Identity::new(&cluster, PeerRole::Client, &name)?;
-    let api = Api::new(args.coordinator.clone())?;
     let (rosters, roster) = watch::channel(Some(api.get_json::<Roster>("/v1/timestamps")?));
     let failed = |path: &Path| format!("write {}", path.display());
     // Before anything is taken: whoever sees the file knows that it begins.

@@ -16,19 +16,24 @@ mod changing;
 mod completions;
 mod config;
 mod confirm;
+mod default_config;
 mod detach;
+mod discovery;
 mod doctor;
 mod explain;
 mod failure;
+mod help;
 mod log;
 mod man;
 pub(crate) mod log_filter;
 mod measure;
 mod member;
+pub(crate) mod output;
 mod promote;
 mod protect;
 mod quorum;
 mod recover;
+mod reference;
 mod rejoin;
 mod release;
 mod rewind;
@@ -39,12 +44,13 @@ mod tail;
 mod timestamp;
 mod upgrade;
 mod verify;
+mod wait;
 
 use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
 
-use self::failure::{coded, printed};
+use self::failure::{Usage, coded, printed};
 use crate::config::Config;
 use crate::explain::{Code, Coded};
 use crate::{agent, playground, router};
@@ -52,7 +58,7 @@ use crate::{agent, playground, router};
 /// A replication log shipper beside an unmodified MySQL or MariaDB master: COMMIT returns when enough
 /// members have the transaction on disk.
 #[derive(Debug, Parser)]
-#[command(name = "plimsoll", version, subcommand_required = true)]
+#[command(name = "plimsoll", version, subcommand_required = true, after_long_help = help::closing_sections())]
 pub struct Cli {
     #[command(subcommand)]
     command: Command,
@@ -121,6 +127,9 @@ enum Command {
     /// Write the manual pages.
     #[command(hide = true)]
     Man(man::Args),
+    /// Print a generated page of the manual.
+    #[command(hide = true)]
+    Reference(reference::Args),
 }
 
 /// Runs what the command line says.
@@ -132,7 +141,13 @@ pub fn run(cli: Cli) -> Result<ExitCode, Coded> {
         Command::Playground(_) => Code::PLAYGROUND,
         _ => Code::SYSTEM,
     };
-    carry_out(cli.command).map_err(|error| coded(&error, otherwise))
+    match carry_out(cli.command) {
+        Err(error) if error.is::<Usage>() => {
+            output::note(format!("plimsoll: {error}"));
+            Ok(ExitCode::from(2))
+        }
+        ended => ended.map_err(|error| coded(&error, otherwise)),
+    }
 }
 
 fn carry_out(command: Command) -> anyhow::Result<ExitCode> {
@@ -170,6 +185,7 @@ fn carry_out(command: Command) -> anyhow::Result<ExitCode> {
         Command::Explain(args) => printed(explain::run(args)),
         Command::Completions(args) => printed(completions::run(args)),
         Command::Man(args) => man::run(args),
+        Command::Reference(args) => printed(reference::run(args)),
     }
 }
 
@@ -181,6 +197,44 @@ mod tests {
     fn the_command_line_is_sound() {
         use clap::CommandFactory;
         Cli::command().debug_assert();
+    }
+
+    /// Visits every subcommand and argument, with the command's full name.
+    fn each_argument(command: &clap::Command, visit: &mut impl FnMut(&str, &clap::Arg)) {
+        for arg in command.get_arguments() {
+            visit(command.get_bin_name().unwrap_or("plimsoll"), arg);
+        }
+        command.get_subcommands().for_each(|command| each_argument(command, visit));
+    }
+
+    fn built() -> clap::Command {
+        let mut command = <Cli as clap::CommandFactory>::command();
+        command.build();
+        command
+    }
+
+    #[test]
+    fn no_subcommand_requires_an_address_or_a_configuration_file() {
+        let (mut with_coordinator, mut with_config) = (Vec::new(), Vec::new());
+        each_argument(&built(), &mut |command, arg| {
+            match arg.get_long() {
+                Some("coordinator" | "agent") => with_coordinator.push(command.to_owned()),
+                Some("config") => with_config.push(command.to_owned()),
+                _ => return,
+            }
+            assert!(!arg.is_required_set(), "{command} requires {arg}");
+        });
+        assert!(with_coordinator.contains(&"plimsoll member add".to_owned()));
+        for command in with_coordinator {
+            assert!(with_config.contains(&command), "{command} lacks --config");
+        }
+    }
+
+    #[test]
+    fn every_argument_has_help() {
+        each_argument(&built(), &mut |command, arg| {
+            assert!(arg.get_help().is_some(), "{command} {arg}");
+        });
     }
 
     #[test]

@@ -1,6 +1,5 @@
 //! `plimsoll promote --force`: another server becomes the source although writes may be lost by that.
 
-use std::io::Write;
 use std::process::ExitCode;
 use std::time::Instant;
 
@@ -8,6 +7,7 @@ use serde::Deserialize;
 
 use super::api::{Api, CoordinatorAddress};
 use super::confirm::confirmed;
+use super::output::say;
 use super::switchover::opens;
 use crate::cluster::MemberName;
 use crate::coordinator::{Outlook, Status};
@@ -28,7 +28,7 @@ pub struct Args {
     #[command(flatten)]
     coordinator: CoordinatorAddress,
     /// Seconds to wait until it takes writes. The change goes on also if this is over.
-    #[arg(long, default_value_t = 60, value_name = "SECONDS")]
+    #[arg(long, default_value_t = 60, value_name = "SECONDS", value_parser = super::wait::seconds)]
     wait: u64,
 }
 
@@ -45,17 +45,14 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     let from = api.get_json::<Status>("/v1/status")?.source;
     let asked = to.map_or(String::new(), |to| format!("?to={to}"));
     let Outlook { to, lost, here, .. } = api.get_json(&format!("/v1/promote{asked}"))?;
-    let mut out = std::io::stdout();
-    for sentence in &lost {
-        writeln!(out, "{sentence}")?;
-    }
+    lost.iter().try_for_each(say)?;
     if !args.yes && !confirmed(&format!("Make {to} the source all the same?"))? {
-        writeln!(out, "nothing was changed")?;
+        say("nothing was changed")?;
         return Ok(ExitCode::FAILURE);
     }
     let began = Instant::now();
     let here: Vec<&str> = here.iter().map(|name| name.as_str()).collect();
     let Begun {} = api.post_json(&format!("/v1/promote?to={to}&here={}", here.join(",")))?;
-    writeln!(out, "{to} takes over from {from}")?;
+    say(format!("{to} takes over from {from}"))?;
     opens(&api, &from, to.as_str(), began, args.wait)
 }

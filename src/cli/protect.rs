@@ -21,7 +21,7 @@ pub struct Args {
     #[command(flatten)]
     coordinator: CoordinatorAddress,
     /// Seconds to wait for the source to confirm. The change stays in effect after a timeout.
-    #[arg(long, default_value_t = 60, value_name = "SECONDS")]
+    #[arg(long, default_value_t = 60, value_name = "SECONDS", value_parser = super::wait::seconds)]
     wait: u64,
 }
 

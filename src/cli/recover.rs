@@ -1,9 +1,9 @@
 //! `plimsoll coordinator`: the role, and how its store is rebuilt.
 
-use std::io::Write;
 use std::path::Path;
 use std::process::ExitCode;
 
+use super::output::say;
 use super::role;
 use crate::cluster::MemberName;
 use crate::config::{self, Config, CoordinatorConfig};
@@ -46,7 +46,7 @@ pub fn run(args: CoordinatorArgs) -> anyhow::Result<ExitCode> {
     let lost = lost.into_iter().map(MemberName::new).collect::<Result<_, _>>()?;
     role::run(role, load, |(config, _), _, stop| async move {
         if let Some(done) = coordinator::recover(config, lost, stop).await? {
-            writeln!(std::io::stdout(), "{done}")?;
+            say(done)?;
         }
         Ok(())
     })

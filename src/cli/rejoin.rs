@@ -2,13 +2,13 @@
 
 mod replay;
 
-use std::io::{Write, stdout};
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use super::agents::Agents;
 use super::api::CoordinatorAddress;
 use super::confirm::confirmed;
+use super::output::say;
 use crate::agent::held_tail::{Request, Summary};
 use crate::agent::replay::Step;
 use crate::coordinator::MemberStatus;
@@ -49,7 +49,7 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     let agents = Agents::of(args.coordinator, WITHIN)?;
     let (member, name) = (agents.with_server(&args.replica)?, &args.replica);
     let Some(tail) = agents.post::<Option<Summary>>(member, PATH, &Request::Show)? else {
-        writeln!(stdout(), "{name} has no transactions that wait for a decision")?;
+        say(format!("{name} has no transactions that wait for a decision"))?;
         return Ok(ExitCode::SUCCESS);
     };
     show(name, &tail)?;
@@ -68,8 +68,8 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     if args.replay {
         let steps = steps(&agents, member, &tail)?;
         match replay::run(&args.login, agents.with_server(source)?, &tail.id, &steps)? {
-            true => writeln!(stdout(), "replayed {} row changes at {source}", steps.len())?,
-            false => writeln!(stdout(), "an earlier run has replayed them already")?,
+            true => say(format!("replayed {} row changes at {source}", steps.len()))?,
+            false => say("an earlier run has replayed them already")?,
         }
     }
     agents.post::<()>(member, PATH, &Request::Drop { id: tail.id })?;
@@ -82,7 +82,7 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
         }
         std::thread::sleep(POLL);
     }
-    writeln!(stdout(), "{name} has rejoined")?;
+    say(format!("{name} has rejoined"))?;
     Ok(ExitCode::SUCCESS)
 }
 
@@ -92,23 +92,22 @@ fn refused(text: String) -> anyhow::Error {
 
 fn show(name: &str, tail: &Summary) -> std::io::Result<()> {
     let Summary { sql, transactions, from, up_to, file, .. } = tail;
-    let mut out = stdout();
-    writeln!(out, "{sql}")?;
+    say(sql)?;
     if tail.sql_truncated {
-        writeln!(out, "-- cut short here; the file named below has the rest\n")?;
+        say("-- cut short here; the file named below has the rest\n")?;
     }
-    writeln!(out, "Transactions that only {name} has: {transactions}, from {from} to {up_to}.")?;
-    writeln!(out, "Its agent has saved them in {file:?}.")?;
+    say(format!("Transactions that only {name} has: {transactions}, from {from} to {up_to}."))?;
+    say(format!("Its agent has saved them in {file:?}."))?;
     if let Some(why) = &tail.doubt {
-        writeln!(out, "Clients may have heard OK for them: {why}.")?;
+        say(format!("Clients may have heard OK for them: {why}."))?;
     }
     match &tail.cannot_replay {
-        Some(why) => writeln!(out, "--replay is not possible: {why}.")?,
-        None => writeln!(out, "--replay repeats them at the source.")?,
+        Some(why) => say(format!("--replay is not possible: {why}."))?,
+        None => say("--replay repeats them at the source.")?,
     }
     match &tail.cannot_undo {
-        Some(why) => writeln!(out, "{name} must be rebuilt (PLM744): {why}."),
-        None => writeln!(out, "--drop discards them."),
+        Some(why) => say(format!("{name} must be rebuilt (PLM744): {why}.")),
+        None => say("--drop discards them."),
     }
 }
 

@@ -1,6 +1,5 @@
 //! `plimsoll release`: the emergency exit. Makes a source writable without the rest of the cluster.
 
-use std::io::Write;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
@@ -9,8 +8,10 @@ use anyhow::Context;
 use tokio::time::timeout;
 
 use super::confirm::confirmed;
+use super::default_config;
+use super::output::say;
 use crate::apply::{self, Role};
-use crate::config::{AgentConfig, Config, ServerConfig};
+use crate::config::{AgentConfig, AgentPart, ConfigFile, ServerConfig};
 use crate::explain::{Code, Coded};
 use crate::report::{MAX_BODY, View};
 use crate::server::{self, CommitGate, Session};
@@ -26,7 +27,7 @@ const BRIEFLY: Duration = Duration::from_secs(1);
 pub struct Args {
     /// The configuration file of the source's agent.
     #[arg(long, value_name = "FILE")]
-    config: PathBuf,
+    config: Option<PathBuf>,
     /// Do not ask.
     #[arg(long)]
     yes: bool,
@@ -37,7 +38,8 @@ pub struct Args {
 
 /// Releases the server. Safe to repeat.
 pub fn run(args: Args) -> anyhow::Result<ExitCode> {
-    let agent = Config::load(&args.config)?.into_agent()?;
+    let file = ConfigFile::read(&default_config::or(args.config)?)?;
+    let agent = file.agent(&[AgentPart::ClusterSecret, AgentPart::Server])?;
     let name = &agent.name;
     let server = &agent
         .server
@@ -50,18 +52,16 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
         .connection;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let mut session = runtime.block_on(Session::connect(server, ANSWER))?;
-    let mut out = std::io::stdout();
-    writeln!(
-        out,
+    say(format!(
         "Releasing {name} ({}:{}) switches semi-sync and read_only off. You give up:\n\
          - quorum durability: waiting and later COMMITs return OK and exist only on this server until they \
          are shipped;\n\
          - automatic failover, until you run `plimsoll protect on`.\n\
          Make sure that no other server has been promoted.",
         server.host, server.port
-    )?;
+    ))?;
     if !args.yes && !confirmed("Release it?")? {
-        writeln!(out, "nothing was changed")?;
+        say("nothing was changed")?;
         return Ok(ExitCode::FAILURE);
     }
     // After the question: a failover may have happened while it was open.
@@ -69,12 +69,11 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
         runtime.block_on(check_is_source(&agent, &mut session))?;
     }
     runtime.block_on(release(server, session))?;
-    writeln!(
-        out,
+    say(format!(
         "{name} is writable, and its COMMITs do not wait. When the cluster is back, it keeps this source and \
          catches up in observe mode; keep the binlogs until then.\n\
          If the server's option file sets read_only or enables semi-sync, a restart brings that back."
-    )?;
+    ))?;
     Ok(ExitCode::SUCCESS)
 }
 

@@ -11,6 +11,8 @@ use bytes::Bytes;
 use serde::Deserialize;
 use wal::BinlogPosition;
 
+use super::discovery::Discovery;
+use super::failure::Usage;
 use crate::agent::RewindAnswer;
 use crate::agent::evidence::{Evidence, Findings};
 use crate::binlog::commit::commits;
@@ -41,12 +43,12 @@ const TAIL_MAX: u64 = 256 << 20;
 pub struct Args {
     /// HTTP address of the agent beside the server.
     #[arg(long, value_name = "HOST:PORT")]
-    agent: String,
+    agent: Option<String>,
     /// The server's list of binlog files, as binlog.index in its data folder.
     #[arg(long, value_name = "FILE")]
     binlog_index: PathBuf,
     /// Seconds to wait until it is decided who is the source.
-    #[arg(long, default_value_t = 60, value_name = "SECONDS")]
+    #[arg(long, default_value_t = 60, value_name = "SECONDS", value_parser = super::wait::seconds)]
     wait: u64,
     #[command(flatten)]
     credentials: Credentials,
@@ -63,10 +65,18 @@ struct Refusal {
 /// # Errors
 /// The agent does not answer, or not in time; the binlog is not as a crash of the source left it.
 pub fn run(args: Args) -> anyhow::Result<ExitCode> {
-    let client = Client::new(&args.credentials, WITHIN)?;
+    let discovery = Discovery::new(&args.credentials, "--agent", args.agent.as_slice())?;
+    // Never another member: only this server's agent knows where its binlog must end.
+    let addresses = args.agent.map_or_else(|| discovery.own_agent(), |agent| vec![agent]);
+    let mut addresses = addresses.iter().cycle();
+    let client = discovery.client(WITHIN)?;
     let until = Instant::now() + Duration::from_secs(args.wait);
     let RewindAnswer { rewind, evidence } = loop {
-        match ask(&client, &args.agent) {
+        let agent = addresses.next().ok_or_else(|| {
+            let file = discovery.file_name();
+            Usage(format!("{file} has no [agent] table; pass --agent HOST:PORT, or --config FILE with the configuration file of this server's agent"))
+        })?;
+        match ask(&client, agent) {
             Ok(answer) => break answer,
             Err(error) if Instant::now() >= until => return Err(error),
             Err(_) => std::thread::sleep(EVERY),

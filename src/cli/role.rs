@@ -21,7 +21,7 @@ use crate::renewal::{Renewals, Renewer};
 pub struct Args {
     /// The configuration file; `plimsoll config example` prints one.
     #[arg(long, value_name = "FILE")]
-    config: PathBuf,
+    config: Option<PathBuf>,
     /// Write log lines as JSON. PLIMSOLL_LOG filters them (default: info).
     #[arg(long)]
     log_json: bool,
@@ -41,7 +41,8 @@ where
     R: FnOnce(C, Renewals, CancellationToken) -> F,
     F: Future<Output = anyhow::Result<()>>,
 {
-    let config = load(&args.config)?;
+    let file = super::default_config::or(args.config)?;
+    let config = load(&file)?;
     start_log(args.log_json)?;
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
     let runtime = runtime.context("start the runtime")?;
@@ -49,7 +50,7 @@ where
         let stop = CancellationToken::new();
         let signals = cancel_on_signal(stop.clone())?;
         let (renewer, renewals) = Renewals::channel();
-        let hangups = renew_on_hangup(args.config, renewer)?;
+        let hangups = renew_on_hangup(file, renewer)?;
         let ended = Box::pin(role(config, renewals, stop)).await;
         signals.abort();
         hangups.abort();

@@ -95,7 +95,7 @@ pub(super) fn fetch(api: &Api) -> anyhow::Result<(Status, Extras)> {
     let both =
         Status::deserialize(&body).and_then(|status| Ok((status, Extras::deserialize(&body)?)));
     both.map_err(|error| {
-        let text = format!("{} did not answer with a coordinator's status: {error}", api.address());
+        let text = format!("{} did not return a valid status: {error}", api.name());
         Coded::new(Code::NOT_A_COORDINATOR, text).into()
     })
 }

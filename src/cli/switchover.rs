@@ -1,12 +1,12 @@
 //! `plimsoll switchover`: another member's server becomes the source.
 
-use std::io::Write;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use serde::Deserialize;
 
 use super::api::{Api, CoordinatorAddress};
+use super::output::say;
 use crate::cluster::MemberName;
 use crate::coordinator::Status;
 use crate::explain::{Code, Coded};
@@ -24,7 +24,7 @@ pub struct Args {
     #[command(flatten)]
     coordinator: CoordinatorAddress,
     /// Seconds to wait until it takes writes. The change goes on also if this is over.
-    #[arg(long, default_value_t = 60, value_name = "SECONDS")]
+    #[arg(long, default_value_t = 60, value_name = "SECONDS", value_parser = super::wait::seconds)]
     wait: u64,
 }
 
@@ -45,7 +45,7 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     let path = to.map_or("/v1/switchover".to_owned(), |to| format!("/v1/switchover?to={to}"));
     let began = Instant::now();
     let Answer { from, to } = api.post_json(&path)?;
-    say(&format!("{from} hands over to {to}"))?;
+    say(format!("{from} hands over to {to}"))?;
     opens(&api, &from, &to, began, args.wait)
 }
 
@@ -67,7 +67,7 @@ pub(super) fn opens(
         if let Ok(status) = &status {
             if status.source == to && status.healthy {
                 let took = began.elapsed().as_secs_f64();
-                say(&format!("{to} is the source and takes writes, after {took:.2} s"))?;
+                say(format!("{to} is the source and takes writes, after {took:.2} s"))?;
                 return Ok(ExitCode::SUCCESS);
             }
             if status.source == from && from != to && !status.handing_over {
@@ -77,9 +77,7 @@ pub(super) fn opens(
         }
         if Instant::now() >= until {
             let text = format!(
-                "{to} does not take writes after {wait} s; it goes on by itself, look with `plimsoll status \
-                 --coordinator {}`",
-                api.address()
+                "{to} is not writable after {wait} s; the promotion continues in the background; check `plimsoll status`"
             );
             return Err(Coded::new(Code::SWITCHOVER, text).into());
         }
@@ -96,8 +94,4 @@ fn refusal(api: &Api) -> String {
     super::status::clean(
         reason.as_deref().unwrap_or("it could not be closed; its agent's log says why"),
     )
-}
-
-fn say(text: &str) -> std::io::Result<()> {
-    writeln!(std::io::stdout(), "{text}")
 }

@@ -12,9 +12,15 @@ use std::io::{self, BufRead, BufReader, Read, Write};
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::{Deserialize, Serialize};
 
+use super::agents::http_address;
+use super::api::Api;
+use super::discovery::Discovery;
+use super::output::note;
 use crate::cluster::ConsumerName;
+use crate::coordinator::Status;
 use crate::explain::{Code, Coded};
 use crate::feed::Tables;
 use crate::http::{Answer, Client, Credentials};
@@ -36,7 +42,7 @@ const LINE_MAX: u64 = 4 << 30;
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// HTTP address of an agent, of any member; several are tried in turn.
-    #[arg(long, value_name = "HOST:PORT", required = true, value_delimiter = ',')]
+    #[arg(long, value_name = "HOST:PORT", value_delimiter = ',')]
     agent: Vec<String>,
     /// Whose place is kept. Without it, nothing is acknowledged and nothing kept.
     #[arg(long, value_name = "NAME", value_parser = consumer)]
@@ -113,7 +119,7 @@ enum End {
 ///
 /// # Errors
 /// What the agents say.
-pub fn run(args: Args) -> anyhow::Result<ExitCode> {
+pub fn run(mut args: Args) -> anyhow::Result<ExitCode> {
     let script = match args.format {
         Format::Json if args.place.is_some() || args.without_triggers => {
             return Err(usage("--place and --without-triggers are for --format sql"));
@@ -129,7 +135,11 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
             Some(Script::new(place.map(|(table, consumer)| Place::new(table, consumer))))
         }
     };
-    let client = Client::new(&args.credentials, WITHIN)?;
+    let discovery = Discovery::new(&args.credentials, "--agent", &args.agent)?;
+    let client = discovery.client(WITHIN)?;
+    if args.agent.is_empty() {
+        args.agent = find_agents(discovery)?;
+    }
     let mut tail = Tail {
         client,
         script,
@@ -160,6 +170,28 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
         std::thread::sleep(PAUSE);
     }
     Ok(ExitCode::FAILURE)
+}
+
+/// The configuration file's own agent, then the other members.
+fn find_agents(discovery: Discovery) -> anyhow::Result<Vec<String>> {
+    let mut agents = discovery.own_agent();
+    let members = match Api::with(discovery, None).and_then(|api| api.get_json("/v1/status")) {
+        Ok(Status { members, .. }) => members,
+        Err(error) if agents.is_empty() => return Err(error),
+        // The feed itself needs no coordinator.
+        Err(_) => Vec::new(),
+    };
+    for address in members.iter().filter_map(http_address) {
+        if !agents.contains(&address) {
+            agents.push(address);
+        }
+    }
+    if agents.is_empty() {
+        let text =
+            "no agent has registered with the coordinator; start one, or pass --agent HOST:PORT";
+        return Err(Coded::new(Code::WRONG_MEMBER, text).into());
+    }
+    Ok(agents)
 }
 
 fn usage(text: &str) -> anyhow::Error {
@@ -314,7 +346,7 @@ impl Tail {
     /// Once, until it goes well again.
     fn complain(&mut self, why: &str) {
         if !self.complained {
-            eprintln!("plimsoll tail: {why}");
+            note(format!("plimsoll tail: {why}"));
         }
         self.complained = true;
     }
@@ -335,12 +367,14 @@ fn refusal(status: u16, lines: &mut impl Read) -> End {
 
 /// For a query: tokens and names of consumers need nothing, tables may.
 fn encoded(text: &str) -> String {
-    let plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.~,*".contains(&byte);
-    let letter = |byte: u8| match plain(byte) {
-        true => char::from(byte).to_string(),
-        false => format!("%{byte:02X}"),
-    };
-    text.bytes().map(letter).collect()
+    const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
+        .remove(b'-')
+        .remove(b'_')
+        .remove(b'.')
+        .remove(b'~')
+        .remove(b',')
+        .remove(b'*');
+    utf8_percent_encode(text, ESCAPED).to_string()
 }
 
 #[cfg(test)]

@@ -1,6 +1,5 @@
 //! `plimsoll timestamp`: the timestamp servers that the agents host.
 
-use std::io::Write;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
@@ -8,6 +7,7 @@ use serde::Deserialize;
 
 use super::api::{Api, CoordinatorAddress};
 use super::measure;
+use super::output::say;
 use crate::cluster::MemberName;
 use crate::coordinator::Status;
 use crate::explain::{Code, Coded};
@@ -41,7 +41,7 @@ struct Replace {
     #[command(flatten)]
     coordinator: CoordinatorAddress,
     /// Seconds to wait. The change goes on also if this is over.
-    #[arg(long, default_value_t = 60, value_name = "SECONDS")]
+    #[arg(long, default_value_t = 60, value_name = "SECONDS", value_parser = super::wait::seconds)]
     wait: u64,
 }
 
@@ -70,10 +70,10 @@ fn replace(args: Replace) -> anyhow::Result<ExitCode> {
     let path = format!("/v1/timestamps/{member}/replace?with={with}");
     let Answer { generation, state } = api.post_json(&path)?;
     if state == "counts" {
-        say(&format!("the timestamp server of {with} counts already; nothing to change"))?;
+        say(format!("the timestamp server of {with} counts already; nothing to change"))?;
         return Ok(ExitCode::SUCCESS);
     }
-    say(&format!("the change to configuration {generation} of the timestamp servers has begun"))?;
+    say(format!("the change to configuration {generation} of the timestamp servers has begun"))?;
     let until = Instant::now() + Duration::from_secs(args.wait);
     let mut told = String::new();
     loop {
@@ -83,14 +83,14 @@ fn replace(args: Replace) -> anyhow::Result<ExitCode> {
                 let servers: Vec<&str> =
                     now.servers.iter().map(|server| server.member.as_str()).collect();
                 let servers = servers.join(", ");
-                say(&format!("configuration {generation} is in force: {servers}"))?;
+                say(format!("configuration {generation} is in force: {servers}"))?;
                 return Ok(ExitCode::SUCCESS);
             }
             Ok(now) => format!("for {} to make way", now.waiting_for.join(", ")),
-            Err(_) => format!("the coordinator at {} does not answer", api.address()),
+            Err(_) => format!("{} does not answer", api.name()),
         };
         if now != told {
-            say(&format!("waiting: {now}"))?;
+            say(format!("waiting: {now}"))?;
             told = now;
         }
         if Instant::now() >= until {
@@ -103,8 +103,4 @@ fn replace(args: Replace) -> anyhow::Result<ExitCode> {
         }
         std::thread::sleep(EVERY);
     }
-}
-
-fn say(text: &str) -> std::io::Result<()> {
-    writeln!(std::io::stdout(), "{text}")
 }

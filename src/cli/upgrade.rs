@@ -1,12 +1,12 @@
 //! `plimsoll upgrade`: what ends an upgrade.
 
-use std::io::Write;
 use std::process::ExitCode;
 
 use serde::Deserialize;
 
 use super::api::{Api, CoordinatorAddress};
 use super::confirm::confirmed;
+use super::output::say;
 use crate::cluster::LogFormat;
 use crate::coordinator::Status;
 
@@ -44,7 +44,7 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     let api = Api::new(coordinator)?;
     let status: Status = api.get_json("/v1/status")?;
     let Some(newest) = status.log_format_available else {
-        say(&format!("format {} of the log is in force, the newest one", status.log_format))?;
+        say(format!("format {} of the log is in force, the newest one", status.log_format))?;
         return Ok(ExitCode::SUCCESS);
     };
     let question = format!(
@@ -57,10 +57,6 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
         return Ok(ExitCode::FAILURE);
     }
     let Answer { log_format } = api.post_json("/v1/upgrade/finalize")?;
-    say(&format!("format {log_format} of the log is in force"))?;
+    say(format!("format {log_format} of the log is in force"))?;
     Ok(ExitCode::SUCCESS)
-}
-
-fn say(text: &str) -> std::io::Result<()> {
-    writeln!(std::io::stdout(), "{text}")
 }

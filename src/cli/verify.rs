@@ -10,7 +10,7 @@
 
 mod ledger;
 mod member;
-pub(super) mod progress;
+mod progress;
 mod report;
 mod session;
 mod table;
@@ -26,7 +26,9 @@ use self::progress::Progress;
 use self::report::Outcome;
 use self::session::Opened;
 use self::table::Pace;
+use super::agents::http_address;
 use super::api::{Api, CoordinatorAddress};
+use super::output::note;
 use crate::coordinator::{MemberStatus, Status};
 use crate::explain::{Code, Coded};
 use crate::http::Client;
@@ -58,7 +60,7 @@ pub struct Args {
     #[arg(long, value_name = "MS", default_value_t = 0)]
     pause: u64,
     /// Seconds that a replica may take to catch up with the snapshot.
-    #[arg(long, value_name = "SECONDS", default_value_t = 60)]
+    #[arg(long, value_name = "SECONDS", default_value_t = 60, value_parser = super::wait::seconds)]
     wait: u64,
     /// Print one JSON object at the end.
     #[arg(long)]
@@ -79,15 +81,17 @@ pub(super) fn table_name(text: &str) -> Result<TableName, String> {
 /// # Errors
 /// Nothing can be verified: the coordinator or the source does not answer or refuses.
 pub fn run(args: Args) -> anyhow::Result<ExitCode> {
-    let client = Arc::new(Client::new(&args.coordinator.credentials, member::WITHIN)?);
-    let status: Status = Api::new(args.coordinator.clone())?.get_json("/v1/status")?;
+    let api = Api::new(args.coordinator.clone())?;
+    let client = Arc::new(api.discovery.client(member::WITHIN)?);
+    let status: Status = api.get_json("/v1/status")?;
     let (source, replicas) = members(&status, &args.replicas, &client)?;
     let mut ledger = Ledger::new(replicas.iter().map(|replica| replica.name.as_str()));
-    let mut progress = Progress::new(!args.json);
+    let progress = Progress::new(!args.json);
     for round in 1..=ROUNDS {
         let wanted = replicas.iter().filter(|replica| ledger.wants(&replica.name));
         let wanted = wanted.cloned().collect();
-        if let Err(error) = one_round(&args, &source, wanted, &mut ledger, &mut progress) {
+        if let Err(error) = one_round(&args, &source, wanted, &mut ledger, &progress) {
+            progress.end();
             // Differences that earlier rounds found still count.
             record(&replicas, &ledger, false);
             return Err(
@@ -115,13 +119,16 @@ fn record(replicas: &[Member], ledger: &Ledger, whole: bool) {
         let (name, differs) = (&replica.name, !run.different.is_empty());
         match replica.record(run) {
             Ok(_) if differs => {
-                eprintln!("{name} is excluded from promotion and reads ({})", Code::FOUND_DIFFERENT)
+                note(format!(
+                    "{name} is excluded from promotion and reads ({})",
+                    Code::FOUND_DIFFERENT
+                ));
             }
             Ok(_) => {}
-            Err(why) => eprintln!(
+            Err(why) => note(format!(
                 "warning: the result does not change whether {name} may be promoted: {}",
                 why.error
-            ),
+            )),
         }
     }
 }
@@ -132,7 +139,7 @@ fn one_round(
     source: &Member,
     replicas: Vec<Member>,
     ledger: &mut Ledger,
-    progress: &mut Progress,
+    progress: &Progress,
 ) -> anyhow::Result<()> {
     let opened = Opened::open(source, replicas, args.wait).map_err(told)?;
     ledger.round(opened.at);
@@ -195,7 +202,7 @@ fn members(
         if member.server.is_none() {
             return Err(wrong(format!("{} is a witness: it has no server to verify", member.name)));
         }
-        let Some(http) = member.http.clone() else {
+        let Some(http) = http_address(member) else {
             return Err(wrong(format!(
                 "the agent of {} has not registered yet: start it first",
                 member.name

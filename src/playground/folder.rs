@@ -1,7 +1,7 @@
 //! The playground's folder: ours alone, locked while we run, gone at the end.
 
 use std::fs::{self, File};
-use std::io;
+use std::io::{self, Write};
 use std::os::fd::AsRawFd;
 use std::path::{Path, PathBuf};
 
@@ -74,9 +74,10 @@ pub fn short(handle: &File, name: &str) -> PathBuf {
 impl Drop for Folder {
     fn drop(&mut self) {
         if self.keep {
-            println!("left behind: {}", self.path.display());
+            let _ = writeln!(io::stdout(), "kept {}", self.path.display());
         } else if let Err(error) = fs::remove_dir_all(&self.path) {
-            eprintln!("plimsoll: cannot remove {}: {error}", self.path.display());
+            let _ =
+                writeln!(io::stderr(), "plimsoll: cannot remove {}: {error}", self.path.display());
         }
     }
 }

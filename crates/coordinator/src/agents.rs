@@ -66,7 +66,7 @@ async fn connection(incoming: Incoming, id: ConnectionId, seats: watch::Receiver
         Err(why) => return turn_away(connection, why).await,
     };
     if peer.role == PeerRole::Router {
-        let told = tell_router(connection, term.core.watch(), term.tenure.clone());
+        let told = tell_router(connection, term.core.watch(), term.tenure.clone(), &term.http);
         let why = term.over.run_until_cancelled(told).await.unwrap_or_else(over);
         info!(router = peer.name, peer = %address, %why, "router disconnected");
         return;
@@ -112,11 +112,20 @@ async fn turn_away(connection: Connection, Coded { code, text }: Coded) {
     let _ = sender.with_deadline(SILENCE).send_json(ANSWER, &answer).await;
 }
 
+/// The command line connects as a router to learn `coordinator_http`.
+#[derive(serde::Serialize)]
+struct RouterView<'a, V> {
+    #[serde(flatten)]
+    view: V,
+    coordinator_http: &'a str,
+}
+
 /// Pushes the view to a router, which says nothing itself, until the connection is over; says why.
 async fn tell_router(
     connection: Connection,
     mut view: watch::Receiver<Arc<Picture>>,
     tenure: Tenure,
+    coordinator_http: &str,
 ) -> String {
     let (sender, mut receiver) = connection.split();
     let mut sender = sender.with_deadline(SILENCE);
@@ -138,7 +147,8 @@ async fn tell_router(
             return over();
         }
         let view = view.borrow_and_update().clone();
-        if let Err(error) = sender.send_json(VIEW, &view.controls.with(&view.view)).await {
+        let body = RouterView { view: view.controls.with(&view.view), coordinator_http };
+        if let Err(error) = sender.send_json(VIEW, &body).await {
             return error.to_string();
         }
     }

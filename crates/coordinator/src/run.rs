@@ -210,7 +210,8 @@ impl<S: DocumentStore> Turns<S> {
         let (core, handle) = Core::start(parts, &settings(config)).await?;
         let over = stop.child_token();
         let pictures = handle.watch();
-        let term = Term { core: handle, board, tenure, over: over.clone() };
+        let term =
+            Term { core: handle, board, tenure, over: over.clone(), http: config.http.clone() };
         self.seat.send_replace(Seat::Leads(Arc::new(term)));
         let ended = tokio::select! {
             ended = core.run(stop.clone()) => ended,

@@ -30,6 +30,8 @@ pub(super) struct Term {
     pub tenure: Tenure,
     /// Cancelled at its end, and with it every connection of an agent.
     pub over: CancellationToken,
+    /// `coordinator.http`.
+    pub http: String,
 }
 
 /// What this coordinator is at the moment.

@@ -12,9 +12,11 @@ use tokio::runtime::Runtime;
 use wal::{ClusterId, Incarnation, Log, LogOptions, LogReader, Lsn};
 
 use crate::archive::{self, Archive, LEVEL, PARCEL_RAW, due, proven, reached};
-use crate::config::{AgentConfig, ArchiveConfig, Config};
+use crate::cli::default_config;
+use crate::cli::discovery::Discovery;
+use crate::config::{AgentPart, ArchiveConfig, ConfigFile};
 use crate::explain::{Code, Coded};
-use crate::http::{Client, Credentials};
+use crate::http::Credentials;
 use crate::log::PromiseFile;
 
 /// An agent answers at once, or does not run.
@@ -26,7 +28,7 @@ pub(super) struct Upload {
     dir: PathBuf,
     /// The agent's configuration file: it names the archive and what opens it.
     #[arg(long, value_name = "FILE")]
-    config: PathBuf,
+    config: Option<PathBuf>,
     /// Another place than agent.archive, with the same credentials.
     #[arg(long, value_name = "URL")]
     to: Option<String>,
@@ -43,7 +45,7 @@ pub(super) struct Fetch {
     /// The folder to make; or one that an earlier fetch has made, to go on with.
     dir: PathBuf,
     /// An agent's configuration file: it names the archive and what opens it.
-    #[arg(long, value_name = "FILE", required_unless_present = "archive")]
+    #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
     /// The archive: s3://BUCKET/PREFIX, gs://, az://, file:///FOLDER. What opens it may stand in the
     /// environment.
@@ -72,12 +74,13 @@ impl Fetch {
 
 /// Uploads every sealed segment that is committed and not there yet.
 pub(super) fn upload(out: &mut impl Write, args: &Upload) -> anyhow::Result<ExitCode> {
-    let agent = Config::load(&args.config)?.into_agent()?;
+    let file = ConfigFile::read(&default_config::or(args.config.clone())?)?;
+    let agent = file.agent(&[AgentPart::Archive])?;
     let config = place(args.to.as_deref(), agent.archive.as_ref())?;
     let reader = super::open(&args.dir)?;
     let committed = match args.through {
         Some(through) => through,
-        None => committed(&agent, &args.config, &reader)?,
+        None => committed(file, &reader)?,
     };
     let (runtime, archive) = (runtime()?, Archive::new(&config, reader.cluster()));
     let mut catalog = runtime.block_on(archive.look_at_all())?;
@@ -113,8 +116,14 @@ pub(super) fn upload(out: &mut impl Write, args: &Upload) -> anyhow::Result<Exit
 
 /// Makes a log folder, or brings one up to date that never was a member's.
 pub(super) fn fetch(args: &Fetch) -> anyhow::Result<()> {
-    let configured = match &args.config {
-        Some(file) => Config::load(file)?.into_agent()?.archive,
+    let file = match (&args.config, &args.archive) {
+        (Some(file), _) => Some(file.clone()),
+        // The default file's storage credentials may be for another archive.
+        (None, Some(_)) => None,
+        (None, None) => Some(default_config::existing("--config FILE or --archive URL")?),
+    };
+    let configured = match file {
+        Some(file) => ConfigFile::read(&file)?.agent(&[AgentPart::Archive])?.archive,
         None => None,
     };
     let config = place(args.archive.as_deref(), configured.as_ref())?;
@@ -184,7 +193,7 @@ fn only_one(runtime: &Runtime, config: &ArchiveConfig) -> anyhow::Result<Cluster
 }
 
 /// What of the log its running agent knows to be committed: the folder itself does not say.
-fn committed(agent: &AgentConfig, config: &Path, reader: &LogReader) -> anyhow::Result<Lsn> {
+fn committed(file: ConfigFile, reader: &LogReader) -> anyhow::Result<Lsn> {
     let unproven = |why: &str| {
         let text = format!(
             "what of this log is committed only its running agent knows, and {why}: start it (it archives \
@@ -192,9 +201,10 @@ fn committed(agent: &AgentConfig, config: &Path, reader: &LogReader) -> anyhow::
         );
         anyhow::Error::from(Coded::new(Code::ARCHIVE_UNPROVEN, text))
     };
-    let client = Client::new(&Credentials::of(config), STATUS)?;
-    let answer = client.get(&agent.http, "/v1/status");
-    let answer = answer.map_err(|_| unproven("it does not answer"))?;
+    let discovery = Discovery::with_file(&Credentials::default(), file)?;
+    let client = discovery.client(STATUS)?;
+    let answer = discovery.own_agent().iter().find_map(|at| client.get(at, "/v1/status").ok());
+    let answer = answer.ok_or_else(|| unproven("it does not answer"))?;
     let status: serde_json::Value = serde_json::from_str(&answer.text).unwrap_or_default();
     if status["incarnation"] != json!(reader.incarnation()) {
         return Err(unproven("the one of this configuration has another folder"));

@@ -8,8 +8,9 @@ use anyhow::Context;
 use wal::{Damage, Lsn, Mended, Mender};
 
 use crate::archive::Archive;
+use crate::cli::default_config;
 use crate::cluster::{MemberName, causes};
-use crate::config::Config;
+use crate::config::{AgentPart, ConfigFile};
 use crate::explain::{Code, Coded};
 use crate::ship;
 use crate::wire::{self, Identity, PeerRole};
@@ -23,7 +24,7 @@ pub(super) struct Args {
     dir: PathBuf,
     /// The agent's configuration file: the cluster's secret is in it.
     #[arg(long, value_name = "FILE")]
-    config: PathBuf,
+    config: Option<PathBuf>,
     /// `host:port` of another member (its `agent.listen`); several are tried in turn, and then
     /// `agent.archive`, if there is one.
     #[arg(long, value_name = "HOST:PORT")]
@@ -38,7 +39,8 @@ impl Args {
 
 /// Mends every damaged segment, oldest first.
 pub(super) fn run(out: &mut impl Write, args: &Args) -> anyhow::Result<()> {
-    let agent = Config::load(&args.config)?.into_agent()?;
+    let file = ConfigFile::read(&default_config::or(args.config.clone())?)?;
+    let agent = file.agent(&[AgentPart::ClusterSecret, AgentPart::Archive])?;
     let identity = Identity::new(&agent.cluster, PeerRole::Member, agent.name.as_str())?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.context("start the runtime")?;

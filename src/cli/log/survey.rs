@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use serde_json::{Value, json};
 use wal::{Depth, LogReader, SegmentInfo, Survey};
 
-use super::progress::Bar;
+use super::progress::bar;
 use crate::wall_clock::Time;
 
 /// One line for each segment.
@@ -39,10 +39,8 @@ pub(super) fn ls(out: &mut impl Write, reader: &LogReader, json: bool) -> anyhow
 }
 
 fn surveyed(reader: &LogReader, depth: Depth) -> anyhow::Result<Vec<(SegmentInfo, Survey)>> {
-    let bar = Bar::of(reader.dir());
-    let surveyed = reader.survey(depth, &|bytes| bar.passed(bytes));
-    bar.end();
-    Ok(surveyed?)
+    let bar = bar(reader.dir());
+    Ok(reader.survey(depth, &|bytes| bar.inc(bytes))?)
 }
 
 fn file(segment: &SegmentInfo) -> String {

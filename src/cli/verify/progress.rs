@@ -1,56 +1,43 @@
-//! How far it is: a bar on a terminal, a line for each table otherwise. On standard error.
+//! Progress on standard error: a bar on a terminal, otherwise one line per table.
 
-use std::io::{IsTerminal, Write, stderr};
-use std::time::{Duration, Instant};
+use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 
 use super::ledger::Verdict;
+use crate::cli::output::note;
 
-const REDRAW: Duration = Duration::from_millis(100);
-const WIDTH: u64 = 24;
-
-/// Rows done of rows expected.
+/// Counts the rows compared. The bar is cleared when this is dropped.
 pub(super) struct Progress {
-    terminal: bool,
+    bar: ProgressBar,
     shown: bool,
-    expected: u64,
-    done: u64,
-    table: String,
-    since: Instant,
-    drawn: Option<Instant>,
 }
 
 impl Progress {
-    /// Shows nothing unless `shown`.
+    /// Prints nothing unless `shown`.
     pub fn new(shown: bool) -> Progress {
-        Progress {
-            terminal: stderr().is_terminal(),
-            shown,
-            expected: 0,
-            done: 0,
-            table: String::new(),
-            since: Instant::now(),
-            drawn: None,
-        }
+        let template = "[{bar:24}] {human_pos} of about {human_len} rows, {per_sec:0} {wide_msg}";
+        let style = ProgressStyle::with_template(template).expect("the template is valid");
+        let bar = if shown { ProgressBar::new(0) } else { ProgressBar::hidden() };
+        let bar = bar.with_style(style.progress_chars("#.")).with_finish(ProgressFinish::AndClear);
+        Progress { bar, shown }
     }
 
-    /// So many rows are to come, by the servers' estimate.
-    pub fn expect(&mut self, rows: u64) {
-        (self.expected, self.done, self.since) = (rows, 0, Instant::now());
+    /// Starts a round of about `rows` rows, as the servers estimate.
+    pub fn expect(&self, rows: u64) {
+        self.bar.reset();
+        self.bar.set_length(rows);
     }
 
-    pub fn table(&mut self, name: &str) {
-        name.clone_into(&mut self.table);
-        self.draw(false);
+    pub fn table(&self, name: &str) {
+        self.bar.set_message(name.to_owned());
     }
 
-    pub fn rows(&mut self, rows: u64) {
-        self.done += rows;
-        self.draw(false);
+    pub fn rows(&self, rows: u64) {
+        self.bar.inc(rows);
     }
 
-    /// A table is done at a replica.
-    pub fn verdict(&mut self, table: &str, replica: &str, verdict: &Verdict) {
-        if self.terminal || !self.shown {
+    /// Reports a finished table, unless the bar is visible.
+    pub fn verdict(&self, table: &str, replica: &str, verdict: &Verdict) {
+        if !self.shown || !self.bar.is_hidden() {
             return;
         }
         let text = match verdict {
@@ -59,47 +46,11 @@ impl Progress {
             Verdict::Different(_) => "DIFFERENT".to_owned(),
             Verdict::Unproven { why, .. } => format!("not proven yet: {why}"),
         };
-        eprintln!("{table} at {replica}: {text}");
+        note(format!("{table} at {replica}: {text}"));
     }
 
-    /// Wipes the bar.
-    pub fn end(&mut self) {
-        if self.terminal && self.drawn.is_some() {
-            eprint!("\r\x1b[K");
-        }
-    }
-
-    fn draw(&mut self, now: bool) {
-        let due = self.drawn.is_none_or(|drawn| drawn.elapsed() >= REDRAW);
-        if !self.terminal || !self.shown || !(due || now) {
-            return;
-        }
-        self.drawn = Some(Instant::now());
-        let seconds = self.since.elapsed().as_secs_f64().max(0.001);
-        let bar = bar(self.done, self.expected);
-        let rate = self.done as f64 / seconds;
-        eprint!("\r\x1b[K{bar} {} rows, {rate:.0}/s  {}", self.done, self.table);
-        // A terminal that is gone is no reason to stop.
-        let _ = stderr().flush();
-    }
-}
-
-/// `[#####...] 42 %`; the expectation is an estimate, so it stays below the end. [pure]
-pub(in crate::cli) fn bar(done: u64, expected: u64) -> String {
-    let percent = (done.saturating_mul(100) / expected.max(1)).min(99);
-    let full = percent * WIDTH / 100;
-    let (full, empty) = ("#".repeat(full as usize), ".".repeat((WIDTH - full) as usize));
-    format!("[{full}{empty}] {percent:2} %")
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_bar_grows_and_never_promises_the_end() {
-        assert_eq!(bar(0, 0), format!("[{}]  0 %", ".".repeat(24)));
-        assert_eq!(bar(50, 100), format!("[{}{}] 50 %", "#".repeat(12), ".".repeat(12)));
-        assert!(bar(500, 100).ends_with("99 %"));
+    /// Clears the bar.
+    pub fn end(&self) {
+        self.bar.finish_and_clear();
     }
 }

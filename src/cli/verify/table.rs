@@ -42,7 +42,7 @@ pub(super) fn verify(
     replicas: &[Member],
     table: &Table,
     pace: Pace,
-    progress: &mut Progress,
+    progress: &Progress,
 ) -> Vec<(String, Verdict)> {
     let (compared, walked) = scope(|scope| {
         let mut senders = Vec::new();
@@ -82,7 +82,7 @@ fn walk(
     table: &Table,
     pace: Pace,
     mut to: Vec<SyncSender<(Range, Chunk)>>,
-    progress: &mut Progress,
+    progress: &Progress,
 ) -> Result<(u64, u64), Failure> {
     let mut reader = source.table(&table.name);
     let (mut rows, mut chunks, mut after) = (0, 0, None);

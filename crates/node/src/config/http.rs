@@ -39,6 +39,7 @@ impl HttpAccess {
 }
 
 pub(super) fn validate(raw: RawHttp, files: &Files) -> Result<HttpAccess, Fault> {
+    at("http.coordinators", super::address::check_list(&raw.coordinators))?;
     let tls = raw.tls.map(|tls| HttpTls {
         cert: files.path(tls.cert),
         key: files.path(tls.key),

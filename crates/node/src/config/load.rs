@@ -1,5 +1,7 @@
 //! From a path to validated options.
 
+pub(super) mod partial;
+
 use std::fs::File;
 use std::io::Read;
 use std::path::{Path, PathBuf};

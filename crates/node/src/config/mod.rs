@@ -39,6 +39,8 @@ pub use coordinator::{CoordinatorConfig, MemberConfig, Promote, StoreConfig};
 pub use error::{Error, Problem};
 pub use etcd::EtcdConfig;
 pub use http::{HttpAccess, HttpTls};
+#[doc(hidden)]
+pub use load::partial::{Addresses, AgentPart, ConfigFile, Listeners};
 pub use query::QueryConfig;
 pub use raw::schema;
 pub use router::{RouterConfig, RouterTls, RouterUser};

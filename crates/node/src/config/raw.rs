@@ -75,6 +75,10 @@ pub(super) struct RawHttp {
     /// false.
     #[serde(default)]
     pub open: bool,
+    /// HTTP address (`host:port`) of each coordinator, for the subcommands. Default: `coordinator.http`, or
+    /// else they ask at `agent.coordinators` or `router.coordinators`, which needs the cluster secret.
+    #[serde(default)]
+    pub coordinators: Vec<String>,
 }
 
 /// PEM files of HTTPS.

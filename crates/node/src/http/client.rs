@@ -19,20 +19,21 @@ const ANSWER_MAX: u64 = 256 << 20;
 /// itself. Without any of it: plain HTTP, no token.
 #[derive(Debug, Clone, Default, clap::Args)]
 pub struct Credentials {
-    /// File with the HTTP token. Or PLIMSOLL_HTTP_TOKEN, PLIMSOLL_HTTP_TOKEN_FILE in the environment.
-    #[arg(long, value_name = "FILE")]
+    /// File with the HTTP token. Overrides PLIMSOLL_HTTP_TOKEN and PLIMSOLL_HTTP_TOKEN_FILE.
+    #[arg(long, value_name = "FILE", help_heading = "Connection options")]
     token_file: Option<PathBuf>,
-    /// Configuration file whose [http] has token and certificates, for whatever is not given here.
-    #[arg(long, value_name = "FILE")]
+    /// Configuration file with the addresses, token and certificates that are not given otherwise.
+    /// Default: $PLIMSOLL_CONFIG, or /etc/plimsoll/plimsoll.toml.
+    #[arg(long, value_name = "FILE", help_heading = "Connection options")]
     config: Option<PathBuf>,
-    /// Use HTTPS, and trust this authority.
-    #[arg(long, value_name = "FILE")]
+    /// Use HTTPS, and verify the server's certificate against this CA.
+    #[arg(long, value_name = "FILE", help_heading = "Connection options")]
     ca: Option<PathBuf>,
-    /// A client's certificate, for mutual TLS.
-    #[arg(long, value_name = "FILE", requires = "key")]
+    /// Client certificate, for mutual TLS.
+    #[arg(long, value_name = "FILE", requires = "key", help_heading = "Connection options")]
     cert: Option<PathBuf>,
-    /// Its private key.
-    #[arg(long, value_name = "FILE", requires = "cert")]
+    /// Private key of the client certificate.
+    #[arg(long, value_name = "FILE", requires = "cert", help_heading = "Connection options")]
     key: Option<PathBuf>,
 }
 
@@ -40,6 +41,13 @@ impl Credentials {
     /// The configuration file, if one was given.
     pub fn config(&self) -> Option<&Path> {
         self.config.as_deref()
+    }
+
+    /// Whether a flag or the environment gives the token, so that the configuration file need not.
+    #[doc(hidden)]
+    pub fn has_token(&self) -> bool {
+        let variables = ["PLIMSOLL_HTTP_TOKEN", "PLIMSOLL_HTTP_TOKEN_FILE"];
+        self.token_file.is_some() || variables.iter().any(|name| std::env::var_os(name).is_some())
     }
 
     /// Those of a configuration file.
@@ -76,11 +84,21 @@ impl Client {
     pub fn new(given: &Credentials, within: Duration) -> Result<Client, Error> {
         let config = given.config.as_deref().map(Config::load).transpose()?;
         let access = config.and_then(|config| config.http).unwrap_or_default();
+        Client::with_access(given, &access, within)
+    }
+
+    /// As [`Client::new`], with `access` in place of the `[http]` table of `--config`.
+    #[doc(hidden)]
+    pub fn with_access(
+        given: &Credentials,
+        access: &HttpAccess,
+        within: Duration,
+    ) -> Result<Client, Error> {
         let token = match environment_token(given)? {
             Some(token) => Some(token),
             None => access.tokens.first().cloned(),
         };
-        let tls = tls(given, &access)?;
+        let tls = tls(given, access)?;
         let builder = ureq::Agent::config_builder()
             .timeout_global(Some(within))
             .proxy(None)

@@ -1,0 +1,141 @@
+//! Reads parts of a configuration file for a subcommand.
+//!
+//! [`Config::load`](crate::config::Config::load) reads every secret that the file names. An operator's
+//! account may be unable to read some of them, and a variable may be set only in the systemd unit, so
+//! here each secret is read only when it is asked for.
+
+use std::path::{Path, PathBuf};
+
+use super::{Fault, Files, parse_raw, validate_cluster};
+use crate::config::raw::{RawConfig, RawMode};
+use crate::config::{AgentConfig, ClusterConfig, Error, HttpAccess, Secret, agent, http};
+
+/// A syntactically valid configuration file whose secrets have not been read.
+#[doc(hidden)]
+#[derive(Clone)]
+pub struct ConfigFile {
+    path: PathBuf,
+    text: String,
+}
+
+/// The addresses in a configuration file, as written.
+#[doc(hidden)]
+#[derive(Debug, Clone, Default)]
+pub struct Addresses {
+    /// `http.coordinators`.
+    pub coordinators_http: Vec<String>,
+    /// `agent.coordinators` and `router.coordinators`: wire addresses.
+    pub coordinators_wire: Vec<String>,
+    /// The file's own coordinator.
+    pub coordinator: Option<Listeners>,
+    /// The file's own agent.
+    pub agent: Option<Listeners>,
+}
+
+/// The `listen` and `http` keys of a role.
+#[doc(hidden)]
+#[derive(Debug, Clone)]
+pub struct Listeners {
+    pub listen: String,
+    pub http: String,
+}
+
+/// A part of `[agent]` that has a secret of its own.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum AgentPart {
+    ClusterSecret,
+    Server,
+    Archive,
+}
+
+impl ConfigFile {
+    pub fn read(path: &Path) -> Result<ConfigFile, Error> {
+        let text = std::fs::read_to_string(path)
+            .map_err(|source| Error::Read { file: path.to_owned(), source })?;
+        parse_raw(&text, path)?;
+        Ok(ConfigFile { path: path.to_owned(), text })
+    }
+
+    pub fn path(&self) -> &Path {
+        &self.path
+    }
+
+    pub fn addresses(&self) -> Result<Addresses, Error> {
+        self.validate(|RawConfig { http, agent, coordinator, router, .. }, _| {
+            let of_agent = agent.iter().flat_map(|agent| &agent.coordinators);
+            let mut coordinators_wire: Vec<String> = of_agent.cloned().collect();
+            for address in router.into_iter().flat_map(|router| router.coordinators) {
+                if !coordinators_wire.contains(&address) {
+                    coordinators_wire.push(address);
+                }
+            }
+            Ok(Addresses {
+                coordinators_http: http.map(|http| http.coordinators).unwrap_or_default(),
+                coordinators_wire,
+                coordinator: coordinator
+                    .map(|raw| Listeners { listen: raw.listen, http: raw.http }),
+                agent: agent.map(|raw| Listeners { listen: raw.listen, http: raw.http }),
+            })
+        })
+    }
+
+    /// `[cluster]`, with the cluster secret.
+    pub fn cluster(&self) -> Result<ClusterConfig, Error> {
+        self.validate(|raw, files| validate_cluster(raw.cluster, files))
+    }
+
+    /// `[http]`. The token is read only `with_token`.
+    pub fn http(&self, with_token: bool) -> Result<HttpAccess, Error> {
+        self.validate(|raw, files| {
+            let Some(mut raw) = raw.http else { return Ok(HttpAccess::default()) };
+            if !with_token {
+                (raw.token_file, raw.token_env) = (None, None);
+                raw.open = raw.tls.as_ref().is_none_or(|tls| tls.client_ca.is_none());
+            }
+            http::validate(raw, files)
+        })
+    }
+
+    /// `[agent]`. Its `access`, and the parts that are not in `parts`, are left empty.
+    pub fn agent(&self, parts: &[AgentPart]) -> Result<AgentConfig, Error> {
+        let agent = self.validate(|RawConfig { cluster, agent, .. }, files| {
+            let Some(mut raw) = agent else { return Ok(None) };
+            let cluster = match parts.contains(&AgentPart::ClusterSecret) {
+                true => validate_cluster(cluster, files)?,
+                false => ClusterConfig { name: cluster.name, secrets: Vec::new(), tls: None },
+            };
+            if !parts.contains(&AgentPart::Server) {
+                raw.server = None;
+            }
+            if !parts.contains(&AgentPart::Archive) {
+                (raw.archive, raw.archive_credentials_file) = (None, None);
+            }
+            // The validation demands a credential for the HTTP port, which a subcommand never opens.
+            let unused = HttpAccess { tokens: vec![Secret::new("")], tls: None };
+            let agent = agent::validate(raw, cluster, Some(unused), files)?;
+            Ok(Some(AgentConfig { access: HttpAccess::default(), ..agent }))
+        })?;
+        agent.ok_or_else(|| Error::NoTable { file: self.path.clone(), table: "agent" })
+    }
+
+    /// Whether `coordinator.initial_mode` is "observe".
+    pub fn starts_observing(&self) -> Result<bool, Error> {
+        self.validate(|raw, _| {
+            Ok(raw.coordinator.is_some_and(|table| table.initial_mode == RawMode::Observe))
+        })
+    }
+
+    fn validate<T>(
+        &self,
+        part: impl FnOnce(RawConfig, &Files) -> Result<T, Fault>,
+    ) -> Result<T, Error> {
+        let folder = self.path.parent().unwrap_or(Path::new("")).to_owned();
+        let files = Files { folder, env: &|name| std::env::var(name).ok() };
+        part(parse_raw(&self.text, &self.path)?, &files).map_err(|(key, problem)| Error::Key {
+            file: self.path.clone(),
+            key,
+            problem,
+        })
+    }
+}
