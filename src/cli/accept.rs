@@ -13,13 +13,15 @@ use crate::explain::Coded;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Accept a replica's data as it is: drop the findings that exclude it from promotion and reads
-/// (see `plimsoll status`). Repairs nothing. Works while the source is down.
+/// Override the findings that exclude a replica from promotion and reads.
+///
+/// Accepts the replica's data as it is and repairs nothing. `plimsoll status` shows the findings.
+/// Works while the source is down.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     #[command(flatten)]
     coordinator: CoordinatorAddress,
-    /// The replica.
+    /// The replica's member name.
     #[arg(long, value_name = "NAME")]
     replica: String,
 }

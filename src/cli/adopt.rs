@@ -14,16 +14,18 @@ use crate::apply::At;
 /// The agent walks its whole log to find the place.
 const WITHIN: Duration = Duration::from_secs(600);
 
-/// Declare where a replica restored from a backup (mariadb-backup, clone, dump) stands, so that its
-/// agent goes on from there.
+/// Set the replication position of a replica that was restored from a backup.
+///
+/// The backup may come from mariadb-backup, the clone plugin or a dump. The replica's agent
+/// continues from that position.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     #[command(flatten)]
     coordinator: CoordinatorAddress,
-    /// The replica.
+    /// The replica's member name.
     #[arg(long, value_name = "NAME")]
     replica: String,
-    /// The place at the source that the backup tool wrote down: a GTID set, or FILE:POS.
+    /// The source's position that the backup tool recorded: a GTID set, or FILE:POS.
     #[arg(long, value_name = "GTID|FILE:POS", value_parser = place)]
     at: String,
 }
@@ -52,8 +54,8 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     let member = agents.with_server(&args.replica)?;
     let Accepted { lsn } = agents
         .post(member, "/v1/adopt", &Request { at: &args.at })
-        .with_context(|| format!("adopt {} at {}", member.name, args.at))?;
-    writeln!(std::io::stdout(), "{} stands at record {lsn} and goes on from there", member.name)?;
+        .with_context(|| format!("cannot adopt {} at {}", member.name, args.at))?;
+    writeln!(std::io::stdout(), "{} is at LSN {lsn} and continues from there", member.name)?;
     Ok(ExitCode::SUCCESS)
 }
 

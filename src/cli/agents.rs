@@ -42,7 +42,9 @@ impl Agents {
     pub fn with_server(&self, name: &str) -> anyhow::Result<&MemberStatus> {
         let wrong = |text: String| Coded::new(Code::WRONG_MEMBER, text);
         let member = self.status.members.iter().find(|member| member.name == name);
-        let member = member.ok_or_else(|| wrong(format!("no member is called {name}")))?;
+        let member = member.ok_or_else(|| {
+            wrong(format!("there is no member {name}; `plimsoll status` lists the members"))
+        })?;
         if member.role == "witness" {
             return Err(wrong(format!("{name} is a witness: it has no server")).into());
         }
@@ -66,10 +68,16 @@ impl Agents {
         })?;
         let answer = self.client.post(&http, path, Some(body)).map_err(anyhow::Error::new);
         let Answer { status, text } = answer.with_context(|| {
-            let text = format!("ask the agent of {name} at {http}: is it running?");
+            let text =
+                format!("cannot reach the agent of {name} at {http} (check that it is running)");
             Coded::new(Code::PEER_UNREACHABLE, text)
         })?;
-        let strange = || Coded::new(Code::NOT_A_COORDINATOR, format!("{http}: {status}: {text}"));
+        let strange = || {
+            Coded::new(
+                Code::NOT_A_COORDINATOR,
+                format!("unexpected response from the agent at {http}: {status}: {text}"),
+            )
+        };
         if status == 200 {
             return serde_json::from_str(&text).with_context(strange);
         }

@@ -15,8 +15,11 @@ use crate::explain::{Code, Coded};
 /// A replica may have to wait for the log's first record, and each search reads the log.
 const WITHIN: Duration = Duration::from_secs(600);
 
-/// Take every server over from native replication, each at exactly the place where it stands. Clients write on; only
-/// when all are taken do their COMMITs wait for the quorum. Where it is cut short or refuses, ask again.
+/// Take servers over from native replication.
+///
+/// Each replica continues from exactly its current position, and clients keep writing. COMMITs
+/// start to wait for the quorum only when all servers are attached. If the command fails or is
+/// interrupted, it is safe to run again.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     #[command(flatten)]
@@ -33,7 +36,7 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     let ask = |member: &MemberStatus, ask: Ask| -> anyhow::Result<()> {
         let done: Done = agents
             .post(member, "/v1/native", &ask)
-            .with_context(|| format!("take over {}", member.name))?;
+            .with_context(|| format!("cannot attach {}", member.name))?;
         Ok(say(done.done)?)
     };
     // What it ships is where the replicas find their places. Where it is gone, one of them may be able to follow it.

@@ -18,7 +18,8 @@ const EVERY: Duration = Duration::from_millis(250);
 pub(super) struct Patience {
     #[command(flatten)]
     coordinator: CoordinatorAddress,
-    /// Seconds to wait. A change that has begun goes on also if this is over.
+    /// How long to wait, in seconds or as a duration such as 5m. The change continues after a
+    /// timeout.
     #[arg(long, default_value_t = 60, value_name = "SECONDS", value_parser = super::wait::seconds)]
     wait: u64,
 }
@@ -54,13 +55,13 @@ pub(super) fn change(what: &str, path: &str, patience: Patience) -> anyhow::Resu
         match api.post_json(path)? {
             Answer::Joining { generation } => break generation,
             Answer::Counts { generation } => {
-                say(format!("{what}: nothing to change, generation {generation} is in force"))?;
+                say(format!("{what}: nothing to change, generation {generation} is active"))?;
                 return Ok(ExitCode::SUCCESS);
             }
             Answer::Expected { why } if waiting.goes_on(&why)? => {}
             Answer::Expected { why } => {
                 let text = format!(
-                    "{what}: nothing has changed after {} s: {why}; then ask again",
+                    "{what}: nothing has changed after {} s: {why}; then run the command again",
                     patience.wait
                 );
                 return Err(Coded::new(Code::CHANGE_REFUSED, text).into());
@@ -72,7 +73,7 @@ pub(super) fn change(what: &str, path: &str, patience: Patience) -> anyhow::Resu
         // The coordinator may be away for a moment; the change is in its store.
         let now = match api.get_json::<Status>("/v1/status") {
             Ok(status) if status.generation >= Some(generation) => {
-                say(format!("{what}: generation {generation} is in force: {}", status.rule))?;
+                say(format!("{what}: generation {generation} is active: {}", status.rule))?;
                 return Ok(ExitCode::SUCCESS);
             }
             Ok(status) => why(&status),
@@ -80,7 +81,8 @@ pub(super) fn change(what: &str, path: &str, patience: Patience) -> anyhow::Resu
         };
         if !waiting.goes_on(&now)? {
             let text = format!(
-                "the change to generation {generation} is not committed after {} s: {now}; it continues in the background; check `plimsoll status`",
+                "the change to generation {generation} is not committed after {} s: {now}. It \
+                 continues in the background; check `plimsoll status`",
                 patience.wait
             );
             return Err(Coded::new(Code::CHANGE_NOT_COMMITTED, text).into());
@@ -112,11 +114,11 @@ impl Waiting {
 fn why(status: &Status) -> String {
     if !status.complete {
         format!(
-            "for the source {} to ship, and to commit it under the old rule and the new",
+            "for the source {} to start shipping and commit the change under the old and the new quorum policy",
             status.source
         )
     } else if status.waiting_for.is_empty() {
-        "for the commit under the old rule and the new".to_owned()
+        "for the change to commit under the old and the new quorum policy".to_owned()
     } else {
         format!("for {}", status.waiting_for.join(", "))
     }

@@ -7,7 +7,7 @@ use std::process::ExitCode;
 use super::default_config;
 use crate::config::{Config, EXAMPLE, schema};
 
-/// Check a configuration file, or show what one may hold.
+/// Check a configuration file, or print an example or the schema.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     #[command(subcommand)]
@@ -16,9 +16,10 @@ pub struct Args {
 
 #[derive(Debug, clap::Subcommand)]
 enum What {
-    /// Read FILE and the secrets it names, and check every key; starts and contacts nothing.
+    /// Validate every key of a configuration file and read its secrets. Starts and contacts
+    /// nothing.
     Check {
-        /// The configuration file.
+        /// The configuration file. Default: $PLIMSOLL_CONFIG, or /etc/plimsoll/plimsoll.toml.
         #[arg(value_name = "FILE")]
         file: Option<PathBuf>,
         /// The same as FILE.
@@ -27,7 +28,7 @@ enum What {
     },
     /// Print a commented example with every key.
     Example,
-    /// Print the JSON schema of the file.
+    /// Print the JSON schema of the configuration file.
     Schema,
 }
 

@@ -31,3 +31,19 @@ pub(super) fn existing(arguments: &str) -> Result<PathBuf, Usage> {
 pub(super) fn or(given: Option<PathBuf>) -> Result<PathBuf, Usage> {
     given.map_or_else(|| existing("--config FILE"), Ok)
 }
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use super::PATH;
+
+    #[test]
+    fn the_systemd_units_use_the_default_path() {
+        let units = Path::new(env!("CARGO_MANIFEST_DIR")).join("ops/systemd");
+        for role in ["agent", "coordinator", "router"] {
+            let unit = std::fs::read_to_string(units.join(format!("plimsoll-{role}.service")));
+            assert!(unit.unwrap().contains(&format!("{role} --config {PATH}\n")), "{role}");
+        }
+    }
+}

@@ -18,26 +18,30 @@ use crate::server::Upstream;
 /// A replica ends what it applies, and the source is searched for its place.
 const WITHIN: Duration = Duration::from_secs(180);
 
-/// Hand every server back to native replication: from now on no COMMIT waits for the quorum, and each replica follows
-/// the source by GTID from exactly where it stands. Clients write on. Where it is cut short or refuses, ask again.
-/// `plimsoll attach` takes them over again.
+/// Hand servers back to native replication.
+///
+/// COMMITs stop waiting for the quorum, and each replica continues from exactly its current
+/// position, by GTID. Clients keep writing. If the command fails or is interrupted, it is safe to
+/// run again. `plimsoll attach` reverses it.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     #[command(flatten)]
     coordinator: CoordinatorAddress,
-    /// Account at the source that may replicate (REPLICATION SLAVE).
+    /// An account on the source with the REPLICATION SLAVE privilege.
     #[arg(long, value_name = "NAME")]
     user: String,
-    /// File with its password.
+    /// File with the account's password.
     #[arg(long, value_name = "FILE")]
     password_file: PathBuf,
-    /// Where the replicas reach the source's server. Default: where its agent does.
+    /// Address at which the replicas reach the source. Default: the address that the source's agent
+    /// uses.
     #[arg(long, value_name = "HOST:PORT")]
     source: Option<String>,
-    /// Hand back this replica only, and go on with the rest. Can be given again.
+    /// Detach only this replica, and leave the rest of the cluster running. Can be repeated.
     #[arg(long, value_name = "NAME")]
     replica: Vec<String>,
-    /// Do not try the account from each replica's agent first. For when only the servers can log in with it.
+    /// Do not test the account from each replica's agent first. Use this if only the servers can
+    /// log in with it.
     #[arg(long)]
     skip_account_check: bool,
 }
@@ -63,7 +67,7 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     let ask = |member: &MemberStatus, ask: Ask| -> anyhow::Result<()> {
         let done: Done = agents
             .post(member, "/v1/native", &ask)
-            .with_context(|| format!("hand back {}", member.name))?;
+            .with_context(|| format!("cannot detach {}", member.name))?;
         Ok(say(done.done)?)
     };
     if !args.skip_account_check {
@@ -84,15 +88,15 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
         }
         None if all => {}
         None => {
-            let text =
-                "all servers were handed back already: set up native replication there yourself";
+            let text = "all servers are already detached; configure native replication on this replica \
+                 manually";
             return Err(Coded::new(Code::NATIVE_REFUSED, text).into());
         }
     }
     if all {
         ask(source, Ask::Leave)?;
-        let next = "now stop agents, coordinators and routers, and take read_only out of the source's option \
-                    file: nobody opens it after a restart";
+        let next = "now stop the agents, coordinators and routers, and remove read_only from the \
+             source's option file: no agent will make it writable after a restart";
         say(next)?;
     }
     Ok(ExitCode::SUCCESS)
@@ -126,8 +130,8 @@ fn check_appliers(status: &Status, leave: &[&MemberStatus], needed: usize) -> Re
         return Ok(());
     }
     let text = format!(
-        "with ack = \"applied\" a COMMIT returns when {needed} servers have it, and a native replica does not say so: \
-         only {left} would be left. Add a replica first, or hand back all servers"
+        "with ack = \"applied\" a COMMIT waits for {needed} servers, and native replicas do not \
+         count: only {left} would be left. Add a replica first, or detach all servers"
     );
     Err(Coded::new(Code::NATIVE_REFUSED, text))
 }
@@ -135,13 +139,13 @@ fn check_appliers(status: &Status, leave: &[&MemberStatus], needed: usize) -> Re
 pub(super) fn address(source: &MemberStatus, given: Option<&str>) -> anyhow::Result<(String, u16)> {
     let Some(given) = given else {
         let server = source.server.as_ref().ok_or_else(|| {
-            let text = "where the source's server is was not said yet: give --source HOST:PORT";
+            let text = "the source's agent has not reported its server's address yet; pass --source HOST:PORT";
             Coded::new(Code::WRONG_MEMBER, text)
         })?;
         return Ok((reachable(&server.host, &source.listen).to_owned(), server.port));
     };
     let parts = given.rsplit_once(':').and_then(|(host, port)| Some((host, port.parse().ok()?)));
-    let bad = || Coded::new(Code::CONFIG_ADDRESS, format!("--source {given}: say HOST:PORT"));
+    let bad = || Coded::new(Code::CONFIG_ADDRESS, format!("--source {given}: expected HOST:PORT"));
     let (host, port) = parts.ok_or_else(bad)?;
     Ok((host.trim_matches(['[', ']']).to_owned(), port))
 }

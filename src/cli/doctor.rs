@@ -24,23 +24,25 @@ const PATIENCE: Duration = Duration::from_secs(60);
 const DEAD_AGENT_NOTICED: Duration = Duration::from_secs(3);
 const AGENT_CONNECT: Duration = Duration::from_secs(1);
 
-/// Check a server, line by line: good, wrong with the statements that mend it, or impossible. Changes
-/// nothing without --fix. Exits with 0 if nothing is wrong (warnings do not count), 1 otherwise.
+/// Check that a server is configured as the cluster needs.
+///
+/// Prints one line per check, with the statements that fix a wrong setting. Changes nothing without
+/// --fix. Exits with 0 if nothing is wrong (warnings do not count), otherwise with 1.
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// The configuration file of an agent: its [agent.server] is looked at. Several: also held against
-    /// each other (server_id, max_allowed_packet).
+    /// Configuration file of the server's agent. Repeat it to also compare servers with each other
+    /// (server_id, max_allowed_packet). Default: $PLIMSOLL_CONFIG, or /etc/plimsoll/plimsoll.toml.
     #[arg(long = "config", value_name = "FILE")]
     configs: Vec<PathBuf>,
-    /// What the server is to be. Default: a source if it is writable or was last the cluster's source,
-    /// otherwise a replica.
+    /// The role to check the server for. Default: source if the server is writable or was the
+    /// cluster's last source, otherwise replica.
     #[arg(long)]
     role: Option<Role>,
-    /// Show the statements that mend it, ask, and run them; write the lines for its option file beside
-    /// the configuration file, as plimsoll-NAME.cnf, keeping those of earlier runs.
+    /// Show the statements that fix the server, ask for confirmation, and run them. Adds the
+    /// matching option file lines to plimsoll-NAME.cnf beside the configuration file.
     #[arg(long)]
     fix: bool,
-    /// Do not ask.
+    /// Do not ask for confirmation.
     #[arg(long, requires = "fix")]
     yes: bool,
     /// Print JSON.
@@ -82,7 +84,7 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     };
     let configs = files.into_iter().map(load).collect::<anyhow::Result<Vec<_>>>()?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    runtime.context("start the runtime")?.block_on(Box::pin(doctor(&args, &configs)))
+    runtime.context("cannot start the runtime")?.block_on(Box::pin(doctor(&args, &configs)))
 }
 
 /// The file's `[agent]`, with no secret but the server's password.
@@ -102,7 +104,7 @@ async fn doctor(args: &Args, configs: &[Config]) -> anyhow::Result<ExitCode> {
         for (report, config) in found.servers.iter().zip(configs) {
             Box::pin(fix::fix(args, report, config))
                 .await
-                .with_context(|| format!("mend {}", report.member))?;
+                .with_context(|| format!("cannot fix {}", report.member))?;
         }
         found = examine(args, configs).await?;
     }
@@ -156,7 +158,7 @@ async fn examine_one(role: Option<Role>, config: &Config) -> anyhow::Result<Repo
             (role.unwrap_or(Role::Source), found.clone(), vec![refused.code(error.code())], None)
         }
         Err(error) => {
-            return Err(error).context(format!("look at {address}, the server of {member}"));
+            return Err(error).context(format!("cannot check {address}, the server of {member}"));
         }
     };
     Ok(Report { member: member.to_owned(), server: address, role, version, findings, facts })
@@ -215,7 +217,7 @@ fn show(found: &Reports) -> std::io::Result<()> {
         write!(out, "{}", lines(findings))?;
     }
     if !found.members.is_empty() {
-        writeln!(out, "the servers together")?;
+        writeln!(out, "across the servers")?;
         write!(out, "{}", lines(&found.members))?;
     }
     let all = found.servers.iter().flat_map(|report| &report.findings).chain(&found.members);
@@ -224,7 +226,7 @@ fn show(found: &Reports) -> std::io::Result<()> {
     };
     let (wrong, warnings) =
         (count(Verdict::Impossible, Verdict::Wrong), count(Verdict::Warning, Verdict::Warning));
-    writeln!(out, "{wrong} wrong, {warnings} to think about")
+    writeln!(out, "{wrong} wrong, {warnings} warnings")
 }
 
 fn lines(findings: &[Finding]) -> String {
@@ -232,7 +234,7 @@ fn lines(findings: &[Finding]) -> String {
     for Finding { verdict, what, mend, .. } in findings {
         text.push_str(&format!("  {verdict:<11} {}\n", clean(what)));
         if let Some(mend) = mend {
-            text.push_str(&format!("  {:<11} mend: {}\n", "", clean(&mend.to_string())));
+            text.push_str(&format!("  {:<11} fix: {}\n", "", clean(&mend.to_string())));
         }
     }
     text
@@ -249,7 +251,7 @@ mod tests {
             Finding::new("b", Verdict::Wrong, "b is\x1b 0").run(["SET GLOBAL b=1", "SET c=2"]),
         ];
         let expected = "  good        a is 1\n  WRONG       b is? 0\n              \
-                        mend: SET GLOBAL b=1; SET c=2;\n";
+                        fix: SET GLOBAL b=1; SET c=2;\n";
         assert_eq!(lines(&findings), expected);
     }
 }

@@ -5,10 +5,10 @@ use std::process::ExitCode;
 
 use crate::explain::{Code, list};
 
-/// Say what a code of a message means: its cause, the risk, the way out. Without a code: list all.
+/// Explain an error code: its cause, risk and resolution.
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// As in a message: PLM401. Case does not matter, nor whether PLM is said.
+    /// A code such as PLM401, plm401 or 401. Without it, all codes are listed.
     #[arg(value_name = "CODE")]
     code: Option<Code>,
 }

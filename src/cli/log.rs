@@ -24,7 +24,9 @@ use self::rows::{Look, Printer};
 use crate::explain::{Code, Coded};
 use crate::wall_clock::Time;
 
-/// Look at a log folder, also beside the agent that writes it.
+/// Inspect, repair or archive an agent's log.
+///
+/// `dump`, `ls`, `stat`, `verify` and `find` only read, and are safe while the agent runs.
 #[derive(Debug, Args)]
 pub struct LogArgs {
     #[command(subcommand)]
@@ -33,61 +35,65 @@ pub struct LogArgs {
 
 #[derive(Debug, Subcommand)]
 enum Verb {
-    /// Print records and, below each transaction, its rows as values with names.
+    /// Print records and their row changes, with column names.
     Dump {
-        /// The log folder of an agent.
+        /// An agent's log directory: `log` under its data_dir.
         dir: PathBuf,
-        /// First record to print. Default: the first one there is.
+        /// First record to print. Default: the oldest.
         #[arg(long, value_name = "LSN", value_parser = parse_lsn)]
         from: Option<Lsn>,
-        /// Most records to print. Default: all.
+        /// Maximum number of records to print. Default: all.
         #[arg(long, value_name = "N")]
         limit: Option<u64>,
-        /// One JSON object per line: each change as in schemas/change.md, each other record as it is.
+        /// Print one JSON object per line: changes as in schemas/change.md, other records as they
+        /// are.
         #[arg(long)]
         json: bool,
-        /// Records only, without what they changed.
+        /// Print only the record headers, without row changes.
         #[arg(long)]
         heads: bool,
     },
-    /// Print its segments: records, times, bytes, codecs, indexes.
+    /// List the segments with their LSNs, times, sizes, codecs and indexes.
     Ls {
-        /// The log folder of an agent.
+        /// An agent's log directory: `log` under its data_dir.
         dir: PathBuf,
-        /// One JSON object per line.
+        /// Print one JSON object per line.
         #[arg(long)]
         json: bool,
     },
-    /// Print whose log it is, its epochs, and what it holds.
+    /// Summarize the log: its cluster, epochs and contents.
     Stat {
-        /// The log folder of an agent.
+        /// An agent's log directory: `log` under its data_dir.
         dir: PathBuf,
-        /// As one JSON object.
+        /// Print JSON.
         #[arg(long)]
         json: bool,
     },
-    /// Check every byte; name segment and offset of the first damage.
+    /// Verify all checksums, and report the segment and offset of the first corruption.
     Verify {
-        /// The log folder of an agent.
+        /// An agent's log directory: `log` under its data_dir.
         dir: PathBuf,
-        /// As one JSON object.
+        /// Print JSON.
         #[arg(long)]
         json: bool,
     },
-    /// Write damaged segments anew with another member's records. The agent must be stopped: one that
-    /// runs does this by itself.
+    /// Rebuild corrupt segments from other members or the archive.
+    ///
+    /// Stop the agent first. A running agent repairs its log automatically.
     Repair(repair::Args),
-    /// Put sealed segments into object storage. A running agent with agent.archive does this by itself.
+    /// Upload sealed segments to object storage.
+    ///
+    /// A running agent with `agent.archive` does this automatically.
     Archive(archive::Upload),
-    /// Make a log folder from object storage: to look into, or for a new member.
+    /// Restore a log directory from object storage, for inspection or for a new member.
     Fetch(archive::Fetch),
-    /// Print the record that is meant.
+    /// Find a record by LSN, timestamp, GTID, binlog position or time.
     Find {
-        /// The log folder of an agent.
+        /// An agent's log directory: `log` under its data_dir.
         dir: PathBuf,
         #[command(flatten)]
         what: What,
-        /// As a JSON object.
+        /// Print JSON.
         #[arg(long)]
         json: bool,
     },
@@ -96,20 +102,20 @@ enum Verb {
 #[derive(Debug, Args)]
 #[group(required = true, multiple = false)]
 struct What {
-    /// The record of this number.
+    /// The record with this LSN.
     #[arg(long, value_name = "LSN", value_parser = parse_lsn)]
     lsn: Option<Lsn>,
-    /// The first record at or after this logical time: COUNTER.SERVER.
+    /// The first record at or after this logical timestamp: COUNTER.SERVER.
     #[arg(long, value_name = "TIMESTAMP", value_parser = parse_timestamp)]
     timestamp: Option<Timestamp>,
-    /// The transaction of this name: UUID[:TAG]:NUMBER or DOMAIN-SERVER-SEQUENCE.
+    /// The transaction with this GTID: UUID[:TAG]:NUMBER or DOMAIN-SERVER-SEQUENCE.
     #[arg(long, value_name = "GTID")]
     gtid: Option<Gtid>,
-    /// The transaction that covers this place of the binlog, or ends there.
+    /// The transaction that contains this binlog position or ends at it.
     #[arg(long, value_name = "FILE:OFFSET", value_parser = parse_position)]
     position: Option<BinlogPosition>,
-    /// The first transaction committed at or after this time: 2026-11-21T12:00:00Z, or seconds
-    /// since 1970.
+    /// The first transaction committed at or after this time: 2026-11-21T12:00:00Z,
+    /// 2026-11-21T13:00:00+01:00, or Unix seconds.
     #[arg(long, value_name = "TIME")]
     time: Option<Time>,
 }
@@ -179,8 +185,8 @@ fn verify(out: &mut impl Write, dir: &Path, json: bool) -> anyhow::Result<ExitCo
     drop(bar);
     let verified = verified.with_context(|| {
         format!(
-            "the log at {} is not sound; if it is damaged, mend it from another member (its \
-             running agent does so by itself; else `plimsoll log repair`)",
+            "the log at {} failed verification (a running agent repairs corruption from another \
+             member; for a stopped one, run `plimsoll log repair`)",
             dir.display()
         )
     })?;
@@ -203,7 +209,7 @@ fn verify(out: &mut impl Write, dir: &Path, json: bool) -> anyhow::Result<ExitCo
     if unflushed_bytes > 0 {
         writeln!(
             out,
-            "{unflushed_bytes} bytes behind it were never flushed: being written, or broken off"
+            "{unflushed_bytes} bytes after it are not flushed: a write is in progress or was interrupted"
         )?;
     }
     Ok(ExitCode::SUCCESS)
@@ -219,7 +225,7 @@ fn find(out: &mut impl Write, dir: &Path, what: &What, json: bool) -> anyhow::Re
     match point.zip(reader.record_at(lsn)?) {
         Some((point, record)) => line::write(out, point.epoch, &record, json)?,
         None => {
-            let text = format!("record {lsn} was cut off just now; try again");
+            let text = format!("record {lsn} was just truncated; try again");
             return Err(Coded::new(Code::LOG_CUT, text).into());
         }
     }
@@ -233,27 +239,27 @@ impl What {
         let named = named.or(self.gtid.clone().map(Find::Gtid));
         let named = named.or(self.position.clone().map(Find::Position));
         let named = named.or(self.time.map(|time| Find::WallClock(time.micros())));
-        named.context("say what to find")
+        named.context("pass --lsn, --timestamp, --gtid, --position or --time")
     }
 }
 
 fn parse_lsn(text: &str) -> Result<Lsn, String> {
     let number = text.parse().ok().and_then(Lsn::new);
-    number.ok_or_else(|| format!("{text:?} is no LSN: a number from 1"))
+    number.ok_or_else(|| format!("{text:?} is not an LSN; expected a positive integer"))
 }
 
 fn parse_timestamp(text: &str) -> Result<Timestamp, String> {
     let parts = text.split_once('.');
     let parsed = parts
         .and_then(|(counter, server)| Timestamp::new(counter.parse().ok()?, server.parse().ok()?));
-    parsed.ok_or_else(|| format!("{text:?} is no timestamp: COUNTER.SERVER"))
+    parsed.ok_or_else(|| format!("{text:?} is not a timestamp; expected COUNTER.SERVER"))
 }
 
 fn parse_position(text: &str) -> Result<BinlogPosition, String> {
     let parts = text.rsplit_once(':').filter(|(file, _)| !file.is_empty());
     let parsed =
         parts.and_then(|(file, offset)| Some(BinlogPosition::new(file, offset.parse().ok()?)));
-    parsed.ok_or_else(|| format!("{text:?} is no binlog position: FILE:OFFSET"))
+    parsed.ok_or_else(|| format!("{text:?} is not a binlog position; expected FILE:OFFSET"))
 }
 
 #[cfg(test)]

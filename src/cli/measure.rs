@@ -23,26 +23,28 @@ const PATIENCE: Duration = Duration::from_secs(30);
 /// How often the coordinator is asked who the timestamp servers are.
 const EVERY: Duration = Duration::from_secs(1);
 
-/// Take timestamps as fast as they come, and say how many and how soon. They are thrown away: that harms
-/// nothing, but other clients will notice the load.
+/// Benchmark the timestamp servers: throughput and latency.
+///
+/// The timestamps are discarded, which is harmless, but the load slows other clients down. Needs
+/// the cluster secret from the configuration file.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     #[command(flatten)]
     coordinator: CoordinatorAddress,
-    /// Clients at once, each with connections of its own and one question at a time.
+    /// Concurrent clients, each with its own connections and one request at a time.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=256))]
     clients: u32,
-    /// Timestamps taken with one question.
+    /// Timestamps per request.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=65536))]
     run: u32,
-    /// How long.
+    /// Duration of the benchmark, in seconds.
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..=86400))]
     seconds: u32,
-    /// Write a line for each question: nanoseconds of the machine's monotonic clock before and after it,
-    /// its first and its last timestamp.
+    /// Write one line per request: the monotonic clock in nanoseconds before and after it, and its
+    /// first and last timestamp.
     #[arg(long, value_name = "FILE")]
     record: Option<PathBuf>,
-    /// Print the figures as JSON.
+    /// Print the results as JSON.
     #[arg(long)]
     json: bool,
 }
@@ -91,14 +93,15 @@ struct Taken {
 pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     let api = Api::new(args.coordinator.clone())?;
     let file = api.discovery.file().with_context(|| {
-        let text = "this command needs the cluster secret: pass --config FILE with the cluster's configuration file";
+        let text = "this command needs the cluster secret: pass --config FILE with the cluster's \
+             configuration file";
         Coded::new(Code::CONFIG_UNREADABLE, text)
     })?;
     let cluster = file.cluster()?;
     let name = format!("measure-{}", std::process::id());
     let me = Identity::new(&cluster, PeerRole::Client, &name)?;
     let (rosters, roster) = watch::channel(Some(api.get_json::<Roster>("/v1/timestamps")?));
-    let failed = |path: &Path| format!("write {}", path.display());
+    let failed = |path: &Path| format!("cannot write {}", path.display());
     // Before anything is taken: whoever sees the file knows that it begins.
     let record = args.record.as_deref();
     let file = record.map(|path| File::create(path).with_context(|| failed(path))).transpose()?;
@@ -128,7 +131,7 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
         true => writeln!(out, "{}", serde_json::to_string(&found)?)?,
         false => writeln!(
             out,
-            "{:.0} timestamps/s, {:.0} questions/s, p50 {:.1} us, p99 {:.1} us, longest {:.1} ms, {} failed",
+            "{:.0} timestamps/s, {:.0} requests/s, p50 {:.1} us, p99 {:.1} us, longest {:.1} ms, {} failed",
             found.timestamps_per_second,
             found.questions_per_second,
             found.p50_us,

@@ -7,7 +7,9 @@ use crate::cluster::{DomainName, MemberName};
 use crate::config::check_address;
 use crate::explain::{Code, Coded};
 
-/// Change who counts for commit and fence. Waits until the change is committed under the old rule and the new.
+/// Add, remove or replace cluster members.
+///
+/// Waits until the change is committed under both the old and the new quorum policy.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     #[command(subcommand)]
@@ -16,32 +18,34 @@ pub struct Args {
 
 #[derive(Debug, clap::Subcommand)]
 enum What {
-    /// Count a new member in, once its log has caught up. Its agent may be started before or meanwhile.
+    /// Add a member, which becomes a voter once its log has caught up.
+    ///
+    /// Start its agent before or during this command.
     Add {
-        /// Its `agent.name`.
+        /// The member's `agent.name`.
         name: String,
-        /// Where the other members reach it.
+        /// Address at which the other members reach it (its `agent.listen`).
         #[arg(long, value_name = "HOST:PORT")]
         listen: String,
-        /// It has no server.
+        /// The member is a witness: it stores the log and has no server.
         #[arg(long)]
         witness: bool,
-        /// With whom it may be lost.
+        /// Failure domain, such as a rack or zone.
         #[arg(long, value_name = "NAME")]
         domain: Option<String>,
         #[command(flatten)]
         patience: Patience,
     },
-    /// Go on without a member. Stop its agent afterwards.
+    /// Remove a member. Stop its agent afterwards.
     Remove {
-        /// The member.
+        /// The member's `agent.name`.
         name: String,
         #[command(flatten)]
         patience: Patience,
     },
-    /// Count a member's new log in, in the place of the one that it lost. Start its agent first.
+    /// Make a member that lost its log a voter again, with its new log. Start its agent first.
     Replace {
-        /// The member.
+        /// The member's `agent.name`.
         name: String,
         #[command(flatten)]
         patience: Patience,

@@ -55,8 +55,8 @@ use crate::config::Config;
 use crate::explain::{Code, Coded};
 use crate::{agent, playground, router};
 
-/// A replication log shipper beside an unmodified MySQL or MariaDB master: COMMIT returns when enough
-/// members have the transaction on disk.
+/// Quorum-durable commits, automatic failover and read-your-writes for unmodified MySQL and
+/// MariaDB.
 #[derive(Debug, Parser)]
 #[command(name = "plimsoll", version, subcommand_required = true, after_long_help = help::closing_sections())]
 pub struct Cli {
@@ -64,61 +64,39 @@ pub struct Cli {
     command: Command,
 }
 
+// A variant without a doc comment takes its help from its argument struct.
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Run a member of the log, beside a server or as a witness.
+    /// Run an agent, beside a server or as a witness.
     Agent(role::Args),
-    /// Run the coordinator.
     Coordinator(recover::CoordinatorArgs),
-    /// Run a router: applications use the cluster through it as one server.
+    /// Run a router, which presents the cluster to applications as one server.
     Router(role::Args),
-    /// Run a whole cluster on this machine, with real servers, until interrupted.
     Playground(playground::Args),
-    /// Check whether a server is as the cluster needs it.
     Doctor(doctor::Args),
-    /// Show the cluster.
     Status(status::Args),
-    /// Print committed changes as they come, one JSON object a line.
     Tail(tail::Args),
-    /// Say where a restored replica stands.
     Adopt(adopt::Args),
-    /// Take servers over from native replication.
     Attach(attach::Args),
-    /// Hand servers back to native replication.
     Detach(detach::Args),
-    /// Prove that replicas equal the source.
     Verify(verify::Args),
-    /// Override the findings that exclude a replica from promotion and reads.
     Accept(accept::Args),
-    /// Make another member's server the source.
     Switchover(switchover::Args),
-    /// Make another member's server the source where that may lose writes.
     Promote(promote::Args),
-    /// Make COMMITs wait for the quorum (on), or only observe the source (off).
     Protect(protect::Args),
-    /// Emergency exit: make the source writable without the cluster.
     Release(release::Args),
     /// Suspend automatic failover, for maintenance.
     Pause(api::CoordinatorAddress),
-    /// Allow automatic failover again after `pause`.
+    /// Resume automatic failover after `pause`.
     Resume(api::CoordinatorAddress),
-    /// Cut the binlog of a dead source before it starts again.
     Rewind(rewind::Args),
-    /// Show, replay or drop the transactions that keep a former source out.
     Rejoin(rejoin::Args),
-    /// Change who counts.
     Member(member::Args),
-    /// Say what the rule survives and what it costs, or change it.
     Quorum(quorum::Args),
-    /// Replace a timestamp server, or measure them all.
     Timestamp(timestamp::Args),
-    /// End an upgrade: let the cluster use what only the new version knows.
     Upgrade(upgrade::Args),
-    /// Look into a log folder, also beside its running agent.
     Log(log::LogArgs),
-    /// Check a configuration file, or show what one may hold.
     Config(config::Args),
-    /// Say what a code means, and what to do.
     Explain(explain::Args),
     /// Print a shell completion script.
     ///

@@ -12,22 +12,26 @@ use super::switchover::opens;
 use crate::cluster::MemberName;
 use crate::coordinator::{Outlook, Status};
 
-/// Where the source is dead and too few members are left to follow it without loss: have another server take over with
-/// what those have who are here. Says what is lost, and asks. While enough members can be started, start them instead.
+/// Force a failover that may lose acknowledged writes.
+///
+/// Use this only if the source is dead and too few members remain for a lossless failover. The new
+/// source gets the transactions that the remaining members have. The command shows what may be lost
+/// and asks for confirmation. If enough members can be started, start them instead.
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// Writes that were acknowledged may be lost.
+    /// Accept that acknowledged writes may be lost.
     #[arg(long, required = true)]
     force: bool,
-    /// Whose server. Default: the one that is writable soonest.
+    /// The member to promote. Default: the one that can be writable soonest.
     #[arg(long, value_name = "NAME")]
     to: Option<String>,
-    /// Do not ask.
+    /// Do not ask for confirmation.
     #[arg(long)]
     yes: bool,
     #[command(flatten)]
     coordinator: CoordinatorAddress,
-    /// Seconds to wait until it takes writes. The change goes on also if this is over.
+    /// How long to wait, in seconds or as a duration such as 5m. The change continues after a
+    /// timeout.
     #[arg(long, default_value_t = 60, value_name = "SECONDS", value_parser = super::wait::seconds)]
     wait: u64,
 }
@@ -46,7 +50,7 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     let asked = to.map_or(String::new(), |to| format!("?to={to}"));
     let Outlook { to, lost, here, .. } = api.get_json(&format!("/v1/promote{asked}"))?;
     lost.iter().try_for_each(say)?;
-    if !args.yes && !confirmed(&format!("Make {to} the source all the same?"))? {
+    if !args.yes && !confirmed(&format!("Promote {to} anyway?"))? {
         say("nothing was changed")?;
         return Ok(ExitCode::FAILURE);
     }

@@ -13,14 +13,18 @@ use crate::report::Protection;
 
 const POLL: Duration = Duration::from_millis(50);
 
-/// Switch between protection and observe mode. Clients keep writing meanwhile.
+/// Make COMMITs wait for the quorum (on), or only observe the source (off).
+///
+/// Clients keep writing during the switch.
 #[derive(Debug, clap::Args)]
 pub struct Args {
+    /// Whether to protect commits.
     #[arg(value_enum)]
     switch: Switch,
     #[command(flatten)]
     coordinator: CoordinatorAddress,
-    /// Seconds to wait for the source to confirm. The change stays in effect after a timeout.
+    /// How long to wait for the source to confirm, in seconds or as a duration such as 5m. The
+    /// change stays in effect after a timeout.
     #[arg(long, default_value_t = 60, value_name = "SECONDS", value_parser = super::wait::seconds)]
     wait: u64,
 }

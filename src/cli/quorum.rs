@@ -8,7 +8,7 @@ use super::changing::{Patience, change};
 use super::status::clean;
 use crate::quorum::explain::Explanation;
 
-/// Look at the rule under which a COMMIT returns, or change it.
+/// Explain or change the quorum policy.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     #[command(subcommand)]
@@ -17,39 +17,43 @@ pub struct Args {
 
 #[derive(Debug, clap::Subcommand)]
 enum What {
-    /// Say in words what the present rule survives, and what it costs: who is waited for, and what
-    /// happens when a member or a failure domain is lost.
+    /// Explain the quorum policy: which members a COMMIT waits for, and which failures it survives.
     Explain {
         #[command(flatten)]
         coordinator: CoordinatorAddress,
-        /// Print it as JSON.
+        /// Print JSON.
         #[arg(long)]
         json: bool,
     },
-    /// Go over to another rule; what is not named stays. Waits until the change is committed under the old
-    /// rule and the new, and says what somebody who chose it should know.
+    /// Change the quorum policy.
+    ///
+    /// Settings that are not given stay as they are. Waits until the change is committed under both
+    /// the old and the new policy, then prints any warnings about the new one.
     #[command(group(clap::ArgGroup::new("rule").required(true).multiple(true)))]
     Set {
-        /// Members that may be lost: one more has each transaction before its COMMIT returns.
+        /// Number of members that may be lost. A COMMIT waits for T + 1 members.
         #[arg(long, value_name = "T", group = "rule")]
         tolerate: Option<usize>,
-        /// Failure domains that have each transaction before its COMMIT returns.
+        /// Number of failure domains that must have a transaction before its COMMIT returns.
         #[arg(long, value_name = "D", group = "rule")]
         domains: Option<usize>,
-        /// Logs weigh, by how soon each has a transaction on disk as measured now: a COMMIT returns when the
-        /// members that have it hold more than half of the weight, and a new source needs as much. Stays as it
-        /// is until this is said again; `--weighted=false`: every log counts the same.
+        /// Weight members by their currently measured flush latency. A COMMIT, and a failover, then need
+        /// more than half of the total weight. The weights stay fixed until you pass this again.
+        /// `--weighted=false` gives all members the same weight.
         #[arg(long, value_name = "BOOL", group = "rule", num_args = 0..=1, require_equals = true,
             default_missing_value = "true")]
         weighted: Option<bool>,
         #[command(flatten)]
         patience: Patience,
     },
-    /// Where COMMITs wait for members that do not come back soon: go on with those who are here, under the
-    /// strongest rule that they can hold. The only way without the consent of the rule in force. An alarm stays until a
-    /// rule asks for as much again.
+    /// Weaken the quorum policy so that blocked COMMITs continue with the available members.
+    ///
+    /// Use this if COMMITs wait for members that will not return soon. It picks the strongest
+    /// policy that the available members can satisfy, and is the only change that needs no quorum
+    /// under the current policy. An alarm stays until the policy is as strong as before.
     Degrade {
-        /// From now on fewer members have a transaction when its COMMIT returns: it is lost with them.
+        /// Accept that fewer members will have each committed transaction, which is lost if they
+        /// are.
         #[arg(long, required = true)]
         i_accept_data_loss: bool,
         #[command(flatten)]
@@ -84,7 +88,7 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
             Ok(done)
         }
         What::Degrade { i_accept_data_loss: _, patience } => {
-            change("fewer members", "/v1/quorum/degrade", patience)
+            change("degrade", "/v1/quorum/degrade", patience)
         }
     }
 }

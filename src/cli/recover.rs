@@ -9,16 +9,17 @@ use crate::cluster::MemberName;
 use crate::config::{self, Config, CoordinatorConfig};
 use crate::coordinator;
 
-/// Run the coordinator.
+/// Run the coordinator, or rebuild its store.
 #[derive(Debug, clap::Args)]
 pub struct CoordinatorArgs {
-    /// `recover`: do not lead, but rebuild a store that was lost, or restored from an older copy, from what
-    /// the members know. No coordinator may run.
-    #[arg(value_enum)]
+    /// `recover` rebuilds a store that was lost, or restored from an old backup, from the members'
+    /// state, and then exits. Stop all coordinators first.
+    #[arg(value_enum, value_name = "ACTION")]
     verb: Option<Verb>,
     #[command(flatten)]
     role: role::Args,
-    /// With `recover`: a member that is lost for good. The others are waited for.
+    /// With `recover`: a member that is permanently lost. Recovery waits for all others. Can be
+    /// repeated.
     #[arg(long, value_name = "NAME", requires = "verb")]
     lost: Vec<String>,
 }

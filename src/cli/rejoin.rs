@@ -19,8 +19,11 @@ const PATH: &str = "/v1/rejoin";
 const WITHIN: Duration = Duration::from_secs(60);
 const POLL: Duration = Duration::from_millis(100);
 
-/// Show the transactions that a former source has and the cluster lacks (PLM744). Changes nothing without
-/// --replay or --drop. Both keep the transactions and the server's binlogs in the agent's data_dir.
+/// Show, replay or drop the transactions that keep a former source from rejoining.
+///
+/// These are transactions that the former source has and the cluster lacks (PLM744). Changes
+/// nothing without --replay or --drop. Both keep a copy of the transactions and of the server's
+/// binlogs in the agent's data_dir.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     #[command(flatten)]
@@ -99,7 +102,7 @@ fn show(name: &str, tail: &Summary) -> std::io::Result<()> {
     say(format!("Transactions that only {name} has: {transactions}, from {from} to {up_to}."))?;
     say(format!("Its agent has saved them in {file:?}."))?;
     if let Some(why) = &tail.doubt {
-        say(format!("Clients may have heard OK for them: {why}."))?;
+        say(format!("Clients may have received OK for them: {why}."))?;
     }
     match &tail.cannot_replay {
         Some(why) => say(format!("--replay is not possible: {why}."))?,

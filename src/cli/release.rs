@@ -22,13 +22,17 @@ const ANSWER: Duration = Duration::from_secs(5);
 /// For the steps that the release can do without.
 const BRIEFLY: Duration = Duration::from_secs(1);
 
-/// Emergency exit: make the source writable without the cluster. Needs only the server.
+/// In an emergency, make the source writable without the cluster.
+///
+/// Turns semi-sync and read_only off, so COMMITs no longer wait for the quorum. Only the server has
+/// to be running.
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// The configuration file of the source's agent.
+    /// Configuration file of the source's agent. Default: $PLIMSOLL_CONFIG, or
+    /// /etc/plimsoll/plimsoll.toml.
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
-    /// Do not ask.
+    /// Do not ask for confirmation.
     #[arg(long)]
     yes: bool,
     /// Release the server even if it is a replica or another server was promoted.
@@ -125,7 +129,7 @@ async fn release(server: &ServerConfig, mut session: Session) -> anyhow::Result<
     server::signal_release(&mut session).await?;
     if marked.is_err() {
         server::write_release_mark(&mut session).await.with_context(|| {
-            let text = "COMMITs no longer wait, but the mark was not written: run this again, or a \
+            let text = "COMMITs no longer wait, but the release marker was not written: run this again, or a \
                         returning agent enables semi-sync once it has caught up";
             Coded::new(Code::RELEASE, text)
         })?;

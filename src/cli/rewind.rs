@@ -35,19 +35,22 @@ const HEAD: u64 = 1024;
 /// The longest tail that is read and cut (I14).
 const TAIL_MAX: u64 = 256 << 20;
 
-/// Before a crashed source starts again: cut the transactions that reached no quorum from its binlog, so that
-/// the engine rolls them back. Cuts only row changes in transactional tables, and only if the agent saw them
-/// wait until the crash; otherwise it changes nothing and says why. What is cut is kept beside the binlog. The
-/// server must not run: put it in front of its start (`ExecStartPre=-`).
+/// Truncate the binlog of a crashed source before it restarts.
+///
+/// Removes the transactions that reached no quorum, so that the storage engine rolls them back. It
+/// truncates only row changes in transactional tables, and only if the agent saw them waiting until
+/// the crash; otherwise it changes nothing and says why. The removed bytes are saved beside the
+/// binlog. The server must be stopped: run this from its systemd unit, with `ExecStartPre=-`.
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// HTTP address of the agent beside the server.
+    /// HTTP address of this server's agent. Default: `agent.http` in the configuration file.
     #[arg(long, value_name = "HOST:PORT")]
     agent: Option<String>,
-    /// The server's list of binlog files, as binlog.index in its data folder.
+    /// The server's binlog index file, such as binlog.index in its data directory.
     #[arg(long, value_name = "FILE")]
     binlog_index: PathBuf,
-    /// Seconds to wait until it is decided who is the source.
+    /// How long to wait for the cluster to decide on its source, in seconds or as a duration such
+    /// as 5m.
     #[arg(long, default_value_t = 60, value_name = "SECONDS", value_parser = super::wait::seconds)]
     wait: u64,
     #[command(flatten)]
@@ -74,7 +77,10 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     let RewindAnswer { rewind, evidence } = loop {
         let agent = addresses.next().ok_or_else(|| {
             let file = discovery.file_name();
-            Usage(format!("{file} has no [agent] table; pass --agent HOST:PORT, or --config FILE with the configuration file of this server's agent"))
+            Usage(format!(
+                "{file} has no [agent] table; pass --agent HOST:PORT, or --config FILE with the \
+                 configuration file of this server's agent"
+            ))
         })?;
         match ask(&client, agent) {
             Ok(answer) => break answer,
@@ -83,7 +89,7 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
         }
     };
     let said = match rewind.end {
-        None => "the binlog stays as it is".to_owned(),
+        None => "the binlog is unchanged".to_owned(),
         Some(end) => cut(&args.binlog_index, &end, evidence.as_ref())?,
     };
     writeln!(io::stdout(), "{said}")?;
@@ -92,11 +98,11 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
 
 fn ask(client: &Client, agent: &str) -> anyhow::Result<RewindAnswer> {
     let Answer { status, text } = client.get(agent, "/v1/rewind").with_context(|| {
-        let text = format!("ask the agent at {agent}: is it running?");
+        let text = format!("cannot reach the agent at {agent} (check that it is running)");
         Coded::new(Code::PEER_UNREACHABLE, text)
     })?;
     if status == 200 {
-        return serde_json::from_str(&text).context("the agent's answer");
+        return serde_json::from_str(&text).context("unexpected response from the agent");
     }
     Err(match serde_json::from_str(&text) {
         Ok(Refusal { error, code }) => Coded::new(code, error),
@@ -109,7 +115,8 @@ fn ask(client: &Client, agent: &str) -> anyhow::Result<RewindAnswer> {
 /// safe: then the agent finds what the server has beyond the log.
 fn cut(index: &Path, end: &BinlogPosition, evidence: Option<&Evidence>) -> anyhow::Result<String> {
     let wrong = |text: String| Coded::new(Code::REWIND, text);
-    let list = fs::read_to_string(index).with_context(|| format!("read {}", index.display()))?;
+    let list =
+        fs::read_to_string(index).with_context(|| format!("cannot read {}", index.display()))?;
     let newest = list.lines().rfind(|line| !line.trim().is_empty());
     let newest = newest.ok_or_else(|| wrong(format!("{} names no file", index.display())))?;
     let folder = index.parent().unwrap_or(Path::new("."));
@@ -117,8 +124,8 @@ fn cut(index: &Path, end: &BinlogPosition, evidence: Option<&Evidence>) -> anyho
     let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
     if name != end.file {
         return Ok(format!(
-            "the binlog must end at {end}, but goes on in {name}: it stays as it is, and the agent says \
-             whether the server can follow"
+            "the binlog must end at {end}, but continues in {name}: it is unchanged, and the \
+             agent will report whether the server can rejoin"
         ));
     }
     let mut file = File::options().read(true).write(true).open(&path)?;
@@ -126,18 +133,19 @@ fn cut(index: &Path, end: &BinlogPosition, evidence: Option<&Evidence>) -> anyho
     (&file).take(HEAD).read_to_end(&mut start)?;
     ensure!(
         start.starts_with(&MAGIC),
-        wrong(format!("{} is encrypted, or no binlog", path.display()))
+        wrong(format!("{} is encrypted or is not a binlog", path.display()))
     );
     let length = file.metadata()?.len();
     ensure!(length >= end.offset, wrong(format!("{} ends before {end}", path.display())));
     if length == end.offset {
-        return Ok(format!("the binlog ends at {end}, as it must"));
+        return Ok(format!("the binlog already ends at {end}"));
     }
     // The engine has committed all that is in it, and would not look there again.
     if start.get(FLAGS).is_some_and(|flags| flags & IN_USE == 0) {
         return Ok(format!(
-            "the server was shut down in good order: what its binlog has behind {end} is in its tables too, \
-             so nothing is cut, and the agent says whether the server can follow"
+            "the server was shut down cleanly, so the transactions after {end} are already in \
+             its tables: the binlog is unchanged, and the agent will report whether the server \
+             can rejoin"
         ));
     }
     let mut tail = Vec::new();
@@ -150,19 +158,23 @@ fn cut(index: &Path, end: &BinlogPosition, evidence: Option<&Evidence>) -> anyho
     let (head, tail) = (Bytes::from(start).slice(MAGIC.len()..), Bytes::from(tail));
     if let Some(why) = objection(&head, &tail, end, evidence) {
         return Ok(format!(
-            "the binlog stays as it is, because the engine might not roll back what follows {end}: {why}. \
-             The agent says whether the server can follow"
+            "the binlog is unchanged, because the engine might not roll back what follows {end}: {why}. \
+             The agent will report whether the server can rejoin"
         ));
     }
     let kept = folder.join(format!("{name}.cut-at-{}", end.offset));
-    let mut copy = File::create(&kept).with_context(|| format!("make {}", kept.display()))?;
+    let mut copy =
+        File::create(&kept).with_context(|| format!("cannot create {}", kept.display()))?;
     copy.write_all(&tail)?;
     copy.sync_all()?;
     File::open(Path::new(".").join(folder))?.sync_all()?;
     file.set_len(end.offset)?;
     file.sync_all()?;
     let bytes = length - end.offset;
-    Ok(format!("{bytes} bytes behind {end} reached no quorum: cut, and kept in {}", kept.display()))
+    Ok(format!(
+        "{bytes} bytes after {end} reached no quorum: truncated, and saved in {}",
+        kept.display()
+    ))
 }
 
 /// Why `tail`, which follows `end` in a crashed file whose events begin with `head`, must not be cut.
@@ -180,7 +192,7 @@ fn objection<'a>(
         binlog::events(tail).try_for_each(|event| event?.verify(format.checksum)).ok()?;
         binlog::begins_transaction(tail).ok()?.then(|| commits(tail, end, format.checksum).ok())?
     };
-    let Some(tail) = read() else { return Some("it is not whole, unencrypted transactions") };
+    let Some(tail) = read() else { return Some("it is incomplete or encrypted") };
     if !tail.iter().all(|commit| commit.two_phase) {
         return Some("it has DDL, XA, non-transactional changes or other events than plain rows");
     }
@@ -269,10 +281,10 @@ mod tests {
             (&file[..], at(start), None, "did not see"),
             (&file, at(start), Some(&fenced), "did not see"),
             (&file, at(start), Some(&watched(file.len())), "had committed"),
-            (&closed, at(start), Some(&seen), "in good order"),
-            (&file[..file.len() - 1], at(start), Some(&seen), "not whole"),
-            (&file, BinlogPosition::new("binlog.000001", 31), Some(&seen), "goes on in"),
-            (&file, at(file.len()), Some(&seen), "as it must"),
+            (&closed, at(start), Some(&seen), "shut down cleanly"),
+            (&file[..file.len() - 1], at(start), Some(&seen), "incomplete or encrypted"),
+            (&file, BinlogPosition::new("binlog.000001", 31), Some(&seen), "continues in"),
+            (&file, at(file.len()), Some(&seen), "already ends at"),
             (&file, at(file.len() + 1), Some(&seen), "error: "),
             (&[b'x'; 40], at(31), Some(&seen), "error: "),
         ] {

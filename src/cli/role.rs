@@ -19,10 +19,10 @@ use crate::renewal::{Renewals, Renewer};
 /// Where a role's options come from.
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// The configuration file; `plimsoll config example` prints one.
+    /// The configuration file. Default: $PLIMSOLL_CONFIG, or /etc/plimsoll/plimsoll.toml.
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
-    /// Write log lines as JSON. PLIMSOLL_LOG filters them (default: info).
+    /// Write the log as JSON lines. PLIMSOLL_LOG filters it (default: info).
     #[arg(long)]
     log_json: bool,
 }
@@ -45,7 +45,7 @@ where
     let config = load(&file)?;
     start_log(args.log_json)?;
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
-    let runtime = runtime.context("start the runtime")?;
+    let runtime = runtime.context("cannot start the runtime")?;
     runtime.block_on(async {
         let stop = CancellationToken::new();
         let signals = cancel_on_signal(stop.clone())?;
@@ -81,7 +81,7 @@ fn start_log(json: bool) -> anyhow::Result<()> {
 
 /// At each SIGHUP the file is read again; one that cannot be used changes nothing.
 fn renew_on_hangup(file: PathBuf, renewer: Renewer) -> anyhow::Result<tokio::task::JoinHandle<()>> {
-    let mut hangup = signal(SignalKind::hangup()).context("listen for SIGHUP")?;
+    let mut hangup = signal(SignalKind::hangup()).context("cannot listen for SIGHUP")?;
     Ok(tokio::spawn(async move {
         while hangup.recv().await.is_some() {
             match Config::load(&file) {
@@ -98,8 +98,8 @@ fn renew_on_hangup(file: PathBuf, renewer: Renewer) -> anyhow::Result<tokio::tas
 
 /// The first SIGINT or SIGTERM cancels; a role that does not end then can still be killed.
 fn cancel_on_signal(stop: CancellationToken) -> anyhow::Result<tokio::task::JoinHandle<()>> {
-    let mut interrupt = signal(SignalKind::interrupt()).context("listen for SIGINT")?;
-    let mut terminate = signal(SignalKind::terminate()).context("listen for SIGTERM")?;
+    let mut interrupt = signal(SignalKind::interrupt()).context("cannot listen for SIGINT")?;
+    let mut terminate = signal(SignalKind::terminate()).context("cannot listen for SIGTERM")?;
     Ok(tokio::spawn(async move {
         tokio::select! {
             _ = interrupt.recv() => tracing::info!(signal = "SIGINT", "stopping"),

@@ -30,19 +30,21 @@ fn successors(api: &Api) -> anyhow::Result<ExitCode> {
 /// How often `--watch` looks.
 const EVERY: Duration = Duration::from_secs(1);
 
-/// Show who is there, how far each is, and for whom commits wait. Exits with 0 if commits can go on,
-/// 1 if not or if the coordinator does not answer.
+/// Show the cluster's health, alarms and members.
+///
+/// Shows each member's position and lag, and which members COMMITs are waiting for. Exits with 0 if
+/// commits can proceed, and with 1 if they cannot or the coordinator does not answer.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     #[command(flatten)]
     coordinator: CoordinatorAddress,
-    /// Show it again each second, until interrupted.
+    /// Refresh every second until interrupted.
     #[arg(long)]
     watch: bool,
-    /// Show who would follow if the source died now, the best first, and why.
+    /// Rank the failover candidates, best first, with the reasons. Exits with 1 if there is none.
     #[arg(long, conflicts_with_all = ["watch", "json"])]
     if_source_died: bool,
-    /// Print the coordinator's JSON, one line each time.
+    /// Print the coordinator's status as one line of JSON.
     #[arg(long)]
     json: bool,
 }
@@ -110,7 +112,7 @@ fn render(status: &Status, extras: &Extras, colours: bool) -> String {
     let mut out = String::new();
     let (state, colour) = match (status.healthy, status.alarms.is_empty()) {
         (true, true) => ("healthy", GREEN),
-        (true, false) => ("commits go on; see the alarms", RED),
+        (true, false) => ("commits succeed, but there are alarms", RED),
         (false, _) => ("NOT HEALTHY", RED),
     };
     let (on, off) = paint(colour);
@@ -198,17 +200,17 @@ fn facts(status: &Status, mode: Mode) -> Vec<(&'static str, String)> {
     let epoch = match (status.epoch, status.complete) {
         (None, _) => "none yet".to_owned(),
         (Some(epoch), true) => format!("{epoch}"),
-        (Some(epoch), false) => format!("{epoch}, not complete"),
+        (Some(epoch), false) => format!("{epoch}, not established yet"),
     };
     let ack = match status.ack {
-        _ if mode == Mode::Observe => "COMMIT does not wait for that",
-        AckWhen::Flushed => "COMMIT returns when committed",
-        AckWhen::Applied => "COMMIT returns when committed and applied",
+        _ if mode == Mode::Observe => "COMMIT does not wait for the quorum",
+        AckWhen::Flushed => "COMMIT waits for the quorum to flush",
+        AckWhen::Applied => "COMMIT waits for the quorum to flush and apply",
     };
     let mut facts = vec![("source", status.source.clone()), ("epoch", epoch)];
-    let rule = if status.rule.is_empty() { "not in force yet" } else { &status.rule };
-    facts.push(("rule", format!("{rule}; {ack}")));
-    facts.push(("committed", number(status.commit_lsn)));
+    let rule = if status.rule.is_empty() { "not active yet" } else { &status.rule };
+    facts.push(("quorum", format!("{rule}; {ack}")));
+    facts.push(("commit LSN", number(status.commit_lsn)));
     let protection = match status.protection {
         Protection::Protected => "protected".to_owned(),
         Protection::Unprotected => {
@@ -220,7 +222,9 @@ fn facts(status: &Status, mode: Mode) -> Vec<(&'static str, String)> {
     };
     facts.push(("protection", protection));
     let newer = status.log_format_available.map_or_else(String::new, |newer| {
-        format!("; {newer} with `plimsoll upgrade finalize` once every member reads it")
+        format!(
+            "; run `plimsoll upgrade finalize` for format {newer} once every member is upgraded"
+        )
     });
     facts.push(("log format", format!("{}{newer}", status.log_format)));
     let servers = status.timestamps.servers.iter();
@@ -238,7 +242,7 @@ fn facts(status: &Status, mode: Mode) -> Vec<(&'static str, String)> {
         let lag = number(known.lag_records);
         facts.push((
             "consumer",
-            format!("{}: lacks {lag} records, last heard of {}", known.name, known.since),
+            format!("{}: {lag} records behind, last seen {}", known.name, known.since),
         ));
     }
     if !status.waiting_for.is_empty() {
@@ -248,10 +252,8 @@ fn facts(status: &Status, mode: Mode) -> Vec<(&'static str, String)> {
 }
 
 const COLUMNS: usize = 10;
-const HEADINGS: [&str; COLUMNS] = [
-    "MEMBER", "ROLE", "STANDING", "WRITTEN", "FLUSHED", "APPLIED", "LAG", "SINCE", "SERVER",
-    "STATE",
-];
+const HEADINGS: [&str; COLUMNS] =
+    ["MEMBER", "ROLE", "VOTER", "WRITTEN", "FLUSHED", "APPLIED", "LAG", "DELAY", "SERVER", "STATE"];
 /// Columns that are set to the right.
 const NUMBERS: std::ops::RangeInclusive<usize> = 3..=7;
 
@@ -262,7 +264,7 @@ fn row(member: &MemberStatus, status: &Status) -> [String; COLUMNS] {
     [
         clean(&member.name),
         clean(&member.role),
-        clean(&member.standing),
+        clean(voter(&member.standing)),
         number(member.written_lsn),
         number(member.flushed_lsn),
         if member.role == "witness" { "-".to_owned() } else { number(member.applied_lsn) },
@@ -275,8 +277,24 @@ fn row(member: &MemberStatus, status: &Status) -> [String; COLUMNS] {
             || "-".to_owned(),
             |server| clean(&format!("{}:{}", server.host, server.port)),
         ),
-        clean(&format!("{}{}", member.state, if waited { " (waited for)" } else { "" })),
+        clean(&format!("{}{}", state(&member.state), if waited { " (waited for)" } else { "" })),
     ]
+}
+
+/// The table's word for a `standing` of the JSON status.
+fn voter(standing: &str) -> &str {
+    match standing {
+        "counts" => "yes",
+        other => other,
+    }
+}
+
+/// The table's word for a `state` of the JSON status.
+fn state(state: &str) -> &str {
+    match state {
+        "gone" => "disconnected",
+        other => other,
+    }
 }
 
 fn number(value: Option<u64>) -> String {
@@ -385,18 +403,18 @@ cluster orders: NOT HEALTHY
 
 source       s1
 epoch        7
-rule         2 of s1, s2, s3 flushed (1 may be lost, 1 may be away); COMMIT returns when committed
-committed    1000
+quorum       2 of s1, s2, s3 flushed (1 may be lost, 1 may be away); COMMIT waits for the quorum to flush
+commit LSN   1000
 protection   UNPROTECTED: PLM220 semi-sync is off
-log format   1; 2 with `plimsoll upgrade finalize` once every member reads it
+log format   1; run `plimsoll upgrade finalize` for format 2 once every member is upgraded
 timestamps   2 of s1, s2, s3 (away)
-consumer     search: lacks 100 records, last heard of 2026-11-21T12:00:00.000000Z
+consumer     search: 100 records behind, last seen 2026-11-21T12:00:00.000000Z
 waiting for  s3
 
-MEMBER  ROLE     STANDING  WRITTEN  FLUSHED  APPLIED  LAG  SINCE  SERVER          STATE
-s1      source   counts       1000     1000     1000    0      -  127.0.0.1:3306  well
-s2      replica  counts         20       20       20  980  1.2 s  127.0.0.1:3306  well
-s3      witness  counts          -        -        -    -      -  -               gone (waited for)
+MEMBER  ROLE     VOTER  WRITTEN  FLUSHED  APPLIED  LAG  DELAY  SERVER          STATE
+s1      source   yes       1000     1000     1000    0      -  127.0.0.1:3306  well
+s2      replica  yes         20       20       20  980  1.2 s  127.0.0.1:3306  well
+s3      witness  yes          -        -        -    -      -  -               disconnected (waited for)
 ";
         assert_eq!(render(&example(), &Extras::default(), false), expected);
     }

@@ -14,16 +14,19 @@ use crate::explain::{Code, Coded};
 /// How often it is looked at.
 const EVERY: Duration = Duration::from_millis(50);
 
-/// Make another member's server the source. The old one takes no more writes, lets those under way end,
-/// and follows. Where the source is dead, the other takes over at once.
+/// Make a replica the source, without losing writes.
+///
+/// The old source becomes read-only, finishes its running transactions and becomes a replica. If
+/// the source is dead, the replica is promoted at once.
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// Whose server. Default: the one that is writable soonest.
+    /// The member to promote. Default: the one that can be writable soonest.
     #[arg(long, value_name = "NAME")]
     to: Option<String>,
     #[command(flatten)]
     coordinator: CoordinatorAddress,
-    /// Seconds to wait until it takes writes. The change goes on also if this is over.
+    /// How long to wait, in seconds or as a duration such as 5m. The change continues after a
+    /// timeout.
     #[arg(long, default_value_t = 60, value_name = "SECONDS", value_parser = super::wait::seconds)]
     wait: u64,
 }
@@ -77,7 +80,8 @@ pub(super) fn opens(
         }
         if Instant::now() >= until {
             let text = format!(
-                "{to} is not writable after {wait} s; the promotion continues in the background; check `plimsoll status`"
+                "{to} is not writable after {wait} s. The promotion continues in the \
+                 background; check `plimsoll status`"
             );
             return Err(Coded::new(Code::SWITCHOVER, text).into());
         }
@@ -92,6 +96,6 @@ fn refusal(api: &Api) -> String {
         super::status::fetch(api).ok()?.1.switchover_refused
     });
     super::status::clean(
-        reason.as_deref().unwrap_or("it could not be closed; its agent's log says why"),
+        reason.as_deref().unwrap_or("it could not be made read-only; see its agent's log"),
     )
 }

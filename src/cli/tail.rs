@@ -36,36 +36,41 @@ const PAUSE: Duration = Duration::from_millis(500);
 /// A row of 1 GiB, its bytes in base64, before and after.
 const LINE_MAX: u64 = 4 << 30;
 
-/// Print committed changes in their order as they come, one JSON object a line (schemas/change.md),
-/// and acknowledge them. Goes on where the consumer's last acknowledgement was. With --format sql: a
-/// script for `mysql` or `mariadb` that makes another server the same (docs/tail-sql.md).
+/// Stream committed changes, as JSON lines or SQL.
+///
+/// Prints changes in commit order (schemas/change.md) and acknowledges them. A named consumer
+/// resumes after its last acknowledgement. With --format sql, the output is a script for the
+/// `mysql` or `mariadb` client that keeps another server in sync (docs/tail-sql.md).
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// HTTP address of an agent, of any member; several are tried in turn.
+    /// HTTP address of any member's agent. Several, separated by commas, are tried in turn.
+    /// Default: the configuration file's agent, then the other members.
     #[arg(long, value_name = "HOST:PORT", value_delimiter = ',')]
     agent: Vec<String>,
-    /// Whose place is kept. Without it, nothing is acknowledged and nothing kept.
+    /// Consumer name under which the offset is stored. Without it, nothing is acknowledged or
+    /// stored.
     #[arg(long, value_name = "NAME", value_parser = consumer)]
     consumer: Option<ConsumerName>,
-    /// Where a new consumer begins: behind this token, with the oldest record that there is, or with what
-    /// comes from now on.
+    /// Where a new consumer starts: after a token, at the oldest record, or at the next change.
     #[arg(long, value_name = "TOKEN|earliest|latest", required_unless_present = "consumer")]
     from: Option<String>,
-    /// Only these tables: `db.table` or `db.*`, with `,` between. Statements always come. Default: all.
+    /// Only these tables: `db.table` or `db.*`, separated by commas. DDL statements are always
+    /// included. Default: all.
     #[arg(long, value_name = "TABLES", value_parser = tables)]
     tables: Option<String>,
-    /// What the lines are.
+    /// Output format.
     #[arg(long, value_enum, default_value = "json")]
     format: Format,
-    /// With --format sql: the target's table, made if need be, in which each transaction also notes its
-    /// token for --consumer. Begin with --from that token, and nothing is left out or done twice.
+    /// With --format sql: a table on the target, created if needed, in which each transaction also
+    /// stores its token for --consumer. Restart with --from that token, and nothing is skipped or
+    /// applied twice.
     #[arg(long, value_name = "DB.TABLE", requires = "consumer", value_parser = super::verify::table_name)]
     place: Option<TableName>,
-    /// With --format sql: leave out the statements that make triggers and scheduled events, instead of
-    /// ending there. What they do at the source comes as rows.
+    /// With --format sql: skip statements that create triggers and scheduled events, instead of
+    /// stopping there. Their effects on the source arrive as row changes.
     #[arg(long)]
     without_triggers: bool,
-    /// Do not acknowledge: whoever reads does it (POST /v1/consumers/NAME).
+    /// Do not acknowledge; the reader does that itself (POST /v1/consumers/NAME).
     #[arg(long)]
     no_ack: bool,
     #[command(flatten)]
@@ -74,9 +79,9 @@ pub struct Args {
 
 #[derive(Debug, Clone, Copy, clap::ValueEnum)]
 enum Format {
-    /// JSON objects.
+    /// One JSON object per line.
     Json,
-    /// Statements.
+    /// SQL statements.
     Sql,
 }
 
@@ -127,7 +132,7 @@ pub fn run(mut args: Args) -> anyhow::Result<ExitCode> {
         Format::Json => None,
         Format::Sql if args.consumer.is_some() && args.place.is_none() => {
             return Err(usage(
-                "--format sql with --consumer needs --place: only the target knows what it has",
+                "--format sql with --consumer needs --place: the offset must be stored on the target",
             ));
         }
         Format::Sql => {
@@ -246,7 +251,7 @@ impl Tail {
                 Err(error) => return Ok(End::Lost(error.to_string())),
             }
             let Ok(head) = serde_json::from_slice::<Head>(&line) else {
-                return Ok(End::Lost("the feed is no feed of changes".to_owned()));
+                return Ok(End::Lost("the response is not a change feed".to_owned()));
             };
             if let (Some(error), Some(code)) = (&head.error, head.code) {
                 return Ok(match code {
@@ -361,7 +366,9 @@ fn refusal(status: u16, lines: &mut impl Read) -> End {
     match (status, said) {
         (500.., Some(why)) => End::Lost(format!("{} ({})", why.text, why.code)),
         (_, Some(why)) => End::Refused(why),
-        (_, None) => End::Lost(format!("{status}: no answer of an agent")),
+        (_, None) => End::Lost(format!(
+            "unexpected response with HTTP status {status}; check that this is an agent.http address"
+        )),
     }
 }
 

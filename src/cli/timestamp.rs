@@ -15,7 +15,7 @@ use crate::explain::{Code, Coded};
 /// How often the change is looked at.
 const EVERY: Duration = Duration::from_millis(100);
 
-/// Replace a timestamp server, or measure them all.
+/// Replace or benchmark timestamp servers.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     #[command(subcommand)]
@@ -24,23 +24,24 @@ pub struct Args {
 
 #[derive(Debug, clap::Subcommand)]
 enum What {
-    /// Count in the timestamp server that a member has now, in the place of the one that was lost with
-    /// its disk. Start its agent first. Waits until the new set of servers is in force.
+    /// Replace a timestamp server whose disk was lost.
+    ///
+    /// Start the agent that hosts the new one first. Waits until the new set of servers is active.
     Replace(Replace),
-    /// Take timestamps as fast as they come, and say how many and how soon.
     Measure(measure::Args),
 }
 
 #[derive(Debug, clap::Args)]
 struct Replace {
-    /// The member whose timestamp server goes.
+    /// The member whose timestamp server is replaced.
     name: String,
-    /// The member that hosts the new one. Default: the same.
+    /// The member that hosts the new one. Default: the same member.
     #[arg(long, value_name = "NAME")]
     with: Option<String>,
     #[command(flatten)]
     coordinator: CoordinatorAddress,
-    /// Seconds to wait. The change goes on also if this is over.
+    /// How long to wait, in seconds or as a duration such as 5m. The change continues after a
+    /// timeout.
     #[arg(long, default_value_t = 60, value_name = "SECONDS", value_parser = super::wait::seconds)]
     wait: u64,
 }
@@ -70,7 +71,7 @@ fn replace(args: Replace) -> anyhow::Result<ExitCode> {
     let path = format!("/v1/timestamps/{member}/replace?with={with}");
     let Answer { generation, state } = api.post_json(&path)?;
     if state == "counts" {
-        say(format!("the timestamp server of {with} counts already; nothing to change"))?;
+        say(format!("the timestamp server of {with} is already active; nothing to change"))?;
         return Ok(ExitCode::SUCCESS);
     }
     say(format!("the change to configuration {generation} of the timestamp servers has begun"))?;
@@ -83,10 +84,10 @@ fn replace(args: Replace) -> anyhow::Result<ExitCode> {
                 let servers: Vec<&str> =
                     now.servers.iter().map(|server| server.member.as_str()).collect();
                 let servers = servers.join(", ");
-                say(format!("configuration {generation} is in force: {servers}"))?;
+                say(format!("configuration {generation} is active: {servers}"))?;
                 return Ok(ExitCode::SUCCESS);
             }
-            Ok(now) => format!("for {} to make way", now.waiting_for.join(", ")),
+            Ok(now) => format!("for {} to acknowledge the change", now.waiting_for.join(", ")),
             Err(_) => format!("{} does not answer", api.name()),
         };
         if now != told {
@@ -95,8 +96,9 @@ fn replace(args: Replace) -> anyhow::Result<ExitCode> {
         }
         if Instant::now() >= until {
             let text = format!(
-                "configuration {generation} of the timestamp servers is not in force after {} s: {told}; \
-                 it goes on by itself, and until then there may be no timestamps",
+                "configuration {generation} of the timestamp servers is not active after {} s: \
+                 {told}. The change continues in the background; timestamps may be unavailable \
+                 until it is done",
                 args.wait
             );
             return Err(Coded::new(Code::TIMESTAMPS_CHANGE, text).into());

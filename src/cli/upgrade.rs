@@ -10,7 +10,7 @@ use super::output::say;
 use crate::cluster::LogFormat;
 use crate::coordinator::Status;
 
-/// End an upgrade.
+/// Finish a rolling upgrade.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     #[command(subcommand)]
@@ -19,12 +19,14 @@ pub struct Args {
 
 #[derive(Debug, clap::Subcommand)]
 enum What {
-    /// Put the newest format of the log in force. Run it when every process runs the new version, and
-    /// you are sure to stay with it: there is no way back. Refused while a member cannot read it.
+    /// Switch the cluster to the newest log format. This cannot be undone.
+    ///
+    /// Run it once every process runs the new version and you will not downgrade. It is refused
+    /// while any member cannot read the new format.
     Finalize {
         #[command(flatten)]
         coordinator: CoordinatorAddress,
-        /// Do not ask.
+        /// Do not ask for confirmation.
         #[arg(long)]
         yes: bool,
     },
@@ -44,12 +46,12 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     let api = Api::new(coordinator)?;
     let status: Status = api.get_json("/v1/status")?;
     let Some(newest) = status.log_format_available else {
-        say(format!("format {} of the log is in force, the newest one", status.log_format))?;
+        say(format!("log format {} is active and is the newest", status.log_format))?;
         return Ok(ExitCode::SUCCESS);
     };
     let question = format!(
-        "The log of cluster {} goes from format {} to {newest}. From then on no earlier version of \
-         plimsoll can run here, and there is no way back. Go on?",
+        "Cluster {} will switch from log format {} to {newest}. Earlier versions of plimsoll \
+         cannot run it afterwards, and this cannot be undone. Continue?",
         status.name, status.log_format
     );
     if !yes && !confirmed(&question)? {
@@ -57,6 +59,6 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
         return Ok(ExitCode::FAILURE);
     }
     let Answer { log_format } = api.post_json("/v1/upgrade/finalize")?;
-    say(format!("format {log_format} of the log is in force"))?;
+    say(format!("log format {log_format} is active"))?;
     Ok(ExitCode::SUCCESS)
 }

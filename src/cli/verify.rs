@@ -39,27 +39,31 @@ use crate::verify::TableName;
 const ROUNDS: usize = 4;
 const BETWEEN: Duration = Duration::from_secs(1);
 
-/// Prove that replicas equal the source at one record of the log, table by table. Exits with 0 if all
-/// is equal, with 1 if something differs or could not be verified. A replica that differs is excluded
-/// from promotion and reads until it is verified equal.
+/// Compare the replicas' data with the source's.
+///
+/// Compares table by table, in snapshots at the same LSN. Exits with 0 if everything is equal, and
+/// with 1 if something differs or could not be verified. A replica that differs is excluded from
+/// promotion and reads until it is verified as equal.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     #[command(flatten)]
     coordinator: CoordinatorAddress,
-    /// Only this replica; may be given again. Default: all.
+    /// Verify only this replica. Can be repeated. Default: all.
     #[arg(long = "replica", value_name = "NAME")]
     replicas: Vec<String>,
-    /// Only this table; may be given again. Default: all, and all other definitions.
+    /// Verify only this table. Can be repeated. Default: all tables, and the definitions of all
+    /// other objects.
     #[arg(long = "table", value_name = "DB.TABLE", value_parser = table_name)]
     tables: Vec<TableName>,
-    /// Rows that one statement reads.
+    /// Rows to read per statement.
     #[arg(long, value_name = "ROWS", default_value_t = 20_000,
           value_parser = clap::value_parser!(u64).range(1..))]
     chunk: u64,
-    /// Milliseconds to rest after each chunk: less load, more time.
+    /// Milliseconds to sleep after each chunk, to reduce the load.
     #[arg(long, value_name = "MS", default_value_t = 0)]
     pause: u64,
-    /// Seconds that a replica may take to catch up with the snapshot.
+    /// How long a replica may take to catch up with the snapshot, in seconds or as a duration such
+    /// as 5m.
     #[arg(long, value_name = "SECONDS", default_value_t = 60, value_parser = super::wait::seconds)]
     wait: u64,
     /// Print one JSON object at the end.
@@ -72,7 +76,7 @@ pub(super) fn table_name(text: &str) -> Result<TableName, String> {
         Some((schema, name)) if !schema.is_empty() && !name.is_empty() => {
             Ok(TableName { schema: schema.to_owned(), name: name.to_owned() })
         }
-        _ => Err(format!("{text:?} is no table: DATABASE.TABLE")),
+        _ => Err(format!("{text:?} is not a table name; expected DATABASE.TABLE")),
     }
 }
 
@@ -220,13 +224,15 @@ fn members(
         }
         names => {
             let one = |name: &String| {
-                found(name).ok_or_else(|| wrong(format!("no member is called {name}")))
+                found(name).ok_or_else(|| {
+                    wrong(format!("there is no member {name}; `plimsoll status` lists the members"))
+                })
             };
             names.iter().map(one).collect::<anyhow::Result<_>>()?
         }
     };
     if let Some(same) = replicas.iter().find(|one| one.name == status.source) {
-        return Err(wrong(format!("{} is the source: the others are compared with it", same.name)));
+        return Err(wrong(format!("{} is the source; --replica must name a replica", same.name)));
     }
     if replicas.is_empty() {
         return Err(wrong("the cluster has no replica to verify".to_owned()));

@@ -3,7 +3,7 @@
 /// Whole seconds, or a duration as in the configuration file, rounded up to seconds.
 pub(super) fn seconds(text: &str) -> Result<u64, String> {
     let rounded = |wait: std::time::Duration| wait.as_secs() + u64::from(wait.subsec_nanos() > 0);
-    let seconds = text.parse().ok().or_else(|| crate::config::duration(text).map(rounded));
+    let seconds = text.parse().ok().or_else(|| crate::config::duration(text).ok().map(rounded));
     // Capped, because the deadline is added to an `Instant`.
     let seconds = seconds.map(|seconds| seconds.min(u32::MAX.into()));
     seconds.ok_or_else(|| "expected seconds or a duration, such as 90 or 5m".to_owned())

@@ -6,7 +6,10 @@ use super::hosts::Host;
 use super::installation::ServerFamily;
 use crate::cluster::AckWhen;
 
-/// A whole cluster on this machine, in the foreground, gone when interrupted.
+/// Run a throwaway cluster with real servers on this machine.
+///
+/// It runs in the foreground, and Ctrl-C stops and deletes it. It needs a MariaDB or MySQL server
+/// package, such as mariadb-server, but does not touch that package's service or data.
 #[derive(Debug, clap::Args)]
 #[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]
 pub struct Args {
@@ -19,75 +22,78 @@ pub struct Args {
 /// What the cluster consists of.
 #[derive(Debug, Clone, clap::Args)]
 pub(super) struct Start {
-    /// Server family.
+    /// Server flavor.
     #[arg(long, value_enum, required = true)]
     server: Option<ServerFamily>,
-    /// Server version: 10.11 or 11.8 for MariaDB; 8.0, 8.4 or 9 for MySQL. `cargo xtask servers` installs them.
-    /// Default: the machine's MariaDB, or the distribution's MySQL.
+    /// Server version, such as 10.11 or 11.8 for MariaDB, and 8.0, 8.4 or 9 for MySQL. Also
+    /// searches the installations in $PLIMSOLL_SERVERS/FLAVOR-VERSION. Default: the installed
+    /// server.
     #[arg(long, value_name = "VERSION")]
     pub server_version: Option<String>,
-    /// Servers beside the source.
+    /// Number of replicas.
     #[arg(long, default_value_t = 2, value_name = "N")]
     pub replicas: usize,
-    /// Members that hold the log only.
+    /// Number of witnesses: members that store the log and have no server.
     #[arg(long, default_value_t = 0, value_name = "N")]
     pub witnesses: usize,
-    /// Agents whose timestamp servers count, an odd number. Default: 3, or 1 with fewer than three members.
+    /// Number of timestamp servers; must be odd. Default: 3, or 1 with fewer than three members.
     #[arg(long, value_name = "N")]
     pub timestamps: Option<usize>,
-    /// Coordinators. More than one share an etcd of three nodes, and one of them leads.
+    /// Number of coordinators. More than one needs etcd, of which three nodes are started.
     #[arg(long, default_value_t = 1, value_name = "N")]
     pub coordinators: usize,
-    /// Routers: each takes applications' connections for the whole cluster.
+    /// Number of routers.
     #[arg(long, default_value_t = 0, value_name = "N")]
     pub routers: usize,
-    /// What releases a COMMIT.
+    /// Whether a COMMIT waits for the quorum to flush the transaction, or also to apply it.
     #[arg(long, default_value = "flushed", value_name = "flushed|applied", value_parser = parse_ack)]
     pub ack: AckWhen,
-    /// Whether another server takes over by itself when the source dies.
+    /// Whether failover is automatic.
     #[arg(long, default_value = "auto", value_name = "auto|manual", value_parser = ["auto", "manual"])]
     pub promote: String,
-    /// Folder of everything; must not hold anything yet. Default: a new one for temporary files.
+    /// Directory for all files; must be new or empty. Default: a temporary directory.
     #[arg(long)]
     pub dir: Option<PathBuf>,
-    /// Written when the cluster is usable, and replaced whenever a pid or a role changes.
+    /// Write addresses, passwords and process IDs to this JSON file when the cluster is ready, and
+    /// whenever a process or role changes.
     #[arg(long, value_name = "FILE")]
     pub ready_file: Option<PathBuf>,
-    /// Leave the folder behind, to look into what went wrong.
+    /// Keep the directory on exit, for debugging.
     #[arg(long)]
     pub keep: bool,
-    /// Start the servers only, the first one open for writing: no replication, COMMIT waits for nobody.
-    /// `restart` starts the other processes, when they are wanted.
+    /// Start only the servers, the first one writable, without replication. `playground restart`
+    /// starts the other processes.
     #[arg(long)]
     pub bare: bool,
     /// Start in observe mode: COMMITs do not wait for the quorum until `plimsoll protect on`.
     #[arg(long)]
     pub observe: bool,
-    /// A line for the option file of every server, after our own.
+    /// Append a line to every server's option file. Can be repeated.
     #[arg(long, value_name = "NAME=VALUE")]
     pub server_option: Vec<String>,
-    /// A line for the [agent] table of every agent's configuration.
+    /// Add a line to every agent's [agent] table. Can be repeated.
     #[arg(long, value_name = "KEY=VALUE")]
     pub agent_option: Vec<String>,
-    /// Gives a member, coordinator, router or etcd node a host of its own: an address, in the network namespace of
-    /// the process PID. Whoever made that namespace also connects it with this one.
+    /// Run a member, coordinator, router or etcd node at ADDRESS in the network namespace of
+    /// process PID. You must create that namespace and connect it to this one.
     #[arg(long, value_name = "NAME=ADDRESS@PID", value_parser = Host::parse)]
     pub host: Vec<Host>,
 }
 
 #[derive(Debug, clap::Subcommand)]
 pub(super) enum Verb {
-    /// Start a child of a running playground (again); one that still runs is stopped first.
+    /// Start or restart one process of a running playground.
     Restart(Restart),
 }
 
 /// Which child of which playground.
 #[derive(Debug, clap::Args)]
 pub(super) struct Restart {
-    /// The playground's folder.
+    /// The playground's directory.
     #[arg(long)]
     pub dir: PathBuf,
-    /// A server (s1), its agent (s1-agent), coordinator-1, etcd-1, witness-1 or router-1.
+    /// The process: a server (s1), its agent (s1-agent), coordinator-1, etcd-1, witness-1 or
+    /// router-1.
     pub name: String,
 }
 
@@ -110,17 +116,17 @@ impl Start {
         }
         if !(1..=COORDINATORS_MAX).contains(&self.coordinators) {
             let given = self.coordinators;
-            return Err(format!("--coordinators {given}: from 1 to {COORDINATORS_MAX}, at most"));
+            return Err(format!("--coordinators {given}: must be from 1 to {COORDINATORS_MAX}"));
         }
         if let Some(line) = self.agent_option.iter().find(|line| line.contains(['\n', '\r'])) {
-            return Err(format!("--agent-option {line:?}: one line each"));
+            return Err(format!("--agent-option {line:?}: must be a single line"));
         }
         if let Some(line) = self.server_option.iter().find(|line| line.contains(['\n', '\r'])) {
-            return Err(format!("--server-option {line:?}: one line each"));
+            return Err(format!("--server-option {line:?}: must be a single line"));
         }
         if members < 2 && !self.bare {
             return Err(
-                "tolerate = 1 needs two members at least; add --replicas or --witnesses".to_owned()
+                "a cluster needs at least two members; add --replicas or --witnesses".to_owned()
             );
         }
         if members > MEMBERS_MAX {
@@ -130,7 +136,7 @@ impl Start {
             && (given.is_multiple_of(2) || given > members)
         {
             return Err(format!(
-                "--timestamps {given}: an odd number is needed (2M-1), and no more than the {members} members"
+                "--timestamps {given}: must be odd, and no more than the {members} members"
             ));
         }
         if self.ack == AckWhen::Applied && self.replicas == 0 {
@@ -144,7 +150,7 @@ fn parse_ack(text: &str) -> Result<AckWhen, String> {
     match text {
         "flushed" => Ok(AckWhen::Flushed),
         "applied" => Ok(AckWhen::Applied),
-        _ => Err("write flushed or applied".to_owned()),
+        _ => Err("expected flushed or applied".to_owned()),
     }
 }
 
@@ -197,7 +203,7 @@ mod tests {
         }
         let mut args = parse("--server mariadb").expect("well-formed");
         args.start.server_option = vec!["a=1\nb=2".to_owned()];
-        assert!(args.start.check().is_err_and(|refusal| refusal.contains("one line each")));
+        assert!(args.start.check().is_err_and(|refusal| refusal.contains("a single line")));
         for line in ["--replicas 0 --witnesses 1", "--replicas 0 --bare --server-option a=1"] {
             let args = parse(&format!("--server mariadb {line}")).expect("well-formed");
             assert_eq!(args.start.check(), Ok(()), "{line}");

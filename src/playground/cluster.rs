@@ -51,8 +51,8 @@ macro_rules! say {
 /// # Errors
 /// It cannot be started.
 pub async fn run(start: Start) -> Result<ExitCode> {
-    let mut interrupt = signal(SignalKind::interrupt()).context("listen for SIGINT")?;
-    let mut terminate = signal(SignalKind::terminate()).context("listen for SIGTERM")?;
+    let mut interrupt = signal(SignalKind::interrupt()).context("cannot listen for SIGINT")?;
+    let mut terminate = signal(SignalKind::terminate()).context("cannot listen for SIGTERM")?;
     let folder = Folder::prepare(start.dir.as_deref(), start.keep)?;
     let mut cluster = Cluster::plan(&start, &folder)?;
     let outcome = tokio::select! {
@@ -60,7 +60,7 @@ pub async fn run(start: Start) -> Result<ExitCode> {
         _ = terminate.recv() => Ok(()),
         outcome = cluster.live(&folder) => outcome,
     };
-    say!("ending");
+    say!("stopping");
     cluster.end().await;
     outcome.map(|()| ExitCode::SUCCESS)
 }
@@ -84,7 +84,7 @@ impl Cluster {
         let installation = Installation::find(start.server(), start.server_version.as_deref())?;
         let mut reserved = Reserved::default();
         let layout = Layout::plan(start, folder.path(), &mut reserved)?;
-        let program = std::env::current_exe().context("find our own program")?;
+        let program = std::env::current_exe().context("cannot find the plimsoll executable")?;
         let ready_file = start.ready_file.as_deref().map(std::path::absolute).transpose()?;
         let source = layout.servers[0].agent.member.clone();
         let leader = layout.coordinators[0].process.clone();
@@ -199,7 +199,7 @@ impl Cluster {
     }
 
     fn unknown(&self, name: &str) -> String {
-        format!("there is no {name} here; there are: {}", self.layout.names().join(" "))
+        format!("there is no process {name}; the processes are: {}", self.layout.names().join(" "))
     }
 
     async fn servers_are_up(&self) -> Result<()> {
@@ -217,10 +217,10 @@ impl Cluster {
                 return Ok(());
             };
             if let Some(status) = process.ended() {
-                bail!("{name} ended with {status}:\n  {}", process.last_words());
+                bail!("{name} exited with {status}:\n  {}", process.last_words());
             }
             if Instant::now() > until {
-                bail!("{name} does not come up: {reason:#}\n  {}", process.last_words());
+                bail!("{name} did not start in time: {reason:#}\n  {}", process.last_words());
             }
             tokio::time::sleep(LOOK_INTERVAL).await;
         }
@@ -265,11 +265,11 @@ impl Cluster {
             };
             for (name, process) in &self.children {
                 if let Some(status) = process.ended() {
-                    bail!("{name} ended with {status}:\n  {}", process.last_words());
+                    bail!("{name} exited with {status}:\n  {}", process.last_words());
                 }
             }
             if Instant::now() > until {
-                bail!("the cluster does not become usable: {reason:#}");
+                bail!("the cluster did not become ready in time: {reason:#}");
             }
             tokio::time::sleep(LOOK_INTERVAL).await;
         }
@@ -281,7 +281,7 @@ impl Cluster {
         loop {
             tokio::select! {
                 request = requests.recv() => {
-                    let Request { name, answer } = request.context("the control socket ended")?;
+                    let Request { name, answer } = request.context("the control socket closed")?;
                     // An asker that went away does not want to know.
                     drop(answer.send(self.restart(&name).await));
                 }
@@ -302,7 +302,7 @@ impl Cluster {
         }
         self.rewind(name).await;
         self.start(name)?;
-        say!("{name} started again");
+        say!("{name} restarted");
         // Whoever reads the file while this waits sees the pid that is there.
         self.write_ready()?;
         self.is_up(name, Instant::now() + RESTART_MAX).await
@@ -345,7 +345,7 @@ impl Cluster {
         };
         if roles != self.roles {
             if roles.source != self.roles.source {
-                say!("{} is source now", roles.source);
+                say!("{} is now the source", roles.source);
             }
             self.roles = roles;
             self.write_ready()?;
@@ -363,7 +363,7 @@ impl Cluster {
 
     fn announce(&self, took: Duration) {
         let layout = &self.layout;
-        say!("usable after {:.1} s, in {}", took.as_secs_f64(), layout.dir.display());
+        say!("ready after {:.1} s, in {}", took.as_secs_f64(), layout.dir.display());
         for server in &layout.servers {
             let role = if server.agent.member == self.roles.source { "source " } else { "replica" };
             let (server_at, agent_at) = (server.listen, server.agent.http);
@@ -386,7 +386,11 @@ impl Cluster {
             say!("  not started: {}", waiting.join(" "));
         }
         say!("  user {}, password {}", super::layout::USER, layout.password);
-        say!("Ctrl-C ends it and removes everything");
+        if !layout.bare {
+            let file = layout.conf().join(format!("{}.toml", layout.coordinators[0].process));
+            say!("try: PLIMSOLL_CONFIG={} plimsoll status", file.display());
+        }
+        say!("Ctrl-C stops the cluster and, without --keep, deletes its files");
     }
 
     /// Ends every child. Roles are asked first; servers are killed, because their data goes too, and

@@ -35,7 +35,8 @@ pub struct Request {
 /// # Errors
 /// The socket cannot be made.
 pub fn listen(folder: &Folder) -> Result<mpsc::Receiver<Request>> {
-    let listener = UnixListener::bind(folder.short(SOCKET)).context("make the control socket")?;
+    let listener =
+        UnixListener::bind(folder.short(SOCKET)).context("cannot create the control socket")?;
     let (sender, requests) = mpsc::channel(REQUESTS_MAX);
     tokio::spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {
@@ -57,10 +58,10 @@ async fn serve(stream: UnixStream, requests: mpsc::Sender<Request>) -> Result<()
             match outcome.await {
                 Ok(Ok(())) => "ok\n".to_owned(),
                 Ok(Err(error)) => format!("error {}\n", one_line(&format!("{error:#}"))),
-                Err(_) => "error the playground is ending\n".to_owned(),
+                Err(_) => "error the playground is stopping\n".to_owned(),
             }
         }
-        None => "error this socket knows only: restart NAME\n".to_owned(),
+        None => "error unknown request; expected: restart NAME\n".to_owned(),
     };
     stream.write_all(answer.as_bytes()).await?;
     Ok(())
@@ -72,18 +73,18 @@ async fn serve(stream: UnixStream, requests: mpsc::Sender<Request>) -> Result<()
 /// No playground runs there, or it could not.
 pub async fn ask_restart(dir: &Path, name: &str) -> Result<()> {
     if name.is_empty() || name.contains(['\n', '\r']) {
-        bail!("{name:?} is no name of a process");
+        bail!("{name:?} is not a process name");
     }
     let nobody = || format!("no playground runs in {}", dir.display());
     let handle = File::open(dir).with_context(nobody)?;
     let stream = UnixStream::connect(short(&handle, SOCKET)).await.with_context(nobody)?;
     let mut stream = BufReader::new(stream);
     stream.write_all(format!("restart {name}\n").as_bytes()).await.with_context(nobody)?;
-    let answer = read_line(&mut stream).await.context("the playground ended")?;
+    let answer = read_line(&mut stream).await.context("the playground stopped")?;
     match answer.strip_prefix("error ") {
         Some(error) => bail!("restart {name}: {}", many_lines(error)),
         None if answer == "ok" => Ok(()),
-        None => bail!("the playground ended before {name} was up"),
+        None => bail!("the playground stopped before {name} had started"),
     }
 }
 

@@ -20,21 +20,26 @@ pub const ACCOUNTS: &str = "accounts.sql";
 /// A file cannot be written, or a data folder not be made.
 pub fn write(layout: &Layout, installation: &Installation) -> Result<()> {
     for dir in [layout.conf(), layout.dir.join("output")] {
-        std::fs::create_dir(&dir).with_context(|| format!("make {}", dir.display()))?;
+        std::fs::create_dir(&dir).with_context(|| format!("cannot create {}", dir.display()))?;
     }
     let write_in_conf = |name: &str, text: &str| -> Result<()> {
         let path = layout.conf().join(name);
         let mut file = private_file(&path)?;
-        file.write_all(text.as_bytes()).with_context(|| format!("write {}", path.display()))
+        file.write_all(text.as_bytes()).with_context(|| format!("cannot write {}", path.display()))
     };
     write_in_conf(roles::SECRET_FILE, &layout.secret)?;
     write_in_conf(roles::PASSWORD_FILE, &layout.agent_password)?;
     write_in_conf(roles::PLAYER_FILE, &layout.password)?;
     write_in_conf(ACCOUNTS, &settings::accounts(layout))?;
     for server in &layout.servers {
-        template::copy_to(installation, &layout.home(&server.name))?;
+        let copied = template::copy_to(installation, &layout.home(&server.name));
+        copied.map_err(|error| match installation.confinement_hint() {
+            Some(hint) => error.context(hint),
+            None => error,
+        })?;
         let temporary = layout.temporary(server);
-        std::fs::create_dir(&temporary).with_context(|| format!("make {}", temporary.display()))?;
+        std::fs::create_dir(&temporary)
+            .with_context(|| format!("cannot create {}", temporary.display()))?;
         let options = settings::options(layout, server, installation);
         write_in_conf(&format!("{}.cnf", server.name), &options)?;
     }
@@ -58,5 +63,5 @@ pub fn write(layout: &Layout, installation: &Installation) -> Result<()> {
 pub fn private_file(path: &Path) -> Result<File> {
     let mut options = File::options();
     options.write(true).create(true).truncate(true).mode(0o600);
-    options.open(path).with_context(|| format!("write {}", path.display()))
+    options.open(path).with_context(|| format!("cannot write {}", path.display()))
 }

@@ -34,24 +34,24 @@ impl Folder {
             }
         };
         let shown = path.display().to_string();
-        fs::create_dir_all(&path).with_context(|| format!("make {shown}"))?;
+        fs::create_dir_all(&path).with_context(|| format!("cannot create {shown}"))?;
         let mark = path.join(MARK);
         if !mark.exists() && fs::read_dir(&path)?.next().is_some() {
-            bail!("{shown} already holds something; give --dir a new or an empty folder");
+            bail!("{shown} is not empty; pass a new or empty directory as --dir");
         }
         let lock = File::options().create(true).truncate(false).write(true).open(&mark);
-        let lock = lock.with_context(|| format!("open {}", mark.display()))?;
+        let lock = lock.with_context(|| format!("cannot open {}", mark.display()))?;
         if lock.try_lock().is_err() {
-            bail!("a playground already runs in {shown}; end it, or give another --dir");
+            bail!("a playground already runs in {shown}; stop it, or pass another --dir");
         }
         // What is left of one that was killed.
         for entry in fs::read_dir(&path)? {
             let entry = entry?.path();
             if entry != mark {
-                remove(&entry).with_context(|| format!("remove {}", entry.display()))?;
+                remove(&entry).with_context(|| format!("cannot remove {}", entry.display()))?;
             }
         }
-        let handle = File::open(&path).with_context(|| format!("open {shown}"))?;
+        let handle = File::open(&path).with_context(|| format!("cannot open {shown}"))?;
         Ok(Folder { path, handle, _lock: lock, keep })
     }
 

@@ -34,7 +34,7 @@ impl Host {
                 pid: pid.parse().ok()?,
             })
         });
-        host.ok_or_else(|| "write NAME=127.X.Y.Z@PID".to_owned())
+        host.ok_or_else(|| "expected NAME=127.X.Y.Z@PID".to_owned())
     }
 }
 
@@ -54,7 +54,9 @@ impl Hosts {
     /// One is not.
     pub fn belong_to(&self, names: &[String]) -> Result<()> {
         match self.0.keys().find(|name| !names.contains(name)) {
-            Some(name) => bail!("--host {name}: there are only {}", names.join(" ")),
+            Some(name) => {
+                bail!("--host {name}: no such process; the processes are: {}", names.join(" "))
+            }
             None => Ok(()),
         }
     }

@@ -1,16 +1,16 @@
-//! Where the server programs are that `cargo xtask servers` brought, and how to run them.
+//! Finds server programs, in the machine's packages or the cache directory, and says how to run them.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, anyhow, bail};
 
 /// Which servers to run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub enum ServerFamily {
-    /// MariaDB, from the machine's packages.
+    /// MariaDB Server.
     Mariadb,
-    /// MySQL, from its private root.
+    /// MySQL Server.
     Mysql,
 }
 
@@ -33,12 +33,22 @@ pub struct Installation {
     pub version: String,
     /// Where servers and templates are kept.
     pub cache: PathBuf,
-    /// The folder that holds its `bin`; `None` for the default installation.
-    prefix: Option<PathBuf>,
+    place: Place,
     /// Program and first arguments that start the server.
     start: Vec<PathBuf>,
     /// Option-file lines without which this installation does not run.
     pub needs: Vec<String>,
+}
+
+/// Where an installation is.
+#[derive(Debug, Clone)]
+enum Place {
+    /// The machine's own package.
+    System,
+    /// MySQL in a root file system of its own, `mysql` in the cache.
+    PrivateRoot(PathBuf),
+    /// A directory with `bin`, `FLAVOR-VERSION` in the cache.
+    Prefix(PathBuf),
 }
 
 impl Installation {
@@ -48,46 +58,82 @@ impl Installation {
     /// It is not installed: names the versions that are, and how to get more.
     pub fn find(family: ServerFamily, version: Option<&str>) -> Result<Installation> {
         let cache = cache_dir()?;
-        let Some(wanted) = version else { return Installation::at(family, &cache, None) };
-        let prefixes = prefixes(family, &cache);
-        let candidates = std::iter::once(None).chain(prefixes.into_iter().map(Some));
+        let root = cache.join("mysql");
+        let has_root = family == ServerFamily::Mysql && root.join("usr/sbin/mysqld").is_file();
+        let root = has_root.then_some(Place::PrivateRoot(root));
+        let name = family.name();
+        let unpack = format!(
+            "unpack a server tarball into {}/{name}-VERSION (PLIMSOLL_SERVERS sets that directory) and \
+             pass --server-version VERSION",
+            cache.display()
+        );
+        let Some(wanted) = version else {
+            return Installation::at(family, &cache, root.unwrap_or(Place::System))
+                .map_err(|error| anyhow!("{error:#}. Alternatively, {unpack}"));
+        };
+        let prefixes = prefixes(family, &cache).into_iter().map(Place::Prefix);
+        let system = system_server(family).is_ok().then_some(Place::System);
         let mut others = Vec::new();
-        for prefix in candidates {
-            match Installation::at(family, &cache, prefix) {
+        for place in root.into_iter().chain(system).chain(prefixes) {
+            match Installation::at(family, &cache, place) {
                 Ok(found) if is_version(&found.version, wanted) => return Ok(found),
                 Ok(found) => others.push(found.version),
                 Err(error) => others.push(format!("an unusable one ({error:#})")),
             }
         }
-        let name = family.name();
+        let others = if others.is_empty() { "none".to_owned() } else { others.join(", ") };
         bail!(
-            "--server-version {wanted:?}: no such {name} is installed; found {}. `cargo xtask servers` \
-             installs the supported versions; unpack any other into {}/{name}-VERSION",
-            others.join(", "),
-            cache.display()
+            "--server-version {wanted:?}: no such {name} is installed; found {others}. Install that \
+             version's {name}-server package, or {unpack}"
         )
     }
 
-    fn at(family: ServerFamily, cache: &Path, prefix: Option<PathBuf>) -> Result<Installation> {
-        let (start, mut needs) = match (family, &prefix) {
-            (ServerFamily::Mariadb, None) => (vec![find_program("mariadbd")?], Vec::new()),
-            (ServerFamily::Mysql, None) => private_root(&cache.join("mysql"))?,
-            (ServerFamily::Mariadb, Some(prefix)) => (vec![server_in(family, prefix)], Vec::new()),
-            (ServerFamily::Mysql, Some(prefix)) => {
+    fn at(family: ServerFamily, cache: &Path, place: Place) -> Result<Installation> {
+        let plain = |server: PathBuf| {
+            let needs: &[&str] = match family {
+                ServerFamily::Mariadb => &[],
                 // conda-forge's builds default to utf8mb3, unlike stock MySQL.
-                let needs =
-                    ["secure-file-priv=", "loose-mysqlx=OFF", "character-set-server=utf8mb4"]
-                        .map(str::to_owned);
-                (vec![server_in(family, prefix)], needs.into())
-            }
+                ServerFamily::Mysql => {
+                    &["secure-file-priv=", "loose-mysqlx=OFF", "character-set-server=utf8mb4"]
+                }
+            };
+            (vec![server], needs.iter().copied().map(str::to_owned).collect())
+        };
+        let (start, mut needs) = match &place {
+            Place::System => plain(system_server(family)?),
+            Place::PrivateRoot(root) => private_root(root)?,
+            Place::Prefix(prefix) => plain(server_in(family, prefix)),
         };
         if runs_as_root() {
             needs.push("user=root".to_owned());
         }
         let (version, cache) = (String::new(), cache.to_owned());
-        let mut found = Installation { family, version, cache, prefix, start, needs };
+        let mut found = Installation { family, version, cache, place, start, needs };
         found.version = found.ask_version()?;
+        // MariaDB's packages install a `mysqld` too.
+        if family == ServerFamily::Mysql && found.version.contains("MariaDB") {
+            bail!(
+                "{} is MariaDB, not MySQL; pass --server mariadb, or install the package {}",
+                found.start[0].display(),
+                package_of("mysqld")
+            );
+        }
         Ok(found)
+    }
+
+    /// Advice for a failure to initialize a data directory, if this machine gives reason for any.
+    pub fn confinement_hint(&self) -> Option<String> {
+        let profile = Path::new("/etc/apparmor.d/usr.sbin.mysqld");
+        let packaged = self.family == ServerFamily::Mysql && matches!(self.place, Place::System);
+        (packaged && profile.exists()).then(|| {
+            format!(
+                "cannot create a data directory (if access was denied, the AppArmor profile {} may \
+                 confine mysqld to its own; unpack a MySQL tarball into {}/mysql-VERSION and pass \
+                 --server-version VERSION)",
+                profile.display(),
+                self.cache.display()
+            )
+        })
     }
 
     /// Another program of this installation.
@@ -95,7 +141,7 @@ impl Installation {
     /// # Errors
     /// The installation lacks it.
     pub fn program(&self, name: &str) -> Result<PathBuf> {
-        let Some(prefix) = &self.prefix else { return find_program(name) };
+        let Place::Prefix(prefix) = &self.place else { return find_program(name) };
         let places = ["bin", "scripts"].map(|folder| prefix.join(folder).join(name));
         let found = places.into_iter().find(|file| file.is_file());
         found.with_context(|| format!("{} has no bin/{name}", prefix.display()))
@@ -112,13 +158,29 @@ impl Installation {
         let program = self.start.last().expect("never empty").display();
         let mut ask = self.server();
         let said = ask.args(["--no-defaults", "--version"]).output();
-        let said = said.with_context(|| format!("start {program} --version"))?;
+        let said = said.with_context(|| format!("cannot start {program} --version"))?;
         let text = String::from_utf8_lossy(&said.stdout);
         let version = text.split_whitespace().skip_while(|word| *word != "Ver").nth(1);
         version.map(str::to_owned).with_context(|| {
             let error = String::from_utf8_lossy(&said.stderr);
-            format!("{program} tells no version ({}): {}", said.status, error.trim())
+            format!("{program} --version printed no version ({}): {}", said.status, error.trim())
         })
+    }
+}
+
+fn system_server(family: ServerFamily) -> Result<PathBuf> {
+    find_program(match family {
+        ServerFamily::Mariadb => "mariadbd",
+        ServerFamily::Mysql => "mysqld",
+    })
+}
+
+/// The package that provides a program, as Debian, Ubuntu and Fedora name it.
+fn package_of(program: &str) -> &'static str {
+    match program {
+        "mysqld" => "mysql-server (mysql-community-server in Oracle's repositories)",
+        "etcd" => "etcd-server (etcd on Fedora)",
+        _ => "mariadb-server",
     }
 }
 
@@ -152,12 +214,14 @@ fn is_version(version: &str, wanted: &str) -> bool {
 /// It is nowhere: says how to get it.
 pub fn find_program(name: &str) -> Result<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
-    let usual = ["/usr/sbin", "/usr/local/sbin", "/usr/bin"].map(PathBuf::from);
+    let usual = ["/usr/sbin", "/usr/local/sbin", "/usr/bin", "/usr/libexec"].map(PathBuf::from);
     let found = std::env::split_paths(&path).chain(usual).map(|dir| dir.join(name));
-    found
-        .into_iter()
-        .find(|file| file.is_file())
-        .with_context(|| format!("{name} is not installed; run: cargo xtask servers"))
+    found.into_iter().find(|file| file.is_file()).with_context(|| {
+        format!(
+            "{name} is not installed; install the package {}, or add its directory to PATH",
+            package_of(name)
+        )
+    })
 }
 
 fn cache_dir() -> Result<PathBuf> {
@@ -171,9 +235,6 @@ fn cache_dir() -> Result<PathBuf> {
 /// The private root's server runs through the root's own loader and libraries: no chroot, any user.
 fn private_root(root: &Path) -> Result<(Vec<PathBuf>, Vec<String>)> {
     let server = root.join("usr/sbin/mysqld");
-    if !server.is_file() {
-        bail!("MySQL is not in {}; run: cargo xtask servers", root.display());
-    }
     let loaders = [
         ("lib64/ld-linux-x86-64.so.2", "x86_64-linux-gnu"),
         ("usr/lib64/ld-linux-x86-64.so.2", "x86_64-linux-gnu"),
@@ -182,7 +243,7 @@ fn private_root(root: &Path) -> Result<(Vec<PathBuf>, Vec<String>)> {
     ];
     let found = loaders.iter().find(|(name, _)| root.join(name).exists());
     let (loader, triplet) =
-        found.with_context(|| format!("{} holds no dynamic loader", root.display()))?;
+        found.with_context(|| format!("{} has no dynamic loader", root.display()))?;
     let libraries = format!("{root}/usr/lib/{triplet}:{root}/lib/{triplet}", root = root.display());
     let start =
         vec![root.join(loader), PathBuf::from("--library-path"), PathBuf::from(libraries), server];

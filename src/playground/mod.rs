@@ -42,7 +42,7 @@ pub use installation::ServerFamily;
 pub fn run(args: Args) -> Result<ExitCode> {
     let runtime =
         tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build();
-    let runtime = runtime.context("start the runtime")?;
+    let runtime = runtime.context("cannot start the runtime")?;
     match args.verb {
         Some(args::Verb::Restart(restart)) => {
             runtime.block_on(control::ask_restart(&restart.dir, &restart.name))?;

@@ -28,7 +28,7 @@ impl Process {
     /// It cannot be started.
     pub fn start(mut command: Command, log: &Path) -> Result<Process> {
         let file = File::options().create(true).append(true).open(log);
-        let file = file.with_context(|| format!("open {}", log.display()))?;
+        let file = file.with_context(|| format!("cannot open {}", log.display()))?;
         command.stdin(Stdio::null()).stdout(file.try_clone()?).stderr(file);
         // Ctrl-C at the terminal is for the playground, which then ends its children in order.
         command.process_group(0);
@@ -51,8 +51,8 @@ impl Process {
                 }
             };
         });
-        let pid = started.recv().context("the child's thread ended")?;
-        let pid = pid.with_context(|| format!("start {shown}"))?;
+        let pid = started.recv().context("the thread that starts the process failed")?;
+        let pid = pid.with_context(|| format!("cannot start {shown}"))?;
         Ok(Process { pid, log: log.to_owned(), ended, alive })
     }
 

@@ -156,13 +156,14 @@ impl Ready {
     /// The file cannot be written.
     pub fn write(&self, file: &Path) -> Result<()> {
         let shown = file.display();
-        let name = file.file_name().with_context(|| format!("{shown} is no file name"))?;
+        let name = file.file_name().with_context(|| format!("{shown} is not a file name"))?;
         let beside = file.with_file_name(format!(".{}.new", name.to_string_lossy()));
-        let text = serde_json::to_string_pretty(self).context("the ready file as JSON")?;
+        let text = serde_json::to_string_pretty(self).context("cannot encode the ready file")?;
         let mut new = super::files::private_file(&beside)?;
-        new.write_all(text.as_bytes()).with_context(|| format!("write {}", beside.display()))?;
-        new.write_all(b"\n").with_context(|| format!("write {}", beside.display()))?;
-        std::fs::rename(&beside, file).with_context(|| format!("replace {shown}"))
+        new.write_all(text.as_bytes())
+            .with_context(|| format!("cannot write {}", beside.display()))?;
+        new.write_all(b"\n").with_context(|| format!("cannot write {}", beside.display()))?;
+        std::fs::rename(&beside, file).with_context(|| format!("cannot replace {shown}"))
     }
 }
 

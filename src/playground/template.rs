@@ -25,26 +25,29 @@ pub fn copy_to(installation: &Installation, target: &Path) -> Result<()> {
 
 fn find_or_make(installation: &Installation) -> Result<PathBuf> {
     let templates = installation.cache.join("templates");
-    fs::create_dir_all(&templates).with_context(|| format!("make {}", templates.display()))?;
+    fs::create_dir_all(&templates)
+        .with_context(|| format!("cannot create {}", templates.display()))?;
     let name = format!("{}-{}-{FORM}", installation.family.name(), installation.version);
     let place = templates.join(&name);
     // Several playgrounds may start at once; one makes it, the others wait.
-    let lock = File::create(templates.join("lock")).context("open the templates' lock")?;
-    lock.lock().context("lock the templates")?;
+    let lock =
+        File::create(templates.join("lock")).context("cannot open the template lock file")?;
+    lock.lock().context("cannot lock the templates")?;
     if place.exists() {
         return Ok(place);
     }
     let building = templates.join(format!("{name}.building"));
     if building.exists() {
-        fs::remove_dir_all(&building).context("remove a half-made template")?;
+        fs::remove_dir_all(&building).context("cannot remove an incomplete template")?;
     }
     let options = templates.join(format!("{name}.cnf"));
-    fs::write(&options, settings::initial_options(installation)).context("write options")?;
+    fs::write(&options, settings::initial_options(installation))
+        .context("cannot write the template's option file")?;
     run(&mut initialise(installation, &options, &building)?)?;
     tidy(&building)?;
     make_sparse(&building)?;
-    fs::rename(&building, &place).context("put the template into its place")?;
-    fs::remove_file(&options).context("remove the options")?;
+    fs::rename(&building, &place).context("cannot rename the finished template")?;
+    fs::remove_file(&options).context("cannot remove the template's option file")?;
     Ok(place)
 }
 
@@ -83,7 +86,7 @@ fn tidy(data: &Path) -> Result<()> {
     for name in ["auto.cnf", "server.pid"] {
         let file = data.join(name);
         if file.exists() {
-            fs::remove_file(&file).with_context(|| format!("remove {}", file.display()))?;
+            fs::remove_file(&file).with_context(|| format!("cannot remove {}", file.display()))?;
         }
     }
     Ok(())
@@ -91,13 +94,13 @@ fn tidy(data: &Path) -> Result<()> {
 
 fn run(command: &mut Command) -> Result<()> {
     let program = command.get_program().display().to_string();
-    let done = command.output().with_context(|| format!("start {program}"))?;
+    let done = command.output().with_context(|| format!("cannot start {program}"))?;
     if !done.status.success() {
         let text = [done.stdout, done.stderr].concat();
         let text = String::from_utf8_lossy(&text);
         let lines: Vec<&str> = text.lines().collect();
         let tail = lines[lines.len().saturating_sub(8)..].join("\n  ");
-        bail!("{program} ended with {}:\n  {tail}", done.status);
+        bail!("{program} exited with {}:\n  {tail}", done.status);
     }
     Ok(())
 }

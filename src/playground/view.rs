@@ -74,7 +74,7 @@ fn roles_of(leader: &Coordinator, coordinator: &Value) -> Result<Roles> {
 pub async fn usable(layout: &Layout) -> Result<Roles> {
     let (leader, coordinator) = leading(layout).await?;
     if coordinator["complete"] != Value::Bool(true) {
-        bail!("the coordinator knows no complete epoch yet");
+        bail!("the first epoch is not established yet");
     }
     let roles = roles_of(leader, &coordinator)?;
     let source = &roles.source;
@@ -82,7 +82,8 @@ pub async fn usable(layout: &Layout) -> Result<Roles> {
         status(agent.http).await.with_context(|| agent.process.clone())?;
     }
     let server = layout.servers.iter().find(|server| server.agent.member == *source);
-    let server = server.with_context(|| format!("the source {source} is no server of ours"))?;
+    let server = server
+        .with_context(|| format!("the source {source} is not a server of this playground"))?;
     if !accepts_writes(layout, server).await? {
         bail!("{source} is still read-only");
     }
@@ -97,12 +98,12 @@ pub async fn usable(layout: &Layout) -> Result<Roles> {
 /// A token of the source is reached by every replica: so each of them applies.
 async fn replicas_follow(layout: &Layout, source: &Server) -> Result<()> {
     let token = get(source.agent.http, "/v1/token").await?;
-    let token = token["token"].as_str().context("the source's agent gives no token")?;
+    let token = token["token"].as_str().context("the source's agent returned no token")?;
     for replica in layout.servers.iter().filter(|server| server.name != source.name) {
         let wait = format!("/v1/wait?after={token}&timeout=1000ms");
         get(replica.agent.http, &wait)
             .await
-            .with_context(|| format!("{} applies", replica.name))?;
+            .with_context(|| format!("{} has not caught up", replica.name))?;
     }
     Ok(())
 }
@@ -119,7 +120,7 @@ pub async fn log_in(layout: &Layout, at: SocketAddrV4) -> Result<Conn> {
         .user(Some(USER))
         .pass(Some(layout.password.clone()));
     let conn = tokio::time::timeout(PATIENCE, Conn::new(options)).await;
-    conn.context("no answer")?.with_context(|| format!("log in at {at}"))
+    conn.context("no answer")?.with_context(|| format!("cannot log in at {at}"))
 }
 
 async fn accepts_writes(layout: &Layout, server: &Server) -> Result<bool> {
@@ -149,7 +150,7 @@ pub async fn ends_at(at: SocketAddrV4) -> Result<Option<Value>> {
 async fn get(at: SocketAddrV4, path: &str) -> Result<Value> {
     let url = format!("http://{at}{path}");
     let asked = tokio::task::spawn_blocking(move || ask(&url));
-    asked.await.context("the asking task ended")?
+    asked.await.context("the HTTP request task failed")?
 }
 
 fn ask(url: &str) -> Result<Value> {
@@ -166,5 +167,5 @@ fn ask(url: &str) -> Result<Value> {
     if !status.is_success() {
         bail!("GET {url}: {status}: {}", text.trim());
     }
-    serde_json::from_str(&text).with_context(|| format!("GET {url}: no JSON"))
+    serde_json::from_str(&text).with_context(|| format!("GET {url}: the response is not JSON"))
 }

@@ -1,11 +1,22 @@
 //! The command line without any server: exit codes, and that a mistake is told in one clear line.
 
+mod discovery;
+mod playground;
+
 use std::process::{Command, Output, Stdio};
 
 use crate::support::playground::PLIMSOLL;
 
 fn plimsoll(arguments: &[&str]) -> Output {
-    Command::new(PLIMSOLL).args(arguments).output().expect("starts")
+    command(arguments).output().expect("starts")
+}
+
+/// The binary, isolated from this machine's configuration file and tokens.
+fn command(arguments: &[&str]) -> Command {
+    let mut command = Command::new(PLIMSOLL);
+    command.args(arguments).env("PLIMSOLL_CONFIG", "/nonexistent/plimsoll.toml");
+    command.env_remove("PLIMSOLL_HTTP_TOKEN").env_remove("PLIMSOLL_HTTP_TOKEN_FILE");
+    command
 }
 
 fn said(output: &Output) -> String {
@@ -21,6 +32,9 @@ fn usage_ends_with_2_and_says_what_is_wrong() {
         (&["playground", "--server", "mysql", "--routers", "10"], "at most"),
         (&["playground", "--server", "mysql", "--timestamps", "2"], "odd"),
         (&["agent"], "--config"),
+        (&["status"], "--coordinator HOST:PORT, or set PLIMSOLL_CONFIG"),
+        (&["tail", "--from", "latest"], "--agent HOST:PORT"),
+        (&["log", "fetch", "/nonexistent/log"], "--archive URL"),
     ] {
         let output = plimsoll(arguments);
         assert_eq!(output.status.code(), Some(2), "{arguments:?}: {}", said(&output));
@@ -75,16 +89,22 @@ fn a_code_is_explained() {
 /// As `plimsoll explain | head -1` sees it: whoever reads has seen enough.
 #[test]
 fn a_reader_that_goes_away_is_no_failure() {
-    let mut child = Command::new(PLIMSOLL)
-        .args(["config", "schema"])
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped())
-        .spawn()
-        .expect("starts");
-    drop(child.stdout.take());
-    let output = child.wait_with_output().expect("ends");
-    assert_eq!(said(&output), "");
-    assert_eq!(output.status.code(), Some(0));
+    let closed = || Stdio::from(std::io::pipe().expect("a pipe").1);
+    for arguments in [&["config", "schema"][..], &["completions", "zsh"], &["explain"], &["--help"]]
+    {
+        let output = command(arguments).stdout(closed()).output().expect("starts");
+        assert_eq!(said(&output), "", "{arguments:?}");
+        assert_eq!(output.status.code(), Some(0), "{arguments:?}");
+    }
+    // `2>&1 | head`: a panic would exit with 101.
+    for (arguments, code) in [
+        (&["config", "check", "/nonexistent/p.toml"][..], 1),
+        (&["status"], 2),
+        (&["playground", "--server", "mysql", "--routers", "10"], 2),
+    ] {
+        let status = command(arguments).stdout(closed()).stderr(closed()).status();
+        assert_eq!(status.expect("starts").code(), Some(code), "{arguments:?}");
+    }
 }
 
 /// 0: there, and sound; 1: not; 2: no question. As scripts rely on it.

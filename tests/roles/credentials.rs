@@ -122,14 +122,17 @@ fn mutual_tls_is_asked_for_and_certificates_are_renewed() {
         let shown = ask("p")?;
         ensure!((88..=90).contains(&days_left(&shown)?), "{shown}");
         let refused = ask("stranger")?;
-        ensure!(refused.contains("ask the coordinator"), "a foreign certificate: {refused}");
+        ensure!(
+            refused.contains("cannot reach the coordinator"),
+            "a foreign certificate: {refused}"
+        );
         let ca_only = [("--ca", file("ca.pem"))];
         for port in &roles.ports {
             let status = ["status", "--coordinator", port];
             let files: Vec<_> =
                 ca_only.iter().map(|(flag, path)| (*flag, path.as_path())).collect();
             let refused = said(&roles.plimsoll(&status, &files)?);
-            ensure!(refused.contains("ask the coordinator"), "no certificate: {refused}");
+            ensure!(refused.contains("cannot reach the coordinator"), "no certificate: {refused}");
             ensure!(http::get(port, "/v1/status").await.is_err(), "plain HTTP was answered");
         }
 

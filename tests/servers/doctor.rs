@@ -250,7 +250,10 @@ async fn a_source_that_ships_is_not_made_a_replica(family: Family) -> Result<()>
     protected(&source, SOON).await?;
     let fix = ["--role", "replica", "--fix", "--yes"];
     let (code, _, text) = ran(&play, &["s1"], &fix).await?;
-    ensure!(code != 0 && text.contains("an agent ships the binlog of s1 now"), "{code}: {text}");
+    ensure!(
+        code != 0 && text.contains("s1 is a source: an agent is shipping its binlog"),
+        "{code}: {text}"
+    );
     let read_only = sql::number(&source, "SELECT @@global.read_only").await?;
     ensure!(read_only == 0, "it was closed all the same");
     sql::run(&source, &["CREATE DATABASE still_open"]).await?;

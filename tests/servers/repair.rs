@@ -52,7 +52,7 @@ async fn mended(family: Family) -> Result<()> {
     play.signal("s2-agent", Signal::Kill).await?;
     flip(&ours, 50)?;
     let said = repair(&play, "s2", "s3").await?;
-    ensure!(said.contains("mended from s3") && said.contains("sound:"), "{said}");
+    ensure!(said.contains("repaired from s3") && said.contains("sound:"), "{said}");
     ensure!(fs::read(&ours)? == sound, "the segment was not written anew as it was");
     play.restart("s2-agent").await?;
 

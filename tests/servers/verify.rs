@@ -330,7 +330,7 @@ async fn refusals(play: &Playground) -> Result<()> {
     for (arguments, code, says) in [
         (&["--table", "d.nowhere"][..], 1, "there is no table d.nowhere"),
         (&["--table", "nowhere"], 2, "DATABASE.TABLE"),
-        (&["--replica", "s9"], 1, "no member is called s9"),
+        (&["--replica", "s9"], 1, "there is no member s9"),
         (&["--replica", "s1"], 1, "s1 is the source"),
         (&["--chunk", "0"], 2, "--chunk"),
     ] {

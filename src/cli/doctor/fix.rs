@@ -19,7 +19,7 @@ pub(super) async fn fix(args: &Args, report: &Report, config: &Config) -> anyhow
     if report.role == Role::Replica && report.facts.as_ref().is_some_and(Facts::is_captured) {
         // `read_only` would hang behind COMMITs that wait, and refuse those to come.
         let text = format!(
-            "an agent ships the binlog of {member} now: it is a source; leave --role out, or say source"
+            "{member} is a source: an agent is shipping its binlog; omit --role, or pass --role source"
         );
         return Err(Coded::new(Code::WRONG_MEMBER, text).into());
     }
@@ -90,8 +90,8 @@ async fn run(config: &Config, statements: &[String]) -> anyhow::Result<()> {
             if let Err(error) = std::fs::write(&file, change) {
                 writeln!(
                     std::io::stderr(),
-                    "{member}: cannot write {file:?} ({error}), so connections with the old binlog_format may go \
-                     unnamed: reconnect all clients"
+                    "{member}: cannot write {file:?} ({error}), so connections with the old \
+                     binlog_format may not be reported: reconnect all clients"
                 )?;
             }
         }
@@ -109,12 +109,12 @@ pub(super) fn format_change(config: &Config, member: &str) -> Option<FormatChang
 fn add_options(file: &Path, findings: &[Finding]) -> anyhow::Result<bool> {
     let existing = match std::fs::read_to_string(file) {
         Err(error) if error.kind() == ErrorKind::NotFound => String::new(),
-        read => read.with_context(|| format!("read {}", file.display()))?,
+        read => read.with_context(|| format!("cannot read {}", file.display()))?,
     };
     let Some(text) = doctor::merged_option_file(&existing, findings) else { return Ok(false) };
     if text != existing {
         // In place: the server must keep its permission to read the file.
-        std::fs::write(file, text).with_context(|| format!("write {}", file.display()))?;
+        std::fs::write(file, text).with_context(|| format!("cannot write {}", file.display()))?;
     }
     Ok(true)
 }

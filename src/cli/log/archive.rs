@@ -24,44 +24,45 @@ const STATUS: Duration = Duration::from_secs(5);
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Upload {
-    /// The log folder of an agent.
+    /// An agent's log directory: `log` under its data_dir.
     dir: PathBuf,
-    /// The agent's configuration file: it names the archive and what opens it.
+    /// The agent's configuration file, with the archive and its credentials. Default:
+    /// $PLIMSOLL_CONFIG, or /etc/plimsoll/plimsoll.toml.
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
-    /// Another place than agent.archive, with the same credentials.
+    /// Upload to this URL instead of `agent.archive`, with the same credentials.
     #[arg(long, value_name = "URL")]
     to: Option<String>,
-    /// The last record that is known to be committed. Default: what the running agent says.
+    /// The last record that is known to be committed. Default: ask the running agent.
     #[arg(long, value_name = "LSN", value_parser = super::parse_lsn)]
     through: Option<Lsn>,
-    /// As one JSON object.
+    /// Print JSON.
     #[arg(long)]
     json: bool,
 }
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Fetch {
-    /// The folder to make; or one that an earlier fetch has made, to go on with.
+    /// The log directory to create, or one from an earlier fetch to continue.
     dir: PathBuf,
-    /// An agent's configuration file: it names the archive and what opens it.
+    /// An agent's configuration file, with the archive and its credentials. Default without
+    /// --archive: $PLIMSOLL_CONFIG, or /etc/plimsoll/plimsoll.toml.
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
-    /// The archive: s3://BUCKET/PREFIX, gs://, az://, file:///FOLDER. What opens it may stand in the
-    /// environment.
+    /// The archive: s3://BUCKET/PREFIX, gs://BUCKET/PREFIX, az://CONTAINER/PREFIX or file:///DIR.
+    /// Credentials may come from the environment.
     #[arg(long, value_name = "URL")]
     archive: Option<String>,
-    /// Whose log. Default: the only one that is there.
+    /// The ID of the cluster to fetch. Needed if the archive holds several.
     #[arg(long, value_name = "ID")]
     cluster: Option<ClusterId>,
-    /// The log begins no later than with this record. Default: the first one from which on nothing is
-    /// missing.
+    /// Start at or before this record. Default: the oldest record after the last gap.
     #[arg(long, value_name = "LSN", value_parser = super::parse_lsn)]
     from: Option<Lsn>,
-    /// It ends no earlier than with this one. Default: the last one there is.
+    /// Fetch at least up to this record. Default: the newest.
     #[arg(long, value_name = "LSN", value_parser = super::parse_lsn)]
     through: Option<Lsn>,
-    /// As one JSON object.
+    /// Print JSON.
     #[arg(long)]
     pub json: bool,
 }
@@ -107,7 +108,7 @@ pub(super) fn upload(out: &mut impl Write, args: &Upload) -> anyhow::Result<Exit
             through.map_or("nothing".to_owned(), |through| format!("up to record {through}"));
         writeln!(
             out,
-            "{}: {parcels} objects, {bytes} bytes more; archived: {reached}",
+            "{}: uploaded {parcels} objects, {bytes} bytes; archived: {reached}",
             archive.url()
         )?;
     }
@@ -132,7 +133,7 @@ pub(super) fn fetch(args: &Fetch) -> anyhow::Result<()> {
     let mut log = if made {
         if PromiseFile::new(&wal::Disk::system(), &args.dir).load()?.is_some() {
             let text = format!(
-                "{} is a member's log: its agent gets what it lacks by itself; name another folder",
+                "{} is a member's log, which its agent keeps up to date; fetch into another directory",
                 args.dir.display()
             );
             return Err(Coded::new(Code::LOG_FOLDER, text).into());
@@ -160,19 +161,21 @@ pub(super) fn fetch(args: &Fetch) -> anyhow::Result<()> {
 fn runtime() -> anyhow::Result<Runtime> {
     let runtime =
         tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
-    runtime.context("start the runtime")
+    runtime.context("cannot start the runtime")
 }
 
 /// The place that was named, or else the configured one.
 fn place(named: Option<&str>, configured: Option<&ArchiveConfig>) -> anyhow::Result<ArchiveConfig> {
     let refused = |text: &str| Coded::new(Code::ARCHIVE_CONFIG, text);
     let Some(url) = named else {
-        let none = "the configuration has no agent.archive: set it, or name one here";
+        let none =
+            "the configuration has no agent.archive: set it, or pass the URL on the command line";
         return configured.cloned().ok_or_else(|| refused(none).into());
     };
     let wrong = format!(
-        "{url:?} is no archive: write s3://BUCKET/PREFIX, gs://BUCKET/PREFIX, az://CONTAINER/PREFIX or \
-         file:///FOLDER"
+        "{url:?} is not an archive URL; expected s3://BUCKET/PREFIX, gs://BUCKET/PREFIX, \
+         az://CONTAINER/PREFIX or \
+         file:///DIR"
     );
     let named = ArchiveConfig::of(url).ok_or_else(|| refused(&wrong))?;
     let options = configured.map(|configured| configured.options.clone()).unwrap_or_default();
@@ -187,7 +190,11 @@ fn only_one(runtime: &Runtime, config: &ArchiveConfig) -> anyhow::Result<Cluster
     let names: Vec<String> = clusters.iter().map(ClusterId::to_string).collect();
     let text = match names.is_empty() {
         true => format!("{} holds no log", config.url),
-        false => format!("{} holds several logs; say --cluster: {}", config.url, names.join(", ")),
+        false => format!(
+            "{} holds several logs; pass --cluster with one of: {}",
+            config.url,
+            names.join(", ")
+        ),
     };
     Err(Coded::new(Code::ARCHIVE_GAP, text).into())
 }
@@ -196,8 +203,8 @@ fn only_one(runtime: &Runtime, config: &ArchiveConfig) -> anyhow::Result<Cluster
 fn committed(file: ConfigFile, reader: &LogReader) -> anyhow::Result<Lsn> {
     let unproven = |why: &str| {
         let text = format!(
-            "what of this log is committed only its running agent knows, and {why}: start it (it archives \
-             by itself), or say --through LSN"
+            "only the running agent knows which records are committed, and {why}: start it (it \
+             archives automatically), or pass --through LSN"
         );
         anyhow::Error::from(Coded::new(Code::ARCHIVE_UNPROVEN, text))
     };
@@ -207,7 +214,7 @@ fn committed(file: ConfigFile, reader: &LogReader) -> anyhow::Result<Lsn> {
     let answer = answer.ok_or_else(|| unproven("it does not answer"))?;
     let status: serde_json::Value = serde_json::from_str(&answer.text).unwrap_or_default();
     if status["incarnation"] != json!(reader.incarnation()) {
-        return Err(unproven("the one of this configuration has another folder"));
+        return Err(unproven("this configuration's agent uses another log directory"));
     }
     let visible = status["visible"].as_u64().and_then(Lsn::new);
     visible.ok_or_else(|| unproven("it does not know yet"))

@@ -20,13 +20,14 @@ const CONNECT: Duration = Duration::from_secs(5);
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
-    /// The log folder of a stopped agent.
+    /// The log directory of a stopped agent.
     dir: PathBuf,
-    /// The agent's configuration file: the cluster's secret is in it.
+    /// The agent's configuration file, for the cluster secret. Default: $PLIMSOLL_CONFIG, or
+    /// /etc/plimsoll/plimsoll.toml.
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
-    /// `host:port` of another member (its `agent.listen`); several are tried in turn, and then
-    /// `agent.archive`, if there is one.
+    /// Another member's `agent.listen` address. Can be repeated: the members are tried in turn, and
+    /// then `agent.archive` if it is set.
     #[arg(long, value_name = "HOST:PORT")]
     from: Vec<String>,
 }
@@ -43,7 +44,7 @@ pub(super) fn run(out: &mut impl Write, args: &Args) -> anyhow::Result<()> {
     let agent = file.agent(&[AgentPart::ClusterSecret, AgentPart::Archive])?;
     let identity = Identity::new(&agent.cluster, PeerRole::Member, agent.name.as_str())?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let runtime = runtime.context("start the runtime")?;
+    let runtime = runtime.context("cannot start the runtime")?;
     let opened = Mender::open(&args.dir);
     let mender = opened.with_context(|| format!("cannot repair {}", args.dir.display()))?;
     let (mut at, mut last) = (Lsn::FIRST, None);
@@ -58,7 +59,7 @@ pub(super) fn run(out: &mut impl Write, args: &Args) -> anyhow::Result<()> {
         let (from, mended) =
             runtime.block_on(fetch(&args.from, archive.as_ref(), &identity, &damage))?;
         mender.publish(mended)?;
-        writeln!(out, "{}: mended from {from}", path.display())?;
+        writeln!(out, "{}: repaired from {from}", path.display())?;
         last = Some(path);
     }
     Ok(())
@@ -104,8 +105,8 @@ async fn fetch(
     }
     let (first, last) = damage.records();
     let text = format!(
-        "nobody who was asked gave the records {first} to {last}: {}; start a member that has them, \
-         and name its agent.listen with --from",
+        "cannot fetch records {first} to {last}: {}; start a member that has them, and pass its \
+         agent.listen with --from",
         reasons.join("; ")
     );
     Err(Coded::new(Code::LOG_DAMAGED, text).into())

@@ -41,7 +41,8 @@ impl Printer {
             Err(error) => return Err(error.into()),
         };
         let dialect = format.map(|event| Dialect::of(&event)).transpose();
-        let dialect = dialect.context("the format description before the first record")?;
+        let dialect = dialect
+            .context("cannot decode the format description event before the first record")?;
         Ok(Printer { look, reader: reader.clone(), dialect, untold: 0 })
     }
 
@@ -104,7 +105,8 @@ impl Printer {
     }
 
     fn learn(&mut self, event: &[u8]) -> anyhow::Result<()> {
-        self.dialect = Some(Dialect::of(event).context("a format description")?);
+        self.dialect =
+            Some(Dialect::of(event).context("cannot decode a format description event")?);
         Ok(())
     }
 

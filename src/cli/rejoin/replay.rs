@@ -25,7 +25,7 @@ pub(super) struct Login {
     /// changed tables and on plimsoll.*, such as the agent's.
     #[arg(long, value_name = "NAME", requires = "replay")]
     user: Option<String>,
-    /// File with its password.
+    /// With --replay: file with the account's password.
     #[arg(long, value_name = "FILE", requires = "replay")]
     password_file: Option<PathBuf>,
     /// Address of the source's server. Default: the address that its agent reports.

@@ -115,7 +115,10 @@ impl Script {
         let line: Line = serde_json::from_slice(line)?;
         let Line { token, lsn, index, last, joins, sql } = line;
         if !token.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.~".contains(&byte)) {
-            return Err(io::Error::new(io::ErrorKind::InvalidData, "a token with other letters"));
+            return Err(io::Error::new(
+                io::ErrorKind::InvalidData,
+                "the feed sent a token with invalid characters",
+            ));
         }
         let Some(sql) = sql else {
             // Only within the feed's own words: nothing is open between transactions.

@@ -188,7 +188,7 @@ impl Ledger {
             tables: Vec::new(),
             unproven: Vec::new(),
         };
-        let lost = "nothing of it is proven";
+        let lost = "nothing was verified";
         for (replica, at) in &self.replicas {
             if let Some(why) = at.lost.as_ref().or(self.broken.as_ref()) {
                 report.unproven.push(format!("{replica}: {lost}: {why}"));

@@ -65,7 +65,7 @@ impl Member {
             again: false,
         })?;
         let not_understood = |error: String| Refusal {
-            error: format!("what the agent of {} answers is not understood: {error}", self.name),
+            error: format!("unexpected response from the agent of {}: {error}", self.name),
             code: Code::VERIFY_NOT_PROVEN,
             again: false,
         };

@@ -84,7 +84,7 @@ impl Report {
                     let (here, there) = (cut(source), cut(there));
                     writeln!(
                         out,
-                        "DIFFERENT {replica}: {kind} {name} is defined otherwise:\n    \
+                        "DIFFERENT {replica}: {kind} {name} has a different definition:\n    \
                                    source  {here}\n    replica {there}"
                     )
                 }
@@ -107,7 +107,7 @@ impl Report {
             Verdict::Equal { .. } => Ok(()),
             Verdict::EqualLoosely { .. } => writeln!(
                 out,
-                "warning {replica}: table {table} is equal, but was not read at one record: its \
+                "warning {replica}: table {table} is equal, but was not read at one LSN: its \
                  engine has no snapshots"
             ),
             Verdict::Unproven { why, .. } => {
@@ -118,14 +118,12 @@ impl Report {
                 let rows = found.rows.iter().map(|row| format!("    {row}\n"));
                 let mut rows: String = rows.collect();
                 if found.more_rows > 0 {
-                    let _ = writeln!(rows, "    and {} rows more", found.more_rows);
+                    let _ = writeln!(rows, "    and {} more rows", found.more_rows);
                 }
                 if found.stopped_early {
                     rows.push_str("    the list is cut short: rows after this key range were not compared, and more may differ\n");
                 } else if found.rows.is_empty() {
-                    rows.push_str(
-                        "    rows are not listed: the table has no key that tells them apart\n",
-                    );
+                    rows.push_str("    rows are not listed: the table has no unique key\n");
                 } else if found.truncated {
                     rows.push_str("    the list is cut short\n");
                 }
@@ -149,13 +147,12 @@ impl Report {
         let _ = match self.outcome {
             Outcome::Equal => writeln!(
                 out,
-                "EQUAL: {replicas} and source {source}, {count} tables, {rows} rows compared, at record \
-                 {at}"
+                "EQUAL: {replicas} and source {source}, {count} tables, {rows} rows compared, at LSN {at}"
             ),
             Outcome::Different => {
                 writeln!(
                     out,
-                    "DIFFERENT ({}): {replicas} and source {source}, {count} tables, at record {at}",
+                    "DIFFERENT ({}): {replicas} and source {source}, {count} tables, at LSN {at}",
                     Code::VERIFY_DIFFERENT
                 )
             }
