@@ -218,10 +218,10 @@ fn an_agent_is_found_for_tail_and_rewind() -> Result<()> {
         BufReader::new(tail.stderr.take().context("a pipe")?).read_line(&mut first)?;
         tail.kill()?;
         tail.wait()?;
-        expect(&first, "XXXX");
+        expect(&first, "PLM820");
     }
     let rewind = ["rewind", "--wait", "0", "--binlog-index", "missing"];
-    expect(&cluster.run("plimsoll.toml", &rewind)?, "XXXX");
+    expect(&cluster.run("plimsoll.toml", &rewind)?, "the binlog is unchanged");
     expect(&cluster.on_host(&router_host, &rewind)?, "has no [agent] table; pass --agent");
     Ok(())
 }

@@ -120,7 +120,7 @@ async fn what_a_shutdown_let_through_is_held_until_dropped(family: Family) -> Re
     compare::all_equal(&play).await?;
     let names = sql::gtids(&source, family).await?;
     shut_down_under(&play, &LET_THROUGH).await?;
-    is_held(&play, "s1", "may have received OK").await?;
+    is_held(&play, "s1", "may have heard OK").await?;
     let (agent, show) = (play.server("s1")?.agent.http, json!({ "do": "show" }));
     let tail: Value = serde_json::from_str(&http::post(&agent, "/v1/rejoin", show).await?.1)?;
     for (id, expected) in [(&json!("another tail"), 409), (&tail["id"], 200)] {

@@ -44,7 +44,7 @@ async fn restart_starts_what_was_killed_and_what_still_runs(family: Family) -> R
         play.restart(name).await?;
         ensure!(play.pid_of(name)? != between, "{name}: one that ran was not stopped");
     }
-    ensure!(play.restart("s9").await.is_err(), "there is no process s9");
+    ensure!(play.restart("s9").await.is_err(), "there is no s9");
     play.end().await
 }
 

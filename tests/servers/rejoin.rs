@@ -61,7 +61,7 @@ async fn committed_writes_are_held_until_they_are_replayed(family: Family) -> Re
     for name in ["s1-agent", "s1"] {
         play.restart(name).await?;
     }
-    is_held(&play, "s1", "may have received OK").await?;
+    is_held(&play, "s1", "may have heard OK").await?;
     let heard = "SELECT COUNT(*) FROM d.t WHERE word IN ('heard', 'after')";
     ensure!(sql::number(&s1, heard).await? == 2, "neither rewind nor rejoin has removed them");
     let shown = verb(&play, &["rejoin", "--replica", "s1"]).await?;
