@@ -71,6 +71,8 @@ fn start_log(json: bool) -> anyhow::Result<()> {
     };
     let builder = tracing_subscriber::fmt().with_env_filter(filter).with_writer(io::stderr);
     let builder = builder.with_ansi(io::IsTerminal::is_terminal(&io::stderr()));
+    // Otherwise a failed write, as to a closed pipe, is reported with `eprintln!`, which panics.
+    let builder = builder.log_internal_errors(false);
     if json {
         builder.json().init()
     } else {

@@ -76,9 +76,9 @@ fn make_sparse(data: &Path) -> Result<()> {
     dense.push(".dense");
     // Left by a playground that was killed here.
     drop(fs::remove_dir_all(&dense));
-    fs::rename(data, &dense).context("rename the new template")?;
+    fs::rename(data, &dense).context("cannot rename the new template")?;
     run(Command::new("cp").args(["-a", "--sparse=always"]).arg(&dense).arg(data))?;
-    fs::remove_dir_all(&dense).context("remove the template's first copy")
+    fs::remove_dir_all(&dense).context("cannot remove the template's first copy")
 }
 
 /// Takes away what must differ between servers.
