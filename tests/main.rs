@@ -7,6 +7,7 @@ mod command_line;
 mod coverage;
 mod differential;
 mod hostile;
+mod manual;
 mod roles;
 mod servers;
 mod timestamps;

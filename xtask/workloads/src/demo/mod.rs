@@ -30,6 +30,6 @@ pub fn run(args: &Args) -> Result<()> {
     told?;
     match screen.failures() {
         0 => Ok(()),
-        failures => bail!("{failures} of the checks above did not hold"),
+        failures => bail!("{failures} of the checks above failed"),
     }
 }

@@ -41,7 +41,7 @@ impl Screen {
             println!("   {} {claim}", self.paint("1;32", "✔"));
         } else {
             self.failures += 1;
-            println!("   {} {}", self.paint("1;31", "✘ DOES NOT HOLD:"), claim);
+            println!("   {} {}", self.paint("1;31", "✘ FAILED:"), claim);
         }
     }
 
@@ -49,7 +49,7 @@ impl Screen {
     pub fn verdict(&self) {
         let took = self.began.elapsed().as_secs();
         let held = self.checks - self.failures;
-        let text = format!("{held} of {} checks hold, after {took} s", self.checks);
+        let text = format!("{held} of {} checks passed, in {took} s", self.checks);
         let colour = if self.failures == 0 { "1;32" } else { "1;31" };
         println!("\n{}", self.paint(colour, &text));
     }

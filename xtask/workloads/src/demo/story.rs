@@ -33,7 +33,7 @@ pub async fn tell(screen: &mut Screen, family: Family) -> Result<()> {
     let source = cluster.source()?;
     let version = Cluster::connect(&source).await?.server_version();
     screen.say(&format!(
-        "unmodified {} {}.{}.{}; usable after {}",
+        "unmodified {} {}.{}.{}; ready after {}",
         family.name(),
         version.0,
         version.1,
@@ -80,7 +80,7 @@ impl Story<'_> {
             count(timing.per_second(commits)),
         ));
         self.screen.say(&format!(
-            "COMMIT took {} (median), {} (99 of 100); each waited until two members had it on disk",
+            "COMMIT took {} (median), {} (p99); each waited until two members had it on disk",
             time(timing.within(0.5)),
             time(timing.within(0.99)),
         ));
@@ -88,7 +88,7 @@ impl Story<'_> {
             Work { first: SINGLE, sessions: 1, commits_per_session: 300, rows_per_commit: 1 };
         let timing = self.load(alone, None).await?;
         let (median, late) = (time(timing.within(0.5)), time(timing.within(0.99)));
-        self.screen.say(&format!("one session alone: {median} (median), {late} (99 of 100)"));
+        self.screen.say(&format!("a single session: {median} (median), {late} (p99)"));
         self.who_acknowledged().await
     }
 
@@ -109,7 +109,7 @@ impl Story<'_> {
         let rule = status["rule"].as_str().unwrap_or_default();
         let commit = status["commit_lsn"].as_u64().unwrap_or_default();
         self.screen.say(&format!(
-            "epoch {}, rule {rule}, committed up to record {}",
+            "epoch {}, quorum policy {rule}, committed up to LSN {}",
             status["epoch"],
             count(commit)
         ));
@@ -117,15 +117,14 @@ impl Story<'_> {
             let number = |key: &str| member[key].as_u64().map_or("-".to_owned(), count);
             let name = member["name"].as_str().unwrap_or_default();
             let (flushed, applied) = (number("flushed_lsn"), number("applied_lsn"));
-            self.screen.say(&format!("{name}  flushed to record {flushed}, applied to {applied}"));
+            self.screen.say(&format!("{name}  flushed LSN {flushed}, applied LSN {applied}"));
         }
-        self.screen
-            .check(holders >= 2, "at least two members hold everything that was acknowledged");
+        self.screen.check(holders >= 2, "at least two members have every acknowledged transaction");
         Ok(())
     }
 
     async fn one_stopped(&mut self) -> Result<()> {
-        self.screen.chapter("One member stops (SIGSTOP): commits go on");
+        self.screen.chapter("One member stops (SIGSTOP): commits continue");
         self.cluster.signal_agent("s2", Signal::Stop)?;
         let work =
             Work { first: 100_000, sessions: 20, commits_per_session: 50, rows_per_commit: 1 };
@@ -141,7 +140,7 @@ impl Story<'_> {
     }
 
     async fn two_stopped(&mut self) -> Result<()> {
-        self.screen.chapter("Two stopped: COMMIT waits, and tells nobody a lie");
+        self.screen.chapter("Two members stop: without a quorum, COMMIT waits");
         self.cluster.signal_agent("s3", Signal::Stop)?;
         let (source, id) = (self.source.clone(), SINGLE + 1_000);
         let began = Instant::now();
@@ -156,9 +155,12 @@ impl Story<'_> {
         for server in self.cluster.servers()? {
             seen += Cluster::number(&server, &query).await?;
         }
-        self.screen.check(seen == 0, "no server shows the row meanwhile");
+        self.screen.check(seen == 0, "the row is not visible on any server");
         let status = self.cluster.status().await?;
-        self.screen.say(&format!("the coordinator says it waits for {}", status["waiting_for"]));
+        self.screen.say(&format!(
+            "the coordinator reports that commits wait for {}",
+            status["waiting_for"]
+        ));
 
         let back = Instant::now();
         self.cluster.signal_agent("s3", Signal::Continue)?;
@@ -207,7 +209,7 @@ impl Story<'_> {
     }
 
     async fn token_reads(&mut self) -> Result<()> {
-        self.screen.chapter("A write is read on a replica, by its token");
+        self.screen.chapter("Read-your-writes: a replica waits for the token of each write");
         let replicas =
             self.cluster.servers()?.into_iter().filter(|server| server.role == "replica");
         let replicas: Vec<Server> = replicas.collect();
@@ -232,13 +234,15 @@ impl Story<'_> {
         times.sort_unstable();
         let (median, longest) = (times[times.len() / 2], times[times.len() - 1]);
         self.screen.say(&format!("waited {} (median), {} (longest)", time(median), time(longest)));
-        let claim = format!("{seen} of {rounds} writes were there when the replica said so");
+        let claim = format!("{seen} of {rounds} writes were visible on the replica after the wait");
         self.screen.check(seen == rounds, &claim);
         Ok(())
     }
 
     async fn source_killed(&mut self) -> Result<()> {
-        self.screen.chapter("The source's server is killed with -9, under clients of the router");
+        self.screen.chapter(
+            "Failover: the source is killed with -9 while clients write through the router",
+        );
         let work =
             Work { first: 300_000, sessions: 16, commits_per_session: 250, rows_per_commit: 1 };
         let old = self.source.name.clone();
@@ -259,19 +263,20 @@ impl Story<'_> {
         let new = &self.source.name;
         self.screen.say(&format!("{old} was killed; {new} took the next write {gap} later"));
         self.screen.say(&format!(
-            "{} COMMITs through the same address; {again} were lost on their way and said again",
+            "{} COMMITs through the same address; {again} failed during the failover and were retried",
             count(work.commits())
         ));
         let back = Instant::now();
         self.cluster.restart(&old).await?;
         let follows = self.cluster.follows(&old, SOON).await;
-        let claim = format!("{old} is back, and follows by itself after {}", time(back.elapsed()));
+        let claim =
+            format!("{old} is restarted, and rejoins as a replica after {}", time(back.elapsed()));
         self.screen.check(follows.is_ok(), &claim);
         Ok(())
     }
 
     async fn all_equal(&mut self) -> Result<()> {
-        self.screen.chapter("All servers, row for row");
+        self.screen.chapter("Comparing all servers");
         let token = Cluster::token(&self.source).await?;
         let (mut counts, mut sums) = (Vec::new(), Vec::new());
         for server in self.cluster.servers()? {
@@ -292,7 +297,7 @@ impl Story<'_> {
     }
 
     async fn end(self) -> Result<()> {
-        self.screen.chapter("The end");
+        self.screen.chapter("Shutting down");
         let clean = self.cluster.end().await.inspect_err(|error| eprintln!("{error:#}")).is_ok();
         self.screen.check(clean, "every process has ended, and nothing is left on the disk");
         self.screen.verdict();
@@ -303,7 +308,7 @@ impl Story<'_> {
 async fn reaches(done: &AtomicU64, target: u64) -> Result<()> {
     let until = Instant::now() + SOON;
     while done.load(Ordering::Relaxed) < target {
-        anyhow::ensure!(Instant::now() < until, "COMMITs do not go on");
+        anyhow::ensure!(Instant::now() < until, "COMMITs have stalled");
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
     Ok(())

@@ -1,0 +1,64 @@
+//! The manual refers only to pages, headings and source files that exist.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+/// The folders that documents cite files in.
+const CITED: [&str; 8] =
+    ["src/", "crates/", "wal/", "tests/", "xtask/", "ops/", "docs/", "schemas/"];
+
+fn root() -> &'static Path {
+    Path::new(env!("CARGO_MANIFEST_DIR"))
+}
+
+fn pages() -> Vec<PathBuf> {
+    let folders =
+        ["", "docs", "docs/internals", "schemas", "wal", "fuzz", "crates/node/src/explain/pages"];
+    let files = folders.iter().flat_map(|folder| fs::read_dir(root().join(folder)).unwrap());
+    let files = files.map(|entry| entry.unwrap().path());
+    files.filter(|path| path.extension().is_some_and(|extension| extension == "md")).collect()
+}
+
+/// The text outside fenced code blocks.
+fn prose(page: &Path) -> String {
+    fs::read_to_string(page).unwrap().split("```").step_by(2).collect()
+}
+
+/// The anchors that GitHub gives a page's headings.
+fn anchors(page: &Path) -> Vec<String> {
+    let anchor = |heading: &str| {
+        let title = heading.trim_start_matches('#').trim().to_lowercase().replace(' ', "-");
+        title.chars().filter(|c| c.is_alphanumeric() || "-_".contains(*c)).collect()
+    };
+    prose(page).lines().filter(|line| line.starts_with('#')).map(anchor).collect()
+}
+
+#[test]
+fn links_and_cited_files_exist() {
+    let (mut checked, mut dead) = (0, Vec::new());
+    for page in pages() {
+        let text = prose(&page);
+        let links = text.split("](").skip(1).filter_map(|rest| Some(rest.split_once(')')?.0));
+        for link in links.filter(|link| !link.starts_with("http")) {
+            let (file, anchor) = link.split_once('#').unwrap_or((link, ""));
+            let target = if file.is_empty() { page.clone() } else { page.with_file_name(file) };
+            checked += 1;
+            if !target.exists()
+                || !anchor.is_empty() && !anchors(&target).iter().any(|one| one == anchor)
+            {
+                dead.push(format!("{}: {link}", page.display()));
+            }
+        }
+        let is_path = |code: &&str| {
+            CITED.iter().any(|folder| code.starts_with(folder)) && !code.contains([' ', '*', '{'])
+        };
+        for path in text.split('`').skip(1).step_by(2).filter(is_path) {
+            checked += 1;
+            if !root().join(path).exists() {
+                dead.push(format!("{}: {path}", page.display()));
+            }
+        }
+    }
+    assert!(checked > 100, "only {checked} references were found");
+    assert!(dead.is_empty(), "{}", dead.join("\n"));
+}
