@@ -4,6 +4,7 @@
 mod support;
 
 mod command_line;
+mod compatibility;
 mod coverage;
 mod differential;
 mod hostile;

@@ -1,0 +1,143 @@
+//! Today's processes start on the release's data directories, beside real servers restored from its dumps.
+//!
+//! The dumps lie behind the end of the log and hold a prepared XA transaction. The source's server is
+//! gone, so the replicas can get the rest only from the old log, starting at their old checkpoints.
+
+use std::collections::BTreeMap;
+
+use serde_json::Value;
+
+use super::fixture::{AGENTS, Fixture, includes};
+use crate::support::operator::{self, SOON};
+use crate::support::{
+    Context, Family, Playground, Result, Signal, ensure, http, on_both_families, sql, wait,
+};
+
+on_both_families!(a_stored_cluster_resumes);
+
+const REPLICAS: [&str; 2] = ["s2", "s3"];
+/// Status fields whose keys are data, such as member names.
+const MAPS: [&str; 3] = ["alarms", "peers", "trips_us"];
+
+async fn a_stored_cluster_resumes(family: Family) -> Result<()> {
+    let fixture = Fixture::unpack(family)?;
+    let expected = &fixture.expected;
+    let play = Playground::start_with(family, &["--witnesses", "1", "--routers", "1"]).await?;
+    restore(&play, &fixture).await?;
+    // Before any write: only the timestamp servers' files say how far they had come.
+    timestamps_are_above(&play, &expected["highest_timestamp"]).await?;
+    wait::until("s2 takes over", SOON, async || {
+        operator::order(&play, &["switchover", "--to", "s2"]).await
+    })
+    .await?;
+    operator::start(&play, &["router-1"]).await?;
+
+    let (source, replica) = (play.server("s2")?, play.server("s3")?);
+    for token in fixture.tokens()? {
+        let applied = async || http::applied(&replica.agent.http, &token, SOON / 6).await;
+        wait::until("s3 reaches an old token", SOON, applied).await?;
+    }
+    repeats_no_keyed_write(&play, &expected["keyed_write"]).await?;
+    let rows: BTreeMap<String, Vec<String>> = serde_json::from_value(expected["rows"].clone())?;
+    for (query, rows) in &rows {
+        for server in [&source, &replica] {
+            let now: Vec<String> = sql::rows(server, query).await?;
+            ensure!(now == *rows, "{}: {query}: {now:?}, not {rows:?}", server.name);
+        }
+    }
+    includes(&http::json(&source.agent.http, "/v1/consumers").await?, &expected["consumers"])?;
+    // Known only if source.json was read.
+    let rewind = http::json(&play.server("s1")?.agent.http, "/v1/rewind").await?;
+    ensure!(!rewind["end"].is_null(), "s1 has forgotten that it was the source: {rewind}");
+
+    sql::run(&source, &["INSERT INTO shop.events VALUES (-1, 'new')"]).await?;
+    http::applied(&replica.agent.http, &http::token(&source.agent.http).await?, SOON / 3).await?;
+    let count = "SELECT COUNT(*) FROM shop.events WHERE kind = 'new'";
+    ensure!(sql::number(&replica, count).await? == 1, "a new write is not on s3 exactly once");
+
+    let (coordinator, router) = (play.coordinator()?, play.router()?.http);
+    for (role, at) in
+        [("coordinator", coordinator), ("agent", replica.agent.http), ("router", router)]
+    {
+        serves_routes(&at, &expected["routes"][role]).await.context(role)?;
+        let status = http::json(&at, "/v1/status").await?;
+        has_fields(&status, &expected["status"][role])
+            .with_context(|| format!("{role}: {status}"))?;
+    }
+    play.end().await
+}
+
+/// Replaces the state of a new playground with the fixture's. Only the addresses stay.
+async fn restore(play: &Playground, fixture: &Fixture) -> Result<()> {
+    let processes = [&["coordinator-1"], &AGENTS[..]].concat();
+    operator::stop(play, &[&processes[..], &["router-1", "s1"]].concat(), Signal::Kill).await?;
+    for name in &processes {
+        std::fs::remove_dir_all(play.dir().join(name))?;
+        let mut copy = tokio::process::Command::new("cp");
+        ensure!(copy.arg("-a").arg(fixture.path(name)).arg(play.dir()).status().await?.success());
+    }
+    for name in REPLICAS {
+        let dump = std::fs::read_to_string(fixture.path(&format!("{name}.sql")))?;
+        sql::run(&play.server(name)?, &dump.lines().collect::<Vec<_>>()).await?;
+    }
+    operator::start(play, &processes).await
+}
+
+async fn timestamps_are_above(play: &Playground, highest: &Value) -> Result<()> {
+    let (config, record) = (operator::config(play, "coordinator-1"), play.dir().join("timestamps"));
+    let files = ["--config", &config.to_string_lossy(), "--record", &record.to_string_lossy()];
+    operator::order(play, &[&["timestamp", "measure", "--seconds", "1"], &files[..]].concat())
+        .await?;
+    let text = std::fs::read_to_string(&record)?;
+    let issued = text.lines().filter_map(|line| line.split(' ').nth(2)?.parse::<u64>().ok());
+    let lowest = issued.min().context("no timestamp was issued")?;
+    let highest = highest.as_u64().context("no timestamp was recorded")?;
+    ensure!(lowest > highest, "issued {lowest}, but the release had issued {highest}");
+    Ok(())
+}
+
+/// The answer that the release stored for an Idempotency-Key is given again.
+async fn repeats_no_keyed_write(play: &Playground, write: &Value) -> Result<()> {
+    let url = format!("http://{}/v1/query", play.router()?.http);
+    let key = write["key"].as_str().context("no key")?;
+    let request = http::client().post(&url).header("Idempotency-Key", key);
+    let mut sent = tokio::task::block_in_place(|| request.send_json(&write["request"]))?;
+    let answer: Value = sent.body_mut().read_json()?;
+    ensure!(answer["affected_rows"] == write["answer"]["affected_rows"], "{answer}");
+    Ok(())
+}
+
+/// No route takes PATCH, so it changes nothing, and the refusal lists the methods of the path.
+async fn serves_routes(at: &str, routes: &Value) -> Result<()> {
+    let routes: BTreeMap<String, Vec<String>> = serde_json::from_value(routes.clone())?;
+    for (path, methods) in routes {
+        let request = http::client().patch(format!("http://{at}{path}"));
+        let answer = tokio::task::block_in_place(|| request.send_empty())?;
+        let allowed = answer.headers().get("allow").with_context(|| format!("{path} is gone"))?;
+        let allowed: Vec<&str> = allowed.to_str()?.split(',').collect();
+        ensure!(methods.iter().all(|one| allowed.contains(&one.as_str())), "{path}: {allowed:?}");
+    }
+    Ok(())
+}
+
+/// Every field of `released` is in `now` with the same type, where both have a value.
+fn has_fields(now: &Value, released: &Value) -> Result<()> {
+    match (now, released) {
+        (Value::Object(now), Value::Object(released)) => {
+            released.iter().try_for_each(|(key, value)| {
+                let field = now.get(key).with_context(|| format!("{key} is missing"))?;
+                let is_map = MAPS.contains(&key.as_str());
+                if is_map { Ok(()) } else { has_fields(field, value).with_context(|| key.clone()) }
+            })
+        }
+        (Value::Array(now), Value::Array(released)) => {
+            now.iter().zip(released).try_for_each(|(now, released)| has_fields(now, released))
+        }
+        (Value::Null, _) | (_, Value::Null) => Ok(()),
+        _ => {
+            let same = std::mem::discriminant(now) == std::mem::discriminant(released);
+            ensure!(same, "{now}, but the release had {released}");
+            Ok(())
+        }
+    }
+}

@@ -1,0 +1,100 @@
+//! Configuration files of the release load, and their values and defaults mean the same.
+
+use std::process::Command;
+use std::time::Duration;
+
+use plimsoll::cluster::AckWhen;
+use plimsoll::config::{Config, Keep, Promote, StartAt, StoreConfig, TlsMode};
+
+use super::fixture::released;
+use crate::support::playground::PLIMSOLL;
+
+const MIB: u64 = 1 << 20;
+const MINUTE: Duration = Duration::from_secs(60);
+const HOUR: Duration = Duration::from_secs(3600);
+
+fn load(name: &str) -> Config {
+    Config::load(&released("config").join(name)).unwrap()
+}
+
+#[test]
+fn config_check_accepts_every_file() {
+    let variables = ["CLUSTER_SECRET", "HTTP_TOKEN", "PASSWORD"];
+    for name in ["example.toml", "defaults.toml", "files.toml", "environment.toml"] {
+        let mut check = Command::new(PLIMSOLL);
+        check.args(["config", "check"]).arg(released("config").join(name));
+        let done =
+            check.envs(variables.map(|name| (name, "from-the-environment"))).output().unwrap();
+        assert!(done.status.success(), "{name}: {}", String::from_utf8_lossy(&done.stderr));
+    }
+}
+
+#[test]
+fn secrets_keep_their_values() {
+    let config = load("files.toml");
+    let secrets: Vec<&str> = config.cluster.secrets.iter().map(|secret| secret.reveal()).collect();
+    assert_eq!(secrets, ["the-current-cluster-secret", "the-previous-cluster-secret"]);
+    assert_eq!(config.http.unwrap().tokens[0].reveal(), "an-http-bearer-token");
+    let server = config.agent.unwrap().server.unwrap();
+    assert_eq!(server.connection.password.reveal(), " spaces count ");
+    let web = &config.router.unwrap().users[1];
+    assert_eq!(web.password.reveal(), "app-password");
+    assert_eq!((&*web.server_user, web.server_password.reveal()), ("www", " spaces count "));
+}
+
+#[test]
+fn values_and_units_mean_the_same() {
+    let config = load("files.toml");
+    let agent = config.agent.unwrap();
+    assert_eq!((agent.segment_bytes, agent.recompress_after), (131_072, Some(90 * MINUTE)));
+    let keep = Keep { age: Some(168 * HOUR), bytes: Some(100 << 30), free: Some(512 << 10) };
+    assert_eq!(agent.keep, keep);
+    let server = agent.server.unwrap();
+    assert_eq!((server.server_id, server.replica_binlog), (4001, true));
+    assert_eq!(server.start, StartAt::Position(wal::BinlogPosition::new("binlog.000007", 4)));
+    assert_eq!(server.heartbeat, Duration::from_millis(250));
+    assert_eq!(server.max_transaction_bytes, 32 * MIB);
+    let ca = released("config/server-ca.pem");
+    assert_eq!(server.connection.tls, TlsMode::VerifyFull { ca: ca.clone() });
+
+    let coordinator = config.coordinator.unwrap();
+    assert!(matches!(coordinator.store, StoreConfig::Etcd(_)));
+    assert_eq!((coordinator.tolerate, coordinator.domains, coordinator.timestamps), (2, 2, 5));
+    assert_eq!((coordinator.ack, coordinator.promote), (AckWhen::Applied, Promote::Manual));
+    assert_eq!(coordinator.silence, Duration::from_millis(750));
+    assert_eq!((coordinator.agent_grace.as_secs(), coordinator.promote_pause), (20, 2 * MINUTE));
+
+    let router = config.router.unwrap();
+    assert_eq!((router.connections, router.idle, router.max_wait.as_millis()), (500, HOUR, 1500));
+    assert_eq!(router.server_tls, TlsMode::VerifyCa { ca });
+    let query = router.query.unwrap();
+    assert_eq!((query.connections, query.max_statement), (8, 5 * MINUTE));
+    assert_eq!((query.transaction_idle.as_secs(), query.keep_answers), (45, 48 * HOUR));
+}
+
+#[test]
+fn defaults_are_the_same() {
+    let config = load("defaults.toml");
+    let agent = config.agent.unwrap();
+    assert_eq!(agent.log_dir(), released("config/s1/log"));
+    assert_eq!((agent.segment_bytes, agent.recompress_after), (64 * MIB, Some(HOUR)));
+    assert_eq!(agent.keep, Keep { age: None, bytes: None, free: None });
+    let server = agent.server.unwrap();
+    assert_eq!((server.start, server.replica_binlog), (StartAt::Current, false));
+    assert_eq!((server.heartbeat.as_millis(), server.max_transaction_bytes), (1000, 256 * MIB));
+    let login = server.connection;
+    assert_eq!((&*login.host, login.port, &*login.user), ("127.0.0.1", 3306, "plimsoll"));
+    assert_eq!(login.tls, TlsMode::Disabled);
+
+    let coordinator = config.coordinator.unwrap();
+    assert_eq!((coordinator.tolerate, coordinator.domains, coordinator.timestamps), (1, 1, 3));
+    assert_eq!((coordinator.ack, coordinator.promote), (AckWhen::Flushed, Promote::Auto));
+    assert_eq!((coordinator.silence.as_millis(), coordinator.rebalance), (600, false));
+    assert_eq!((coordinator.agent_grace.as_secs(), coordinator.promote_pause.as_secs()), (10, 5));
+
+    let router = config.router.unwrap();
+    assert_eq!((router.connections, router.idle, router.max_wait.as_secs()), (1000, 8 * HOUR, 10));
+    let query = router.query.unwrap();
+    assert_eq!((&*query.user, query.connections, query.max_statement), ("app", 32, MINUTE));
+    assert_eq!((query.transaction_idle.as_secs(), query.keep_answers), (30, 24 * HOUR));
+}

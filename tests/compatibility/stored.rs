@@ -1,0 +1,112 @@
+//! Each file that the release wrote is read completely. No server is needed.
+
+use std::path::Path;
+use std::process::Command;
+
+use plimsoll::coordinator::store::{EmbeddedStore, Store};
+use plimsoll::log::PromiseFile;
+use plimsoll::report::View;
+use plimsoll::token::Token;
+use serde_json::{Value, json};
+
+use super::fixture::{AGENTS, Fixture, includes};
+use crate::support::playground::PLIMSOLL;
+use crate::support::{Context, Family, Result, ensure};
+
+fn on_both_fixtures(check: impl Fn(&Fixture) -> Result<()>) -> Result<()> {
+    for family in [Family::Mariadb, Family::Mysql] {
+        check(&Fixture::unpack(family)?).with_context(|| family.to_string())?;
+    }
+    Ok(())
+}
+
+/// The lines of `plimsoll log ARGUMENTS --json`, run in the fixture's directory, as an array.
+fn log(fixture: &Fixture, arguments: &[&str]) -> Result<Value> {
+    let mut command = Command::new(PLIMSOLL);
+    let done =
+        command.current_dir(fixture.path("")).arg("log").args(arguments).arg("--json").output()?;
+    ensure!(done.status.success(), "log {arguments:?}: {}", String::from_utf8_lossy(&done.stderr));
+    let lines = serde_json::Deserializer::from_slice(&done.stdout).into_iter::<Value>();
+    Ok(lines.collect::<Result<_, _>>()?)
+}
+
+fn read_json(file: &Path) -> Result<Value> {
+    Ok(serde_json::from_slice(&std::fs::read(file)?)?)
+}
+
+#[test]
+fn logs_have_the_same_segments_records_and_rows() -> Result<()> {
+    on_both_fixtures(|fixture| {
+        for agent in AGENTS {
+            for command in ["verify", "stat", "ls", "dump"] {
+                let now = log(fixture, &[command, &format!("{agent}/log")])?;
+                includes(&now, &fixture.expected["logs"][agent][command])
+                    .with_context(|| format!("log {command} of {agent}"))?;
+            }
+        }
+        Ok(())
+    })
+}
+
+#[test]
+fn the_archive_gives_the_same_records_and_rows() -> Result<()> {
+    on_both_fixtures(|fixture| {
+        let url = format!("file://{}", fixture.path("archive").display());
+        log(fixture, &["fetch", "--archive", &url, "fetched"])?;
+        includes(&log(fixture, &["dump", "fetched"])?, &fixture.expected["archive"])
+    })
+}
+
+#[test]
+fn the_coordinator_store_loses_no_field() -> Result<()> {
+    let runtime = tokio::runtime::Builder::new_current_thread().build()?;
+    on_both_fixtures(|fixture| {
+        let store = EmbeddedStore::open(&fixture.path("coordinator-1"))?;
+        let (revision, state) = runtime.block_on(store.load())?.context("the store is empty")?;
+        includes(&json!({ "revision": revision, "state": state }), &fixture.expected["store"])
+    })
+}
+
+/// An agent ignores a view that it cannot parse, so a running cluster would not show the loss.
+#[test]
+fn promises_and_views_lose_no_field() -> Result<()> {
+    on_both_fixtures(|fixture| {
+        for agent in AGENTS {
+            let dir = fixture.path(agent);
+            let promised = PromiseFile::new(&wal::Disk::system(), &dir.join("log")).load()?;
+            includes(&json!(promised), &read_json(&dir.join("log/promise.json"))?["promised"])?;
+            let stored = read_json(&dir.join("cluster.json"))?;
+            let view: View = serde_json::from_value(stored.clone())?;
+            includes(&json!(view), &stored).with_context(|| format!("cluster.json of {agent}"))?;
+        }
+        Ok(())
+    })
+}
+
+#[test]
+fn tokens_name_the_same_epochs_and_records() -> Result<()> {
+    on_both_fixtures(|fixture| {
+        let reader = wal::LogReader::open(&fixture.path("s1-agent/log"))?;
+        let mut epochs = Vec::new();
+        for text in fixture.tokens()? {
+            let token = Token::parse(&text, reader.cluster())?;
+            let found = reader.find(&wal::Find::Timestamp(token.timestamp))?;
+            let record =
+                reader.record_at(found.context("beyond the log")?)?.context("no record")?;
+            ensure!(record.timestamp == token.timestamp, "{token:?} names no record");
+            epochs.push(token.epoch.get());
+        }
+        ensure!(epochs == [1, 2, 3, 3], "epochs {epochs:?}");
+        Ok(())
+    })
+}
+
+#[test]
+fn the_configuration_files_of_the_cluster_load() -> Result<()> {
+    on_both_fixtures(|fixture| {
+        for process in AGENTS.iter().chain(&["coordinator-1", "router-1"]) {
+            plimsoll::config::Config::load(&fixture.path(&format!("conf/{process}.toml")))?;
+        }
+        Ok(())
+    })
+}
