@@ -49,6 +49,7 @@ mod stuck;
 mod tail;
 mod throttle;
 mod tokens;
+mod upgrade;
 mod verify;
 mod versions;
 mod waits;

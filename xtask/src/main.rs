@@ -3,6 +3,7 @@
 mod chaos;
 mod fuzz;
 mod model;
+mod released;
 mod simulation;
 mod test;
 mod timestamps;

@@ -1,0 +1,102 @@
+//! Builds the `plimsoll` binary of the first release, from which the upgrade tests start.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::{Context, Result, ensure};
+
+use crate::cargo;
+
+/// The first release.
+const COMMIT: &str = "543ad4d";
+
+/// Returns the path of the released binary, building it on the first call.
+///
+/// # Errors
+/// Git or the commit is missing, or the build fails.
+pub fn build() -> Result<PathBuf> {
+    let target = cargo::target_dir()?;
+    let dir = target.join("released").join(COMMIT);
+    let binary = dir.join("plimsoll");
+    if binary.exists() {
+        return Ok(binary);
+    }
+    println!("building release {COMMIT}; later runs reuse {}", binary.display());
+    let (source, output) = (dir.join("source"), dir.join("output"));
+    extract(&source)?;
+    let manifest = source.join("Cargo.toml");
+    let current = fs::read_to_string(cargo::workspace().join("Cargo.toml"))?;
+    fs::write(&manifest, with_profiles_of(&current, &fs::read_to_string(&manifest)?))?;
+    compile(&manifest, &target, &output)?;
+    fs::rename(output.join("debug/plimsoll"), &binary).context("move the released binary")?;
+    Ok(binary)
+}
+
+fn extract(source: &Path) -> Result<()> {
+    fs::create_dir_all(source).with_context(|| format!("create {}", source.display()))?;
+    let archive = source.with_extension("tar");
+    let mut git = Command::new("git");
+    git.current_dir(cargo::workspace()).args(["archive", "--output"]).arg(&archive).arg(COMMIT);
+    let done = git.output().context("cannot run git, which the upgrade tests need; install it")?;
+    ensure!(
+        done.status.success(),
+        "cannot read commit {COMMIT}: {}\nThe upgrade tests need a git clone with full history. \
+         In a shallow clone, run `git fetch --unshallow`.",
+        String::from_utf8_lossy(&done.stderr).trim()
+    );
+    let tar = Command::new("tar").arg("-xf").arg(&archive).arg("-C").arg(source).status();
+    ensure!(tar.context("cannot run tar")?.success(), "cannot unpack {}", archive.display());
+    Ok(fs::remove_file(archive)?)
+}
+
+/// The manifest `released` with the `[profile.*]` tables of `current`. The release optimizes every
+/// dependency, which takes far longer and shares nothing with the current build.
+fn with_profiles_of(current: &str, released: &str) -> String {
+    let tables = |manifest: &str, profiles: bool| -> String {
+        let mut in_profile = false;
+        let lines = manifest.split_inclusive('\n').filter(|line| {
+            if line.starts_with('[') {
+                in_profile = line.starts_with("[profile.");
+            }
+            in_profile == profiles
+        });
+        lines.collect()
+    };
+    format!("{}\n{}", tables(released, false), tables(current, true))
+}
+
+/// Reuses the dependencies compiled in `target`, and puts the binary under `output`, so that
+/// `target/debug/plimsoll` stays the current one.
+fn compile(manifest: &Path, target: &Path, output: &Path) -> Result<()> {
+    let mut command = cargo::command();
+    command.env("CARGO_BUILD_BUILD_DIR", target);
+    // There are no examples. Asking for them selects the dependency features of a test build.
+    command.args(["build", "--locked", "--workspace", "--bin", "plimsoll", "--examples"]);
+    command.arg("--manifest-path").arg(manifest).arg("--target-dir").arg(output);
+    // Cargo names compiled files by package, version, relative path and profile. A setting that the
+    // current build never uses keeps it from mistaking the release's crates for its own.
+    for package in ["plimsoll", "plimsoll-wal"] {
+        for setting in ["codegen-units=17", "incremental=false"] {
+            command.arg("--config").arg(format!("profile.dev.package.{package}.{setting}"));
+        }
+    }
+    let status = command.status().context("cannot start cargo")?;
+    ensure!(status.success(), "building release {COMMIT} failed: cargo ended with {status}");
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_profiles_are_replaced() {
+        let released = "[workspace]\na = 1\n[profile.dev]\nb = 1\n[package]\nc = 1\n";
+        let current = "[workspace]\na = 2\n[profile.dev.package]\nb = 2\n[package]\nc = 2\n";
+        assert_eq!(
+            with_profiles_of(current, released),
+            "[workspace]\na = 1\n[package]\nc = 1\n\n[profile.dev.package]\nb = 2\n"
+        );
+    }
+}
