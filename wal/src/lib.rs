@@ -32,6 +32,8 @@ pub mod fuzzing;
 mod gtid;
 mod identity;
 mod index;
+#[cfg(feature = "schemars")]
+mod json_schema;
 mod link;
 mod log;
 mod lsn;

@@ -57,6 +57,8 @@ pub use coordinator::view_cache::load as last_view;
 #[doc(hidden)]
 pub use eligibility::{findings::Verified, inventory::Inventory};
 pub use error::Error;
+#[doc(hidden)]
+pub use http::openapi::describe;
 pub use http::rewind::Rewind;
 #[doc(hidden)]
 pub use http::rewind::RewindAnswer;

@@ -9,6 +9,8 @@
 //! Of several coordinators one answers; the others refuse, and name it as `leader`.
 //! Bodies are bounded; connections and who may ask are [`plimsoll_node::http`]'s.
 
+pub(crate) mod openapi;
+
 use std::ops::Deref;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -29,6 +31,7 @@ use plimsoll_node::wall_clock::Time;
 use plimsoll_replication::quorum::explain::explain;
 use plimsoll_replication::quorum::weights::Weighing;
 use plimsoll_replication::report::Controls;
+use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::json;
 use tokio::sync::watch;
@@ -173,7 +176,7 @@ async fn metrics(State(api): State<Arc<Api>>, leading: Result<Leading, Response>
     ([(header::CONTENT_TYPE, "text/plain; version=0.0.4")], text).into_response()
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 struct After {
     after: Option<String>,
 }
@@ -247,7 +250,7 @@ async fn get_timestamps(api: Leading) -> Response {
     }
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 struct With {
     with: Option<String>,
 }
@@ -270,7 +273,7 @@ async fn replace_timestamps(
 }
 
 /// A new member, as in `coordinator.members`.
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 struct NewMember {
     listen: String,
@@ -311,7 +314,7 @@ async fn change_of(
 }
 
 /// Whatever is not named stays.
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 struct NewRule {
     tolerate: Option<usize>,
@@ -376,7 +379,7 @@ async fn successors(api: Leading) -> Json<Vec<Candidate>> {
     Json(choose::rank(&picture, &api.board.lock(), Instant::now(), wall))
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 struct To {
     to: Option<String>,
 }
@@ -405,7 +408,7 @@ async fn outlook(api: Leading, Query(to): Query<To>) -> Response {
     }
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 struct Accepted {
     /// Names with commas between them: on whose logs the answer to the question was based.
     here: Option<String>,

@@ -34,6 +34,8 @@ mod tests;
 
 pub use failover::choose::{Candidate, lines as successor_lines};
 pub use failover::forced::Outlook;
+#[doc(hidden)]
+pub use http::openapi::describe;
 pub use recover::recover;
 pub use run::{Coordinator, run};
 pub use status::{

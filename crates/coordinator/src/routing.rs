@@ -2,6 +2,7 @@
 
 use plimsoll_node::explain::Code;
 use plimsoll_replication::report::MemberRole;
+use schemars::JsonSchema;
 use serde::Serialize;
 use tokio::time::Instant;
 use wal::Timestamp;
@@ -10,7 +11,8 @@ use super::board::Board;
 use super::picture::Picture;
 
 /// A replica that can serve the read now.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+#[schemars(rename = "Replica")]
 pub struct Route {
     /// Its name.
     pub name: String,
@@ -21,7 +23,8 @@ pub struct Route {
 }
 
 /// Nobody can.
-#[derive(Debug, Clone, PartialEq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, JsonSchema)]
+#[schemars(rename = "NoReplica")]
 pub struct NoRoute {
     /// One sentence.
     pub error: String,
@@ -32,7 +35,8 @@ pub struct NoRoute {
 }
 
 /// How far the nearest replica is.
-#[derive(Debug, Clone, PartialEq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, JsonSchema)]
+#[schemars(rename = "NearestReplica")]
 pub struct Nearest {
     /// Its name.
     pub name: String,

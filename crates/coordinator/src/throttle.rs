@@ -3,12 +3,13 @@
 use std::time::Duration;
 
 use plimsoll_node::explain::Code;
+use schemars::JsonSchema;
 use serde::Serialize;
 
 use super::status::{MemberStatus, Status};
 
 /// The answer; `error` is the reason to wait.
-#[derive(Debug, Clone, PartialEq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, JsonSchema)]
 pub struct Throttle {
     /// One sentence about the replica that is furthest behind; `null`: go on.
     pub error: Option<String>,

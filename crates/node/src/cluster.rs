@@ -77,12 +77,12 @@ pub struct Voter {
 }
 
 /// One granting of an epoch. Random; two grants of one epoch number are two different shippers (I5).
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(transparent)]
 pub struct GrantId(pub u64);
 
 /// Who ships: the epoch and the grant under which it was given. What a promise is made to.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 pub struct Shipper {
     /// The reign.
     pub epoch: Epoch,

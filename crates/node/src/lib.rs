@@ -18,6 +18,8 @@ pub mod token;
 pub mod wall_clock;
 pub mod wire;
 pub mod http;
+#[doc(hidden)]
+pub mod openapi;
 pub mod renewal;
 pub mod freshness;
 #[doc(hidden)]

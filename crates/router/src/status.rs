@@ -12,6 +12,7 @@ use plimsoll_node::certificate::CertificateStatus;
 use plimsoll_node::explain::Code;
 use plimsoll_node::metrics as names;
 use plimsoll_node::renewal::Doors;
+use schemars::JsonSchema;
 use serde::Serialize;
 
 use super::fleet::{Fleet, Role, ServerStatus};
@@ -26,8 +27,8 @@ pub struct Watched {
 }
 
 /// As `schemas/openapi.json` has it.
-#[derive(Serialize)]
-struct Status {
+#[derive(Serialize, JsonSchema)]
+pub(crate) struct Status {
     version: &'static str,
     /// The member whose server takes writes.
     source: Option<String>,

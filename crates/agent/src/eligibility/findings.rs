@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::fmt::Display;
 
 use plimsoll_node::explain::{Code, Coded};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::inventory::{Object, Objects};
@@ -13,7 +14,7 @@ use crate::state::Decision;
 const NAMED: usize = 5;
 
 /// The result of one run of `plimsoll verify` for one replica. Objects are named like `table db.name`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[doc(hidden)]
 pub struct Verified {
     /// The run's id.

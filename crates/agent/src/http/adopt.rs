@@ -12,6 +12,7 @@ use plimsoll_node::cluster::causes;
 use plimsoll_node::config::AgentServer;
 use plimsoll_node::explain::Code;
 use plimsoll_replication::report::MemberRole;
+use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::json;
 
@@ -23,7 +24,7 @@ use crate::parts::Parts;
 /// How long an adoption waits to hear from the epoch's shipper what is committed.
 const KNOWN_SOON: Duration = Duration::from_secs(10);
 
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Adopt {
     /// GTID set, or `FILE:POS`.

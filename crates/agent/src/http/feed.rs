@@ -23,6 +23,7 @@ use plimsoll_node::http::Busy;
 use plimsoll_node::token::Token;
 use plimsoll_replication::archive;
 use plimsoll_replication::report::{self, Consumer, ConsumerAsk};
+use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::json;
 use tokio::io::{AsyncWriteExt, DuplexStream};
@@ -56,7 +57,7 @@ impl Refused {
     }
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Asked {
     consumer: Option<String>,
@@ -69,7 +70,7 @@ pub(super) struct Asked {
     without_triggers: bool,
 }
 
-#[derive(Deserialize, Default)]
+#[derive(Deserialize, Default, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 enum Format {
     #[default]
@@ -247,8 +248,9 @@ async fn hand_on(mut feed: Feed, mut write: DuplexStream, _busy: Arc<Busy>) {
     }
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
+#[schemars(rename = "Offset")]
 pub(super) struct Acknowledged {
     token: String,
 }

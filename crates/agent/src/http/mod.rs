@@ -6,6 +6,7 @@ mod feed;
 mod feed_catalog;
 mod metrics;
 mod native;
+pub(crate) mod openapi;
 mod rejoin;
 mod response;
 pub(crate) mod rewind;

@@ -6,6 +6,7 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use plimsoll_node::cluster::causes;
 use plimsoll_node::explain::Code;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 use wal::BinlogPosition;
@@ -17,15 +18,16 @@ use crate::rejoin::evidence::Evidence;
 use crate::rejoin::source_marker::Tenure;
 
 /// What `GET /v1/rewind` answers.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Rewind {
     /// Where the binlog must end; `None`: it may stay as it is.
     pub end: Option<BinlogPosition>,
 }
 
 /// The whole answer: `plimsoll rewind` needs the evidence to tell what the engine will roll back.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
 #[doc(hidden)]
+#[schemars(rename = "RewindWithEvidence")]
 pub struct RewindAnswer {
     #[serde(flatten)]
     pub rewind: Rewind,

@@ -8,6 +8,7 @@ use axum::response::{IntoResponse, Response};
 use plimsoll_node::certificate::CertificateStatus;
 use plimsoll_node::explain::{Code, Coded};
 use plimsoll_replication::report::{MemberRole, Protection};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use wal::{LogPoint, Lsn, Timestamp};
@@ -18,7 +19,8 @@ use crate::state::{AgentState, LetGo};
 use crate::storage::archived::Archived;
 use crate::storage::held::Held;
 
-#[derive(Serialize)]
+#[derive(Serialize, JsonSchema)]
+#[schemars(rename = "AgentStatus")]
 pub(super) struct Status {
     #[serde(flatten)]
     state: AgentState,
@@ -44,8 +46,8 @@ pub(super) struct Status {
 }
 
 /// How much of the log there is, and why not less.
-#[derive(Serialize)]
-struct LogStatus {
+#[derive(Serialize, JsonSchema)]
+pub(super) struct LogStatus {
     first: Option<Lsn>,
     bytes: u64,
     /// Up to here it is in the archive too; what is older than `first` may be there only.
@@ -88,7 +90,7 @@ pub(super) async fn status(State(parts): State<Parts>) -> Json<Status> {
     })
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Is {
     /// `source` (also where nothing is said) or `replica`.

@@ -11,6 +11,7 @@ use plimsoll_node::config::duration;
 use plimsoll_node::explain::{Code, Coded};
 use plimsoll_node::token::Token;
 use plimsoll_replication::report::MemberRole;
+use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::json;
 use tokio::time::{Instant, timeout_at};
@@ -27,7 +28,7 @@ const WAIT_DEFAULT: Duration = Duration::from_secs(1);
 /// In observe mode, how long a token waits for the log to catch up with the source.
 const CATCH_UP: Duration = Duration::from_secs(5);
 
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Of {
     gtid: Option<Gtid>,
@@ -90,7 +91,7 @@ async fn token_of(parts: &Parts, gtid: Gtid) -> Response {
     }
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Wait {
     after: Option<String>,

@@ -2,14 +2,16 @@
 
 use plimsoll_mysql::server::Upstream;
 use plimsoll_node::cluster::MemberName;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use wal::{BinlogPosition, Lsn};
 
 use crate::error::Error;
 
 /// Body of `POST /v1/native`.
-#[derive(Clone, Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "ask", rename_all = "snake_case", deny_unknown_fields)]
+#[schemars(rename = "NativeRequest")]
 pub enum Ask {
     /// The source: no COMMIT waits from now on, and it is shipped as before.
     Release,
@@ -31,7 +33,8 @@ pub enum Ask {
 }
 
 /// The source at one moment.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "SourcePosition")]
 pub struct Place {
     /// The source.
     pub member: MemberName,
@@ -47,7 +50,8 @@ pub struct Place {
 }
 
 /// What became of it.
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "NativeDone")]
 pub struct Done {
     /// For a person.
     pub done: String,

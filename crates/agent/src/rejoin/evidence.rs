@@ -8,6 +8,7 @@ use std::sync::{Mutex, PoisonError};
 
 use plimsoll_mysql::binlog::commit::{Commit, could_all_wait};
 use plimsoll_mysql::server::committed::Committed;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use wal::{BinlogPosition, Disk, Epoch};
 
@@ -17,7 +18,7 @@ use crate::error::Error;
 const FILE: &str = "tail-evidence.json";
 
 /// What this agent knows about the COMMITs of its server.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 #[doc(hidden)]
 pub enum Evidence {

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use wal::BinlogPosition;
@@ -21,8 +22,9 @@ pub(crate) struct HeldTail {
 }
 
 /// What an operator needs in order to decide.
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[doc(hidden)]
+#[schemars(rename = "UnreplicatedTransactions")]
 pub struct Summary {
     /// Differs between any two tails of a cluster.
     pub id: String,
@@ -41,9 +43,10 @@ pub struct Summary {
 }
 
 /// The request's body.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "do", rename_all = "snake_case", deny_unknown_fields)]
 #[doc(hidden)]
+#[schemars(rename = "RejoinRequest")]
 pub enum Request {
     /// Answered with a [`Summary`], or `null`.
     Show,

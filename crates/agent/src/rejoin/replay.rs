@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use plimsoll_mysql::changes::{Change, Changes, Dialect, numbered};
 use plimsoll_mysql_backend::feed::sql::Speaker;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use wal::{Transaction, TransactionClass};
 
@@ -14,8 +15,9 @@ use super::tail_export::{self, Special};
 use crate::mysql::capture::reader::Rest;
 
 /// SQL that must change exactly one row.
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[doc(hidden)]
+#[schemars(rename = "ReplayStep")]
 pub struct Step {
     /// The GTID or position of its transaction.
     pub transaction: String,

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use schemars::JsonSchema;
 use serde::{Serialize, Serializer};
 use tokio::time::Instant;
 use wal::{BinlogPosition, Epoch, Lsn, Timestamp};
@@ -9,12 +10,13 @@ use wal::{BinlogPosition, Epoch, Lsn, Timestamp};
 use super::binlog_file::CurrentFile;
 
 /// What the source has let go. Changes with every ACK: looked at, never waited for.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, JsonSchema)]
 pub(crate) struct LetGo {
     /// While the epoch is not fenced: the newest released record. What a token covers.
     pub released: Option<Released>,
     /// The last binlog position that was acknowledged.
     #[serde(serialize_with = "as_text")]
+    #[schemars(with = "Option<String>")]
     pub acknowledged: Option<BinlogPosition>,
     /// When something was released last: an idle source commits a heartbeat each second.
     #[serde(skip)]
@@ -41,7 +43,7 @@ impl LetGo {
 }
 
 /// A released record of the present reign.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, JsonSchema)]
 pub(crate) struct Released {
     pub epoch: Epoch,
     pub lsn: Lsn,

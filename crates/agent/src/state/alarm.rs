@@ -1,10 +1,12 @@
 //! The topics of an agent's alarms, and how long each one lives.
 
+use schemars::JsonSchema;
 use serde::Serialize;
 
 /// Why something needs a person, by topic: a topic has one alarm at a time.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
+#[schemars(rename = "AlarmTopic")]
 pub(crate) enum Topic {
     /// Somebody other than our quorum can let COMMITs go (I3).
     Protection,

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use plimsoll_node::cluster::MemberName;
 use plimsoll_node::explain::{Code, Coded};
 use plimsoll_replication::report::{Commits, MemberRole, Protection};
+use schemars::JsonSchema;
 use serde::Serialize;
 use tokio::time::Instant;
 
@@ -12,7 +13,7 @@ use super::alarm::Topic;
 use super::eligibility::Decision;
 
 /// The state of an agent.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
 pub(crate) struct AgentState {
     pub name: MemberName,
     pub role: MemberRole,

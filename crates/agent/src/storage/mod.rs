@@ -10,7 +10,7 @@ pub(crate) mod maintenance;
 pub(crate) mod open;
 pub(crate) mod recompression;
 pub(crate) mod repair;
-mod retention;
+pub(crate) mod retention;
 
 use std::sync::Arc;
 

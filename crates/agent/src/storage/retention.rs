@@ -12,6 +12,7 @@
 use std::time::Duration;
 
 use plimsoll_node::config::Keep;
+use schemars::JsonSchema;
 use serde::Serialize;
 use wal::Lsn;
 
@@ -26,8 +27,9 @@ pub struct Sealed {
 }
 
 /// Why somebody needs records. In the order in which they are given up; from `Visible` on, never.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
+#[schemars(rename = "RetentionReason")]
 pub enum Kind {
     /// A named consumer has not acknowledged them. Given up first: it can begin anew.
     Consumer,
@@ -46,7 +48,8 @@ pub enum Kind {
 }
 
 /// Somebody needs the log from a record on.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+#[schemars(rename = "RetentionHold")]
 pub struct Holder {
     pub kind: Kind,
     /// The member's or consumer's name.

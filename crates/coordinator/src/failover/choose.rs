@@ -14,6 +14,7 @@ use plimsoll_node::cluster::MemberName;
 use plimsoll_node::explain::Code;
 use plimsoll_replication::performance::Performance;
 use plimsoll_replication::report::{MemberRole, Standing};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 use wal::Lsn;
@@ -35,7 +36,7 @@ const GUESS_SECONDS: f64 = 0.001;
 const QUESTIONS: f64 = 40.0;
 
 /// One member as a successor.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Candidate {
     /// Whose server.
     pub member: MemberName,

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use plimsoll_node::cluster::{MemberName, Voter};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 use wal::{Lsn, Timestamp};
@@ -13,7 +14,8 @@ use crate::engine::Step;
 use crate::picture::Picture;
 
 /// How it would be afterwards.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "PromotionPlan")]
 pub struct Outlook {
     /// Whose server is the source then.
     pub to: MemberName,

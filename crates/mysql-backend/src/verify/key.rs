@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::Error;
@@ -12,7 +13,7 @@ use super::column::quoted;
 pub type Key = Vec<String>;
 
 /// A column of a key.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct KeyColumn {
     /// Its name.
     pub name: String,
@@ -21,7 +22,7 @@ pub struct KeyColumn {
 }
 
 /// How a key value is written in SQL so that it compares as the column does.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum KeyKind {
     /// A whole or fixed-point number.
@@ -35,7 +36,8 @@ pub enum KeyKind {
 }
 
 /// Rows with `after < key <= through`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "KeyRange")]
 pub struct Range {
     /// `None`: from the first on.
     pub after: Option<Key>,

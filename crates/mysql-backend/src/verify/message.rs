@@ -3,13 +3,15 @@
 use std::fmt;
 
 use plimsoll_node::explain::Code;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use wal::Lsn;
 
 use super::key::{Key, KeyColumn, Range};
 
 /// One request of a verification. Each one renews its lease at the agent.
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "VerifyRequest")]
 pub struct Request {
     /// The verification: random, made by who runs it.
     pub id: String,
@@ -19,7 +21,7 @@ pub struct Request {
 }
 
 /// What can be asked of an agent.
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "do", rename_all = "snake_case")]
 pub enum Ask {
     /// A replica: apply nothing more for now. Begins a verification. Answer: [`Held`].
@@ -62,25 +64,28 @@ pub enum Ask {
 }
 
 /// An answer without content.
-#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "Empty")]
 pub struct Nothing {}
 
 /// An applier is held.
-#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "ApplierPaused")]
 pub struct Held {
     /// It applies nothing behind this record; it may not have come there yet.
     pub at: Option<Lsn>,
 }
 
 /// A snapshot is open.
-#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Serialize, Deserialize, JsonSchema)]
 pub struct Snapshot {
     /// It shows every transaction up to this record, and none behind it.
     pub at: Lsn,
 }
 
 /// Why an agent did not do what was asked.
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "VerifyError")]
 pub struct Refusal {
     /// For a person.
     pub error: String,
@@ -92,7 +97,9 @@ pub struct Refusal {
 }
 
 /// A table's full name.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(
+    Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema,
+)]
 pub struct TableName {
     /// Its database.
     pub schema: String,
@@ -107,7 +114,7 @@ impl fmt::Display for TableName {
 }
 
 /// What exists at a server, system schemas and `plimsoll` left out.
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 pub struct Catalog {
     /// Everything that has a definition, tables too.
     pub objects: Vec<Object>,
@@ -116,7 +123,8 @@ pub struct Catalog {
 }
 
 /// Something with a definition.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "SchemaObject")]
 pub struct Object {
     /// What it is.
     pub kind: ObjectKind,
@@ -127,7 +135,9 @@ pub struct Object {
 }
 
 /// Kinds of [`Object`].
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
+)]
 #[serde(rename_all = "snake_case")]
 pub enum ObjectKind {
     /// A schema.
@@ -161,7 +171,7 @@ impl fmt::Display for ObjectKind {
 }
 
 /// A table whose rows can be digested.
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct Table {
     /// Its name.
     pub name: TableName,
@@ -180,7 +190,7 @@ pub struct Table {
 }
 
 /// A column.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Column {
     /// Its name.
     pub name: String,
@@ -191,7 +201,7 @@ pub struct Column {
 }
 
 /// A digested range.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Chunk {
     /// Its rows.
     pub rows: u64,
@@ -202,14 +212,16 @@ pub struct Chunk {
 }
 
 /// The rows of a range, as far as they were asked for.
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "RowDigests")]
 pub struct Rows {
     /// In the order of their keys.
     pub rows: Vec<RowPrint>,
 }
 
 /// A row: its key in the clear, its columns digested, in the catalog's order.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "RowDigest")]
 pub struct RowPrint {
     /// The key.
     pub key: Key,

@@ -1,5 +1,6 @@
 //! Which transactions of its binlog a server has committed in the engine, and how a binlog file ended.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use wal::BinlogPosition;
 
@@ -12,9 +13,10 @@ const UNREADABLE_EVENT: u16 = 1220;
 
 /// An upper bound of what a server has committed. A client hears OK only after the engine's commit, so
 /// no client has heard OK for a transaction outside it.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 #[doc(hidden)]
+#[schemars(rename = "CommittedTransactions")]
 pub enum Committed {
     UpTo(BinlogPosition),
     /// MySQL's `gtid_executed`.

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use schemars::JsonSchema;
 use serde::Deserialize;
 
 use crate::config::duration;
@@ -10,7 +11,7 @@ use crate::config::duration;
 const DEFAULT: Duration = Duration::from_millis(1500);
 
 /// `?max_lag=1s`.
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct MaxLag {
     max_lag: Option<String>,

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use plimsoll_node::cluster::{AckWhen, DomainName, MemberName, QuorumConfig, Voter};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{rule, weights};
@@ -37,7 +38,8 @@ pub struct Setting {
 }
 
 /// The rule in force: what may fail, and what happens then.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "QuorumExplanation")]
 pub struct Explanation {
     /// As in `plimsoll status`; during a joint change both.
     pub rule: String,
@@ -56,7 +58,7 @@ pub struct Explanation {
 }
 
 /// What happens when these are lost, and nobody else.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Loss {
     /// A member's name, or that of a failure domain with its members.
     pub lost: String,
@@ -71,7 +73,7 @@ pub struct Loss {
 }
 
 /// What writes do.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Writes {
     /// Go on.

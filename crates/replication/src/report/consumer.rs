@@ -1,11 +1,12 @@
 //! What agents and the coordinator say about named consumers of the change feed.
 
 use plimsoll_node::cluster::ConsumerName;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use wal::Lsn;
 
 /// A named consumer: how far it has acknowledged the feed.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Consumer {
     /// Its name.
     pub name: ConsumerName,

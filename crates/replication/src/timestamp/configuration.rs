@@ -11,6 +11,7 @@
 //! old servers after M of them had made way gets no M answers. Neither half does alone: `sim` shows both.
 
 use plimsoll_node::cluster::MemberName;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use wal::Incarnation;
 
@@ -39,7 +40,8 @@ pub struct Seat {
 }
 
 /// A configuration with the addresses of now: what a client needs.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "TimestampServers")]
 pub struct Roster {
     /// The configuration's number.
     pub number: u64,
@@ -48,7 +50,8 @@ pub struct Roster {
 }
 
 /// Where a server of a [`Roster`] is, and which one it must be.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "TimestampServer")]
 pub struct Place {
     /// The member that hosts it.
     pub member: MemberName,

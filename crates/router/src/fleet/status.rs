@@ -1,11 +1,13 @@
 //! The cluster as a router sees it, for an operator.
 
 use plimsoll_node::cluster::MemberName;
+use schemars::JsonSchema;
 use serde::Serialize;
 
 /// What a server is.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
+#[schemars(rename = "ServerRole")]
 pub enum Role {
     /// It takes writes, or is about to.
     Source,
@@ -14,7 +16,8 @@ pub enum Role {
 }
 
 /// One server.
-#[derive(Debug, Clone, PartialEq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, JsonSchema)]
+#[schemars(rename = "Server")]
 pub struct ServerStatus {
     /// The member beside it.
     pub name: MemberName,

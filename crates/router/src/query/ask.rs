@@ -4,6 +4,7 @@ use axum::http::{HeaderMap, HeaderName};
 use mysql_async::Value;
 use plimsoll_mysql::server::Family;
 use ring::digest::{SHA256, digest};
+use schemars::JsonSchema;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
@@ -29,11 +30,12 @@ pub const SERVED_BY: HeaderName = HeaderName::from_static("plimsoll-served-by");
 const KEY_MAX: usize = 128;
 
 /// The body of `POST /v1/query`.
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-struct Query {
+pub(super) struct Query {
     sql: String,
     #[serde(default)]
+    #[schemars(with = "Vec<super::openapi::Parameter>")]
     params: Vec<serde_json::Value>,
 }
 

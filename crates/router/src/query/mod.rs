@@ -17,6 +17,7 @@ mod ask;
 mod durable;
 mod error;
 mod once;
+mod openapi;
 mod pools;
 mod run;
 mod transactions;
@@ -32,6 +33,7 @@ use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Json, body::Bytes};
+use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::json;
 use tokio::sync::{OnceCell, oneshot};
@@ -42,6 +44,8 @@ use tokio_util::sync::CancellationToken;
 use self::answer::{Begun, Body, Page};
 use self::ask::{Ask, SERVED_BY, TIMESTAMP, key, read_body, wish};
 pub use self::error::Error;
+#[doc(hidden)]
+pub use self::openapi::describe;
 use self::pools::Pools;
 use self::transactions::Transactions;
 use crate::fleet::{Fleet, Target};
@@ -52,8 +56,6 @@ use plimsoll_node::http::{BoundedListener, Busy, Door};
 use plimsoll_node::token::Token;
 use plimsoll_node::wire;
 
-/// Every request and answer, for programs.
-const OPENAPI: &str = include_str!("openapi.json");
 /// How long requests under way may take when the router stops.
 const LAST_ANSWERS: Duration = Duration::from_secs(2);
 /// How often transactions are looked at.
@@ -161,7 +163,7 @@ impl Http {
 }
 
 async fn openapi() -> Response {
-    ([(header::CONTENT_TYPE, "application/json")], OPENAPI).into_response()
+    Json(describe()).into_response()
 }
 
 async fn query(
@@ -198,8 +200,9 @@ async fn query(
 }
 
 /// The body of `POST /v1/transactions`.
-#[derive(Default, Deserialize)]
+#[derive(Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
+#[schemars(rename = "Begin")]
 struct Beginning {
     #[serde(default)]
     read_only: bool,

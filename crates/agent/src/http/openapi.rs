@@ -1,0 +1,458 @@
+//! The OpenAPI description of the agent's HTTP routes. The types here describe bodies that the handlers
+//! write with `json!`.
+
+#![expect(dead_code, reason = "the types here only describe JSON")]
+
+use plimsoll_mysql::server::Upstream;
+use plimsoll_mysql::server::committed::Committed;
+use plimsoll_mysql_backend::verify;
+use plimsoll_node::cluster::{ConsumerName, Shipper};
+use plimsoll_node::explain::{Code, Coded};
+use plimsoll_node::http::MaxLag;
+use plimsoll_node::openapi::Api;
+use plimsoll_replication::report::{Consumer, MemberRole};
+use schemars::JsonSchema;
+use serde_json::Value;
+use wal::{Lsn, Timestamp};
+
+use super::adopt::Adopt;
+use super::feed::{Acknowledged, Asked};
+use super::status::{Is, LogStatus, Status};
+use super::token::{Of, Wait};
+use crate::evidence::Evidence;
+use crate::state::Released;
+use crate::storage::retention::{Holder, Kind};
+use crate::{
+    NativeAsk, NativeDone, NativePlace, Rewind, RewindAnswer, Verified, held_tail, replay,
+};
+
+const WITNESS: (u16, &str) = (409, "This member is a witness.");
+const NO_COORDINATOR: (u16, &str) = (503, "The coordinator is unreachable.");
+const COORDINATOR_REFUSED: (u16, &str) = (409, "The coordinator refused the request.");
+const LOG_FAILED: (u16, &str) = (500, "The agent's files cannot be read or written.");
+
+/// The agent's OpenAPI document.
+pub fn describe() -> Value {
+    let mut api = Api::new("agent");
+    monitoring(&mut api);
+    tokens(&mut api);
+    change_feed(&mut api);
+    recovery(&mut api);
+    migration(&mut api);
+    verification(&mut api);
+    status_wording(&mut api);
+    log_wording(&mut api);
+    recovery_wording(&mut api);
+    migration_wording(&mut api);
+    verification_wording(&mut api);
+    catalog_wording(&mut api);
+    api.finish("One member's status, tokens, change feed and maintenance, at `agent.http`.")
+}
+
+fn monitoring(api: &mut Api) {
+    api.get("/v1/status", "agentStatus", "Get this member's status")
+        .json::<Status>(200, "The agent's status.");
+    api.get("/v1/role", "role", "Check this member's role, for a load balancer")
+        .query::<Is>(&[("is", "`source` (default) or `replica`.")])
+        .json::<RoleCheck>(200, "The server has that role and is serving.")
+        .json::<RoleCheck>(503, "It has another role, or is not serving.");
+    api.get("/v1/throttle", "throttle", "Check whether a bulk job may continue")
+        .details("An agent checks its own replica's lag; the coordinator checks all replicas.")
+        .query::<MaxLag>(&[("max_lag", "The highest acceptable lag. Default: `1500ms`.")])
+        .text(400, "text/plain", "")
+        .json::<ReplicaThrottle>(200, "Continue.")
+        .json::<ReplicaThrottle>(429, "Wait.")
+        .errors(&[(409, "This member is not a replica.")]);
+}
+
+fn tokens(api: &mut Api) {
+    api.get("/v1/token", "token", "Get a read-your-writes token")
+        .details("Ask the source's agent. The token covers every COMMIT that returned before.")
+        .query::<Of>(&[("gtid", "Get this transaction's token instead. Any member can answer.")])
+        .json::<NewToken>(200, "The token.")
+        .errors(&[
+            (404, "The GTID is not committed in this member's log."),
+            (503, "This is not the source, or its log has not caught up in observe mode."),
+        ]);
+    api.get("/v1/wait", "wait", "Wait until this member's server has applied a token")
+        .query::<Wait>(&[("after", "The token."), ("timeout", "Default: `1s`. At most `60s`.")])
+        .required("after")
+        .json::<Applied>(200, "The server has applied everything that the token covers.")
+        .errors(&[WITNESS, (503, "The replica serves no reads because its data is in doubt.")])
+        .json::<WaitTimeout>(504, "The timeout expired.");
+}
+
+fn change_feed(api: &mut Api) {
+    let behind = (503, "This member has not reached the token, or the archive is unreachable.");
+    api.get("/v1/changes", "changes", "Stream the change feed")
+        .query::<Asked>(&[
+            ("consumer", "Resume at this consumer's offset. A new one is created at `from`."),
+            ("from", "A token, `earliest` or `latest`. Required except for a known consumer."),
+            ("tables", "Only these tables, such as `shop.orders,crm.*`."),
+            ("format", "Default: `json`."),
+            ("without_triggers", "With `format=sql`: leave out DDL for triggers and events."),
+        ])
+        .text(
+            200,
+            "application/x-ndjson",
+            "An endless stream with one change per line (schemas/change.md), or SQL. If the feed \
+             fails, the last line is an `Error`.",
+        )
+        .errors(&[
+            (404, "The consumer is new and `from` is missing."),
+            COORDINATOR_REFUSED,
+            (410, "That position is no longer in the log."),
+            LOG_FAILED,
+            NO_COORDINATOR,
+            behind,
+        ]);
+    api.get("/v1/consumers", "consumers", "List the change feed's consumers")
+        .json::<Consumers>(200, "All consumers of the cluster.")
+        .errors(&[COORDINATOR_REFUSED, NO_COORDINATOR]);
+    api.post("/v1/consumers/{name}", "acknowledge", "Store a consumer's offset")
+        .name("The consumer's name.")
+        .body::<Acknowledged>(true)
+        .json::<Consumer>(200, "The offset is durable.")
+        .errors(&[COORDINATOR_REFUSED, LOG_FAILED, NO_COORDINATOR, behind]);
+    api.delete("/v1/consumers/{name}", "removeConsumer", "Remove a consumer")
+        .name("The consumer's name.")
+        .status(204, "Removed.")
+        .errors(&[COORDINATOR_REFUSED, NO_COORDINATOR]);
+    api.reword::<Acknowledged>("An offset.", &[("token", "The last processed change's token.")]);
+    api.reword::<ConsumerName>("A consumer's name: 1 to 63 of `[A-Za-z0-9_.-]`.", &[]);
+    api.reword::<Consumer>(
+        "A consumer of the change feed.",
+        &[
+            ("acknowledged", "Its offset: the last LSN that it has processed, or `null` for none."),
+            ("token", "The token that it last acknowledged."),
+            ("since", "When it last acknowledged or was created, in Unix microseconds."),
+        ],
+    );
+}
+
+fn recovery(api: &mut Api) {
+    api.get("/v1/rewind", "rewind", "Get the position to truncate a former source's binlog at")
+        .details("Used by `plimsoll rewind`.")
+        .json::<Rewind>(200, "")
+        .json::<RewindAnswer>(200, "The position, with evidence if this server was replaced.")
+        .errors(&[LOG_FAILED, (503, "A failover is in progress. Retry.")]);
+    api.post("/v1/rejoin", "rejoin", "Inspect or drop a former source's unreplicated transactions")
+        .details("Used by `plimsoll rejoin`.")
+        .body::<held_tail::Request>(true)
+        .json::<Option<held_tail::Summary>>(200, "")
+        .json::<Vec<replay::Step>>(200, "Depends on `do`.")
+        .errors(&[(409, "The transactions have changed, or cannot be undone."), LOG_FAILED]);
+}
+
+fn migration(api: &mut Api) {
+    api.post("/v1/adopt", "adopt", "Set the position of a restored replica")
+        .details("Used by `plimsoll adopt`.")
+        .body::<Adopt>(true)
+        .json::<Adopted>(200, "The replica applies from there.")
+        .errors(&[
+            (409, "This member is not a replica, or the position cannot be used."),
+            (503, "The agent is stopping."),
+        ]);
+    api.post("/v1/native", "native", "Run one step of a move to or from native replication")
+        .details("Used by `plimsoll detach` and `plimsoll attach`.")
+        .body::<NativeAsk>(true)
+        .json::<NativeDone>(200, "")
+        .json::<Option<NativePlace>>(200, "Depends on `ask`.")
+        .errors(&[(409, "The step failed, or does not apply to this member.")]);
+    api.post("/v1/native/check", "checkNativeAccount", "Test a native replication account")
+        .details("Logs in at the source from this agent's host. Changes nothing.")
+        .body::<Upstream>(true)
+        .json::<NativeDone>(200, "The account can replicate.")
+        .errors(&[WITNESS, (409, "Or the account cannot replicate.")]);
+}
+
+fn verification(api: &mut Api) {
+    api.post("/v1/verify", "verify", "Run one step of a data comparison")
+        .details("Used by `plimsoll verify`. Each request renews the run's lease.")
+        .body::<verify::Request>(true)
+        .json::<verify::Held>(200, "Depends on `do`.")
+        .json::<verify::Snapshot>(200, "")
+        .json::<verify::Catalog>(200, "")
+        .json::<verify::Chunk>(200, "")
+        .json::<verify::Rows>(200, "")
+        .json::<verify::Nothing>(200, "")
+        .text(400, "text/plain", "")
+        .json::<verify::Refusal>(409, "The step failed.")
+        .text(415, "text/plain", "The content type is not JSON.")
+        .text(422, "text/plain", "The JSON is not a valid request.")
+        .json::<verify::Refusal>(503, "A temporary failure.");
+    let errors = [(409, "This member is not a replica."), (503, "The result was not stored.")];
+    api.post("/v1/eligibility/verified", "verified", "Record the result of `plimsoll verify`")
+        .body::<Verified>(true)
+        .json::<FindingsChange>(200, "Stored.")
+        .errors(&errors);
+    api.post("/v1/eligibility/accept", "accept", "Accept the findings against this replica")
+        .details("The accepted findings no longer exclude it from promotion.")
+        .json::<FindingsChange>(200, "Stored.")
+        .errors(&errors);
+}
+
+fn status_wording(api: &mut Api) {
+    api.reword::<Status>(
+        "An agent's status.",
+        &[
+            ("name", "The member's name."),
+            ("phase", "What the agent is doing."),
+            ("alarms", "Active alarms, by topic."),
+            ("waiting_for", "The members that a blocked COMMIT waits for."),
+            ("peers", "Members with a connection problem, and the problem."),
+            ("serving", "The server is writable as the source, or serves reads as a replica."),
+            ("gone", "Source only: the server accepts no connections."),
+            ("stuck", "Source only: the server answers but commits nothing, despite a quorum."),
+            ("unfit", "Replica only: why its server cannot be promoted."),
+            ("observing", "Source only: COMMITs do not wait for the quorum, by design or not yet."),
+            ("released", "Source only: the last acknowledged record, which a token covers."),
+            ("acknowledged", "Source only: the last acknowledged binlog position."),
+            ("protection", "Source only: whether COMMITs wait for the quorum."),
+            ("reasons", "Why COMMITs are not protected."),
+            ("promised", "The newest epoch that this member has accepted."),
+            ("written", "The last record written to the log."),
+            ("flushed", "The last record on disk."),
+            ("visible", "The last record known to be committed."),
+            ("applied", "The last record that the server has applied."),
+            ("applied_timestamp", "That record's timestamp."),
+            ("no_room", "The log's disk is full."),
+            ("consumers_need", "The lowest LSN that a change feed consumer still needs."),
+        ],
+    );
+    api.reword::<MemberRole>(
+        "A member's role.",
+        &[
+            ("source", "Captures its server's binlog and ships it."),
+            ("replica", "Stores the log and applies it to its server."),
+            ("witness", "Only stores the log."),
+        ],
+    );
+    api.reword::<Released>("An acknowledged record of the current epoch.", &[]);
+    api.reword::<Shipper>(
+        "An epoch and its grant.",
+        &[("epoch", "The epoch."), ("grant", "The ID of the coordinator's grant.")],
+    );
+}
+
+fn log_wording(api: &mut Api) {
+    api.reword::<LogStatus>(
+        "The log's size and retention.",
+        &[
+            ("first", "The oldest record on this member's disk."),
+            ("bytes", "The size on disk."),
+            ("archived", "The last record in the archive."),
+            ("held_by", "What prevents the deletion of old segments, the lowest LSN first."),
+            ("held_bytes", "Bytes that retention would otherwise have deleted."),
+            ("held_seconds", "The age of the oldest of those."),
+        ],
+    );
+    api.reword::<Holder>(
+        "Something that still needs old records.",
+        &[("lsn", "The first record that it needs; `null` means all.")],
+    );
+    api.reword::<Kind>(
+        "Why records are kept.",
+        &[
+            ("consumer", "A consumer has not acknowledged them."),
+            ("archive", "They are not archived yet."),
+            ("member", "Another member's log or server lacks them."),
+            ("visible", "They are not known to be committed."),
+            ("applier", "This member's server has not applied them."),
+            ("prepared", "They hold a prepared XA transaction."),
+            ("resume", "They hold the source's last transaction, where capture resumes."),
+        ],
+    );
+}
+
+fn recovery_wording(api: &mut Api) {
+    const END: (&str, &str) = ("end", "Where the binlog must end; `null` if it can stay as it is.");
+    api.reword::<Rewind>("Where to truncate the binlog.", &[END]);
+    api.reword::<RewindAnswer>("Where to truncate a replaced source's binlog.", &[END]);
+    api.reword::<Evidence>(
+        "What the agent knows about which COMMITs its server answered with OK.",
+        &[("missing", "Nothing, for this reason.")],
+    );
+    api.reword::<Committed>(
+        "An upper bound of what a server has committed.",
+        &[("up_to", "A binlog position."), ("gtids", "MySQL's `gtid_executed`.")],
+    );
+    api.reword::<held_tail::Request>(
+        "A step of `plimsoll rejoin`.",
+        &[
+            ("show", "Returns `UnreplicatedTransactions`, or `null` if there are none."),
+            ("steps", "Returns the next `ReplayStep`s; none at the end."),
+            ("drop", "Lets the agent undo the transactions. Returns `null`."),
+        ],
+    );
+    api.reword::<held_tail::Summary>(
+        "Transactions in a former source's binlog that are not in the cluster's log.",
+        &[
+            ("id", "Identifies this set of transactions."),
+            ("doubt", "Why a client may have received OK for one of them."),
+            ("file", "A file on the agent's host with the transactions as SQL."),
+        ],
+    );
+}
+
+fn migration_wording(api: &mut Api) {
+    api.reword::<Adopt>("The backup's position.", &[("at", "A GTID set, or `FILE:POS`.")]);
+    api.reword::<NativeAsk>(
+        "A step of `plimsoll detach` or `plimsoll attach`.",
+        &[
+            ("release", "Source: stop making COMMITs wait, and keep shipping."),
+            ("place", "Source: return its `SourcePosition`, or `null` once it is detached."),
+            ("follow", "Replica: start native replication."),
+            ("upstream", "The source to replicate from."),
+            ("from", "The source's position, from which the replica derives its own."),
+            ("leave", "Source: stop managing the server."),
+            ("take", "Start managing the server. COMMITs do not wait yet."),
+            ("hold", "Source: make COMMITs wait for the quorum."),
+        ],
+    );
+    api.reword::<NativePlace>(
+        "The source's position at one moment.",
+        &[
+            ("appliers", "With `ack = \"applied\"`: how many servers a COMMIT waits for."),
+            ("lsn", "The last record that the position includes."),
+            ("gtids", "The executed GTID set; empty without GTIDs."),
+            ("position", "The end of the last transaction in the source's binlog."),
+        ],
+    );
+    api.reword::<NativeDone>("A completed step.", &[("done", "What was done.")]);
+    api.reword::<Upstream>("A source, and a replication account on it.", &[]);
+}
+
+fn verification_wording(api: &mut Api) {
+    api.reword::<verify::Request>(
+        "A step of `plimsoll verify`.",
+        &[
+            ("id", "A random ID that the client chooses for the run."),
+            ("hold", "Replica: pause applying, and begin a run. Returns `ApplierPaused`."),
+            ("source_snapshot", "Source: open a snapshot at or after `behind`, and begin a run."),
+            ("replica_snapshot", "Replica: apply up to `at`, open a snapshot, and resume."),
+            ("catalog", "Returns the `Catalog`."),
+            ("chunk", "Returns the checksum of a key range, or of its first `rows` rows."),
+            ("renew", "Only renews the lease."),
+            ("end", "Closes the snapshot and resumes applying."),
+        ],
+    );
+    api.reword::<verify::Held>(
+        "The applier is paused.",
+        &[("at", "It applies nothing after this record, which it may not have reached yet.")],
+    );
+    api.reword::<verify::Snapshot>(
+        "An open snapshot.",
+        &[("at", "It contains exactly the transactions up to this record.")],
+    );
+    api.reword::<verify::Nothing>("An empty object.", &[]);
+    api.reword::<verify::Refusal>(
+        "A failed step of `plimsoll verify`.",
+        &[
+            ("error", "What failed."),
+            ("code", "Its error code."),
+            ("again", "The table changed after the snapshot. A new snapshot may succeed."),
+        ],
+    );
+}
+
+fn catalog_wording(api: &mut Api) {
+    api.reword::<verify::Catalog>(
+        "A server's objects, without system schemas and `plimsoll`.",
+        &[],
+    );
+    api.reword::<verify::Object>(
+        "A schema object.",
+        &[("definition", "Its DDL, without AUTO_INCREMENT counters and event status.")],
+    );
+    api.reword::<verify::ObjectKind>("A schema object's type.", &[("sequence", "A sequence.")]);
+    api.reword::<verify::TableName>("A table's full name.", &[("name", "The table.")]);
+    api.reword::<verify::Table>(
+        "A table to compare.",
+        &[
+            ("key", "The unique key that splits it into chunks; empty if none is suitable."),
+            ("columns", "The compared columns, including invisible ones."),
+            ("versioned", "It is system-versioned; its history is compared too."),
+        ],
+    );
+    api.reword::<verify::Column>(
+        "A column.",
+        &[("data_type", "Its type, in lower case."), ("octets", "A string's maximum bytes.")],
+    );
+    api.reword::<verify::Range>(
+        "The rows with `after < key <= through`.",
+        &[("after", "`null`: from the first row."), ("through", "`null`: to the last row.")],
+    );
+    api.reword::<verify::Chunk>("The checksum of a key range.", &[("rows", "The row count.")]);
+    api.reword::<verify::Rows>("The checksums of single rows.", &[]);
+    api.reword::<verify::RowPrint>("A row's key, and a checksum of each column.", &[]);
+}
+
+/// A member's role and activity.
+#[derive(JsonSchema)]
+struct RoleCheck {
+    role: MemberRole,
+    /// What the agent is doing.
+    state: String,
+}
+
+/// The result of a lag check of one replica.
+#[derive(JsonSchema)]
+struct ReplicaThrottle {
+    /// The reason to wait, or `null`.
+    error: Option<String>,
+    code: Option<Code>,
+    /// `null` before the replica has heard from the source.
+    lag_seconds: Option<f64>,
+    /// The limit that was applied.
+    max_lag_seconds: f64,
+}
+
+/// A read-your-writes token (schemas/token.md).
+#[derive(JsonSchema)]
+#[schemars(rename = "Token")]
+struct NewToken {
+    token: String,
+}
+
+/// The last record that the server has applied.
+#[derive(JsonSchema)]
+struct Applied {
+    applied: Option<Lsn>,
+    applied_timestamp: Option<Timestamp>,
+}
+
+/// The server did not apply the token in time.
+#[derive(JsonSchema)]
+struct WaitTimeout {
+    error: String,
+    code: Code,
+    /// Committed records that it has not applied.
+    lag_records: u64,
+    /// The last record that it has applied.
+    applied: Option<Lsn>,
+    /// The last record known to be committed.
+    commit: Option<Lsn>,
+    /// Active alarms, by topic.
+    alarms: std::collections::BTreeMap<String, Coded>,
+}
+
+/// The change feed's consumers.
+#[derive(JsonSchema)]
+struct Consumers {
+    consumers: Vec<Consumer>,
+}
+
+/// A replica's new position.
+#[derive(JsonSchema)]
+struct Adopted {
+    /// The last record that the backup contains.
+    lsn: Lsn,
+}
+
+/// The findings that exclude a replica from promotion, before and after the request.
+#[derive(JsonSchema)]
+struct FindingsChange {
+    before: Vec<Coded>,
+    after: Vec<Coded>,
+}
