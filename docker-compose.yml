@@ -1,12 +1,12 @@
-# The playground's cluster for container users: a MariaDB source, two replicas, an agent beside each,
-# a coordinator and a router. Needs Compose 2.23.1 or later.
+# A trial cluster on one machine: a MariaDB source, two replicas, an agent for each, a coordinator and
+# a router. Needs Compose 2.23.1 or later. See docs/install.md.
 #
 #   docker compose up --build
-#   mariadb -h 127.0.0.1 -P 6446 -uapp -papp                # an application: the router finds the server
-#   docker compose exec coordinator plimsoll status --coordinator coordinator:7101   # who holds what
+#   mariadb -h 127.0.0.1 -P 6446 -uapp -papp app      # through the router
+#   docker compose exec coordinator plimsoll status
 #
-# The passwords below are for trying out. For anything else set PLIMSOLL_SECRET, PLIMSOLL_PASSWORD,
-# PLIMSOLL_HTTP_TOKEN and MARIADB_ROOT_PASSWORD in the environment or in a file .env beside this one.
+# To change the default passwords, set PLIMSOLL_SECRET, PLIMSOLL_PASSWORD, PLIMSOLL_HTTP_TOKEN,
+# APP_PASSWORD and MARIADB_ROOT_PASSWORD before the first start, in the environment or in .env.
 
 name: plimsoll
 
@@ -27,100 +27,88 @@ x-server: &server
     timeout: 5s
     retries: 60
   restart: unless-stopped
+  stop_grace_period: 90s
 
 x-role: &role
   image: plimsoll:local
-  build:
-    context: .
-    dockerfile_inline: |
-      FROM rust:1-bookworm AS build
-      WORKDIR /source
-      COPY Cargo.toml Cargo.lock ./
-      COPY wal ./wal
-      COPY xtask ./xtask
-      COPY schemas ./schemas
-      COPY src ./src
-      RUN cargo build --release --locked --package plimsoll --bin plimsoll
-
-      FROM debian:bookworm-slim
-      RUN useradd --system --no-create-home plimsoll \
-       && install -d -o plimsoll -g plimsoll /var/lib/plimsoll
-      COPY --from=build /source/target/release/plimsoll /usr/local/bin/plimsoll
-      USER plimsoll
-      VOLUME /var/lib/plimsoll
-      ENTRYPOINT ["plimsoll"]
+  pull_policy: never
   environment:
     PLIMSOLL_SECRET: ${PLIMSOLL_SECRET:-for trying out on one machine only}
     PLIMSOLL_PASSWORD: ${PLIMSOLL_PASSWORD:-plimsoll}
     PLIMSOLL_HTTP_TOKEN: ${PLIMSOLL_HTTP_TOKEN:-for-trying-out-on-one-machine-only}
   restart: unless-stopped
+  stop_grace_period: 90s
 
+# Services stop in the reverse of their start order. Each server depends on its agent, so that the agent
+# keeps acknowledging commits until the server has shut down. The coordinator stops last.
 services:
   source:
     <<: *server
     command: ["--server-id=1"]
     ports: ["127.0.0.1:3306:3306"]
     volumes: ["source:/var/lib/mysql"]
+    depends_on: [agent-source]
 
   replica-1:
     <<: *server
     command: ["--server-id=2"]
     ports: ["127.0.0.1:3307:3306"]
     volumes: ["replica-1:/var/lib/mysql"]
+    depends_on: [agent-replica-1]
 
   replica-2:
     <<: *server
     command: ["--server-id=3"]
     ports: ["127.0.0.1:3308:3306"]
     volumes: ["replica-2:/var/lib/mysql"]
+    depends_on: [agent-replica-2]
 
   coordinator:
     <<: *role
-    command: ["coordinator", "--config", "/etc/plimsoll.toml"]
-    configs: [{ source: coordinator.toml, target: /etc/plimsoll.toml }]
+    # Builds the image for all roles.
+    build: .
+    pull_policy: build
+    command: ["coordinator", "--config", "/etc/plimsoll/plimsoll.toml"]
+    configs: [{ source: coordinator.toml, target: /etc/plimsoll/plimsoll.toml }]
     ports: ["127.0.0.1:7101:7101"]
     volumes: ["coordinator:/var/lib/plimsoll"]
 
   agent-source:
     <<: *role
-    command: ["agent", "--config", "/etc/plimsoll.toml"]
-    configs: [{ source: agent-source.toml, target: /etc/plimsoll.toml }]
+    command: ["agent", "--config", "/etc/plimsoll/plimsoll.toml"]
+    configs: [{ source: agent-source.toml, target: /etc/plimsoll/plimsoll.toml }]
     ports: ["127.0.0.1:7002:7002"]
     volumes: ["agent-source:/var/lib/plimsoll"]
-    depends_on:
-      source: { condition: service_healthy }
-      coordinator: { condition: service_started }
+    depends_on: [coordinator]
 
   agent-replica-1:
     <<: *role
-    command: ["agent", "--config", "/etc/plimsoll.toml"]
-    configs: [{ source: agent-replica-1.toml, target: /etc/plimsoll.toml }]
+    command: ["agent", "--config", "/etc/plimsoll/plimsoll.toml"]
+    configs: [{ source: agent-replica-1.toml, target: /etc/plimsoll/plimsoll.toml }]
     ports: ["127.0.0.1:7012:7002"]
     volumes: ["agent-replica-1:/var/lib/plimsoll"]
-    depends_on:
-      replica-1: { condition: service_healthy }
-      coordinator: { condition: service_started }
+    depends_on: [coordinator]
 
   agent-replica-2:
     <<: *role
-    command: ["agent", "--config", "/etc/plimsoll.toml"]
-    configs: [{ source: agent-replica-2.toml, target: /etc/plimsoll.toml }]
+    command: ["agent", "--config", "/etc/plimsoll/plimsoll.toml"]
+    configs: [{ source: agent-replica-2.toml, target: /etc/plimsoll/plimsoll.toml }]
     ports: ["127.0.0.1:7022:7002"]
     volumes: ["agent-replica-2:/var/lib/plimsoll"]
-    depends_on:
-      replica-2: { condition: service_healthy }
-      coordinator: { condition: service_started }
+    depends_on: [coordinator]
 
   router:
     <<: *role
-    command: ["router", "--config", "/etc/plimsoll.toml"]
+    command: ["router", "--config", "/etc/plimsoll/plimsoll.toml"]
     environment:
       PLIMSOLL_SECRET: ${PLIMSOLL_SECRET:-for trying out on one machine only}
       APP_PASSWORD: ${APP_PASSWORD:-app}
-    configs: [{ source: router.toml, target: /etc/plimsoll.toml }]
+    configs: [{ source: router.toml, target: /etc/plimsoll/plimsoll.toml }]
     ports: ["127.0.0.1:6446:6446"]
     depends_on:
-      coordinator: { condition: service_started }
+      source: { condition: service_healthy }
+      replica-1: { condition: service_healthy }
+      replica-2: { condition: service_healthy }
 
 volumes:
   source:
@@ -132,8 +120,8 @@ volumes:
   agent-replica-2:
 
 configs:
-  # Every server has the same options, so that they may swap roles. Semi-sync is switched on by the
-  # agent: the image's own first steps would wait for an acknowledgement.
+  # All servers have the same options, so that any can become the source. The source's agent enables
+  # semi-sync and turns read_only off.
   server.cnf:
     content: |
       [mysqld]
@@ -150,13 +138,16 @@ configs:
       extra-port=3309
       extra-max-connections=10
 
+  # The image sources this at each server's first start. Nothing goes into the binlog: on a replica it
+  # would be an errant transaction. 'plimsoll'@'%' also lets replicas check a source whose agent is down.
   accounts.sh:
     content: |
       docker_process_sql <<SQL
       SET SESSION sql_log_bin = 0;
-      CREATE USER 'plimsoll'@'%' IDENTIFIED BY '$$PLIMSOLL_PASSWORD';
+      CREATE USER 'plimsoll'@'%' IDENTIFIED BY '$$(docker_sql_escape_string_literal "$$PLIMSOLL_PASSWORD")';
       GRANT ALL PRIVILEGES ON *.* TO 'plimsoll'@'%' WITH GRANT OPTION;
-      CREATE USER 'app'@'%' IDENTIFIED BY '$$APP_PASSWORD';
+      CREATE DATABASE app;
+      CREATE USER 'app'@'%' IDENTIFIED BY '$$(docker_sql_escape_string_literal "$$APP_PASSWORD")';
       GRANT ALL PRIVILEGES ON app.* TO 'app'@'%';
       SQL
 
@@ -174,6 +165,8 @@ configs:
       listen = "coordinator:7100"
       http = "coordinator:7101"
       source = "source"
+      # The servers start empty, so there is no need to begin in observe mode.
+      initial_mode = "protect"
       tolerate = 1
       members = [
         { name = "source", listen = "agent-source:7001" },

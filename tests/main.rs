@@ -9,6 +9,8 @@ mod coverage;
 mod differential;
 mod hostile;
 mod manual;
+mod openapi;
+mod packaging;
 mod roles;
 mod servers;
 mod timestamps;

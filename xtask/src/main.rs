@@ -1,6 +1,7 @@
 //! `cargo xtask`: installs what a fresh machine lacks, then builds, tests, demonstrates or measures Plimsoll.
 
 mod chaos;
+mod dist;
 mod fuzz;
 mod model;
 mod released;
@@ -22,6 +23,8 @@ enum Task {
     Demo(workloads::DemoArgs),
     /// Check format and lints, and run the tests.
     Test(test::Args),
+    /// Build a .deb and a tarball in target/dist.
+    Dist(dist::Args),
     /// Install every supported server version and the tests' client libraries, without containers.
     Servers,
     /// Measure Plimsoll against native replication and other peers; `bench --help` lists the benchmarks.
@@ -43,7 +46,9 @@ fn main() -> ExitCode {
     xtask::exit_code(match Task::parse() {
         Task::Demo(args) => workloads::demo(&args),
         Task::Test(args) => test::run(&args),
+        Task::Dist(args) => dist::run(&args),
         Task::Servers => servers::install(servers::Mysql::Wanted)
+            .and_then(|()| servers::tools::compose())
             .and_then(|()| servers::versions::install().map(drop)),
         Task::Bench(args) => workloads::bench(&args),
         Task::Chaos(args) => chaos::run(&args),

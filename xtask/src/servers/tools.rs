@@ -42,6 +42,22 @@ pub fn nextest() -> Result<PathBuf> {
     Ok(cache.join("nextest/bin/cargo-nextest"))
 }
 
+/// Installs Docker Compose for the tests of docker-compose.yml, unless Docker has its plugin.
+///
+/// # Errors
+/// The installation failed.
+pub fn compose() -> Result<()> {
+    const PACKAGE: &str = "docker-compose>=2.23.1";
+    if output_of("docker", &["compose", "version"]).is_some() {
+        return Ok(());
+    }
+    let Some(client) = conda_client() else {
+        eprintln!("warning: servers::compose needs `docker compose`, micromamba, mamba or conda");
+        return Ok(());
+    };
+    once(&cache_dir()?, "compose", PACKAGE, |place, log| conda(client, PACKAGE, place, log))
+}
+
 /// The machine's client for conda-forge, if it has one.
 pub(super) fn conda_client() -> Option<&'static str> {
     CONDA_CLIENTS.into_iter().find(|client| output_of(client, &["--version"]).is_some())

@@ -88,6 +88,7 @@ fn install_servers(args: &Args) -> Result<Vec<Unavailable>> {
         return Ok(Vec::new());
     }
     servers::install(servers::Mysql::Wanted)?;
+    servers::tools::compose()?;
     versions::install()
 }
 

@@ -1,0 +1,87 @@
+//! `cargo xtask dist`: builds a tarball and a `.deb`. docs/install.md says what they contain.
+
+mod deb;
+mod files;
+mod licenses;
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::{Context, Result, ensure};
+
+use crate::shell::output_of;
+use crate::{cargo, servers};
+
+/// Options of `cargo xtask dist`.
+#[derive(Debug, clap::Args)]
+pub struct Args {
+    /// Package this binary instead of building one in release mode.
+    #[arg(long, value_name = "PATH")]
+    binary: Option<PathBuf>,
+    /// Where to write the packages. Default: target/dist.
+    #[arg(long, value_name = "DIR")]
+    out: Option<PathBuf>,
+}
+
+/// Builds both packages, and prints their paths.
+///
+/// # Errors
+/// A tool is missing and cannot be installed, or fails.
+pub fn run(args: &Args) -> Result<()> {
+    let has_dpkg = output_of("dpkg", &["--version"]).is_some();
+    if has_dpkg {
+        servers::install_packages(&["gcc", "libc6-dev", "binutils", "dpkg-dev"])?;
+    }
+    let binary = match &args.binary {
+        Some(binary) => std::path::absolute(binary)?,
+        None => {
+            cargo::run(&[
+                "build",
+                "--release",
+                "--locked",
+                "--package=plimsoll",
+                "--bin=plimsoll",
+            ])?;
+            cargo::target_dir()?.join("release/plimsoll")
+        }
+    };
+    let said = capture(Command::new(&binary).arg("--version"))?;
+    let version = said.strip_prefix("plimsoll ").and_then(|rest| rest.split_whitespace().next());
+    let version = version.with_context(|| format!("{} is not plimsoll", binary.display()))?;
+
+    let out = std::path::absolute(args.out.clone().unwrap_or(cargo::target_dir()?.join("dist")))?;
+    let staging = out.join(".plimsoll-staging");
+    if staging.exists() {
+        fs::remove_dir_all(&staging).with_context(|| format!("remove {}", staging.display()))?;
+    }
+    let name = format!("plimsoll-{version}-{}-linux", std::env::consts::ARCH);
+    let prefix = staging.join(&name);
+    files::stage(&binary, &prefix)?;
+    println!("{}", tarball(&staging, &name, &out)?.display());
+    if has_dpkg {
+        println!("{}", deb::build(&prefix, &staging, version, &out)?.display());
+    } else {
+        eprintln!("warning: no .deb was built: that needs Debian or Ubuntu");
+    }
+    fs::remove_dir_all(&staging).with_context(|| format!("remove {}", staging.display()))
+}
+
+fn tarball(staging: &Path, name: &str, out: &Path) -> Result<PathBuf> {
+    let script = staging.join(name).join("install.sh");
+    files::copy("ops/tarball/install.sh", &script)?;
+    let file = out.join(format!("{name}.tar.gz"));
+    let mut tar = Command::new("tar");
+    tar.args(["--create", "--gzip", "--sort=name", "--owner=root:0", "--group=root:0"]);
+    capture(tar.args(["--mode=u=rwX,go=rX", "--file"]).arg(&file).arg(name).current_dir(staging))?;
+    fs::remove_file(script)?;
+    Ok(file)
+}
+
+/// Runs a program, and returns its standard output.
+fn capture(command: &mut Command) -> Result<String> {
+    let done = command.output().with_context(|| format!("cannot start {command:?}"))?;
+    let errors = String::from_utf8_lossy(&done.stderr);
+    ensure!(done.status.success(), "{command:?} ended with {}: {}", done.status, errors.trim());
+    Ok(String::from_utf8(done.stdout)?)
+}
