@@ -101,7 +101,9 @@ async fn repeats_no_keyed_write(play: &Playground, write: &Value) -> Result<()> 
     let url = format!("http://{}/v1/query", play.router()?.http);
     let key = write["key"].as_str().context("no key")?;
     let request = http::client().post(&url).header("Idempotency-Key", key);
-    let mut sent = tokio::task::block_in_place(|| request.send_json(&write["request"]))?;
+    // The stored digest is of the request's bytes, so this has the generator's spacing.
+    let body = format!(r#"{{"sql": {}}}"#, write["request"]["sql"]);
+    let mut sent = tokio::task::block_in_place(|| request.send(&body))?;
     let answer: Value = sent.body_mut().read_json()?;
     ensure!(answer["affected_rows"] == write["answer"]["affected_rows"], "{answer}");
     Ok(())
