@@ -4,6 +4,8 @@
 //! Shared by the agent and the router. Programs should depend on the `plimsoll` crate, which re-exports the public API.
 
 pub mod binlog;
+#[doc(hidden)]
+pub mod lexer;
 pub mod protocol;
 #[doc(hidden)]
 pub mod reach;

@@ -3,89 +3,27 @@
 use std::collections::BTreeSet;
 
 use plimsoll_mysql::binlog::QueryEvent;
+use plimsoll_mysql::lexer::{Lexer, Token};
 
 /// Flag of a QUERY event: its database is the statement's object, which may not exist, and not a default.
 const SUPPRESS_USE: u16 = 0x8;
-
-/// A piece of a statement's text.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Token<'a> {
-    /// A bare word: keyword, name or number.
-    Word(&'a [u8]),
-    /// Between backquotes, or double quotes (a name under ANSI_QUOTES, else a text).
-    Quoted(&'a [u8]),
-}
 
 /// More names than any statement's objects need; the body of a procedure may have many words.
 const NAMES_MAX: usize = 300;
 /// The longest identifier of either family, in bytes of utf8.
 const NAME_LEN_MAX: usize = 256;
 
-/// Words and quoted names in order. Texts and plain comments are left out; the code in versioned
-/// comments (`/*!…*/`) is not.
-fn tokens(sql: &[u8]) -> Vec<(usize, Token<'_>)> {
-    let mut found = Vec::new();
-    let mut at = 0;
-    while let Some(&byte) = sql.get(at) {
-        let rest = &sql[at..];
-        match byte {
-            b'\'' => at += skip_quoted(rest, b'\''),
-            b'`' | b'"' => {
-                let len = skip_quoted(rest, byte);
-                let inner = rest.get(1..len.saturating_sub(1)).unwrap_or_default();
-                found.push((at, Token::Quoted(inner)));
-                at += len;
-            }
-            b'#' => at += line(rest),
-            b'-' if matches!(rest, [_, b'-', ..=b' ', ..]) => at += line(rest),
-            b'/' if rest.starts_with(b"/*!") || rest.starts_with(b"/*M!") => at += 3,
-            b'/' if rest.starts_with(b"/*") => {
-                at += find(rest, b"*/").map_or(rest.len(), |end| end + 2);
-            }
-            _ if is_word(byte) => {
-                let len = rest.iter().take_while(|&&byte| is_word(byte)).count();
-                found.push((at, Token::Word(&rest[..len])));
-                at += len;
-            }
-            _ => at += 1,
-        }
-    }
-    found
-}
-
-fn is_word(byte: u8) -> bool {
-    byte.is_ascii_alphanumeric() || byte == b'_' || byte == b'$' || byte >= 0x80
-}
-
-fn skip_quoted(text: &[u8], quote: u8) -> usize {
-    let mut at = 1;
-    while let Some(&byte) = text.get(at) {
-        at += 1;
-        if byte == b'\\' && quote != b'`' {
-            at += 1;
-        } else if byte == quote {
-            if text.get(at) != Some(&quote) {
-                return at;
-            }
-            at += 1;
-        }
-    }
-    text.len()
-}
-
-fn line(text: &[u8]) -> usize {
-    text.iter().position(|&byte| byte == b'\n').unwrap_or(text.len())
-}
-
-fn find(text: &[u8], what: &[u8]) -> Option<usize> {
-    text.windows(what.len()).position(|window| window == what)
+/// The tokens in order, each with the offset of its end.
+fn tokens(sql: &[u8]) -> impl Iterator<Item = (usize, Token<'_>)> {
+    let mut lexer = Lexer::logged(sql);
+    std::iter::from_fn(move || lexer.next().map(|token| (lexer.at(), token)))
 }
 
 /// The first bare words, upper-case; digits of versioned comments left out.
 fn words(sql: &[u8]) -> impl Iterator<Item = (usize, Vec<u8>)> {
-    tokens(sql).into_iter().filter_map(|(at, token)| match token {
+    tokens(sql).filter_map(|(end, token)| match token {
         Token::Word(word) if !word.iter().all(u8::is_ascii_digit) => {
-            Some((at, word.to_ascii_uppercase()))
+            Some((end - word.len(), word.to_ascii_uppercase()))
         }
         _ => None,
     })
@@ -95,12 +33,13 @@ fn words(sql: &[u8]) -> impl Iterator<Item = (usize, Vec<u8>)> {
 /// harmless, less is not.
 pub fn names(sql: &[u8]) -> BTreeSet<String> {
     tokens(sql)
-        .into_iter()
-        .filter_map(|(_, token)| match token {
+        .filter_map(|(end, token)| match token {
             Token::Word(name) => std::str::from_utf8(name).ok().map(str::to_owned),
-            Token::Quoted(name) => {
+            // In double quotes it is a name under ANSI_QUOTES.
+            Token::Name(name) | Token::Text(name) if sql[end - 1] != b'\'' => {
                 std::str::from_utf8(name).ok().map(|name| name.replace("``", "`"))
             }
+            _ => None,
         })
         .filter(|name| !name.is_empty() && name.len() <= NAME_LEN_MAX)
         .take(NAMES_MAX)
@@ -222,6 +161,14 @@ mod tests {
         for name in ["x", "z", "w"] {
             assert!(!found.contains(name), "{name} in {found:?}");
         }
+    }
+
+    #[test]
+    fn names_are_found_where_the_router_would_stop_reading() {
+        let found =
+            names(b"/*!50001DROP*/ /*+ 'h' */ /*M!100100 TABLE */ d.1e5, d.2fa, \"q\" /*!3x*/");
+        let expected = ["DROP", "TABLE", "d", "1e5", "2fa", "q", "3x"];
+        assert_eq!(found, expected.map(str::to_owned).into());
     }
 
     #[test]

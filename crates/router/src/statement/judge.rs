@@ -1,7 +1,8 @@
 //! One statement after another: by its first word, then by everything in it.
 
+use plimsoll_mysql::lexer::{Doubt, Token};
+
 use super::facts::{Facts, Transaction, is_local};
-use super::lexer::Token;
 use super::set::set;
 use super::tokens::Tokens;
 use super::words::{Call, call};
@@ -106,7 +107,7 @@ fn stays(first: Token<'_>) -> bool {
 pub fn judge(tokens: &mut Tokens<'_>, facts: &Facts) -> Result<Place, BadWish> {
     let Some(first) = tokens.take() else { return Ok(source(Why::Write, Trace::None)) };
     Ok(match first {
-        Token::Unclear(why) => source(why, Trace::Unknown),
+        Token::Unclear(doubt) => source(why_unclear(doubt), Trace::Unknown),
         Token::Symbol(b'(') => query(tokens, facts),
         _ if first.is_any(&READS) => read(tokens, facts),
         _ if first.is_any(&["EXPLAIN", "DESCRIBE", "DESC"]) => read(tokens, facts),
@@ -175,7 +176,7 @@ fn read(tokens: &mut Tokens<'_>, facts: &Facts) -> Place {
 
 fn look(found: &mut Found, before: Token<'_>, token: Token<'_>, next: &Tokens<'_>, facts: &Facts) {
     match token {
-        Token::Unclear(why) => found.note(why, Trace::Unknown),
+        Token::Unclear(doubt) => found.note(why_unclear(doubt), Trace::Unknown),
         Token::Assign => found.note(Why::Variable, Trace::Connection),
         Token::Symbol(b'@') if next.is_next(b'@') => {
             let name = next.ahead().nth(1);
@@ -405,5 +406,12 @@ pub fn in_session(place: Place, facts: &Facts) -> Place {
             Place::Begin { read_only: read_only && !writes && !facts.pinned }
         }
         place => place,
+    }
+}
+
+fn why_unclear(doubt: Doubt) -> Why {
+    match doubt {
+        Doubt::ExecutableComment => Why::ExecutableComment,
+        Doubt::Syntax => Why::Unclear,
     }
 }

@@ -16,7 +16,6 @@
 
 mod facts;
 mod judge;
-mod lexer;
 mod set;
 #[cfg(test)]
 mod tests;

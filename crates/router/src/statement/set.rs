@@ -1,6 +1,7 @@
 //! `SET`: which settings can be repeated on another connection, and which are for the router.
 
-use super::lexer::Token;
+use plimsoll_mysql::lexer::Token;
+
 use super::tokens::Tokens;
 use super::{Own, Place, Setting, Trace, Why};
 use crate::level::{BadWish, Wish};

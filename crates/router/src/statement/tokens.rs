@@ -1,7 +1,8 @@
 //! The tokens of one packet, with its hints taken out on the way.
 
-use super::facts::Facts;
-use super::lexer::{Lexer, Token};
+use plimsoll_mysql::lexer::{Lexer, Syntax, Token};
+
+use super::facts::{Charset, Facts};
 use crate::level::{BadWish, Wish};
 
 /// Goes over the tokens once, one token ahead.
@@ -20,7 +21,15 @@ const HINT: &[u8] = b"plimsoll:";
 
 impl<'a> Tokens<'a> {
     pub fn new(sql: &'a [u8], facts: &Facts) -> Tokens<'a> {
-        let lexer = Lexer::new(sql, facts);
+        // The second byte of a character may look like a quote or a backslash.
+        let hidden = facts.charset == Charset::Shifting && !sql.is_ascii();
+        let syntax = Syntax {
+            ansi_quotes: facts.sql_mode.ansi_quotes,
+            backslash: !facts.sql_mode.no_backslash_escapes,
+            utf8: facts.charset == Charset::Utf8,
+            readable: !hidden && !facts.sql_mode.foreign,
+        };
+        let lexer = Lexer::new(sql, syntax);
         let mut tokens = Tokens { sql, lexer, upcoming: None, taken: 0, hint: None };
         tokens.take_any();
         tokens

@@ -1,7 +1,26 @@
 //! SQL to tokens, as both families' own lexers cut it. Bytes, not UTF-8; nothing is copied.
 
-use super::Why;
-use super::facts::{Charset, Facts};
+/// Why the rest of a statement cannot be read with certainty.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Doubt {
+    /// `/*! … */`, which some servers run and others skip.
+    ExecutableComment,
+    /// Malformed or ambiguous text.
+    Syntax,
+}
+
+/// The session settings that decide how SQL is read.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Syntax {
+    /// ANSI_QUOTES: `"a"` is a name.
+    pub ansi_quotes: bool,
+    /// Unless NO_BACKSLASH_ESCAPES is set.
+    pub backslash: bool,
+    /// Bytes above ASCII outside quotes are letters.
+    pub utf8: bool,
+    /// If false, the only token is [`Token::Unclear`].
+    pub readable: bool,
+}
 
 /// A piece of SQL. White space is left out, comments are not: one may hold a hint.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -21,7 +40,7 @@ pub enum Token<'a> {
     /// Any other letter.
     Symbol(u8),
     /// From here on the server may read something else than we do. Nothing follows.
-    Unclear(Why),
+    Unclear(Doubt),
 }
 
 impl Token<'_> {
@@ -41,19 +60,22 @@ impl Token<'_> {
 pub struct Lexer<'a> {
     sql: &'a [u8],
     at: usize,
-    ansi_quotes: bool,
-    backslash: bool,
-    charset: Charset,
+    syntax: Syntax,
+    /// See [`Lexer::logged`].
+    logged: bool,
 }
 
 impl<'a> Lexer<'a> {
-    pub fn new(sql: &'a [u8], facts: &Facts) -> Lexer<'a> {
-        // Where a letter's second byte may be a quote or a backslash, nothing is what it seems.
-        let hidden = facts.charset == Charset::Shifting && !sql.is_ascii();
-        let mode = facts.sql_mode;
-        let (ansi_quotes, backslash) = (mode.ansi_quotes, !mode.no_backslash_escapes);
-        let at = if hidden || mode.foreign { usize::MAX } else { 0 };
-        Lexer { sql, at, ansi_quotes, backslash, charset: facts.charset }
+    /// For a client's statement: stops with [`Token::Unclear`] wherever a server might read it differently.
+    pub fn new(sql: &'a [u8], syntax: Syntax) -> Lexer<'a> {
+        Lexer { sql, at: if syntax.readable { 0 } else { usize::MAX }, syntax, logged: false }
+    }
+
+    /// For a statement from the binlog, which a server has already run. Reads on through executable
+    /// comments, and returns numbers as words, because `db.1e5` names a table.
+    pub fn logged(sql: &'a [u8]) -> Lexer<'a> {
+        let syntax = Syntax { ansi_quotes: false, backslash: true, utf8: true, readable: true };
+        Lexer { sql, at: 0, syntax, logged: true }
     }
 
     /// Where the next token's search begins.
@@ -65,7 +87,7 @@ impl<'a> Lexer<'a> {
         self.sql.get(self.at.checked_add(ahead)?).copied()
     }
 
-    fn unclear(&mut self, why: Why) -> Token<'a> {
+    fn unclear(&mut self, why: Doubt) -> Token<'a> {
         self.at = self.sql.len();
         Token::Unclear(why)
     }
@@ -79,24 +101,31 @@ impl<'a> Lexer<'a> {
     fn comment(&mut self) -> Token<'a> {
         let body = self.sql.get(self.at + 2..).unwrap_or_default();
         // Run by some servers, and skipped by others: by family and version.
-        if body.starts_with(b"!") || body.starts_with(b"M!") || body.starts_with(b"m!") {
-            return self.unclear(Why::ExecutableComment);
+        if let Some(marker) = [&b"!"[..], b"M!", b"m!"].iter().find(|one| body.starts_with(one)) {
+            if self.logged {
+                let version = run(&body[marker.len()..], |byte| byte.is_ascii_digit());
+                // Fewer digits are not a version, and may start a name.
+                self.at += 2 + marker.len() + if version >= 5 { version.min(6) } else { 0 };
+                return Token::Comment(&[]);
+            }
+            return self.unclear(Doubt::ExecutableComment);
         }
         let Some(end) = body.windows(2).position(|pair| pair == b"*/") else {
-            return self.unclear(Why::Unclear);
+            return self.unclear(Doubt::Syntax);
         };
         let body = &body[..end];
         // MySQL reads the names in an optimizer's hint, and a quoted one may hold the comment's end.
-        if body.starts_with(b"+") && body.iter().any(|byte| b"'\"`".contains(byte)) {
-            return self.unclear(Why::Unclear);
+        if !self.logged && body.starts_with(b"+") && body.iter().any(|byte| b"'\"`".contains(byte))
+        {
+            return self.unclear(Doubt::Syntax);
         }
         self.at += end + 4;
         Token::Comment(body)
     }
 
     fn quoted(&mut self, quote: u8) -> Token<'a> {
-        let is_name = quote == b'`' || (quote == b'"' && self.ansi_quotes);
-        let escapes = self.backslash && !is_name;
+        let is_name = quote == b'`' || (quote == b'"' && self.syntax.ansi_quotes);
+        let escapes = self.syntax.backslash && !is_name;
         let start = self.at + 1;
         let mut at = start;
         while let Some(&byte) = self.sql.get(at) {
@@ -110,15 +139,15 @@ impl<'a> Lexer<'a> {
                 at += 1;
             }
         }
-        self.unclear(Why::Unclear)
+        self.unclear(Doubt::Syntax)
     }
 
     fn word(&mut self) -> Token<'a> {
         let rest = &self.sql[self.at..];
         let word = &rest[..run(rest, is_letter)];
         // Outside of quotes such a byte may be a letter, or a blank that parts two keywords.
-        if self.charset != Charset::Utf8 && !word.is_ascii() {
-            return self.unclear(Why::Unclear);
+        if !self.syntax.utf8 && !word.is_ascii() {
+            return self.unclear(Doubt::Syntax);
         }
         self.at += word.len();
         Token::Word(word)
@@ -142,7 +171,7 @@ impl<'a> Lexer<'a> {
         if based {
             len = word.len();
         } else if rest.get(len).is_some_and(|&byte| is_letter(byte)) {
-            return if len == whole { self.word() } else { self.unclear(Why::Unclear) };
+            return if len == whole { self.word() } else { self.unclear(Doubt::Syntax) };
         }
         self.at += len;
         Token::Number(&rest[..len])
@@ -176,7 +205,7 @@ impl<'a> Iterator for Lexer<'a> {
 
     fn next(&mut self) -> Option<Token<'a>> {
         if self.at == usize::MAX {
-            return Some(self.unclear(Why::Unclear));
+            return Some(self.unclear(Doubt::Syntax));
         }
         loop {
             let byte = self.byte(0)?;
@@ -191,12 +220,14 @@ impl<'a> Iterator for Lexer<'a> {
                     self.at += 2;
                     return Some(Token::Assign);
                 }
-                b'0'..=b'9' => return Some(self.number()),
-                b'.' if self.byte(1).is_some_and(|next| next.is_ascii_digit()) => {
+                b'0'..=b'9' if !self.logged => return Some(self.number()),
+                b'.' if !self.logged && self.byte(1).is_some_and(|next| next.is_ascii_digit()) => {
                     return Some(self.number());
                 }
                 _ if is_letter(byte) => return Some(self.word()),
-                _ if byte.is_ascii_control() => return Some(self.unclear(Why::Unclear)),
+                _ if byte.is_ascii_control() && !self.logged => {
+                    return Some(self.unclear(Doubt::Syntax));
+                }
                 _ => {
                     self.at += 1;
                     return Some(Token::Symbol(byte));
