@@ -52,6 +52,10 @@ enum Verb {
         /// Print only the record headers, without row changes.
         #[arg(long)]
         heads: bool,
+        /// Print text in sjis, gbk, cp1251 and other legacy character sets as strings instead of
+        /// base64.
+        #[arg(long)]
+        convert_charsets: bool,
     },
     /// List the segments with their LSNs, times, sizes, codecs and indexes.
     Ls {
@@ -127,8 +131,8 @@ struct What {
 pub fn run(args: LogArgs) -> anyhow::Result<ExitCode> {
     let mut out = BufWriter::new(io::stdout().lock());
     let done = match args.verb {
-        Verb::Dump { dir, from, limit, json, heads } => {
-            dump(&mut out, &dir, from, limit, Look { json, heads })
+        Verb::Dump { dir, from, limit, json, heads, convert_charsets } => {
+            dump(&mut out, &dir, from, limit, Look { json, heads, convert_charsets })
         }
         Verb::Ls { dir, json } => survey::ls(&mut out, &open(&dir)?, json),
         Verb::Stat { dir, json } => survey::stat(&mut out, &open(&dir)?, json),

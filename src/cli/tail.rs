@@ -70,6 +70,10 @@ pub struct Args {
     /// stopping there. Their effects on the source arrive as row changes.
     #[arg(long)]
     without_triggers: bool,
+    /// Print text in sjis, gbk, cp1251 and other legacy character sets as strings instead of
+    /// base64. No effect with --format sql.
+    #[arg(long)]
+    convert_charsets: bool,
     /// Do not acknowledge; the reader does that itself (POST /v1/consumers/NAME).
     #[arg(long)]
     no_ack: bool,
@@ -294,6 +298,9 @@ impl Tail {
         }
         if self.args.without_triggers {
             add("without_triggers", "true");
+        }
+        if self.args.convert_charsets {
+            add("convert_charsets", "true");
         }
         if let Some(tables) = &self.args.tables {
             add("tables", tables);

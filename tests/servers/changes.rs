@@ -1,5 +1,6 @@
 //! The changes that the log holds, against what the servers say.
 
+mod charsets;
 mod consumers;
 mod model;
 mod script;

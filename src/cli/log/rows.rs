@@ -17,6 +17,8 @@ pub(super) struct Look {
     pub json: bool,
     /// Records only, without what they changed.
     pub heads: bool,
+    /// Legacy character sets as text.
+    pub convert_charsets: bool,
 }
 
 /// Prints records in their order.
@@ -52,7 +54,7 @@ impl Printer {
         epoch: Epoch,
         record: &Record,
     ) -> anyhow::Result<()> {
-        let Look { json, heads } = self.look;
+        let Look { json, heads, convert_charsets } = self.look;
         let one = match &record.body {
             Body::Transaction(one) | Body::ChunkEnd(one) if !heads => one,
             body => {
@@ -67,7 +69,10 @@ impl Printer {
         if !json {
             line::write(out, epoch, record, json)?;
         }
-        let told = match self.dialect.map(|dialect| self.changes(record, one, dialect)) {
+        let changes = self.dialect.map(|dialect| {
+            self.changes(record, one, dialect).map(|all| all.convert_charsets(convert_charsets))
+        });
+        let told = match changes {
             Some(Ok(changes)) if json => self.lines(out, epoch, record, one, changes)?,
             Some(Ok(changes)) => texts(out, changes)?,
             Some(Err(feed::Error::Changes { source, .. })) => Err(source),

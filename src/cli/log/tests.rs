@@ -39,7 +39,8 @@ fn log_of(count: u64) -> (tempfile::TempDir, PathBuf) {
 
 fn dumped(dir: &Path, from: u64, limit: Option<u64>, json: bool) -> String {
     let mut out = Vec::new();
-    dump(&mut out, dir, Lsn::new(from), limit, Look { json, heads: true }).unwrap();
+    dump(&mut out, dir, Lsn::new(from), limit, Look { json, heads: true, convert_charsets: false })
+        .unwrap();
     String::from_utf8(out).unwrap()
 }
 
@@ -94,7 +95,7 @@ fn verify_names_segment_and_offset_of_damage() {
     std::fs::write(&path, bytes).unwrap();
     let error = verify(&mut Vec::new(), &dir, false).unwrap_err();
     let text = format!("{error:#}");
-    assert!(text.contains("00000000000000000001.seg is damaged at offset "), "{text}");
+    assert!(text.contains("00000000000000000001.seg is corrupt at offset "), "{text}");
 }
 
 #[test]

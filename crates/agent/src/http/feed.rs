@@ -68,6 +68,9 @@ pub(super) struct Asked {
     /// In SQL: leave out what makes triggers and scheduled events.
     #[serde(default)]
     without_triggers: bool,
+    /// In JSON: give text in legacy character sets as strings instead of base64.
+    #[serde(default)]
+    convert_charsets: bool,
 }
 
 #[derive(Deserialize, Default, JsonSchema)]
@@ -100,7 +103,7 @@ async fn begin(
     asked: Result<Query<Asked>, QueryRejection>,
 ) -> Result<Feed, Refused> {
     let Query(asked) = asked.map_err(|error| bad(error.body_text()))?;
-    let Asked { consumer, from, tables, format, without_triggers } = asked;
+    let Asked { consumer, from, tables, format, without_triggers, convert_charsets } = asked;
     let language = match format {
         Format::Json => Language::Json,
         Format::Sql => Language::Sql(Speaker::new(catalog(parts), without_triggers)),
@@ -115,7 +118,7 @@ async fn begin(
         }
         Some(name) => place(parts, name, from.as_deref()).await?.acknowledged,
     };
-    let (log, feeds) = (parts.log.clone(), parts.feeds.clone());
+    let (log, feeds) = (parts.log.clone(), parts.feeds.convert_charsets(convert_charsets));
     let archive = parts.archived.as_ref().and_then(Archived::proven);
     let opening = tokio::task::spawn_blocking(move || {
         feeds.open(log.reader().clone(), archive, log.visible(), behind, tables, language)

@@ -91,6 +91,7 @@ fn change_feed(api: &mut Api) {
             ("tables", "Only these tables, such as `shop.orders,crm.*`."),
             ("format", "Default: `json`."),
             ("without_triggers", "With `format=sql`: leave out DDL for triggers and events."),
+            ("convert_charsets", "In JSON: give text in sjis, gbk and the like as strings."),
         ])
         .text(
             200,

@@ -51,6 +51,7 @@ pub struct Feeds {
     places: Arc<Semaphore>,
     folder: Arc<Path>,
     stop: CancellationToken,
+    convert_charsets: bool,
 }
 
 /// What comes out of a feed.
@@ -66,7 +67,18 @@ impl Feeds {
     pub fn new(folder: &Path, stop: CancellationToken) -> Feeds {
         // Of a life that was killed; where there is none there is nothing to remove.
         let _ = std::fs::remove_dir_all(folder);
-        Feeds { places: Arc::new(Semaphore::new(FEEDS_MAX)), folder: folder.into(), stop }
+        Feeds {
+            places: Arc::new(Semaphore::new(FEEDS_MAX)),
+            folder: folder.into(),
+            stop,
+            convert_charsets: false,
+        }
+    }
+
+    /// The same feeds; JSON feeds opened through the result convert legacy character sets to text.
+    #[doc(hidden)]
+    pub fn convert_charsets(&self, convert_charsets: bool) -> Feeds {
+        Feeds { convert_charsets, ..self.clone() }
     }
 
     /// Begins behind the record `behind` (`None`: with the first one), and goes on as `visible` rises.
@@ -120,6 +132,7 @@ impl Feeds {
             next,
             tables,
             language,
+            convert_charsets: self.convert_charsets,
             dialect,
             prepared: Prepared::default(),
             out: Out { lines: Vec::new(), sender, runtime, told: Instant::now(), count: 0 },
@@ -143,6 +156,7 @@ struct Reading {
     next: Lsn,
     tables: Tables,
     language: Language,
+    convert_charsets: bool,
     /// As the records before say.
     dialect: Option<Dialect>,
     prepared: Prepared,
@@ -406,7 +420,7 @@ impl Reading {
         let envelope = Envelope::new(token.to_string(), lsn, token.timestamp, one);
         let wrong = |source| Error::Changes { lsn, source };
         let changes = match self.language {
-            Language::Json => changes,
+            Language::Json => changes.convert_charsets(self.convert_charsets),
             Language::Sql(_) => changes.verbatim(),
         };
         for one in numbered(changes, |table| self.tables.wants(table)) {

@@ -12,10 +12,10 @@ pub enum Error {
     #[error(transparent)]
     Binlog(#[from] binlog::Error),
     /// A piece of the transaction that cannot be read.
-    #[error("the log")]
+    #[error("cannot read the log")]
     Log(#[from] wal::Error),
     /// A value that no server writes.
-    #[error("{table}, column {column}: not a value of its type {kind}")]
+    #[error("{table}, column {column}: invalid value for column type {kind}")]
     Value {
         /// `database.table`.
         table: String,
@@ -25,7 +25,7 @@ pub enum Error {
         kind: u8,
     },
     /// Something that is not a change of rows and not a statement.
-    #[error("{what} cannot be told as changes")]
+    #[error("{what} cannot be represented as row changes")]
     Untellable {
         /// What.
         what: String,

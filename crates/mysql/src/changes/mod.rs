@@ -19,6 +19,7 @@ mod charset;
 mod error;
 #[doc(hidden)]
 pub mod json;
+mod legacy_charset;
 mod line;
 mod number;
 mod table;
@@ -31,6 +32,8 @@ mod value;
 pub use charset::charset_of_collation;
 pub use error::Error;
 pub use json::{DECIMAL, Difference, Json};
+#[doc(hidden)]
+pub use legacy_charset::decode_legacy;
 pub use line::{Envelope, Line, Numbered, numbered};
 pub use table::{Column, Detail, Dialect, Table};
 #[doc(hidden)]

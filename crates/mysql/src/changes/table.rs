@@ -2,6 +2,7 @@
 
 use super::Error;
 use super::charset::Charset;
+use super::decode_legacy;
 use crate::binlog::reader::Reader;
 use crate::binlog::{Checksum, ColumnType, FormatDescription, TableMap, TableMetadata};
 
@@ -70,6 +71,17 @@ pub struct Column {
     pub(super) words: Vec<String>,
     /// Its values are wanted as they are stored: see [`Table::verbatim`].
     pub(super) verbatim: bool,
+    /// Legacy character sets such as sjis are converted too.
+    convert_charsets: bool,
+}
+
+impl Column {
+    /// `bytes` as text, if the column's character set is known and is converted.
+    pub(super) fn text(&self, bytes: &[u8]) -> Option<String> {
+        let charset = self.charset?;
+        let legacy = || self.convert_charsets.then(|| decode_legacy(charset.name(), bytes))?;
+        charset.text(bytes).or_else(legacy)
+    }
 }
 
 const YEAR: u8 = 13;
@@ -92,6 +104,14 @@ impl Table {
     /// # Errors
     /// [`Error::Binlog`]: its metadata cannot be read, or speaks of other columns.
     pub fn new(map: TableMap, dialect: Dialect) -> Result<Table, Error> {
+        Table::read(map, dialect, false)
+    }
+
+    pub(super) fn read(
+        map: TableMap,
+        dialect: Dialect,
+        convert_charsets: bool,
+    ) -> Result<Table, Error> {
         let metadata = map.metadata()?;
         let mut columns: Vec<Column> = map
             .columns
@@ -107,6 +127,7 @@ impl Table {
                 charset: None,
                 words: Vec::new(),
                 verbatim: false,
+                convert_charsets,
             })
             .collect();
         signs(&mut columns, &metadata);
@@ -201,7 +222,7 @@ fn words_of(
         for _ in 0..reader.lenenc()? {
             let len = reader.lenenc()?;
             let word = reader.take_u64(len)?;
-            words.push(column.charset.and_then(|charset| charset.text(word)));
+            words.push(column.text(word));
         }
         // All or none: a number says as much as a word.
         column.words = words.into_iter().collect::<Option<_>>().unwrap_or_default();

@@ -139,11 +139,22 @@ mod tests {
     }
 
     #[test]
-    fn bytes_that_are_none() {
-        for code in [7, 10, 11, 12, 14, 17, 18, 19] {
+    fn only_bytes_of_a_possible_length_are_a_value() {
+        // Integers have up to 8 bytes; fractions follow 4, 5 or 3 bytes. Six 0xff overflow a TIMESTAMP.
+        for (code, lengths) in [
+            (7, 0..=5),
+            (10, 0..=8),
+            (11, 0..=8),
+            (12, 0..=8),
+            (14, 0..=8),
+            (17, 4..=12),
+            (18, 5..=13),
+            (19, 3..=6),
+        ] {
             for len in [0, 1, 2, 3, 4, 5, 6, 8, 9, 20] {
                 for meta in [0, 1, 6, 255] {
-                    text(ColumnType { code, meta }, &vec![0xff; len]);
+                    let text = text(ColumnType { code, meta }, &vec![0xff; len]);
+                    assert_eq!(text.is_some(), lengths.contains(&len), "{code}, {len}: {text:?}");
                 }
             }
         }

@@ -99,6 +99,7 @@ pub struct Changes {
     /// Somewhere the transaction goes back to a savepoint.
     goes_back: bool,
     verbatim: bool,
+    convert_charsets: bool,
     more: More,
 }
 
@@ -132,6 +133,7 @@ impl Changes {
             stated: false,
             goes_back: false,
             verbatim: false,
+            convert_charsets: false,
             more: More(Box::new(std::iter::empty())),
         };
         changes.goes_back = changes.looks_back(&transaction.events)?;
@@ -153,6 +155,7 @@ impl Changes {
             stated: false,
             goes_back: true,
             verbatim: false,
+            convert_charsets: false,
             more: More(Box::new(pieces)),
         }
     }
@@ -161,6 +164,13 @@ impl Changes {
     /// numbers. For who writes them again.
     pub fn verbatim(self) -> Changes {
         Changes { verbatim: true, ..self }
+    }
+
+    /// The same with text in legacy character sets (sjis, gbk, cp1251, ...) converted, instead of given as
+    /// bytes. [`Changes::verbatim`] overrides it.
+    #[doc(hidden)]
+    pub fn convert_charsets(self, convert_charsets: bool) -> Changes {
+        Changes { convert_charsets, ..self }
     }
 
     /// A savepoint that nobody goes back to changes nothing; the others are told.
@@ -223,7 +233,8 @@ impl Changes {
                 let map = TableMap::decode(event.body(self.dialect.checksum)?)?;
                 let known = self.tables.get(&map.table_id);
                 if known.is_none_or(|known| known.map != map) {
-                    let (id, table) = (map.table_id, Table::new(map, self.dialect)?);
+                    let (id, table) =
+                        (map.table_id, Table::read(map, self.dialect, self.convert_charsets)?);
                     let table = if self.verbatim { table.verbatim() } else { table };
                     self.tables.insert(id, Arc::new(table));
                 }
@@ -258,8 +269,7 @@ impl Changes {
             QueryRole::Savepoint | QueryRole::RollbackTo if self.goes_back => {}
             QueryRole::Savepoint => return Ok(None),
             QueryRole::Rollback => {
-                let what = "a transaction rolled back as a whole that had changed tables without \
-                    transactions";
+                let what = "a rolled-back transaction that changed non-transactional tables";
                 return Err(Error::Untellable { what: what.to_owned() });
             }
             // The second half of a two-phase ALTER is the statement; this one changes nothing.
@@ -268,7 +278,7 @@ impl Changes {
             _ => {
                 let head = String::from_utf8_lossy(query.text.get(..80).unwrap_or(query.text));
                 return Err(Error::Untellable {
-                    what: format!("a change as a statement, {head:?},"),
+                    what: format!("a statement-format change, {head:?},"),
                 });
             }
         }

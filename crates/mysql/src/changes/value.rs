@@ -100,7 +100,7 @@ fn text(column: &Column, bytes: Vec<u8>) -> Value {
     let is_binary = charset.is_some_and(Charset::is_binary);
     let text = match charset {
         Some(charset) if column.verbatim && !charset.is_utf8() => None,
-        Some(charset) => charset.text(&bytes),
+        Some(_) => column.text(&bytes),
         None => {
             let printed = bytes.iter().all(|byte| matches!(byte, b' '..=b'~'));
             printed.then(|| bytes.iter().map(|&byte| char::from(byte)).collect())
