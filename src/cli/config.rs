@@ -64,5 +64,7 @@ fn summary(config: &Config) -> String {
     if roles.is_empty() {
         roles.push("no role: add [agent], [coordinator] or [router]".to_owned());
     }
+    let warnings = config.warnings().into_iter().map(|text| format!("warning: {text}\n"));
     format!("{}: good: {}\n", config.path.display(), roles.join(", "))
+        + &warnings.collect::<String>()
 }

@@ -51,12 +51,12 @@ pub struct Args {
 /// # Errors
 /// An agent does not answer or refuses: what was handed back until then stays so.
 pub fn run(args: Args) -> anyhow::Result<ExitCode> {
-    let password = std::fs::read_to_string(&args.password_file)
+    let password = crate::config::Secret::from_password_file(&args.password_file)
         .with_context(|| format!("--password-file {}", args.password_file.display()))?;
     let agents = Agents::of(args.coordinator, WITHIN)?;
     let source = agents.with_server(&agents.status.source)?;
     let (host, port) = address(source, args.source.as_deref())?;
-    let (user, password) = (args.user, password.trim_end_matches(['\r', '\n']).to_owned());
+    let (user, password) = (args.user, password.reveal().to_owned());
     let upstream = Upstream { host, port, user, password };
     let others = agents.status.members.iter().filter(|member| member.role != "witness");
     let others = others.filter(|member| member.name != source.name);

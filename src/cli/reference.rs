@@ -1,4 +1,4 @@
-//! `plimsoll reference`: generates docs/cli.md and docs/errors.md.
+//! `plimsoll reference`: generates docs/cli.md, docs/configuration.md and docs/errors.md.
 
 use std::io::Write;
 use std::process::ExitCode;
@@ -20,6 +20,7 @@ pub struct Args {
 #[derive(Debug, Clone, Copy, clap::ValueEnum)]
 enum Page {
     Cli,
+    Config,
     Errors,
 }
 
@@ -27,6 +28,7 @@ enum Page {
 pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     let text = match args.page {
         Page::Cli => cli(),
+        Page::Config => crate::config::reference(),
         Page::Errors => errors(),
     };
     std::io::stdout().write_all(text.as_bytes())?;

@@ -44,6 +44,9 @@ where
     let file = super::default_config::or(args.config)?;
     let config = load(&file)?;
     start_log(args.log_json)?;
+    for problem in Config::load(&file).iter().flat_map(Config::warnings) {
+        tracing::warn!(code = %Code::CONFIG_SECRET, problem, "a secret has a stray character");
+    }
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
     let runtime = runtime.context("cannot start the runtime")?;
     runtime.block_on(async {
@@ -91,7 +94,7 @@ fn renew_on_hangup(file: PathBuf, renewer: Renewer) -> anyhow::Result<tokio::tas
                 Err(error) => tracing::error!(
                     code = %Code::NOT_RENEWED,
                     error = causes(&error),
-                    "SIGHUP: the configuration cannot be used; what was in force stays"
+                    "SIGHUP: the configuration cannot be used; the previous settings stay active"
                 ),
             }
         }

@@ -59,8 +59,9 @@ pub struct Args {
     #[arg(long, value_name = "ROWS", default_value_t = 20_000,
           value_parser = clap::value_parser!(u64).range(1..))]
     chunk: u64,
-    /// Milliseconds to sleep after each chunk, to reduce the load.
-    #[arg(long, value_name = "MS", default_value_t = 0)]
+    /// How long to sleep after each chunk to reduce the load, in milliseconds or as a duration
+    /// such as 1s.
+    #[arg(long, value_name = "MS", default_value_t = 0, value_parser = super::wait::milliseconds)]
     pause: u64,
     /// How long a replica may take to catch up with the snapshot, in seconds or as a duration such
     /// as 5m.

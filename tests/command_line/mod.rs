@@ -59,7 +59,7 @@ fn failure_ends_with_1_and_says_where() {
         ),
         (&["playground", "restart", "--dir", folder, "s1"], "no playground runs", "PLM130"),
         (&absent, "127.0.0.1:1", "PLM120"),
-        (&["log", "stat", folder], "not a log folder", "PLM407"),
+        (&["log", "stat", folder], "not a log directory", "PLM407"),
     ] {
         let output = plimsoll(arguments);
         assert_eq!(output.status.code(), Some(1), "{arguments:?}: {}", said(&output));

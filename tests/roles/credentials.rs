@@ -12,7 +12,7 @@ use crate::support::playground::PLIMSOLL;
 const TOKEN: &str = "a-token-of-the-tests";
 const NEXT: &str = "the-token-of-tomorrow";
 const RENEWED: &str = "secrets and certificates renewed";
-const KEPT: &str = "what was in force stays";
+const KEPT: &str = "the previous settings stay active";
 
 fn run(test: impl Future<Output = Result<()>>) {
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
@@ -38,9 +38,9 @@ async fn with_token(port: &str, token: &str) -> Result<u16> {
 #[test]
 fn without_a_credential_no_role_with_a_port_starts() {
     for (http, word) in [
-        ("", "asks for no credential"),
-        ("[http]\n", "asks for no credential"),
-        ("[http]\ntls = { cert = \"c\", key = \"k\" }\n", "asks for no credential"),
+        ("", "no credential is configured"),
+        ("[http]\n", "no credential is configured"),
+        ("[http]\ntls = { cert = \"c\", key = \"k\" }\n", "no credential is configured"),
         ("[http]\ntoken_file = \"nowhere\"\n", "nowhere"),
     ] {
         let roles = Roles::new(http).expect("a folder");

@@ -46,6 +46,7 @@ mod retention;
 mod rotation;
 mod router;
 mod shutdown;
+mod socket;
 mod statements;
 mod store;
 mod stuck;

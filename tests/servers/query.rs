@@ -246,7 +246,7 @@ async fn tokens_of_a_cluster_that_was_given_up_are_refused_by_name(family: Famil
     let (play, routers) = start(family, "1").await?;
     let router = &routers[0];
     let named = |told: &str| -> Result<()> {
-        ensure!(told.contains("PLM825") && told.contains("names writes of epoch"), "{told}");
+        ensure!(told.contains("PLM825") && told.contains("the token is from epoch"), "{told}");
         Ok(())
     };
     let after = [("Plimsoll-Timestamp", token.as_str())];

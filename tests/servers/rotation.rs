@@ -72,7 +72,7 @@ async fn a_secret_is_changed_under_load(family: Family) -> Result<()> {
 
     // A file that cannot be used changes nothing.
     secrets.write(&["short"])?;
-    secrets.hang_up("s1-agent", "what was in force stays").await?;
+    secrets.hang_up("s1-agent", "the previous settings stay active").await?;
     ledger.grows(30, SOON).await?;
     secrets.write(&[NEW])?;
     secrets.begin_anew("s3-agent", &ledger).await.context("with the new secret alone")?;

@@ -79,7 +79,7 @@ impl FrameBuilder {
             return Err(Error::Refused(Fault::Timestamp { previous, found: timestamp }));
         }
         if self.count > 0 && matches!(content, Content::EpochStart(_)) {
-            let what = "place: an epoch starts a frame";
+            let what = "position: an epoch record must start its frame";
             return Err(Error::Refused(Fault::Record { index: self.count, what }));
         }
         if !content.texts_fit() {

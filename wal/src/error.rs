@@ -32,7 +32,7 @@ pub enum Error {
         source: io::Error,
     },
     /// No space (or quota) for more. The log is as it was before the call.
-    #[error("no space left for {path}: free some, the log goes on by itself")]
+    #[error("no space left for {path}: free some disk space; writing then resumes automatically")]
     Full {
         /// The file that could not grow.
         path: PathBuf,
@@ -41,7 +41,7 @@ pub enum Error {
         source: io::Error,
     },
     /// An fsync failed: what was written may be lost although it reads back. Never retried.
-    #[error("fsync of {path} failed: what was written last may be lost; restart to recover")]
+    #[error("fsync of {path} failed: the latest writes may be lost; restart to recover")]
     Sync {
         /// The file or folder.
         path: PathBuf,
@@ -59,10 +59,10 @@ pub enum Error {
     #[error("{0} exists already and is not empty")]
     Exists(PathBuf),
     /// `open` found no log there.
-    #[error("{0} is not a log folder")]
+    #[error("{0} is not a log directory")]
     NotALog(PathBuf),
     /// Bytes on disk are not what was written (I13). Never repaired by guessing.
-    #[error("{segment} is damaged at offset {offset}: {fault}")]
+    #[error("{segment} is corrupt at offset {offset}: {fault}")]
     Damaged {
         /// File name in the log folder.
         segment: String,
@@ -89,7 +89,7 @@ pub enum Error {
     #[error("no frame ends at LSN {0}")]
     NotABoundary(Lsn),
     /// What the cursor would read next was cut off by an adoption; take a new cursor.
-    #[error("the log was cut before LSN {0}")]
+    #[error("the log was truncated before LSN {0}")]
     Cut(Lsn),
     /// The records asked for are not kept any more.
     #[error("the log starts at LSN {first}")]
@@ -231,7 +231,7 @@ pub enum Fault {
     #[error("flushed records up to LSN {0} are missing")]
     Missing(Lsn),
     /// A whole frame stands behind a damaged place, so that place is no torn tail.
-    #[error("{fault}; a whole frame follows at offset {follows}")]
+    #[error("{fault}; an intact frame follows at offset {follows}")]
     Hole {
         /// What is wrong at the place.
         fault: Box<Fault>,

@@ -303,7 +303,7 @@ pub(crate) fn visit<'a>(
             return Err(bad("first timestamp"));
         }
         if index > 0 && matches!(content, Content::EpochStart(_)) {
-            return Err(bad("place: an epoch starts a frame"));
+            return Err(bad("position: an epoch record must start its frame"));
         }
         sets_format |= content.sets_format();
         since = Some(timestamp);

@@ -32,12 +32,7 @@ impl fmt::Display for Gtid {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Gtid::Mysql { uuid, tag, number } => {
-                for (index, byte) in uuid.iter().enumerate() {
-                    if matches!(index, 4 | 6 | 8 | 10) {
-                        f.write_str("-")?;
-                    }
-                    write!(f, "{byte:02x}")?;
-                }
+                write!(f, "{}", uuid::Uuid::from_bytes_ref(uuid))?;
                 if !tag.is_empty() {
                     write!(f, ":{tag}")?;
                 }
@@ -80,14 +75,8 @@ fn parse_mysql(text: &str) -> Option<Gtid> {
 }
 
 fn parse_uuid(text: &str) -> Option<[u8; 16]> {
-    let digits: Vec<u8> = text.bytes().filter(|&byte| byte != b'-').collect();
-    if digits.len() != 32 || !digits.iter().all(u8::is_ascii_hexdigit) {
-        return None;
-    }
     let mut uuid = [0; 16];
-    for (byte, pair) in uuid.iter_mut().zip(digits.chunks_exact(2)) {
-        *byte = u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok()?;
-    }
+    hex::decode_to_slice(text.replace('-', ""), &mut uuid).ok()?;
     Some(uuid)
 }
 

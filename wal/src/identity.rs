@@ -26,7 +26,7 @@ macro_rules! hex_id {
 
         impl fmt::Display for $name {
             fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                self.0.iter().try_for_each(|byte| write!(f, "{byte:02x}"))
+                f.write_str(&hex::encode(self.0))
             }
         }
 
@@ -74,14 +74,7 @@ hex_id!(
 pub struct BadId;
 
 fn parse_hex(text: &str) -> Result<[u8; 16], BadId> {
-    let digits = text.as_bytes();
-    if digits.len() != 32 || !digits.iter().all(u8::is_ascii_hexdigit) {
-        return Err(BadId);
-    }
     let mut bytes = [0; 16];
-    for (byte, pair) in bytes.iter_mut().zip(digits.chunks_exact(2)) {
-        let pair = std::str::from_utf8(pair).map_err(|_| BadId)?;
-        *byte = u8::from_str_radix(pair, 16).map_err(|_| BadId)?;
-    }
+    hex::decode_to_slice(text, &mut bytes).map_err(|_| BadId)?;
     Ok(bytes)
 }

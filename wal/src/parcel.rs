@@ -188,7 +188,7 @@ impl Parcel {
         let (expected, crc) = (crc32fast::hash(checked), Input::new(crc).u32("checksum"));
         let crc = crc.map_err(Fault::Field)?;
         if expected != crc {
-            return Err(Fault::Checksum { what: "parcel header", expected, found: crc });
+            return Err(Fault::Checksum { what: "archive object header", expected, found: crc });
         }
         if of != cluster {
             return Err(Fault::Cluster { expected: cluster, found: of });

@@ -58,7 +58,7 @@ fn follows(before: &Segment, header: &SegmentHeader) -> Result<(), Fault> {
         return Err(Fault::Lsn { expected: before.header.base.next(), found: header.base });
     }
     if header.before.base != Some(before.header.base) {
-        return Err(Fault::Field("base LSN of the segment before: one is missing"));
+        return Err(Fault::Field("base LSN of the previous segment: a segment is missing"));
     }
     match before.header.rewritten {
         Some(Rewritten { chain, .. }) if chain != header.before.chain => {
@@ -345,7 +345,7 @@ pub(crate) fn check(disk: &Disk, segment: &Segment, next: Option<&Segment>) -> R
         ));
     }
     if SegmentHeader::read(&file)? != segment.header {
-        let other = Fault::Field("segment header: it is another one than at the opening");
+        let other = Fault::Field("segment header: it changed since the log was opened");
         return Err(Error::damaged(&segment.path, 0, other));
     }
     let scan = scan(disk, segment, None)?;

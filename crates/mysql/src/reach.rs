@@ -1,12 +1,13 @@
 //! Whether a doubted source's server is there, seen from here.
 
+use std::io::{self, ErrorKind};
 use std::time::Duration;
 
 use plimsoll_node::config::{Secret, ServerConfig, TlsMode};
-use tokio::net::TcpStream;
+use tokio::net::{TcpStream, UnixStream};
 use tokio::time::timeout;
 
-use crate::protocol::login::{Connection, Manner};
+use crate::protocol::login::{Connection, Manner, Stream, Transport};
 
 /// How long a try of a doubted server's port takes at most (`View::doubted`).
 pub const REACH_WITHIN: Duration = Duration::from_millis(200);
@@ -29,10 +30,66 @@ pub async fn reachable(address: &str) -> bool {
     true
 }
 
+/// A connection to the agent's own server, made only to see whether the server is running.
+pub enum LocalProbe {
+    /// To `host` and `port`.
+    Tcp(TcpStream),
+    /// To `socket`.
+    Socket(UnixStream),
+}
+
+impl LocalProbe {
+    /// Connects the way logins do. The caller sets the deadline.
+    ///
+    /// # Errors
+    /// `ConnectionRefused` means that the server is down, and `WouldBlock` that it does not accept the
+    /// connections queued on its socket.
+    pub async fn connect(server: &ServerConfig) -> io::Result<LocalProbe> {
+        let tcp = TcpStream::connect((&*server.host, server.port));
+        let Some(path) = server.socket() else { return tcp.await.map(LocalProbe::Tcp) };
+        match UnixStream::connect(path).await {
+            Err(error)
+                if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::ConnectionRefused) => {}
+            other => return other.map(LocalProbe::Socket),
+        }
+        // A wrong path or a deleted socket file must not make a running source count as dead. Only a
+        // greeting proves that it runs: a port forwarder accepts connections for a dead server too.
+        match timeout(REACH_WITHIN, tcp).await {
+            Ok(Ok(stream)) if stream.peek(&mut [0]).await.is_ok_and(|bytes| bytes > 0) => {
+                Ok(LocalProbe::Tcp(stream))
+            }
+            _ => Err(ErrorKind::ConnectionRefused.into()),
+        }
+    }
+
+    /// Waits until the server sends its greeting or closes the connection.
+    ///
+    /// # Errors
+    /// The connection broke.
+    pub async fn greeting(&self) -> io::Result<()> {
+        match self {
+            LocalProbe::Tcp(stream) => stream.peek(&mut [0]).await.map(drop),
+            LocalProbe::Socket(stream) => stream.readable().await,
+        }
+    }
+
+    /// Ends the probe as [`finish_handshake`] does.
+    pub fn finish(self) {
+        match self {
+            LocalProbe::Tcp(stream) => finish_handshake(stream),
+            LocalProbe::Socket(stream) => attempt_login(Box::new(stream), Transport::Socket),
+        }
+    }
+}
+
 /// Ends a port probe with a complete login attempt, in the background. A dropped handshake counts towards
 /// `max_connect_errors`, after which the server blocks every client of this host; a refused login does not.
 #[doc(hidden)]
 pub fn finish_handshake(stream: TcpStream) {
+    attempt_login(Box::new(stream), Transport::Tcp);
+}
+
+fn attempt_login(stream: Box<dyn Stream>, transport: Transport) {
     let nobody = ServerConfig {
         host: String::new(),
         port: 0,
@@ -43,7 +100,7 @@ pub fn finish_handshake(stream: TcpStream) {
     };
     tokio::spawn(timeout(HANDSHAKE, async move {
         // "Access denied" is the expected outcome.
-        let _ = Connection::over(Box::new(stream), &nobody, &Manner::default()).await;
+        let _ = Connection::over(stream, transport, &nobody, &Manner::default()).await;
     }));
 }
 

@@ -21,7 +21,7 @@ pub const WARN_BEFORE: Duration = Duration::from_secs(14 * 86_400);
 
 /// A PEM file that cannot be used.
 #[derive(Debug, thiserror::Error)]
-#[error("{}: no usable PEM ({problem}); name a readable file with {wanted}", file.display())]
+#[error("{}: no usable PEM data ({problem}); the file must be readable and contain {wanted}", file.display())]
 pub struct Error {
     /// The file.
     pub file: PathBuf,
@@ -93,11 +93,14 @@ impl Expiry {
         let left = self.seconds_left(now);
         let (key, file) = (self.key, self.file.display());
         if left <= 0 {
-            return Some(format!("{key}: the certificate in {file} has expired: renew it, SIGHUP"));
+            return Some(format!(
+                "{key}: the certificate in {file} has expired: renew it, then send SIGHUP"
+            ));
         }
         let warn = i64::try_from(WARN_BEFORE.as_secs()).unwrap_or(i64::MAX);
         let days = left / 86_400;
-        (left < warn).then(|| format!("{key}: {file} expires in {days} days: renew it, SIGHUP"))
+        (left < warn)
+            .then(|| format!("{key}: {file} expires in {days} days: renew it, then send SIGHUP"))
     }
 }
 
@@ -107,10 +110,9 @@ impl Expiry {
 /// The file cannot be read, or holds none.
 pub fn chain(file: &Path) -> Result<Vec<CertificateDer<'static>>, Error> {
     let wanted = "certificates";
-    let all: Result<Vec<_>, _> = CertificateDer::pem_file_iter(file)
-        .and_then(Iterator::collect)
-        .map_err(|error| bad(file, &error, wanted));
-    match all {
+    let pem = read_pem(file).map_err(|error| bad(file, &error, wanted))?;
+    let all: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&pem).collect();
+    match all.map_err(|error| bad(file, &error, wanted)) {
         Ok(none) if none.is_empty() => Err(bad(file, &"no certificate in it", wanted)),
         other => other,
     }
@@ -121,7 +123,19 @@ pub fn chain(file: &Path) -> Result<Vec<CertificateDer<'static>>, Error> {
 /// # Errors
 /// The file cannot be read, or holds none.
 pub fn key(file: &Path) -> Result<PrivateKeyDer<'static>, Error> {
-    PrivateKeyDer::from_pem_file(file).map_err(|error| bad(file, &error, "a private key"))
+    let wanted = "a private key";
+    let pem = read_pem(file).map_err(|error| bad(file, &error, wanted))?;
+    PrivateKeyDer::from_pem_slice(&pem).map_err(|error| bad(file, &error, wanted))
+}
+
+/// The bytes of a PEM file, without a byte order mark: that would hide the first section.
+///
+/// # Errors
+/// The file cannot be read.
+#[doc(hidden)]
+pub fn read_pem(file: &Path) -> std::io::Result<Vec<u8>> {
+    let bytes = crate::text_file::read_bytes(file)?;
+    Ok(bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(&bytes).to_vec())
 }
 
 /// The authorities of a file; several while one is being replaced.
@@ -131,7 +145,7 @@ pub fn key(file: &Path) -> Result<PrivateKeyDer<'static>, Error> {
 pub fn authorities(file: &Path) -> Result<RootCertStore, Error> {
     let mut roots = RootCertStore::empty();
     for certificate in chain(file)? {
-        roots.add(certificate).map_err(|error| bad(file, &error, "the authority's certificate"))?;
+        roots.add(certificate).map_err(|error| bad(file, &error, "a CA certificate"))?;
     }
     Ok(roots)
 }

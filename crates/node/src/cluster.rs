@@ -64,7 +64,7 @@ fn named(text: String) -> Result<String, BadName> {
 
 /// A text that cannot name a member, a consumer or a failure domain.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} is no name: 1 to 63 letters, digits, '_', '.' or '-'")]
+#[error("{0:?} is not a valid name: use 1 to 63 letters, digits, '_', '.' or '-'")]
 pub struct BadName(String);
 
 /// A member as it counts (I16): its name, and the life of the log folder that was counted in.

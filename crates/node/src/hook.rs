@@ -22,13 +22,13 @@ pub async fn run(
     shell.arg("-c").arg(&command).envs(environment).stdin(Stdio::null()).kill_on_drop(true);
     let why = match timeout(WITHIN, shell.status()).await {
         Ok(Ok(status)) if status.success() => {
-            tracing::info!(hook = name, "the operator's command is done");
+            tracing::info!(hook = name, "hook command finished");
             return true;
         }
         Ok(Ok(status)) => status.to_string(),
         Ok(Err(error)) => error.to_string(),
-        Err(_) => format!("not done after {} s", WITHIN.as_secs()),
+        Err(_) => format!("timed out after {} s", WITHIN.as_secs()),
     };
-    tracing::error!(code = %Code::HOOK, hook = name, command, why, "the operator's command failed");
+    tracing::error!(code = %Code::HOOK, hook = name, command, why, "hook command failed");
     false
 }

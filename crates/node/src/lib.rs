@@ -14,6 +14,7 @@ pub mod explain;
 pub mod config;
 pub mod lag;
 pub mod metrics;
+mod text_file;
 pub mod token;
 pub mod wall_clock;
 pub mod wire;

@@ -70,7 +70,7 @@ impl Doors {
                 Err(error) => tracing::error!(
                     code = %Code::NOT_RENEWED,
                     error = causes(&error),
-                    "secrets and certificates not renewed; what was in force stays"
+                    "secrets and certificates not renewed; the previous settings stay active"
                 ),
             }
         }
@@ -96,7 +96,7 @@ impl Doors {
 
     fn tell_expiries(&self) {
         for Coded { code, text } in self.warnings() {
-            tracing::warn!(%code, text, "a certificate ends soon");
+            tracing::warn!(%code, text, "a certificate expires soon");
         }
     }
 

@@ -44,12 +44,12 @@ pub struct GivenUp {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// Letters, length or checksum are wrong.
-    #[error("the token is damaged; pass on exactly what /v1/token returned")]
+    #[error("the token is malformed; pass exactly what /v1/token returned")]
     Damaged,
     /// Sound, but of writes that this cluster never had.
     #[error(
-        "the token names writes of epoch {epoch} of another cluster, or of this one before it was set up \
-         anew: what they wrote may not be here; look for it, and take a new token"
+        "the token is from epoch {epoch} of another cluster, or of this one before it was \
+         recreated; its writes may be missing here. Check for them and get a new token"
     )]
     ForeignCluster {
         /// Theirs.
@@ -57,15 +57,17 @@ pub enum Error {
     },
     /// Of writes that a person has given up.
     #[error(
-        "the token names writes of epoch {epoch} that were given up when another server was made the source by \
-         force: they may not be here; look for them, and take a new token"
+        "the token refers to writes of epoch {epoch} that a forced promotion discarded; they may \
+         be missing here. Check for them and get a new token"
     )]
     GivenUp {
         /// Theirs.
         epoch: Epoch,
     },
     /// Of a form this build does not know.
-    #[error("the token is of an unknown version; a newer plimsoll made it, upgrade this one")]
+    #[error(
+        "the token has an unknown version; it comes from a newer plimsoll, so upgrade this one"
+    )]
     UnknownVersion,
 }
 

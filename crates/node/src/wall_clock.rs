@@ -1,10 +1,12 @@
-//! Wall-clock times as people write them. UTC only: a log is read on many machines.
+//! Wall-clock times as people write them. UTC unless an offset is given, and always printed as
+//! UTC: a log is read on many machines.
 
 use std::fmt;
 use std::str::FromStr;
 
+use chrono::{DateTime, Datelike, FixedOffset, NaiveDate};
+
 const MICROS: i64 = 1_000_000;
-const DAY_SECONDS: i64 = 86_400;
 
 /// Microseconds since 1970 UTC.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -36,9 +38,12 @@ impl FromStr for Time {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Time, String> {
-        let micros = parse_seconds(text).or_else(|| parse_date(text));
+        let micros = parse_seconds(text).or_else(|| parse_date(text.trim()));
         micros.map(Time).ok_or_else(|| {
-            format!("{text:?} is no time: 2026-11-21T12:00:00Z, or seconds since 1970")
+            format!(
+                "invalid time {text:?}: write 2026-11-21T12:00:00Z, 2026-11-21T14:00:00+02:00 or \
+                 seconds since 1970"
+            )
         })
     }
 }
@@ -57,69 +62,89 @@ fn parse_fraction(digits: &str) -> Option<i64> {
     format!("{digits:0<6}").parse().ok()
 }
 
-/// `YYYY-MM-DD[THH:MM:SS[.fraction]][Z]`
+/// `YYYY-MM-DD[THH:MM[:SS[.fraction]]][Z|UTC|+HH[[:]MM]]`
 fn parse_date(text: &str) -> Option<i64> {
-    let text = text.strip_suffix('Z').unwrap_or(text);
-    let (date, time) = text.split_once(['T', ' ']).unwrap_or((text, "00:00:00"));
+    let utc = ["Z", "z", "UTC"].iter().find_map(|zone| text.strip_suffix(zone));
+    let text = utc.unwrap_or(text).trim_end();
+    let (date, time) = text.split_once(['T', 't', ' ']).unwrap_or((text, "00:00"));
+    let (time, offset) = match time.find(['+', '-']) {
+        Some(sign) if utc.is_none() => (time[..sign].trim_end(), parse_offset(&time[sign..])?),
+        _ => (time, FixedOffset::east_opt(0)?),
+    };
     let (time, fraction) = time.split_once('.').unwrap_or((time, ""));
-    let [year, month, day] = numbers(date, '-')?;
-    let [hour, minute, second] = numbers(time, ':')?;
-    let legal = (1..=9999).contains(&year) && (1..=12).contains(&month) && (1..=31).contains(&day);
-    if !legal || hour > 23 || minute > 59 || second > 59 {
-        return None;
-    }
-    let days = days_from_civil(year, month, day);
-    // A day that the month does not have comes back as another one.
-    if civil_from_days(days) != (year, month, day) {
-        return None;
-    }
-    let seconds = days * DAY_SECONDS + hour * 3600 + minute * 60 + second;
-    Some(seconds * MICROS + parse_fraction(fraction)?)
+    let [year @ 1..=9999, month, day] = numbers(date, '-')?[..] else { return None };
+    let (hour, minute, second) = match numbers(time, ':')?[..] {
+        [hour, minute] if fraction.is_empty() => (hour, minute, 0),
+        [hour, minute, second] => (hour, minute, second),
+        _ => return None,
+    };
+    let date = NaiveDate::from_ymd_opt(i32::try_from(year).ok()?, month, day)?;
+    let time = date.and_hms_opt(hour, minute, second)?.and_local_timezone(offset).single()?;
+    // Nanoseconds, as `date` prints them, are cut off.
+    let digits = fraction.bytes().all(|byte| byte.is_ascii_digit()).then_some(fraction)?;
+    Some(time.timestamp_micros() + parse_fraction(&digits[..digits.len().min(6)])?)
 }
 
-fn numbers(text: &str, separator: char) -> Option<[i64; 3]> {
+/// `+02:00`, `+0200` or `+02`.
+fn parse_offset(text: &str) -> Option<FixedOffset> {
+    // chrono ignores whatever follows the minutes.
+    match text.replacen(':', "", 1).len() {
+        3 => format!("{text}:00").parse().ok(),
+        5 => text.parse().ok(),
+        _ => None,
+    }
+}
+
+fn numbers(text: &str, separator: char) -> Option<Vec<u32>> {
     let digits = |part: &str| part.bytes().all(|byte| byte.is_ascii_digit());
-    let parts: Vec<&str> = text.split(separator).collect();
-    let [one, two, three] = <[&str; 3]>::try_from(parts).ok()?;
-    let all = [one, two, three];
-    if !all.into_iter().all(digits) {
-        return None;
-    }
-    Some([one.parse().ok()?, two.parse().ok()?, three.parse().ok()?])
-}
-
-/// Days since 1970-01-01 in the Gregorian calendar, counted in years that begin in March, so that
-/// the leap day comes last.
-fn days_from_civil(year: i64, month: i64, day: i64) -> i64 {
-    let year = if month <= 2 { year - 1 } else { year };
-    let era = year.div_euclid(400);
-    let year_of_era = year.rem_euclid(400);
-    let day_of_year = (153 * ((month + 9) % 12) + 2) / 5 + day - 1;
-    let day_of_era = year_of_era * 365 + year_of_era / 4 - year_of_era / 100 + day_of_year;
-    era * 146_097 + day_of_era - 719_468
-}
-
-fn civil_from_days(days: i64) -> (i64, i64, i64) {
-    let days = days + 719_468;
-    let era = days.div_euclid(146_097);
-    let day_of_era = days.rem_euclid(146_097);
-    let year_of_era =
-        (day_of_era - day_of_era / 1460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
-    let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
-    let month_from_march = (5 * day_of_year + 2) / 153;
-    let day = day_of_year - (153 * month_from_march + 2) / 5 + 1;
-    let month = (month_from_march + 2) % 12 + 1;
-    let year = year_of_era + era * 400 + i64::from(month <= 2);
-    (year, month, day)
+    text.split(separator).map(|part| part.parse().ok().filter(|_| digits(part))).collect()
 }
 
 impl fmt::Display for Time {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let seconds = self.0.div_euclid(MICROS);
-        let (year, month, day) = civil_from_days(seconds.div_euclid(DAY_SECONDS));
-        let second = seconds.rem_euclid(DAY_SECONDS);
-        let (hour, minute, second) = (second / 3600, second / 60 % 60, second % 60);
-        let micros = self.0.rem_euclid(MICROS);
-        write!(f, "{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}.{micros:06}Z")
+        let (seconds, micros) = (self.0.div_euclid(MICROS), self.0.rem_euclid(MICROS));
+        match DateTime::from_timestamp(seconds, 0) {
+            Some(time) => {
+                write!(f, "{:04}-{}.{micros:06}Z", time.year(), time.format("%m-%dT%H:%M:%S"))
+            }
+            // Beyond the year 262,000.
+            None => write!(f, "{seconds}.{micros:06}"),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_offset_is_converted_to_utc() {
+        for text in [
+            "2026-11-21T14:00:00+02:00",
+            "2026-11-21 14:00:00 +0200",
+            "2026-11-21 14:00+02",
+            "2026-11-21T06:30:00-05:30",
+            "2026-11-22T01:00:00.000000999+13:00",
+            "2026-11-21 12:00:00 UTC",
+            "2026-11-21 12:0:0",
+            "1795262400",
+        ] {
+            let time = text.parse::<Time>().map(|time| time.to_string());
+            assert_eq!(time.as_deref(), Ok("2026-11-21T12:00:00.000000Z"), "{text}");
+        }
+    }
+
+    #[test]
+    fn an_unclear_zone_is_refused() {
+        for zone in ["+02:00Z", "+24:00", "+02:60", "+2", "+02:00:30", "+02:00 x", " CET", "+"] {
+            let text = format!("2026-11-21T14:00:00{zone}");
+            assert!(text.parse::<Time>().is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    fn the_largest_time_prints_and_reads_back() {
+        let time = Time::from_micros(i64::MAX);
+        assert_eq!(time.to_string().parse(), Ok(time));
     }
 }

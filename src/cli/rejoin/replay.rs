@@ -46,8 +46,7 @@ pub(super) fn run(
     let (user, file) = (login.user.clone().zip(login.password_file.as_ref()))
         .context("--replay needs --user and --password-file")?;
     let password =
-        std::fs::read_to_string(file).with_context(|| format!("--password-file {file:?}"))?;
-    let password = Secret::new(password.trim_end_matches(['\r', '\n']));
+        Secret::from_password_file(file).with_context(|| format!("--password-file {file:?}"))?;
     let (host, port) = address(source, login.source.as_deref())?;
     let tls = login.source_ca.clone().map_or(TlsMode::Disabled, |ca| TlsMode::VerifyCa { ca });
     let server = ServerConfig { host, port, fallback_port: None, user, password, tls };

@@ -46,7 +46,7 @@ pub(super) fn begin_writeback(file: &File, offset: u64, bytes: u64) {
 /// # Errors
 /// Those of the system.
 pub fn free_bytes(folder: &Path) -> Result<u64, Error> {
-    let failed = |source| Error::io("look at the disk of", folder, source);
+    let failed = |source| Error::io("read the free space of", folder, source);
     let name = CString::new(folder.as_os_str().as_bytes());
     let name = name.map_err(|_| failed(io::ErrorKind::InvalidInput.into()))?;
     // SAFETY: plain numbers, for which all zeros is a value.

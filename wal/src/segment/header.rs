@@ -84,20 +84,20 @@ impl Before {
         let record = base > Lsn::FIRST;
         let wrong = |there: bool| there != record;
         if wrong(self.epoch.is_some()) || self.epoch.is_some_and(|before| before > epoch) {
-            return Err("epoch of the record before");
+            return Err("epoch of the previous record");
         }
         if wrong(self.timestamp.is_some()) {
-            return Err("timestamp of the record before");
+            return Err("timestamp of the previous record");
         }
         // The first segment behind a `beginning` has none before it.
         if self.base.is_some_and(|before| before >= base) {
-            return Err("base LSN of the segment before");
+            return Err("base LSN of the previous segment");
         }
         if self.base.is_some() != (self.bytes > 0) {
-            return Err("length of the segment before");
+            return Err("length of the previous segment");
         }
         if !record && self.chain != crate::frame::first_chain(cluster) {
-            return Err("chain: the first is of the cluster id");
+            return Err("chain checksum: the first must derive from the cluster id");
         }
         Ok(())
     }
@@ -159,7 +159,7 @@ impl SegmentHeader {
         let header = SegmentHeader::read_unnamed(file)?;
         let path = file.path();
         if path.file_name() != Some(SegmentHeader::file_name(header.base).as_ref()) {
-            let fault = Fault::Field("base LSN: the file name says another");
+            let fault = Fault::Field("base LSN: it differs from the file name");
             return Err(Error::damaged(path, 0, fault));
         }
         Ok(header)
@@ -235,8 +235,8 @@ fn fields(mut input: Input<'_>, len: u64) -> Result<SegmentHeader, Bad> {
     let chain = input.u32("chain")?;
     let base = Lsn::new(input.u64("base LSN")?).ok_or("base LSN")?;
     let timestamp = Timestamp::from_bits(input.u64("timestamp")?);
-    let before_base = Lsn::new(input.u64("base LSN of the segment before")?);
-    let bytes = input.u64("length of the segment before")?;
+    let before_base = Lsn::new(input.u64("base LSN of the previous segment")?);
+    let bytes = input.u64("length of the previous segment")?;
     let before_epoch = Epoch::new(input.u32("epoch")?);
     let before = Before { chain, epoch: before_epoch, timestamp, base: before_base, bytes };
     before.fits(cluster, base, epoch)?;
@@ -247,14 +247,14 @@ fn fields(mut input: Input<'_>, len: u64) -> Result<SegmentHeader, Bad> {
         _ => Some(SourceContext::decode(state)?),
     };
     if context.as_ref().is_some_and(|context| !context.is_before(base)) {
-        return Err("source context: of later records");
+        return Err("source context: it refers to later records");
     }
     let rewritten = match flags & REWRITTEN {
         0 => None,
         _ => Some(Rewritten {
             sealed: input.u64("sealed length")?,
             bytes: input.u64("length")?,
-            chain: input.u32("chain behind")?,
+            chain: input.u32("final chain checksum")?,
         }),
     };
     input.end("context length")?;

@@ -197,7 +197,7 @@ impl Group {
                 Some(flags) if flags & RowsEvent::STATEMENT_END as u8 != 0 => Ok(Step::Done),
                 _ => Ok(Step::More),
             },
-            Ending::Undecided => Err(out_of_place(kind, at, "stands before BEGIN")),
+            Ending::Undecided => Err(out_of_place(kind, at, "comes before BEGIN")),
         }
     }
 
@@ -206,7 +206,7 @@ impl Group {
     fn payload(&mut self, raw: &[u8], checksum: Checksum, at: Place<'_>) -> Result<Step, Error> {
         let kind = EventKind::TRANSACTION_PAYLOAD;
         if self.ending != Ending::Undecided {
-            return Err(out_of_place(kind, at, "stands inside a transaction"));
+            return Err(out_of_place(kind, at, "is inside a transaction"));
         }
         let first = Payload::decode(body_of(raw, checksum)?)?.first_event()?;
         let role = match first.header.kind {
@@ -273,14 +273,14 @@ pub(super) fn refuse_or_keep(header: &EventHeader, at: Place<'_>) -> Result<(), 
         | EventKind::TRANSACTION_PAYLOAD => return Ok(()),
         _ if kind.is_rows() || kind.is_statement_part() => return Ok(()),
         EventKind::INCIDENT => "the server lost events here (see its error log)",
-        EventKind::START_ENCRYPTION => "the events behind it are encrypted",
+        EventKind::START_ENCRYPTION => "the events after it are encrypted",
         EventKind::GTID
         | EventKind::ANONYMOUS_GTID
         | EventKind::GTID_TAGGED
         | EventKind::MARIADB_GTID => {
-            return Err(out_of_place(kind, at, "stands inside a transaction"));
+            return Err(out_of_place(kind, at, "is inside a transaction"));
         }
-        _ if kind.name().is_some() => "it is of a server or feature that is not supported",
+        _ if kind.name().is_some() => "it comes from a server or feature that is not supported",
         _ if header.flags.has(EventFlags::IGNORABLE) => return Ok(()),
         _ => "its type is unknown",
     };

@@ -28,7 +28,7 @@ pub enum Error {
         what: &'static str,
     },
     /// The header's length is not the number of bytes that came.
-    #[error("{kind}: header says {declared} bytes, {actual} came")]
+    #[error("{kind}: header says {declared} bytes, but {actual} were received")]
     Length {
         /// Type of the event.
         kind: EventKind,
@@ -59,7 +59,7 @@ pub enum Error {
         source: Box<Error>,
     },
     /// An event that this version cannot pass on (I9).
-    #[error("at {position}: event {kind} cannot be passed on: {reason}")]
+    #[error("at {position}: event {kind} cannot be replicated: {reason}")]
     Unsupported {
         /// Where the event starts.
         position: BinlogPosition,
@@ -79,9 +79,7 @@ pub enum Error {
         place: &'static str,
     },
     /// The event does not start where the one before ended: something between was lost.
-    #[error(
-        "at {position}: event {kind} says that it ends at {log_pos}, it must end at {expected}"
-    )]
+    #[error("at {position}: event {kind} has end position {log_pos}, expected {expected}")]
     Gap {
         /// Where the event must start.
         position: BinlogPosition,

@@ -11,8 +11,7 @@ impl XaPrepare {
 
 /// The same, from an id's parts.
 pub fn xid_text(global: &[u8], branch: &[u8], format: u64) -> String {
-    let hex = |bytes: &[u8]| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
-    format!("x'{}',x'{}',{format}", hex(global), hex(branch))
+    format!("x'{}',x'{}',{format}", hex::encode(global), hex::encode(branch))
 }
 
 /// The id in `XA COMMIT X'6964',X'',1`.

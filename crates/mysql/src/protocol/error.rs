@@ -34,7 +34,7 @@ pub enum Error {
         source: io::Error,
     },
     /// The file of certificate authorities cannot be used.
-    #[error("{path}: no usable certificate authority", path = .path.display())]
+    #[error("{path}: no usable CA certificate", path = .path.display())]
     CertificateFile {
         /// The file.
         path: PathBuf,
@@ -46,7 +46,7 @@ pub enum Error {
     #[error("the server offers no TLS; set up its certificates, or tls = \"disabled\"")]
     NoTls,
     /// TLS could not be agreed on; a wrong certificate is here.
-    #[error("TLS with {host}")]
+    #[error("TLS handshake with {host} failed")]
     Tls {
         /// Name that was to be verified.
         host: String,
@@ -63,20 +63,23 @@ pub enum Error {
         plugin: String,
     },
     /// The plugin would send the password in clear.
-    #[error("authentication plugin {plugin:?} would send the password in clear")]
+    #[error(
+        "authentication plugin {plugin:?} would send the password in clear text; use another \
+         plugin for this account"
+    )]
     ClearPassword {
         /// Its name.
         plugin: String,
     },
     /// A step of the authentication failed at our side.
-    #[error("authentication")]
+    #[error("authentication failed")]
     Authentication {
         /// Why.
         #[source]
         source: mysql_common::auth::plugins::Error,
     },
     /// The server refused.
-    #[error("the server answers error {code} ({state}) while {during}: {message}")]
+    #[error("the server returned error {code} ({state}) while {during}: {message}")]
     Server {
         /// What was asked.
         during: &'static str,
@@ -88,13 +91,13 @@ pub enum Error {
         message: String,
     },
     /// Bytes that are no packet of the protocol.
-    #[error("{what}: not what the protocol says")]
+    #[error("protocol error: malformed packet in {what}")]
     Malformed {
         /// Which packet.
         what: &'static str,
     },
     /// A packet larger than any may be here.
-    #[error("a packet of more than {limit} bytes")]
+    #[error("received a packet of more than {limit} bytes")]
     PacketTooLarge {
         /// The limit.
         limit: usize,

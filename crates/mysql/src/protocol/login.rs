@@ -9,11 +9,11 @@ use mysql_common::auth::plugins::{AuthProc, ChallengeResponsePlugin, Context};
 use mysql_common::constants::{CapabilityFlags, MariadbCapabilities};
 use mysql_common::packets::{AuthPlugin, HandshakeResponse, SslRequest};
 use mysql_common::proto::MySerialize;
-use plimsoll_node::config::ServerConfig;
+use plimsoll_node::config::{ServerConfig, TlsMode};
 use rustix::net::sockopt;
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
-use tokio::net::TcpStream;
+use tokio::net::{TcpStream, UnixStream};
 use tokio_rustls::client::TlsStream;
 
 use super::Error;
@@ -35,6 +35,7 @@ const SILENT: Duration = Duration::from_secs(10);
 const LOST_AFTER: Duration = Duration::from_secs(60);
 /// Rounds of an authentication: a switch, a key, an answer, and some to spare.
 const MAX_ROUNDS: usize = 8;
+const ER_ACCESS_DENIED: u16 = 1045;
 const PLUGINS: [&[u8]; 4] =
     [b"caching_sha2_password", b"mysql_native_password", b"client_ed25519", b"sha256_password"];
 
@@ -50,6 +51,13 @@ pub type ReadHalf = Box<dyn AsyncRead + Unpin + Send + Sync>;
 pub type WriteHalf = Box<dyn AsyncWrite + Unpin + Send + Sync>;
 
 impl Stream for TcpStream {
+    fn halves(self: Box<Self>) -> (ReadHalf, WriteHalf) {
+        let (reader, writer) = self.into_split();
+        (Box::new(reader), Box::new(writer))
+    }
+}
+
+impl Stream for UnixStream {
     fn halves(self: Box<Self>) -> (ReadHalf, WriteHalf) {
         let (reader, writer) = self.into_split();
         (Box::new(reader), Box::new(writer))
@@ -104,6 +112,28 @@ impl Stream for tokio::io::Empty {
     fn halves(self: Box<Self>) -> (ReadHalf, WriteHalf) {
         (Box::new(tokio::io::empty()), Box::new(self))
     }
+}
+
+/// What a login runs over. `caching_sha2_password` expects the password itself over TLS and over a Unix
+/// socket, and an RSA-encrypted one over plain TCP.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Transport {
+    Tcp,
+    Tls,
+    Socket,
+}
+
+/// Likely causes of a refused login that the server cannot name, to append to its message.
+pub(crate) fn refusal_notes(server: &ServerConfig, port: u16) -> String {
+    let mut notes = String::new();
+    if let Some(stray) = server.password.stray_character() {
+        notes += &format!("; the configured password {stray}, which counts as part of it");
+    }
+    if server.socket_for(port).is_some() {
+        notes += "; a login through the socket needs an account for 'localhost' or '%', without \
+                  REQUIRE SSL";
+    }
+    notes
 }
 
 /// What a session is to be like from its first moment on.
@@ -161,16 +191,28 @@ impl Connection {
         manner: &Manner,
         port: u16,
     ) -> Result<Connection, Error> {
-        let stream = connect(&server.host, port).await.map_err(|source| {
-            let address = format!("{}:{port}", server.host);
-            Error::Unreachable { address, source }
-        })?;
-        Self::over(stream, server, manner).await
+        let socket = server.socket_for(port);
+        let stream: Box<dyn Stream> = match socket {
+            Some(path) => Box::new(UnixStream::connect(path).await.map_err(|source| {
+                Error::Unreachable { address: path.display().to_string(), source }
+            })?),
+            None => connect(&server.host, port).await.map_err(|source| Error::Unreachable {
+                address: format!("{}:{port}", server.host),
+                source,
+            })?,
+        };
+        let transport = if socket.is_some() { Transport::Socket } else { Transport::Tcp };
+        let mut opened = Self::over(stream, transport, server, manner).await;
+        if let Err(Error::Server { code: ER_ACCESS_DENIED, message, .. }) = &mut opened {
+            message.push_str(&refusal_notes(server, port));
+        }
+        opened
     }
 
     /// Logs in on a stream that is connected already.
     pub(crate) async fn over(
         stream: Box<dyn Stream>,
+        transport: Transport,
         server: &ServerConfig,
         manner: &Manner,
     ) -> Result<Connection, Error> {
@@ -178,9 +220,9 @@ impl Connection {
             stream,
             packets: PacketBuffer::new(LOGIN_PACKET_BYTES),
             greeting: Greeting::default(),
-            doing: "the login",
+            doing: "logging in",
         };
-        connection.login(server, manner).await?;
+        connection.login(transport, server, manner).await?;
         Ok(connection)
     }
 
@@ -234,7 +276,12 @@ impl Connection {
         sent.await.map_err(|source| Error::Io { during: self.doing, source })
     }
 
-    async fn login(&mut self, server: &ServerConfig, manner: &Manner) -> Result<(), Error> {
+    async fn login(
+        &mut self,
+        transport: Transport,
+        server: &ServerConfig,
+        manner: &Manner,
+    ) -> Result<(), Error> {
         let packet = self.answer().await?;
         self.greeting = Greeting::decode(&packet)?;
         let greeting = &self.greeting;
@@ -243,18 +290,20 @@ impl Connection {
             | CapabilityFlags::CLIENT_SECURE_CONNECTION
             | CapabilityFlags::CLIENT_PLUGIN_AUTH
             | manner.capabilities;
-        let secure = match tls::connector(&server.tls)? {
-            None => false,
+        // As in the servers' own clients and the SQL driver, a Unix socket is not encrypted.
+        let tls = if transport == Transport::Socket { &TlsMode::Disabled } else { &server.tls };
+        let transport = match tls::connector(tls)? {
+            None => transport,
             Some(connector) => {
                 if !greeting.capabilities.contains(CapabilityFlags::CLIENT_SSL) {
                     return Err(Error::NoTls);
                 }
                 capabilities |= CapabilityFlags::CLIENT_SSL;
                 self.upgrade(&connector, capabilities, &server.host).await?;
-                true
+                Transport::Tls
             }
         };
-        let mut authentication = Authentication::start(plugin, nonce, server, secure)?;
+        let mut authentication = Authentication::start(plugin, nonce, server, transport)?;
         let proof = authentication.first_answer()?;
         let response = HandshakeResponse::new(
             Some(proof),
@@ -272,7 +321,7 @@ impl Connection {
         // mysql_common takes no collation.
         payload[COLLATION_AT] = manner.collation;
         self.send(&payload).await?;
-        self.authenticate(authentication, server, secure).await
+        self.authenticate(authentication, server, transport).await
     }
 
     async fn upgrade(
@@ -297,7 +346,7 @@ impl Connection {
         &mut self,
         mut authentication: Authentication<'_>,
         server: &ServerConfig,
-        secure: bool,
+        transport: Transport,
     ) -> Result<(), Error> {
         for _ in 0..MAX_ROUNDS {
             let packet = self.answer().await?;
@@ -305,7 +354,7 @@ impl Connection {
                 Some((0, _)) => return Ok(()),
                 Some((0xfe, rest)) => {
                     let (plugin, nonce) = switch(rest)?;
-                    authentication = Authentication::start(plugin, nonce, server, secure)?;
+                    authentication = Authentication::start(plugin, nonce, server, transport)?;
                     let answer = authentication.first_answer()?;
                     self.send(&answer).await?;
                 }
@@ -314,10 +363,10 @@ impl Connection {
                         self.send(&answer).await?;
                     }
                 }
-                _ => return Err(Error::Malformed { what: "the login" }),
+                _ => return Err(Error::Malformed { what: "logging in" }),
             }
         }
-        Err(Error::Malformed { what: "the login" })
+        Err(Error::Malformed { what: "logging in" })
     }
 }
 
@@ -429,7 +478,7 @@ struct Authentication<'a> {
     plugin: Vec<u8>,
     nonce: Vec<u8>,
     password: &'a [u8],
-    secure: bool,
+    transport: Transport,
     procedure: AuthProc,
 }
 
@@ -438,7 +487,7 @@ impl<'a> Authentication<'a> {
         plugin: Vec<u8>,
         nonce: Vec<u8>,
         server: &'a ServerConfig,
-        secure: bool,
+        transport: Transport,
     ) -> Result<Authentication<'a>, Error> {
         let name = String::from_utf8_lossy(&plugin).into_owned();
         if plugin == b"mysql_clear_password" || plugin == b"mysql_old_password" {
@@ -450,7 +499,7 @@ impl<'a> Authentication<'a> {
         let procedure = AuthProc::init(&AuthPlugin::from_bytes(&plugin))
             .map_err(|_| Error::Plugin { plugin: name })?;
         let password = server.password.reveal().as_bytes();
-        Ok(Authentication { plugin, nonce, password, secure, procedure })
+        Ok(Authentication { plugin, nonce, password, transport, procedure })
     }
 
     fn first_answer(&mut self) -> Result<Vec<u8>, Error> {
@@ -459,7 +508,8 @@ impl<'a> Authentication<'a> {
     }
 
     fn answer(&mut self, challenge: &[u8]) -> Result<Option<Vec<u8>>, Error> {
-        let session = Session { nonce: &self.nonce, password: self.password, secure: self.secure };
+        let session =
+            Session { nonce: &self.nonce, password: self.password, transport: self.transport };
         let response = self.procedure.run(session, challenge);
         let response = response.map_err(|source| Error::Authentication { source })?;
         Ok(response.data().map(<[u8]>::to_vec))
@@ -470,7 +520,7 @@ impl<'a> Authentication<'a> {
 struct Session<'a> {
     nonce: &'a [u8],
     password: &'a [u8],
-    secure: bool,
+    transport: Transport,
 }
 
 impl Context for Session<'_> {
@@ -479,11 +529,11 @@ impl Context for Session<'_> {
     }
 
     fn is_ipc_transport(&self) -> bool {
-        false
+        self.transport == Transport::Socket
     }
 
     fn is_tls_transport(&self) -> bool {
-        self.secure
+        self.transport == Transport::Tls
     }
 
     fn scramble(&self) -> &[u8] {

@@ -4,7 +4,7 @@
 //! packets come back, whole and bounded. The replication client (`tail`) and the router's backends are
 //! built on it.
 //!
-//! Invariants: no password crosses in clear but inside TLS; nothing is allocated that a length in
+//! Invariants: no password crosses in clear but inside TLS or a Unix socket; nothing is allocated that a length in
 //! received bytes decides alone.
 //!
 //! Does not: understand results, reconnect, or send more than 16 MiB in one packet.

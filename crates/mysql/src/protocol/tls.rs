@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use plimsoll_node::certificate::read_pem;
 use plimsoll_node::chain_only::ChainOnly;
 use plimsoll_node::config::TlsMode;
 use rustls::client::WebPkiServerVerifier;
@@ -32,7 +33,7 @@ type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
 fn config(path: &Path, check_name: bool) -> Result<ClientConfig, BoxError> {
     let mut roots = RootCertStore::empty();
-    for certificate in CertificateDer::pem_file_iter(path)? {
+    for certificate in CertificateDer::pem_slice_iter(&read_pem(path)?) {
         roots.add(certificate?)?;
     }
     // Named, since two providers in the tree would make the default a panic.

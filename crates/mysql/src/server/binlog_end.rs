@@ -20,7 +20,7 @@ pub async fn binlog_end(session: &mut Session) -> Result<BinlogPosition, Error> 
     let offset = text(&row, 1);
     let offset = offset
         .parse()
-        .map_err(|_| Error::Answer { what: "the binlog's status", found: offset.clone() })?;
+        .map_err(|_| Error::Answer { what: "the binlog status query", found: offset.clone() })?;
     Ok(BinlogPosition::new(text(&row, 0), offset))
 }
 
@@ -41,7 +41,7 @@ pub async fn status(session: &mut Session) -> Result<Row, Error> {
     Err(refused)
 }
 
-const WHAT: &str = "ask for the binlog's end";
+const WHAT: &str = "read the binlog position";
 const PRIVILEGES: &str = "REPLICATION CLIENT (MariaDB: BINLOG MONITOR)";
 
 /// The oldest binlog file that the server still has.

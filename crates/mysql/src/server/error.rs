@@ -11,7 +11,7 @@ use super::version;
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// No connection, or it broke.
-    #[error("{host}:{port}: {source}; is the server up, and is the address right?")]
+    #[error("cannot connect to {}: {source}; check that the server is running at that address", address(host, *port))]
     Connect {
         /// Name or address that was tried.
         host: String,
@@ -22,7 +22,7 @@ pub enum Error {
         source: Box<mysql_async::Error>,
     },
     /// User or password are wrong, or the account may not come from here.
-    #[error("{host}:{port} refuses user {user:?}: {message}; check user and password of the agent")]
+    #[error("{} refuses user {user:?}: {message}; check the user name and password", address(host, *port))]
     Login {
         /// Name or address that was tried.
         host: String,
@@ -35,8 +35,8 @@ pub enum Error {
     },
     /// Every connection of the server is in use.
     #[error(
-        "{host}:{port} has no connection left ({message}); raise max_connections, or give the agent \
-         a port of its own: admin_address (MySQL) or extra_port (MariaDB), named as fallback_port"
+        "{} has no connection left ({message}); raise max_connections, or set fallback_port to the \
+         server's admin_port (MySQL, with admin_address) or extra_port (MariaDB)", address(host, *port)
     )]
     Full {
         /// Name or address that was tried.
@@ -62,7 +62,7 @@ pub enum Error {
         waited: Duration,
     },
     /// The server answered a statement with an error.
-    #[error("the server says {code} ({state}): {message}")]
+    #[error("the server returned error {code} ({state}): {message}")]
     Server {
         /// The server's error number.
         code: u16,
@@ -91,7 +91,10 @@ pub enum Error {
         message: String,
     },
     /// Something else undoes our settings.
-    #[error("{variable} is {found:?} after it was set to {wanted:?}; who else sets it?")]
+    #[error(
+        "{variable} is {found:?} after it was set to {wanted:?}; check whether another tool \
+         changes it"
+    )]
     NotTaken {
         /// The server's variable.
         variable: String,
@@ -102,8 +105,8 @@ pub enum Error {
     },
     /// COMMITs wait for an ACK at a server that is to be a replica.
     #[error(
-        "{sessions} COMMITs wait for an acknowledgement at this replica, which nobody gives: end those \
-         sessions, or restart the server, and it goes on by itself"
+        "{sessions} COMMITs on this replica wait for a semi-sync acknowledgement that will never \
+         come: kill those sessions or restart the server; the agent then continues"
     )]
     Waiting {
         /// How many.
@@ -111,8 +114,8 @@ pub enum Error {
     },
     /// A server that is to replicate natively has transactions of its own.
     #[error(
-        "this server has executed {gtids}, which the source has not: native replication would take the \
-         two for equal. Rebuild it from a backup of the source"
+        "this server has executed {gtids}, which the source has not; native replication would not \
+         notice these errant transactions. Rebuild it from a backup of the source"
     )]
     Foreign {
         /// Which.
@@ -120,15 +123,15 @@ pub enum Error {
     },
     /// Writes cannot be held up for a moment.
     #[error(
-        "a statement or a COMMIT at the server has not ended for {seconds} s, so nothing was changed: ask \
-         again when it has (SHOW PROCESSLIST)"
+        "a statement or COMMIT on the server did not finish within {seconds} s, so nothing was \
+         changed: retry when it has finished (see SHOW PROCESSLIST)"
     )]
     NotStill {
         /// How long was waited.
         seconds: u32,
     },
     /// Native replication does not run as it was set up.
-    #[error("native replication does not run: {why}")]
+    #[error("native replication is not running: {why}")]
     Replication {
         /// The server's words.
         why: String,
@@ -145,12 +148,17 @@ pub enum Error {
         found: String,
     },
     /// An error of the driver that is neither connection nor server.
-    #[error("the MySQL driver says: {source}")]
+    #[error("MySQL driver error: {source}")]
     Driver {
         /// What the driver says.
         #[source]
         source: Box<mysql_async::Error>,
     },
+}
+
+/// `host:port`; port 0 means that `host` is the path of a Unix socket.
+pub(super) fn address(host: &str, port: u16) -> String {
+    if port == 0 { host.to_owned() } else { format!("{host}:{port}") }
 }
 
 /// Errors of a server that go away by trying again: lock wait timeout, deadlock, and MySQL's

@@ -55,7 +55,8 @@ pub async fn gtids_before(
     match session.family() {
         Family::Mysql => {
             let now = executed_gtids(session).await?;
-            let unread = |_| Error::Answer { what: "what it has executed", found: now.clone() };
+            let unread =
+                |_| Error::Answer { what: "the query for its executed GTIDs", found: now.clone() };
             let now: MysqlGtidSet = now.parse().map_err(unread)?;
             let mut gone = MysqlGtidSet::new();
             for gtid in later {

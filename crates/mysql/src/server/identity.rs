@@ -1,7 +1,5 @@
 //! Who a server is.
 
-use std::fmt::Write;
-
 use super::session::text;
 use super::{Error, Family, Session, quote};
 
@@ -56,17 +54,7 @@ async fn kept_uuid(session: &mut Session, server_id: u32) -> Result<String, Erro
 
 /// A random UUID (version 4).
 fn random_uuid() -> String {
-    let mut bytes: [u8; 16] = rand::random();
-    bytes[6] = bytes[6] & 0x0f | 0x40;
-    bytes[8] = bytes[8] & 0x3f | 0x80;
-    bytes.iter().enumerate().fold(String::with_capacity(36), |mut text, (index, byte)| {
-        if matches!(index, 4 | 6 | 8 | 10) {
-            text.push('-');
-        }
-        // Writing to a String cannot fail.
-        let _ = write!(text, "{byte:02x}");
-        text
-    })
+    uuid::Builder::from_random_bytes(rand::random()).into_uuid().to_string()
 }
 
 #[cfg(test)]

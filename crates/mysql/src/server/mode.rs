@@ -41,7 +41,7 @@ pub async fn hold_writes(session: &mut Session) -> Result<(), Error> {
     let held = session.execute("FLUSH TABLES WITH READ LOCK").await;
     held.map(drop).map_err(|error| match error.number() {
         Some(LOCK_WAIT) => Error::NotStill { seconds: HELD_UP },
-        _ => error.or_privilege("hold writes up for a moment", "RELOAD"),
+        _ => error.or_privilege("block writes briefly", "RELOAD"),
     })
 }
 

@@ -58,7 +58,7 @@ pub async fn native(session: &mut Session) -> Result<Vec<Native>, Error> {
     };
     let rows = session.named_rows(sql).await;
     let rows =
-        rows.map_err(|error| error.or_privilege("see its native replication", PRIVILEGES))?;
+        rows.map_err(|error| error.or_privilege("read the replication status", PRIVILEGES))?;
     Ok(rows.iter().filter_map(Native::of).collect())
 }
 
@@ -177,7 +177,7 @@ async fn until(session: &mut Session, done: impl Fn(&Native) -> bool) -> Result<
         let trouble = match found.first() {
             Some(native) if done(native) && native.trouble.is_none() => return Ok(()),
             Some(native) => native.trouble.clone(),
-            None => Some("it is not set up any more".to_owned()),
+            None => Some("it is no longer configured".to_owned()),
         };
         if trouble.is_some() || Instant::now() >= deadline {
             let why = trouble.unwrap_or_else(|| "the source does not answer".to_owned());

@@ -200,7 +200,7 @@ fn same(found: Option<&str>, wanted: &str) -> bool {
 
 async fn install(session: &mut Session) -> Result<(&'static Spelling, Variables), Error> {
     session.without_binlog().await?;
-    let mut message = String::from("the server knows no semi-sync variables");
+    let mut message = String::from("the server has no semi-sync variables");
     for statement in PLUGINS {
         match session.execute(statement).await {
             Ok(_) => break,

@@ -5,9 +5,12 @@ use std::time::Duration;
 
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, OptsBuilder, SslOpts, Value};
+use plimsoll_node::certificate::read_pem;
 use plimsoll_node::config::{ServerConfig, TlsMode};
 
+use super::error::address;
 use super::{Error, Family, Variables, session_state};
+use crate::protocol::login::refusal_notes;
 
 /// A row as the server's text protocol gives it: bytes, or NULL.
 pub type Row = Vec<Option<Vec<u8>>>;
@@ -57,7 +60,10 @@ impl Session {
         port: u16,
         deadline: Duration,
     ) -> Result<Session, Error> {
-        let what = || format!("a login at {}:{port}", config.host);
+        let what = || {
+            let (host, port) = endpoint(config, port);
+            format!("a login at {}", address(&host, port))
+        };
         let conn = within(deadline, what, async {
             // With both given, the driver runs no query before the session state is set.
             let options = options(config, port).max_allowed_packet(Some(PACKET_MAX));
@@ -178,9 +184,8 @@ impl Session {
     /// [`Error::Privilege`] names what to grant.
     pub async fn without_binlog(&mut self) -> Result<(), Error> {
         let done = self.execute("SET SESSION sql_log_bin=0").await;
-        done.map(drop).map_err(|error| {
-            error.or_privilege("switch its session's binlog off", "SUPER (or BINLOG ADMIN)")
-        })
+        done.map(drop)
+            .map_err(|error| error.or_privilege("set sql_log_bin=0", "SUPER (or BINLOG ADMIN)"))
     }
 
     /// Says goodbye. Dropping the session does the same in the background.
@@ -201,6 +206,10 @@ pub fn options(config: &ServerConfig, port: u16) -> OptsBuilder {
         .tcp_nodelay(true)
         .tcp_keepalive(Some(KEEPALIVE))
         .stmt_cache_size(0);
+    if let Some(path) = config.socket_for(port) {
+        // With TLS options the driver would request TLS on the socket and then not start it.
+        return builder.socket(Some(path.to_string_lossy()));
+    }
     match &config.tls {
         TlsMode::Disabled => builder,
         TlsMode::VerifyCa { ca } => {
@@ -211,19 +220,28 @@ pub fn options(config: &ServerConfig, port: u16) -> OptsBuilder {
 }
 
 fn tls(ca: &std::path::Path) -> SslOpts {
-    SslOpts::default()
-        .with_root_certs(vec![ca.to_path_buf().into()])
-        .with_disable_built_in_roots(true)
+    // The driver reports a file that cannot be read.
+    let roots = read_pem(ca).map_or_else(|_| ca.to_path_buf().into(), Into::into);
+    SslOpts::default().with_root_certs(vec![roots]).with_disable_built_in_roots(true)
+}
+
+/// Host and port for an error: a socket's path and 0, if the login used one.
+fn endpoint(config: &ServerConfig, port: u16) -> (String, u16) {
+    match config.socket_for(port) {
+        Some(path) => (path.display().to_string(), 0),
+        None => (config.host.clone(), port),
+    }
 }
 
 fn connect_error(config: &ServerConfig, port: u16, source: mysql_async::Error) -> Error {
-    let host = config.host.clone();
+    let notes = refusal_notes(config, port);
+    let (host, port) = endpoint(config, port);
     match source {
         mysql_async::Error::Server(error) if error.code == TOO_MANY_CONNECTIONS => {
             Error::Full { host, port, message: error.message }
         }
         mysql_async::Error::Server(error) if LOGIN_REFUSED.contains(&error.code) => {
-            Error::Login { host, port, user: config.user.clone(), message: error.message }
+            Error::Login { host, port, user: config.user.clone(), message: error.message + &notes }
         }
         source => Error::Connect { host, port, source: Box::new(source) },
     }
@@ -286,13 +304,7 @@ pub fn quote_bytes(bytes: &[u8]) -> String {
     if bytes.is_empty() {
         return "''".to_owned();
     }
-    let mut text = String::with_capacity(bytes.len() * 2 + 3);
-    text.push_str("X'");
-    for byte in bytes {
-        text.push_str(&format!("{byte:02X}"));
-    }
-    text.push('\'');
-    text
+    format!("X'{}'", hex::encode_upper(bytes))
 }
 
 /// A string literal of our own ASCII words; anything else goes through [`quote_bytes`] as utf8mb4.

@@ -38,13 +38,17 @@ pub enum Error {
         source: Box<Error>,
     },
     /// Semi-sync is asked for and the server does not speak it: not installed, or switched off.
-    #[error("the server does not answer as a semi-sync source (is it enabled there?)")]
+    #[error(
+        "the server does not answer as a semi-sync source; check that semi-sync is enabled on it"
+    )]
     SemiSyncOff,
     /// The server ended the dump.
-    #[error("the server ended the dump")]
+    #[error("the server ended the binlog dump")]
     DumpEnded,
     /// GTIDs of one family for a server of the other.
-    #[error("cannot start at {start} on {version}: GTIDs of the other family")]
+    #[error(
+        "cannot start at {start} on {version}: MySQL and MariaDB GTIDs are not interchangeable"
+    )]
     WrongFamily {
         /// Where it was to start.
         start: String,
@@ -52,13 +56,16 @@ pub enum Error {
         version: String,
     },
     /// A position that the dump command cannot carry.
-    #[error("cannot start at offset {offset}: a dump by position reaches to 4 GiB; start by GTID")]
+    #[error(
+        "cannot start at offset {offset}: a binlog dump by position is limited to 4 GiB; start by \
+         GTID"
+    )]
     OffsetTooLarge {
         /// The offset.
         offset: u64,
     },
     /// The stream cannot be understood.
-    #[error("the binlog stream stops")]
+    #[error("cannot process the binlog stream")]
     Binlog(#[from] binlog::Error),
 }
 

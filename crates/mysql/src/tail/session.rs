@@ -31,7 +31,7 @@ pub async fn start_dump(connection: &mut Connection, options: &TailOptions) -> R
     for statement in statements(options, mariadb) {
         let mut payload = vec![COM_QUERY];
         payload.extend_from_slice(statement.as_bytes());
-        connection.command("setting the replication session up", &payload).await?;
+        connection.command("setting up the replication session", &payload).await?;
         connection.expect_ok().await?;
     }
     let mut payload = Vec::new();

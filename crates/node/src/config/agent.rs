@@ -80,6 +80,8 @@ pub struct AgentServer {
     pub on_fenced: Option<String>,
 }
 
+/// Linux's `sun_path`, without the final NUL.
+const SOCKET_PATH_MAX: usize = 107;
 const SEGMENT: (SizeText, SizeText) = (SizeText(64 << 10), SizeText(1 << 30));
 const KEEP_AGE: (DurationText, DurationText) =
     (DurationText(Duration::from_secs(1)), DurationText(Duration::from_secs(10 * 365 * 86_400)));
@@ -129,18 +131,10 @@ pub(super) fn validate(
 
 /// A log that is kept for less than some seconds could go before a member has come back.
 fn keep(raw: &RawAgent) -> Result<Keep, Fault> {
-    if let Some(age) = raw.keep_age {
-        at("agent.keep_age", in_range(age, KEEP_AGE))?;
-    }
-    for (key, size) in [("agent.keep_bytes", raw.keep_bytes), ("agent.keep_free", raw.keep_free)] {
-        if let Some(size) = size {
-            at(key, in_range(size, KEEP_SIZE))?;
-        }
-    }
     Ok(Keep {
-        age: raw.keep_age.map(|age| age.0),
-        bytes: raw.keep_bytes.map(|size| size.0),
-        free: raw.keep_free.map(|size| size.0),
+        age: at("agent.keep_age", raw.keep_age.within(KEEP_AGE))?.map(|age| age.0),
+        bytes: at("agent.keep_bytes", raw.keep_bytes.within(KEEP_SIZE))?.map(|size| size.0),
+        free: at("agent.keep_free", raw.keep_free.within(KEEP_SIZE))?.map(|size| size.0),
     })
 }
 
@@ -169,8 +163,12 @@ fn validate_server(raw: RawServer, default_id: u32, files: &Files) -> Result<Age
         return at("agent.server.server_id", Err(Problem::Range { value, least, most }));
     }
     let fallback_port = raw.fallback_port;
+    let mut connection = ServerConfig { host, port: raw.port, fallback_port, user, password, tls };
+    if let Some(path) = raw.socket {
+        connection.set_socket(at("agent.server.socket", socket(path, files))?);
+    }
     Ok(AgentServer {
-        connection: ServerConfig { host, port: raw.port, fallback_port, user, password, tls },
+        connection,
         server_id,
         replica_binlog: raw.replica_binlog,
         start,
@@ -193,6 +191,20 @@ pub(super) fn tls_mode(
         (RawTlsMode::VerifyCa, None) => Err(Problem::MissingCa("verify-ca")),
         (RawTlsMode::VerifyFull, None) => Err(Problem::MissingCa("verify-full")),
     }
+}
+
+fn socket(path: PathBuf, files: &Files) -> Result<PathBuf, Problem> {
+    if path.as_os_str().is_empty() {
+        return Err(Problem::Empty("write the path of the server's socket (SELECT @@socket)"));
+    }
+    let path = files.path(path);
+    let bytes = path.as_os_str().len();
+    if bytes > SOCKET_PATH_MAX {
+        let value = format!("a path of {bytes} bytes");
+        let (least, most) = ("1".to_owned(), format!("{SOCKET_PATH_MAX} bytes"));
+        return Err(Problem::Range { value, least, most });
+    }
+    Ok(path)
 }
 
 fn port(port: u16) -> Result<(), Problem> {

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use super::error::Problem;
 use super::load::Files;
 use super::{Secret, load};
+use crate::text_file::BOM;
 
 /// Where sealed segments of the log go, and what opens the door there.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -91,7 +92,7 @@ pub(super) fn validate(
 
 /// A line each, `NAME=VALUE`; empty ones and those that begin with `#` say nothing.
 fn options(text: &str) -> Result<Vec<(String, Secret)>, Problem> {
-    let lines = (1..).zip(text.lines().map(str::trim));
+    let lines = (1..).zip(text.trim_start_matches(BOM).lines().map(str::trim));
     let lines = lines.filter(|(_, line)| !line.is_empty() && !line.starts_with('#'));
     let option = |(number, line): (usize, &str)| {
         let parts = line.split_once('=').map(|(name, value)| (name.trim(), value.trim()));

@@ -45,7 +45,7 @@ pub struct CoordinatorConfig {
     pub promote: Promote,
     /// Without a word of its agent for so long the source is doubted. Default: 600 ms.
     pub silence: Duration,
-    /// So long its agent may be away while its server answers. Default: 10 s.
+    /// So long its agent may be away while its server answers; `Duration::MAX` for "never". Default: 10 s.
     pub agent_grace: Duration,
     /// The least time between two promotions. Default: 5 s.
     pub promote_pause: Duration,
@@ -57,14 +57,14 @@ pub struct CoordinatorConfig {
 
 /// 9 is the largest number that TaaS was measured with.
 const TIMESTAMPS_MAX: usize = 9;
-/// Who decides that a dead source is followed by another member's server.
+/// Who promotes a replica when the source fails.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum Promote {
     /// The coordinator.
     #[default]
     Auto,
-    /// A person, with `plimsoll switchover`.
+    /// An operator, with `plimsoll switchover`.
     Manual,
 }
 
@@ -116,7 +116,7 @@ pub(super) fn validate(
     let store = match raw.etcd {
         Some(raw) => StoreConfig::Etcd(etcd::validate(raw, files)?),
         None => {
-            let missing = Problem::Empty("name the folder of the store, or set coordinator.etcd");
+            let missing = Problem::Empty("set the store's directory, or set coordinator.etcd");
             let folder = at("coordinator.data_dir", raw.data_dir.ok_or(missing))?;
             StoreConfig::Folder(files.path(folder))
         }
@@ -148,7 +148,7 @@ pub(super) fn validate(
         return at("coordinator.timestamps", Err(problem));
     }
     at("coordinator.silence", in_range(raw.silence, SILENCE))?;
-    at("coordinator.agent_grace", in_range(raw.agent_grace, PATIENCE))?;
+    let agent_grace = at("coordinator.agent_grace", raw.agent_grace.within(PATIENCE))?;
     at("coordinator.promote_pause", in_range(raw.promote_pause, PATIENCE))?;
     let member = |RawMember { name, listen, witness, domain }| MemberConfig {
         name,
@@ -170,7 +170,7 @@ pub(super) fn validate(
         members: raw.members.into_iter().map(member).collect(),
         promote: raw.promote,
         silence: raw.silence.0,
-        agent_grace: raw.agent_grace.0,
+        agent_grace: agent_grace.map_or(Duration::MAX, |grace| grace.0),
         promote_pause: raw.promote_pause.0,
         rebalance: raw.rebalance,
         on_promoted: raw.on_promoted,
@@ -179,7 +179,7 @@ pub(super) fn validate(
 
 fn check_members(members: &[RawMember]) -> Result<(), Problem> {
     if members.is_empty() {
-        return Err(Problem::Empty("list every member, the source too"));
+        return Err(Problem::Empty("list every member, including the source"));
     }
     for (index, member) in members.iter().enumerate() {
         address::check(&member.listen)?;

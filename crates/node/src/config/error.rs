@@ -11,7 +11,7 @@ use crate::explain::Code;
 pub enum Error {
     /// The file is not there, or not readable.
     #[error(
-        "{}: cannot be read; give --config the path of a file this account may read",
+        "{}: cannot be read; pass --config a text file that this user can read",
         file.display()
     )]
     Read {
@@ -46,8 +46,7 @@ pub enum Error {
     },
     /// The file is good, but for another role.
     #[error(
-        "{}: has no [{table}] table; add one (`plimsoll config example` shows it) or start the \
-         role this file is for", file.display()
+        "{}: has no [{table}] table; add one (see `plimsoll config example`) or use another file", file.display()
     )]
     NoTable {
         /// The configuration file.
@@ -78,16 +77,16 @@ impl Error {
 #[derive(Debug, thiserror::Error)]
 pub enum Problem {
     /// Not of the form `host:port`.
-    #[error("{0:?} is no address; write host:port with a port from 1 to 65535")]
+    #[error("{0:?} is not a valid address; write host:port with a port from 1 to 65535")]
     Address(String),
     /// Every address of the machine, and so none.
     #[error(
-        "{0:?} says not where others find this coordinator; with coordinator.etcd write the address that \
-         they reach it at"
+        "{0:?} is a wildcard address; with coordinator.etcd, write the address at which others \
+         reach this coordinator"
     )]
     Nowhere(String),
     /// Not the URL of an etcd node.
-    #[error("{0:?} is no URL of an etcd node; write http://HOST:PORT or https://HOST:PORT")]
+    #[error("{0:?} is not a valid etcd URL; write http://HOST:PORT or https://HOST:PORT")]
     Endpoint(String),
     /// The same address for two things.
     #[error("{address:?} is also {other}; give each its own port")]
@@ -98,10 +97,13 @@ pub enum Problem {
         other: String,
     },
     /// Cannot name a cluster.
-    #[error("{0:?} is no cluster name; use 1 to 63 letters, digits, '_', '.' or '-'")]
+    #[error("{0:?} is not a valid cluster name; use 1 to 63 letters, digits, '_', '.' or '-'")]
     ClusterName(String),
     /// Neither or both sources of a secret.
-    #[error("needs exactly one of {file} and {env}; a secret itself never stands in the file")]
+    #[error(
+        "needs exactly one of {file} and {env}; secrets cannot be written in the configuration \
+         itself"
+    )]
     SecretChoice {
         /// Key that names a file.
         file: &'static str,
@@ -109,7 +111,8 @@ pub enum Problem {
         env: &'static str,
     },
     /// The secret's file.
-    #[error("{} cannot be read ({error}); create it, readable for this account only", path.display())]
+    #[error("{} cannot be read ({error}); it must be a text file that this user, and no other, can \
+         read", path.display())]
     SecretFile {
         /// The file.
         path: PathBuf,
@@ -117,7 +120,9 @@ pub enum Problem {
         error: io::Error,
     },
     /// The secret's variable.
-    #[error("the environment has no readable variable {0}; set it, or name a file instead")]
+    #[error(
+        "environment variable {0} is not set, or is not valid UTF-8; set it, or use a file instead"
+    )]
     SecretEnv(String),
     /// Guessable.
     #[error(
@@ -131,7 +136,7 @@ pub enum Problem {
         least: usize,
     },
     /// Too large to be a secret: probably the wrong file.
-    #[error("the secret has more than {0} bytes; name the right file")]
+    #[error("the secret has more than {0} bytes; check that this is the right file")]
     SecretLong(usize),
     /// More lines than a change of secrets takes.
     #[error("has {lines} lines, one secret each; at most {most} are accepted at a time")]
@@ -142,43 +147,43 @@ pub enum Problem {
         most: usize,
     },
     /// Would not survive an HTTP header.
-    #[error("a token is printable ASCII without spaces (`head -c 32 /dev/urandom | base64`)")]
+    #[error(
+        "a token must be printable ASCII without spaces (`head -c 32 /dev/urandom | base64` makes \
+         one)"
+    )]
     TokenLetters,
     /// Whoever reaches the port could use it.
     #[error(
-        "asks for no credential; set token_file (or token_env), or client_ca in tls. open = true does \
-         without, for loopback addresses only"
+        "no credential is configured; set token_file (or token_env), or client_ca in tls. On \
+         loopback addresses, open = true disables authentication"
     )]
     NoCredential,
     /// `open` contradicts a credential.
-    #[error("is true, but a token or client_ca is set; remove the one or the other")]
+    #[error("is true, but a token or client_ca is set; remove one of them")]
     OpenWithCredential,
     /// Open to others than this machine.
     #[error(
-        "{0:?} is no loopback address, and [http] open = true does without a credential; set \
-         token_file instead"
+        "{0:?} is not a loopback address, so [http] open = true is not allowed; set token_file \
+         instead"
     )]
     OpenAddress(String),
     /// Not the URL of a storage.
     #[error(
-        "is no archive; write s3://BUCKET/PREFIX, gs://BUCKET/PREFIX, az://CONTAINER/PREFIX or \
-         file:///FOLDER, without credentials"
+        "is not an archive URL; write s3://BUCKET/PREFIX, gs://BUCKET/PREFIX, \
+         az://CONTAINER/PREFIX or file:///DIRECTORY, without credentials"
     )]
     Archive,
     /// What opens the archive's door.
-    #[error("{0}; write a line NAME=VALUE for each, as the storage's own tools take them")]
+    #[error("{0}; the file takes one NAME=VALUE per line, such as AWS_ACCESS_KEY_ID=...")]
     Credentials(String),
     /// Nothing listed.
     #[error("is empty; {0}")]
     Empty(&'static str),
     /// Listed twice.
-    #[error("{0:?} stands there twice; every entry must be a different one")]
+    #[error("{0:?} is listed twice; remove the duplicate")]
     Twice(String),
     /// N = 2M - 1.
-    #[error(
-        "is {timestamps}; it must be odd (1, 3, 5, ... up to 9) and, as there are {members} members, no \
-         more than that"
-    )]
+    #[error("is {timestamps}; it must be odd, at most 9, and no more than the {members} members")]
     TimestampCount {
         /// As configured.
         timestamps: usize,
@@ -187,8 +192,8 @@ pub enum Problem {
     },
     /// Not a place in a binlog.
     #[error(
-        "{0:?} is no start; write \"current\", \"earliest\", FILE:POS (\"bin.000042:4\") or a GTID \
-         set (\"uuid:1-30\", \"0-1-100\")"
+        "{0:?} is not a start position; write \"current\", \"earliest\", FILE:POS \
+         (\"bin.000042:4\") or a GTID set (\"uuid:1-30\", \"0-1-100\")"
     )]
     Start(String),
     /// A number or amount outside what works.
@@ -202,7 +207,7 @@ pub enum Problem {
         most: String,
     },
     /// `verify-ca` and `verify-full` need an authority.
-    #[error("is missing; tls = \"{0}\" needs the PEM file of the authority that is trusted")]
+    #[error("is missing; tls = \"{0}\" needs the PEM file of the trusted CA")]
     MissingCa(&'static str),
     /// An authority without TLS would be silently unused.
     #[error("is set, but tls = \"disabled\"; choose tls = \"verify-ca\" or \"verify-full\"")]
@@ -237,11 +242,12 @@ pub enum Problem {
         servers: usize,
     },
     /// It could stand anywhere.
-    #[error("counts failure domains, but {0:?} has none; give every member its domain = \"...\"")]
+    #[error("requires failure domains, but {0:?} has none; set domain = \"...\" for every member")]
     NoDomain(String),
     /// d > domains.
     #[error(
-        "is {least}, but the members stand in {there} failure domains; add members elsewhere or lower it"
+        "is {least}, but the members are in {there} failure domains; add members in other domains \
+         or lower it"
     )]
     TooFewDomains {
         /// As configured.
@@ -251,8 +257,8 @@ pub enum Problem {
     },
     /// d > domains with somebody who can apply.
     #[error(
-        "\"applied\" with domains = {least} needs members with a server in as many failure domains, but \
-         they stand in {there}; add replicas elsewhere, lower domains, or use \"flushed\""
+        "\"applied\" with domains = {least} needs servers in that many failure domains, but they \
+         are in {there}; add replicas in other domains, lower domains, or use \"flushed\""
     )]
     TooFewAppliedDomains {
         /// As configured.

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use super::Secret;
 use super::error::Problem;
-use super::load::{Fault, Files, at};
+use super::load::{Fault, Files, at, check_length};
 use super::raw::RawHttp;
 
 /// What a request must show. Where tokens and `client_ca` are set, both; where neither is, nothing:
@@ -51,6 +51,9 @@ pub(super) fn validate(raw: RawHttp, files: &Files) -> Result<HttpAccess, Fault>
         (None, None) => Vec::new(),
         (file, env) => at(key, files.secrets(file, env, ("token_file", "token_env")))?,
     };
+    // A token cannot contain invisible characters, so removing them changes no valid token.
+    let tokens: Vec<Secret> = tokens.iter().map(Secret::cleaned).collect();
+    at(key, tokens.iter().try_for_each(check_length))?;
     let legal = |token: &Secret| token.reveal().bytes().all(|byte| byte.is_ascii_graphic());
     if !tokens.iter().all(legal) {
         return at(key, Err(Problem::TokenLetters));

@@ -2,8 +2,6 @@
 
 pub(super) mod partial;
 
-use std::fs::File;
-use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use super::error::Problem;
@@ -12,6 +10,7 @@ use super::{
     AgentConfig, ClusterConfig, Config, CoordinatorConfig, Error, RouterConfig, Secret, TlsFiles,
     agent, coordinator, http, router,
 };
+use crate::text_file::{self, BOM};
 
 /// A key and what is wrong with it; the file is added where it is known.
 pub(super) type Fault = (&'static str, Problem);
@@ -70,12 +69,15 @@ impl Files<'_> {
     ) -> Result<Vec<Secret>, Problem> {
         let text = self.secret(file, env, keys)?;
         let lines = text.reveal().split('\n').map(|line| line.strip_suffix('\r').unwrap_or(line));
-        let secrets: Vec<Secret> = lines.map(Secret::new).collect();
-        for bytes in secrets.iter().map(|secret| secret.reveal().len()) {
-            if bytes < SECRET_BYTES_MIN {
-                return Err(Problem::SecretShort { bytes, least: SECRET_BYTES_MIN });
-            }
+        // A line that is long enough is a secret, whatever it consists of.
+        let blank = |line: &Secret| {
+            line.reveal().len() < SECRET_BYTES_MIN && line.cleaned().reveal().is_empty()
+        };
+        let secrets: Vec<Secret> = lines.map(Secret::new).filter(|line| !blank(line)).collect();
+        if secrets.is_empty() {
+            return Err(Problem::SecretShort { bytes: 0, least: SECRET_BYTES_MIN });
         }
+        secrets.iter().try_for_each(check_length)?;
         if secrets.len() > SECRETS_MAX {
             return Err(Problem::SecretCount { lines: secrets.len(), most: SECRETS_MAX });
         }
@@ -83,12 +85,30 @@ impl Files<'_> {
     }
 }
 
+pub(super) fn check_length(secret: &Secret) -> Result<(), Problem> {
+    match secret.reveal().len() {
+        bytes @ ..SECRET_BYTES_MIN => Err(Problem::SecretShort { bytes, least: SECRET_BYTES_MIN }),
+        _ => Ok(()),
+    }
+}
+
+impl ClusterConfig {
+    /// The secrets for handshakes: each as written, then without stray invisible characters. So a file
+    /// with a BOM matches both a clean copy and an older version that reads the same file.
+    pub(crate) fn handshake_secrets(&self) -> Vec<Secret> {
+        let mut all = self.secrets.clone();
+        for cleaned in self.secrets.iter().map(Secret::cleaned) {
+            if check_length(&cleaned).is_ok() && !all.contains(&cleaned) {
+                all.push(cleaned);
+            }
+        }
+        all
+    }
+}
+
 /// Without the line end that editors and `echo` add; other white space may be part of it.
 pub(super) fn read_secret(path: PathBuf) -> Result<String, Problem> {
-    let mut text = String::new();
-    let limit = SECRET_BYTES_MAX as u64 + 3;
-    let read = File::open(&path).and_then(|file| file.take(limit).read_to_string(&mut text));
-    read.map_err(|error| Problem::SecretFile { path, error })?;
+    let text = text_file::read(&path).map_err(|error| Problem::SecretFile { path, error })?;
     let line_end = text.strip_suffix("\r\n").or(text.strip_suffix('\n'));
     Ok(line_end.unwrap_or(&text).to_owned())
 }
@@ -123,7 +143,7 @@ impl Config {
     /// public option structs, because a new one would break programs that construct them.
     #[doc(hidden)]
     pub fn load_with_mode(path: &Path) -> Result<(Config, bool), Error> {
-        let text = std::fs::read_to_string(path)
+        let text = text_file::read(path)
             .map_err(|source| Error::Read { file: path.to_owned(), source })?;
         let config = Config::parse(&text, path, &|name| std::env::var(name).ok())?;
         let table = parse_raw(&text, path)?.coordinator;
@@ -156,6 +176,11 @@ impl Config {
 }
 
 fn parse_raw(text: &str, path: &Path) -> Result<RawConfig, Error> {
+    let text = text.trim_start_matches(BOM);
+    if text.contains('\0') {
+        let message = "the file contains NUL bytes, as UTF-16 does; save it as UTF-8".to_owned();
+        return Err(Error::Syntax { file: path.to_owned(), line: 1, message });
+    }
     toml::from_str(text).map_err(|error| {
         let start = error.span().map_or(0, |span| span.start);
         let before = text.bytes().take(start).filter(|&byte| byte == b'\n').count();

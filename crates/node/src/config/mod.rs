@@ -21,11 +21,13 @@ mod http;
 mod load;
 mod query;
 mod raw;
+mod reference;
 mod router;
 mod secret;
 mod server;
 mod start;
 mod units;
+mod warnings;
 
 #[cfg(test)]
 mod tests;
@@ -43,13 +45,15 @@ pub use http::{HttpAccess, HttpTls};
 pub use load::partial::{Addresses, AgentPart, ConfigFile, Listeners};
 pub use query::QueryConfig;
 pub use raw::schema;
+#[doc(hidden)]
+pub use reference::reference;
 pub use router::{RouterConfig, RouterTls, RouterUser};
 pub use secret::Secret;
 pub use server::{ServerConfig, TlsMode};
 pub use start::StartAt;
 pub use units::{duration, duration_text};
 
-/// The commented example: what `plimsoll config example` prints and README.md shows.
+/// The commented example: what `plimsoll config example` prints and docs/configuration.md shows.
 pub const EXAMPLE: &str = include_str!("example.toml");
 
 /// A validated file: the roles that it has a table for.

@@ -28,7 +28,7 @@ pub struct QueryConfig {
     pub connections: usize,
     /// How long a server that is fresh enough, or the source, is waited for: as `[router]` has it.
     pub max_wait: Duration,
-    /// The server breaks a read off after this. Default: 60 s.
+    /// The server breaks a read off after this; zero for "never", as on the server. Default: 60 s.
     pub max_statement: Duration,
     /// A transaction without a request for so long is rolled back. Default: 30 s.
     pub transaction_idle: Duration,
@@ -72,7 +72,7 @@ pub(super) fn validate(
     at("router.query.http", address::check(&raw.http))?;
     let access = http::required(access, "router.query.http", &raw.http)?;
     at("router.query.connections", in_range(raw.connections, CONNECTIONS))?;
-    at("router.query.max_statement", in_range(raw.max_statement, MAX_STATEMENT))?;
+    let max_statement = at("router.query.max_statement", raw.max_statement.within(MAX_STATEMENT))?;
     at("router.query.transaction_idle", in_range(raw.transaction_idle, TRANSACTION_IDLE))?;
     at("router.query.keep_answers", in_range(raw.keep_answers, KEEP_ANSWERS))?;
     let mut users = shared.users.iter();
@@ -91,7 +91,7 @@ pub(super) fn validate(
         database: raw.database,
         connections: raw.connections,
         max_wait: shared.max_wait,
-        max_statement: raw.max_statement.0,
+        max_statement: max_statement.map_or(Duration::ZERO, |limit| limit.0),
         transaction_idle: raw.transaction_idle.0,
         keep_answers: raw.keep_answers.0,
     })

@@ -1,4 +1,6 @@
 //! The file as it is written: keys, their kinds and defaults. Nothing here is checked beyond that.
+//!
+//! The doc comments become the JSON schema and docs/configuration.md. A default goes last: "Default: 1."
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -17,13 +19,13 @@ pub fn schema() -> String {
     text + "\n"
 }
 
-/// Configuration of Plimsoll: one file, a table per role.
+/// Plimsoll's configuration: one file, with a table for each role.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[schemars(title = "plimsoll")]
 pub(super) struct RawConfig {
     pub cluster: RawCluster,
-    /// Who may use the HTTP ports of agent and coordinator. Both need it.
+    /// Authentication for the HTTP ports. Required for an agent, a coordinator and `[router.query]`.
     pub http: Option<RawHttp>,
     /// For `plimsoll agent`.
     pub agent: Option<RawAgent>,
@@ -33,228 +35,235 @@ pub(super) struct RawConfig {
     pub router: Option<RawRouter>,
 }
 
-/// What every process of a cluster agrees on.
+/// Settings shared by every process of a cluster. Required.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct RawCluster {
-    /// Name of the cluster: 1 to 63 letters, digits, '_', '.' or '-'.
+    /// Cluster name: 1 to 63 letters, digits, '_', '.' or '-'.
     pub name: String,
-    /// File with the shared secret, at least 16 bytes. This or `secret_env`. While it is being
-    /// changed, a line for each: the first is used, all are accepted.
+    /// File with the shared secret, at least 16 bytes. Set this or `secret_env`. During rotation, write up
+    /// to three secrets, one per line: the first is used and all are accepted.
     pub secret_file: Option<PathBuf>,
-    /// Environment variable with the shared secret. This or `secret_file`.
+    /// Environment variable with the shared secret.
     pub secret_env: Option<String>,
-    /// Mutual TLS between the processes of the cluster. Default: none.
+    /// Mutual TLS between the cluster's processes.
     pub tls: Option<RawTls>,
 }
 
-/// PEM files.
+/// PEM files for mutual TLS between the cluster's processes.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct RawTls {
-    /// Authority that signed every process's certificate.
+    /// The CA that signed every process's certificate.
     pub ca: PathBuf,
-    /// This process's certificate chain, good for server and client authentication.
+    /// This process's certificate chain, valid for server and client authentication.
     pub cert: PathBuf,
-    /// Its private key.
+    /// The certificate's private key.
     pub key: PathBuf,
 }
 
-/// What a request must show: a token, a client's certificate, or both where both are set.
+/// Authentication for the HTTP ports: a token, a client certificate, or both if both are set. Required for
+/// an agent, a coordinator and `[router.query]`.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct RawHttp {
-    /// File with the bearer token, at least 16 printable characters. This or `token_env`. While it is
-    /// being changed, a line for each: the first is used, all are accepted.
+    /// File with the bearer token: at least 16 printable ASCII characters, without spaces. During rotation,
+    /// write up to three tokens, one per line: the first is used and all are accepted.
     pub token_file: Option<PathBuf>,
-    /// Environment variable with the token. This or `token_file`.
+    /// Environment variable with the token, instead of `token_file`.
     pub token_env: Option<String>,
-    /// HTTPS, with `client_ca` mutual TLS. Default: none, plain HTTP.
+    /// HTTPS instead of plain HTTP.
     pub tls: Option<RawHttpTls>,
-    /// No credential at all: only on loopback addresses, only on a machine of one's own. Default:
-    /// false.
+    /// Disables authentication. Allowed only on loopback addresses; use it only on a host without other
+    /// users. Default: false.
     #[serde(default)]
     pub open: bool,
-    /// HTTP address (`host:port`) of each coordinator, for the subcommands. Default: `coordinator.http`, or
-    /// else they ask at `agent.coordinators` or `router.coordinators`, which needs the cluster secret.
+    /// HTTP address (`host:port`) of each coordinator, for the subcommands. If unset, they use
+    /// `coordinator.http`, or ask at `agent.coordinators` or `router.coordinators`, which needs the cluster
+    /// secret.
     #[serde(default)]
     pub coordinators: Vec<String>,
 }
 
-/// PEM files of HTTPS.
+/// PEM files for HTTPS.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct RawHttpTls {
-    /// This process's certificate chain; clients compare its names with the address they ask.
+    /// This process's certificate chain. Clients check its names against the address they connect to.
     pub cert: PathBuf,
-    /// Its private key.
+    /// The certificate's private key.
     pub key: PathBuf,
-    /// Authority of the clients' certificates: whoever has none of it is refused. Default: none is
-    /// asked for.
+    /// CA for client certificates. If set, clients without a certificate from this CA are refused.
     pub client_ca: Option<PathBuf>,
-    /// Authority of the servers' certificates, for the verbs. Default: `client_ca`.
+    /// CA that `plimsoll` subcommands use to verify the server certificate. Default: `client_ca`.
     pub ca: Option<PathBuf>,
 }
 
-/// A member: holds a copy of the log. Beside a server it is source or replica, else a witness.
+/// For `plimsoll agent`. An agent is a cluster member and stores a copy of the log. With a server it is the
+/// source or a replica; without one it is a witness.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct RawAgent {
-    /// Name of the member, as in `coordinator.members`.
+    /// Member name, as in `coordinator.members`.
     pub name: MemberName,
-    /// Folder of its state; the log lies in `log` under it.
+    /// State directory. The log is in its subdirectory `log`.
     pub data_dir: PathBuf,
-    /// `host:port` for the other members.
+    /// `host:port` on which the agent listens for other members.
     pub listen: String,
-    /// `host:port` of its HTTP API.
+    /// `host:port` of the agent's HTTP API.
     pub http: String,
     /// `host:port` of each coordinator.
     pub coordinators: Vec<String>,
-    /// Size at which a segment of the log ends. Default: "64MiB".
+    /// Size of a log segment, 64KiB to 1GiB. Default: "64MiB".
     #[serde(default = "segment")]
     pub segment: SizeText,
-    /// Age from which a sealed segment of the log is compressed again, smaller, in the background;
-    /// "off": never. Default: "1h".
+    /// Age at which a sealed segment is recompressed in the background to save space. Default: "1h".
     #[serde(default = "recompress_after")]
     pub recompress_after: OrOff<DurationText>,
-    /// Segments that were sealed longer ago go, unless somebody needs them. Default: none go by age.
-    pub keep_age: Option<DurationText>,
-    /// While the log is larger, its oldest segments go, unless somebody needs them. Default: none go
-    /// by size.
-    pub keep_bytes: Option<SizeText>,
-    /// What stays free on the log's disk: when less is left, segments go early, and at last also
-    /// those that a consumer or a lagging member needs. Default: nobody is given up.
-    pub keep_free: Option<SizeText>,
-    /// Where sealed segments of the log go, and come back from: `s3://BUCKET/PREFIX`,
-    /// `gs://BUCKET/PREFIX`, `az://CONTAINER/PREFIX` or `file:///FOLDER`. The same at every member.
-    /// Default: nowhere.
+    /// Deletes segments sealed longer ago than this, unless a member or consumer needs them. "never"
+    /// deletes nothing by age. Default: "never".
+    #[serde(default)]
+    pub keep_age: OrOff<DurationText>,
+    /// Deletes the oldest segments while the log is larger than this, unless a member or consumer needs
+    /// them. "never" deletes nothing by size. Default: "never".
+    #[serde(default)]
+    pub keep_bytes: OrOff<SizeText>,
+    /// Minimum free space on the log's disk. Below it, segments are deleted early; as a last resort, even
+    /// those that a consumer or a lagging member needs. Default: "never".
+    #[serde(default)]
+    pub keep_free: OrOff<SizeText>,
+    /// Where sealed segments are archived and restored from: `s3://BUCKET/PREFIX`, `gs://BUCKET/PREFIX`,
+    /// `az://CONTAINER/PREFIX` or `file:///DIRECTORY`. Must be the same on every member.
     pub archive: Option<String>,
-    /// File with lines NAME=VALUE that the storage asks for, such as AWS_ACCESS_KEY_ID. They come before
-    /// variables of those names in the environment.
+    /// File with NAME=VALUE lines for the object store, such as `AWS_ACCESS_KEY_ID`. They override
+    /// environment variables of the same names.
     pub archive_credentials_file: Option<PathBuf>,
-    /// The server beside it. Absent: a witness.
+    /// The agent's database server. Omit it for a witness.
     pub server: Option<RawServer>,
 }
 
-/// The MySQL or MariaDB server beside the agent.
+/// The MySQL or MariaDB server next to the agent.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct RawServer {
-    /// Name or address. Default: "127.0.0.1".
+    /// Host name or IP address. Routers and other members connect to it too. Default: "127.0.0.1".
     #[serde(default = "host")]
     pub host: String,
     /// TCP port. Default: 3306.
     #[serde(default = "port")]
     pub port: u16,
-    /// MySQL's admin_port or MariaDB's extra_port, for when COMMITs that wait use up every
-    /// connection. Default: none.
+    /// The server's Unix socket. If set, the agent logs in through it instead of `host` and `port`.
+    pub socket: Option<PathBuf>,
+    /// MySQL's `admin_port` or MariaDB's `extra_port`, used when waiting COMMITs hold every connection.
     pub fallback_port: Option<u16>,
-    /// Account. Default: "plimsoll".
+    /// The agent's account. Default: "plimsoll".
     #[serde(default = "user")]
     pub user: String,
-    /// File with its password. This or `password_env`.
+    /// File with the account's password. Set this or `password_env`.
     pub password_file: Option<PathBuf>,
-    /// Environment variable with its password. This or `password_file`.
+    /// Environment variable with the account's password.
     pub password_env: Option<String>,
-    /// How far the server's certificate is checked. Default: "disabled".
+    /// TLS for TCP connections to servers. "verify-ca" checks the certificate chain; "verify-full" also
+    /// checks the host name. Default: "disabled".
     #[serde(default)]
     pub tls: RawTlsMode,
-    /// PEM file of the authority for `verify-ca` and `verify-full`.
+    /// PEM file of the CA, for "verify-ca" and "verify-full".
     pub tls_ca: Option<PathBuf>,
-    /// The `server_id` the agent shows as a replica; unique among all that read the source's
-    /// binlog. Default: made from the names of cluster and member.
+    /// The `server_id` that the agent uses as a replica. Must be unique among all readers of the source's
+    /// binlog. Default: derived from the cluster and member names.
     pub server_id: Option<u32>,
-    /// As a replica: write applied transactions to the server's own binlog too, GTIDs kept.
-    /// Default: false, which is faster.
+    /// On a replica, also writes applied transactions to the server's binlog, with their original GTIDs.
+    /// Applying is slower with it. Default: false.
     #[serde(default)]
     pub replica_binlog: bool,
-    /// Where the very first start of a cluster begins in the source's binlog: "current",
-    /// "earliest", "FILE:POS" or a GTID set. Later starts go on from the log. Default: "current".
+    /// Where a new cluster starts reading the source's binlog: "current", "earliest", "FILE:POS" or a GTID
+    /// set. Later starts continue from the log. Default: "current".
     #[serde(default = "start")]
     pub start: String,
-    /// Silence of the source after which it sends a heartbeat. Default: "1s".
+    /// Interval of replication heartbeats from an idle source, 100ms to 1m. Default: "1s".
     #[serde(default = "heartbeat")]
     pub heartbeat: DurationText,
-    /// Largest XA transaction or CREATE TABLE ... SELECT that is held in memory and logged whole.
-    /// Larger ones are shipped in chunks, as ordinary transactions are from 1 MiB on.
-    /// Default: "256MiB".
+    /// Largest XA transaction or CREATE TABLE ... SELECT that is buffered in memory and logged whole, 1MiB
+    /// to 1GiB. Larger ones are shipped in chunks, as ordinary transactions are from 1 MiB on. Default:
+    /// "256MiB".
     #[serde(default = "max_transaction")]
     pub max_transaction: SizeText,
-    /// A command for `sh -c`, run when this server was the source, is so no longer, and still holds
-    /// clients: after the agent has tried to disconnect them. For a server that hangs, it should end it
-    /// with SIGKILL and start it read-only. Default: none.
+    /// Command for `sh -c`, run when this server is no longer the source and still has client sessions
+    /// after the agent has tried to close them. For a hung server, it should SIGKILL the server and restart
+    /// it read-only.
     pub on_fenced: Option<String>,
 }
 
-/// Transport security towards the server.
+/// TLS for connections to a server.
 #[derive(Debug, Clone, Copy, Default, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub(super) enum RawTlsMode {
     /// Plain TCP.
     #[default]
     Disabled,
-    /// The chain must hold.
+    /// TLS; verifies the certificate chain.
     VerifyCa,
-    /// The chain must hold and name the host.
+    /// TLS; verifies the certificate chain and the host name.
     VerifyFull,
 }
 
-/// Epochs, membership, the quorum rule.
+/// For `plimsoll coordinator`, which manages epochs, membership, the quorum policy and failover.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct RawCoordinator {
-    /// Folder of its store. Not used, and not needed, with `etcd`.
+    /// Directory of the coordinator's store. Required unless `etcd` is set, and ignored if it is.
     pub data_dir: Option<PathBuf>,
-    /// Where several coordinators keep their store, and choose who of them leads. Default: none, one
-    /// coordinator with a store in `data_dir`.
+    /// Keeps the store in etcd, which several coordinators can share and use to elect a leader.
     pub etcd: Option<RawEtcd>,
-    /// `host:port` for the agents.
+    /// `host:port` on which the coordinator listens for agents.
     pub listen: String,
-    /// `host:port` of its HTTP API.
+    /// `host:port` of the coordinator's HTTP API.
     pub http: String,
-    /// The member whose server takes writes.
+    /// The member whose server is the initial source.
     pub source: MemberName,
-    /// How many members may be lost without losing an acknowledged commit: a COMMIT returns when
-    /// `tolerate` + 1 members have flushed it. Default: 1.
+    /// How many members can be lost without losing an acknowledged commit. COMMIT returns when `tolerate` +
+    /// 1 members have flushed the transaction. Default: 1.
     #[serde(default = "tolerate")]
     pub tolerate: usize,
-    /// How many failure domains (racks, zones) must have a transaction before its COMMIT returns. With 2,
-    /// a domain may be lost as a whole without losing an acknowledged commit; each member then needs its
-    /// `domain`. Default: 1, domains do not count.
+    /// How many failure domains (racks, zones) must have a transaction before COMMIT returns. With 2, a
+    /// whole domain can be lost without losing an acknowledged commit, and every member needs a `domain`.
+    /// Default: 1.
     #[serde(default = "domains")]
     pub domains: usize,
-    /// What releases COMMIT: "flushed", or "applied" as well. Default: "flushed".
+    /// When COMMIT returns: once a quorum has flushed the transaction, or has also applied it. Default:
+    /// "flushed".
     #[serde(default)]
     pub ack: AckWhen,
-    /// How many of the agents host a timestamp server that counts: an odd number; the half of them,
-    /// rounded down, may be lost. Default: 3, or 1 where there are fewer than three members.
+    /// How many agents run a timestamp server: an odd number up to 9. A majority of them must be available.
+    /// Default: 3, or 1 with fewer than three members.
     pub timestamps: Option<usize>,
-    /// All members, witnesses too.
+    /// All members, including witnesses.
     pub members: Vec<RawMember>,
-    /// The mode in which `plimsoll coordinator` starts a new cluster; `plimsoll protect on|off` changes it
-    /// later. Default: "protect".
+    /// The mode of a new cluster. With "observe", COMMITs do not wait for the quorum and there is no
+    /// automatic failover. `plimsoll protect on|off` changes it later. Default: "protect".
     #[serde(default)]
     pub initial_mode: RawMode,
-    /// Whether another member's server takes over by itself when the source's server or host dies:
-    /// "auto", or "manual", where a person says `plimsoll switchover`. Default: "auto".
+    /// Whether failover is automatic when the source's server or host fails. With "manual", an operator
+    /// runs `plimsoll switchover`. Default: "auto".
     #[serde(default)]
     pub promote: Promote,
-    /// Silence of the source's agent after which it is asked who still reaches its server; where nobody
-    /// does, the host is given up. Default: "600ms".
+    /// When the source's agent has been silent for this long, the members probe its server. If none reaches
+    /// it, the host counts as failed. 500ms to 1m. Default: "600ms".
     #[serde(default = "silence")]
     pub silence: DurationText,
-    /// How long the source's agent may be away while its server still answers. Default: "10s".
+    /// How long the source's agent may be down, while its server still answers, before a failover starts.
+    /// Default: "10s".
     #[serde(default = "agent_grace")]
-    pub agent_grace: DurationText,
-    /// The least time between two promotions. Default: "5s".
+    pub agent_grace: OrOff<DurationText>,
+    /// Minimum time between two promotions. Default: "5s".
     #[serde(default = "promote_pause")]
     pub promote_pause: DurationText,
-    /// Have a source that is well hand over where COMMITs would have taken less than half as long at another
-    /// server for ten minutes; at most once an hour. Default: false.
+    /// Switches over from a healthy source if, for ten minutes, COMMITs would have taken less than half as
+    /// long on another server. At most once an hour. Default: false.
     #[serde(default)]
     pub rebalance: bool,
-    /// A command for `sh -c`, run when a new source takes writes, with PLIMSOLL_SOURCE,
-    /// PLIMSOLL_SOURCE_HOST, PLIMSOLL_SOURCE_PORT and PLIMSOLL_FORMER_SOURCE. Default: none.
+    /// Command for `sh -c`, run when a new source accepts writes. Its environment has `PLIMSOLL_SOURCE`,
+    /// `PLIMSOLL_SOURCE_HOST`, `PLIMSOLL_SOURCE_PORT` and `PLIMSOLL_FORMER_SOURCE`.
     pub on_promoted: Option<String>,
 }
 
@@ -262,10 +271,10 @@ pub(super) struct RawCoordinator {
 #[derive(Debug, Default, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub(super) enum RawMode {
-    /// They wait, and a failed source can be replaced without loss.
+    /// COMMITs wait, and a failed source can be replaced without loss.
     #[default]
     Protect,
-    /// They never wait, and there is no automatic failover.
+    /// COMMITs never wait, and there is no automatic failover.
     Observe,
 }
 
@@ -275,98 +284,98 @@ pub(super) enum RawMode {
 pub(super) struct RawEtcd {
     /// Client URL of each node: `http://host:2379` or `https://host:2379`.
     pub endpoints: Vec<String>,
-    /// Account, where etcd has authentication enabled.
+    /// Account, if etcd has authentication enabled.
     pub user: Option<String>,
-    /// File with its password. This or `password_env`.
+    /// File with the account's password. With `user`, set this or `password_env`.
     pub password_file: Option<PathBuf>,
-    /// Environment variable with its password. This or `password_file`.
+    /// Environment variable with the account's password.
     pub password_env: Option<String>,
-    /// PEM file of the authority that signed etcd's certificates. Default: those that browsers trust.
+    /// PEM file of the CA that signed etcd's certificates. Default: the public web CAs.
     pub ca: Option<PathBuf>,
-    /// PEM file of a client's certificate chain, where etcd asks for one; with `key`.
+    /// PEM file of a client certificate chain, if etcd requires one. Needs `key`.
     pub cert: Option<PathBuf>,
-    /// Its private key.
+    /// The certificate's private key.
     pub key: Option<PathBuf>,
 }
 
-/// A member as the coordinator knows it.
+/// A member of the cluster.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct RawMember {
-    /// Its `agent.name`.
+    /// The member's `agent.name`.
     pub name: MemberName,
-    /// `host:port` at which the other members reach it.
+    /// `host:port` at which the other members reach its agent.
     pub listen: String,
-    /// Has no server. Default: false.
+    /// Whether the member has no server. Default: false.
     #[serde(default)]
     pub witness: bool,
-    /// What it may be lost together with: "rack-1". Default: none.
+    /// Failure domain, such as a rack or zone: "rack-1".
     pub domain: Option<DomainName>,
 }
 
-/// Where applications connect: one address for the whole cluster.
+/// For `plimsoll router`, which gives applications one address for the whole cluster.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct RawRouter {
-    /// `host:port` of the MySQL protocol.
+    /// `host:port` for the MySQL protocol.
     pub listen: String,
     /// `host:port` of each coordinator.
     pub coordinators: Vec<String>,
-    /// Sessions at a time. Default: 1000.
+    /// Maximum number of client sessions. Default: 1000.
     #[serde(default = "connections")]
     pub connections: usize,
-    /// A session that gives no command for so long is ended. Default: "8h".
+    /// Closes a session that has sent no command for this long. Default: "8h".
     #[serde(default = "idle")]
-    pub idle: DurationText,
-    /// How long a statement waits for a server that may serve it: through a change of the source, or for
-    /// a fresh replica. Default: "10s".
+    pub idle: OrOff<DurationText>,
+    /// How long a statement waits for a suitable server: a new source during failover, or a replica that
+    /// has caught up. At most 1h. Default: "10s".
     #[serde(default = "max_wait")]
     pub max_wait: DurationText,
-    /// TLS for applications. Default: none.
+    /// TLS for client connections.
     pub tls: Option<RawRouterTls>,
-    /// How far the servers' certificates are checked. Default: "disabled".
+    /// TLS for connections to the servers, as `agent.server.tls`. Default: "disabled".
     #[serde(default)]
     pub server_tls: RawTlsMode,
-    /// PEM file of the authority for `verify-ca` and `verify-full`.
+    /// PEM file of the CA, for "verify-ca" and "verify-full".
     pub server_tls_ca: Option<PathBuf>,
-    /// Who may log in.
+    /// The accounts that may log in.
     pub users: Vec<RawRouterUser>,
-    /// SQL over HTTP. Default: none.
+    /// SQL over HTTP.
     pub query: Option<RawQuery>,
 }
 
-/// SQL over HTTP, for whoever has the credential of `[http]`.
+/// SQL over HTTP, for clients that have the credentials of `[http]`.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct RawQuery {
-    /// `host:port`.
+    /// `host:port` to listen on.
     pub http: String,
-    /// Which of `router.users` all requests run as. Default: the first.
+    /// The entry of `router.users` that all requests run as. Default: the first.
     pub user: Option<String>,
-    /// The default database. Default: none.
+    /// The default database.
     pub database: Option<String>,
-    /// Connections to each server that only read, and as many to the source that write; transactions hold at most
+    /// Read connections per server, and as many write connections to the source. Transactions hold at most
     /// half of them. Default: 32.
     #[serde(default = "query_connections")]
     pub connections: usize,
-    /// The server breaks a read off after this. Default: "1m".
+    /// The server aborts a read that runs longer than this. Default: "1m".
     #[serde(default = "max_statement")]
-    pub max_statement: DurationText,
-    /// A transaction without a request for so long is rolled back. Default: "30s".
+    pub max_statement: OrOff<DurationText>,
+    /// Rolls back a transaction that has had no request for this long, 1s to 1h. Default: "30s".
     #[serde(default = "transaction_idle")]
     pub transaction_idle: DurationText,
-    /// How long the answer of a write with an Idempotency-Key is kept. Default: "24h".
+    /// How long the response to a write with an `Idempotency-Key` is stored, 1m to 31d. Default: "24h".
     #[serde(default = "keep_answers")]
     pub keep_answers: DurationText,
 }
 
-/// PEM files of the router's front.
+/// PEM files for client connections to the router.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct RawRouterTls {
-    /// The router's certificate chain, as clients see it.
+    /// The router's certificate chain.
     pub cert: PathBuf,
-    /// Its private key.
+    /// The certificate's private key.
     pub key: PathBuf,
 }
 
@@ -374,17 +383,17 @@ pub(super) struct RawRouterTls {
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct RawRouterUser {
-    /// As the application logs in.
+    /// The user name with which the application logs in to the router.
     pub name: String,
-    /// File with its password. This or `password_env`.
+    /// File with that user's password. Set this or `password_env`.
     pub password_file: Option<PathBuf>,
-    /// Environment variable with its password. This or `password_file`.
+    /// Environment variable with that user's password.
     pub password_env: Option<String>,
-    /// Its account at the servers. Default: `name`.
+    /// The account that the router uses on the servers. Default: `name`.
     pub server_user: Option<String>,
-    /// File with that account's password. Default: the same password.
+    /// File with the password of `server_user`. Default: the user's password.
     pub server_password_file: Option<PathBuf>,
-    /// Environment variable with that account's password. Default: the same password.
+    /// Environment variable with the password of `server_user`, instead of the file.
     pub server_password_env: Option<String>,
 }
 
@@ -396,8 +405,8 @@ fn query_connections() -> usize {
     32
 }
 
-fn max_statement() -> DurationText {
-    DurationText(Duration::from_secs(60))
+fn max_statement() -> OrOff<DurationText> {
+    OrOff(Some(DurationText(Duration::from_secs(60))))
 }
 
 fn transaction_idle() -> DurationText {
@@ -408,8 +417,8 @@ fn keep_answers() -> DurationText {
     DurationText(Duration::from_secs(24 * 3600))
 }
 
-fn idle() -> DurationText {
-    DurationText(Duration::from_secs(8 * 3600))
+fn idle() -> OrOff<DurationText> {
+    OrOff(Some(DurationText(Duration::from_secs(8 * 3600))))
 }
 
 fn max_wait() -> DurationText {
@@ -452,8 +461,8 @@ fn silence() -> DurationText {
     DurationText(Duration::from_millis(600))
 }
 
-fn agent_grace() -> DurationText {
-    DurationText(Duration::from_secs(10))
+fn agent_grace() -> OrOff<DurationText> {
+    OrOff(Some(DurationText(Duration::from_secs(10))))
 }
 
 fn promote_pause() -> DurationText {

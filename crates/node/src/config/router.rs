@@ -21,7 +21,7 @@ pub struct RouterConfig {
     pub coordinators: Vec<String>,
     /// Sessions at a time. Default: 1000.
     pub connections: usize,
-    /// A session that gives no command for so long is ended. Default: 8 h.
+    /// A session that gives no command for so long is ended; `Duration::MAX` for "never". Default: 8 h.
     pub idle: Duration,
     /// How long a statement waits for a server that may serve it. Default: 10 s.
     pub max_wait: Duration,
@@ -76,7 +76,7 @@ pub(super) fn validate(
         return at("router.coordinators", Err(Problem::Empty("list the coordinators")));
     }
     at("router.connections", in_range(raw.connections, CONNECTIONS))?;
-    at("router.idle", in_range(raw.idle, IDLE))?;
+    let idle = at("router.idle", raw.idle.within(IDLE))?;
     at("router.max_wait", in_range(raw.max_wait, MAX_WAIT))?;
     let tls = raw.tls.map(|tls| RouterTls { cert: files.path(tls.cert), key: files.path(tls.key) });
     let server_tls =
@@ -90,7 +90,10 @@ pub(super) fn validate(
         users.push(user);
     }
     if users.is_empty() {
-        return at("router.users", Err(Problem::Empty("list who may log in at the router")));
+        return at(
+            "router.users",
+            Err(Problem::Empty("list the accounts that may log in to the router")),
+        );
     }
     let shared = query::Shared { users: &users, tls: &server_tls, max_wait: raw.max_wait.0 };
     let query = raw.query.map(|raw| query::validate(raw, shared, access)).transpose()?;
@@ -99,7 +102,7 @@ pub(super) fn validate(
         listen: raw.listen,
         coordinators: raw.coordinators,
         connections: raw.connections,
-        idle: raw.idle.0,
+        idle: idle.map_or(Duration::MAX, |idle| idle.0),
         max_wait: raw.max_wait.0,
         tls,
         server_tls,

@@ -1,6 +1,6 @@
 //! How to reach a MySQL or MariaDB server.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use super::Secret;
 
@@ -38,4 +38,35 @@ pub struct ServerConfig {
     pub password: Secret,
     /// Transport security.
     pub tls: TlsMode,
+}
+
+/// A Unix socket, and the TCP address of the same server.
+#[derive(Clone, PartialEq, Eq)]
+pub(super) struct LocalSocket {
+    path: PathBuf,
+    host: String,
+    port: u16,
+}
+
+impl ServerConfig {
+    /// Makes logins use the Unix socket at `path` in place of `host` and `port`.
+    #[doc(hidden)]
+    pub fn set_socket(&mut self, path: PathBuf) {
+        let socket = LocalSocket { path, host: self.host.clone(), port: self.port };
+        self.password.socket = Some(Box::new(socket));
+    }
+
+    /// The Unix socket to log in through, if any.
+    #[doc(hidden)]
+    pub fn socket(&self) -> Option<&Path> {
+        self.socket_for(self.port)
+    }
+
+    /// The Unix socket that replaces `port`. There is none for `fallback_port`, nor in a copy of this
+    /// configuration that was given another server's address.
+    #[doc(hidden)]
+    pub fn socket_for(&self, port: u16) -> Option<&Path> {
+        let socket = self.password.socket.as_deref()?;
+        (socket.host == self.host && socket.port == port).then_some(&*socket.path)
+    }
 }

@@ -1,3 +1,5 @@
+mod files;
+
 use std::path::Path;
 use std::time::Duration;
 
@@ -40,7 +42,7 @@ fn parse(text: &str) -> Result<Config, Error> {
         "SECRET" => Some("0123456789abcdef".to_owned()),
         "TOKEN" => Some("a-token-of-the-tests".to_owned()),
         "TWO" => Some("fedcba9876543210\n0123456789abcdef\r\n0123456789abcdef".to_owned()),
-        "BLANK" => Some("0123456789abcdef\n\n0123456789abcdef".to_owned()),
+        "SHORT_LINE" => Some("0123456789abcdef\nx\n0123456789abcdef".to_owned()),
         "MANY" => Some("0123456789abcdef\n".repeat(3) + "0123456789abcdef"),
         "SPACE" => Some("0123456789 abcdef".to_owned()),
         "PASSWORD" => Some("hunter2".to_owned()),
@@ -74,12 +76,12 @@ fn the_whole_file_fills_every_role_and_default() {
 #[test]
 fn compressing_again_is_after_some_time_or_never() {
     let with = |text: &str| whole().replace("[agent.server]", &format!("{text}\n[agent.server]"));
-    for (text, after) in [("2m", Some(Duration::from_secs(120))), ("off", None)] {
+    for (text, after) in [("2m", Some(Duration::from_secs(120))), ("off", None), ("never", None)] {
         let config = parse(&with(&format!("recompress_after = {text:?}"))).unwrap();
         assert_eq!(config.agent.unwrap().recompress_after, after);
     }
-    let error = parse(&with("recompress_after = \"never\"")).unwrap_err().to_string();
-    assert!(error.contains("never") && error.contains("500ms"), "{error}");
+    let error = parse(&with("recompress_after = \"soon\"")).unwrap_err().to_string();
+    assert!(["soon", "500ms", "never"].iter().all(|word| error.contains(word)), "{error}");
 }
 
 #[test]
@@ -133,7 +135,7 @@ fn a_router_needs_users_that_differ() {
         (user, "", "is empty"),
         (user, &format!("{user}, {user}"), "twice"),
         ("name = \"app\"", "name = \"\"", "write the account's name"),
-        ("6446", "0", "no address"),
+        ("6446", "0", "not a valid address"),
         ("[router]", "[router]\nserver_tls = \"verify-ca\"", "server_tls_ca"),
     ] {
         let error = with(from, to).unwrap_err().to_string();
@@ -175,7 +177,7 @@ fn an_unknown_key_is_named_with_its_line_and_no_value() {
 fn what_cannot_be_is_refused_with_key_and_way_out() {
     #[rustfmt::skip]
     let cases = [
-        ("\"SECRET\"", "\"BLANK\"", "cluster.secret_env", "at least 16"),
+        ("\"SECRET\"", "\"SHORT_LINE\"", "cluster.secret_env", "at least 16"),
         ("\"SECRET\"", "\"MANY\"", "cluster.secret_env", "4 lines"),
         ("\"TOKEN\"", "\"SHORT\"", "http.token_env", "at least 16"),
         ("\"TOKEN\"", "\"SPACE\"", "http.token_env", "without spaces"),
@@ -198,6 +200,8 @@ fn what_cannot_be_is_refused_with_key_and_way_out() {
         ("[agent.server]", "segment = \"1KiB\"\n[agent.server]", "agent.segment", "64KiB"),
         ("[agent.server]", "keep_age = \"1ms\"\n[agent.server]", "agent.keep_age", "1s"),
         ("[agent.server]", "keep_free = \"1KiB\"\n[agent.server]", "agent.keep_free", "64KiB"),
+        ("[agent.server]", "[agent.server]\nsocket = \"\"", "agent.server.socket", "@@socket"),
+        ("[agent.server]", &format!("[agent.server]\nsocket = \"/{}\"", "s".repeat(107)), "agent.server.socket", "107 bytes"),
         ("[agent.server]", "[agent.server]\nport = 0", "agent.server.port", "1"),
         ("[agent.server]", "[agent.server]\nfallback_port = 3306", "agent.server.fallback_port", "own port"),
         ("[agent.server]", "[agent.server]\nstart = \"now\"", "agent.server.start", "current"),
@@ -274,11 +278,55 @@ fn a_witness_needs_no_server() {
 }
 
 #[test]
-fn the_readme_shows_the_example() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../README.md");
-    let readme = std::fs::read_to_string(path).unwrap();
-    let blocks: Vec<&str> = readme.split("```toml\n").skip(1).collect();
-    let shown = blocks.first().and_then(|block| block.split("```").next());
-    assert_eq!(shown, Some(EXAMPLE), "copy the output of `plimsoll config example`");
-    assert_eq!(blocks.len(), 1);
+fn the_reference_on_disk_is_the_one_of_the_code() {
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/configuration.md");
+    let stored = std::fs::read_to_string(path).unwrap();
+    assert!(stored == reference(), "run: plimsoll reference config > docs/configuration.md");
+    assert!(stored.contains(&format!("```toml\n{EXAMPLE}```")));
+    let schema: serde_json::Value = serde_json::from_str(&schema()).unwrap();
+    let tables = schema["$defs"].as_object().unwrap().values();
+    let keys = tables.filter_map(|table| table["properties"].as_object()).flatten();
+    assert_eq!(stored.lines().filter(|line| line.starts_with("| `")).count(), keys.count());
+}
+
+#[test]
+fn never_switches_a_limit_off_and_is_refused_elsewhere() {
+    let with = |table: &str, line: &str| {
+        let text = whole() + ROUTER + "[router.query]\nhttp = \"127.0.0.1:7301\"\n";
+        parse(&text.replace(&format!("[{table}]"), &format!("[{table}]\n{line}")))
+    };
+    let keep = |lines| with("agent", lines).unwrap().agent.unwrap().keep;
+    assert_eq!(
+        keep("keep_age = 'never'\nkeep_bytes = 'OFF'\nkeep_free = 'never'"),
+        Keep::default()
+    );
+    let age = Some(Duration::from_secs(7 * 86_400));
+    let typed = Keep { age, bytes: Some(100_000_000_000), free: Some(1 << 20) };
+    assert_eq!(keep("keep_age = '7d'\nkeep_bytes = '100GB'\nkeep_free = 1048576"), typed);
+    assert_eq!(with("router", "idle = 'never'").unwrap().router.unwrap().idle, Duration::MAX);
+    let router = with("router.query", "max_statement = 'never'").unwrap().router.unwrap();
+    assert_eq!(router.query.unwrap().max_statement, Duration::ZERO);
+    let coordinator = with("coordinator", "agent_grace = 'never'").unwrap().coordinator.unwrap();
+    assert_eq!(coordinator.agent_grace, Duration::MAX);
+    for (table, line, why) in [
+        ("agent", "segment = 'never'", "cannot be switched off"),
+        ("coordinator", "silence = 'off'", "cannot be switched off"),
+        ("agent", "keep_age = '1M'", "m for minutes"),
+        ("agent", "keep_age = 7", "invalid duration \"7\""),
+    ] {
+        let error = with(table, line).unwrap_err().to_string();
+        assert!(error.contains(why), "{line}: {error}");
+    }
+}
+
+#[test]
+fn the_socket_replaces_only_the_servers_own_address() {
+    let text = whole().replace("[agent.server]", "[agent.server]\nsocket = 'run/my.sock'");
+    let own = parse(&text).unwrap().agent.unwrap().server.unwrap().connection;
+    assert_eq!((own.host.as_str(), own.port), ("127.0.0.1", 3306));
+    let copy = ServerConfig { fallback_port: None, ..own.clone() };
+    assert_eq!(copy.socket(), Some(Path::new("/etc/plimsoll/run/my.sock")));
+    assert_eq!(own.socket_for(33062), None);
+    assert_eq!(ServerConfig { host: "db2".to_owned(), ..own.clone() }.socket(), None);
+    assert_eq!(ServerConfig { port: 3307, ..own }.socket(), None);
 }

@@ -9,8 +9,8 @@ use serde::Serialize;
 use ureq::tls::{Certificate, ClientCert, PrivateKey, RootCerts, TlsConfig};
 
 use super::Error;
-use crate::certificate;
 use crate::config::{Config, HttpAccess, Secret};
+use crate::{certificate, text_file};
 
 /// The definitions of many tables are long (`plimsoll verify`); nothing else is.
 const ANSWER_MAX: u64 = 256 << 20;
@@ -208,16 +208,16 @@ fn environment_token(given: &Credentials) -> Result<Option<Secret>, Error> {
 }
 
 fn read_token(file: &Path) -> Result<Secret, Error> {
-    let text = std::fs::read_to_string(file).ok();
-    let token = text.as_deref().and_then(first_token);
-    token.ok_or_else(|| Error::Token(file.display().to_string()))
+    let name = file.display();
+    let text = text_file::read(file).map_err(|error| Error::Token(format!("{name} ({error})")))?;
+    first_token(&text).ok_or_else(|| Error::Token(name.to_string()))
 }
 
-/// The first line: the one that is accepted everywhere while tokens are being changed.
+/// The first line that is not blank: the one that is accepted everywhere while tokens are being changed.
 fn first_token(text: &str) -> Option<Secret> {
-    let line = text.lines().next()?;
-    let legal = !line.is_empty() && line.bytes().all(|byte| byte.is_ascii_graphic());
-    legal.then(|| Secret::new(line))
+    let mut lines = text.lines().map(|line| Secret::new(line).cleaned());
+    let token = lines.find(|line| !line.reveal().is_empty())?;
+    token.reveal().bytes().all(|byte| byte.is_ascii_graphic()).then_some(token)
 }
 
 fn tls(given: &Credentials, access: &HttpAccess) -> Result<Option<TlsConfig>, Error> {
@@ -267,7 +267,23 @@ fn client_certificate(cert: &Path, key: &Path) -> Result<ClientCert, Error> {
         problem: problem.to_string(),
         wanted: "a private key",
     };
-    let pem = std::fs::read(key).map_err(|error| unusable(&error))?;
+    let pem = certificate::read_pem(key).map_err(|error| unusable(&error))?;
     let key = PrivateKey::from_pem(&pem).map_err(|error| unusable(&error))?;
     Ok(ClientCert::new_with_certs(&chain, key))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_token_file_may_have_invisible_characters() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        for bytes in [&b"\xef\xbb\xbfab \r\n\r\n"[..], b"\nab\nnext\n", b"\xff\xfea\0b\0\r\0\n\0"] {
+            std::fs::write(&file, bytes).unwrap();
+            assert_eq!(read_token(file.path()).unwrap().reveal(), "ab", "{bytes:?}");
+        }
+        std::fs::write(&file, "a b\n").unwrap();
+        assert!(read_token(file.path()).unwrap_err().to_string().contains("without spaces"));
+    }
 }

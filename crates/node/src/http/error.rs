@@ -11,27 +11,29 @@ pub enum Error {
     #[error(transparent)]
     File(#[from] certificate::Error),
     /// Certificate and key, or the authority, are refused by the TLS library.
-    #[error("HTTPS: certificate, key and authority do not work together")]
+    #[error("HTTPS: the certificate, key and CA do not match; check [http] tls")]
     Tls(#[source] rustls::Error),
     /// The clients' authority cannot be used.
-    #[error("HTTPS: the authority of the clients' certificates cannot be used")]
+    #[error("HTTPS: cannot use the CA in client_ca")]
     ClientAuthority(#[source] rustls::server::VerifierBuilderError),
     /// HTTPS was switched on or off in the file of a running process.
     #[error("[http] tls was added or removed: that needs a restart")]
     TlsSwitched,
     /// Randomness for the comparison of tokens.
-    #[error("the system gives no random bytes")]
+    #[error("cannot get random bytes from the operating system")]
     Random,
     /// A token for the command line.
-    #[error("no token can be read from {0}; name a readable file with a token of printable ASCII")]
+    #[error(
+        "cannot read a token from {0}; it must hold a token of printable ASCII, without spaces"
+    )]
     Token(String),
     /// A verb that is to use HTTPS knows no authority.
     #[error(
-        "no authority is known for HTTPS; give --ca FILE, or set ca (or client_ca) in [http] tls"
+        "no CA is configured for HTTPS; pass --ca FILE, or set ca (or client_ca) in [http] tls"
     )]
     NoAuthority,
     /// One of a pair.
-    #[error("--cert and --key belong together: the client's certificate and its key")]
+    #[error("--cert and --key must be given together")]
     HalfCertificate,
     /// `--config` names a file that cannot be used.
     #[error(transparent)]

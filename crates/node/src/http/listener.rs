@@ -91,7 +91,7 @@ impl axum::serve::Listener for BoundedListener {
                     return (stream, peer);
                 }
                 Err(error) => {
-                    tracing::warn!(code = %Code::ACCEPT_FAILED, %error, "cannot accept for HTTP");
+                    tracing::warn!(code = %Code::ACCEPT_FAILED, %error, "cannot accept an HTTP connection");
                     tokio::time::sleep(PAUSE).await;
                 }
             }

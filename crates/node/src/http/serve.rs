@@ -101,8 +101,8 @@ async fn admit(
     next: Next,
 ) -> Response {
     if request.uri().path() != HEALTH && !door.admits(request.headers()) {
-        let text = "this needs the cluster's HTTP token: Authorization: Bearer TOKEN ([http] \
-                    token_file; `plimsoll` verbs take --token-file or PLIMSOLL_HTTP_TOKEN)";
+        let text = "missing or wrong HTTP token: send Authorization: Bearer TOKEN with the token in [http] \
+         token_file; `plimsoll` subcommands take --token-file or PLIMSOLL_HTTP_TOKEN";
         let challenge = [(header::WWW_AUTHENTICATE, "Bearer realm=\"plimsoll\"")];
         let body = Json(json!({ "error": text, "code": Code::HTTP_CREDENTIAL }));
         return (StatusCode::UNAUTHORIZED, challenge, body).into_response();
@@ -111,10 +111,12 @@ async fn admit(
     request.extensions_mut().insert(Arc::clone(&busy));
     // Here, so that no handler waits for a body that comes byte by byte, or never.
     let (head, body) = request.into_parts();
-    let late = || format!("the request's body has not come within {} s", patience.as_secs());
+    let late = || format!("the request body did not arrive within {} s", patience.as_secs());
     let (status, error) = match timeout(patience, to_bytes(body, BODY_MAX)).await {
         Ok(Ok(body)) => return next.run(Request::from_parts(head, body.into())).await,
-        Ok(Err(error)) => (StatusCode::BAD_REQUEST, format!("the request's body: {error}")),
+        Ok(Err(error)) => {
+            (StatusCode::BAD_REQUEST, format!("cannot read the request body: {error}"))
+        }
         Err(_) => (StatusCode::REQUEST_TIMEOUT, late()),
     };
     (status, Json(json!({ "error": error, "code": Code::HTTP_REQUEST }))).into_response()

@@ -12,23 +12,26 @@ use crate::explain::Code;
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// The own identity cannot be sent.
-    #[error("{0:?} cannot name a peer or cluster; use 1 to 63 letters, digits, '_', '.' or '-'")]
+    #[error(
+        "{0:?} is not a valid peer or cluster name; use 1 to 63 letters, digits, '_', '.' or '-'"
+    )]
     Name(String),
     /// A PEM file.
     #[error(transparent)]
     TlsFile(#[from] certificate::Error),
     /// The authority cannot be used.
-    #[error("cluster TLS: the authority cannot be used: {0}")]
+    #[error("cluster TLS: cannot use the CA: {0}")]
     TlsAuthority(String),
     /// Certificates were added to or removed from the file of a running process.
     #[error("[cluster] tls was added or removed: that needs a restart")]
     TlsSwitched,
     /// Certificate and key, or the authority, are refused by the TLS library.
-    #[error("cluster TLS: certificate, key and authority do not work together")]
+    #[error("cluster TLS: the certificate, key and CA do not match; check [cluster] tls")]
     TlsSetup(#[source] rustls::Error),
     /// The port cannot be listened on.
     #[error(
-        "cannot listen on {address}; is another process on this port, or the address not ours?"
+        "cannot listen on {address}; check that the port is free and the address belongs to this \
+         host"
     )]
     Bind {
         /// `host:port`.
@@ -55,7 +58,7 @@ pub enum Error {
         deadline: Duration,
     },
     /// The TLS handshake failed.
-    #[error("{peer}: TLS handshake failed; both sides need TLS and certificates of one authority")]
+    #[error("{peer}: TLS handshake failed; both sides need TLS and certificates from the same CA")]
     TlsHandshake {
         /// Address.
         peer: String,
@@ -65,8 +68,8 @@ pub enum Error {
     },
     /// The handshake broke off. What a peer sees that does not belong here.
     #[error(
-        "{peer} closed the connection during the handshake; are cluster name, secret and TLS the \
-         same there? Its log says more"
+        "{peer} closed the connection during the handshake; check its log, and that the cluster \
+         name, secret and TLS settings match"
     )]
     Refused {
         /// Address.
@@ -76,7 +79,7 @@ pub enum Error {
         source: io::Error,
     },
     /// Not our protocol.
-    #[error("{peer} does not speak this protocol")]
+    #[error("{peer} does not speak Plimsoll's protocol; check the address")]
     Garbage {
         /// Address.
         peer: String,
@@ -91,13 +94,15 @@ pub enum Error {
     #[error("the cluster's secret is missing")]
     NoSecret,
     /// The secret was not proven.
-    #[error("{peer} has not proven the cluster's secret; is it the same there?")]
+    #[error("{peer} failed authentication; check that both sides have the same cluster secret")]
     BadProof {
         /// Address.
         peer: String,
     },
     /// No common version.
-    #[error("{peer} speaks versions {theirs}, we speak {ours}; upgrade the older one")]
+    #[error(
+        "{peer} supports protocol versions {theirs}, this process {ours}; upgrade the older one"
+    )]
     Version {
         /// Address.
         peer: String,
@@ -107,7 +112,7 @@ pub enum Error {
         theirs: Versions,
     },
     /// Another role than asked for.
-    #[error("{peer} is a {found}, not a {wanted}; is the address right?")]
+    #[error("{peer} is a {found}, not a {wanted}; check the address")]
     Role {
         /// Address.
         peer: String,
@@ -117,7 +122,7 @@ pub enum Error {
         found: PeerRole,
     },
     /// Randomness for the nonce.
-    #[error("the system gives no random bytes")]
+    #[error("cannot get random bytes from the operating system")]
     Random,
     /// A message longer than this side takes.
     #[error("{peer} sent a message of {bytes} bytes; the limit here is {limit}")]
@@ -130,13 +135,13 @@ pub enum Error {
         limit: usize,
     },
     /// A message of length zero.
-    #[error("{peer} sent a message without a kind")]
+    #[error("{peer} sent an empty message")]
     Empty {
         /// Address.
         peer: String,
     },
     /// The connection ended inside a message.
-    #[error("{peer} ended the connection inside a message")]
+    #[error("{peer} closed the connection in the middle of a message")]
     Truncated {
         /// Address.
         peer: String,
@@ -151,7 +156,7 @@ pub enum Error {
         source: io::Error,
     },
     /// The peer does not read.
-    #[error("{peer} took no message for {deadline:?}")]
+    #[error("{peer} has not read any message for {deadline:?}")]
     Stuck {
         /// Address.
         peer: String,
@@ -159,19 +164,19 @@ pub enum Error {
         deadline: Duration,
     },
     /// An earlier send failed or was cancelled half-way: nothing sensible can follow on this stream.
-    #[error("an earlier message to {peer} went out in part only")]
+    #[error("an earlier message to {peer} was only partly sent")]
     Torn {
         /// Address.
         peer: String,
     },
     /// A message that does not fit the length field.
-    #[error("a message of {bytes} bytes cannot be sent")]
+    #[error("a message of {bytes} bytes is too large to send")]
     Unsendable {
         /// Its length.
         bytes: usize,
     },
     /// A body that cannot be written as, or read from, JSON.
-    #[error("message of kind {kind} is not the JSON it should be")]
+    #[error("invalid JSON in a message of kind {kind}")]
     Json {
         /// The message's kind.
         kind: u8,

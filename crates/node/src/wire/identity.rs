@@ -65,7 +65,7 @@ pub struct Keys {
 impl Keys {
     fn load(cluster: &ClusterConfig) -> Result<Keys, Error> {
         let tls = cluster.tls.as_ref().map(TlsMaterial::load).transpose()?;
-        Ok(Keys { secrets: cluster.secrets.clone(), tls })
+        Ok(Keys { secrets: cluster.handshake_secrets(), tls })
     }
 }
 

@@ -382,7 +382,7 @@ fn unusable_tls_files_are_named() {
     let empty = load(TlsFiles { cert: tls("ca", "member").key, ..tls("ca", "member") });
     assert!(empty.contains("member.key") && empty.contains("no certificate"), "{empty}");
     let mixed = load(TlsFiles { key: tls("ca", "foreign").key, ..tls("ca", "member") });
-    assert!(mixed.contains("do not work together"), "{mixed}");
+    assert!(mixed.contains("do not match"), "{mixed}");
 }
 
 #[test]

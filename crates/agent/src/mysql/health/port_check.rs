@@ -3,10 +3,9 @@
 use std::io::ErrorKind;
 use std::time::Duration;
 
-use plimsoll_mysql::reach::{finish_handshake, probe_pause, reachable};
+use plimsoll_mysql::reach::{LocalProbe, probe_pause, reachable};
 use plimsoll_node::config::ServerConfig;
 use plimsoll_node::explain::Code;
-use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 
@@ -34,15 +33,16 @@ enum Door {
     Silent,
 }
 
-async fn knock(address: (&str, u16)) -> Door {
+async fn knock(server: &ServerConfig) -> Door {
     let greeted = async {
-        let stream = TcpStream::connect(address).await?;
-        stream.peek(&mut [0]).await?;
-        finish_handshake(stream);
+        let probe = LocalProbe::connect(server).await?;
+        probe.greeting().await?;
+        probe.finish();
         std::io::Result::Ok(())
     };
     match timeout(ANSWER, greeted).await {
         Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => Door::Refuses,
+        Ok(Err(error)) if error.kind() == ErrorKind::WouldBlock => Door::Silent,
         Ok(_) => Door::Speaks,
         Err(_) => Door::Silent,
     }
@@ -52,7 +52,6 @@ async fn knock(address: (&str, u16)) -> Door {
 /// look is a refused login. A server that is full, slow or locked still greets; one that has not for
 /// [`SILENT_FOR`] hangs.
 pub(crate) async fn watch(server: ServerConfig, shared: Shared, stop: CancellationToken) {
-    let address = (server.host.as_str(), server.port);
     loop {
         tokio::select! {
             () = stop.cancelled() => return,
@@ -62,7 +61,7 @@ pub(crate) async fn watch(server: ServerConfig, shared: Shared, stop: Cancellati
         let mut silent: Option<Instant> = None;
         while !stop.is_cancelled() {
             let began = Instant::now();
-            let door = knock(address).await;
+            let door = knock(&server).await;
             silent = silent.or(Some(began)).filter(|_| door == Door::Silent);
             let hangs = silent.is_some_and(|since| since.elapsed() >= SILENT_FOR);
             shared.change(|state| {

@@ -7,10 +7,9 @@
 use std::io::ErrorKind;
 use std::time::Duration;
 
-use plimsoll_mysql::reach::finish_handshake;
+use plimsoll_mysql::reach::LocalProbe;
 use plimsoll_mysql::server::{self, Family, Session};
 use plimsoll_node::config::ServerConfig;
-use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 
 use crate::mysql::session::CONNECT;
@@ -33,13 +32,13 @@ impl LastSession {
     /// After another session was lost: whether the server is shutting down with no write in progress.
     pub async fn server_has_quiesced(mut self, server: &ServerConfig) -> bool {
         sleep(SETTLE).await;
-        match timeout(CONNECT, TcpStream::connect((&*server.host, server.port))).await {
+        match timeout(CONNECT, LocalProbe::connect(server)).await {
             Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => {
                 // Queries on tables, including SHOW STATUS, are refused during a shutdown.
                 let status = self.0.row("SHOW ENGINE INNODB STATUS").await;
                 return status.is_ok_and(|row| lists_no_writer(&server::text(&row, 2)));
             }
-            Ok(Ok(stream)) => finish_handshake(stream),
+            Ok(Ok(probe)) => probe.finish(),
             _ => {}
         }
         false

@@ -60,7 +60,7 @@ pub(in super::super) async fn in_option_files(
 fn files_of(origins: &BTreeMap<String, Origin>, server: &ServerConfig) -> files::OptionFiles {
     // MySQL's persisted variables are read by SQL: their file is in the data folder, closed to other users.
     let paths = origins.values().filter_map(|origin| origin.file.clone());
-    match is_here(&server.host) {
+    match server.socket().is_some() || is_here(&server.host) {
         true => files::read(paths.filter(|path| !path.ends_with("mysqld-auto.cnf"))),
         false => files::OptionFiles::unseen(),
     }

@@ -215,7 +215,7 @@ impl fmt::Display for MysqlGtidSet {
                 if before.is_some() {
                     f.write_str(",")?;
                 }
-                write_uuid(f, uuid)?;
+                write!(f, "{}", uuid::Uuid::from_bytes_ref(uuid))?;
                 before = Some(uuid);
             }
             if !tag.is_empty() {
@@ -230,16 +230,6 @@ impl fmt::Display for MysqlGtidSet {
         }
         Ok(())
     }
-}
-
-fn write_uuid(f: &mut fmt::Formatter<'_>, uuid: &[u8; 16]) -> fmt::Result {
-    for (index, byte) in uuid.iter().enumerate() {
-        if matches!(index, 4 | 6 | 8 | 10) {
-            f.write_str("-")?;
-        }
-        write!(f, "{byte:02x}")?;
-    }
-    Ok(())
 }
 
 impl FromStr for MysqlGtidSet {

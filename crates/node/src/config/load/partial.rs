@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use super::{Fault, Files, parse_raw, validate_cluster};
 use crate::config::raw::{RawConfig, RawMode};
 use crate::config::{AgentConfig, ClusterConfig, Error, HttpAccess, Secret, agent, http};
+use crate::text_file;
 
 /// A syntactically valid configuration file whose secrets have not been read.
 #[doc(hidden)]
@@ -51,7 +52,7 @@ pub enum AgentPart {
 
 impl ConfigFile {
     pub fn read(path: &Path) -> Result<ConfigFile, Error> {
-        let text = std::fs::read_to_string(path)
+        let text = text_file::read(path)
             .map_err(|source| Error::Read { file: path.to_owned(), source })?;
         parse_raw(&text, path)?;
         Ok(ConfigFile { path: path.to_owned(), text })

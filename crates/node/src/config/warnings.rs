@@ -1,0 +1,34 @@
+//! Likely mistakes in a configuration that is valid.
+
+use super::{Config, Secret, StoreConfig};
+
+impl Config {
+    /// One line for each secret with a stray invisible character. Never shows a secret.
+    #[doc(hidden)]
+    pub fn warnings(&self) -> Vec<String> {
+        let mut secrets: Vec<(String, &Secret)> = Vec::new();
+        secrets.extend(self.cluster.secrets.iter().map(|one| ("the cluster secret".into(), one)));
+        if let Some(server) = self.agent.as_ref().and_then(|agent| agent.server.as_ref()) {
+            secrets.push(("the password of agent.server".into(), &server.connection.password));
+        }
+        if let Some(coordinator) = &self.coordinator
+            && let StoreConfig::Etcd(etcd) = &coordinator.store
+            && let Some((_, password)) = &etcd.login
+        {
+            secrets.push(("the password of coordinator.etcd".into(), password));
+        }
+        for user in self.router.iter().flat_map(|router| &router.users) {
+            let name = &user.name;
+            secrets.push((format!("the password of router user {name:?}"), &user.password));
+            if user.server_password != user.password {
+                let what = format!("the server password of router user {name:?}");
+                secrets.push((what, &user.server_password));
+            }
+        }
+        let warning = |(what, secret): (String, &Secret)| {
+            let stray = secret.stray_character()?;
+            Some(format!("{what} {stray}, which counts as part of it; remove that if unintended"))
+        };
+        secrets.into_iter().filter_map(warning).collect()
+    }
+}
