@@ -1,6 +1,6 @@
 //! A coordinator's HTTP API, as the operators' verbs use it.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::time::Duration;
 
 use anyhow::Context;
@@ -8,6 +8,7 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
 use super::discovery::Discovery;
+use super::output::note;
 use crate::explain::{Code, Coded};
 use crate::http::{Answer, Client, Credentials};
 
@@ -31,6 +32,8 @@ pub(super) struct Api {
     /// Otherwise the discovered address. Dropped when it stops answering, so that a command that
     /// polls moves on to the next leader.
     found: RefCell<Option<String>>,
+    /// Set until the user has been told which cluster the default configuration file selected.
+    unannounced: Cell<bool>,
     pub discovery: Discovery,
     client: Client,
 }
@@ -57,7 +60,8 @@ impl Api {
             discovery.require_coordinator()?;
         }
         let client = discovery.client(WITHIN)?;
-        Ok(Api { named, found: RefCell::default(), discovery, client })
+        let unannounced = Cell::new(named.is_none() && discovery.chosen_file().is_none());
+        Ok(Api { named, found: RefCell::default(), unannounced, discovery, client })
     }
 
     /// "the coordinator", with its address if that is known.
@@ -66,6 +70,13 @@ impl Api {
             Some(address) => format!("the coordinator at {address}"),
             None => "the coordinator".to_owned(),
         }
+    }
+
+    /// The command that shows the status of the same cluster.
+    pub(super) fn status_command(&self) -> String {
+        let address = self.named.iter().map(|address| format!(" --coordinator {address}"));
+        let file = self.discovery.chosen_file().map(|file| format!(" --config {}", file.display()));
+        format!("plimsoll status{}", address.chain(file).collect::<String>())
     }
 
     fn address(&self) -> Option<String> {
@@ -84,7 +95,12 @@ impl Api {
 
     /// Posts nothing to `path` and decodes the 2xx answer.
     pub(super) fn post_json<T: DeserializeOwned>(&self, path: &str) -> anyhow::Result<T> {
-        self.decode(&self.ask(|at| self.client.post(at, path, None::<&()>))?)
+        self.decode(&self.ask(|at| {
+            if self.unannounced.take() {
+                note(format!("using the coordinator at {at}, from {}", self.discovery.file_name()));
+            }
+            self.client.post(at, path, None::<&()>)
+        })?)
     }
 
     /// The one at the address, or the one that it names.

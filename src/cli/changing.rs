@@ -82,8 +82,9 @@ pub(super) fn change(what: &str, path: &str, patience: Patience) -> anyhow::Resu
         if !waiting.goes_on(&now)? {
             let text = format!(
                 "the change to generation {generation} is not committed after {} s: {now}. It \
-                 continues in the background; check `plimsoll status`",
-                patience.wait
+                 continues in the background; check `{}`",
+                patience.wait,
+                api.status_command()
             );
             return Err(Coded::new(Code::CHANGE_NOT_COMMITTED, text).into());
         }

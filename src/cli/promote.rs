@@ -46,11 +46,11 @@ struct Begun {}
 pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     let to = args.to.map(MemberName::new).transpose()?;
     let api = Api::new(args.coordinator)?;
-    let from = api.get_json::<Status>("/v1/status")?.source;
+    let Status { source: from, name: cluster, .. } = api.get_json("/v1/status")?;
     let asked = to.map_or(String::new(), |to| format!("?to={to}"));
     let Outlook { to, lost, here, .. } = api.get_json(&format!("/v1/promote{asked}"))?;
     lost.iter().try_for_each(say)?;
-    if !args.yes && !confirmed(&format!("Promote {to} anyway?"))? {
+    if !args.yes && !confirmed(&format!("Promote {to} in cluster {cluster} anyway?"))? {
         say("nothing was changed")?;
         return Ok(ExitCode::FAILURE);
     }

@@ -81,7 +81,8 @@ pub(super) fn opens(
         if Instant::now() >= until {
             let text = format!(
                 "{to} is not writable after {wait} s. The promotion continues in the \
-                 background; check `plimsoll status`"
+                 background; check `{}`",
+                api.status_command()
             );
             return Err(Coded::new(Code::SWITCHOVER, text).into());
         }

@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 
 use super::agents::http_address;
 use super::api::Api;
-use super::discovery::Discovery;
+use super::discovery::{Discovery, is_foreign_loopback};
 use super::output::note;
 use crate::cluster::ConsumerName;
 use crate::coordinator::Status;
@@ -190,8 +190,11 @@ fn find_agents(discovery: Discovery) -> anyhow::Result<Vec<String>> {
         // The feed itself needs no coordinator.
         Err(_) => Vec::new(),
     };
-    for address in members.iter().filter_map(http_address) {
-        if !agents.contains(&address) {
+    for member in &members {
+        if let Some(address) = http_address(member)
+            && !is_foreign_loopback(&address, &member.listen)
+            && !agents.contains(&address)
+        {
             agents.push(address);
         }
     }

@@ -108,7 +108,7 @@ async fn a_cluster_grows_and_shrinks_under_load(family: Family) -> Result<()> {
     explained(&play, "2 of s1, s2, s3, w1 flushed").await?;
 
     let early = w2.add(&play, &["--wait", "1"]).await;
-    let why = "its agent has not registered: start it; then ask again";
+    let why = "its agent has not registered: start it; then run the command again";
     ensure!(early.as_ref().is_err_and(|error| error.to_string().contains(why)), "{early:?}");
     ensure!(status(&play).await?["joining_generation"].is_null(), "nothing has begun");
     w2.start(&play)?;

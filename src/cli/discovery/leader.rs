@@ -3,7 +3,7 @@
 //! The leader sends its view to any peer that connects as a router; a standby closes the connection.
 //! The handshake proves that both sides know the cluster secret, so the answer can be trusted.
 
-use std::net::{IpAddr, SocketAddr, UdpSocket};
+use std::net::{IpAddr, SocketAddr, ToSocketAddrs, UdpSocket};
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
@@ -101,6 +101,13 @@ async fn ask(address: &str, identity: &Identity, timeout: Duration) -> anyhow::R
     Ok(Leader { wire: address.to_owned(), peer, view: message.json()? })
 }
 
+/// Whether `http` is a loopback address of a member that listens on another host. Here it is some other program's port.
+pub fn is_foreign_loopback(http: &str, listen: &str) -> bool {
+    let is_local =
+        || listen.to_socket_addrs().is_ok_and(|mut all| all.any(|one| is_this_host(one.ip())));
+    is_loopback(http) && !is_local()
+}
+
 fn is_loopback(address: &str) -> bool {
     address.starts_with("localhost:")
         || address.parse().is_ok_and(|address: SocketAddr| address.ip().is_loopback())
@@ -135,6 +142,9 @@ mod tests {
         let remote = leader("192.0.2.77:7100", view);
         assert!(remote.http().unwrap_err().to_string().contains("only on its own host"));
         assert_eq!(remote.agents().collect::<Vec<_>>(), ["db1:7002"]);
+        assert!(is_foreign_loopback("127.0.0.1:7002", "192.0.2.77:7001"));
+        assert!(!is_foreign_loopback("127.0.0.1:7002", "127.0.0.1:7001"));
+        assert!(!is_foreign_loopback("192.0.2.77:7002", "192.0.2.77:7001"));
     }
 
     #[test]

@@ -7,12 +7,14 @@
 mod address;
 mod leader;
 
+use std::path::Path;
 use std::time::Duration;
 
 use anyhow::Context;
 
 pub(super) use self::address::of_member;
 use self::leader::Leader;
+pub(super) use self::leader::is_foreign_loopback;
 use super::default_config;
 use super::failure::Usage;
 use crate::cluster::causes;
@@ -84,6 +86,11 @@ impl Discovery {
         known.extend(leader.agents());
         known.extend(leader.http().ok());
         all_in(&known)
+    }
+
+    /// The file that `--config` named.
+    pub fn chosen_file(&self) -> Option<&Path> {
+        self.credentials.config()
     }
 
     pub fn file(&self) -> Option<&ConfigFile> {

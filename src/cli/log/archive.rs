@@ -30,11 +30,11 @@ pub(super) struct Upload {
     /// $PLIMSOLL_CONFIG, or /etc/plimsoll/plimsoll.toml.
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
-    /// Upload to this URL instead of `agent.archive`, with the same credentials.
-    #[arg(long, value_name = "URL")]
+    /// Upload to this URL instead of `agent.archive`, with the same credentials. Needs --config.
+    #[arg(long, value_name = "URL", requires = "config")]
     to: Option<String>,
-    /// The last record that is known to be committed. Default: ask the running agent.
-    #[arg(long, value_name = "LSN", value_parser = super::parse_lsn)]
+    /// The last record that is known to be committed. Default: ask the running agent. Needs --config.
+    #[arg(long, value_name = "LSN", value_parser = super::parse_lsn, requires = "config")]
     through: Option<Lsn>,
     /// Print JSON.
     #[arg(long)]

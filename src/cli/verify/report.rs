@@ -123,7 +123,7 @@ impl Report {
                 if found.stopped_early {
                     rows.push_str("    the list is cut short: rows after this key range were not compared, and more may differ\n");
                 } else if found.rows.is_empty() {
-                    rows.push_str("    rows are not listed: the table has no unique key\n");
+                    rows.push_str("    rows are not listed: the table has no unique key that verify can use\n");
                 } else if found.truncated {
                     rows.push_str("    the list is cut short\n");
                 }

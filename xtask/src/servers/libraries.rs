@@ -67,7 +67,7 @@ pub(super) fn once(
     std::fs::write(&mark, wanted).with_context(|| format!("write {}", mark.display()))
 }
 
-fn python(place: &Path, log: &Path, libraries: &[&str]) -> Result<()> {
+pub(super) fn python(place: &Path, log: &Path, libraries: &[&str]) -> Result<()> {
     let mut make = Command::new("python3");
     make.args(["-m", "venv", "--clear"]).arg(place);
     run_quietly(&mut make, log).context("cannot make an environment for Python")?;

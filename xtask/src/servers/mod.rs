@@ -128,7 +128,12 @@ pub fn install_for_test_build(servers_next: bool) -> Result<()> {
         return Ok(());
     }
     install_packages(
-        &[&BUILD_PACKAGES[..], &TEST_BUILD_PACKAGES, &["python3", "libzstd1"]].concat(),
+        &[
+            &BUILD_PACKAGES[..],
+            &TEST_BUILD_PACKAGES,
+            &["python3", "python3-venv", "libzstd1", "xz-utils", "shellcheck"],
+        ]
+        .concat(),
     )
 }
 

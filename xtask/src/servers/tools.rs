@@ -6,7 +6,7 @@ use std::process::Command;
 use anyhow::{Context, Result};
 
 use super::cache_dir;
-use super::libraries::once;
+use super::libraries::{once, python};
 use crate::cargo;
 use crate::shell::{output_of, run_quietly};
 
@@ -14,6 +14,7 @@ use crate::shell::{output_of, run_quietly};
 const CONDA_CLIENTS: [&str; 3] = ["micromamba", "mamba", "conda"];
 /// The version that is installed, and the oldest that is used if the machine has one.
 const NEXTEST: (u32, u32, u32) = (0, 9, 132);
+const RUFF: &str = "ruff==0.14.*";
 
 /// The test runner cargo-nextest: the machine's own, or else one that this installs.
 ///
@@ -43,19 +44,28 @@ pub fn nextest() -> Result<PathBuf> {
 }
 
 /// Installs Docker Compose for the tests of docker-compose.yml, unless Docker has its plugin.
+/// Returns `false` if this machine has no means to install it.
 ///
 /// # Errors
 /// The installation failed.
-pub fn compose() -> Result<()> {
+pub fn compose() -> Result<bool> {
     const PACKAGE: &str = "docker-compose>=2.23.1";
     if output_of("docker", &["compose", "version"]).is_some() {
-        return Ok(());
+        return Ok(true);
     }
-    let Some(client) = conda_client() else {
-        eprintln!("warning: servers::compose needs `docker compose`, micromamba, mamba or conda");
-        return Ok(());
-    };
-    once(&cache_dir()?, "compose", PACKAGE, |place, log| conda(client, PACKAGE, place, log))
+    let Some(client) = conda_client() else { return Ok(false) };
+    once(&cache_dir()?, "compose", PACKAGE, |place, log| conda(client, PACKAGE, place, log))?;
+    Ok(true)
+}
+
+/// The Python linter ruff, in a virtual environment of its own.
+///
+/// # Errors
+/// The installation failed.
+pub fn ruff() -> Result<PathBuf> {
+    let cache = cache_dir()?;
+    once(&cache, "ruff", RUFF, |place, log| python(place, log, &[RUFF]))?;
+    Ok(cache.join("ruff/bin/ruff"))
 }
 
 /// The machine's client for conda-forge, if it has one.

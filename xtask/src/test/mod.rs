@@ -10,11 +10,12 @@ use std::path::Path;
 use anyhow::{Context, Result, bail, ensure};
 
 use self::scratch::Scratch;
-use self::selection::{REAL_SERVERS, Selection};
+use self::selection::{REAL_SERVERS, Selection, UPGRADE};
+use self::skipped::Skip;
 use self::stages::Stages;
-use crate::servers::versions::{self, Unavailable, VERSIONS};
+use crate::servers::versions::{self, VERSIONS};
 use crate::servers::{self, Family};
-use crate::{cargo, shell};
+use crate::{cargo, released, shell};
 
 /// Options of `cargo xtask test`.
 #[derive(Debug, clap::Args)]
@@ -33,6 +34,9 @@ pub struct Args {
     /// Without this, each version gets one short test.
     #[arg(long, conflicts_with_all = ["quick", "areas", "server"])]
     all_versions: bool,
+    /// Run only the rolling upgrade from the first release, which is built from the git history.
+    #[arg(long, conflicts_with_all = ["quick", "areas", "all_versions"])]
+    upgrade: bool,
 }
 
 /// The tests that depend most on the server's version.
@@ -51,11 +55,11 @@ pub fn run(args: &Args) -> Result<()> {
 
 fn run_stages(args: &Args, stages: &mut Stages) -> Result<()> {
     let selection = Selection::new(&args.areas, args.server, &selection::packages()?)?;
-    let lints = args.areas.is_empty();
+    let lints = args.areas.is_empty() && !args.upgrade;
     if lints {
         stages.run("format", || cargo::run(&["fmt", "--all", "--check"]))?;
     }
-    let (nextest, unavailable) = stages.run("install and build", || {
+    let (nextest, skips) = stages.run("install and build", || {
         servers::install_for_test_build(!args.quick)?;
         let install = || Ok((servers::tools::nextest()?, install_servers(args)?));
         shell::in_parallel(install, || cargo::run(&["test", "--workspace", "--no-run"]))
@@ -63,14 +67,22 @@ fn run_stages(args: &Args, stages: &mut Stages) -> Result<()> {
     if lints {
         let clippy = ["clippy", "--workspace", "--all-targets", "--", "-D", "warnings"];
         stages.run("clippy", || cargo::run(&clippy))?;
+        stages.run("ruff and shellcheck", lint_scripts)?;
         stages.run("fuzz/ and bench/ compile", check_other_workspaces)?;
     }
-    let skips = if args.quick { Vec::new() } else { skipped::find(&unavailable) };
+    if args.upgrade {
+        let released = stages.run("build the release", released::build)?;
+        let released = released.to_str().context("the target directory's name is not UTF-8")?;
+        let filter = format!("{} & {UPGRADE}", selection.filter(&[]));
+        return stages.run("upgrade tests", || {
+            run_tests(&nextest, &filter, &[("PLIMSOLL_RELEASED", released)])
+        });
+    }
     let strict = args.all_versions || std::env::var_os("CI").is_some_and(|value| !value.is_empty());
     if let Some(skip) = skips.first().filter(|_| strict) {
         bail!("{skip}; with CI set or --all-versions, no test may be skipped");
     }
-    let wanted = selection.filter(&skips);
+    let wanted = format!("{} & not {UPGRADE}", selection.filter(&skips));
     let without_servers = format!("({wanted}) & not {REAL_SERVERS}");
     if args.quick {
         return stages.run("tests without servers", || run_tests(&nextest, &without_servers, &[]));
@@ -83,13 +95,28 @@ fn run_stages(args: &Args, stages: &mut Stages) -> Result<()> {
     if args.all_versions { on_other_versions(&nextest, stages) } else { Ok(()) }
 }
 
-fn install_servers(args: &Args) -> Result<Vec<Unavailable>> {
+/// Returns the tests that this machine cannot run.
+fn install_servers(args: &Args) -> Result<Vec<Skip>> {
     if args.quick {
         return Ok(Vec::new());
     }
     servers::install(servers::Mysql::Wanted)?;
-    servers::tools::compose()?;
-    versions::install()
+    Ok(skipped::find(&versions::install()?, servers::tools::compose()?))
+}
+
+fn lint_scripts() -> Result<()> {
+    let shell_scripts =
+        [".ci/run", "ops/debian/postinst", "ops/debian/postrm", "ops/tarball/install.sh"];
+    for (linter, arguments) in [
+        (servers::tools::ruff()?, &["check", "--no-cache"][..]),
+        ("shellcheck".into(), &shell_scripts),
+    ] {
+        let status = cargo::in_workspace(&linter).args(arguments).status();
+        let status =
+            status.with_context(|| format!("cannot start {}; install it", linter.display()))?;
+        ensure!(status.success(), "{} found problems", linter.display());
+    }
+    Ok(())
 }
 
 /// They are workspaces of their own, which no other stage compiles.

@@ -8,7 +8,9 @@ use crate::cargo;
 use crate::servers::Family;
 
 /// The tests that start database servers.
-pub const REAL_SERVERS: &str = "test(/^servers::/)";
+pub const REAL_SERVERS: &str = "test(/^(servers|compatibility::cluster)::/)";
+/// The tests that need the released binary.
+pub const UPGRADE: &str = "test(/^servers::upgrade::/)";
 
 /// The tests that were asked for.
 pub struct Selection(String);
@@ -37,7 +39,9 @@ impl Selection {
         if let Some(server) = server {
             let other =
                 if server == Family::Mysql { Family::Mariadb } else { Family::Mysql }.name();
-            filter += &format!(" & not test(/^servers::.*(::{other}(::|_[0-9])|_{other}$)/)");
+            filter += &format!(
+                " & not test(/^(servers|compatibility)::.*(::{other}(::|_[0-9])|_{other}$)/)"
+            );
         }
         Ok(Selection(filter))
     }
@@ -86,7 +90,7 @@ mod tests {
         let skip = Skip { tests: "servers::full::".to_owned(), reason: String::new() };
         assert_eq!(
             filter(&[], Some(Family::Mariadb), &[skip]).unwrap(),
-            "all() & not test(/^servers::.*(::mysql(::|_[0-9])|_mysql$)/) & not test(/^servers::full::/)"
+            "all() & not test(/^(servers|compatibility)::.*(::mysql(::|_[0-9])|_mysql$)/) & not test(/^servers::full::/)"
         );
     }
 }

@@ -33,8 +33,8 @@ const PRIVILEGES: [(&str, &[&str], &str); 2] = [
     ),
 ];
 
-/// Tries the privileges, and adds the server versions that could not be installed.
-pub fn find(unavailable: &[Unavailable]) -> Vec<Skip> {
+/// Tries the privileges, and adds the server versions and tools that could not be installed.
+pub fn find(unavailable: &[Unavailable], has_compose: bool) -> Vec<Skip> {
     let denied =
         PRIVILEGES.into_iter().filter(|(_, probe, _)| output_of("unshare", probe).is_none());
     let denied = denied.map(|(privilege, _, tests)| Skip {
@@ -45,5 +45,10 @@ pub fn find(unavailable: &[Unavailable]) -> Vec<Skip> {
         let (flavor, series) = (missing.version.flavor, missing.version.series.replace('.', "_"));
         Skip { tests: format!("servers::versions::{flavor}_{series}"), reason: missing.to_string() }
     });
-    denied.chain(versions).collect()
+    let compose = (!has_compose).then(|| Skip {
+        tests: "servers::compose::".to_owned(),
+        reason: "these need `docker compose`, or micromamba, mamba or conda on PATH to install it"
+            .to_owned(),
+    });
+    denied.chain(versions).chain(compose).collect()
 }

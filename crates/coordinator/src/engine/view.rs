@@ -73,7 +73,7 @@ pub(super) fn standing(
         return Standing::Excluded { code: Code::CHANGE_REFUSED, reason };
     }
     if !state.counts(name) {
-        let reason = "it is new; `plimsoll member add` counts it in once its log has caught up";
+        let reason = "it is new; `plimsoll member add` makes it a voter once its log has caught up";
         let reason = reason.to_owned();
         return Standing::Excluded { code: Code::CHANGE_REFUSED, reason };
     }

@@ -52,8 +52,8 @@ pub enum Error {
     /// It broke under a statement that may have changed something.
     #[error(
         "the connection to {server} was lost while the statement ran, or the quorum did not \
-         confirm its commit: it may or may not have taken effect. Check the data; a request with \
-         an Idempotency-Key is safe to retry"
+         confirm its commit: it may or may not have taken effect. If the request had an \
+         Idempotency-Key, retry with the same key. Otherwise check the data before you retry"
     )]
     Unknown {
         /// Where it ran.
