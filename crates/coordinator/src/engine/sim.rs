@@ -4,6 +4,7 @@
 //! Checked: all epochs commit one and the same log.
 //! Beside each log stands a server, and sources change: whoever follows has a beginning of what is
 //! committed, whatever died in the middle of a promotion.
+//! Promises, matching, adoption and commit are decided by the code that agents run: [`Gate`], [`Fence`], [`Tracker`].
 //! Each planted bug must be found (else the simulation sees nothing).
 
 mod agents;
@@ -14,9 +15,12 @@ mod weakened;
 use std::collections::{BTreeMap, BTreeSet};
 
 use plimsoll_node::cluster::{AckWhen, DomainName, Grant, LogFormats, QuorumConfig, Rule};
-use plimsoll_replication::quorum::rule;
+use plimsoll_replication::log::{Gate, history};
 use plimsoll_replication::quorum::weights::Weighing;
+use plimsoll_replication::quorum::{Reported, Tracker, rule};
 use plimsoll_replication::report::{Knowledge, LogIdentity};
+use plimsoll_replication::ship::adopt::{self, Fence};
+use plimsoll_replication::ship::message::Standing;
 use wal::{ClusterId, Epoch, Incarnation, LogPoint, Lsn};
 
 use super::*;
@@ -32,6 +36,22 @@ const FIRST_WRITE: u64 = 1 << 32;
 
 fn writes(log: &[Entry]) -> Vec<u64> {
     log.iter().map(|entry| entry.1).filter(|number| *number >= FIRST_WRITE).collect()
+}
+
+/// The last record of `log`.
+fn tail(log: &[Entry]) -> Option<LogPoint> {
+    Some(LogPoint { epoch: Epoch::new(log.last()?.0)?, lsn: Lsn::new(log.len() as u64)? })
+}
+
+/// The last record of each epoch in `log`.
+fn epochs(log: &[Entry]) -> Vec<LogPoint> {
+    let ends_epoch = |&at: &usize| at == log.len() || log[at].0 != log[at - 1].0;
+    (1..=log.len()).filter(ends_epoch).filter_map(|at| tail(&log[..at])).collect()
+}
+
+/// The number of records up to and including `lsn`.
+fn length(lsn: Option<Lsn>) -> usize {
+    lsn.map_or(0, |lsn| usize::try_from(lsn.get()).unwrap())
 }
 
 /// What a member's server has, in order.
@@ -75,27 +95,30 @@ enum Bug {
 struct Log {
     entries: Vec<Entry>,
     flushed: usize,
-    promise: Option<Shipper>,
-    matched: usize,
+    gate: Gate,
     life: u8,
 }
 
 impl Log {
     fn new(life: u8) -> Log {
-        Log { entries: Vec::new(), flushed: 0, promise: None, matched: 0, life }
+        Log { entries: Vec::new(), flushed: 0, gate: Gate::new(None), life }
     }
 
     /// I5: to this shipper or a newer one only; the first word of a newer one is a promise.
     fn promises(&mut self, shipper: Shipper) -> bool {
-        match self.promise {
-            Some(known) if known == shipper => true,
-            Some(known) if known.epoch >= shipper.epoch => false,
-            _ => {
-                self.promise = Some(shipper);
-                self.matched = 0;
-                true
-            }
-        }
+        self.gate.may_promise(shipper).map(|()| self.gate.promise(shipper)).is_ok()
+    }
+
+    fn flushed_tail(&self) -> Option<LogPoint> {
+        tail(&self.entries[..self.flushed])
+    }
+
+    /// The number of records that may be applied, given the shipper's commit point (I4).
+    fn visible(&self, commit: usize) -> usize {
+        let mut gate = self.gate.clone();
+        gate.matched_through(None, Lsn::new(commit as u64));
+        gate.flushed(self.flushed_tail());
+        length(gate.visible())
     }
 }
 
@@ -105,12 +128,14 @@ struct Ship {
     /// That takes writes.
     open: bool,
     grant: Grant,
+    fence: Fence,
+    /// The logs of those who have promised.
     answers: BTreeMap<Voter, Vec<Entry>>,
     /// The log that it ships, its EpochStart at `start`; empty until it has adopted one.
     log: Vec<Entry>,
     start: usize,
-    under: Vec<QuorumConfig>,
-    reports: BTreeMap<Voter, usize>,
+    /// `None` until it has adopted a log.
+    tracker: Option<Tracker>,
     commit: usize,
 }
 
@@ -127,6 +152,7 @@ struct World {
     ships: Vec<Ship>,
     in_flight: Vec<(usize, Voter, usize)>,
     committed: Vec<Entry>,
+    /// Xorshift state. Some planted bugs are rare, and how soon the tests find them depends on this sequence.
     random: u64,
     /// How often the store was lost, and made anew.
     recovered: usize,
@@ -232,12 +258,12 @@ impl World {
             self.ships.push(Ship {
                 at,
                 open: false,
-                under: grant.commit.clone(),
                 grant,
+                fence: Fence::default(),
                 answers: BTreeMap::new(),
                 log: Vec::new(),
                 start: 0,
-                reports: BTreeMap::new(),
+                tracker: None,
                 commit: 0,
             });
         }
@@ -253,22 +279,23 @@ impl World {
         }
         let seen = log.entries[..log.flushed].to_vec();
         let ship = &mut self.ships[ship];
+        let standing = Standing { voter: voter.clone(), tail: tail(&seen), epochs: epochs(&seen) };
+        if adopt::counts(&ship.grant, &standing).is_err() {
+            return;
+        }
+        ship.fence.promised(standing);
         ship.answers.insert(voter, seen);
-        let promised: BTreeSet<Voter> = ship.answers.keys().cloned().collect();
-        let fence = match self.bug {
-            Bug::NewestRuleOnly => &ship.grant.commit[ship.grant.commit.len() - 1..],
-            _ => &ship.grant.fence[..],
-        };
-        let fenced = match self.bug {
-            Bug::ShortFence => fence.iter().all(|config| {
-                let there = |voter: &Voter| promised.contains(voter);
-                rule::missing_for_fence(config, there).is_none_or(|missing| missing.more == 1)
+        let mut grant = ship.grant.clone();
+        match self.bug {
+            Bug::NewestRuleOnly => grant.fence = grant.commit[grant.commit.len() - 1..].to_vec(),
+            Bug::ShortFence => grant.fence.retain(|config| {
+                let there = |voter: &Voter| ship.answers.contains_key(voter);
+                rule::missing_for_fence(config, there).is_some_and(|missing| missing.more > 1)
             }),
-            _ => rule::fenced_all(fence, &promised),
-        };
-        if fenced {
-            let key = |log: &&Vec<Entry>| (log.last().map(|last| last.0), log.len());
-            let best = ship.answers.values().max_by_key(key).cloned().unwrap_or_default();
+            _ => {}
+        }
+        if let Some(chosen) = ship.fence.choose(&grant) {
+            let best = ship.answers[&chosen.voter].clone();
             let server = &mut self.servers[ship.at];
             if self.bug == Bug::EarlyDrain && server.follows {
                 server.rows = writes(&best);
@@ -276,6 +303,8 @@ impl World {
             ship.start = best.len();
             ship.log = best;
             ship.log.push((shipper.epoch.get(), 0));
+            let start = tail(&ship.log).unwrap().lsn;
+            ship.tracker = Some(Tracker::new(grant.commit, start, name(ship.at), grant.ack));
             if ship.grant.commit.len() > 1 {
                 let generation = ship.grant.commit[1].generation;
                 ship.log.push((shipper.epoch.get(), generation));
@@ -290,20 +319,21 @@ impl World {
         if shipped.is_empty() || !log.promises(grant.shipper) {
             return;
         }
-        let at = log.entries.iter().zip(shipped).take_while(|(a, b)| a == b).count();
-        log.matched = log.matched.max(at);
+        let common = history::last_common(&epochs(&log.entries), &epochs(shipped));
+        log.gate.matched_through(common, None);
+        let at = length(common.map(|point| point.lsn));
         let Some(&next) = shipped.get(at) else { return };
         log.entries.truncate(at);
         log.flushed = log.flushed.min(at);
         log.entries.push(next);
-        log.matched = at + 1;
+        log.gate.matched_through(tail(&log.entries), None);
     }
 
     fn send_report(&mut self, ship: usize, index: usize) {
         let log = &self.logs[index];
-        let known = log.promise == Some(self.ships[ship].grant.shipper);
+        let known = log.gate.promised() == Some(self.ships[ship].grant.shipper);
         if known {
-            let upto = log.flushed.min(log.matched);
+            let upto = length(log.gate.reportable(log.flushed_tail()).map(|point| point.lsn));
             self.in_flight.push((ship, self.voter(index), upto));
         } else if self.bug == Bug::LateReport {
             let shipped = &self.ships[ship].log;
@@ -317,13 +347,10 @@ impl World {
         let pick = self.below(self.in_flight.len());
         let Some((ship, voter, upto)) = self.in_flight.get(pick).cloned() else { return Ok(()) };
         let ship = &mut self.ships[ship];
-        let known = ship.reports.entry(voter).or_default();
-        *known = upto.max(*known);
-        let point = |voter: &Voter| Lsn::new(*ship.reports.get(voter)? as u64);
-        let Some(point) = rule::committed_all(&ship.under, point) else { return Ok(()) };
-        let upto = usize::try_from(point.get()).unwrap();
-        // I2: only by a record of its own epoch.
-        if upto <= ship.start || upto <= ship.commit {
+        let Some(tracker) = &mut ship.tracker else { return Ok(()) };
+        tracker.report(voter, Reported { flushed: Lsn::new(upto as u64), applied: None });
+        let upto = length(tracker.commit());
+        if upto <= ship.commit {
             return Ok(());
         }
         ship.commit = upto;
@@ -386,9 +413,9 @@ impl World {
     /// The member's applier goes on, or its server finds out whether it may follow again.
     fn apply(&mut self, index: usize) -> Result<(), String> {
         let log = &self.logs[index];
-        let ship = self.ships.iter().find(|ship| log.promise == Some(ship.grant.shipper));
+        let ship = self.ships.iter().find(|ship| log.gate.promised() == Some(ship.grant.shipper));
         let Some(ship) = ship.filter(|ship| ship.at != index) else { return Ok(()) };
-        let visible = ship.commit.min(log.matched).min(log.flushed);
+        let visible = log.visible(ship.commit);
         let server = &mut self.servers[index];
         if server.follows {
             let seen = writes(&log.entries[..visible]);
@@ -419,7 +446,7 @@ impl World {
             (2..=4, _) => {
                 let log = &mut self.logs[index];
                 log.entries.truncate(log.flushed);
-                log.matched = 0;
+                log.gate = Gate::new(log.gate.promised());
                 self.register(index);
             }
             (5..=6, _) if self.may_lose(index) => {

@@ -6,17 +6,13 @@ use crate::recover::rebuild::{Told, rebuild};
 impl World {
     fn registration(&self, index: usize) -> Registration {
         let (voter, log) = (self.voter(index), &self.logs[index]);
-        let tail = log.flushed.checked_sub(1).map(|last| LogPoint {
-            epoch: Epoch::new(log.entries[last].0).unwrap(),
-            lsn: Lsn::new(log.flushed as u64).unwrap(),
-        });
         Registration {
             member: voter.member,
             log: Some(LogIdentity { cluster: CLUSTER, incarnation: voter.incarnation }),
             listen: String::new(),
             http: String::new(),
             server: None,
-            tail,
+            tail: log.flushed_tail(),
             promised: self.knows(index).shipper.map(|shipper| shipper.epoch),
             log_formats: LogFormats::OURS,
             timestamps: None,
@@ -30,7 +26,7 @@ impl World {
         let own = self.ships.iter().filter(|ship| ship.at == index);
         let granted = own.map(|ship| ship.grant.shipper).max_by_key(|shipper| shipper.epoch);
         let of = |shipper| Knowledge::of_grant(CLUSTER, shipper);
-        let known = of(granted).and(&of(self.logs[index].promise));
+        let known = of(granted).and(&of(self.logs[index].gate.promised()));
         self.heard[index].as_ref().map_or(known, |view| known.and(&Knowledge::from(view)))
     }
 
@@ -95,26 +91,25 @@ impl World {
         }
         let current = told && self.current(ship);
         let joint = self.engine.view(0).config;
-        let Ship { grant, log, under, commit, start, .. } = &mut self.ships[ship];
+        let Ship { grant, log, tracker, commit, start, .. } = &mut self.ships[ship];
         let (shipper, epoch) = (grant.shipper, grant.shipper.epoch.get());
-        if log.is_empty() {
-            return;
-        }
+        let Some(tracker) = tracker else { return };
         let newer = |a: &[QuorumConfig], b: &[QuorumConfig]| {
             a.last().map(|config| config.generation) > b.last().map(|config| config.generation)
         };
-        if current && joint.len() > 1 && newer(&joint, under) {
+        if current && joint.len() > 1 && newer(&joint, tracker.configs()) {
             log.push((epoch, joint[1].generation));
-            *under = joint;
+            tracker.set_configs(joint);
         }
+        let under = tracker.configs();
         let complete = *commit > *start;
         let last = under.last().map_or(0, |config| config.generation);
         let written = log.iter().position(|entry| *entry == (epoch, last));
         let changed = under.len() > 1 && written.is_some_and(|at| *commit > at);
         if changed || (self.bug == Bug::NarrowEarly && under.len() > 1) {
-            under.remove(0);
+            tracker.set_configs(under[1..].to_vec());
         }
-        let over = under.len() == 1 && written.is_some();
+        let over = tracker.configs().len() == 1 && written.is_some();
         let opens = complete && !self.ships[ship].open;
         if opens {
             self.open(ship);
