@@ -228,3 +228,27 @@ fn a_superseded_shipper_must_not_take_up_a_change() {
     assert_eq!(World::new(3, 1, Bug::None).change_behind_a_zombie(), Ok(()));
     World::new(3, 1, Bug::ZombieViews).change_behind_a_zombie().unwrap_err();
 }
+
+impl World {
+    /// s1 has committed alone. A change to two copies reaches only s1, which then dies.
+    fn failover_during_a_stricter_rule(&mut self) -> Result<(), String> {
+        let first = 0;
+        self.commit_alone()?;
+        self.ask(Wanted::Rule { tolerate: Some(1), domains: None, weights: Weighing::Stays });
+        self.talk(first);
+        self.through(first, 0)?;
+        self.talk(first);
+        self.promote(1);
+        self.ask_grant();
+        self.without_s1()
+    }
+}
+
+/// Random runs rarely reach this order. It loses a commit if either rule alone can commit or fence.
+#[test]
+fn a_joint_change_commits_and_fences_under_both_rules() {
+    assert_eq!(World::new(3, 1, Bug::None).failover_during_a_stricter_rule(), Ok(()));
+    for bug in [Bug::NarrowEarly, Bug::NewestRuleOnly] {
+        World::new(3, 1, bug).failover_during_a_stricter_rule().expect_err(&format!("{bug:?}"));
+    }
+}
