@@ -14,7 +14,7 @@ const MINUTE: Duration = Duration::from_secs(60);
 const HOUR: Duration = Duration::from_secs(3600);
 
 fn load(name: &str) -> Config {
-    Config::load(&released("config").join(name)).unwrap()
+    Config::load(&released("config").join(name)).expect("the released file loads")
 }
 
 #[test]

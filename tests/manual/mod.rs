@@ -14,14 +14,15 @@ fn root() -> &'static Path {
 fn pages() -> Vec<PathBuf> {
     let folders =
         ["", "docs", "docs/internals", "schemas", "wal", "fuzz", "crates/node/src/explain/pages"];
-    let files = folders.iter().flat_map(|folder| fs::read_dir(root().join(folder)).unwrap());
-    let files = files.map(|entry| entry.unwrap().path());
+    let files =
+        folders.iter().flat_map(|folder| fs::read_dir(root().join(folder)).expect("a folder"));
+    let files = files.map(|entry| entry.expect("a file").path());
     files.filter(|path| path.extension().is_some_and(|extension| extension == "md")).collect()
 }
 
 /// The text outside fenced code blocks.
 fn prose(page: &Path) -> String {
-    fs::read_to_string(page).unwrap().split("```").step_by(2).collect()
+    fs::read_to_string(page).expect("a page").split("```").step_by(2).collect()
 }
 
 /// The anchors that GitHub gives a page's headings.

@@ -49,7 +49,7 @@ fn main() -> ExitCode {
         Task::Dist(args) => dist::run(&args),
         Task::Servers => servers::install(servers::Mysql::Wanted)
             .and_then(|()| servers::tools::compose())
-            .and_then(|()| servers::versions::install().map(drop)),
+            .and_then(|_| servers::versions::install().map(drop)),
         Task::Bench(args) => workloads::bench(&args),
         Task::Chaos(args) => chaos::run(&args),
         Task::Model(args) => model::run(&args),

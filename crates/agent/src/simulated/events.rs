@@ -16,7 +16,9 @@ const NUMBER: std::ops::Range<usize> = 36..44;
 pub(super) const FILE: &str = "binlog.000001";
 
 fn corpus() -> Vec<Bytes> {
-    binlog::events(&Bytes::from_static(&CORPUS[4..])).map(|event| event.unwrap().raw).collect()
+    binlog::events(&Bytes::from_static(&CORPUS[4..]))
+        .map(|event| event.expect("a valid corpus").raw)
+        .collect()
 }
 
 /// The event with these bytes, whose place ends at `log_pos`.

@@ -54,6 +54,7 @@ impl PacketBuffer {
     ///
     /// # Errors
     /// [`Error::PacketTooLarge`], before the memory for it is taken.
+    #[allow(clippy::should_implement_trait, reason = "it can fail, and None is not the end")]
     pub fn next(&mut self) -> Result<Option<BytesMut>, Error> {
         while let Some(len) = self.frame_len() {
             let before = self.joined.as_ref().map_or(0, BytesMut::len);

@@ -338,7 +338,7 @@ async fn accept_now(
     let lost = |source| Error::Lost { peer: peer.clone(), source };
     let keys = me.keys();
     #[cfg_attr(
-        not(test),
+        not(feature = "sim"),
         expect(clippy::infallible_destructuring_match, reason = "tests have another kind")
     )]
     let mut stream = match accepted {
