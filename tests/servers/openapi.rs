@@ -136,7 +136,7 @@ fn verify(client: &mut Client, play: &Playground) -> Result<()> {
     let (table, range) = (json!({ "schema": "d", "name": "t" }), json!({}));
     for (mut body, status) in [
         (json!({ "do": "unknown" }), 422),
-        (json!({ "do": "catalog" }), 409),
+        (json!({ "do": "catalog" }), 503),
         (json!({ "do": "source_snapshot" }), 200),
         (json!({ "do": "catalog" }), 200),
         (json!({ "do": "chunk", "table": table, "range": range, "rows": 1 }), 200),
