@@ -102,7 +102,7 @@ pub fn find(dir: &Path, questions: u64) -> Result<Value> {
     reader.index_sealed(usize::MAX)?;
     let indexed = began.elapsed().as_secs_f64();
     let last = log.tail().context("an empty log")?.lsn.get();
-    let mut random = Random(3);
+    let mut random = Random::new(3);
     let mut times = Vec::new();
     // The first quarter makes it warm.
     for question in 0..questions + questions / 4 {

@@ -11,7 +11,7 @@ const POOL_BYTES: usize = 16 << 20;
 
 /// Transactions of `length` bytes.
 pub fn pool(length: usize) -> Vec<Bytes> {
-    let mut random = Random(7);
+    let mut random = Random::new(7);
     (0..(POOL_BYTES / length).max(64)).map(|_| transaction(&mut random, length).into()).collect()
 }
 
