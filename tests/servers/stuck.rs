@@ -25,7 +25,7 @@ async fn a_stuck_source_is_given_up_and_a_locked_one_is_not(family: Family) -> R
     ensure!(built.status.success(), "{}", String::from_utf8_lossy(&built.stderr));
     let mut command = std::process::Command::new(PLIMSOLL);
     command.env("LD_PRELOAD", library).env("STUCK", switches.path());
-    let play = Playground::start_by(command, family, &["--promote", "auto"]).await?;
+    let play = Playground::start_on_disk(command, family, &["--promote", "auto"]).await?;
     let ledger = Ledger::start_following(&play.source()?, &play.ready()?.servers, 2).await?;
     ledger.grows(50, SOON).await?;
 

@@ -45,10 +45,32 @@ impl Playground {
 
     /// By this command, which ends in our program's name.
     pub async fn start_by(
-        mut command: Command,
+        command: Command,
         family: Family,
         arguments: &[&str],
     ) -> Result<Playground> {
+        let command = Playground::command(command, family, arguments);
+        Playground::usable(plimsoll_driver::Playground::spawn(Path::new(PLIMSOLL), command)?).await
+    }
+
+    /// As [`Playground::start_by`], never in /dev/shm: MariaDB maps its redo log there, instead of
+    /// writing and flushing it.
+    pub async fn start_on_disk(
+        command: Command,
+        family: Family,
+        arguments: &[&str],
+    ) -> Result<Playground> {
+        let (command, parent) =
+            (Playground::command(command, family, arguments), std::env::temp_dir());
+        Playground::usable(plimsoll_driver::Playground::spawn_in(
+            &parent,
+            Path::new(PLIMSOLL),
+            command,
+        )?)
+        .await
+    }
+
+    fn command(mut command: Command, family: Family, arguments: &[&str]) -> Command {
         command.args(["playground", "--server", &family.to_string()]).args(arguments);
         if !arguments.contains(&"--promote") {
             // A test that kills the source's server mostly wants the same one back.
@@ -59,8 +81,11 @@ impl Playground {
         {
             command.args(["--server-version", &version]);
         }
-        let mut play =
-            Playground(plimsoll_driver::Playground::spawn(Path::new(PLIMSOLL), command)?);
+        command
+    }
+
+    async fn usable(spawned: plimsoll_driver::Playground) -> Result<Playground> {
+        let mut play = Playground(spawned);
         play.0.usable().await?;
         Ok(play)
     }

@@ -29,9 +29,14 @@ pub struct Playground {
 impl Playground {
     /// Starts `command`, which runs `program playground` with the caller's arguments.
     /// [`Playground::usable`] waits for the cluster.
-    pub fn spawn(program: &Path, mut command: Command) -> Result<Playground> {
+    pub fn spawn(program: &Path, command: Command) -> Result<Playground> {
         let parent = std::env::var_os(DIRECTORY).map_or_else(std::env::temp_dir, PathBuf::from);
-        let home = tempfile::tempdir_in(&parent)
+        Playground::spawn_in(&parent, program, command)
+    }
+
+    /// As [`Playground::spawn`], with the cluster's files under `parent`.
+    pub fn spawn_in(parent: &Path, program: &Path, mut command: Command) -> Result<Playground> {
+        let home = tempfile::tempdir_in(parent)
             .with_context(|| format!("make a folder in {}", parent.display()))?;
         let words = File::create(home.path().join("playground.log"))?;
         command.arg("--dir").arg(home.path().join("play"));

@@ -17,14 +17,15 @@ use wal::{Lsn, Timestamp};
 
 use super::adopt::Adopt;
 use super::feed::{Acknowledged, Asked};
+use super::rewind::{Rewind, RewindAnswer};
 use super::status::{Is, LogStatus, Status};
 use super::token::{Of, Wait};
-use crate::evidence::Evidence;
+use crate::eligibility::findings::Verified;
+use crate::native::request::{Ask as NativeAsk, Done as NativeDone, Place as NativePlace};
+use crate::rejoin::evidence::Evidence;
+use crate::rejoin::{held_tail, replay};
 use crate::state::Released;
 use crate::storage::retention::{Holder, Kind};
-use crate::{
-    NativeAsk, NativeDone, NativePlace, Rewind, RewindAnswer, Verified, held_tail, replay,
-};
 
 const WITNESS: (u16, &str) = (409, "This member is a witness.");
 const NO_COORDINATOR: (u16, &str) = (503, "The coordinator is unreachable.");
