@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use anyhow::{Context, bail};
+use anyhow::Context;
 use serde::Serialize;
 
 use super::default_config;
@@ -15,7 +15,7 @@ use super::status::clean;
 use crate::apply;
 use crate::config::{AgentPart, Config, ConfigFile, ServerConfig};
 use crate::doctor::{self, Examined, Facts, Finding, Mend, Role, Verdict};
-use crate::explain::Code;
+use crate::explain::{Code, Coded};
 use crate::server::{self, Session};
 
 /// A server that does not answer a login or a question. Listing the tables of a large one takes time.
@@ -139,7 +139,8 @@ fn server_of(config: &Config) -> anyhow::Result<(&str, &ServerConfig)> {
     let file = config.path.display();
     let found = config.agent.as_ref().and_then(|agent| Some((agent, agent.server.as_ref()?)));
     let Some((agent, server)) = found else {
-        bail!("{file} has no [agent.server]: a witness has no server to check");
+        let text = format!("{file} has no [agent.server]: a witness has no server to check");
+        return Err(Coded::new(Code::CONFIG_NO_TABLE, text).into());
     };
     Ok((agent.name.as_str(), &server.connection))
 }

@@ -371,7 +371,7 @@ async fn silence_shows_within_seconds_and_says_for_whom_commits_wait() {
     agents.pop();
     let status = coordinator.until("s3 is gone", |status| !status.members[2].live).await;
     assert!(status.healthy, "{status:#?}");
-    assert_eq!(status.alarms, [Coded::new(Code::MEMBER_AWAY, "s3: gone")]);
+    assert_eq!(status.alarms, [Coded::new(Code::MEMBER_AWAY, "s3: its agent is disconnected")]);
     agents.pop();
     let status = coordinator.until("unhealthy", |status| !status.healthy).await;
     assert_eq!(status.alarms[0].text, "quorum lost: commits wait for 1 of s2, s3");

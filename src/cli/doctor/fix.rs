@@ -1,6 +1,7 @@
 //! `plimsoll doctor --fix`: runs statements until none is left, and keeps its files beside the configuration.
 
 use std::io::{ErrorKind, Write};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
@@ -45,13 +46,26 @@ pub(super) async fn fix(args: &Args, report: &Report, config: &Config) -> anyhow
         findings = examine_one(Some(report.role), config).await?.findings;
     }
     if written {
+        let restricted = !is_readable_by_all(&file);
         let file = file.display();
         writeln!(
             out,
             "{member}: for the next start of the server, add to its option file: !include {file}"
         )?;
+        if restricted {
+            writeln!(
+                out,
+                "{member}: not every user can read {file}. If the server's user cannot, copy its lines into the option file instead"
+            )?;
+        }
     }
     Ok(())
+}
+
+/// The packages close /etc/plimsoll to other users, and so to the database server.
+fn is_readable_by_all(file: &Path) -> bool {
+    let allows = |path: &Path, bit: u32| path.metadata().is_ok_and(|found| found.mode() & bit != 0);
+    allows(file, 0o004) && file.ancestors().skip(1).all(|directory| allows(directory, 0o001))
 }
 
 fn announce_read_only(report: &Report) -> std::io::Result<()> {
@@ -121,4 +135,26 @@ fn add_options(file: &Path, findings: &[Finding]) -> anyhow::Result<bool> {
 
 fn beside(config: &Config, member: &str, ending: &str) -> PathBuf {
     config.path.with_file_name(format!("plimsoll-{member}.{ending}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs::{Permissions, set_permissions};
+    use std::os::unix::fs::PermissionsExt;
+
+    use super::*;
+
+    #[test]
+    fn a_closed_directory_hides_a_readable_file() {
+        let directory = tempfile::tempdir_in("/tmp").unwrap();
+        let file = directory.path().join("plimsoll-s1.cnf");
+        std::fs::write(&file, "").unwrap();
+        for (of_directory, of_file, readable) in
+            [(0o755, 0o644, true), (0o750, 0o644, false), (0o755, 0o640, false)]
+        {
+            set_permissions(directory.path(), Permissions::from_mode(of_directory)).unwrap();
+            set_permissions(&file, Permissions::from_mode(of_file)).unwrap();
+            assert_eq!(is_readable_by_all(&file), readable, "{of_directory:o} {of_file:o}");
+        }
+    }
 }

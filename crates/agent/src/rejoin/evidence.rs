@@ -24,7 +24,7 @@ const FILE: &str = "tail-evidence.json";
 pub enum Evidence {
     /// None, for this reason.
     Missing(String),
-    /// Only our ACK has released transactions outside `baseline`, for as long as watch `id` ran.
+    /// While watch `id` ran, every commit after `baseline` waited for the agent's ACK.
     Watching { baseline: Committed, id: u64 },
     /// The same, and the agent saw the server's process end.
     ServerEnded { baseline: Committed },

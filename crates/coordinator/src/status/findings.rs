@@ -235,7 +235,11 @@ impl Findings {
             match standing(known, picture).1 {
                 Some(why) => self.alarms.push(why.of(format!("{name} is not a voter"))),
                 None if !member.live => {
-                    self.alarm(Code::MEMBER_AWAY, format!("{name}: {}", member.state));
+                    let state = match member.state.as_str() {
+                        "gone" => "its agent is disconnected",
+                        state => state,
+                    };
+                    self.alarm(Code::MEMBER_AWAY, format!("{name}: {state}"));
                 }
                 None => {}
             }

@@ -15,7 +15,7 @@ pub(in super::super) fn semi_sync(
     let topic = "semi_sync";
     let Some(now) = SemiSync::of(variables, status) else {
         if own_clients == 0 {
-            let what = "the semi-sync plugin is not loaded; the agent installs it before it arms semi-sync";
+            let what = "the semi-sync plugin is not loaded; the agent installs it before it enables semi-sync";
             return Some(Finding::new(topic, Verdict::Note, what));
         }
         let what = "the server has no semi-sync plugin: COMMITs return without the quorum";

@@ -70,7 +70,7 @@ fn semi_sync_setting(setting: &Setting, value: &str, facts: &Facts, wrong: Findi
             setting.wanted
         )),
         _ => {
-            let what = format!("{name} is {value}; the agent sets it when it arms semi-sync");
+            let what = format!("{name} is {value}; the agent sets it when it enables semi-sync");
             Finding::new(name, Verdict::Note, what)
         }
     }
