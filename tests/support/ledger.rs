@@ -59,7 +59,9 @@ impl Ledger {
         let password = &source.password;
         let user = format!("CREATE USER IF NOT EXISTS {APP} IDENTIFIED BY '{password}'");
         let grant = format!("GRANT SELECT, INSERT ON *.* TO {APP}");
-        sql::run(source, &[&user, &grant]).await?;
+        // An ordinary write first, which waits for the agent. On MySQL an account statement that waits for
+        // its ACK blocks every login, including that of an agent that has just been restarted.
+        sql::run(source, &["CREATE DATABASE IF NOT EXISTS ledger", &user, &grant]).await?;
         let first = servers.iter().filter(|server| server.name == source.name);
         let others = servers.iter().filter(|server| server.name != source.name);
         let as_app = |server: &Server| Server { user: APP.to_owned(), ..server.clone() };
