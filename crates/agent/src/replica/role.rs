@@ -31,6 +31,8 @@ const PAUSE_MIN: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(2);
 /// Between attempts to reach a former source's server.
 const RETRY: Duration = Duration::from_millis(250);
+/// The remedy for a hanging server. A clean shutdown can answer OK to waiting COMMITs.
+const RESTART: &str = "stop the server with SIGKILL and start it again";
 
 /// Applies what is visible until `stop`. An applier that stopped by an error stays stopped, with its
 /// reason as an alarm, until the replica is adopted anew or the agent restarted: the log goes on.
@@ -76,7 +78,7 @@ pub(crate) async fn run(
 }
 
 /// Waits until the server may be applied to, if it was the source before; `false` where it may not. One
-/// that does not answer is the applier's to wait for.
+/// that is down is the applier's to wait for.
 async fn follows_again(parts: &ReplicaParts, server: &AgentServer) -> bool {
     let mut pause = Backoff::new(PAUSE_MIN, PAUSE_MAX);
     let (mut hook, mut unfenced) = (server.on_fenced.clone(), None);
@@ -86,6 +88,12 @@ async fn follows_again(parts: &ReplicaParts, server: &AgentServer) -> bool {
             done => done,
         };
         let error = match rejoined {
+            Err(error @ Error::Server(_)) if error.code() == Code::SERVER_SILENT => {
+                let text = format!("{}. If it stays so, {RESTART}", causes(&error));
+                parts.shared.phase(MemberRole::Replica, "waiting for its server");
+                parts.shared.alarm(Topic::Applier, Some(Coded::new(error.code(), text)));
+                continue;
+            }
             Ok(_) | Err(Error::Server(_)) => {
                 parts.shared.alarm(Topic::Applier, None);
                 return true;

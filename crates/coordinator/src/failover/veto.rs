@@ -105,8 +105,10 @@ pub(super) fn automatic(
     let why = match controls.commits_at(source) {
         _ if controls.observe => "the cluster is in observe mode".to_owned(),
         Commits::Asynchronous => "its COMMITs did not wait for the quorum".to_owned(),
-        Commits::AgentStopped if probes.contains(&&Probe::Holding) && cause == Cause::Agent => return None,
-Commits::AgentStopped | Commits::ServerStopped => {
+        Commits::AgentStopped if not_shut_down(cause, &probes, board.member(source).is_some()) => {
+            return None;
+        }
+        Commits::AgentStopped | Commits::ServerStopped => {
             "its agent was stopped first, and a server can answer OK to waiting COMMITs when it shuts down".to_owned()
         }
         Commits::Protected => {
@@ -124,6 +126,14 @@ Commits::AgentStopped | Commits::ServerStopped => {
          `plimsoll switchover` to go on without them"
     );
     Some(Coded::new(Code::SOURCE_MAY_COMMIT, text))
+}
+
+/// Whether a server whose agent was stopped is known not to have shut down since. A server closes its port before
+/// it releases waiting COMMITs, so one that accepts connections and hangs has released none. On MySQL a waiting
+/// account statement has that effect, and also locks out the restarted agent.
+fn not_shut_down(cause: Cause, probes: &[&Probe], heard: bool) -> bool {
+    let holding = cause == Cause::Agent && probes.contains(&&Probe::Holding);
+    holding || heard && probes.contains(&&Probe::Frozen)
 }
 
 /// Why nobody can tell that the server has stopped committing. `heard`: this coordinator has heard its agent;

@@ -42,6 +42,7 @@ fn a_source_is_replaced_only_on_evidence_that_the_log_has_its_commits() {
         (Commits::Asynchronous, true, Probe::Holding, false),
         (Commits::Asynchronous, false, refused(), false),
         (Commits::AgentStopped, true, Probe::Holding, true),
+        (Commits::AgentStopped, true, Probe::Frozen, true),
         (Commits::AgentStopped, true, Probe::ReadOnly, false),
         (Commits::AgentStopped, false, refused(), false),
     ] {
@@ -100,7 +101,9 @@ fn a_restart_does_not_hide_what_a_server_may_have_acknowledged() {
     rig.details("s1", Details { commits: Some(Commits::AgentStopped), ..Details::default() });
     rig.look();
     assert!(!rig.without_agent(false, refused()));
-    assert!(!rig.without_agent(true, Probe::Holding), "it was shut down without its agent");
+    for probe in [Probe::Holding, Probe::Frozen] {
+        assert!(!rig.without_agent(true, probe), "it was shut down without its agent");
+    }
 
     let mut rig = Rig::new(Patience::default());
     rig.look();
