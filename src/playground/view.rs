@@ -12,6 +12,8 @@ use super::layout::{Coordinator, Layout, Server, USER};
 
 /// How long one question may take before it is asked again.
 const PATIENCE: Duration = Duration::from_secs(2);
+/// Of an HTTP connection. Each poll allocates and zeroes two.
+const BUFFER: usize = 8 << 10;
 
 /// Who is what, by the names of the members.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -158,6 +160,8 @@ fn ask(url: &str) -> Result<Value> {
         .timeout_global(Some(PATIENCE))
         // The machine's proxy, if any, is not for the loopback address.
         .proxy(None)
+        .input_buffer_size(BUFFER)
+        .output_buffer_size(BUFFER)
         .http_status_as_error(false)
         .build()
         .new_agent();

@@ -15,13 +15,13 @@ on_both_families!(an_agent_returns_to_a_server_full_of_waiting_commits);
 const CONNECTIONS: u32 = 24;
 
 async fn an_agent_returns_to_a_server_full_of_waiting_commits(family: Family) -> Result<()> {
-    let play = Playground::start(family).await?;
+    let play = Playground::start_with_witness(family, &[]).await?;
     let source = play.source()?;
     let limit = format!("SET GLOBAL max_connections = {CONNECTIONS}");
     sql::run(&source, &["CREATE DATABASE m", "CREATE TABLE m.t (id INT PRIMARY KEY)", &limit])
         .await?;
     compare::caught_up(&play).await?;
-    for name in ["s2-agent", "s3-agent"] {
+    for name in ["s2-agent", "witness-1"] {
         play.signal(name, Signal::Stop).await?;
     }
     let mut looking = sql::connect(&source).await?;
@@ -49,7 +49,7 @@ async fn an_agent_returns_to_a_server_full_of_waiting_commits(family: Family) ->
 
     play.signal("s1-agent", Signal::Kill).await?;
     play.restart("s1-agent").await?;
-    for name in ["s2-agent", "s3-agent"] {
+    for name in ["s2-agent", "witness-1"] {
         play.signal(name, Signal::Continue).await?;
     }
     let all = async {

@@ -107,7 +107,7 @@ async fn there_and_back(family: Family) -> Result<()> {
     ensure!(best.starts_with("1. s"), "{best}");
     let mut from = "s1";
     for to in ["s2", "s3", "s1"] {
-        let before = Instant::now();
+        let (before, _load) = (Instant::now(), ledger.full_speed());
         println!("{} ({:?})", verb(&play, &["switchover", "--to", to]).await?, before.elapsed());
         ledger.grows(100, SOON).await.with_context(|| format!("at {to}"))?;
         is_known(&play, family, from, to).await?;
@@ -121,6 +121,11 @@ async fn the_sources_server_is_killed(family: Family) -> Result<()> {
     let (play, ledger) = started(family).await?;
     let mut source = "s1".to_owned();
     for round in 0..3 {
+        if round > 0 {
+            // The brake between two promotions.
+            tokio::time::sleep(Duration::from_secs(5)).await;
+        }
+        ledger.grows(20, SOON).await?;
         let killed = Instant::now();
         play.signal(&source, Signal::Kill).await?;
         ledger.grows(1, SOON).await.with_context(|| format!("round {round}"))?;
@@ -130,8 +135,6 @@ async fn the_sources_server_is_killed(family: Family) -> Result<()> {
         ledger.grows(100, SOON).await.with_context(|| format!("round {round}, at {next}"))?;
         follows(&play, &source).await.with_context(|| format!("round {round}"))?;
         source = next;
-        // The brake between two promotions.
-        tokio::time::sleep(Duration::from_secs(5)).await;
     }
     finish(play, ledger).await
 }

@@ -34,12 +34,15 @@ async fn any_process_at_any_instant(family: Family) -> Result<()> {
         round += 1;
         let victims = victims(&mut random);
         let names = victims.join(" and ");
-        pause(&mut random, 0..500).await;
+        pause(&mut random, 0..400).await;
+        let load = ledger.full_speed();
+        pause(&mut random, 30..100).await;
         for name in &victims {
             play.signal(name, Signal::Kill).await.with_context(|| names.clone())?;
             *killed.entry((*name).to_owned()).or_default() += 1;
             pause(&mut random, 0..40).await;
         }
+        drop(load);
         pause(&mut random, 0..300).await;
         for name in &victims {
             play.restart(name).await.with_context(|| format!("after killing {names}"))?;

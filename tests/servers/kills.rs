@@ -28,12 +28,12 @@ const RECOVERY_MAX: Duration = Duration::from_secs(60);
 
 /// Kills and restarts `names` together, `ROUNDS` times under load, then holds the book against all.
 async fn under_load(family: Family, names: &[&str]) -> Result<()> {
-    let play = Playground::start(family).await?;
+    let play = Playground::start_with_witness(family, &[]).await?;
     let mut random = Choices::new(&format!("kill {names:?}"));
     let ledger = Ledger::start(&play.source()?, CLIENTS).await?;
     for round in 1..=ROUNDS {
         ledger
-            .grows(random.pick(20..400), RECOVERY_MAX)
+            .grows(random.pick(20..200), RECOVERY_MAX)
             .await
             .with_context(|| format!("round {round}"))?;
         for name in names {
@@ -64,7 +64,7 @@ async fn the_sources_agent(family: Family) -> Result<()> {
 /// The source's agent never has a durable log of its own ahead of the others: its restart must take
 /// the longer log from them.
 async fn the_sources_agent_while_replicas_are_ahead(family: Family) -> Result<()> {
-    let play = Playground::start(family).await?;
+    let play = Playground::start_with_witness(family, &[]).await?;
     let mut random = Choices::new("replicas ahead");
     let ledger = Ledger::start(&play.source()?, CLIENTS).await?;
     for _ in 0..ROUNDS {
@@ -87,7 +87,7 @@ async fn a_replicas_agent(family: Family) -> Result<()> {
 
 /// Commits need no coordinator.
 async fn the_coordinator(family: Family) -> Result<()> {
-    let play = Playground::start(family).await?;
+    let play = Playground::start_with_witness(family, &[]).await?;
     let ledger = Ledger::start(&play.source()?, CLIENTS).await?;
     for _ in 0..ROUNDS {
         ledger.grows(50, RECOVERY_MAX).await?;
@@ -101,7 +101,7 @@ async fn the_coordinator(family: Family) -> Result<()> {
 
 /// Two of three give the time; the third one's disk is lost, and then another one goes.
 async fn a_lost_timestamp_server_is_replaced(family: Family) -> Result<()> {
-    let play = Playground::start(family).await?;
+    let play = Playground::start_with_witness(family, &[]).await?;
     let ledger = Ledger::start(&play.source()?, CLIENTS).await?;
     ledger.grows(100, RECOVERY_MAX).await?;
     play.signal("s2-agent", Signal::Kill).await?;
@@ -120,14 +120,14 @@ async fn a_lost_timestamp_server_is_replaced(family: Family) -> Result<()> {
     let done = replace.output().await?;
     ensure!(done.status.success(), "timestamp replace: {}", String::from_utf8_lossy(&done.stderr));
     ledger.grows(50, RECOVERY_MAX).await?;
-    play.signal("s3-agent", Signal::Kill).await?;
+    play.signal("witness-1", Signal::Kill).await?;
     ledger.grows(50, RECOVERY_MAX).await.context("the replaced server counts")?;
-    play.restart("s3-agent").await?;
+    play.restart("witness-1").await?;
     finish(play, ledger).await
 }
 
 async fn a_replicas_server(family: Family) -> Result<()> {
-    under_load(family, &["s3"]).await
+    under_load(family, &["s2"]).await
 }
 
 async fn the_sources_server(family: Family) -> Result<()> {
@@ -140,7 +140,7 @@ async fn several_at_once(family: Family) -> Result<()> {
 
 /// I16: a member that lost its log has promised and flushed things that it no longer knows.
 async fn a_wiped_log_does_not_count_until_it_is_replaced(family: Family) -> Result<()> {
-    let play = Playground::start(family).await?;
+    let play = Playground::start_with_witness(family, &[]).await?;
     let ledger = Ledger::start(&play.source()?, CLIENTS).await?;
     ledger.grows(100, RECOVERY_MAX).await?;
     play.signal("s2-agent", Signal::Kill).await?;
@@ -149,7 +149,7 @@ async fn a_wiped_log_does_not_count_until_it_is_replaced(family: Family) -> Resu
     ledger.grows(100, RECOVERY_MAX).await.context("with a wiped member")?;
 
     // It must not stand in for the member that is lost now.
-    play.signal("s3-agent", Signal::Stop).await?;
+    play.signal("witness-1", Signal::Stop).await?;
     let stalled = wait::until("COMMITs wait", RECOVERY_MAX, async || {
         let before = ledger.acknowledged();
         tokio::time::sleep(Duration::from_secs(3)).await;
@@ -158,7 +158,7 @@ async fn a_wiped_log_does_not_count_until_it_is_replaced(family: Family) -> Resu
         Ok(())
     });
     stalled.await?;
-    play.signal("s3-agent", Signal::Continue).await?;
+    play.signal("witness-1", Signal::Continue).await?;
     ledger.grows(50, RECOVERY_MAX).await?;
 
     let coordinator = play.coordinator()?;
@@ -168,9 +168,9 @@ async fn a_wiped_log_does_not_count_until_it_is_replaced(family: Family) -> Resu
     ensure!(done.status.success(), "member replace: {}", String::from_utf8_lossy(&done.stderr));
     ledger.grows(50, RECOVERY_MAX).await?;
     wait::until("the replaced member counts", RECOVERY_MAX, async || {
-        play.signal("s3-agent", Signal::Stop).await?;
+        play.signal("witness-1", Signal::Stop).await?;
         let grown = ledger.grows(20, Duration::from_secs(5)).await;
-        play.signal("s3-agent", Signal::Continue).await?;
+        play.signal("witness-1", Signal::Continue).await?;
         grown
     })
     .await?;

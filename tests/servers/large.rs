@@ -41,7 +41,7 @@ async fn large(source: &Server, doubled: u32) -> Result<()> {
 }
 
 async fn prepared(family: Family) -> Result<Playground> {
-    let play = Playground::start(family).await?;
+    let play = Playground::start_with_witness(family, &[]).await?;
     let create = "CREATE TABLE large.t (id INT PRIMARY KEY AUTO_INCREMENT, v VARBINARY(3000))";
     sql::run(&play.source()?, &["CREATE DATABASE large", create]).await?;
     compare::caught_up(&play).await?;
@@ -53,11 +53,11 @@ async fn seen_as_a_whole_or_not_at_all(family: Family) -> Result<()> {
     let (source, replica) = (play.source()?, play.server("s2")?);
     let rows = 1 << DOUBLED;
     let looking = tokio::spawn(async move {
-        let mut seen = 0;
+        let (mut conn, mut seen) = (sql::connect(&replica).await?, 0);
         while seen == 0 {
-            seen = sql::number(&replica, "SELECT COUNT(*) FROM large.t").await?;
+            seen = conn.query_first("SELECT COUNT(*) FROM large.t").await?.context("no row")?;
             ensure!(seen == 0 || seen >= rows, "a replica shows {seen} rows");
-            tokio::time::sleep(Duration::from_millis(5)).await;
+            tokio::time::sleep(Duration::from_millis(100)).await;
         }
         Ok(())
     });
@@ -82,7 +82,7 @@ async fn begun_again_after_each_kill(family: Family) -> Result<()> {
     let play = prepared(family).await?;
     let source = play.source()?;
     let writer = { tokio::spawn(async move { large(&source, DOUBLED_LESS).await }) };
-    for name in ["s1-agent", "s2-agent", "s1-agent", "s3"] {
+    for name in ["s1-agent", "s2-agent", "s1-agent", "s2"] {
         let before = pieces(&play.source()?).await?;
         wait::until("pieces of it are logged", SOON, async || {
             let now = pieces(&play.source()?).await?;
@@ -121,7 +121,9 @@ async fn verified_in_the_middle_of_one(family: Family) -> Result<()> {
         let update = format!("UPDATE large.t SET v = REPEAT('{attempt:010}', 200 + id % 90)");
         let writer = tokio::spawn(async move { sql::run(&writing, &[&update]).await });
         // More than heartbeats alone.
-        while visible().await? < before + 10 && !writer.is_finished() {}
+        while visible().await? < before + 10 && !writer.is_finished() {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
         play.signal("s1", Signal::Stop).await?;
         let mut verifying = verify::command(&play, &["--wait", "20", "--json"])?;
         let verifying = tokio::spawn(async move { verifying.output().await });

@@ -25,20 +25,20 @@ async fn there_and_back(family: Family) -> Result<()> {
     std::fs::write(&password, &source.password)?;
     let password = password.to_string_lossy().into_owned();
     let detach = ["detach", "--user", &source.user, "--password-file", &password];
+    let under_load = async |arguments: &[&str]| {
+        let _load = ledger.full_speed();
+        verb(&play, arguments).await.map(|said| println!("{:?}: {said}", began.elapsed()))
+    };
 
-    println!(
-        "{:?}: {}",
-        began.elapsed(),
-        verb(&play, &[&detach[..], &["--replica", "s3"]].concat()).await?
-    );
+    under_load(&[&detach[..], &["--replica", "s3"]].concat()).await?;
     for (from, to) in [("s1", "s2"), ("s2", "s1")] {
-        verb(&play, &["switchover", "--to", to]).await?;
+        under_load(&["switchover", "--to", to]).await?;
         ledger.grows(50, SOON).await?;
         point_at(&play, family, from, to).await.with_context(|| format!("s3 follows {to}"))?;
     }
 
     // One replicates natively already.
-    println!("{:?}: {}", began.elapsed(), verb(&play, &detach).await?);
+    under_load(&detach).await?;
     // What was done is done.
     verb(&play, &detach).await?;
     for name in ["s1-agent", "s2-agent", "s3-agent", "coordinator-1"] {
@@ -52,7 +52,7 @@ async fn there_and_back(family: Family) -> Result<()> {
         play.restart(name).await?;
     }
     ledger.grows(50, SOON).await.context("its agent leaves the source alone")?;
-    println!("{:?}: {}", began.elapsed(), verb(&play, &["attach"]).await?);
+    under_load(&["attach"]).await?;
     wait::until("COMMITs wait for the quorum again", SOON, async || {
         let status = http::json(&play.coordinator()?, "/v1/status").await?;
         ensure!(status["protection"] == "protected", "{}", status["reasons"]);

@@ -56,7 +56,7 @@ const VALUES: &[&str] = &[
 const DUPLICATE_KEY: u16 = 1062;
 
 async fn mixed_workload(family: Family) -> Result<()> {
-    let play = Playground::start(family).await?;
+    let play = Playground::start_pair(family, &[]).await?;
     mix(&play.source()?).await?;
     compare::all_equal(&play).await?;
     binlogs_are_read_alike(&play)?;
@@ -164,7 +164,7 @@ fn step(round: u64, random: &mut random::Choices) -> Vec<String> {
 
 /// Several sessions at once write while a table of theirs is altered.
 async fn rows_while_tables_change(family: Family) -> Result<()> {
-    let play = Playground::start(family).await?;
+    let play = Playground::start_pair(family, &[]).await?;
     let source = play.source()?;
     sql::run(
         &source,

@@ -16,7 +16,7 @@ async fn connect(port: u16) -> Result<TcpStream> {
 }
 
 async fn probes_are_no_handshake_errors(family: Family) -> Result<()> {
-    let play = Playground::start_with(family, &["--bare", "--replicas", "1"]).await?;
+    let play = Playground::start_with(family, &["--bare", "--replicas", "0"]).await?;
     // Without name resolution there is no host cache.
     let file = play.dir().join("conf/s1.cnf");
     std::fs::write(

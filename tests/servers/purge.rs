@@ -55,7 +55,7 @@ pub async fn status_says(play: &Playground, text: &str) -> Result<()> {
 }
 
 async fn only_unshipped_files_are_missed(family: Family) -> Result<()> {
-    let play = Playground::start(family).await?;
+    let play = Playground::start_with_witness(family, &[]).await?;
     let (s1, s2) = (play.server("s1")?, play.server("s2")?);
 
     println!("while the agent is down, before the first transaction");
@@ -125,10 +125,10 @@ async fn a_rollover_is_reported_and_can_be_fixed(family: Family) -> Result<()> {
             "RESET BINARY LOGS AND GTIDS TO 999997",
         ),
     };
-    let play = Playground::start_with(family, arguments).await?;
+    let play = Playground::start_with_witness(family, arguments).await?;
     let s1 = play.server("s1")?;
     sql::run(&s1, &[reset]).await?;
-    for name in ["coordinator-1", "s2-agent", "s3-agent", "s1-agent"] {
+    for name in ["coordinator-1", "s2-agent", "witness-1", "s1-agent"] {
         play.restart(name).await?;
     }
     let protected = r#""protection":"protected""#;

@@ -50,13 +50,8 @@ async fn post(
     let url = format!("http://{}{path}", router.http);
     let headers: Vec<_> = headers.iter().map(|(n, v)| ((*n).to_owned(), (*v).to_owned())).collect();
     tokio::task::spawn_blocking(move || {
-        let client = ureq::Agent::config_builder()
-            .timeout_global(Some(Duration::from_secs(60)))
-            .proxy(None)
-            .http_status_as_error(false)
-            .build()
-            .new_agent();
-        let mut request = client.post(&url);
+        let request = http::client().post(&url).config();
+        let mut request = request.timeout_global(Some(Duration::from_secs(60))).build();
         for (name, value) in &headers {
             request = request.header(name, value);
         }
@@ -81,8 +76,9 @@ pub async fn query(
     post(router, "/v1/query", json!({ "sql": sql, "params": params }), headers).await
 }
 
-async fn start(family: Family, routers: &str) -> Result<(Playground, Vec<Router>)> {
-    let play = Playground::start_with(family, &["--routers", routers]).await?;
+async fn start(family: Family, replicas: &str, routers: &str) -> Result<(Playground, Vec<Router>)> {
+    let play =
+        Playground::start_with(family, &["--replicas", replicas, "--routers", routers]).await?;
     let routers = play.ready()?.routers;
     let create = "CREATE TABLE shop.t (id BIGINT AUTO_INCREMENT PRIMARY KEY, v VARCHAR(20), d DECIMAL(5,2), \
                   n INT UNSIGNED, b VARBINARY(9), at TIMESTAMP(1) NULL)";
@@ -95,7 +91,7 @@ const INSERT: &str = "INSERT INTO shop.t (v) VALUES (?)";
 const COUNT: &str = "SELECT COUNT(*) FROM shop.t";
 
 async fn answers_are_typed_and_never_stale(family: Family) -> Result<()> {
-    let (play, routers) = start(family, "2").await?;
+    let (play, routers) = start(family, "2", "2").await?;
     let insert = "INSERT INTO shop.t (v, d, n, b, at) VALUES (?, ?, ?, ?, '2026-01-02 03:04:05.6')";
     let params = json!(["it's ?", "1.50", 7, { "base64": "/w==" }]);
     let written = query(&routers[0], insert, params, &[]).await?.ok()?;
@@ -152,7 +148,7 @@ async fn refusals(router: &Router) -> Result<()> {
 }
 
 async fn a_write_with_a_key_runs_once(family: Family) -> Result<()> {
-    let (play, routers) = start(family, "2").await?;
+    let (play, routers) = start(family, "1", "2").await?;
     let key = [("Idempotency-Key", "order-7")];
     // At once, at both routers: one runs, the others get its answer.
     let asked = (0..8).map(|index| {
@@ -196,7 +192,7 @@ async fn a_write_with_a_key_runs_once(family: Family) -> Result<()> {
 }
 
 async fn transactions_hold_until_they_end(family: Family) -> Result<()> {
-    let (play, routers) = start(family, "1").await?;
+    let (play, routers) = start(family, "1", "1").await?;
     let router = &routers[0];
     let begin = async |body| -> Result<String> {
         let begun = post(router, "/v1/transactions", body, &[]).await?.ok()?;
@@ -238,12 +234,12 @@ async fn transactions_hold_until_they_end(family: Family) -> Result<()> {
 
 /// The operator sets the cluster up anew, under the same name: what was written before is not there.
 async fn tokens_of_a_cluster_that_was_given_up_are_refused_by_name(family: Family) -> Result<()> {
-    let (before, routers) = start(family, "1").await?;
+    let (before, routers) = start(family, "1", "1").await?;
     let written = query(&routers[0], INSERT, json!(["a"]), &[]).await?.ok()?;
     let token = written.token.context("a write without a token")?;
     before.end().await?;
 
-    let (play, routers) = start(family, "1").await?;
+    let (play, routers) = start(family, "1", "1").await?;
     let router = &routers[0];
     let named = |told: &str| -> Result<()> {
         ensure!(told.contains("PLM825") && told.contains("the token is from epoch"), "{told}");
@@ -285,7 +281,7 @@ const CHECKS: &str = "status_code_conformance,content_type_conformance,response_
 
 /// A tester asks whatever `schemas/openapi.json` allows, and much that it does not.
 async fn the_description_holds(family: Family) -> Result<()> {
-    let (play, routers) = start(family, "1").await?;
+    let (play, routers) = start(family, "1", "1").await?;
     let mut tester = Command::new(cache()?.join("python/bin/schemathesis"));
     tester.args(["run", &format!("http://{}/v1/openapi.json", routers[0].http)]);
     tester.args(["--checks", CHECKS, "--phases", "examples,coverage,fuzzing", "--warnings", "off"]);

@@ -17,11 +17,11 @@ const ROW: &str = "INSERT INTO r.digits (d) VALUES \
 
 /// `s1` and `s2` with small segments that are old at once; `s3` compresses nothing again.
 async fn start(family: Family) -> Result<Playground> {
-    let play = Playground::start(family).await?;
+    let play = Playground::start_with(family, &["--agent-option", "segment = \"64KiB\""]).await?;
     for (name, after) in [("s1", "1s"), ("s2", "1s"), ("s3", "off")] {
         let file = play.dir().join("conf").join(format!("{name}-agent.toml"));
         let config = std::fs::read_to_string(&file).context("read the agent's configuration")?;
-        let agent = format!("[agent]\nsegment = \"64KiB\"\nrecompress_after = {after:?}\n");
+        let agent = format!("[agent]\nrecompress_after = {after:?}\n");
         std::fs::write(&file, config.replacen("[agent]\n", &agent, 1))?;
         play.restart(&format!("{name}-agent")).await?;
     }

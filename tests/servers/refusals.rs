@@ -40,7 +40,7 @@ async fn says(play: &Playground, agent: &str, groups: &[&[&str]]) -> Result<()> 
 }
 
 async fn a_wrong_password(family: Family) -> Result<()> {
-    let play = Playground::start(family).await?;
+    let play = Playground::start_pair(family, &[]).await?;
     play.signal("s2-agent", Signal::Kill).await?;
     std::fs::write(config(&play, "wrong"), "not the password")?;
     let file = config(&play, "s2-agent.toml");
@@ -57,7 +57,7 @@ async fn a_wrong_password(family: Family) -> Result<()> {
 }
 
 async fn an_unreachable_server(family: Family) -> Result<()> {
-    let play = Playground::start(family).await?;
+    let play = Playground::start_pair(family, &[]).await?;
     let port = play.server("s2")?.port.to_string();
     play.signal("s2", Signal::Kill).await?;
     says(&play, "s2-agent", &[&[port.as_str()], &["refused", "reach", "connect"], &["plm201"]])
@@ -68,7 +68,7 @@ async fn an_unreachable_server(family: Family) -> Result<()> {
 }
 
 async fn a_missing_privilege(family: Family) -> Result<()> {
-    let play = Playground::start(family).await?;
+    let play = Playground::start_pair(family, &[]).await?;
     let revoke = [
         "SET sql_log_bin = 0",
         "REVOKE ALL PRIVILEGES, GRANT OPTION FROM 'plimsoll'@'%'",
@@ -82,7 +82,7 @@ async fn a_missing_privilege(family: Family) -> Result<()> {
 
 /// MariaDB has semi-sync built in; MySQL's is a plugin, which may be missing.
 async fn semi_sync_not_available(family: Family) -> Result<()> {
-    let play = Playground::start(family).await?;
+    let play = Playground::start_pair(family, &[]).await?;
     for name in ["s1-agent", "s1"] {
         play.signal(name, Signal::Kill).await?;
     }

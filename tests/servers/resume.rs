@@ -58,7 +58,7 @@ async fn a_master_that_wrote_its_tail_anew_is_refused(family: Family) -> Result<
 }
 
 async fn is_refused(family: Family, anew: &[&str]) -> Result<()> {
-    let play = Playground::start(family).await?;
+    let play = Playground::start_with_witness(family, &[]).await?;
     let source = play.source()?;
     sql::run(&source, ROWS).await?;
     compare::caught_up(&play).await?;
@@ -78,7 +78,7 @@ async fn is_refused(family: Family, anew: &[&str]) -> Result<()> {
 
 /// Nobody waits at that moment, and nothing but the binlog is gone: the agent keeps its connection.
 async fn a_reset_under_a_living_agent_is_refused(family: Family) -> Result<()> {
-    let play = Playground::start(family).await?;
+    let play = Playground::start_with_witness(family, &[]).await?;
     let source = play.source()?;
     sql::run(&source, ROWS).await?;
     compare::caught_up(&play).await?;
@@ -150,11 +150,11 @@ async fn a_restart_of_server_and_agent_commits_the_tail_before_it_opens(
 }
 
 async fn restarts(family: Family, killed: &[&str]) -> Result<()> {
-    let play = Playground::start(family).await?;
+    let play = Playground::start_with_witness(family, &[]).await?;
     let source = play.source()?;
     sql::run(&source, ROWS).await?;
     compare::caught_up(&play).await?;
-    for name in ["s2-agent", "s3-agent"] {
+    for name in ["s2-agent", "witness-1"] {
         play.signal(name, Signal::Stop).await?;
     }
     let end = sql::binlog_end(&source, family).await?;
@@ -178,7 +178,7 @@ async fn restarts(family: Family, killed: &[&str]) -> Result<()> {
         Ok(()) => bail!("the server was opened although no quorum could commit its tail"),
         Err(error) => println!("as it should be: {error:#}"),
     }
-    for name in ["s2-agent", "s3-agent"] {
+    for name in ["s2-agent", "witness-1"] {
         play.signal(name, Signal::Continue).await?;
     }
     wait::until("the server is opened", SOON, async || is_open(&source).await).await?;
@@ -207,7 +207,7 @@ pub async fn waiting(server: &Server) -> Result<u64> {
 
 /// Rotations under load, with and without an agent that sees them.
 async fn the_binlog_rotates_and_agents_resume(family: Family) -> Result<()> {
-    let play = Playground::start(family).await?;
+    let play = Playground::start_with_witness(family, &[]).await?;
     let source = play.source()?;
     let ledger = Ledger::start(&source, 4).await?;
     let mut conn = sql::connect(&source).await?;

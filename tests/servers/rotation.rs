@@ -45,17 +45,17 @@ impl Secrets<'_> {
 }
 
 async fn a_secret_is_changed_under_load(family: Family) -> Result<()> {
-    let play = Playground::start(family).await?;
+    let play = Playground::start_with_witness(family, &[]).await?;
     let secrets = Secrets { play: &play, file: play.dir().join("conf/secret") };
     let old = std::fs::read_to_string(&secrets.file)?.trim_end().to_owned();
-    let all = ["s1-agent", "s2-agent", "s3-agent", "coordinator-1"];
+    let all = ["s1-agent", "s2-agent", "witness-1", "coordinator-1"];
     let ledger = Ledger::start(&play.source()?, 4).await?;
     ledger.grows(50, SOON).await?;
 
     // First step, half of it: those that know both meet those that know the old one only.
     secrets.write(&[NEW, &old])?;
     secrets.hang_up("s2-agent", RENEWED).await?;
-    secrets.begin_anew("s3-agent", &ledger).await.context("half-way through the first step")?;
+    secrets.begin_anew("witness-1", &ledger).await.context("half-way through the first step")?;
     for name in all {
         secrets.hang_up(name, RENEWED).await?;
     }
@@ -75,7 +75,7 @@ async fn a_secret_is_changed_under_load(family: Family) -> Result<()> {
     secrets.hang_up("s1-agent", "the previous settings stay active").await?;
     ledger.grows(30, SOON).await?;
     secrets.write(&[NEW])?;
-    secrets.begin_anew("s3-agent", &ledger).await.context("with the new secret alone")?;
+    secrets.begin_anew("witness-1", &ledger).await.context("with the new secret alone")?;
 
     let book = ledger.stop().await?;
     ensure!(

@@ -11,6 +11,11 @@ use crate::support::{Family, Playground, Result, Signal, ensure, on_both_familie
 
 on_both_families!(no_stop_order_loses_a_commit);
 
+async fn stop_under_load(play: &Playground, ledger: &Ledger, names: &[&str]) -> Result<()> {
+    let _load = ledger.full_speed();
+    stop(play, names, Signal::Terminate).await
+}
+
 async fn no_stop_order_loses_a_commit(family: Family) -> Result<()> {
     let bin = tempfile::tempdir()?;
     let mut command = Command::new(PLIMSOLL);
@@ -20,8 +25,8 @@ async fn no_stop_order_loses_a_commit(family: Family) -> Result<()> {
     ledger.grows(100, SOON).await?;
 
     // The agent first, then the server: the cluster waits for the only copy of those COMMITs.
-    stop(&play, &["s1-agent"], Signal::Terminate).await?;
-    stop(&play, &["s1"], Signal::Terminate).await?;
+    stop_under_load(&play, &ledger, &["s1-agent"]).await?;
+    stop_under_load(&play, &ledger, &["s1"]).await?;
     alarm(&play, "PLM760", "agent was stopped first").await?;
     start(&play, &["s1-agent", "s1"]).await?;
     ensure!(protected(&play, "").await? == "s1");
@@ -31,7 +36,7 @@ async fn no_stop_order_loses_a_commit(family: Family) -> Result<()> {
     let systemctl = bin.path().join("systemctl");
     std::fs::write(&systemctl, "#!/bin/sh\necho stopping\nexit 1\n")?;
     std::fs::set_permissions(&systemctl, std::fs::Permissions::from_mode(0o755))?;
-    stop(&play, &["s1-agent"], Signal::Terminate).await?;
+    stop_under_load(&play, &ledger, &["s1-agent"]).await?;
     std::fs::remove_file(&systemctl)?;
     let second = protected(&play, "s1").await?;
     ensure!(!play.words("coordinator-1").contains("promoting another source"), "it was a failover");
@@ -39,7 +44,7 @@ async fn no_stop_order_loses_a_commit(family: Family) -> Result<()> {
     ledger.grows(100, SOON).await?;
 
     // Both at once: the agent ships until the server is done.
-    stop(&play, &[&format!("{second}-agent"), &second], Signal::Terminate).await?;
+    stop_under_load(&play, &ledger, &[&format!("{second}-agent"), &second]).await?;
     let third = protected(&play, &second).await?;
     ledger.grows(100, SOON).await?;
     has_all(&play, &third, &ledger.stop().await?).await?;

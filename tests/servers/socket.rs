@@ -81,7 +81,7 @@ async fn commits_apply_and_failover_work(family: Family) -> Result<()> {
 }
 
 async fn a_localhost_account_logs_in(family: Family) -> Result<()> {
-    let play = Playground::start_with(family, &["--bare"]).await?;
+    let play = Playground::start_with(family, &["--bare", "--replicas", "0"]).await?;
     let (source, user) = (play.source()?, connection(&play, "s1")?.user);
     let account = format!("'{user}'@'localhost'");
     let create = format!("CREATE USER {account} IDENTIFIED BY 'local'");

@@ -28,7 +28,7 @@ const NO_FUNCTION: [u16; 2] = [1305, 1630];
 
 /// An account that could write, but for `read_only`, runs every read; and what counts as harmless is built in.
 async fn reads_run_where_nothing_is_written(family: Family) -> Result<()> {
-    let play = Playground::start_with(family, &["--bare"]).await?;
+    let play = Playground::start_with(family, &["--bare", "--replicas", "0"]).await?;
     let server = play.source()?;
     sql::run(&server, &TABLES).await?;
     sql::run(&server, &["SET GLOBAL read_only = 1"]).await?;

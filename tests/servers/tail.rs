@@ -12,7 +12,7 @@ on_both_families!(the_replication_client);
 
 /// Against a server of the playground whose agent is dead, so that nobody else is attached.
 async fn the_replication_client(family: Family) -> Result<()> {
-    let play = Playground::start(family).await?;
+    let play = Playground::start_pair(family, &[]).await?;
     play.signal("s1-agent", Signal::Kill).await?;
     if family == Family::Mariadb {
         // MySQL makes itself certificates.

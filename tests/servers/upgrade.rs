@@ -121,6 +121,7 @@ async fn a_rolling_upgrade_loses_nothing(family: Family) -> Result<()> {
     let ledger = Ledger::start(&through(&play.router()?, &source), CLIENTS).await?;
     sql::run(&source, &["CREATE TABLE ledger.steps (step VARCHAR(64))"]).await?;
     let new = installation.install(Path::new(PLIMSOLL))?;
+    let _load = ledger.full_speed();
     let upgrade = Upgrade { play, ledger, old, new };
     upgrade.works("release").await?;
     let old_token = http::token(&source.agent.http).await?;

@@ -104,7 +104,7 @@ async fn keep_writing_xa(source: Server, writer: u32, stop: CancellationToken) -
 }
 
 async fn equal_under_writes(family: Family) -> Result<()> {
-    let play = Playground::start(family).await?;
+    let play = Playground::start_pair(family, &[]).await?;
     let source = play.source()?;
     path::mix(&source).await?;
     sql::run(&source, ODD).await?;

@@ -7,12 +7,16 @@ use serde_json::Value;
 
 /// Longer than any answer in the tests is asked to take.
 const PATIENCE: Duration = Duration::from_secs(30);
+/// Zeroed for every connection, which is slow without optimization.
+const BUFFER: usize = 8 << 10;
 
 /// Keeps its connections.
 pub fn client() -> ureq::Agent {
     ureq::Agent::config_builder()
         .timeout_global(Some(PATIENCE))
         .proxy(None)
+        .input_buffer_size(BUFFER)
+        .output_buffer_size(BUFFER)
         .http_status_as_error(false)
         .build()
         .new_agent()

@@ -3,8 +3,6 @@
 //! The table has no unique key, so that a transaction that was applied twice shows.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
@@ -13,8 +11,9 @@ use mysql_async::prelude::Queryable;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
+use super::pace::{FullSpeed, Pace};
 use super::playground::Server;
-use super::{sql, wait};
+use super::sql;
 
 /// COMMITs that wait must come back once the cluster is whole again.
 const DRAIN_MAX: Duration = Duration::from_secs(90);
@@ -22,10 +21,10 @@ const DRAIN_MAX: Duration = Duration::from_secs(90);
 /// One write: which client, and its how-manieth.
 pub type Entry = (u32, u64);
 
-/// Clients at work.
+/// Clients at work. They write slowly, except during [`Ledger::grows`] and [`Ledger::full_speed`].
 pub struct Ledger {
     stop: watch::Sender<bool>,
-    acknowledged: Arc<AtomicU64>,
+    pace: Pace,
     clients: JoinSet<Book>,
 }
 
@@ -43,6 +42,8 @@ const APP: &str = "app";
 /// A COMMIT that has not returned by then is given up by a client that may go elsewhere: its outcome is
 /// not known.
 const GIVE_UP: Duration = Duration::from_secs(3);
+/// Together the clients try to log in at most 40 times a second.
+const RETRY_PER_CLIENT: Duration = Duration::from_millis(25);
 
 impl Ledger {
     /// Makes the table and sets `clients` to work at the server.
@@ -74,37 +75,47 @@ impl Ledger {
                       note VARCHAR(64) NOT NULL, KEY (client, number)) ENGINE=InnoDB";
         sql::run(source, &["CREATE DATABASE IF NOT EXISTS ledger", table]).await?;
         let (stop, stopped) = watch::channel(false);
-        let acknowledged = Arc::new(AtomicU64::new(0));
+        let (pace, retry) = (Pace::new(clients), RETRY_PER_CLIENT * clients);
         let mut set = JoinSet::new();
         for client in 0..clients {
             let (servers, stopped) = (servers.clone(), stopped.clone());
-            let acknowledged = Arc::clone(&acknowledged);
-            set.spawn(async move {
-                Client { client, servers, at: 0, acknowledged }.work(stopped).await
-            });
+            let pace = pace.clone();
+            set.spawn(
+                async move { Client { client, servers, at: 0, pace, retry }.work(stopped).await },
+            );
         }
-        Ok(Ledger { stop, acknowledged, clients: set })
+        Ok(Ledger { stop, pace, clients: set })
     }
 
     /// How many writes were acknowledged so far.
     pub fn acknowledged(&self) -> u64 {
-        self.acknowledged.load(Ordering::Relaxed)
+        self.pace.acknowledged()
+    }
+
+    /// Keeps COMMITs in flight until the result is dropped.
+    pub fn full_speed(&self) -> FullSpeed {
+        self.pace.full_speed()
+    }
+
+    /// For other clients that are to speed up and slow down with these.
+    pub fn pace(&self) -> Pace {
+        self.pace.clone()
     }
 
     /// Returns when `more` further writes have been acknowledged.
     pub async fn grows(&self, more: u64, within: Duration) -> Result<()> {
         let target = self.acknowledged() + more;
-        wait::until("further writes are acknowledged", within, async || {
-            let now = self.acknowledged();
-            ensure!(now >= target, "{now} of {target}");
-            Ok(())
+        let grown = tokio::time::timeout(within, self.pace.burst_until(target)).await;
+        let now = self.acknowledged();
+        grown.with_context(|| {
+            format!("only {now} of {target} writes were acknowledged within {within:?}")
         })
-        .await
     }
 
     /// Ends the clients once their last COMMIT has returned.
     pub async fn stop(mut self) -> Result<Book> {
         self.stop.send_replace(true);
+        let _awake = self.full_speed();
         let mut all = Book::default();
         let drain = async {
             while let Some(book) = self.clients.join_next().await {
@@ -148,7 +159,9 @@ struct Client {
     /// One, or all that may be the source.
     servers: Vec<Server>,
     at: usize,
-    acknowledged: Arc<AtomicU64>,
+    pace: Pace,
+    /// Between two attempts to find a server that takes writes.
+    retry: Duration,
 }
 
 impl Client {
@@ -156,6 +169,7 @@ impl Client {
         let mut book = Book::default();
         let mut conn: Option<Conn> = None;
         for number in 0.. {
+            self.pace.pause().await;
             if *stopped.borrow() {
                 break;
             }
@@ -165,7 +179,7 @@ impl Client {
             let written = tokio::time::timeout(patience, self.write(&mut open, number)).await;
             if matches!(written, Ok(Ok(()))) {
                 book.acknowledged.insert((self.client, number));
-                self.acknowledged.fetch_add(1, Ordering::Relaxed);
+                self.pace.count_write();
                 conn = Some(open);
             } else {
                 self.at += 1;
@@ -208,7 +222,7 @@ impl Client {
                 }
             }
             self.at += 1;
-            tokio::time::sleep(Duration::from_millis(if one { 50 } else { 5 })).await;
+            tokio::time::sleep(self.retry).await;
         }
         None
     }

@@ -2,10 +2,12 @@
 //! acknowledged writes, and the comparison of servers.
 
 pub mod compare;
+mod footprint;
 pub mod http;
 pub mod ledger;
 pub mod network;
 pub mod operator;
+pub mod pace;
 pub mod playground;
 pub mod privileges;
 pub mod random;

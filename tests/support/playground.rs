@@ -8,7 +8,7 @@ use anyhow::Result;
 pub use plimsoll_driver::ready::*;
 pub use plimsoll_driver::{Signal, end_with_this_thread, exists, send};
 
-use super::Family;
+use super::{Family, footprint};
 
 /// The binary under test.
 pub const PLIMSOLL: &str = env!("CARGO_BIN_EXE_plimsoll");
@@ -28,6 +28,16 @@ impl Playground {
     /// A source and two replicas.
     pub async fn start(family: Family) -> Result<Playground> {
         Playground::start_with(family, &[]).await
+    }
+
+    /// A source and one replica, both of which a COMMIT needs. The cheapest cluster.
+    pub async fn start_pair(family: Family, arguments: &[&str]) -> Result<Playground> {
+        Playground::start_with(family, &[&["--replicas", "1"], arguments].concat()).await
+    }
+
+    /// A source, one replica and `witness-1`: a quorum of two out of three, without a third server.
+    pub async fn start_with_witness(family: Family, arguments: &[&str]) -> Result<Playground> {
+        Playground::start_pair(family, &[&["--witnesses", "1"], arguments].concat()).await
     }
 
     /// With more arguments. Returns when the cluster is usable.
@@ -71,7 +81,8 @@ impl Playground {
     }
 
     fn command(mut command: Command, family: Family, arguments: &[&str]) -> Command {
-        command.args(["playground", "--server", &family.to_string()]).args(arguments);
+        command.args(["playground", "--server", &family.to_string()]);
+        command.args(footprint::arguments(family, arguments)).args(arguments);
         if !arguments.contains(&"--promote") {
             // A test that kills the source's server mostly wants the same one back.
             command.args(["--promote", "manual"]);

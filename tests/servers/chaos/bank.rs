@@ -59,6 +59,7 @@ pub fn tables() -> Vec<String> {
 pub async fn work(mut session: Session, client: u32, mut random: Choices) -> Book {
     let mut book = Book::default();
     for number in 0.. {
+        session.pause().await;
         if session.stopped() {
             break;
         }

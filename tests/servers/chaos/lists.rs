@@ -50,6 +50,7 @@ pub const TABLES: [&str; 2] = [
 pub async fn work(mut session: Session, next: Arc<AtomicU32>, mut random: Choices) -> Book {
     let mut book = Book::default();
     while !session.stopped() {
+        session.pause().await;
         let item = next.fetch_add(1, Ordering::Relaxed);
         let list = item / LENGTH * OPEN + random.pick(0..u64::from(OPEN)) as u32;
         let append = format!(

@@ -44,6 +44,9 @@ const WITHIN: Duration = Duration::from_secs(4 * 60 * 60);
 const SOON: Duration = Duration::from_secs(90);
 /// Of each kind.
 const CLIENTS: u32 = 3;
+/// In a short run, clients work at full speed for this long after a fault or an action begins. In a long run they
+/// always do.
+const RACE: Duration = Duration::from_millis(500);
 
 #[test]
 fn nothing_is_lost_on_mariadb() {
@@ -82,6 +85,7 @@ async fn survive(family: Family, members: usize, count: usize, seed: u64) -> Res
     }
     let mut site = start(family, members).await?;
     let clients = Clients::start(&site.play, &mut random).await?;
+    let _long_run = std::env::var_os(WANTED).map(|_| clients.ledger.full_speed());
     clients.ledger.grows(50, SOON).await.context("before the first fault")?;
     let began = Instant::now();
     for (number, fault) in (1..).zip(&plan) {
@@ -118,9 +122,13 @@ async fn happens(site: &mut Site, ledger: &Ledger, fault: &Fault) -> Result<()> 
     if fault.rested {
         whole(&site.play).await?;
     }
+    let load = ledger.full_speed();
+    tokio::time::sleep(RACE / 3).await;
     let struck = Instant::now();
     let damage = faults::strike(site, fault).await?;
-    tokio::time::sleep(fault.long).await;
+    tokio::time::sleep(fault.long.min(RACE)).await;
+    drop(load);
+    tokio::time::sleep(fault.long.saturating_sub(RACE)).await;
     if fault.rested && fault.is_survived() {
         ledger.grows(1, SOON).await.context("before it is over")?;
         println!("  writes go on after {:.1?}", struck.elapsed());
@@ -178,7 +186,7 @@ impl Clients {
         let ((stop, stopped), start) = (watch::channel(false), Instant::now());
         let (mut bank, mut lists, next) = (JoinSet::new(), JoinSet::new(), Arc::default());
         for client in 0..CLIENTS {
-            let session = || Session::new(&router, stopped.clone(), start);
+            let session = || Session::new(&router, stopped.clone(), start, ledger.pace());
             bank.spawn(bank::work(session(), client, random.fork()));
             lists.spawn(lists::work(session(), Arc::clone(&next), random.fork()));
         }

@@ -6,6 +6,7 @@ use mysql_async::prelude::{FromRow, Queryable};
 use mysql_async::{Conn, Error, OptsBuilder};
 use tokio::sync::watch;
 
+use crate::support::pace::Pace;
 use crate::support::playground::Router;
 use crate::support::sql;
 
@@ -19,13 +20,24 @@ pub struct Session {
     conn: Option<Conn>,
     stop: watch::Receiver<bool>,
     start: Instant,
+    pace: Pace,
 }
 
 impl Session {
     /// All sessions of a run have the same `start`.
-    pub fn new(router: &Router, stop: watch::Receiver<bool>, start: Instant) -> Session {
+    pub fn new(
+        router: &Router,
+        stop: watch::Receiver<bool>,
+        start: Instant,
+        pace: Pace,
+    ) -> Session {
         let to = sql::options(&router.host, router.port, &router.user, &router.password);
-        Session { to, conn: None, stop, start }
+        Session { to, conn: None, stop, start, pace }
+    }
+
+    /// A client calls this before each of its operations.
+    pub async fn pause(&self) {
+        self.pace.pause().await;
     }
 
     /// Whether the client is to end.

@@ -32,7 +32,7 @@ const PREPARE: &[&str] = &[
 /// Kill the replica between XA PREPARE and XA COMMIT, and the source too, which has it prepared
 /// itself then.
 async fn a_prepared_transaction_survives_every_crash(family: Family) -> Result<()> {
-    let play = Playground::start(family).await?;
+    let play = Playground::start_with_witness(family, &[]).await?;
     sql::run(&play.source()?, PREPARE).await?;
     compare::caught_up(&play).await?;
     for name in ["s2-agent", "s2", "s1"] {
@@ -56,7 +56,7 @@ async fn a_prepared_transaction_survives_every_crash(family: Family) -> Result<(
 /// What a promotion will do, at a replica whose agent is gone: prepared once, however often it is
 /// called, and committed from there.
 async fn parked_transactions_are_prepared_before_opening(family: Family) -> Result<()> {
-    let play = Playground::start(family).await?;
+    let play = Playground::start_with_witness(family, &[]).await?;
     sql::run(&play.source()?, PREPARE).await?;
     compare::caught_up(&play).await?;
     let replica = play.server("s2")?;

@@ -14,7 +14,7 @@ on_both_families!(an_orderly_restart);
 const SOON: Duration = Duration::from_secs(40);
 
 async fn an_orderly_restart(family: Family) -> Result<()> {
-    let play = Playground::start(family).await?;
+    let play = Playground::start_pair(family, &[]).await?;
     let source = play.source()?;
     sql::run(
         &source,

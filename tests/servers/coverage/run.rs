@@ -25,7 +25,7 @@ pub enum Told {
 
 /// Cases that are applied: all of them, then every replica equals the source.
 pub async fn applied(family: Family, cases: &[Case], told: Told) -> Result<()> {
-    let play = Playground::start(family).await?;
+    let play = Playground::start_pair(family, &[]).await?;
     let source = play.source()?;
     let version: String = sql::rows(&source, "SELECT VERSION()").await?.pop().context("a row")?;
     page::ran_on(family, version.split('-').next().unwrap_or_default())?;
@@ -49,7 +49,7 @@ pub async fn applied(family: Family, cases: &[Case], told: Told) -> Result<()> {
 
 /// Cases that stop the replicas, one after another: each is then moved behind it by hand.
 pub async fn stopped(family: Family, cases: &[Case]) -> Result<()> {
-    let play = Playground::start(family).await?;
+    let play = Playground::start_pair(family, &[]).await?;
     for case in cases.iter().filter(|case| case.runs_on(family)) {
         stops(&play, family, case).await.with_context(|| format!("case {:?}", case.name))?;
     }

@@ -25,7 +25,7 @@ on_both_families!(
 const PATIENCE: Duration = Duration::from_secs(60);
 
 async fn sessions_outlive_their_connections(family: Family) -> Result<()> {
-    let play = start(family).await?;
+    let play = Playground::start_with_witness(family, &["--routers", "1"]).await?;
     let (source, router) = (play.source()?, play.router()?);
     let mut idle = connect(&router).await?;
     idle.query_drop("CREATE DATABASE m").await?;
@@ -56,7 +56,7 @@ async fn sessions_outlive_their_connections(family: Family) -> Result<()> {
     // One in a transaction, and one that waits for its COMMIT, when the source dies.
     open.query_drop("BEGIN").await?;
     let inside = tokio::spawn(async move { open.query_drop("SELECT SLEEP(300)").await });
-    for name in ["s2-agent", "s3-agent"] {
+    for name in ["s2-agent", "witness-1"] {
         play.signal(name, Signal::Stop).await?;
     }
     let waiting = tokio::spawn(async move { idle.query_drop("INSERT INTO t VALUES (3)").await });
@@ -76,7 +76,7 @@ async fn sessions_outlive_their_connections(family: Family) -> Result<()> {
     }
     let lost = tokio::time::timeout(PATIENCE, inside).await.context("it hangs")??;
     ensure!(matches!(&lost, Err(Error::Server(e)) if e.code == 1213), "{lost:?}");
-    for name in ["s2-agent", "s3-agent"] {
+    for name in ["s2-agent", "witness-1"] {
         play.signal(name, Signal::Continue).await?;
     }
     play.restart(&source.name).await?;
@@ -121,7 +121,8 @@ async fn a_parameter_is_sent_whole_or_not_at_all(family: Family) -> Result<()> {
 
 /// Its agent is cut off, so that nobody acknowledges a COMMIT there any more.
 async fn a_source_that_was_replaced_is_not_waited_for(family: Family) -> Result<()> {
-    let play = Playground::start_with(family, &["--routers", "1", "--promote", "auto"]).await?;
+    let play =
+        Playground::start_with_witness(family, &["--routers", "1", "--promote", "auto"]).await?;
     let router = play.router()?;
     let mut conn = connect(&router).await?;
     conn.query_drop("CREATE DATABASE g").await?;
@@ -157,7 +158,7 @@ async fn a_session_that_begins_with_a_set_can_write(family: Family) -> Result<()
 
 /// The server takes no writes any more, and the transaction could never be committed.
 async fn a_transaction_is_told_of_a_switchover(family: Family) -> Result<()> {
-    let play = start(family).await?;
+    let play = Playground::start_with_witness(family, &["--routers", "1"]).await?;
     let source = play.source()?;
     as_an_application(&source, family).await?;
     let mut conn = connect(&play.router()?).await?;

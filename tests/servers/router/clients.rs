@@ -166,7 +166,7 @@ async fn nodes_libraries_say_the_same(family: Family) -> Result<()> {
 /// LOAD DATA LOCAL is off by default on MySQL.
 async fn start_with_files(family: Family) -> Result<Playground> {
     let options = ["--routers", "1", "--server-option", "local_infile=ON"];
-    Playground::start_with(family, &options).await
+    Playground::start_pair(family, &options).await
 }
 
 /// Runs a program that takes a library's name and where to log in: at the server, and through the router.

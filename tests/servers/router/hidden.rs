@@ -9,7 +9,7 @@ use super::tokens::status;
 use super::{connect, start};
 use crate::servers::query::query;
 use crate::support::{
-    Context, Family, Result, Signal, bail, compare, ensure, on_both_families, sql, wait,
+    Context, Family, Playground, Result, Signal, bail, compare, ensure, on_both_families, sql, wait,
 };
 
 on_both_families!(a_read_that_writes_is_never_repeated, what_a_call_leaves_is_known,);
@@ -27,7 +27,7 @@ const READ: &str = "SELECT one FROM h.w";
 
 /// The playground's user may write at replicas, whatever `read_only` says there.
 async fn a_read_that_writes_is_never_repeated(family: Family) -> Result<()> {
-    let play = start(family).await?;
+    let play = Playground::start_with_witness(family, &["--routers", "1"]).await?;
     let (source, router) = (play.source()?, play.router()?);
     let mut conn = connect(&router).await?;
     for statement in VIEW {
@@ -45,7 +45,7 @@ async fn a_read_that_writes_is_never_repeated(family: Family) -> Result<()> {
     compare::all_equal(&play).await.context("a read has written at a replica")?;
 
     // No replica is there, so that it runs at the source, and no quorum, so that it waits for its COMMIT.
-    for name in ["s2-agent", "s3-agent"] {
+    for name in ["s2-agent", "witness-1"] {
         play.signal(name, Signal::Stop).await?;
     }
     tokio::time::sleep(Duration::from_secs(3)).await;
@@ -58,7 +58,7 @@ async fn a_read_that_writes_is_never_repeated(family: Family) -> Result<()> {
     .await?;
     tokio::time::sleep(Duration::from_secs(1)).await;
     play.signal(&source.name, Signal::Kill).await?;
-    for name in ["s2-agent", "s3-agent"] {
+    for name in ["s2-agent", "witness-1"] {
         play.signal(name, Signal::Continue).await?;
     }
     play.restart(&source.name).await?;

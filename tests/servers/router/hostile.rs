@@ -15,7 +15,8 @@ use crate::support::{Context, Family, Result, ensure, on_both_families, sql};
 
 on_both_families!(strangers_are_not_noticed);
 
-const STATEMENTS: u32 = 1000;
+/// The session goes on until it has run this many, and as many strangers have connected.
+const STATEMENTS: u32 = 200;
 const HALF_OPEN: usize = 100;
 /// What the router may take on meanwhile.
 const GROWTH_MAX: u64 = 64 << 20;
@@ -45,7 +46,8 @@ async fn strangers_are_not_noticed(family: Family) -> Result<()> {
         }
         held.push(stream);
     }
-    for id in 0..STATEMENTS {
+    let few_strangers = || knocked.load(Ordering::Relaxed) < STATEMENTS as usize;
+    for id in (0..10 * STATEMENTS).take_while(|id| *id < STATEMENTS || few_strangers()) {
         there.query_drop(format!("INSERT INTO h.t VALUES ({id})")).await?;
         let found: Option<u32> = there.query_first("SELECT COUNT(*) FROM h.t").await?;
         ensure!(found == Some(id + 1), "{found:?}");
@@ -98,6 +100,7 @@ fn pester(address: &str, seed: u64, stop: &AtomicBool, knocked: &AtomicUsize) {
         }
         drop(stream.read(&mut [0; 512]));
         knocked.fetch_add(1, Ordering::Relaxed);
+        std::thread::sleep(Duration::from_millis(10));
     }
 }
 

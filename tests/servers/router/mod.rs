@@ -16,9 +16,9 @@ use mysql_async::{Conn, OptsBuilder};
 use crate::support::playground::Router;
 use crate::support::{Family, Playground, Result, sql};
 
-/// A cluster with one router before it.
+/// A source and a replica, with one router before them.
 async fn start(family: Family) -> Result<Playground> {
-    Playground::start_with(family, &["--routers", "1"]).await
+    Playground::start_pair(family, &["--routers", "1"]).await
 }
 
 fn options(router: &Router) -> OptsBuilder {

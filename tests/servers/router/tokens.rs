@@ -5,14 +5,14 @@ use mysql_async::prelude::Queryable;
 
 use super::clients::{python, run, script};
 use super::{connect, start};
-use crate::support::{Context, Family, Result, ensure, on_both_families};
+use crate::support::{Context, Family, Playground, Result, ensure, on_both_families};
 
 on_both_families!(reads_see_writes_wherever_they_run, a_client_is_told_what_it_asked_for);
 
 const WRITES: u64 = 150;
 
 async fn reads_see_writes_wherever_they_run(family: Family) -> Result<()> {
-    let play = start(family).await?;
+    let play = Playground::start_with(family, &["--routers", "1"]).await?;
     let router = play.router()?;
     let mut writer = connect(&router).await?;
     let mut reader = connect(&router).await?;

@@ -8,9 +8,9 @@ mod watch;
 
 use std::time::Duration;
 
-use self::actions::ACTIONS;
+use self::actions::{ACTIONS, Action};
 use self::watch::Watch;
-use super::{Clients, SOON, WITHIN, whole};
+use super::{Clients, RACE, SOON, WITHIN, whole};
 use crate::servers::router::changes::as_an_application;
 use crate::support::playground::Server;
 use crate::support::random::Choices;
@@ -42,6 +42,7 @@ async fn no_action_harms(family: Family) -> Result<()> {
     sql::run(&source, &[&account, "GRANT ALL ON *.* TO dba"]).await?;
     as_an_application(&source, family).await?;
     let clients = Clients::start(&play, &mut random).await?;
+    let _long_run = wanted.map(|_| clients.ledger.full_speed());
     let watch = Watch::start(&play).await?;
     let (mut round, mut longest) = (Vec::new(), Duration::ZERO);
     for number in 1..=count {
@@ -51,7 +52,16 @@ async fn no_action_harms(family: Family) -> Result<()> {
         let action = round.pop().context("no action")?;
         let step = async {
             watch.reset_stall();
-            Box::pin(actions::run(action, &play, family, &watch, &mut random)).await?;
+            // There must be queries to cancel.
+            let all_along =
+                matches!(action, Action::CancelQueries).then(|| clients.ledger.full_speed());
+            let race = async {
+                let _load = clients.ledger.full_speed();
+                tokio::time::sleep(RACE).await;
+            };
+            let acted = Box::pin(actions::run(action, &play, family, &watch, &mut random));
+            tokio::join!(race, acted).1?;
+            drop(all_along);
             operator::protected(&play, "").await?;
             whole(&play).await?;
             clients.ledger.grows(20, SOON).await?;
