@@ -56,6 +56,24 @@ CREATE TABLE IF NOT EXISTS plimsoll.xa_parked (
   lsn BIGINT UNSIGNED NOT NULL
 ) ENGINE=InnoDB;
 
+-- Transactions that an operator skipped with `plimsoll replica skip`. Each row is written in the same
+-- transaction as the checkpoint that passes over it.
+-- cleared_by  verify or accept. While it is NULL, the replica is excluded from promotion and reads
+-- Times are UTC.
+CREATE TABLE IF NOT EXISTS plimsoll.skipped (
+  id BIGINT UNSIGNED NOT NULL AUTO_INCREMENT PRIMARY KEY,
+  lsn BIGINT UNSIGNED NOT NULL,
+  gtid VARCHAR(128) CHARACTER SET ascii NULL,
+  source_position VARCHAR(600) NULL,
+  error TEXT NOT NULL,
+  skipped_at DATETIME NOT NULL,
+  skipped_by VARCHAR(255) NOT NULL,
+  reason VARCHAR(255) NOT NULL,
+  cleared_at DATETIME NULL,
+  cleared_by VARCHAR(16) CHARACTER SET ascii NULL,
+  KEY (cleared_by)
+) ENGINE=InnoDB DEFAULT CHARACTER SET utf8mb4;
+
 -- Who this server is, on MariaDB, which has no server_uuid. One row.
 -- server_id  the server's own when the id was made: a copy of the data on a server with another
 --            server_id gets an id of its own

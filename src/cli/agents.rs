@@ -61,12 +61,27 @@ impl Agents {
         path: &str,
         body: &impl Serialize,
     ) -> anyhow::Result<T> {
+        Agents::request(member, |http| self.client.post(http, path, Some(body)))
+    }
+
+    /// Gets `path`, and decodes the answer.
+    ///
+    /// # Errors
+    /// The agent does not answer, or refuses.
+    pub fn get<T: DeserializeOwned>(&self, member: &MemberStatus, path: &str) -> anyhow::Result<T> {
+        Agents::request(member, |http| self.client.get(http, path))
+    }
+
+    fn request<T: DeserializeOwned>(
+        member: &MemberStatus,
+        send: impl FnOnce(&str) -> Result<Answer, crate::http::Error>,
+    ) -> anyhow::Result<T> {
         let name = &member.name;
         let http = http_address(member).ok_or_else(|| {
             let text = format!("the agent of {name} has not registered yet: start it first");
             Coded::new(Code::WRONG_MEMBER, text)
         })?;
-        let answer = self.client.post(&http, path, Some(body)).map_err(anyhow::Error::new);
+        let answer = send(&http).map_err(anyhow::Error::new);
         let Answer { status, text } = answer.with_context(|| {
             let text =
                 format!("cannot reach the agent of {name} at {http} (check that it is running)");

@@ -1,6 +1,7 @@
 //! `plimsoll doctor`: is a server as the cluster needs it?
 
 mod fix;
+mod remote_login;
 
 use std::io::Write;
 use std::path::PathBuf;
@@ -187,6 +188,12 @@ async fn ask(
     }
     let change = fix::format_change(config, member);
     let (facts, mut findings) = doctor::examine(&mut session, server, role, change).await?;
+    // A COMMIT that waits may hold a lock on the accounts.
+    if let Some(agent) = &config.agent
+        && findings.iter().all(|finding| finding.topic != "not_checked")
+    {
+        findings.extend(remote_login::check(&mut session, &server.user, &agent.listen).await);
+    }
     session.close().await;
     let will_observe =
         ConfigFile::read(&config.path).and_then(|file| file.starts_observing()).unwrap_or(false);
@@ -232,8 +239,10 @@ fn show(found: &Reports) -> std::io::Result<()> {
 
 fn lines(findings: &[Finding]) -> String {
     let mut text = String::new();
-    for Finding { verdict, what, mend, .. } in findings {
-        text.push_str(&format!("  {verdict:<11} {}\n", clean(what)));
+    for Finding { verdict, what, mend, code, .. } in findings {
+        let code = code.filter(|_| *verdict != Verdict::Good);
+        let code = code.map_or(String::new(), |code| format!(" ({code})"));
+        text.push_str(&format!("  {verdict:<11} {}{code}\n", clean(what)));
         if let Some(mend) = mend {
             text.push_str(&format!("  {:<11} fix: {}\n", "", clean(&mend.to_string())));
         }
@@ -250,9 +259,10 @@ mod tests {
         let findings = [
             Finding::good("a", "a is 1"),
             Finding::new("b", Verdict::Wrong, "b is\x1b 0").run(["SET GLOBAL b=1", "SET c=2"]),
+            Finding::new("c", Verdict::Wrong, "c waits").code(Code::SOURCE_WAITS_FOR_AGENT),
         ];
         let expected = "  good        a is 1\n  WRONG       b is? 0\n              \
-                        fix: SET GLOBAL b=1; SET c=2;\n";
+                        fix: SET GLOBAL b=1; SET c=2;\n  WRONG       c waits (PLM262)\n";
         assert_eq!(lines(&findings), expected);
     }
 }

@@ -36,6 +36,7 @@ mod recover;
 mod reference;
 mod rejoin;
 mod release;
+mod replica;
 mod rewind;
 mod role;
 mod status;
@@ -76,6 +77,7 @@ enum Command {
     Doctor(doctor::Args),
     Status(status::Args),
     Tail(tail::Args),
+    Replica(replica::Args),
     Adopt(adopt::Args),
     Attach(attach::Args),
     Detach(detach::Args),
@@ -149,6 +151,7 @@ fn carry_out(command: Command) -> anyhow::Result<ExitCode> {
         Command::Pause(args) => printed(protect::pause(args)),
         Command::Resume(args) => printed(protect::resume(args)),
         Command::Rejoin(args) => printed(rejoin::run(args)),
+        Command::Replica(args) => printed(replica::run(args)),
         Command::Rewind(args) => printed(rewind::run(args)),
         Command::Member(args) => printed(member::run(args)),
         Command::Quorum(args) => printed(quorum::run(args)),

@@ -47,6 +47,7 @@ mod retention;
 mod rotation;
 mod router;
 mod shutdown;
+mod skip;
 mod socket;
 mod statements;
 mod store;

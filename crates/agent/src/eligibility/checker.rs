@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use plimsoll_mysql::server::{self, Session};
+use plimsoll_mysql_backend::apply::skip::history::{self, SkippedTransaction};
 use plimsoll_mysql_backend::apply::{self, Role};
 use plimsoll_node::cluster::causes;
 use plimsoll_node::config::AgentServer;
@@ -30,7 +31,7 @@ use crate::mysql::locks;
 use crate::state::Topic;
 
 const FILE: &str = "eligibility.json";
-/// A check is one statement while the replica's binlog does not grow.
+/// A check is two statements while the replica's binlog does not grow.
 const PERIOD: Duration = Duration::from_millis(200);
 /// After a failed check.
 const RETRY: Duration = Duration::from_secs(1);
@@ -99,7 +100,7 @@ struct Checker {
     /// The source's inventory, until it has been compared.
     inventory: Option<Arc<Inventory>>,
     next_listing: Instant,
-    /// The latest run of verify, and whether the replica has been free of local writes since it began.
+    /// The latest run of verify, and whether the replica has been free of local writes and skips since it began.
     verifying: Option<(String, bool)>,
 }
 
@@ -132,29 +133,61 @@ impl Checker {
                 tracing::debug!(error = causes(&error), "the replica was not checked");
                 pause = RETRY;
             }
-            self.handle(event.unwrap_or(Event::Check));
+            let handled = Box::pin(self.handle(event.unwrap_or(Event::Check))).await;
             // Whoever sees a finding may rely on it after a restart.
             let stored = self.store().await;
             self.announce();
             // The caller may have given up.
-            let _ = done.map(|done| done.send(stored));
+            let _ = done.map(|done| done.send(stored.and(handled.map_err(|error| causes(&error)))));
         }
     }
 
-    fn handle(&mut self, event: Event) {
+    async fn handle(&mut self, event: Event) -> Result<(), Error> {
         match event {
             Event::Check => {}
             Event::Adopted => self.now.findings.restored(),
-            Event::Accepted => self.now.findings.accept(),
+            Event::Accepted => {
+                self.now.findings.accept();
+                self.clear_skips("accept").await?;
+            }
+            // The check has found it already, unless that failed.
+            Event::Skipped(skip) if self.now.findings.skipped.contains(&skip) => {}
+            Event::Skipped(skip) => {
+                self.set_skips([&[skip], &self.now.findings.skipped[..]].concat())
+            }
             Event::Verifying(id) => {
                 self.verifying.take_if(|(known, _)| *known != id);
                 self.verifying.get_or_insert((id, true));
             }
             Event::Verified(run) => {
                 let undisturbed = self.verifying == Some((run.id.clone(), true));
+                let covers_skips = undisturbed && run.all_equal();
                 self.now.findings.verified(run, undisturbed);
+                if covers_skips {
+                    self.clear_skips("verify").await?;
+                }
             }
         }
+        Ok(())
+    }
+
+    /// A run of verify proves nothing about a skip that came after its start.
+    fn set_skips(&mut self, skips: Vec<SkippedTransaction>) {
+        let known = &mut self.now.findings.skipped;
+        if let Some((_, undisturbed)) = &mut self.verifying {
+            *undisturbed &= skips.iter().all(|skip| known.contains(skip));
+        }
+        *known = skips;
+    }
+
+    /// Marks the known skips as cleared in the server, which has the authoritative record.
+    async fn clear_skips(&mut self, command: &str) -> Result<(), Error> {
+        let Some(last) = self.now.findings.skipped.first() else { return Ok(()) };
+        let mut session = locks::yielding_session(&self.server.connection).await?;
+        history::clear(&mut session, last.id, command).await?;
+        session.close().await;
+        self.now.findings.skipped.clear();
+        Ok(())
     }
 
     fn announce(&self) {
@@ -202,6 +235,11 @@ impl Checker {
             Some(session) => session,
             None => locks::yielding_session(&self.server.connection).await?,
         };
+        match history::uncleared(&mut session).await {
+            Ok(skips) => self.set_skips(skips),
+            // The known skips stay, and the other checks must not depend on this table.
+            Err(error) => tracing::debug!(%error, "cannot read the skipped transactions"),
+        }
         if self.now.findings.start == Start::Unknown {
             let tables = Listing::read(&mut session).await?.objects.iter().any(Object::is_table);
             self.now.findings.start = if tables { Start::Settled } else { Start::Empty };

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::fmt::Display;
 
+use plimsoll_mysql_backend::apply::skip::history::SkippedTransaction;
 use plimsoll_node::explain::{Code, Coded};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -26,6 +27,13 @@ pub struct Verified {
     pub complete: bool,
 }
 
+impl Verified {
+    /// Whether the run proved the whole replica equal to the source.
+    pub(super) fn all_equal(&self) -> bool {
+        self.complete && self.different.is_empty()
+    }
+}
+
 /// What the server held when the agent first saw it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -46,6 +54,8 @@ pub(super) struct Findings {
     unseeded: Objects,
     /// The first local write.
     pub errant: Option<String>,
+    /// A copy of the latest uncleared rows of the server's `plimsoll.skipped`, newest first.
+    pub skipped: Vec<SkippedTransaction>,
     different: BTreeSet<String>,
     missing: Objects,
     /// Missing objects that the operator has accepted.
@@ -91,14 +101,18 @@ impl Findings {
         }
     }
 
-    /// The data was replaced. Objects that are still missing stay on record.
+    /// The data was replaced. Objects that are still missing stay on record, and so do the skips
+    /// that the server still lists.
     pub fn restored(&mut self) {
-        *self = Findings { missing: std::mem::take(&mut self.missing), ..Findings::none() };
+        let Findings { missing, skipped, .. } = std::mem::take(self);
+        *self = Findings { missing, skipped, ..Findings::none() };
     }
 
+    /// Skips stay until they are cleared in the server.
     pub fn accept(&mut self) {
         let accepted = &self.accepted | &self.missing;
-        *self = Findings { accepted, ..Findings::none() };
+        let skipped = std::mem::take(&mut self.skipped);
+        *self = Findings { accepted, skipped, ..Findings::none() };
     }
 
     pub fn decide(&self) -> Decision {
@@ -117,6 +131,14 @@ impl Findings {
         let different = list(self.different.iter()).map(|names| {
             format!("verify found the replica different from the source ({names}): {REPAIR}, or {RESTORE}")
         });
+        let skipped = self.skipped.split_first().map(|(last, earlier)| {
+            let SkippedTransaction { lsn, at, by, reason, .. } = last;
+            let earlier = if earlier.is_empty() { "" } else { ", and earlier ones" };
+            format!(
+                "the replica skipped the transaction at LSN {lsn} (by {by} at {at}: {reason})\
+                 {earlier}: {REPAIR}; if the source is lost, `plimsoll accept` overrides this"
+            )
+        });
         let schemas = list(missing(false))
             .filter(|_| unseeded.is_none())
             .map(|names| format!("the replica lacks the source's {names}: {RESTORE}"));
@@ -132,6 +154,7 @@ impl Findings {
             (Code::NOT_SEEDED, unseeded),
             (Code::ERRANT_TRANSACTIONS, errant),
             (Code::FOUND_DIFFERENT, different),
+            (Code::TRANSACTION_SKIPPED, skipped),
             (Code::SCHEMAS_MISSING, schemas),
             (Code::ACCOUNTS_MISSING, accounts),
             (Code::NOT_COMPARED, pending),
@@ -210,6 +233,16 @@ mod tests {
         findings.compared(&accounts, accounts.clone());
         assert_eq!(findings.decide().unreadable(), None);
         assert!(findings.decide().alarm().unwrap().text.contains("'u4'@'%' and 2 more"));
+    }
+
+    #[test]
+    fn a_skip_stays_until_it_is_cleared_in_the_server() {
+        let skipped = vec![SkippedTransaction { lsn: 7, ..SkippedTransaction::default() }];
+        let mut findings = Findings { skipped, ..Findings::none() };
+        findings.restored();
+        findings.accept();
+        findings.verified(all_equal(), true);
+        assert_eq!(findings.decide().unreadable().unwrap().code, Code::TRANSACTION_SKIPPED);
     }
 
     #[test]

@@ -3,6 +3,7 @@
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use plimsoll_mysql_backend::apply::skip::history::SkippedTransaction;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use super::findings::Verified;
@@ -20,6 +21,8 @@ pub(crate) enum Event {
     /// The run of `plimsoll verify` with this id is about to open a snapshot.
     Verifying(String),
     Verified(Verified),
+    /// The operator skipped this transaction.
+    Skipped(SkippedTransaction),
     /// The operator overrides all current findings.
     Accepted,
 }

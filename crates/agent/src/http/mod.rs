@@ -1,6 +1,7 @@
 //! The agent's HTTP API. `server` lists the routes; the other files hold their handlers.
 
 mod adopt;
+mod applier;
 mod eligibility;
 mod feed;
 mod feed_catalog;

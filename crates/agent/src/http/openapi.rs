@@ -5,6 +5,7 @@
 
 use plimsoll_mysql::server::Upstream;
 use plimsoll_mysql::server::committed::Committed;
+use plimsoll_mysql_backend::apply::skip::{ApplierStatus, SkipRequest};
 use plimsoll_mysql_backend::verify;
 use plimsoll_node::cluster::{ConsumerName, Shipper};
 use plimsoll_node::explain::{Code, Coded};
@@ -38,6 +39,7 @@ pub fn describe() -> Value {
     monitoring(&mut api);
     tokens(&mut api);
     change_feed(&mut api);
+    applier(&mut api);
     recovery(&mut api);
     migration(&mut api);
     verification(&mut api);
@@ -130,6 +132,23 @@ fn change_feed(api: &mut Api) {
             ("since", "When it last acknowledged or was created, in Unix microseconds."),
         ],
     );
+}
+
+fn applier(api: &mut Api) {
+    const OUTCOME: &str = "The state once it has caught up or stopped again, or after 10 s.";
+    api.get("/v1/applier", "applier", "Get the applier's error and the failed transaction")
+        .details("Used by `plimsoll replica show`.")
+        .json::<ApplierStatus>(200, "The applier's state.")
+        .errors(&[(409, "This member is not a replica.")]);
+    api.post("/v1/applier/retry", "retryApplier", "Restart a stopped applier")
+        .details("Used by `plimsoll replica retry`. Does nothing if the applier is not stopped.")
+        .json::<ApplierStatus>(200, OUTCOME)
+        .errors(&[(409, "This member is not a replica, or its server does not answer.")]);
+    api.post("/v1/applier/skip", "skipTransaction", "Skip the failed transaction")
+        .details("Used by `plimsoll replica skip`. Excludes the replica until it is verified.")
+        .body::<SkipRequest>(true)
+        .json::<ApplierStatus>(200, OUTCOME)
+        .errors(&[(409, "The applier is not stopped at that LSN, or the skip failed.")]);
 }
 
 fn recovery(api: &mut Api) {

@@ -13,7 +13,8 @@ use tokio_util::sync::CancellationToken;
 
 use super::response::refuse;
 use super::{
-    adopt, eligibility, feed, metrics, native, rejoin, rewind, status, throttle, token, verify,
+    adopt, applier, eligibility, feed, metrics, native, rejoin, rewind, status, throttle, token,
+    verify,
 };
 use crate::parts::Parts;
 
@@ -46,6 +47,9 @@ pub(crate) async fn serve(
         .route("/v1/rewind", get(rewind::rewind))
         .route("/v1/rejoin", post(rejoin::answer))
         .route("/v1/adopt", post(adopt::adopt))
+        .route("/v1/applier", get(applier::show))
+        .route("/v1/applier/retry", post(applier::retry))
+        .route("/v1/applier/skip", post(applier::skip))
         .route("/v1/native", post(native::native))
         .route("/v1/native/check", post(native::check))
         .route("/v1/verify", post(verify::verify))

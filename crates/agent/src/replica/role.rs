@@ -1,8 +1,10 @@
 //! The replica's agent: the applier, and what it tells.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use plimsoll_mysql::server::Session;
+use plimsoll_mysql_backend::apply::skip::Stop;
 use plimsoll_mysql_backend::apply::{self, Applied, Applier, ApplierState, Exit, Seen};
 use plimsoll_node::backoff::Backoff;
 use plimsoll_node::cluster::{ErrorClass, causes};
@@ -35,7 +37,7 @@ const RETRY: Duration = Duration::from_millis(250);
 const RESTART: &str = "stop the server with SIGKILL and start it again";
 
 /// Applies what is visible until `stop`. An applier that stopped by an error stays stopped, with its
-/// reason as an alarm, until the replica is adopted anew or the agent restarted: the log goes on.
+/// reason as an alarm, until an operator retries, skips or adopts: the log goes on.
 pub(crate) async fn run(
     parts: ReplicaParts,
     server: AgentServer,
@@ -52,6 +54,7 @@ pub(crate) async fn run(
     tokio::spawn(blocked::watch(parts.clone(), server.connection.clone()));
     while !stop.is_cancelled() {
         let follows = stop.run_until_cancelled(follows_again(&parts, &server)).await;
+        let mut stopped = parts.shared.now().alarms.remove(&Topic::Applier).map(Stop::from);
         if follows == Some(true) {
             // From here on a local write is errant, and one made while the agent was down is known.
             stop.run_until_cancelled(parts.eligibility.notify(Event::Check)).await;
@@ -60,17 +63,20 @@ pub(crate) async fn run(
                 // It was away when it was asked.
                 continue;
             }
-            if matches!(exit, Exit::Stopped) {
+            let Exit::Failed(error) = exit else {
                 // Somebody else needs the server for a moment, or this is the end: it cannot be the source now.
                 parts.shared.change(|state| state.serving = false);
                 stop.run_until_cancelled(parts.custody.keeps_off(false)).await;
                 continue;
-            }
+            };
+            stopped = Some(Stop::of(&error));
         }
+        parts.shared.change(|state| state.applier_stop = stopped.map(Arc::new));
         tokio::select! {
             () = stop.cancelled() => {}
             () = parts.adopted.notified() => tracing::info!("restarting the applier"),
         }
+        parts.shared.change(|state| state.applier_stop = None);
     }
     feeding.abort();
     looking.abort();

@@ -54,6 +54,7 @@ impl Shared {
             stuck: false,
             unfit: None,
             eligibility: Decision::default(),
+            applier_stop: None,
             locked: None,
             reaches: None,
             former: false,
@@ -168,7 +169,7 @@ impl Shared {
         self.change(|state| {
             (state.gone, state.stuck, state.unfit) = (false, false, None);
             (state.former, state.goes_on) = (false, None);
-            state.event_scheduler = None;
+            (state.event_scheduler, state.applier_stop) = (None, None);
             (state.observing, state.commits, state.acknowledges) = (false, None, true);
             state.bypassed = false;
             (state.release_mark, state.cannot_start, state.writable) = (None, false, false);

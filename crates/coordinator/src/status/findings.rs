@@ -16,6 +16,10 @@ use crate::picture::Picture;
 /// A consumer acknowledges every few seconds, also where nothing happens.
 const CONSUMER_LATE_SECONDS: f64 = 300.0;
 
+/// What the absence of a protected source's agent means for clients.
+const COMMITS_HANG: &str = "; COMMITs on the source hang without it: start the agent, or run \
+                            `plimsoll release` on its host to commit without protection";
+
 #[derive(Default)]
 pub(super) struct Findings {
     pub(super) alarms: Vec<Coded>,
@@ -239,7 +243,12 @@ impl Findings {
                         "gone" => "its agent is disconnected",
                         state => state,
                     };
-                    self.alarm(Code::MEMBER_AWAY, format!("{name}: {state}"));
+                    let protected = !picture.controls.observe && !picture.state.loose;
+                    let effect = match protected && known.name == picture.state.source {
+                        true if picture.state.granted.is_some() => COMMITS_HANG,
+                        _ => "",
+                    };
+                    self.alarm(Code::MEMBER_AWAY, format!("{name}: {state}{effect}"));
                 }
                 None => {}
             }

@@ -211,6 +211,9 @@ fn silence_of_too_many_is_a_lost_quorum() {
     rig.report("s2", MemberRole::Replica, 100, 90);
     rig.report("s3", MemberRole::Replica, 100, 90);
     assert!(!rig.status().healthy, "without the source nothing is written");
+    let alarms = rig.status().alarms;
+    let hangs = "s1: silent for 2 s; COMMITs on the source hang";
+    assert!(alarms.iter().any(|alarm| alarm.text.starts_with(hangs)), "{alarms:?}");
 }
 
 #[test]

@@ -193,7 +193,7 @@ pub enum Error {
     #[error(
         "a crash interrupted this transaction, and its changes to non-transactional tables may be \
          partly or fully applied: compare them with the source, apply only what is missing, and \
-         skip the transaction with `plimsoll adopt`"
+         skip the transaction"
     )]
     Ambiguous,
     /// The intent does not belong to what comes next.

@@ -40,6 +40,8 @@ mod rest;
 mod schedule;
 mod service;
 #[doc(hidden)]
+pub mod skip;
+#[doc(hidden)]
 pub mod statement;
 mod undo;
 mod worker;

@@ -13,6 +13,7 @@ use wal::{LogReader, Lsn, Timestamp};
 use super::Error;
 use super::feed::Seen;
 use super::schedule::Limits;
+use super::skip::{self, Stop};
 use super::worker::{Parts, Standing};
 
 /// First pause before a new session; doubles up to [`PAUSE_MAX`], and half of it is random, so that
@@ -109,7 +110,7 @@ impl Applier {
                 done = self.session(singly, &cancel) => done,
                 () = cancel.cancelled() => return Exit::Stopped,
             };
-            let error = match done {
+            let mut error = match done {
                 Ok(()) => return Exit::Stopped,
                 Err(error) => error,
             };
@@ -118,9 +119,14 @@ impl Applier {
                 return Exit::Failed(error);
             }
             if error.class() == ErrorClass::Fatal {
+                let Parts { options, reader, .. } = &self.parts;
+                let settling = Box::pin(skip::settle(&mut error, &options.server, reader));
+                if cancel.run_until_cancelled(settling).await.is_none() {
+                    return Exit::Stopped;
+                }
                 tracing::error!(code = %error.code(), %error, member = %self.parts.options.member,
                     "the applier has stopped");
-                self.say(ApplierState::Stopped(Coded::new(error.code(), error.to_string())));
+                self.say(ApplierState::Stopped(Stop::of(&error).alarm(&options.member)));
                 return Exit::Failed(error);
             }
             if let Error::Joined { to, .. } = error {

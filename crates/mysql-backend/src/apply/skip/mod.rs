@@ -1,0 +1,221 @@
+//! An operator's commands for a stopped applier: show the failed transaction, retry it, or skip it.
+//!
+//! A skip moves the checkpoint past exactly one transaction and inserts a row into `plimsoll.skipped`,
+//! in one server transaction (I8, I9). `stop` classifies the applier's error, `extent` finds the
+//! transaction's records, `preview` describes it, and `history` reads and writes the table.
+
+mod extent;
+pub mod history;
+mod preview;
+mod secrets;
+mod stop;
+
+use std::time::Duration;
+
+use plimsoll_mysql::server::{self, Family, Session, quote_bytes};
+use plimsoll_node::config::ServerConfig;
+use plimsoll_node::explain::{Code, Coded};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use wal::{Gtid, LogReader, Lsn};
+
+use self::extent::Extent;
+use self::history::SkippedTransaction;
+pub use self::preview::FailedTransaction;
+pub use self::stop::Stop;
+pub(super) use self::stop::settle;
+use super::batch::named;
+use super::checkpoint::{self, Origin};
+use super::worker::LOCK_SOON;
+use super::{Error, intent, parked};
+
+/// Longer than the wait for the applier's lock.
+const DEADLINE: Duration = Duration::from_secs(30);
+/// The width of the columns `skipped_by` and `reason`, in characters.
+const TEXT_MAX: usize = 255;
+
+/// A request to skip the transaction at which the applier is stopped.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct SkipRequest {
+    /// The LSN in the applier's error. Any other is refused.
+    pub lsn: Lsn,
+    /// Who skips it, for the record. It is not authenticated.
+    pub by: String,
+    /// Why, for the record.
+    pub reason: String,
+}
+
+impl SkipRequest {
+    /// # Errors
+    /// Which field cannot be recorded.
+    pub fn validate(&self) -> Result<(), String> {
+        for (field, text) in [("by", &self.by), ("reason", &self.reason)] {
+            let too_long = text.chars().count() > TEXT_MAX;
+            if text.trim().is_empty() || too_long || text.contains(char::is_control) {
+                return Err(format!("`{field}` must be one line of 1 to {TEXT_MAX} characters"));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The state of a replica's applier.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+pub struct ApplierStatus {
+    /// It applies nothing until an operator retries or skips.
+    pub stopped: bool,
+    /// The last record that the server has applied.
+    pub applied_lsn: Option<Lsn>,
+    /// Why it is stopped, or what it is waiting for.
+    pub error: Option<Coded>,
+    /// The transaction at which it is stopped.
+    pub transaction: Option<FailedTransaction>,
+    /// Why a skip would be refused although it is stopped.
+    pub skip_refused: Option<String>,
+    /// The 20 latest skips, newest first; `null` if the server does not answer.
+    pub skipped: Option<Vec<SkippedTransaction>>,
+}
+
+/// A replica's server and log.
+pub struct Replica<'a> {
+    pub server: &'a ServerConfig,
+    pub reader: &'a LogReader,
+    /// The last record known to be committed.
+    pub visible: Option<Lsn>,
+}
+
+impl Replica<'_> {
+    /// Describes the transaction that a skip would pass over.
+    ///
+    /// # Errors
+    /// Why a skip would be refused.
+    pub async fn show(&self, stop: &Stop) -> Result<FailedTransaction, Coded> {
+        let place = stop.skippable()?.clone();
+        let mut session = Session::connect(self.server, DEADLINE).await.map_err(coded)?;
+        let extent = self.locate(&mut session, place.lsn).await?;
+        // The rows of an XA COMMIT are in its XA PREPARE.
+        let prepared = parked::parked(&mut session).await.map_err(coded)?;
+        let prepared = prepared.into_iter().find(|(xid, _)| extent.ends_xa.as_ref() == Some(xid));
+        session.close().await;
+        let reader = self.reader.clone();
+        let describe = move || preview::of(&reader, &place, &extent, prepared.map(|(_, lsn)| lsn));
+        tokio::task::spawn_blocking(describe).await.map_err(|_| coded(Error::ReaderGone))
+    }
+
+    /// Makes the next applier session execute a rejected transaction again.
+    ///
+    /// # Errors
+    /// The server does not answer.
+    pub async fn prepare_retry(&self, stop: &Stop) -> Result<(), Coded> {
+        stop.drop_intent(self.server, |_| true).await.map_err(coded)
+    }
+
+    /// Skips the transaction at which the applier is stopped.
+    ///
+    /// # Errors
+    /// [`Code::SKIP_REFUSED`] with the reason, or the error of the server or the log.
+    pub async fn skip(
+        &self,
+        stop: &Stop,
+        request: &SkipRequest,
+        replica_binlog: bool,
+    ) -> Result<SkippedTransaction, Coded> {
+        let lsn = stop.skippable()?.lsn;
+        if lsn != request.lsn {
+            return Err(refused(format!(
+                "the applier is stopped at LSN {lsn}, not {}",
+                request.lsn
+            )));
+        }
+        let mut session = locked_session(self.server).await.map_err(coded)?;
+        let extent = self.locate(&mut session, lsn).await?;
+        let insert = history::insert(request, &stop.error, extent.transaction.as_ref());
+        let skipped = commit(&mut session, &extent, insert, replica_binlog).await.map_err(coded)?;
+        unlock(session).await;
+        Ok(skipped)
+    }
+
+    /// Finds the transaction that contains `lsn`, which must be the next one after the checkpoint.
+    async fn locate(&self, session: &mut Session, lsn: Lsn) -> Result<Extent, Coded> {
+        let found = checkpoint::read(session).await.map_err(coded)?;
+        let found = found.ok_or_else(|| refused("the server has no checkpoint"))?;
+        let applied = found.replica_of(self.reader.cluster()).map_err(coded)?;
+        let next = Lsn::after(applied.map(|(lsn, _)| lsn));
+        let (reader, visible) = (self.reader.clone(), self.visible);
+        let find = tokio::task::spawn_blocking(move || extent::find(&reader, next, lsn, visible));
+        let extent = find.await.map_err(|_| coded(Error::ReaderGone))??;
+        match intent::read(session).await.map_err(coded)? {
+            Some(intent) if !(extent.first..=extent.last.lsn).contains(&intent.lsn) => {
+                Err(coded(Error::StrayIntent { intent: intent.lsn.get(), next: lsn }))
+            }
+            _ => Ok(extent),
+        }
+    }
+}
+
+/// Records the skip and moves the checkpoint, in one server transaction.
+async fn commit(
+    session: &mut Session,
+    extent: &Extent,
+    insert: String,
+    replica_binlog: bool,
+) -> Result<SkippedTransaction, Error> {
+    let origin = extent.transaction.as_ref();
+    let origin = origin.map(|one| Origin { gtid: one.gtid.clone(), end: one.end.clone() });
+    let mut sql = Vec::new();
+    if let Some(gtid) = origin.as_ref().and_then(|origin| origin.gtid.as_ref())
+        && replica_binlog
+        && !is_logged(session, gtid).await?
+    {
+        sql = named(Some(gtid));
+    }
+    sql.extend(["BEGIN".to_owned(), intent::DELETE.to_owned(), insert]);
+    if let Some(xid) = &extent.ends_xa {
+        let xid = quote_bytes(xid.as_bytes());
+        sql.push(format!("DELETE FROM plimsoll.xa_parked WHERE xid = {xid}"));
+    }
+    sql.push(checkpoint::advance(&extent.last, extent.format.lsn, origin.as_ref()));
+    if session.execute(sql.join(";")).await?.last() != Some(&1) {
+        return Err(Error::CheckpointLost);
+    }
+    let inserted = history::latest(session).await?.into_iter().next();
+    let inserted = inserted.ok_or(Error::BadRow { table: "skipped", found: String::new() })?;
+    session.execute("COMMIT").await?;
+    Ok(inserted)
+}
+
+/// Whether the server has logged this GTID already, as it does for a statement that failed halfway.
+/// MySQL would ignore a second transaction with it, and MariaDB would log a duplicate.
+async fn is_logged(session: &mut Session, gtid: &Gtid) -> Result<bool, server::Error> {
+    let sql = match session.family() {
+        Family::Mysql => format!("SELECT GTID_SUBSET('{gtid}', @@GLOBAL.gtid_executed)"),
+        Family::Mariadb => format!("SELECT FIND_IN_SET('{gtid}', @@GLOBAL.gtid_binlog_state) > 0"),
+    };
+    Ok(session.value(sql).await?.as_deref() == Some("1"))
+}
+
+/// A session without a binlog that keeps every applier away.
+async fn locked_session(server: &ServerConfig) -> Result<Session, Error> {
+    let mut session = Session::connect(server, DEADLINE).await?;
+    session.without_binlog().await?;
+    match session.value(LOCK_SOON).await?.as_deref() {
+        Some("1") => Ok(session),
+        _ => Err(Error::Busy),
+    }
+}
+
+async fn unlock(mut session: Session) {
+    // Closing releases the lock too, but possibly after the next applier has asked for it.
+    let _ = session.execute("DO RELEASE_LOCK('plimsoll.applier')").await;
+    session.close().await;
+}
+
+fn refused(why: impl Into<String>) -> Coded {
+    Coded::new(Code::SKIP_REFUSED, why)
+}
+
+fn coded(error: impl Into<Error>) -> Coded {
+    let error = error.into();
+    Coded::new(error.code(), error.to_string())
+}

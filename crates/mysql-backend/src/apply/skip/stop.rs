@@ -1,0 +1,149 @@
+//! Classifies the error that stopped an applier, and leaves the server ready for a retry.
+
+use plimsoll_mysql::server::{self, Session};
+use plimsoll_node::cluster::MemberName;
+use plimsoll_node::config::ServerConfig;
+use plimsoll_node::explain::Coded;
+use wal::LogReader;
+
+use super::super::intent::{self, Step};
+use super::super::{Error, Place};
+use super::{DEADLINE, locked_session, preview, refused, secrets, unlock};
+
+/// ER_PARSE_ERROR, whose message quotes the statement.
+const SYNTAX_ERROR: u16 = 1064;
+
+/// Why an applier is stopped.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Stop {
+    pub error: Coded,
+    /// The record, if skipping its transaction would get past the error.
+    place: Option<Place>,
+    /// The server answered the transaction with an error, so its outcome is known.
+    rejected: bool,
+}
+
+impl From<Coded> for Stop {
+    /// An error that no transaction has caused.
+    fn from(error: Coded) -> Stop {
+        Stop { error, place: None, rejected: false }
+    }
+}
+
+impl Stop {
+    pub fn of(error: &Error) -> Stop {
+        let mut stop = Stop::from(Coded::new(error.code(), error.to_string()));
+        if let Error::At { place, source } = error {
+            let other_cause = matches!(
+                **source,
+                Error::Log(_)
+                    | Error::ReaderGone
+                    | Error::StrayIntent { .. }
+                    | Error::BadRow { .. }
+            );
+            stop.place = (!other_cause).then(|| Place::clone(place));
+            stop.rejected = matches!(
+                **source,
+                Error::ExpectedError { .. }
+                    | Error::Server(server::Error::Server { .. } | server::Error::Privilege { .. })
+            );
+        }
+        stop
+    }
+
+    /// The error, and the commands that resolve it.
+    pub(in crate::apply) fn alarm(&self, member: &MemberName) -> Coded {
+        let retry = format!("After a repair, run `plimsoll replica retry {member}`");
+        let commands = match &self.place {
+            None => retry,
+            Some(Place { lsn, .. }) => format!(
+                "`plimsoll replica show {member}` prints the transaction. {retry}, or skip it with \
+                 `plimsoll replica skip {member} --lsn {lsn} --reason TEXT`"
+            ),
+        };
+        let text = self.error.text.trim_end_matches('.');
+        Coded::new(self.error.code, format!("{text}. {commands}"))
+    }
+
+    pub(super) fn skippable(&self) -> Result<&Place, Coded> {
+        self.place.as_ref().ok_or_else(|| {
+            refused(format!(
+                "the applier's error is not caused by one transaction, so a skip would not help: \
+                 see `plimsoll explain {}`",
+                self.error.code
+            ))
+        })
+    }
+
+    /// Deletes the intent of a transaction that the server rejected. Otherwise an operator's repair
+    /// would change the intent's fingerprint, and be mistaken for the transaction's own effect.
+    pub(super) async fn drop_intent(
+        &self,
+        server: &ServerConfig,
+        wanted: fn(Step) -> bool,
+    ) -> Result<(), Error> {
+        let Some(place) = self.place.as_ref().filter(|_| self.rejected) else { return Ok(()) };
+        // Most transactions have none, and need not wait for the failed session's rollback.
+        let mut session = Session::connect(server, DEADLINE).await?;
+        let found = intent::read(&mut session).await?;
+        session.close().await;
+        if found.is_some_and(|found| found.lsn == place.lsn && wanted(found.step)) {
+            let mut session = locked_session(server).await?;
+            session
+                .execute(format!("DELETE FROM plimsoll.intent WHERE lsn = {}", place.lsn))
+                .await?;
+            unlock(session).await;
+        }
+        Ok(())
+    }
+}
+
+/// Runs when an applier stops, before its error is logged. Removes credentials from the error, and
+/// deletes the intent of rejected DDL. The intent of non-transactional rows stays until an operator
+/// retries, because some of them may have been applied.
+pub(in crate::apply) async fn settle(error: &mut Error, server: &ServerConfig, reader: &LogReader) {
+    if let Error::At { place, source } = error
+        && let Error::Server(server::Error::Server { code: SYNTAX_ERROR, message, .. }) =
+            &mut **source
+    {
+        let (reader, lsn) = (reader.clone(), place.lsn);
+        let read = tokio::task::spawn_blocking(move || preview::has_credentials(&reader, lsn));
+        if !matches!(read.await, Ok(Ok(false))) {
+            *message = secrets::without_quote(message);
+        }
+    }
+    if let Err(error) = Stop::of(error).drop_intent(server, |step| step != Step::Rows).await {
+        tracing::debug!(%error, "the intent of the failed statement stays until a retry");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use plimsoll_node::explain::Code;
+    use wal::{Lsn, Timestamp};
+
+    use super::*;
+
+    #[test]
+    fn only_the_error_of_one_transaction_offers_a_skip() {
+        let (lsn, timestamp) = (Lsn::new(7).unwrap(), Timestamp::from_bits(513).unwrap());
+        let place = Place { lsn, timestamp, gtid: None, position: None, tables: Vec::new() };
+        let missing =
+            server::Error::Server { code: 1032, state: "HY000".into(), message: "".into() };
+        for (error, skippable, rejected) in [
+            (Error::from(missing).at(&place), true, true),
+            (Error::Ambiguous.at(&place), true, false),
+            (Error::NotApplicable { what: "INCIDENT".into() }.at(&place), true, false),
+            (Error::StrayIntent { intent: 3, next: lsn }.at(&place), false, false),
+            (Error::Unplaced { example: "d.t".into() }, false, false),
+        ] {
+            let stop = Stop::of(&error);
+            let alarm = stop.alarm(&MemberName::new("s2").unwrap()).text;
+            let refusal = stop.skippable().err().map(|refusal| refusal.code);
+            assert_eq!(refusal, (!skippable).then_some(Code::SKIP_REFUSED), "{error}");
+            assert_eq!(stop.rejected, rejected, "{error}");
+            assert_eq!(alarm.contains("replica skip s2 --lsn 7"), skippable, "{alarm}");
+            assert!(alarm.contains("replica retry s2"), "{alarm}");
+        }
+    }
+}
