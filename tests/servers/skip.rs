@@ -30,7 +30,7 @@ async fn an_operator_retries_and_skips(family: Family) -> Result<()> {
     skips_only_the_named_transaction(&play).await.context("rows")?;
     skips_an_account_statement(&play).await.context("DDL")?;
     skips_large_and_xa_transactions(&play).await.context("large and XA")?;
-    skips_what_a_restart_finds(&play).await.context("ambiguous and untranslatable")?;
+    skips_what_a_restart_finds(&play, family).await.context("ambiguous and untranslatable")?;
     caught_up(&play).await?;
     let logged = sql::gtids(&play.server("s2")?, family).await?;
     ensure!(logged == sql::gtids(&play.source()?, family).await?, "s2 has logged {logged}");
@@ -201,12 +201,16 @@ async fn skips_large_and_xa_transactions(play: &Playground) -> Result<()> {
     counts(play, "plimsoll.xa_parked", 0).await
 }
 
-async fn skips_what_a_restart_finds(play: &Playground) -> Result<()> {
+async fn skips_what_a_restart_finds(play: &Playground, family: Family) -> Result<()> {
     diverge(play, "INSERT INTO d.plain VALUES (2)").await?;
     at_source(play, &["INSERT INTO d.plain VALUES (1), (2)"]).await?;
     at_replicas(play, "SET GLOBAL max_allowed_packet = 1048576").await?;
     for name in REPLICAS {
         stopped(play, name, &["1062"]).await?;
+        // MySQL has logged the first row with the GTID, and would ignore a second attempt.
+        let logged = family == Family::Mysql && name == "s2";
+        let outcome = if logged { "cannot be retried" } else { "Duplicate entry '1'" };
+        fails(play, &["replica", "retry", name], &[outcome]).await?;
         play.restart(&format!("{name}-agent")).await?;
     }
     skip_at_both(play, &["PLM511", "insert d.plain"]).await?;

@@ -68,7 +68,7 @@ async fn skip_stopped(parts: &Parts, request: &SkipRequest) -> Result<ApplierSta
     let server = server(parts)?;
     let stop = parts.shared.now().applier_stop;
     let stop = stop.ok_or_else(|| Coded::new(Code::SKIP_REFUSED, "the applier is not stopped"))?;
-    let skipped = replica(parts, server).skip(&stop, request, server.replica_binlog).await?;
+    let skipped = replica(parts, server).skip(&stop, request).await?;
     tracing::warn!(code = %Code::TRANSACTION_SKIPPED, lsn = skipped.lsn, gtid = skipped.gtid,
         by = skipped.by, reason = skipped.reason, "an operator skipped a transaction");
     // Before the applier runs, or the replica would count as promotable for a moment.
@@ -129,5 +129,11 @@ fn server(parts: &Parts) -> Result<&AgentServer, Coded> {
 
 fn replica<'a>(parts: &'a Parts, server: &'a AgentServer) -> Replica<'a> {
     let visible = *parts.log.visible().borrow();
-    Replica { server: &server.connection, reader: parts.log.reader(), visible }
+    let AgentServer { connection, replica_binlog, .. } = server;
+    Replica {
+        server: connection,
+        replica_binlog: *replica_binlog,
+        reader: parts.log.reader(),
+        visible,
+    }
 }

@@ -143,7 +143,7 @@ fn applier(api: &mut Api) {
     api.post("/v1/applier/retry", "retryApplier", "Restart a stopped applier")
         .details("Used by `plimsoll replica retry`. Does nothing if the applier is not stopped.")
         .json::<ApplierStatus>(200, OUTCOME)
-        .errors(&[(409, "This member is not a replica, or its server does not answer.")]);
+        .errors(&[(409, "This member is not a replica, or the transaction cannot be retried.")]);
     api.post("/v1/applier/skip", "skipTransaction", "Skip the failed transaction")
         .details("Used by `plimsoll replica skip`. Excludes the replica until it is verified.")
         .body::<SkipRequest>(true)

@@ -161,6 +161,7 @@ impl Applier {
             state: ApplierState::Running,
             life: rand::random_range(1..=u64::MAX),
         });
+        skip::check_intent(standing.intent.as_ref(), &self.parts.reader).await?;
         let reached = |lsn: Option<Lsn>, timestamp| {
             self.applied.send_if_modified(|applied| {
                 let ahead = applied.timestamp < Some(timestamp);

@@ -70,7 +70,7 @@ pub(super) type Reached<'a> = dyn Fn(Option<Lsn>, Timestamp) + Send + Sync + 'a;
 pub(super) struct Standing {
     session: Session,
     limit: PacketLimit,
-    intent: Option<Intent>,
+    pub intent: Option<Intent>,
     /// The last applied record, by the checkpoint.
     pub applied: Option<(Lsn, Timestamp)>,
 }

@@ -2,11 +2,13 @@
 //!
 //! A skip moves the checkpoint past exactly one transaction and inserts a row into `plimsoll.skipped`,
 //! in one server transaction (I8, I9). `stop` classifies the applier's error, `extent` finds the
-//! transaction's records, `preview` describes it, and `history` reads and writes the table.
+//! transaction's records, `preview` describes it, and `history` reads and writes the table. `rejected`
+//! prepares a retry.
 
 mod extent;
 pub mod history;
 mod preview;
+mod rejected;
 mod secrets;
 mod stop;
 
@@ -22,8 +24,8 @@ use wal::{Gtid, LogReader, Lsn};
 use self::extent::Extent;
 use self::history::SkippedTransaction;
 pub use self::preview::FailedTransaction;
+pub(super) use self::rejected::{check_intent, settle};
 pub use self::stop::Stop;
-pub(super) use self::stop::settle;
 use super::batch::named;
 use super::checkpoint::{self, Origin};
 use super::worker::LOCK_SOON;
@@ -80,6 +82,8 @@ pub struct ApplierStatus {
 /// A replica's server and log.
 pub struct Replica<'a> {
     pub server: &'a ServerConfig,
+    /// The server writes its own binlog, with the source's GTIDs.
+    pub replica_binlog: bool,
     pub reader: &'a LogReader,
     /// The last record known to be committed.
     pub visible: Option<Lsn>,
@@ -106,9 +110,9 @@ impl Replica<'_> {
     /// Makes the next applier session execute a rejected transaction again.
     ///
     /// # Errors
-    /// The server does not answer.
+    /// The server does not answer, or would ignore the transaction.
     pub async fn prepare_retry(&self, stop: &Stop) -> Result<(), Coded> {
-        stop.drop_intent(self.server, |_| true).await.map_err(coded)
+        rejected::prepare_retry(stop, self.server, self.replica_binlog).await
     }
 
     /// Skips the transaction at which the applier is stopped.
@@ -119,7 +123,6 @@ impl Replica<'_> {
         &self,
         stop: &Stop,
         request: &SkipRequest,
-        replica_binlog: bool,
     ) -> Result<SkippedTransaction, Coded> {
         let lsn = stop.skippable()?.lsn;
         if lsn != request.lsn {
@@ -131,7 +134,8 @@ impl Replica<'_> {
         let mut session = locked_session(self.server).await.map_err(coded)?;
         let extent = self.locate(&mut session, lsn).await?;
         let insert = history::insert(request, &stop.error, extent.transaction.as_ref());
-        let skipped = commit(&mut session, &extent, insert, replica_binlog).await.map_err(coded)?;
+        let skipped =
+            commit(&mut session, &extent, insert, self.replica_binlog).await.map_err(coded)?;
         unlock(session).await;
         Ok(skipped)
     }

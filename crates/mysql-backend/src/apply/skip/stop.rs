@@ -1,26 +1,20 @@
-//! Classifies the error that stopped an applier, and leaves the server ready for a retry.
+//! Classifies the error that stopped an applier. [pure]
 
-use plimsoll_mysql::server::{self, Session};
+use plimsoll_mysql::server;
 use plimsoll_node::cluster::MemberName;
-use plimsoll_node::config::ServerConfig;
 use plimsoll_node::explain::Coded;
-use wal::LogReader;
 
-use super::super::intent::{self, Step};
 use super::super::{Error, Place};
-use super::{DEADLINE, locked_session, preview, refused, secrets, unlock};
-
-/// ER_PARSE_ERROR, whose message quotes the statement.
-const SYNTAX_ERROR: u16 = 1064;
+use super::refused;
 
 /// Why an applier is stopped.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Stop {
     pub error: Coded,
     /// The record, if skipping its transaction would get past the error.
-    place: Option<Place>,
+    pub(super) place: Option<Place>,
     /// The server answered the transaction with an error, so its outcome is known.
-    rejected: bool,
+    pub(super) rejected: bool,
 }
 
 impl From<Coded> for Stop {
@@ -73,47 +67,6 @@ impl Stop {
                 self.error.code
             ))
         })
-    }
-
-    /// Deletes the intent of a transaction that the server rejected. Otherwise an operator's repair
-    /// would change the intent's fingerprint, and be mistaken for the transaction's own effect.
-    pub(super) async fn drop_intent(
-        &self,
-        server: &ServerConfig,
-        wanted: fn(Step) -> bool,
-    ) -> Result<(), Error> {
-        let Some(place) = self.place.as_ref().filter(|_| self.rejected) else { return Ok(()) };
-        // Most transactions have none, and need not wait for the failed session's rollback.
-        let mut session = Session::connect(server, DEADLINE).await?;
-        let found = intent::read(&mut session).await?;
-        session.close().await;
-        if found.is_some_and(|found| found.lsn == place.lsn && wanted(found.step)) {
-            let mut session = locked_session(server).await?;
-            session
-                .execute(format!("DELETE FROM plimsoll.intent WHERE lsn = {}", place.lsn))
-                .await?;
-            unlock(session).await;
-        }
-        Ok(())
-    }
-}
-
-/// Runs when an applier stops, before its error is logged. Removes credentials from the error, and
-/// deletes the intent of rejected DDL. The intent of non-transactional rows stays until an operator
-/// retries, because some of them may have been applied.
-pub(in crate::apply) async fn settle(error: &mut Error, server: &ServerConfig, reader: &LogReader) {
-    if let Error::At { place, source } = error
-        && let Error::Server(server::Error::Server { code: SYNTAX_ERROR, message, .. }) =
-            &mut **source
-    {
-        let (reader, lsn) = (reader.clone(), place.lsn);
-        let read = tokio::task::spawn_blocking(move || preview::has_credentials(&reader, lsn));
-        if !matches!(read.await, Ok(Ok(false))) {
-            *message = secrets::without_quote(message);
-        }
-    }
-    if let Err(error) = Stop::of(error).drop_intent(server, |step| step != Step::Rows).await {
-        tracing::debug!(%error, "the intent of the failed statement stays until a retry");
     }
 }
 
