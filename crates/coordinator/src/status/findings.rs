@@ -17,8 +17,8 @@ use crate::picture::Picture;
 const CONSUMER_LATE_SECONDS: f64 = 300.0;
 
 /// What the absence of a protected source's agent means for clients.
-const COMMITS_HANG: &str = "; COMMITs on the source hang without it: start the agent, or run \
-                            `plimsoll release` on its host to commit without protection";
+const COMMITS_HANG: &str =
+    "; COMMITs on the source hang until you start the agent or a replica is promoted";
 
 #[derive(Default)]
 pub(super) struct Findings {
