@@ -29,6 +29,7 @@ mod large;
 mod levels;
 mod members;
 mod native;
+mod native_oracle;
 mod openapi;
 mod packages;
 mod path;

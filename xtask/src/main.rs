@@ -1,6 +1,7 @@
 //! `cargo xtask`: installs what a fresh machine lacks, then builds, tests, demonstrates or measures Plimsoll.
 
 mod chaos;
+mod differential;
 mod dist;
 mod fuzz;
 mod model;
@@ -32,6 +33,8 @@ enum Task {
     Bench(workloads::BenchArgs),
     /// Inject hundreds of faults and operator actions into real clusters, and check that no commit is lost.
     Chaos(chaos::Args),
+    /// Run generated SQL at a source, and compare a Plimsoll replica with a native replica.
+    Differential(differential::Args),
     /// Model-check the epoch protocol at full size.
     Model(model::Args),
     /// Simulate whole clusters with seeded network, disk and clock faults.
@@ -52,6 +55,7 @@ fn main() -> ExitCode {
             .and_then(|_| servers::versions::install().map(drop)),
         Task::Bench(args) => workloads::bench(&args),
         Task::Chaos(args) => chaos::run(&args),
+        Task::Differential(args) => differential::run(&args),
         Task::Model(args) => model::run(&args),
         Task::Sim(args) => simulation::run(&args),
         Task::Timestamps(args) => timestamps::run(&args),
