@@ -30,6 +30,7 @@ CREATE TABLE IF NOT EXISTS plimsoll.checkpoint (
 -- begins, deleted in the transaction that writes the checkpoint after it.
 -- fingerprint  of everything the statement may change, as it was before: after a crash it tells
 --              whether the statement ran
+-- A row with an id above 1 names a check that the agent has lifted for one statement and must restore.
 CREATE TABLE IF NOT EXISTS plimsoll.intent (
   id TINYINT UNSIGNED NOT NULL PRIMARY KEY,
   lsn BIGINT UNSIGNED NOT NULL,

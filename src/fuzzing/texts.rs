@@ -47,9 +47,10 @@ pub fn config(bytes: &[u8]) {
     }
 }
 
-/// SQL as a client sends it; the first byte's bits say how its session reads it.
+/// SQL as a client sends it or a server logs it; the first byte's bits say how its session reads it.
 pub fn statement(bytes: &[u8]) {
     let Some((&bits, sql)) = bytes.split_first() else { return };
+    crate::apply::fuzz_statement(bits, sql);
     let is = |bit: u8| bits & 1 << bit != 0;
     let mut facts = Facts::new(if is(0) { Family::Mariadb } else { Family::Mysql });
     facts.sql_mode = SqlMode { ansi_quotes: is(1), no_backslash_escapes: is(2), foreign: false };

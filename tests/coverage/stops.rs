@@ -64,11 +64,4 @@ pub const CASES: &[Case] = &[
         ],
     )
     .remark("MariaDB logs every change of such a table as a statement"),
-    Case::stops(
-        "Granting a role that another account administers",
-        MARIADB,
-        "1698",
-        &["CREATE ROLE c_r2", "CREATE USER c_u5", "GRANT c_r2 TO c_u5"],
-    )
-    .remark("on the replica: `SET sql_log_bin=0; GRANT role TO plimsoll WITH ADMIN OPTION` as the role's administrator, then restart its agent"),
 ];

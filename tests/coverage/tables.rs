@@ -51,7 +51,7 @@ pub const CASES: &[Case] = &[
         ],
     ),
     Case::applied(
-        "Accounts and privileges",
+        "Accounts, roles and privileges",
         MARIADB,
         &[
             "CREATE USER c_u1@localhost IDENTIFIED BY 'x', c_u2",
@@ -65,6 +65,7 @@ pub const CASES: &[Case] = &[
             "-- fails 1396: DROP USER c_u9, c_nosuch",
             "CREATE ROLE c_r1",
             "GRANT SELECT ON c_x.* TO c_r1",
+            "GRANT c_r1 TO c_u3",
         ],
     ),
     Case::applied(

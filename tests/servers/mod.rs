@@ -13,6 +13,7 @@ mod compose;
 mod connections;
 mod coordinators;
 mod coverage;
+mod ddl;
 mod doctor;
 mod doctor_safety;
 mod eligibility;

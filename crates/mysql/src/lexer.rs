@@ -1,5 +1,18 @@
 //! SQL to tokens, as both families' own lexers cut it. Bytes, not UTF-8; nothing is copied.
 
+use std::ops::Range;
+
+use crate::binlog::StatusVars;
+use crate::changes::charset_of_collation;
+use crate::server::Family;
+
+/// Bits of `sql_mode`. MySQL has no MSSQL mode.
+const ANSI_QUOTES: u64 = 1 << 2;
+const MSSQL: u64 = 1 << 10;
+const NO_BACKSLASH_ESCAPES: u64 = 1 << 20;
+/// MariaDB skips `/*!` comments with these versions of MySQL.
+const MYSQL_ONLY: Range<u32> = 50_700..100_000;
+
 /// Why the rest of a statement cannot be read with certainty.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Doubt {
@@ -55,27 +68,129 @@ impl Token<'_> {
     }
 }
 
+/// How a client character set departs from "bytes above ASCII are letters".
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Encoding {
+    Plain,
+    /// 0xA0 is white space.
+    Latin1,
+    /// The second byte of a character may be a backslash or a backquote, here and in the next two.
+    Sjis,
+    Gbk,
+    Big5,
+}
+
+impl Encoding {
+    fn of(charset: Option<&str>) -> Encoding {
+        match charset {
+            Some("latin1") => Encoding::Latin1,
+            Some("sjis" | "cp932") => Encoding::Sjis,
+            // The four-byte characters of gb18030 continue with digits, which need no care.
+            Some("gbk" | "gb18030") => Encoding::Gbk,
+            Some("big5") => Encoding::Big5,
+            _ => Encoding::Plain,
+        }
+    }
+
+    /// The length of the first character of `text`.
+    fn width(self, text: &[u8]) -> usize {
+        match (self, text) {
+            (Encoding::Sjis, [0x81..=0x9f | 0xe0..=0xfc, 0x40..=0x7e | 0x80..=0xfc, ..])
+            | (Encoding::Gbk, [0x81..=0xfe, 0x40..=0x7e | 0x80..=0xfe, ..])
+            | (Encoding::Big5, [0xa1..=0xf9, 0x40..=0x7e | 0xa1..=0xfe, ..]) => 2,
+            _ => 1,
+        }
+    }
+}
+
 /// Cuts one token after another. A clone looks ahead.
 #[derive(Debug, Clone)]
 pub struct Lexer<'a> {
     sql: &'a [u8],
     at: usize,
     syntax: Syntax,
-    /// See [`Lexer::logged`].
-    logged: bool,
+    /// Where the last token starts.
+    start: usize,
+    /// The server that has run the statement; see [`Lexer::in_session`].
+    logged: Option<Family>,
+    encoding: Encoding,
+    /// `[a]` is a name.
+    brackets: bool,
+    /// Inside an executable comment.
+    executing: bool,
 }
 
 impl<'a> Lexer<'a> {
     /// For a client's statement: stops with [`Token::Unclear`] wherever a server might read it differently.
     pub fn new(sql: &'a [u8], syntax: Syntax) -> Lexer<'a> {
-        Lexer { sql, at: if syntax.readable { 0 } else { usize::MAX }, syntax, logged: false }
+        Lexer {
+            sql,
+            at: if syntax.readable { 0 } else { usize::MAX },
+            syntax,
+            start: 0,
+            logged: None,
+            encoding: Encoding::Plain,
+            brackets: false,
+            executing: false,
+        }
     }
 
-    /// For a statement from the binlog, which a server has already run. Reads on through executable
-    /// comments, and returns numbers as words, because `db.1e5` names a table.
+    /// For a statement from the binlog, under its event's `sql_mode` and character set. Returns numbers as
+    /// words, because `db.1e5` names a table. Reads on through executable comments: the server turns those
+    /// that are too new for it into plain comments before it logs the statement.
+    pub fn in_session(sql: &'a [u8], session: &StatusVars<'_>, family: Family) -> Lexer<'a> {
+        let mode = |bit: u64| session.sql_mode.unwrap_or(0) & bit != 0;
+        let (ansi_quotes, backslash) = (mode(ANSI_QUOTES), !mode(NO_BACKSLASH_ESCAPES));
+        let client = session.charset.and_then(|set| charset_of_collation(set.client.into()));
+        Lexer {
+            logged: Some(family),
+            encoding: Encoding::of(client),
+            brackets: family == Family::Mariadb && mode(MSSQL),
+            ..Lexer::new(sql, Syntax { ansi_quotes, backslash, utf8: true, readable: true })
+        }
+    }
+
+    /// [`Lexer::in_session`] on MariaDB, for UTF-8 and the default `sql_mode`.
     pub fn logged(sql: &'a [u8]) -> Lexer<'a> {
-        let syntax = Syntax { ansi_quotes: false, backslash: true, utf8: true, readable: true };
-        Lexer { sql, at: 0, syntax, logged: true }
+        Lexer::in_session(sql, &StatusVars::default(), Family::Mariadb)
+    }
+
+    /// Where the last token stands, with its quotes.
+    pub fn span(&self) -> Range<usize> {
+        self.start.min(self.at())..self.at()
+    }
+
+    /// The value of the word, name or string at `span`, in the statement's character set.
+    pub fn unquote(&self, span: Range<usize>) -> Vec<u8> {
+        let raw = self.sql.get(span).unwrap_or_default();
+        let [open @ (b'\'' | b'"' | b'`' | b'['), inside @ .., close] = raw else {
+            return raw.to_vec();
+        };
+        let escapes = self.syntax.backslash && !self.is_name(*open);
+        let (mut value, mut rest) = (Vec::new(), inside);
+        while let Some((character, after)) = rest.split_at_checked(self.encoding.width(rest)) {
+            rest = after;
+            match (character, after) {
+                ([b'\\'], [escaped, after @ ..]) if escapes => {
+                    value.extend_from_slice(unescape(escaped));
+                    rest = after;
+                }
+                ([quote], [_, after @ ..]) if quote == close => {
+                    value.push(*quote);
+                    rest = after;
+                }
+                _ => value.extend_from_slice(character),
+            }
+        }
+        value
+    }
+
+    fn is_name(&self, quote: u8) -> bool {
+        matches!(quote, b'`' | b'[') || (quote == b'"' && self.syntax.ansi_quotes)
+    }
+
+    fn is_blank(&self, byte: u8) -> bool {
+        matches!(byte, b' ' | b'\t'..=b'\r') || byte == 0xa0 && self.encoding == Encoding::Latin1
     }
 
     /// Where the next token's search begins.
@@ -101,21 +216,27 @@ impl<'a> Lexer<'a> {
     fn comment(&mut self) -> Token<'a> {
         let body = self.sql.get(self.at + 2..).unwrap_or_default();
         // Run by some servers, and skipped by others: by family and version.
-        if let Some(marker) = [&b"!"[..], b"M!", b"m!"].iter().find(|one| body.starts_with(one)) {
-            if self.logged {
-                let version = run(&body[marker.len()..], |byte| byte.is_ascii_digit());
-                // Fewer digits are not a version, and may start a name.
-                self.at += 2 + marker.len() + if version >= 5 { version.min(6) } else { 0 };
-                return Token::Comment(&[]);
+        match self.logged {
+            Some(family) => {
+                if let Some(marker) = executable_marker(body, family) {
+                    self.at += 2 + marker;
+                    self.executing = true;
+                    return Token::Comment(&[]);
+                }
             }
-            return self.unclear(Doubt::ExecutableComment);
+            None if matches!(body, [b'!', ..] | [b'M' | b'm', b'!', ..]) => {
+                return self.unclear(Doubt::ExecutableComment);
+            }
+            None => {}
         }
         let Some(end) = body.windows(2).position(|pair| pair == b"*/") else {
             return self.unclear(Doubt::Syntax);
         };
         let body = &body[..end];
         // MySQL reads the names in an optimizer's hint, and a quoted one may hold the comment's end.
-        if !self.logged && body.starts_with(b"+") && body.iter().any(|byte| b"'\"`".contains(byte))
+        if self.logged.is_none()
+            && body.starts_with(b"+")
+            && body.iter().any(|byte| b"'\"`".contains(byte))
         {
             return self.unclear(Doubt::Syntax);
         }
@@ -123,8 +244,9 @@ impl<'a> Lexer<'a> {
         Token::Comment(body)
     }
 
-    fn quoted(&mut self, quote: u8) -> Token<'a> {
-        let is_name = quote == b'`' || (quote == b'"' && self.syntax.ansi_quotes);
+    fn quoted(&mut self, open: u8) -> Token<'a> {
+        let is_name = self.is_name(open);
+        let quote = if open == b'[' { b']' } else { open };
         let escapes = self.syntax.backslash && !is_name;
         let start = self.at + 1;
         let mut at = start;
@@ -136,7 +258,7 @@ impl<'a> Lexer<'a> {
                 let inside = &self.sql[start..at];
                 return if is_name { Token::Name(inside) } else { Token::Text(inside) };
             } else {
-                at += 1;
+                at += self.encoding.width(&self.sql[at..]);
             }
         }
         self.unclear(Doubt::Syntax)
@@ -144,7 +266,11 @@ impl<'a> Lexer<'a> {
 
     fn word(&mut self) -> Token<'a> {
         let rest = &self.sql[self.at..];
-        let word = &rest[..run(rest, is_letter)];
+        let mut len = 0;
+        while rest.get(len).is_some_and(|&byte| is_letter(byte) && !self.is_blank(byte)) {
+            len += self.encoding.width(&rest[len..]);
+        }
+        let word = &rest[..len];
         // Outside of quotes such a byte may be a letter, or a blank that parts two keywords.
         if !self.syntax.utf8 && !word.is_ascii() {
             return self.unclear(Doubt::Syntax);
@@ -175,6 +301,40 @@ impl<'a> Lexer<'a> {
         }
         self.at += len;
         Token::Number(&rest[..len])
+    }
+}
+
+/// The length of `!` or `M!` with its version, if `family` runs the comment that continues with `body`.
+fn executable_marker(body: &[u8], family: Family) -> Option<usize> {
+    let (marker, rest) = match (body, family) {
+        ([b'!', rest @ ..], _) => (1, rest),
+        ([b'M', b'!', rest @ ..], Family::Mariadb) => (2, rest),
+        _ => return None,
+    };
+    let digits = match (run(rest, |byte| byte.is_ascii_digit()), family) {
+        // Fewer digits are not a version, and may start a name.
+        (0..=4, _) => 0,
+        (6.., Family::Mariadb) => 6,
+        (6, Family::Mysql) if rest.get(6).is_some_and(u8::is_ascii_whitespace) => 6,
+        _ => 5,
+    };
+    let version = rest[..digits].iter().fold(0, |sum, digit| sum * 10 + u32::from(digit - b'0'));
+    let skipped = family == Family::Mariadb && marker == 1 && MYSQL_ONLY.contains(&version);
+    (!skipped).then_some(marker + digits)
+}
+
+/// What a backslash and this byte stand for in a string.
+fn unescape(byte: &u8) -> &[u8] {
+    match byte {
+        b'0' => b"\0",
+        b'b' => b"\x08",
+        b'n' => b"\n",
+        b'r' => b"\r",
+        b't' => b"\t",
+        b'Z' => b"\x1a",
+        b'%' => b"\\%",
+        b'_' => b"\\_",
+        other => std::slice::from_ref(other),
     }
 }
 
@@ -209,23 +369,30 @@ impl<'a> Iterator for Lexer<'a> {
         }
         loop {
             let byte = self.byte(0)?;
+            let logged = self.logged.is_some();
+            self.start = self.at;
             let blank = |byte: Option<u8>| byte.is_none_or(|b| b == b' ' || b.is_ascii_control());
             match byte {
-                b' ' | b'\t'..=b'\r' => self.at += 1,
+                _ if self.is_blank(byte) => self.at += 1,
                 b'#' => self.skip_line(),
                 b'-' if self.byte(1) == Some(b'-') && blank(self.byte(2)) => self.skip_line(),
                 b'/' if self.byte(1) == Some(b'*') => return Some(self.comment()),
                 b'\'' | b'"' | b'`' => return Some(self.quoted(byte)),
+                b'[' if self.brackets => return Some(self.quoted(byte)),
+                b'*' if self.executing && self.byte(1) == Some(b'/') => {
+                    self.at += 2;
+                    self.executing = false;
+                }
                 b':' if self.byte(1) == Some(b'=') => {
                     self.at += 2;
                     return Some(Token::Assign);
                 }
-                b'0'..=b'9' if !self.logged => return Some(self.number()),
-                b'.' if !self.logged && self.byte(1).is_some_and(|next| next.is_ascii_digit()) => {
+                b'0'..=b'9' if !logged => return Some(self.number()),
+                b'.' if !logged && self.byte(1).is_some_and(|next| next.is_ascii_digit()) => {
                     return Some(self.number());
                 }
                 _ if is_letter(byte) => return Some(self.word()),
-                _ if byte.is_ascii_control() && !self.logged => {
+                _ if byte.is_ascii_control() && !logged => {
                     return Some(self.unclear(Doubt::Syntax));
                 }
                 _ => {

@@ -31,6 +31,7 @@ const PAUSE_MIN: Duration = Duration::from_millis(20);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// Opens the server in the reign that started at `from`; tries until it is done or the reign ends.
+/// Then keeps its checkpoint right.
 ///
 /// # Errors
 /// Of class `Fatal` only.
@@ -54,6 +55,7 @@ pub(crate) async fn open(
     }
     parts.shared.change(|state| (state.serving, state.cannot_start) = (true, false));
     parts.shared.phase(MemberRole::Source, "shipping");
+    super::own_rows::watch(&parts, &server, &from.1, reached).await;
     Ok(())
 }
 

@@ -9,6 +9,7 @@ mod catch_up;
 pub(crate) mod drain;
 pub(crate) mod enable_writes;
 pub(crate) mod epoch;
+mod own_rows;
 mod retry;
 pub(crate) mod role;
 mod save_baseline;

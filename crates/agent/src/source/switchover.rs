@@ -91,7 +91,7 @@ async fn close_if_target_is_ready(
 ) -> Result<(), String> {
     let name = parts.view.borrow().as_ref().and_then(|view| view.handover.clone());
     let mut target = Target::prepare(parts, name.ok_or("the switchover was called off")?).await?;
-    let closed = match close(server, reached, counter).await {
+    let closed = match close(parts, server, reached, counter).await {
         Ok(()) => target.confirm(parts).await,
         Err(error) => Err(format!("it could not be made read-only: {}", causes(&error))),
     };
@@ -102,6 +102,7 @@ async fn close_if_target_is_ready(
 }
 
 async fn close(
+    parts: &SourceParts,
     server: &ServerConfig,
     mut reached: watch::Receiver<Reached>,
     counter: &mpsc::Sender<FromStamper>,
@@ -123,6 +124,7 @@ async fn close(
         return Err(Error::Prepared { what });
     }
     let end = server::binlog_end(&mut session).await?;
+    super::own_rows::repair(parts, &mut session, &end, true).await?;
     let read = |reached: &Reached| reached.as_ref().is_some_and(|(at, _)| *at >= end);
     let last = reached.wait_for(read).await.map_err(|_| Error::RoleTask)?.clone();
     let last = last.map_or(Lsn::FIRST, |(_, last)| last);

@@ -2,40 +2,45 @@
 //!
 //! A crash after the intent is recognised at the next start by its row. Whether the statement ran is
 //! told by the catalog: as it was before, it runs now; changed, it has run (each statement is atomic
-//! in MySQL and, object by object, in MariaDB; a DROP of several objects is said again with IF
-//! EXISTS).
+//! in MySQL and, object by object, in MariaDB; a DROP is repeated with IF EXISTS, and so
+//! are MariaDB's account statements).
 
-use plimsoll_mysql::binlog::{Event, QueryEvent, StatusVars};
-use plimsoll_mysql::server::{Family, quote_name};
+use std::collections::BTreeSet;
+
+use plimsoll_mysql::binlog::{Event, MariadbGtidList, QueryEvent, StatusVars};
+use plimsoll_mysql::server::{self, Family, quote_name, scheduled_events};
 use wal::TransactionClass;
 
 use super::batch::named;
+use super::ddl::charset::Charset;
+use super::ddl::grants::{self, Account, Routine};
+use super::ddl::overrides::{self, Override};
+use super::ddl::own_schema::{self, Substitute};
+use super::ddl::rewrite::{self, Rewrite};
+use super::ddl::{default_database, outcome};
 use super::feed::Apply;
 use super::intent::{self, Intent, Step};
 use super::schedule::Mark;
+use super::statement::{Granted, Statement};
 use super::worker::Worker;
-use super::{Error, checkpoint, context, fingerprint, statement};
-
-/// Unknown database.
-const NO_SUCH_DATABASE: u16 = 1049;
-/// Unknown table, in a DROP.
-const NO_SUCH_TABLE: u16 = 1051;
-/// Syntax error.
-const SYNTAX: u16 = 1064;
+use super::{Error, checkpoint, context, fingerprint};
 
 /// A statement with all that it ran under.
-struct Statement<'a> {
+struct Ddl<'a> {
     query: QueryEvent<'a>,
     vars: StatusVars<'a>,
     seconds: u32,
     uses_database: bool,
-    text: Vec<u8>,
+    charset: Charset,
+    statement: Statement<'a>,
+    /// A crash may have interrupted it.
+    repeated: bool,
 }
 
 impl Worker<'_> {
     /// Applies one barrier.
     pub async fn barrier(&mut self, mark: Mark, apply: &Apply) -> Result<(), Error> {
-        let done = self.barrier_at(mark, apply).await;
+        let done = Box::pin(self.barrier_at(mark, apply)).await;
         // A DDL may have made any table another one.
         self.engines.forget();
         done.map_err(|error| error.at(&apply.place))
@@ -45,160 +50,237 @@ impl Worker<'_> {
         let event = apply.changes.statement.as_ref();
         let event =
             event.ok_or(Error::Malformed { what: "a DDL transaction without a statement" })?;
-        let statement = self.read(event)?;
-        if apply.class == TransactionClass::CreateSelect {
-            return self.create_select(mark, apply, &statement).await;
+        let ddl = self.read(event)?;
+        if own_schema::renames_own_table(&ddl.statement, ddl.query.database) {
+            return Err(Error::NotApplicable {
+                what: "renaming one of Plimsoll's own tables".into(),
+            });
         }
-        if statement::changes_rows(&statement.text) {
-            let head = &statement.text[..statement.text.len().min(80)];
+        if let Some(substitute) = own_schema::substitute(&ddl.statement, ddl.query.database) {
+            self.substitute(&substitute).await?;
+            let Some(remainder) = &substitute.remainder else {
+                // With a replica binlog, this transaction takes the statement's GTID.
+                self.intent.take_if(|intent| intent.lsn == mark.lsn);
+                return self.rows_after_intent(mark, apply).await;
+            };
+            let statement = Statement::new(remainder, &ddl.vars, self.session.family());
+            let query = QueryEvent { error_code: 0, ..ddl.query };
+            return self.apply_ddl(mark, apply, Ddl { statement, query, ..ddl }).await;
+        }
+        if apply.class == TransactionClass::CreateSelect {
+            return self.create_select(mark, apply, &ddl).await;
+        }
+        if ddl.statement.changes_rows() {
+            let head = &ddl.query.text[..ddl.query.text.len().min(80)];
             return Err(Error::StatementEvent { what: String::from_utf8_lossy(head).into() });
         }
-        if self.enter_ddl(mark, Step::Ddl, &statement).await? {
-            self.context(&statement).await?;
-            self.execute_as(apply, &statement, &statement.text).await?;
-        } else {
-            self.context(&statement).await?;
-            if let Some(again) = statement::repeatable_drop(&statement.text) {
-                self.execute_as(apply, &statement, &again).await?;
-            }
-        }
-        if statement::touches_events(&statement.text) {
-            self.disable_events(&statement).await?;
-        }
-        self.leave(mark, apply, &statement).await
+        self.apply_ddl(mark, apply, ddl).await
     }
 
-    fn read<'a>(&self, event: &'a Event) -> Result<Statement<'a>, Error> {
+    fn read<'a>(&self, event: &'a Event) -> Result<Ddl<'a>, Error> {
         let query = QueryEvent::decode(event.body(self.format.checksum)?)?;
         let vars = query.session()?;
-        let text = statement::with_invoker(query.text, vars.invoker);
-        let uses_database = statement::uses_database(event.header.flags.0, &query);
-        Ok(Statement { query, vars, seconds: event.header.timestamp, uses_database, text })
+        let statement = Statement::new(query.text, &vars, self.session.family());
+        let uses_database = statement.uses_database(event.header.flags.0);
+        let (seconds, charset) = (event.header.timestamp, Charset::of(&vars));
+        Ok(Ddl { query, vars, seconds, uses_database, charset, statement, repeated: false })
+    }
+
+    /// What stands in for a statement about Plimsoll's own tables. It can be repeated, so it needs no intent.
+    async fn substitute(&mut self, substitute: &Substitute) -> Result<(), Error> {
+        if substitute.clear_requests {
+            self.session.execute_unbounded("TRUNCATE TABLE plimsoll.requests").await?;
+        }
+        if substitute.drop_foreign_tables {
+            let list = "SELECT TABLE_NAME,IF(TABLE_TYPE='VIEW','VIEW','TABLE') \
+                        FROM information_schema.TABLES WHERE TABLE_SCHEMA='plimsoll'";
+            for row in self.session.rows(list).await? {
+                let (name, kind) = (server::text(&row, 0).into_bytes(), server::text(&row, 1));
+                if !server::is_own_table(&name) {
+                    let drop = format!("SET foreign_key_checks=0;DROP {kind} plimsoll.");
+                    let sql = [drop.as_bytes(), &quote_name(&name), b";SET foreign_key_checks=1"];
+                    self.session.execute_unbounded(sql.concat()).await?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Intent, statement, its side effects, checkpoint.
+    async fn apply_ddl(
+        &mut self,
+        mark: Mark,
+        apply: &Apply,
+        mut ddl: Ddl<'_>,
+    ) -> Result<(), Error> {
+        let expected = ddl.query.error_code;
+        if outcome::was_interrupted(expected) {
+            let found = "was not run: the source interrupted it partway".to_owned();
+            return Err(Error::ExpectedError { expected, found });
+        }
+        let invoker = ddl.vars.invoker.map(Account::new);
+        let (session, statement, database) =
+            (&mut self.session, &ddl.statement, ddl.query.database);
+        let mut routine =
+            Routine::created_by(session, statement, ddl.charset, database, invoker.as_ref())
+                .await?;
+        ddl.repeated = !self.enter_ddl(mark, Step::Ddl, &ddl).await?;
+        // MySQL logs a CREATE ... IF NOT EXISTS that has created nothing.
+        if let Some(new) = &routine
+            && !ddl.repeated
+            && self.session.family() == Family::Mysql
+            && new.exists(&mut self.session).await?
+        {
+            routine = None;
+        }
+        if !ddl.repeated || self.may_be_partial(apply, &ddl).await? {
+            self.run_ddl(apply, &ddl).await?;
+        }
+        let has_events = ddl.statement.does(&["CREATE", "ALTER"], &["EVENT"]);
+        if has_events || invoker.is_some() || routine.is_some() {
+            self.session.execute(format!("SET timestamp={}", ddl.seconds)).await?;
+            if let Some(invoker) = &invoker {
+                grants::record_grantor(&mut self.session, &ddl.statement, ddl.charset, invoker)
+                    .await?;
+            }
+            if let Some(routine) = routine.filter(|_| expected == 0) {
+                routine.grant_to_creator(&mut self.session).await?;
+            }
+            if has_events {
+                // DISABLE ON SLAVE, so that it never runs here, whoever starts the scheduler.
+                scheduled_events::suspend(&mut self.session).await?;
+            }
+            self.session.execute(context::ROWS).await?;
+        }
+        self.finish(mark, apply).await
     }
 
     /// Notes the intent; `false` if the catalog shows that the statement ran already.
-    async fn enter_ddl(
-        &mut self,
-        mark: Mark,
-        step: Step,
-        statement: &Statement<'_>,
-    ) -> Result<bool, Error> {
-        let mut names = statement::names(&statement.text);
-        names.insert(String::from_utf8_lossy(statement.query.database).into_owned());
+    async fn enter_ddl(&mut self, mark: Mark, step: Step, ddl: &Ddl<'_>) -> Result<bool, Error> {
+        let mut names = BTreeSet::from([String::from_utf8_lossy(ddl.query.database).into_owned()]);
+        for name in ddl.statement.names().collect::<BTreeSet<_>>() {
+            names.insert(ddl.charset.decode(&mut self.session, name).await?);
+        }
+        // The catalog is utf8mb3: it has no such names, and refuses to be compared with them.
+        names.retain(|name| name.chars().all(|letter| letter.len_utf8() <= 3));
         let before = fingerprint::of_catalog(&mut self.session, &names).await?;
         self.enter(Intent { lsn: mark.lsn, step, before }).await
     }
 
-    /// Makes the session what the statement's was.
-    async fn context(&mut self, statement: &Statement<'_>) -> Result<(), Error> {
-        let family = self.session.family();
-        if statement.uses_database {
-            let name = quote_name(statement.query.database);
-            match self.session.execute([b"USE ", &name[..]].concat()).await {
-                // The database is gone here as it was there: then nothing in the statement
-                // depends on it.
-                Err(error) if error.number() == Some(NO_SUCH_DATABASE) => {}
-                done => drop(done?),
+    /// Whether a statement that has changed the catalog may have been cut short, and can be repeated.
+    async fn may_be_partial(&mut self, apply: &Apply, ddl: &Ddl<'_>) -> Result<bool, Error> {
+        let statement = &ddl.statement;
+        if self.session.family() == Family::Mysql {
+            return Ok(rewrite::is_drop(statement) && !statement.is_about_accounts());
+        }
+        // A statement that has reached the binlog is complete.
+        if let Some(gtid) = apply.origin.gtid.as_ref().filter(|_| self.parts.options.replica_binlog)
+        {
+            let logged = server::executed_gtids(&mut self.session).await?;
+            if logged.parse::<MariadbGtidList>().is_ok_and(|logged| logged.contains(gtid)) {
+                return Ok(false);
             }
         }
-        let set = context::statement(&statement.vars, statement.seconds, family);
-        self.session.execute(set).await?;
-        if let Some(after) = context::after_use(&statement.vars).filter(|_| statement.uses_database)
-        {
-            self.session.execute(after).await?;
-        }
-        Ok(())
+        // A second RENAME USER could swap two accounts back.
+        let accounts = statement.is_about_accounts() && !statement.is(statement.verb, &["RENAME"]);
+        Ok(accounts || rewrite::is_drop(statement))
     }
 
     /// Runs the statement; an error that the source had too is its effect, not a fault.
-    async fn execute_as(
+    async fn run_ddl(&mut self, apply: &Apply, ddl: &Ddl<'_>) -> Result<(), Error> {
+        let (statement, expected) = (&ddl.statement, ddl.query.error_code);
+        let mut overridden =
+            expected == 0 && overrides::refuses_hashes(&mut self.session, statement).await?;
+        if overridden {
+            Override::PasswordHashes.enable(&mut self.session, "").await?;
+        }
+        let mut failed = self.attempt_ddl(apply, ddl).await?;
+        let refusal = failed.as_ref().and_then(server::Error::number);
+        if let Some(one) = refusal.and_then(|number| Override::for_error(statement, number)) {
+            let role = self.granted_role(ddl).await?;
+            one.enable(&mut self.session, &role).await?;
+            overridden = true;
+            failed = self.attempt_ddl(apply, ddl).await?;
+        }
+        if overridden {
+            overrides::revert(&mut self.session).await?;
+        }
+        let found = failed.as_ref().and_then(server::Error::number).unwrap_or(0);
+        let repeats = ddl.repeated && (found == 0 || outcome::is_already_done(statement, found));
+        match failed {
+            _ if repeats || outcome::agrees(expected, found, statement.family) => Ok(()),
+            Some(error) => Err(error.into()),
+            None => Err(Error::ExpectedError { expected, found: "none".to_owned() }),
+        }
+    }
+
+    /// The role of a GRANT or REVOKE; empty for other statements.
+    async fn granted_role(&mut self, ddl: &Ddl<'_>) -> Result<String, Error> {
+        let statement = &ddl.statement;
+        let Some(Granted::Role(role)) = statement.granted() else { return Ok(String::new()) };
+        let end = statement.find(statement.verb, &["TO", "FROM"]).unwrap_or(1);
+        match ddl.vars.invoker.filter(|_| statement.is(end - 1, &["CURRENT_ROLE"])) {
+            Some((current, _)) => Ok(String::from_utf8_lossy(current).into_owned()),
+            None => Ok(ddl.charset.decode(&mut self.session, role).await?),
+        }
+    }
+
+    /// Runs the statement once in its context, and restores the session. Returns the server's error, if any.
+    async fn attempt_ddl(
         &mut self,
         apply: &Apply,
-        statement: &Statement<'_>,
-        text: &[u8],
-    ) -> Result<(), Error> {
+        ddl: &Ddl<'_>,
+    ) -> Result<Option<server::Error>, Error> {
+        let rewrite = self.enter_context(apply, ddl).await?;
+        let failed = match self.session.execute_unbounded(rewrite.apply(&ddl.statement)).await {
+            Err(error) if error.number().is_none() => return Err(error.into()),
+            done => done.err(),
+        };
+        self.leave_context(ddl, &rewrite).await?;
+        Ok(failed)
+    }
+
+    /// Makes the session what the statement's was, and returns what the text must make up for.
+    async fn enter_context(&mut self, apply: &Apply, ddl: &Ddl<'_>) -> Result<Rewrite, Error> {
+        let (session, family) = (&mut self.session, ddl.statement.family);
+        let lenient = outcome::ignores_missing_tables(&ddl.statement, ddl.query.error_code);
+        let mut rewrite = Rewrite { if_exists: ddl.repeated || lenient, ..Rewrite::default() };
+        if let Some(invoker) = ddl.vars.invoker {
+            let invoker = rewrite::account(invoker, family);
+            rewrite.invoker = Some(ddl.charset.encode(session, invoker).await?);
+        }
+        if ddl.uses_database && !default_database::select(session, ddl.query.database).await? {
+            let database = quote_name(ddl.query.database);
+            rewrite.missing_database = Some(ddl.charset.encode(session, database).await?);
+        }
+        let set = context::statement(&ddl.vars, ddl.seconds, family);
+        let mut all = vec![format!("{set},{}", context::on_replica(&ddl.vars))];
+        if outcome::skips_check_constraints(&ddl.statement, ddl.query.error_code) {
+            all.push("SET check_constraint_checks=0".to_owned());
+        }
+        all.extend(context::after_use(&ddl.vars).filter(|_| ddl.uses_database));
         if self.parts.options.replica_binlog {
-            self.session.execute(named(apply.origin.gtid.as_ref()).join(";")).await?;
-        } else if self.session.family() == Family::Mysql {
-            self.session.execute("SET gtid_next='AUTOMATIC'").await?;
+            all.extend(named(apply.origin.gtid.as_ref()));
+        } else if family == Family::Mysql {
+            all.push("SET gtid_next='AUTOMATIC'".to_owned());
         }
-        let done = self.session.execute_unbounded(text).await;
-        let expected = statement.query.error_code;
-        match done {
-            Ok(_) if expected == 0 => {}
-            Err(error) if expected != 0 && error.number() == Some(expected) => {}
-            // MariaDB logs a DROP that met a missing table as if it had not: its own replicas drop
-            // what is there.
-            Err(error) if expected == 0 && error.number() == Some(NO_SUCH_TABLE) => {
-                let again = statement::repeatable_drop(text).filter(|again| again != text);
-                let again = again.filter(|_| self.session.family() == Family::Mariadb);
-                let Some(again) = again else { return Err(error.into()) };
-                self.session.execute_unbounded(again).await?;
-            }
-            Ok(_) => {
-                return Err(Error::ExpectedError { expected, found: "none".to_owned() });
-            }
-            Err(error) => return Err(error.into()),
-        }
-        self.unnamed().await
+        session.execute(all.join(";")).await?;
+        Ok(rewrite)
     }
 
-    /// Back to a session whose work has no name and no binlog.
-    async fn unnamed(&mut self) -> Result<(), Error> {
-        if self.parts.options.replica_binlog {
-            let sql = match self.session.family() {
-                Family::Mysql => "SET gtid_next='AUTOMATIC';SET sql_log_bin=0",
-                Family::Mariadb => "SET sql_log_bin=0",
-            };
-            self.session.execute(sql).await?;
-        }
-        Ok(())
-    }
-
-    /// A scheduled event of the source must not run here, whoever switches the scheduler on: it
-    /// becomes what native replication makes it, DISABLE ON SLAVE. That it was enabled at the source
-    /// can be seen from that. In the statement's own session, which ALTER EVENT takes over.
-    async fn disable_events(&mut self, statement: &Statement<'_>) -> Result<(), Error> {
-        let names = statement::names(&statement.text);
-        let list: Vec<String> =
-            names.iter().map(|name| plimsoll_mysql::server::quote(name)).collect();
-        let rows = self
-            .session
-            .rows(format!(
-                "SELECT EVENT_SCHEMA, EVENT_NAME, DEFINER FROM information_schema.EVENTS \
-                 WHERE STATUS = 'ENABLED' AND EVENT_NAME IN ({})",
-                list.join(",")
-            ))
-            .await?;
-        for row in rows {
-            let part = |column: usize| row.get(column).cloned().flatten().unwrap_or_default();
-            let definer = part(2);
-            let at = definer.iter().rposition(|&byte| byte == b'@').unwrap_or(definer.len());
-            let host = definer.get(at + 1..).unwrap_or_default();
-            let account = [quote_name(&definer[..at]), quote_name(host)].join(&b'@');
-            let event = [quote_name(&part(0)), quote_name(&part(1))].join(&b'.');
-            let alter = [b"ALTER DEFINER=", &account[..], b" EVENT ", &event].concat();
-            let new = [&alter[..], b" DISABLE ON REPLICA"].concat();
-            match self.session.execute(new).await {
-                Err(error) if error.number() == Some(SYNTAX) => {
-                    self.session.execute([&alter[..], b" DISABLE ON SLAVE"].concat()).await?;
-                }
-                done => drop(done?),
-            }
-        }
-        Ok(())
-    }
-
-    /// The session as it is for rows; then the end of the intent and the checkpoint together.
-    async fn leave(
-        &mut self,
-        mark: Mark,
-        apply: &Apply,
-        statement: &Statement<'_>,
-    ) -> Result<(), Error> {
+    /// Back to the session for rows, whose work has no GTID and no binlog.
+    async fn leave_context(&mut self, ddl: &Ddl<'_>, rewrite: &Rewrite) -> Result<(), Error> {
         let family = self.session.family();
-        self.session.execute(context::reset(&statement.vars, family)).await?;
-        self.finish(mark, apply).await
+        let unlogged = match (self.parts.options.replica_binlog, family) {
+            (true, Family::Mysql) => "SET gtid_next='AUTOMATIC';SET sql_log_bin=0;",
+            (true, Family::Mariadb) => "SET sql_log_bin=0;",
+            (false, _) => "",
+        };
+        self.session.execute(format!("{unlogged}{}", context::reset(&ddl.vars, family))).await?;
+        if rewrite.missing_database.is_some() {
+            default_database::drop_placeholder(&mut self.session).await?;
+        }
+        Ok(())
     }
 
     /// The end of the intent and the checkpoint, after what could not share their transaction.
@@ -221,21 +303,17 @@ impl Worker<'_> {
         &mut self,
         mark: Mark,
         apply: &Apply,
-        statement: &Statement<'_>,
+        ddl: &Ddl<'_>,
     ) -> Result<(), Error> {
-        let fresh = self.enter_ddl(mark, Step::CreateSelect, statement).await?;
-        if fresh {
-            self.context(statement).await?;
-            if self.session.family() == Family::Mysql {
-                self.create_in_group(apply, statement).await?;
-            } else {
-                self.execute_as(apply, statement, &statement.text).await?;
-                let family = self.session.family();
-                self.session.execute(context::reset(&statement.vars, family)).await?;
-            }
-        }
+        let fresh = self.enter_ddl(mark, Step::CreateSelect, ddl).await?;
         if self.session.family() == Family::Mysql {
-            return self.leave(mark, apply, statement).await;
+            if fresh {
+                self.create_in_group(apply, ddl).await?;
+            }
+            return self.finish(mark, apply).await;
+        }
+        if fresh {
+            self.run_ddl(apply, ddl).await?;
         }
         let tables = &apply.changes.tables;
         self.engines.forget();
@@ -248,19 +326,11 @@ impl Worker<'_> {
         self.rows_after_intent(mark, apply).await
     }
 
-    async fn create_in_group(
-        &mut self,
-        apply: &Apply,
-        statement: &Statement<'_>,
-    ) -> Result<(), Error> {
-        let begin = match self.parts.options.replica_binlog {
-            true => named(apply.origin.gtid.as_ref()).join(";"),
-            false => "SET gtid_next='AUTOMATIC'".to_owned(),
-        };
-        self.session.execute(begin).await?;
-        self.session.execute_unbounded(&statement.text).await?;
+    async fn create_in_group(&mut self, apply: &Apply, ddl: &Ddl<'_>) -> Result<(), Error> {
+        let rewrite = self.enter_context(apply, ddl).await?;
+        self.session.execute_unbounded(rewrite.apply(&ddl.statement)).await?;
         self.send_rows(&apply.changes).await?;
         self.session.execute_unbounded("COMMIT").await?;
-        self.unnamed().await
+        self.leave_context(ddl, &rewrite).await
     }
 }

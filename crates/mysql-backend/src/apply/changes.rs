@@ -11,6 +11,7 @@ use plimsoll_mysql::binlog::{
 };
 use wal::{Lsn, Transaction, TransactionClass};
 
+use super::ddl::own_schema;
 use super::join::Group;
 use super::packet::{self, PacketLimit, Part};
 use super::{Error, Format};
@@ -93,6 +94,8 @@ pub(super) struct Walk {
     group: Group,
     pieces: Vec<Piece>,
     found: Changes,
+    /// Table maps whose rows describe the source, and are left out.
+    local: Vec<Bytes>,
 }
 
 /// Reads a transaction.
@@ -116,7 +119,7 @@ impl Walk {
     /// Before its first event.
     pub fn new(format: &Format, class: TransactionClass) -> Walk {
         let (format, found) = (format.clone(), Changes::default());
-        Walk { format, class, group: Vec::new(), pieces: Vec::new(), found }
+        Walk { format, class, group: Vec::new(), pieces: Vec::new(), found, local: Vec::new() }
     }
 
     /// Reads on.
@@ -138,7 +141,7 @@ impl Walk {
                 self.all(&inner)
             }
             EventKind::TABLE_MAP => {
-                self.table(&TableMap::decode(event.body(checksum)?)?)?;
+                self.table(&TableMap::decode(event.body(checksum)?)?, &event.raw);
                 self.group.push(event.raw);
                 Ok(())
             }
@@ -170,16 +173,14 @@ impl Walk {
         }
     }
 
-    fn table(&mut self, map: &TableMap) -> Result<(), Error> {
-        // The answers that routers store are data like any other.
-        if map.database == b"plimsoll" && map.table != b"requests" {
-            return Err(Error::NotApplicable { what: "a change to Plimsoll's own tables".into() });
+    fn table(&mut self, map: &TableMap, raw: &Bytes) {
+        if own_schema::is_local(&map.database, &map.table) {
+            return self.local.push(raw.clone());
         }
         let name = TableName { database: map.database.clone(), table: map.table.clone() };
         if !self.found.tables.contains(&name) {
             self.found.tables.push(name);
         }
-        Ok(())
     }
 
     fn query(&mut self, event: Event) -> Result<(), Error> {
@@ -252,8 +253,12 @@ impl Walk {
         for piece in self.pieces.drain(..) {
             match piece {
                 Piece::Group(group) => {
+                    let checksum = self.format.checksum != Checksum::None;
+                    let without =
+                        |group, map: &Bytes| own_schema::without_table(group, map, checksum);
+                    let group = self.local.iter().fold(group, without);
                     packet::check(&group, limit)?;
-                    groups.push(group);
+                    groups.extend((!group.is_empty()).then_some(group));
                 }
                 Piece::Savepoint(text) | Piece::RollbackTo(text) if savepoints => {
                     found.rows(&mut groups);

@@ -9,11 +9,13 @@ use plimsoll_mysql::server::{Family, quote, quote_bytes};
 const AUTO_IS_NULL: u32 = 1 << 14;
 const NO_FOREIGN_KEY_CHECKS: u32 = 1 << 26;
 const RELAXED_UNIQUE_CHECKS: u32 = 1 << 27;
-/// MariaDB's own (seen on 10.11).
-const NO_CHECK_CONSTRAINT_CHECKS: u32 = 1 << 23;
+/// MariaDB's own.
+const NO_CHECK_CONSTRAINT_CHECKS: u32 = 1 << 15;
 const EXPLICIT_DEFAULTS_FOR_TIMESTAMP: u32 = 1 << 24;
 const IF_EXISTS: u32 = 1 << 28;
 const INSERT_HISTORY: u32 = 1 << 30;
+/// A bit of `sql_mode`.
+const NO_DIR_IN_CREATE: u64 = 1 << 7;
 
 /// The session in which row events are applied, and our own statements run. `sql_mode` neither
 /// refuses what the source has accepted (a generated column may divide by zero) nor makes numbers of
@@ -77,6 +79,18 @@ pub fn statement(vars: &StatusVars<'_>, seconds: u32, family: Family) -> String 
         }
     }
     sql
+}
+
+/// What an applier adds to [`statement`].
+///
+/// NO_DIR_IN_CREATE is the replica's own choice, as in native replication. `innodb_strict_mode` is not logged: it
+/// only refuses statements, and the source has accepted this one.
+pub fn on_replica(vars: &StatusVars<'_>) -> String {
+    let mode = vars.sql_mode.unwrap_or(0) & !NO_DIR_IN_CREATE;
+    format!(
+        "innodb_strict_mode=0,sql_mode=IF(FIND_IN_SET('NO_DIR_IN_CREATE',@@GLOBAL.sql_mode),{},{mode})",
+        mode | NO_DIR_IN_CREATE
+    )
 }
 
 /// `collation_database`, said after `USE`, which sets it to the database's own.

@@ -15,6 +15,8 @@ use super::changes::TableName;
 /// 64 hexadecimal digits.
 pub type Fingerprint = String;
 
+const NO_SUCH_TABLE: u16 = 1146;
+
 /// The tables of accounts and privileges of both families; one that a server has not gives NULL.
 const ACCOUNTS: &str = "CHECKSUM TABLE mysql.user,mysql.global_priv,mysql.db,mysql.tables_priv,\
     mysql.columns_priv,mysql.procs_priv,mysql.proxies_priv,mysql.roles_mapping,mysql.role_edges,\
@@ -57,7 +59,11 @@ pub async fn of_catalog(
     ] {
         let sql =
             format!("SELECT {columns} FROM information_schema.{table} WHERE {name} IN ({list})");
-        sum.add(session.rows(sql).await?);
+        sum.add(match session.rows(sql).await {
+            // MariaDB, while a restored dump has dropped `mysql.proc` or `mysql.event`.
+            Err(error) if error.number() == Some(NO_SUCH_TABLE) => Vec::new(),
+            rows => rows?,
+        });
     }
     tables(session, &list, &mut sum).await?;
     sum.add(session.rows(ACCOUNTS).await?);

@@ -22,6 +22,7 @@ mod batch;
 mod changes;
 mod checkpoint;
 pub(crate) mod context;
+pub(crate) mod ddl;
 mod early;
 mod engines;
 mod error;
@@ -51,6 +52,8 @@ use wal::Lsn;
 
 pub use adopt::{At, adopt};
 pub use checkpoint::{Checkpoint, Role, mark_source, place, read as read_checkpoint};
+#[doc(hidden)]
+pub use ddl::fuzz_statement;
 pub use error::{Error, Place};
 pub use feed::Seen;
 pub use names::name_applied;

@@ -1,174 +1,293 @@
-//! What a DDL statement's text says, as far as we must know it. Pure.
+//! What kind of statement a QUERY event holds, and where its parts stand. Pure.
+//!
+//! A server has already accepted the text, so this follows only the head of the grammar and validates nothing.
 
-use std::collections::BTreeSet;
+use std::ops::Range;
 
-use plimsoll_mysql::binlog::QueryEvent;
+use plimsoll_mysql::binlog::StatusVars;
 use plimsoll_mysql::lexer::{Lexer, Token};
+use plimsoll_mysql::server::Family;
 
 /// Flag of a QUERY event: its database is the statement's object, which may not exist, and not a default.
 const SUPPRESS_USE: u16 = 0x8;
-
 /// More names than any statement's objects need; the body of a procedure may have many words.
 const NAMES_MAX: usize = 300;
-/// The longest identifier of either family, in bytes of utf8.
+/// The longest identifier of either flavor, in bytes of utf8.
 const NAME_LEN_MAX: usize = 256;
 
-/// The tokens in order, each with the offset of its end.
-fn tokens(sql: &[u8]) -> impl Iterator<Item = (usize, Token<'_>)> {
-    let mut lexer = Lexer::logged(sql);
-    std::iter::from_fn(move || lexer.next().map(|token| (lexer.at(), token)))
+/// The `CREATE`, `ALTER` or `DROP` statements that create, change or remove objects.
+pub(super) const DEFINING: [&str; 3] = ["CREATE", "ALTER", "DROP"];
+pub(super) const DATABASE: [&str; 2] = ["DATABASE", "SCHEMA"];
+/// Single words that may stand between the verb and the kind of object.
+const MODIFIERS: [&str; 6] = ["OR", "REPLACE", "TEMPORARY", "ONLINE", "IGNORE", "AGGREGATE"];
+
+/// A possibly qualified name, in the statement's character set.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Name {
+    pub database: Option<Vec<u8>>,
+    pub name: Vec<u8>,
+    /// Its tokens.
+    pub at: Range<usize>,
 }
 
-/// The first bare words, upper-case; digits of versioned comments left out.
-fn words(sql: &[u8]) -> impl Iterator<Item = (usize, Vec<u8>)> {
-    tokens(sql).filter_map(|(end, token)| match token {
-        Token::Word(word) if !word.iter().all(u8::is_ascii_digit) => {
-            Some((end - word.len(), word.to_ascii_uppercase()))
+/// What a GRANT or REVOKE is about.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Granted {
+    /// Privileges on an object, which may be `*`.
+    Privileges(Name),
+    Proxy,
+    /// A single role.
+    Role(Vec<u8>),
+}
+
+/// A logged statement. Positions are indexes of its tokens, comments left out.
+#[derive(Debug)]
+pub struct Statement<'a> {
+    pub(super) sql: &'a [u8],
+    pub(super) family: Family,
+    lexer: Lexer<'a>,
+    tokens: Vec<(Token<'a>, Range<usize>)>,
+    /// The first keyword, after MariaDB's `SET STATEMENT ... FOR`.
+    pub(super) verb: usize,
+    /// The account after `DEFINER =`.
+    pub(super) definer: Option<Range<usize>>,
+    /// The keyword for the kind of object, such as TABLE.
+    pub(super) object: usize,
+}
+
+impl<'a> Statement<'a> {
+    /// Reads `sql` as the server did in that session.
+    pub fn new(sql: &'a [u8], session: &StatusVars<'_>, family: Family) -> Statement<'a> {
+        let mut lexer = Lexer::in_session(sql, session, family);
+        let tokens = std::iter::from_fn(|| lexer.next().map(|token| (token, lexer.span())));
+        let tokens = tokens.filter(|(token, _)| !matches!(token, Token::Comment(_))).collect();
+        let mut statement =
+            Statement { sql, family, lexer, tokens, verb: 0, definer: None, object: 0 };
+        while statement.are(statement.verb, &["SET", "STATEMENT"]) {
+            let Some(end) = statement.find(statement.verb, &["FOR"]) else { break };
+            statement.verb = end + 1;
         }
-        _ => None,
-    })
-}
+        statement.find_object();
+        statement
+    }
 
-/// Every name that the statement may mean: its words and quoted names. More than it means is
-/// harmless, less is not.
-pub fn names(sql: &[u8]) -> BTreeSet<String> {
-    tokens(sql)
-        .filter_map(|(end, token)| match token {
-            Token::Word(name) => std::str::from_utf8(name).ok().map(str::to_owned),
-            // In double quotes it is a name under ANSI_QUOTES.
-            Token::Name(name) | Token::Text(name) if sql[end - 1] != b'\'' => {
-                std::str::from_utf8(name).ok().map(|name| name.replace("``", "`"))
+    fn find_object(&mut self) {
+        self.object = self.verb + 1;
+        while self.is(self.verb, &DEFINING) {
+            let at = self.object;
+            if self.is(at, &MODIFIERS) {
+                self.object += 1;
+            } else if self.is(at, &["ALGORITHM"]) || self.are(at, &["SQL", "SECURITY"]) {
+                self.object += 3;
+            } else if self.is(at, &["DEFINER"]) {
+                self.object = self.account_end(at + 2);
+                self.definer = Some(at + 2..self.object);
+            } else {
+                break;
             }
-            _ => None,
+        }
+    }
+
+    /// The number of tokens, without a final semicolon.
+    pub(super) fn len(&self) -> usize {
+        (0..self.tokens.len()).rfind(|&at| !self.is_symbol(at, b';')).map_or(0, |last| last + 1)
+    }
+
+    /// The bytes of the text that these tokens cover.
+    pub(super) fn span(&self, tokens: Range<usize>) -> Range<usize> {
+        match self.tokens.get(tokens) {
+            Some([(_, only)]) => only.clone(),
+            Some([(_, first), .., (_, last)]) => first.start..last.end,
+            _ => self.sql.len()..self.sql.len(),
+        }
+    }
+
+    /// Whether the token is one of these keywords.
+    pub(super) fn is(&self, at: usize, keywords: &[&str]) -> bool {
+        self.tokens.get(at).is_some_and(|(token, _)| token.is_any(keywords))
+    }
+
+    /// Whether these keywords follow each other from `at` on.
+    pub(super) fn are(&self, at: usize, keywords: &[&str]) -> bool {
+        keywords.iter().zip(at..).all(|(keyword, at)| self.is(at, &[keyword]))
+    }
+
+    pub(super) fn is_symbol(&self, at: usize, symbol: u8) -> bool {
+        self.tokens.get(at).is_some_and(|(token, _)| *token == Token::Symbol(symbol))
+    }
+
+    /// Whether the token is one of these reserved words. After `.` or `@` the same word is a name.
+    pub(super) fn is_reserved(&self, at: usize, keywords: &[&str]) -> bool {
+        let follows = |symbol| at > 0 && self.is_symbol(at - 1, symbol);
+        self.is(at, keywords) && !follows(b'.') && !follows(b'@')
+    }
+
+    /// The next of these reserved words outside parentheses.
+    pub(super) fn find(&self, from: usize, keywords: &[&str]) -> Option<usize> {
+        let mut depth = 0_usize;
+        (from..self.tokens.len()).find(|&at| {
+            depth += usize::from(self.is_symbol(at, b'('));
+            depth = depth.saturating_sub(usize::from(self.is_symbol(at, b')')));
+            depth == 0 && self.is_reserved(at, keywords)
         })
-        .filter(|name| !name.is_empty() && name.len() <= NAME_LEN_MAX)
-        .take(NAMES_MAX)
-        .collect()
-}
-
-/// Whether the statement changes rows, which only row events may do (I9): DML by its first word, or
-/// CREATE TABLE … SELECT in statement format.
-pub fn changes_rows(sql: &[u8]) -> bool {
-    const DML: [&[u8]; 10] = [
-        b"INSERT", b"UPDATE", b"DELETE", b"REPLACE", b"LOAD", b"CALL", b"DO", b"SELECT", b"WITH",
-        b"EXECUTE",
-    ];
-    let mut words = words(sql).map(|(_, word)| word);
-    let Some(first) = words.next() else { return false };
-    if DML.contains(&first.as_slice()) {
-        return true;
     }
-    let rest: Vec<Vec<u8>> = words.collect();
-    let table = rest.iter().take(4).any(|word| word == b"TABLE");
-    let other = rest.iter().take(5).any(|word| {
-        [&b"VIEW"[..], b"PROCEDURE", b"FUNCTION", b"TRIGGER", b"EVENT", b"PACKAGE"]
-            .contains(&word.as_slice())
-    });
-    first == b"CREATE" && table && !other && rest.iter().any(|word| word == b"SELECT")
-}
 
-/// Whether the event's database must be the default database when the statement runs. `flags` are the event's.
-///
-/// ALTER DATABASE may omit the name, yet both flavors log it with [`SUPPRESS_USE`].
-pub(crate) fn uses_database(flags: u16, query: &QueryEvent<'_>) -> bool {
-    !query.database.is_empty() && (flags & SUPPRESS_USE == 0 || alters_database(query.text))
-}
-
-fn alters_database(sql: &[u8]) -> bool {
-    // Not only at the start: MariaDB logs a `SET STATEMENT ... FOR` prefix.
-    let all: Vec<Vec<u8>> = words(sql).map(|(_, word)| word).collect();
-    all.windows(2)
-        .any(|pair| pair[0] == b"ALTER" && matches!(&pair[1][..], b"DATABASE" | b"SCHEMA"))
-}
-
-/// Whether it may make or change a scheduled event.
-pub fn touches_events(sql: &[u8]) -> bool {
-    let head: Vec<Vec<u8>> = words(sql).map(|(_, word)| word).take(12).collect();
-    let verb = head.first().is_some_and(|word| word == b"CREATE" || word == b"ALTER");
-    verb && head.iter().any(|word| word == b"EVENT")
-}
-
-/// Whether it makes, changes or drops a trigger or a scheduled event.
-pub fn is_about_triggers(sql: &[u8]) -> bool {
-    const VERBS: [&[u8]; 3] = [b"CREATE", b"ALTER", b"DROP"];
-    const OTHERS: [&[u8]; 5] = [b"TABLE", b"VIEW", b"PROCEDURE", b"FUNCTION", b"PACKAGE"];
-    let head: Vec<Vec<u8>> = words(sql).map(|(_, word)| word).take(12).collect();
-    let verb = head.first().is_some_and(|word| VERBS.contains(&word.as_slice()));
-    let mut objects = head.iter().filter(|word| {
-        *word == b"TRIGGER" || *word == b"EVENT" || OTHERS.contains(&word.as_slice())
-    });
-    verb && objects.next().is_some_and(|word| !OTHERS.contains(&word.as_slice()))
-}
-
-/// `DROP … IF EXISTS`, for a DROP of several objects that a crash may have cut half way (MariaDB
-/// drops them one by one). `None` if it is no such statement.
-pub fn repeatable_drop(sql: &[u8]) -> Option<Vec<u8>> {
-    const OBJECTS: [&[u8]; 10] = [
-        b"TABLE",
-        b"TABLES",
-        b"VIEW",
-        b"DATABASE",
-        b"SCHEMA",
-        b"USER",
-        b"ROLE",
-        b"PROCEDURE",
-        b"FUNCTION",
-        b"SEQUENCE",
-    ];
-    let head: Vec<(usize, Vec<u8>)> = words(sql).take(5).collect();
-    if head.first()?.1 != b"DROP" {
-        return None;
+    /// The token without quotes and escapes.
+    pub(super) fn value(&self, at: usize) -> Vec<u8> {
+        self.lexer.unquote(self.span(at..at + 1))
     }
-    let object = head.iter().position(|(_, word)| OBJECTS.contains(&word.as_slice()))?;
-    if head.get(object + 1).is_some_and(|(_, word)| word == b"IF") {
-        return Some(sql.to_vec());
-    }
-    let (at, word) = &head[object];
-    let split = at + word.len();
-    Some([&sql[..split], b" IF EXISTS", &sql[split..]].concat())
-}
 
-/// The statement with its definer said, where the servers do not log it: ALTER EVENT makes whoever
-/// runs it the definer; MariaDB's CREATE ROLE makes him the role's administrator.
-pub fn with_invoker(sql: &[u8], invoker: Option<(&[u8], &[u8])>) -> Vec<u8> {
-    let Some((user, host)) = invoker else { return sql.to_vec() };
-    let account =
-        [plimsoll_mysql::server::quote_name(user), plimsoll_mysql::server::quote_name(host)]
-            .join(&b'@');
-    let all: Vec<(usize, Vec<u8>)> = words(sql).collect();
-    let word = |index: usize| all.get(index).map_or(&b""[..], |(_, word)| word);
-    if word(0) == b"ALTER" && word(1) == b"EVENT" {
-        let at = all[1].0;
-        return [&sql[..at], b"DEFINER=", &account, b" ", &sql[at..]].concat();
+    /// The token after `user`, `user@host` or `CURRENT_USER()`.
+    pub(super) fn account_end(&self, at: usize) -> usize {
+        if self.is_symbol(at + 1, b'(') {
+            return at + 3;
+        }
+        if !self.is_symbol(at + 1, b'@') {
+            return at + 1;
+        }
+        // A host without quotes may have dots.
+        let mut end = at + 3;
+        while self.is_symbol(end, b'.') {
+            end += 2;
+        }
+        end
     }
-    let role = (0..4).any(|index| word(index) == b"ROLE") && word(0) == b"CREATE";
-    if role && !all.iter().any(|(_, word)| word == b"ADMIN") {
-        return [sql, b" WITH ADMIN ", &account].concat();
+
+    pub(super) fn name(&self, at: usize) -> Name {
+        match self.is_symbol(at + 1, b'.') {
+            true => {
+                Name { database: Some(self.value(at)), name: self.value(at + 2), at: at..at + 3 }
+            }
+            false => Name { database: None, name: self.value(at), at: at..at + 1 },
+        }
     }
-    sql.to_vec()
+
+    /// The name of the first object, after `IF [NOT] EXISTS`.
+    pub(super) fn object_name(&self) -> Name {
+        let mut at = self.object + 1;
+        at += usize::from(self.are(self.object, &["PACKAGE", "BODY"]));
+        if self.is(at, &["IF"]) {
+            at += 2 + usize::from(self.is(at + 1, &["NOT"]));
+        }
+        self.name(at)
+    }
+
+    /// Whether it has one of these verbs and one of these kinds of object.
+    pub(super) fn does(&self, verbs: &[&str], objects: &[&str]) -> bool {
+        self.is(self.verb, verbs) && self.is(self.object, objects)
+    }
+
+    /// Whether this word stands between the verb and the kind of object.
+    pub(super) fn has_modifier(&self, word: &str) -> bool {
+        let end = self.definer.as_ref().map_or(self.object, |definer| definer.start);
+        (self.verb..end).any(|at| self.is(at, &[word]))
+    }
+
+    /// Whether it changes accounts, roles or privileges.
+    pub(super) fn is_about_accounts(&self) -> bool {
+        self.is(self.verb, &["GRANT", "REVOKE"])
+            || self.does(&["CREATE", "ALTER", "DROP", "RENAME"], &["USER", "ROLE"])
+            || self.does(&["SET"], &["PASSWORD"])
+            || self.are(self.verb, &["SET", "DEFAULT", "ROLE"])
+    }
+
+    /// `None` for other statements, for `REVOKE ALL, GRANT OPTION` and for a list of roles.
+    pub(super) fn granted(&self) -> Option<Granted> {
+        if !self.is(self.verb, &["GRANT", "REVOKE"]) {
+            return None;
+        }
+        let end = self.find(self.verb, &["ON", "TO", "FROM"])?;
+        if !self.is(end, &["ON"]) {
+            let option = self.are(self.object, &["ADMIN", "OPTION", "FOR"]);
+            let role = self.object + if option { 3 } else { 0 };
+            return (role + 1 == end).then(|| Granted::Role(self.value(role)));
+        }
+        if self.is(end - 1, &["PROXY"]) {
+            return Some(Granted::Proxy);
+        }
+        let last = self.find(end, &["TO", "FROM"])? - 1;
+        let qualified = self.is_symbol(last - 1, b'.');
+        Some(Granted::Privileges(self.name(if qualified { last - 2 } else { last })))
+    }
+
+    /// Every name that the statement may mean: its words and quoted names, in its character set. More than
+    /// it means is harmless, less is not.
+    pub(super) fn names(&self) -> impl Iterator<Item = Vec<u8>> {
+        let tokens = self.tokens.iter();
+        let names = tokens.filter(|(token, _)| matches!(token, Token::Word(_) | Token::Name(_)));
+        let names = names.map(|(_, span)| self.lexer.unquote(span.clone()));
+        names.filter(|name| !name.is_empty() && name.len() <= NAME_LEN_MAX).take(NAMES_MAX)
+    }
+
+    /// Whether the statement changes rows: DML, or CREATE TABLE ... SELECT in statement format.
+    pub fn changes_rows(&self) -> bool {
+        const DML: [&str; 10] = [
+            "INSERT", "UPDATE", "DELETE", "REPLACE", "LOAD", "CALL", "DO", "SELECT", "WITH",
+            "EXECUTE",
+        ];
+        let selects = || (self.object..self.len()).any(|at| self.is_reserved(at, &["SELECT"]));
+        self.is(self.verb, &DML) || self.does(&["CREATE"], &["TABLE"]) && selects()
+    }
+
+    /// Whether the event's database, or its lack of one, is the default database. `flags` are the event's.
+    ///
+    /// ALTER DATABASE may omit the name, yet both flavors log it with [`SUPPRESS_USE`].
+    pub(crate) fn uses_database(&self, flags: u16) -> bool {
+        flags & SUPPRESS_USE == 0 || self.does(&["ALTER"], &DATABASE)
+    }
+
+    /// Whether it creates, changes or drops a trigger or a scheduled event.
+    pub fn is_about_triggers(&self) -> bool {
+        self.does(&DEFINING, &["TRIGGER", "EVENT"])
+    }
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
+    use plimsoll_mysql::binlog::QueryCharset;
+
     use super::*;
 
+    pub fn read(sql: &str) -> Statement<'_> {
+        Statement::new(sql.as_bytes(), &StatusVars::default(), Family::Mariadb)
+    }
+
+    fn names(sql: &[u8], sql_mode: u64, client: u16, family: Family) -> Vec<Vec<u8>> {
+        let charset = Some(QueryCharset { client, connection: client, server: 45 });
+        let session = StatusVars { sql_mode: Some(sql_mode), charset, ..StatusVars::default() };
+        Statement::new(sql, &session, family).names().collect()
+    }
+
     #[test]
-    fn names_are_words_and_quoted_names_but_no_texts() {
-        let found = names(b"CREATE TABLE `d``1`.t2 (a INT COMMENT 'x y' /* z */) -- w\n");
-        for name in ["d`1", "t2", "a", "CREATE"] {
-            assert!(found.contains(name), "{name} in {found:?}");
-        }
-        for name in ["x", "z", "w"] {
-            assert!(!found.contains(name), "{name} in {found:?}");
+    fn names_follow_sql_mode_and_character_set() {
+        let (utf8, latin1, sjis, gbk, big5) = (45, 8, 13, 28, 1);
+        let cases: [(&[u8], u64, u16, &[&[u8]]); 10] = [
+            (b"`d``1`.t2 'x y' \"q\" /* z */ -- w\n--\tv\n# u\ne", 0, utf8, &[b"d`1", b"t2", b"e"]),
+            (b"\"q\"\"\\\" a", 4, utf8, &[b"q\"\\", b"a"]),
+            (b"'\\' a '' b", 1 << 20, utf8, &[b"a", b"b"]),
+            (b"'\\' a ' b", 0, utf8, &[b"b"]),
+            (b"[a]]b] c", 1 << 10, utf8, &[b"a]b", b"c"]),
+            (b"'\x95\\' `\x95`` \x95\\a", 0, sjis, &[b"\x95`", b"\x95\\a"]),
+            (b"'\xbf\\' a", 0, gbk, &[b"a"]),
+            (b"'\xb3\\' a", 0, big5, &[b"a"]),
+            (b"a\xa0\xe9", 0, latin1, &[b"a", b"\xe9"]),
+            (b"d.1e5, d.2fa", 0, utf8, &[b"d", b"1e5", b"d", b"2fa"]),
+        ];
+        for (sql, mode, client, expected) in cases {
+            assert_eq!(
+                names(sql, mode, client, Family::Mariadb),
+                expected,
+                "{}",
+                sql.escape_ascii()
+            );
         }
     }
 
     #[test]
-    fn names_are_found_where_the_router_would_stop_reading() {
-        let found =
-            names(b"/*!50001DROP*/ /*+ 'h' */ /*M!100100 TABLE */ d.1e5, d.2fa, \"q\" /*!3x*/");
-        let expected = ["DROP", "TABLE", "d", "1e5", "2fa", "q", "3x"];
-        assert_eq!(found, expected.map(str::to_owned).into());
+    fn executable_comments_depend_on_the_flavor() {
+        let sql = b"/*!50001a*/ /*+ 'h' */ /*M!100100 b */ /*!80016 c */ /*!3d*/ /* 99999 e */";
+        assert_eq!(names(sql, 0, 45, Family::Mariadb), [&b"a"[..], b"b", b"3d"]);
+        assert_eq!(names(sql, 0, 45, Family::Mysql), [&b"a"[..], b"c", b"3d"]);
     }
 
     #[test]
@@ -176,13 +295,16 @@ mod tests {
         for (sql, changes) in [
             ("insert into t values (1)", true),
             ("/* hint */ UPDATE t SET a=1", true),
+            ("SET STATEMENT max_statement_time=(1) FOR DELETE FROM t", true),
             ("create table t as select * from u", true),
+            ("create table view as select 1", true),
             ("create table if not exists t (select 1)", true),
             ("create table t (a int default 1 comment 'select')", false),
             ("create table `select` (a int)", false),
+            ("create table d.select (a int)", false),
             ("create view v as select * from t", false),
             (
-                "CREATE ALGORITHM=UNDEFINED DEFINER=`r`@`h` SQL SECURITY DEFINER VIEW v AS SELECT 1",
+                "CREATE ALGORITHM=MERGE DEFINER=`r`@`h` SQL SECURITY DEFINER VIEW v AS SELECT 1",
                 false,
             ),
             ("CREATE DEFINER=`r`@`h` TRIGGER t BEFORE INSERT ON t FOR EACH ROW SELECT 1", false),
@@ -195,68 +317,25 @@ mod tests {
             ("grant select on *.* to u", false),
             ("", false),
         ] {
-            assert_eq!(changes_rows(sql.as_bytes()), changes, "{sql}");
+            assert_eq!(read(sql).changes_rows(), changes, "{sql}");
         }
     }
 
     #[test]
-    fn a_drop_can_be_said_again() {
-        for (sql, again) in [
-            (
-                "DROP TABLE `a`,`b` /* generated by server */",
-                Some("DROP TABLE IF EXISTS `a`,`b` /* generated by server */"),
-            ),
-            ("drop database d", Some("drop database IF EXISTS d")),
-            ("DROP TABLE IF EXISTS a", Some("DROP TABLE IF EXISTS a")),
-            (
-                "DROP /*!40005 TEMPORARY */ TABLE a",
-                Some("DROP /*!40005 TEMPORARY */ TABLE IF EXISTS a"),
-            ),
-            ("alter table a drop table", None),
-            ("RENAME TABLE a TO b", None),
-        ] {
-            let found = repeatable_drop(sql.as_bytes()).map(|sql| String::from_utf8(sql).unwrap());
-            assert_eq!(found.as_deref(), again, "{sql}");
-        }
-    }
-
-    #[test]
-    fn the_definer_is_who_it_was() {
-        let invoker = Some((&b"root"[..], &b"localhost"[..]));
-        let said = |sql: &str| String::from_utf8(with_invoker(sql.as_bytes(), invoker)).unwrap();
-        assert_eq!(
-            said("alter event e disable"),
-            "alter DEFINER=`root`@`localhost` event e disable"
-        );
-        assert_eq!(said("create role r"), "create role r WITH ADMIN `root`@`localhost`");
-        assert_eq!(said("create view v as select 1"), "create view v as select 1");
-    }
-
-    #[test]
-    fn alter_database_is_recognized() {
-        for (sql, alters) in [
+    fn alter_database_uses_the_default_database() {
+        for (sql, uses) in [
             ("alter database character set cp1251", true),
             ("--\tit's\n/*!40100 ALTER SCHEMA COLLATE latin1_bin */", true),
             ("SET STATEMENT lock_wait_timeout=1 FOR ALTER DATABASE COMMENT 'x'", true),
             ("CREATE DATABASE d COMMENT 'alter database'", false),
             ("DROP DATABASE d", false),
         ] {
-            assert_eq!(alters_database(sql.as_bytes()), alters, "{sql}");
+            assert_eq!(read(sql).uses_database(SUPPRESS_USE), uses, "{sql}");
         }
     }
 
     #[test]
-    fn events_are_noticed() {
-        assert!(touches_events(
-            b"CREATE DEFINER=`r`@`h` event ev1 on schedule every 1 day do select 1"
-        ));
-        assert!(touches_events(b"alter event e enable"));
-        assert!(!touches_events(b"drop event e"));
-        assert!(!touches_events(b"create table event_log (a int)"));
-    }
-
-    #[test]
-    fn triggers_are_noticed() {
+    fn triggers_and_events_are_known_by_position() {
         for (sql, about) in [
             (
                 "create definer=`r`@`h` trigger t before insert on table_t for each row set @a=1",
@@ -265,19 +344,36 @@ mod tests {
             ("CREATE OR REPLACE TRIGGER t AFTER DELETE ON x FOR EACH ROW SET @a=1", true),
             ("drop trigger if exists t", true),
             ("CREATE EVENT e ON SCHEDULE EVERY 1 DAY DO SELECT 1", true),
+            ("alter definer=view@10.0.0.1 event e enable", true),
             ("create table event (trigger_at int)", false),
-            ("create procedure event() select 1", false),
+            ("create index event on t (a)", false),
+            ("create user event", false),
+            ("create definer=event@h procedure event() select 1", false),
             ("grant trigger, event on *.* to u", false),
         ] {
-            assert_eq!(is_about_triggers(sql.as_bytes()), about, "{sql}");
+            assert_eq!(read(sql).is_about_triggers(), about, "{sql}");
         }
     }
 
     #[test]
-    fn broken_texts_do_not_panic() {
-        for sql in [&b"'"[..], b"`", b"/*", b"\"\\", b"--", b"DROP", b"ALTER EVENT", b"\xff\xfe"] {
-            let _ = (names(sql), changes_rows(sql), repeatable_drop(sql), touches_events(sql));
-            let _ = with_invoker(sql, Some((b"u", b"h")));
+    fn grants_name_their_object() {
+        let on = |database: Option<&str>, name: &str, at| {
+            Some(Granted::Privileges(Name {
+                database: database.map(Into::into),
+                name: name.into(),
+                at,
+            }))
+        };
+        for (sql, granted) in [
+            ("GRANT 'it''s\\n' TO u", Some(Granted::Role(b"it's\n".to_vec()))),
+            ("REVOKE ADMIN OPTION FOR admin FROM u", Some(Granted::Role(b"admin".to_vec()))),
+            ("grant proxy on a@h to b", Some(Granted::Proxy)),
+            ("grant proxy to b", Some(Granted::Role(b"proxy".to_vec()))),
+            ("GRANT SELECT (`on`) ON TABLE d.to TO u", on(Some("d"), "to", 7..10)),
+            ("REVOKE SELECT ON * FROM u", on(None, "*", 3..4)),
+            ("REVOKE ALL, GRANT OPTION FROM u", None),
+        ] {
+            assert_eq!(read(sql).granted(), granted, "{sql}");
         }
     }
 }

@@ -11,6 +11,7 @@ use wal::{LogReader, Lsn, Timestamp};
 
 use super::ahead::Portion;
 use super::checkpoint;
+use super::ddl::overrides;
 use super::early::Early;
 use super::engines::Engines;
 use super::feed::{self, Fed, FeedOptions, Work};
@@ -85,6 +86,7 @@ impl Standing {
             return Err(Error::Busy);
         }
         alone(&mut session).await?;
+        overrides::revert(&mut session).await?;
         let applied = match checkpoint::read(&mut session).await? {
             None => first_start(&mut session, parts).await?,
             Some(found) => found.replica_of(parts.reader.cluster())?,

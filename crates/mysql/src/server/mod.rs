@@ -52,6 +52,8 @@ pub use release::{
 };
 pub use schema::create_schema;
 #[doc(hidden)]
+pub use schema::is_own_table;
+#[doc(hidden)]
 pub use semi_sync::install_semi_sync;
 pub use semi_sync::{SemiSync, disable_semi_sync, enable_semi_sync, leave_semi_sync, semi_sync};
 pub use session::{Row, Session, options, quote, quote_bytes, quote_name, text};

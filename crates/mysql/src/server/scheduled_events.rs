@@ -28,7 +28,8 @@ pub async fn set_scheduler(session: &mut Session, on: bool) -> Result<(), Error>
 }
 
 /// Marks all enabled events as a replica's.
-pub(crate) async fn suspend(session: &mut Session) -> Result<(), Error> {
+#[doc(hidden)]
+pub async fn suspend(session: &mut Session) -> Result<(), Error> {
     alter_all(session, ENABLED, &["DISABLE ON REPLICA", "DISABLE ON SLAVE"]).await
 }
 

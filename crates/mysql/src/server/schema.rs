@@ -28,6 +28,12 @@ pub async fn create_schema(session: &mut Session) -> Result<(), Error> {
     })
 }
 
+/// Whether the agent creates a table of this name in the `plimsoll` schema.
+#[doc(hidden)]
+pub fn is_own_table(name: &[u8]) -> bool {
+    tables().any(|table| table.as_bytes() == name)
+}
+
 fn tables() -> impl Iterator<Item = &'static str> {
     let named = SCHEMA.split("CREATE TABLE IF NOT EXISTS plimsoll.").skip(1);
     named.filter_map(|rest| rest.split_whitespace().next())

@@ -5,7 +5,9 @@ use plimsoll_mysql::changes::{Dialect, charset_of_collation};
 use plimsoll_mysql::server::{Family, quote_name};
 
 use super::{SESSION, Said, Unsaid};
-use crate::apply::{context, statement};
+use crate::apply::context;
+use crate::apply::ddl::rewrite::{self, Rewrite};
+use crate::apply::statement::Statement;
 
 /// What MySQL puts behind a CREATE TABLE whose rows follow.
 const GROUP: &[u8] = b" START TRANSACTION";
@@ -25,7 +27,8 @@ pub fn say(event: &Event, dialect: Dialect, without_triggers: bool) -> Result<Sa
         let head = query.text.get(..80).unwrap_or(query.text);
         String::from_utf8_lossy(head).replace(['\n', '\r'], " ")
     };
-    if statement::is_about_triggers(query.text) {
+    let statement = Statement::new(query.text, &vars, family);
+    if statement.is_about_triggers() {
         if without_triggers {
             let sql = format!("-- skipped: {}\n", head()).into_bytes();
             return Ok(Said { sql, joins: false });
@@ -34,19 +37,16 @@ pub fn say(event: &Event, dialect: Dialect, without_triggers: bool) -> Result<Sa
             "its effects on the source are already logged as rows and would be applied twice";
         return Err(Unsaid(format!("a trigger or scheduled event ({:?}: {what})", head())));
     }
-    if statement::changes_rows(query.text) {
+    if statement.changes_rows() {
         return Err(Unsaid(format!("a change in statement format ({:?})", head())));
     }
-    let text = statement::with_invoker(query.text, vars.invoker);
+    if query.error_code != 0 && !rewrite::is_drop(&statement) {
+        let error = query.error_code;
+        return Err(Unsaid(format!("a statement that failed partway ({:?}: {error})", head())));
+    }
+    let invoker = vars.invoker.map(|invoker| rewrite::account(invoker, family));
     // Objects that are not there were not there at the source either.
-    let text = match statement::repeatable_drop(&text) {
-        Some(drop) => drop,
-        None if query.error_code != 0 => {
-            let error = query.error_code;
-            return Err(Unsaid(format!("a statement that failed partway ({:?}: {error})", head())));
-        }
-        None => text,
-    };
+    let text = Rewrite { invoker, missing_database: None, if_exists: true }.apply(&statement);
     let text = text.strip_suffix(GROUP).unwrap_or(&text);
 
     let end = delimiter(text);
@@ -55,7 +55,7 @@ pub fn say(event: &Event, dialect: Dialect, without_triggers: bool) -> Result<Sa
         parts.iter().for_each(|part| sql.extend_from_slice(part));
         sql.extend_from_slice(format!("{end}\n").as_bytes());
     };
-    let uses_database = statement::uses_database(event.header.flags.0, &query);
+    let uses_database = !query.database.is_empty() && statement.uses_database(event.header.flags.0);
     if uses_database {
         add(&[b"USE ", &quote_name(query.database)]);
     }

@@ -1,0 +1,38 @@
+//! What a native applier thread gets from the server, done for an ordinary session: the invoker, any default
+//! database, and exemptions from checks. `barrier` puts the parts together.
+
+pub(super) mod charset;
+pub(super) mod default_database;
+pub(super) mod grants;
+pub(super) mod outcome;
+pub(super) mod overrides;
+pub(super) mod own_schema;
+pub(crate) mod rewrite;
+
+use plimsoll_mysql::binlog::{QueryCharset, StatusVars};
+use plimsoll_mysql::server::Family;
+
+use super::statement::Statement;
+use rewrite::Rewrite;
+
+/// For the fuzzer: reads and rewrites any text as a logged statement. `bits` choose the session.
+#[doc(hidden)]
+pub fn fuzz_statement(bits: u8, sql: &[u8]) {
+    let bit = |at: u8| u64::from(bits >> at & 1);
+    let family = if bit(0) == 0 { Family::Mariadb } else { Family::Mysql };
+    // utf8mb4, latin1, sjis and gbk.
+    let client = [45, 8, 13, 28][usize::from(bits >> 3 & 3)];
+    let session = StatusVars {
+        sql_mode: Some(bit(1) << 2 | bit(2) << 20 | bit(5) << 10),
+        charset: Some(QueryCharset { client, connection: client, server: client }),
+        ..StatusVars::default()
+    };
+    let statement = Statement::new(sql, &session, family);
+    let _ = (statement.changes_rows(), statement.granted(), statement.names().count());
+    let _ = own_schema::substitute(&statement, b"plimsoll");
+    let _ = own_schema::renames_own_table(&statement, b"plimsoll");
+    let (invoker, missing_database) = (Some(b"u@h".to_vec()), Some(b"d".to_vec()));
+    Rewrite { invoker, missing_database, if_exists: true }.apply(&statement);
+    let unchanged = Rewrite::default().apply(&statement) == sql;
+    assert!(unchanged || statement.verb > 0, "only SET STATEMENT is always removed");
+}
