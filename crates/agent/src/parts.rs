@@ -155,6 +155,7 @@ impl Parts {
             config: self.config.clone(),
             log: self.log.clone(),
             link: self.link.clone(),
+            view: self.view.clone(),
             shared: self.shared.clone(),
             applied: self.applied.clone(),
             adopted: self.adopted.clone(),

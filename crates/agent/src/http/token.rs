@@ -123,6 +123,7 @@ pub(super) async fn wait(
         let why = format!("{} is a witness: it applies nothing", parts.config.name);
         return refuse(StatusCode::CONFLICT, Code::WRONG_MEMBER, why);
     }
+    let _reader = parts.shared.readers.enter();
     let mut applied = parts.applied.watch();
     let reached = |applied: &plimsoll_replication::ship::serve::AppliedPoint| {
         applied.is_some_and(|(_, timestamp)| timestamp >= token.timestamp)

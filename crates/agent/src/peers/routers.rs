@@ -42,6 +42,7 @@ pub(crate) async fn serve(connection: Connection, parts: PeerParts) -> Result<()
     let mut from = from.with_limit(message::LIMIT);
     let at = Server { host: server.connection.host.clone(), port: server.connection.port };
     let to = to.with_deadline(PATIENCE);
+    let _reader = parts.shared.readers.enter();
     let mut shows = parts.freshness.shown.watch();
     let mut acknowledged = parts.applied.watch();
     let mut state = parts.shared.watch();

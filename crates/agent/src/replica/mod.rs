@@ -3,6 +3,7 @@
 mod blocked;
 pub(crate) mod pause;
 mod promotion_check;
+mod relay;
 pub(crate) mod role;
 
 use std::sync::Arc;
@@ -10,8 +11,8 @@ use std::sync::Arc;
 use plimsoll_node::config::AgentConfig;
 use plimsoll_node::freshness::Freshness;
 use plimsoll_replication::log::LogHandle;
-use plimsoll_replication::report::Handle;
-use tokio::sync::Notify;
+use plimsoll_replication::report::{Handle, View};
+use tokio::sync::{Notify, watch};
 
 use self::pause::Hold;
 use crate::eligibility::handle::Eligibility;
@@ -24,6 +25,7 @@ pub(crate) struct ReplicaParts {
     pub config: Arc<AgentConfig>,
     pub log: LogHandle,
     pub link: Handle,
+    pub view: watch::Receiver<Option<View>>,
     pub shared: Shared,
     pub applied: AppliedWatch,
     pub adopted: Arc<Notify>,

@@ -7,15 +7,15 @@ use plimsoll_mysql::server::Session;
 use plimsoll_mysql_backend::apply::skip::Stop;
 use plimsoll_mysql_backend::apply::{self, Applied, Applier, ApplierState, Exit, Seen};
 use plimsoll_node::backoff::Backoff;
-use plimsoll_node::cluster::{ErrorClass, causes};
+use plimsoll_node::cluster::{AckWhen, ErrorClass, causes};
 use plimsoll_node::config::{AgentServer, ServerConfig};
 use plimsoll_node::explain::{Code, Coded};
 use plimsoll_node::freshness::Shows;
 use plimsoll_replication::report::MemberRole;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
-use wal::Lsn;
 
+use super::relay::Relay;
 use super::{ReplicaParts, blocked, promotion_check};
 use crate::eligibility::handle::Event;
 use crate::error::Error;
@@ -44,10 +44,14 @@ pub(crate) async fn run(
     stop: CancellationToken,
 ) -> Result<(), Error> {
     parts.shared.phase(MemberRole::Replica, "following");
-    let (visible, watched) = watch::channel(None);
+    let log = Seen { visible: parts.log.visible(), written: parts.log.written() };
+    let (relay, seen) = Relay::new(log, parts.hold.clone(), parts.shared.readers.clone());
+    let view = parts.view.clone();
+    let commits_wait =
+        move || view.borrow().as_ref().is_some_and(|view| view.ack == AckWhen::Applied);
     // It ends with this role's thread.
     tokio::spawn(stop_at_former_source(parts.clone(), server.connection.clone()));
-    let feeding = tokio::spawn(feed(parts.clone(), visible));
+    let feeding = tokio::spawn(relay.run(commits_wait));
     let looking = tokio::spawn(promotion_check::look(parts.clone(), server.connection.clone()));
     // Ends with this role's thread.
     tokio::spawn(source_probe::check_login(parts.link.clone(), server.connection.clone()));
@@ -58,7 +62,7 @@ pub(crate) async fn run(
         if follows == Some(true) {
             // From here on a local write is errant, and one made while the agent was down is known.
             stop.run_until_cancelled(parts.eligibility.notify(Event::Check)).await;
-            let exit = apply_until_stopped(&parts, &server, watched.clone(), &stop).await;
+            let exit = apply_until_stopped(&parts, &server, &seen, &stop).await;
             if matches!(exit, Exit::Failed(apply::Error::FormerSource { .. })) {
                 // It was away when it was asked.
                 continue;
@@ -125,7 +129,7 @@ async fn follows_again(parts: &ReplicaParts, server: &AgentServer) -> bool {
 async fn apply_until_stopped(
     parts: &ReplicaParts,
     server: &AgentServer,
-    visible: watch::Receiver<Option<Lsn>>,
+    seen: &Seen,
     stop: &CancellationToken,
 ) -> Exit {
     let options = applier_options(&parts.config.name, server);
@@ -133,7 +137,7 @@ async fn apply_until_stopped(
     let applier = Applier::new(
         options,
         parts.log.reader().clone(),
-        Seen { visible, written: parts.log.written() },
+        Seen { visible: seen.visible.clone(), written: seen.written.clone() },
         applied_to,
         parts.freshness.shown.clone(),
     );
@@ -151,25 +155,6 @@ async fn apply_until_stopped(
     };
     tell(parts, &applied.borrow(), &mut told);
     exit
-}
-
-/// What may be applied, from the log's thread (I4), as far as nobody holds the applier.
-async fn feed(parts: ReplicaParts, visible: watch::Sender<Option<Lsn>>) {
-    let mut committed = parts.log.visible();
-    let mut held = parts.hold.changes();
-    loop {
-        let now = *committed.borrow_and_update();
-        visible.send_if_modified(|visible| {
-            let allowed = parts.hold.allow(*visible, now);
-            let changed = *visible != allowed;
-            *visible = allowed;
-            changed
-        });
-        tokio::select! {
-            changed = committed.changed() => if changed.is_err() { return },
-            () = held.changed() => {}
-        }
-    }
 }
 
 /// Tells how far the applier is, and whether it goes on: the second changes rarely, and is `told` once.

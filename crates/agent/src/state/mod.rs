@@ -9,6 +9,7 @@ mod catch_up;
 mod eligibility;
 mod lag;
 mod measured;
+mod readers;
 mod shared;
 mod status;
 
@@ -21,5 +22,6 @@ pub(crate) use catch_up::CatchUp;
 pub(crate) use eligibility::Decision;
 pub(crate) use lag::Committed;
 pub(crate) use measured::Measured;
+pub(crate) use readers::Readers;
 pub(crate) use shared::Shared;
 pub(crate) use status::{AgentState, Shield};

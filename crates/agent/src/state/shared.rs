@@ -24,6 +24,7 @@ pub(crate) struct Shared {
     let_go: Arc<Mutex<LetGo>>,
     damage: Arc<Notify>,
     suspicion: Arc<Notify>,
+    pub readers: super::Readers,
 }
 
 impl Shared {
@@ -69,8 +70,8 @@ impl Shared {
             release_mark: None,
             cannot_start: false,
         });
-        let (let_go, damage, suspicion) = Default::default();
-        Shared { state, let_go, damage, suspicion }
+        let (let_go, damage, suspicion, readers) = Default::default();
+        Shared { state, let_go, damage, suspicion, readers }
     }
 
     pub fn watch(&self) -> watch::Receiver<AgentState> {

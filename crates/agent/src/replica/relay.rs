@@ -1,0 +1,129 @@
+//! Passes the log's progress to the applier: at once, or in groups while commits come faster than anybody reads them.
+//!
+//! Each server transaction costs the replica two round trips and a flush, on the disk that also holds the log. Under
+//! a steady stream of commits one transaction every few milliseconds does the same work for a fraction of that.
+
+use std::time::Duration;
+
+use plimsoll_mysql_backend::apply::Seen;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep};
+use wal::Lsn;
+
+use super::pause::Hold;
+use crate::state::Readers;
+
+/// How long commits are collected, and so the most that grouping adds to replication lag.
+const GROUP_FOR: Duration = Duration::from_millis(10);
+/// With fewer records in that time, grouping saves too little to be worth the lag.
+const GROUP_MIN: u64 = 3;
+
+pub(super) struct Relay {
+    log: Seen,
+    visible: watch::Sender<Option<Lsn>>,
+    written: watch::Sender<Option<Lsn>>,
+    hold: Hold,
+    readers: Readers,
+}
+
+impl Relay {
+    /// The relay of `log`, and the end that the applier reads.
+    pub fn new(log: Seen, hold: Hold, readers: Readers) -> (Relay, Seen) {
+        let ((visible, sees_visible), (written, sees_written)) =
+            (watch::channel(None), watch::channel(None));
+        let relay = Relay { log, visible, written, hold, readers };
+        (relay, Seen { visible: sees_visible, written: sees_written })
+    }
+
+    /// Runs until the log closes. `commits_wait`: the source's COMMITs wait for this applier.
+    pub async fn run(mut self, commits_wait: impl Fn() -> bool) {
+        let mut held = self.hold.changes();
+        let mut rate = Rate::new(Instant::now());
+        loop {
+            // Never more than is visible (I4), and no further than a verification allows.
+            let committed = *self.log.visible.borrow_and_update();
+            let allowed = self.hold.allow(*self.visible.borrow(), committed);
+            set(&self.visible, allowed);
+            let busy = rate.is_busy(committed.map_or(0, Lsn::get), Instant::now());
+            if busy && !self.readers.expected() && !commits_wait() {
+                tokio::select! {
+                    () = sleep(GROUP_FOR) => {}
+                    () = self.readers.present() => {}
+                    () = held.changed() => {}
+                }
+                continue;
+            }
+            set(&self.written, *self.log.written.borrow_and_update());
+            tokio::select! {
+                changed = self.log.visible.changed() => if changed.is_err() { return },
+                Ok(()) = self.log.written.changed() => {}
+                () = held.changed() => {}
+            }
+        }
+    }
+}
+
+fn set(channel: &watch::Sender<Option<Lsn>>, lsn: Option<Lsn>) {
+    channel.send_if_modified(|known| std::mem::replace(known, lsn) != lsn);
+}
+
+/// Counts records over periods of at least [`GROUP_FOR`].
+struct Rate {
+    since: Instant,
+    from: u64,
+    busy: bool,
+}
+
+impl Rate {
+    fn new(now: Instant) -> Rate {
+        Rate { since: now, from: 0, busy: false }
+    }
+
+    /// Whether the last complete period had at least [`GROUP_MIN`] records per [`GROUP_FOR`].
+    fn is_busy(&mut self, lsn: u64, now: Instant) -> bool {
+        let period = now.duration_since(self.since);
+        if period >= GROUP_FOR {
+            let records = u128::from(lsn.saturating_sub(self.from));
+            let busy =
+                records * GROUP_FOR.as_micros() >= u128::from(GROUP_MIN) * period.as_micros();
+            *self = Rate { since: now, from: lsn, busy };
+        }
+        self.busy
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Commits a record every `gap_ms` for a second. Returns how many were not passed on at once.
+    async fn delayed(gap_ms: u64, readers: &Readers, commits_wait: bool) -> u64 {
+        let (log, visible) = watch::channel(None);
+        let seen = Seen { written: visible.clone(), visible };
+        let (relay, applier) = Relay::new(seen, Hold::default(), readers.clone());
+        tokio::spawn(relay.run(move || commits_wait));
+        let mut delayed = 0;
+        for number in 1..=1000 / gap_ms {
+            sleep(Duration::from_millis(gap_ms)).await;
+            log.send_replace(Lsn::new(number));
+            tokio::task::yield_now().await;
+            let passed = applier.visible.borrow().map_or(0, Lsn::get);
+            assert!(passed <= number && (number - passed) * gap_ms <= 10, "{passed} of {number}");
+            delayed += u64::from(passed < number);
+        }
+        let _reader = readers.enter();
+        tokio::task::yield_now().await;
+        assert_eq!(*applier.visible.borrow(), *log.borrow(), "a reader ends the wait");
+        delayed
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_fast_stream_that_nobody_waits_for_is_grouped() {
+        assert!(delayed(1, &Readers::default(), false).await > 800);
+        assert_eq!(delayed(5, &Readers::default(), false).await, 0);
+        assert_eq!(delayed(1, &Readers::default(), true).await, 0);
+        let readers = Readers::default();
+        let _router = readers.enter();
+        assert_eq!(delayed(1, &readers, false).await, 0);
+    }
+}
