@@ -7,7 +7,8 @@ use plimsoll_node::config::{Secret, ServerConfig, TlsMode};
 use tokio::net::{TcpStream, UnixStream};
 use tokio::time::timeout;
 
-use crate::protocol::login::{Connection, Manner, Stream, Transport};
+use crate::protocol::login::{Connection, Manner};
+use crate::protocol::transport::{Stream, Transport};
 
 /// How long a try of a doubted server's port takes at most (`View::doubted`).
 pub const REACH_WITHIN: Duration = Duration::from_millis(200);

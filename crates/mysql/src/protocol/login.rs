@@ -2,7 +2,6 @@
 
 use std::collections::HashMap;
 use std::io;
-use std::time::Duration;
 
 use bytes::BytesMut;
 use mysql_common::auth::plugins::{AuthProc, ChallengeResponsePlugin, Context};
@@ -10,15 +9,14 @@ use mysql_common::constants::{CapabilityFlags, MariadbCapabilities};
 use mysql_common::packets::{AuthPlugin, HandshakeResponse, SslRequest};
 use mysql_common::proto::MySerialize;
 use plimsoll_node::config::{ServerConfig, TlsMode};
-use rustix::net::sockopt;
 use rustls::pki_types::ServerName;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
-use tokio::net::{TcpStream, UnixStream};
-use tokio_rustls::client::TlsStream;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::UnixStream;
 
 use super::Error;
 use super::packets::{PacketBuffer, frame, refused};
 use super::tls;
+use super::transport::{Stream, Transport, connect};
 use crate::binlog::reader::Reader;
 
 /// Nothing before the dump is larger.
@@ -28,100 +26,11 @@ const MAX_PACKET: u32 = 1 << 30;
 const COLLATION_UTF8MB4: u8 = 45;
 /// Behind the capabilities and the largest packet.
 const COLLATION_AT: usize = 8;
-/// A server that has said nothing for so long is asked whether its machine is still there.
-const SILENT: Duration = Duration::from_secs(10);
-/// Without an answer it is lost after this: longer than a server waits for a lock before it takes more of a
-/// file.
-const LOST_AFTER: Duration = Duration::from_secs(60);
 /// Rounds of an authentication: a switch, a key, an answer, and some to spare.
 const MAX_ROUNDS: usize = 8;
 const ER_ACCESS_DENIED: u16 = 1045;
 const PLUGINS: [&[u8]; 4] =
     [b"caching_sha2_password", b"mysql_native_password", b"client_ed25519", b"sha256_password"];
-
-/// A byte stream, plain or TLS.
-pub trait Stream: AsyncRead + AsyncWrite + Unpin + Send + Sync {
-    /// Both directions, each for one task.
-    fn halves(self: Box<Self>) -> (ReadHalf, WriteHalf);
-}
-
-/// What is read from, by one task.
-pub type ReadHalf = Box<dyn AsyncRead + Unpin + Send + Sync>;
-/// What is written to, by another.
-pub type WriteHalf = Box<dyn AsyncWrite + Unpin + Send + Sync>;
-
-impl Stream for TcpStream {
-    fn halves(self: Box<Self>) -> (ReadHalf, WriteHalf) {
-        let (reader, writer) = self.into_split();
-        (Box::new(reader), Box::new(writer))
-    }
-}
-
-impl Stream for UnixStream {
-    fn halves(self: Box<Self>) -> (ReadHalf, WriteHalf) {
-        let (reader, writer) = self.into_split();
-        (Box::new(reader), Box::new(writer))
-    }
-}
-
-#[cfg(feature = "sim")]
-impl Stream for turmoil::net::TcpStream {
-    fn halves(self: Box<Self>) -> (ReadHalf, WriteHalf) {
-        let (reader, writer) = self.into_split();
-        (Box::new(reader), Box::new(writer))
-    }
-}
-
-impl Stream for TlsStream<Box<dyn Stream>> {
-    fn halves(self: Box<Self>) -> (ReadHalf, WriteHalf) {
-        let (reader, writer) = tokio::io::split(self);
-        (Box::new(reader), Box::new(writer))
-    }
-}
-
-impl Stream for tokio_rustls::server::TlsStream<Box<dyn Stream>> {
-    fn halves(self: Box<Self>) -> (ReadHalf, WriteHalf) {
-        let (reader, writer) = tokio::io::split(self);
-        (Box::new(reader), Box::new(writer))
-    }
-}
-
-async fn connect(host: &str, port: u16) -> io::Result<Box<dyn Stream>> {
-    #[cfg(feature = "sim")]
-    if turmoil::in_simulation() {
-        return Ok(Box::new(turmoil::net::TcpStream::connect((host, port)).await?));
-    }
-    let stream = TcpStream::connect((host, port)).await?;
-    // A semi-sync ACK is one small write that COMMITs wait for; so is a client's command.
-    stream.set_nodelay(true)?;
-    notice_loss(&stream)?;
-    Ok(Box::new(stream))
-}
-
-/// A machine that has vanished says no goodbye: the system finds out, whether or not something is being sent.
-fn notice_loss(stream: &TcpStream) -> io::Result<()> {
-    sockopt::set_socket_keepalive(stream, true)?;
-    sockopt::set_tcp_keepidle(stream, SILENT)?;
-    sockopt::set_tcp_keepintvl(stream, SILENT)?;
-    sockopt::set_tcp_user_timeout(stream, LOST_AFTER.as_millis() as u32)?;
-    Ok(())
-}
-
-/// The place of a stream that is being upgraded to TLS.
-impl Stream for tokio::io::Empty {
-    fn halves(self: Box<Self>) -> (ReadHalf, WriteHalf) {
-        (Box::new(tokio::io::empty()), Box::new(self))
-    }
-}
-
-/// What a login runs over. `caching_sha2_password` expects the password itself over TLS and over a Unix
-/// socket, and an RSA-encrypted one over plain TCP.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Transport {
-    Tcp,
-    Tls,
-    Socket,
-}
 
 /// Likely causes of a refused login that the server cannot name, to append to its message.
 pub(crate) fn refusal_notes(server: &ServerConfig, port: u16) -> String {

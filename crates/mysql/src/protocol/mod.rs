@@ -15,5 +15,7 @@ pub mod login;
 #[doc(hidden)]
 pub mod packets;
 mod tls;
+#[doc(hidden)]
+pub mod transport;
 
 pub use error::Error;

@@ -6,8 +6,8 @@ use wal::BinlogPosition;
 
 use super::Error;
 use crate::protocol;
-use crate::protocol::login::WriteHalf;
 use crate::protocol::packets::frame;
+use crate::protocol::transport::WriteHalf;
 
 /// Mark of every packet of semi-sync.
 pub const SEMI_SYNC_MARK: u8 = 0xef;

@@ -14,8 +14,9 @@ use crate::binlog::{
     Assembled, Assembler, AssemblerOptions, Checksum, EVENT_MAX, GtidState, take_chunk,
 };
 use crate::protocol;
-use crate::protocol::login::{Connection, Manner, ReadHalf};
+use crate::protocol::login::{Connection, Manner};
 use crate::protocol::packets::{PacketBuffer, refused};
+use crate::protocol::transport::ReadHalf;
 
 /// What the stream says; see [`Assembled`].
 pub type Tailed = Assembled;

@@ -6,8 +6,8 @@ use std::task::{Context, Waker};
 use std::time::Duration;
 
 use bytes::{Buf, BytesMut};
-use plimsoll_mysql::protocol::login::Stream;
 use plimsoll_mysql::protocol::packets::{HEAD, frame};
+use plimsoll_mysql::protocol::transport::Stream;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;

@@ -1,0 +1,99 @@
+//! The byte streams that a connection runs over: TCP, a Unix socket or TLS.
+
+use std::io;
+use std::time::Duration;
+
+use rustix::net::sockopt;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::{TcpStream, UnixStream};
+use tokio_rustls::client::TlsStream;
+
+/// A server that has said nothing for so long is asked whether its machine is still there.
+const SILENT: Duration = Duration::from_secs(10);
+/// Without an answer it is lost after this: longer than a server waits for a lock before it takes more of a
+/// file.
+const LOST_AFTER: Duration = Duration::from_secs(60);
+
+/// A byte stream, plain or TLS.
+pub trait Stream: AsyncRead + AsyncWrite + Unpin + Send + Sync {
+    /// Both directions, each for one task.
+    fn halves(self: Box<Self>) -> (ReadHalf, WriteHalf);
+}
+
+/// What is read from, by one task.
+pub type ReadHalf = Box<dyn AsyncRead + Unpin + Send + Sync>;
+/// What is written to, by another.
+pub type WriteHalf = Box<dyn AsyncWrite + Unpin + Send + Sync>;
+
+impl Stream for TcpStream {
+    fn halves(self: Box<Self>) -> (ReadHalf, WriteHalf) {
+        let (reader, writer) = self.into_split();
+        (Box::new(reader), Box::new(writer))
+    }
+}
+
+impl Stream for UnixStream {
+    fn halves(self: Box<Self>) -> (ReadHalf, WriteHalf) {
+        let (reader, writer) = self.into_split();
+        (Box::new(reader), Box::new(writer))
+    }
+}
+
+#[cfg(feature = "sim")]
+impl Stream for turmoil::net::TcpStream {
+    fn halves(self: Box<Self>) -> (ReadHalf, WriteHalf) {
+        let (reader, writer) = self.into_split();
+        (Box::new(reader), Box::new(writer))
+    }
+}
+
+impl Stream for TlsStream<Box<dyn Stream>> {
+    fn halves(self: Box<Self>) -> (ReadHalf, WriteHalf) {
+        let (reader, writer) = tokio::io::split(self);
+        (Box::new(reader), Box::new(writer))
+    }
+}
+
+impl Stream for tokio_rustls::server::TlsStream<Box<dyn Stream>> {
+    fn halves(self: Box<Self>) -> (ReadHalf, WriteHalf) {
+        let (reader, writer) = tokio::io::split(self);
+        (Box::new(reader), Box::new(writer))
+    }
+}
+
+pub(super) async fn connect(host: &str, port: u16) -> io::Result<Box<dyn Stream>> {
+    #[cfg(feature = "sim")]
+    if turmoil::in_simulation() {
+        return Ok(Box::new(turmoil::net::TcpStream::connect((host, port)).await?));
+    }
+    let stream = TcpStream::connect((host, port)).await?;
+    // A semi-sync ACK is one small write that COMMITs wait for; so is a client's command.
+    stream.set_nodelay(true)?;
+    notice_loss(&stream)?;
+    Ok(Box::new(stream))
+}
+
+/// A machine that has vanished says no goodbye: the system finds out, whether or not something is being sent.
+fn notice_loss(stream: &TcpStream) -> io::Result<()> {
+    sockopt::set_socket_keepalive(stream, true)?;
+    sockopt::set_tcp_keepidle(stream, SILENT)?;
+    sockopt::set_tcp_keepintvl(stream, SILENT)?;
+    sockopt::set_tcp_user_timeout(stream, LOST_AFTER.as_millis() as u32)?;
+    Ok(())
+}
+
+/// The place of a stream that is being upgraded to TLS.
+impl Stream for tokio::io::Empty {
+    fn halves(self: Box<Self>) -> (ReadHalf, WriteHalf) {
+        (Box::new(tokio::io::empty()), Box::new(self))
+    }
+}
+
+/// What a login runs over. `caching_sha2_password` expects the password itself over TLS and over a Unix
+/// socket, and an RSA-encrypted one over plain TCP.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Transport {
+    Tcp,
+    Tls,
+    Socket,
+}
