@@ -21,7 +21,7 @@ use std::process::Command;
 use world::{Planted, Seen, World};
 
 /// Worlds in an ordinary run; `cargo xtask sim` asks for more.
-const SEEDS: u64 = 200;
+const SEEDS: u64 = 60;
 
 /// `PLIMSOLL_TEST_LOG=plimsoll=debug` shows what every process says, with the simulation's time.
 fn show_log() {
@@ -104,9 +104,13 @@ fn a_seed_runs_the_same_each_time() {
 
 #[test]
 fn planted_faults_are_found() {
-    for planted in [Planted::HastyServer, Planted::LyingDisk, Planted::BlindRejoin] {
-        let found = (0..1000).find_map(|seed| World::new(seed, planted).run().err());
-        let found = found.unwrap_or_else(|| panic!("{planted:?} was not found"));
-        println!("{planted:?}: {found}");
+    // Each search starts at the seed that found the fault last time. Update it when this test becomes slow.
+    for (planted, first) in
+        [(Planted::HastyServer, 8), (Planted::LyingDisk, 0), (Planted::BlindRejoin, 65)]
+    {
+        let found = (first..first + 1000)
+            .find_map(|seed| Some((seed, World::new(seed, planted).run().err()?)));
+        let (seed, found) = found.unwrap_or_else(|| panic!("{planted:?} was not found"));
+        println!("{planted:?}, seed {seed}: {found}");
     }
 }

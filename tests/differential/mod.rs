@@ -37,7 +37,7 @@ enum Cell {
     Null,
     /// The unsigned number of the column's bytes.
     Integer(u64),
-    /// Text, binary or a blob, in hexadecimal digits.
+    /// Text, binary or a blob, in hexadecimal digits. Beyond 64 KiB, its length and checksum.
     Bytes(String),
     /// Bits of a FLOAT or DOUBLE.
     Float(u64),
@@ -47,6 +47,9 @@ enum Cell {
 
 impl Cell {
     fn bytes(bytes: &[u8]) -> Cell {
+        if bytes.len() > 64 << 10 {
+            return Cell::Bytes(format!("{} bytes, CRC32 {}", bytes.len(), crc32fast::hash(bytes)));
+        }
         let mut text = String::with_capacity(bytes.len() * 2);
         for byte in bytes {
             write!(text, "{byte:02x}").expect("a String takes everything");

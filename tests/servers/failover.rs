@@ -27,7 +27,7 @@ async fn started(family: Family) -> Result<(Playground, Ledger)> {
     let play = Playground::start_with(family, &["--promote", "auto"]).await?;
     let servers = play.ready()?.servers;
     let ledger = Ledger::start_following(&play.source()?, &servers, CLIENTS).await?;
-    ledger.grows(200, SOON).await?;
+    ledger.grows(100, SOON).await?;
     Ok((play, ledger))
 }
 

@@ -13,8 +13,9 @@ use crate::support::{
 
 const SOON: Duration = Duration::from_secs(60);
 
-/// So that little is enough to fill a disk.
-const SMALL_SEGMENTS: [&str; 2] = ["--agent-option", "segment = \"8MiB\""];
+/// With small segments, so that little is enough to fill a disk.
+const CLUSTER: [&str; 6] =
+    ["--replicas", "1", "--witnesses", "1", "--agent-option", "segment = \"8MiB\""];
 /// 4 MB that do not compress.
 const FILL: &str = "INSERT INTO full.t SELECT random_bytes(1024) FROM full.seq_1_to_4000";
 
@@ -30,7 +31,7 @@ fn the_cluster_goes_on_without_the_source_s_log() {
 
 /// COMMITs need the source's own log no more than any other. What it lacks comes from the others.
 async fn source_without_room(family: Family) -> Result<()> {
-    let play = Playground::start_in_own_mounts(family, &SMALL_SEGMENTS).await?;
+    let play = Playground::start_in_own_mounts(family, &CLUSTER).await?;
     let log = play.source()?.agent.log;
     let folder = log.parent().context("the log has no folder")?.to_owned();
     play.signal("s1-agent", Signal::Kill).await?;
@@ -67,22 +68,22 @@ async fn source_without_room(family: Family) -> Result<()> {
     .await?;
     sql::run(&source, &[FILL]).await?;
     compare::all_equal(&play).await?;
-    let segment = async |name: &str| {
-        let log = play.server(name)?.agent.log;
+    let segment = async |log: &Path| {
         shell(&play, &format!("{PLIMSOLL} log dump --heads --json {} | md5sum", log.display()))
             .await
     };
     play.signal("s1-agent", Signal::Kill).await?;
-    play.signal("s3-agent", Signal::Kill).await?;
+    play.signal("witness-1", Signal::Kill).await?;
     let (said, records) = verified(&play, &log).await?;
     ensure!(records > flushed, "{said}");
-    ensure!(segment("s1").await? == segment("s3").await?, "the two logs differ");
+    let other = play.ready()?.witnesses.remove(0).agent.log;
+    ensure!(segment(&log).await? == segment(&other).await?, "the two logs differ");
     shell(&play, &format!("umount --lazy {}", folder.display())).await?;
     play.end().await
 }
 
 async fn without_room(family: Family) -> Result<()> {
-    let play = Playground::start_in_own_mounts(family, &SMALL_SEGMENTS).await?;
+    let play = Playground::start_in_own_mounts(family, &CLUSTER).await?;
     let source = play.source()?;
     let replica = play.server("s2")?;
     let folder = replica.agent.log.parent().context("the log has no folder")?.to_owned();

@@ -126,7 +126,7 @@ fn pester(address: String, seed: u64, stop: Arc<AtomicBool>) -> JoinHandle<usize
             }
             drop(stream.read(&mut [0; 512]));
             knocked += 1;
-            std::thread::sleep(Duration::from_millis(10));
+            std::thread::sleep(Duration::from_millis(25));
         }
         knocked
     })

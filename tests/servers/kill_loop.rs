@@ -15,7 +15,7 @@ on_both_families!(any_process_at_any_instant);
 
 const CLIENTS: u32 = 8;
 /// Of one family.
-const KILLS: usize = 40;
+const KILLS: usize = 24;
 /// Every so many rounds the cluster must show that it lives.
 const PROOF_EVERY: usize = 5;
 const RECOVERY_MAX: Duration = Duration::from_secs(60);

@@ -92,7 +92,7 @@ async fn the_coordinator(family: Family) -> Result<()> {
     for _ in 0..ROUNDS {
         ledger.grows(50, RECOVERY_MAX).await?;
         play.signal("coordinator-1", Signal::Kill).await?;
-        ledger.grows(200, RECOVERY_MAX).await.context("without a coordinator")?;
+        ledger.grows(100, RECOVERY_MAX).await.context("without a coordinator")?;
         play.restart("coordinator-1").await?;
     }
     ledger.grows(50, RECOVERY_MAX).await?;

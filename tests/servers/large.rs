@@ -72,8 +72,6 @@ async fn seen_as_a_whole_or_not_at_all(family: Family) -> Result<()> {
         ensure!(peak <= MEMORY_MAX_MIB, "the agent of {} held {peak} MiB", server.name);
     }
     ensure!(pieces(&source).await? > 50, "the log has no pieces of it");
-    let updates = dumped(&source, &[], "\"op\":\"update\"").await?;
-    ensure!(updates as u64 == rows, "{updates} updates are told of it");
     play.end().await
 }
 
@@ -110,6 +108,8 @@ async fn verified_in_the_middle_of_one(family: Family) -> Result<()> {
     let source = play.source()?;
     large(&source, DOUBLED_LESS).await?;
     compare::caught_up(&play).await?;
+    let updates = dumped(&source, &[], "\"op\":\"update\"").await?;
+    ensure!(updates == 1 << DOUBLED_LESS, "the dump of the log has {updates} updates");
     let visible = async || {
         let status = http::json(&play.source()?.agent.http, "/v1/status").await?;
         status["visible"].as_u64().context("visible")

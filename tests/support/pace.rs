@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 
-/// A client's average pause, for each client that there is: together they make ten writes a second.
-const PAUSE_PER_CLIENT: Duration = Duration::from_millis(100);
+/// A client's average pause, for each client that there is: together they make four writes a second.
+const PAUSE_PER_CLIENT: Duration = Duration::from_millis(250);
 /// Writes per client that follow a burst, so that a fault right after it meets COMMITs in flight.
 const AFTER_BURST: u64 = 8;
 

@@ -154,7 +154,8 @@ async fn fill(site: &mut Site, member: String) -> Result<Damage> {
     let (router, agent) = (site.play.router()?, site.play.server(&member)?.agent.http);
     let to = sql::options(&router.host, router.port, &router.user, &router.password);
     wait::until("a disk is full", SOON, async || {
-        let row: Vec<u8> = (0..ROW).map(|_| rand::random()).collect();
+        let mut row = vec![0_u8; ROW];
+        rand::fill(&mut row[..]);
         let mut conn = sql::open(to.clone()).await?;
         conn.exec_drop("REPLACE INTO lists.filler VALUES (1, ?)", (row,)).await?;
         let status = http::json(&agent, "/v1/status").await?;

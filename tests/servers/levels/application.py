@@ -14,7 +14,8 @@ def done(asked):
     global connection
     if "port" in asked:
         connection = None
-        connection = pymysql.connect(autocommit=None, **asked)
+        # Otherwise it loads all CA certificates for each connection.
+        connection = pymysql.connect(autocommit=None, ssl_disabled=True, **asked)
     elif "sql" in asked:
         with connection.cursor() as cursor:
             cursor.execute(asked["sql"])

@@ -189,8 +189,8 @@ async fn what_is_large_passes(family: Family) -> Result<()> {
     conn.query_drop("CREATE TABLE l.t (id INT PRIMARY KEY, v LONGBLOB)").await?;
     // Around the length at which a packet takes another frame.
     for (id, len) in [(1, (1 << 24) - 40), (2, (1 << 24) - 1), (3, 1 << 24), (4, 20_000_000)] {
-        let value: Vec<u8> = (0..len).map(|at| b'a' + (at % 23) as u8).collect();
-        let text = String::from_utf8(value)?;
+        let mut text = "abcdefghijklmnopqrstuvw".repeat(len / 23 + 1);
+        text.truncate(len);
         conn.query_drop(format!("INSERT INTO l.t VALUES ({id}, '{text}')")).await?;
         let query = format!("SELECT v FROM l.t WHERE id = {id}");
         let back: Option<Vec<u8>> = conn.query_first(query).await?;

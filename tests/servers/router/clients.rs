@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::io::AsyncWriteExt;
 use tokio::process::Command;
 
-use super::start;
+use super::{start, start_reference};
 use crate::support::playground::Server;
 use crate::support::{Context, Family, Playground, Result, compare, ensure, on_both_families};
 
@@ -136,56 +136,54 @@ pub async fn run_within(max: Duration, mut command: Command, input: &[u8]) -> Re
 }
 
 async fn pythons_libraries_say_the_same(family: Family) -> Result<()> {
-    let play = start_with_files(family).await?;
-    for library in ["pymysql", "connector", "connector-c", "mysqlclient"] {
-        says_the_same(&play, library, || {
-            let mut command = python()?;
-            command.arg(script("clients.py"));
-            Ok(command)
-        })
-        .await?;
-    }
-    compare::all_equal(&play).await?;
-    play.end().await
+    say_the_same(family, &["pymysql", "connector", "connector-c", "mysqlclient"], || {
+        let mut command = python()?;
+        command.arg(script("clients.py"));
+        Ok(command)
+    })
+    .await
 }
 
 async fn nodes_libraries_say_the_same(family: Family) -> Result<()> {
-    let play = start_with_files(family).await?;
-    for library in ["mysql2", "mariadb"] {
-        says_the_same(&play, library, || {
-            let mut command = Command::new("node");
-            command.arg(script("clients.js")).env("NODE_PATH", cache()?.join("node/node_modules"));
-            Ok(command)
-        })
-        .await?;
+    say_the_same(family, &["mysql2", "mariadb"], || {
+        let mut command = Command::new("node");
+        command.arg(script("clients.js")).env("NODE_PATH", cache()?.join("node/node_modules"));
+        Ok(command)
+    })
+    .await
+}
+
+/// Runs a program that takes a library's name and where to log in: at a server, and through the router.
+async fn say_the_same(
+    family: Family,
+    libraries: &[&str],
+    program: impl Fn() -> Result<Command>,
+) -> Result<()> {
+    let output = async |library: &str, at: &At<'_>| {
+        let mut command = program()?;
+        command.args([library, at.host, &at.port.to_string(), at.user]);
+        command.env("CLIENT_PASSWORD", at.password);
+        run(command, b"").await.with_context(|| library.to_owned())
+    };
+    // LOAD DATA LOCAL is off by default on MySQL.
+    let files = ["--server-option", "local_infile=ON"];
+    let reference = start_reference(family, &files).await?;
+    let mut expected = Vec::new();
+    for library in libraries {
+        let said = output(library, &At::server(&reference.source()?)).await?;
+        ensure!(said.ends_with("exit status: 0"), "{library} at the server:\n{said}");
+        expected.push(said);
+    }
+    reference.end().await?;
+
+    let play = Playground::start_pair(family, &[&["--routers", "1"], &files[..]].concat()).await?;
+    let source = play.source()?;
+    let through = At { port: play.router()?.port, ..At::server(&source) };
+    for (library, expected) in libraries.iter().zip(expected) {
+        same_lines(&output(library, &through).await?, &expected).context((*library).to_owned())?;
     }
     compare::all_equal(&play).await?;
     play.end().await
-}
-
-/// LOAD DATA LOCAL is off by default on MySQL.
-async fn start_with_files(family: Family) -> Result<Playground> {
-    let options = ["--routers", "1", "--server-option", "local_infile=ON"];
-    Playground::start_pair(family, &options).await
-}
-
-/// Runs a program that takes a library's name and where to log in: at the server, and through the router.
-async fn says_the_same(
-    play: &Playground,
-    library: &str,
-    program: impl Fn() -> Result<Command>,
-) -> Result<()> {
-    let (source, router) = (play.source()?, play.router()?);
-    let at = At::server(&source);
-    let mut said = Vec::new();
-    for port in [at.port, router.port] {
-        let mut command = program()?;
-        command.args([library, at.host, &port.to_string(), at.user]);
-        command.env("CLIENT_PASSWORD", at.password);
-        said.push(run(command, b"").await.with_context(|| library.to_owned())?);
-    }
-    ensure!(said[0].ends_with("exit status: 0"), "{library} at the server:\n{}", said[0]);
-    same_lines(&said[1], &said[0]).with_context(|| library.to_owned())
 }
 
 /// Shows the first line that differs, with what came before it.

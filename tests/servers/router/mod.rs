@@ -21,6 +21,11 @@ async fn start(family: Family) -> Result<Playground> {
     Playground::start_pair(family, &["--routers", "1"]).await
 }
 
+/// A server alone, to compare the router's answers with. Its writes are not replicated, which saves time.
+async fn start_reference(family: Family, arguments: &[&str]) -> Result<Playground> {
+    Playground::start_with(family, &[&["--bare", "--replicas", "0"], arguments].concat()).await
+}
+
 fn options(router: &Router) -> OptsBuilder {
     sql::options(&router.host, router.port, &router.user, &router.password)
 }

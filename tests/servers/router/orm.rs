@@ -5,7 +5,8 @@ use std::time::Duration;
 use tokio::process::Command;
 
 use super::clients::{At, cache, run_within, same_lines, script};
-use super::start;
+use super::{start, start_reference};
+use crate::support::playground::Server;
 use crate::support::{Context, Family, Result, compare, ensure, on_both_families, sql};
 
 on_both_families!(an_orms_own_tests_end_the_same);
@@ -18,28 +19,26 @@ const TESTS_MAX: Duration = Duration::from_secs(270);
 const STRONG: &str = "&init_command=SET%20plimsoll_consistency%3D'strong'";
 
 async fn an_orms_own_tests_end_the_same(family: Family) -> Result<()> {
+    let reference = start_reference(family, &[]).await?;
+    let alone = reference.source()?;
+    let expected = tests(family, &alone, &At::server(&alone), "").await?;
+    reference.end().await?;
     let play = start(family).await?;
-    let (source, router) = (play.source()?, play.router()?);
-    let direct = At::server(&source);
-    let through = At { port: router.port, ..direct };
-    let mut outcomes = Vec::new();
-    for (at, options) in [(&direct, ""), (&through, STRONG)] {
-        let create = DATABASES.map(|name| format!("CREATE DATABASE {name} CHARACTER SET utf8mb4"));
-        sql::run(&source, &create.each_ref().map(String::as_str)).await?;
-        outcomes.push(tests(family, at, options).await?);
-        let drop = DATABASES.map(|name| format!("DROP DATABASE {name}"));
-        sql::run(&source, &drop.each_ref().map(String::as_str)).await?;
-    }
-    let passed = outcomes[0].lines().filter(|line| line.starts_with("PASSED")).count();
+    let source = play.source()?;
+    let through = At { port: play.router()?.port, ..At::server(&source) };
+    let outcomes = tests(family, &source, &through, STRONG).await?;
+    let passed = expected.lines().filter(|line| line.starts_with("PASSED")).count();
     println!("{passed} tests pass at the server");
-    ensure!(passed > 100, "{}", outcomes[0]);
-    same_lines(&outcomes[1], &outcomes[0])?;
+    ensure!(passed > 100, "{expected}");
+    same_lines(&outcomes, &expected)?;
     compare::all_equal(&play).await?;
     play.end().await
 }
 
 /// One line for each test.
-async fn tests(family: Family, at: &At<'_>, options: &str) -> Result<String> {
+async fn tests(family: Family, source: &Server, at: &At<'_>, options: &str) -> Result<String> {
+    let create = DATABASES.map(|name| format!("CREATE DATABASE {name} CHARACTER SET utf8mb4"));
+    sql::run(source, &create.each_ref().map(String::as_str)).await?;
     let At { host, port, user, password } = at;
     let login = format!("{user}:{password}@{host}:{port}/test?charset=utf8mb4{options}");
     let mut command = Command::new(cache()?.join("orm/bin/python"));
@@ -48,6 +47,8 @@ async fn tests(family: Family, at: &At<'_>, options: &str) -> Result<String> {
     // Lines are not cut off, and nothing is written beside the sources.
     command.current_dir(script("orm")).env("CI", "1").env("PYTHONDONTWRITEBYTECODE", "1");
     let said = run_within(TESTS_MAX, command, b"").await.context("SQLAlchemy's tests")?;
+    let drop = DATABASES.map(|name| format!("DROP DATABASE {name}"));
+    sql::run(source, &drop.each_ref().map(String::as_str)).await?;
     let outcomes = ["PASSED", "FAILED", "ERROR", "SKIPPED", "XFAIL", "XPASS"];
     let outcomes = said.lines().filter(|line| outcomes.iter().any(|one| line.starts_with(one)));
     Ok(outcomes.collect::<Vec<_>>().join("\n"))

@@ -138,7 +138,7 @@ fn run_tests(nextest: &Path, filter: &str, variables: &[(&str, &str)]) -> Result
     command.envs(scratch.as_ref().map(Scratch::variable));
     command.args(["nextest", "run", "--workspace", "--no-tests=fail", "-E", filter]);
     // `.config/nextest.toml` says how many slots a test takes.
-    let slots = 2 * std::thread::available_parallelism().map_or(1, usize::from);
+    let slots = 4 * std::thread::available_parallelism().map_or(1, usize::from);
     command.arg(format!("--test-threads={slots}"));
     let status =
         command.envs(variables.iter().copied()).status().context("cannot start cargo-nextest")?;

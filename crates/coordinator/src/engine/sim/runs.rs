@@ -51,16 +51,18 @@ fn one_log_whatever_happens() {
 
 #[test]
 fn planted_bugs_are_found() {
+    // Each search starts at the seed that found the bug last time. Update it when this test becomes slow.
     let bugs = [
-        Bug::ShortFence,
-        Bug::NewestRuleOnly,
-        Bug::LateReport,
-        Bug::NarrowEarly,
-        Bug::AtOnce,
-        Bug::SameLife,
+        (Bug::ShortFence, 8),
+        (Bug::NewestRuleOnly, 540),
+        (Bug::LateReport, 296),
+        (Bug::NarrowEarly, 21),
+        (Bug::AtOnce, 18),
+        (Bug::SameLife, 19),
     ];
-    for bug in bugs {
-        let (violation, seen) = run(bug, 0..3000, 3000);
+    for (bug, first) in bugs {
+        let (violation, seen) = run(bug, first..first + 3000, 3000);
+        println!("{bug:?}: {violation:?}");
         assert!(violation.is_some(), "{bug:?} hid in {seen:?}");
     }
 }

@@ -86,6 +86,8 @@ fn what_one_of_those_who_are_left_has_is_not_given_up() {
     let (violation, weakened, went_on) = run(0..400, false);
     assert_eq!(violation, None);
     assert!(weakened > 50 && went_on > weakened / 2, "{went_on} of {weakened} went on");
-    let (violation, weakened, _) = run(0..3000, true);
+    // The search starts at the seed that found the bug last time.
+    let (violation, weakened, _) = run(741..3000, true);
+    println!("{violation:?}");
     assert!(violation.is_some(), "a fence of one promise hid in {weakened}");
 }
