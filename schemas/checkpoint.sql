@@ -28,8 +28,8 @@ CREATE TABLE IF NOT EXISTS plimsoll.checkpoint (
 -- What is being done that cannot share a server transaction with the checkpoint: a DDL statement,
 -- MySQL's CREATE ... SELECT, rows of a table without transactions. One row, committed before it
 -- begins, deleted in the transaction that writes the checkpoint after it.
--- fingerprint  of everything the statement may change, as it was before: after a crash it tells
---              whether the statement ran
+-- fingerprint  of the definitions or row counts that it may change, as they were before: after a crash
+--              it tells whether the statement ran
 -- A row with an id above 1 names a check that the agent has lifted for one statement and must restore.
 CREATE TABLE IF NOT EXISTS plimsoll.intent (
   id TINYINT UNSIGNED NOT NULL PRIMARY KEY,
@@ -82,6 +82,19 @@ CREATE TABLE IF NOT EXISTS plimsoll.identity (
   id TINYINT UNSIGNED NOT NULL PRIMARY KEY,
   uuid CHAR(36) CHARACTER SET ascii NOT NULL,
   server_id INT UNSIGNED NOT NULL
+) ENGINE=InnoDB;
+
+-- The temporary tables that the source's connections have created in statement format. They end with
+-- the applier's session, and the next session stops at a statement that needs one.
+-- lsn, created  the record that created the table, and its Unix time at the source
+CREATE TABLE IF NOT EXISTS plimsoll.temporary_tables (
+  server_id INT UNSIGNED NOT NULL,
+  thread_id INT UNSIGNED NOT NULL,
+  db VARBINARY(256) NOT NULL,
+  name VARBINARY(256) NOT NULL,
+  lsn BIGINT UNSIGNED NOT NULL,
+  created INT UNSIGNED NOT NULL,
+  PRIMARY KEY (server_id, thread_id, db, name)
 ) ENGINE=InnoDB;
 
 -- At a source that sends nothing, written every few seconds: whether the server can still commit (id 1).

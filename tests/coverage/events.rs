@@ -44,8 +44,6 @@ const fn row(kind: EventKind, mariadb: Fate, mysql: Fate) -> Row {
     Row { kind, mariadb, mysql, elsewhere: "" }
 }
 
-const STATEMENT: Fate = Fate::Stops("PLM503");
-
 /// Of servers of old, of Group Replication, or of nobody; `tests` has each made, and refused.
 const fn foreign(kind: EventKind) -> Row {
     row(kind, Fate::Never, Fate::Never).shown_in("refused_by_name")
@@ -58,20 +56,20 @@ pub const ROWS: &[Row] = {
         row(EventKind::QUERY, Applied, Applied),
         row(EventKind::STOP, Checked, Checked).shown_in("an_orderly_restart"),
         row(EventKind::ROTATE, Checked, Checked),
-        row(EventKind::INTVAR, STATEMENT, STATEMENT),
+        row(EventKind::INTVAR, Applied, Applied),
         foreign(EventKind::LOAD),
         foreign(EventKind::SLAVE),
         foreign(EventKind::CREATE_FILE),
-        row(EventKind::APPEND_BLOCK, STATEMENT, STATEMENT),
+        row(EventKind::APPEND_BLOCK, Applied, Applied),
         foreign(EventKind::EXEC_LOAD),
-        foreign(EventKind::DELETE_FILE),
+        row(EventKind::DELETE_FILE, Applied, Applied),
         foreign(EventKind::NEW_LOAD),
-        row(EventKind::RAND, STATEMENT, STATEMENT),
-        row(EventKind::USER_VAR, STATEMENT, STATEMENT),
+        row(EventKind::RAND, Applied, Applied),
+        row(EventKind::USER_VAR, Applied, Applied),
         row(EventKind::FORMAT_DESCRIPTION, Checked, Checked),
         row(EventKind::XID, Applied, Applied),
-        row(EventKind::BEGIN_LOAD_QUERY, STATEMENT, STATEMENT),
-        row(EventKind::EXECUTE_LOAD_QUERY, STATEMENT, STATEMENT),
+        row(EventKind::BEGIN_LOAD_QUERY, Applied, Applied),
+        row(EventKind::EXECUTE_LOAD_QUERY, Applied, Applied),
         row(EventKind::TABLE_MAP, Applied, Applied),
         foreign(EventKind::PRE_GA_WRITE_ROWS),
         foreign(EventKind::PRE_GA_UPDATE_ROWS),

@@ -14,6 +14,7 @@ mod claims;
 pub mod columns;
 pub mod events;
 pub mod page;
+pub mod statement_format;
 pub mod stops;
 pub mod switches;
 pub mod tables;
@@ -29,6 +30,7 @@ pub const TOPICS: &[(&str, &[Case])] = &[
     ("Tables and other objects", tables::CASES),
     ("Session settings", switches::CASES),
     ("XA", xa::CASES),
+    ("Statement format, failures and rollbacks", statement_format::CASES),
     ("What stops the replicas", stops::CASES),
 ];
 

@@ -8,7 +8,6 @@ use crate::support::{
 
 on_both_families!(
     a_conflict_stops_one_replica_with_its_reason,
-    a_statement_event_stops_the_replicas,
     an_idle_replica_notices_that_its_server_is_gone
 );
 
@@ -34,29 +33,6 @@ async fn a_conflict_stops_one_replica_with_its_reason(family: Family) -> Result<
     sql::run(&first, &["SET sql_log_bin = 0", "DELETE FROM d.t WHERE id = 7"]).await?;
     play.restart("s2-agent").await?;
     compare::all_equal(&play).await?;
-    play.end().await
-}
-
-/// What is not in row format cannot be applied safely, and is not (I9).
-async fn a_statement_event_stops_the_replicas(family: Family) -> Result<()> {
-    let play = Playground::start_with(family, &["--replicas", "1"]).await?;
-    let (source, replica) = (play.source()?, play.replicas()?.remove(0));
-    sql::run(&source, &["CREATE DATABASE d", "CREATE TABLE d.t (id INT PRIMARY KEY)"]).await?;
-    compare::caught_up(&play).await?;
-    let statement = ["SET SESSION binlog_format = 'STATEMENT'", "INSERT INTO d.t VALUES (1)"];
-    let written = tokio::time::timeout(SOON, sql::run(&source, &statement)).await;
-    drop(written);
-    wait::until("somebody says why", SOON, async || {
-        let mut said = String::new();
-        for agent in [&source.agent.http, &replica.agent.http] {
-            said += &http::json(agent, "/v1/status").await?.to_string();
-        }
-        ensure!(said.to_ascii_lowercase().contains("binlog_format"), "{said}");
-        Ok(())
-    })
-    .await?;
-    let seen = sql::number(&replica, "SELECT COUNT(*) FROM d.t").await?;
-    ensure!(seen == 0, "a statement was applied");
     play.end().await
 }
 

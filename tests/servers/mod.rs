@@ -51,6 +51,7 @@ mod router;
 mod shutdown;
 mod skip;
 mod socket;
+mod statement_format;
 mod statements;
 mod store;
 mod stuck;

@@ -54,6 +54,13 @@ pub fn read_event(event: &Event, checksum: Checksum) {
     let _ = Heartbeat::decode(&event.header, body);
     let _ = Heartbeat::decode(&of_kind(EventKind::HEARTBEAT_V2), body);
     let _ = Xid::decode(body);
+    for kind in [EventKind::INTVAR, EventKind::RAND, EventKind::USER_VAR] {
+        let _ = context_events::ContextEvent::decode(kind, body);
+    }
+    let _ = context_events::file_block(body);
+    if let Ok(load) = context_events::ExecuteLoad::decode(body) {
+        assert!(load.query.text.get(load.file_clause).is_some());
+    }
     let _ = XaPrepare::decode(body);
     let _ = GtidList::decode(body);
     let _ = FormatDescription::decode(&event.raw);

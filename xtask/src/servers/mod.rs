@@ -55,6 +55,7 @@ const PACKAGES: &[&str] = &[
     "mariadb-client",
     "mariadb-backup",
     "sysbench",
+    "percona-toolkit",
     // The store of several coordinators.
     "etcd-server",
     // Certificates for MariaDB in the tests; MySQL makes its own.

@@ -40,7 +40,19 @@ struct Ddl<'a> {
 impl Worker<'_> {
     /// Applies one barrier.
     pub async fn barrier(&mut self, mark: Mark, apply: &Apply) -> Result<(), Error> {
-        let done = Box::pin(self.barrier_at(mark, apply)).await;
+        let changes = &apply.changes;
+        if changes.statement.is_none() && changes.statements.is_some() {
+            // CREATE or DROP TEMPORARY TABLE.
+            return self.alone(mark, apply).await;
+        }
+        let done = async {
+            self.before_temporary_tables(mark.lsn, changes).await?;
+            self.enter_connection(changes).await?;
+            self.barrier_at(mark, apply).await?;
+            self.leave_connection(changes).await?;
+            self.after_temporary_tables(mark.lsn, changes).await
+        };
+        let done = Box::pin(done).await;
         // A DDL may have made any table another one.
         self.engines.forget();
         done.map_err(|error| error.at(&apply.place))
@@ -69,10 +81,6 @@ impl Worker<'_> {
         }
         if apply.class == TransactionClass::CreateSelect {
             return self.create_select(mark, apply, &ddl).await;
-        }
-        if ddl.statement.changes_rows() {
-            let head = &ddl.query.text[..ddl.query.text.len().min(80)];
-            return Err(Error::StatementEvent { what: String::from_utf8_lossy(head).into() });
         }
         self.apply_ddl(mark, apply, ddl).await
     }
@@ -163,7 +171,8 @@ impl Worker<'_> {
         }
         // The catalog is utf8mb3: it has no such names, and refuses to be compared with them.
         names.retain(|name| name.chars().all(|letter| letter.len_utf8() <= 3));
-        let before = fingerprint::of_catalog(&mut self.session, &names).await?;
+        let earlier = self.intent.as_ref().map(|intent| intent.before.as_str());
+        let before = fingerprint::of_catalog(&mut self.session, &names, earlier).await?;
         self.enter(Intent { lsn: mark.lsn, step, before }).await
     }
 
@@ -287,7 +296,7 @@ impl Worker<'_> {
     pub async fn finish(&mut self, mark: Mark, apply: &Apply) -> Result<(), Error> {
         let advance = checkpoint::advance(&mark, self.format.lsn, Some(&apply.origin));
         let sql = format!("BEGIN;{};{advance};COMMIT", intent::DELETE);
-        let affected = self.session.execute(sql).await?;
+        let affected = self.session.execute_unbounded(sql).await?;
         match affected.get(2) {
             Some(1) => Ok(()),
             _ => Err(Error::CheckpointLost),

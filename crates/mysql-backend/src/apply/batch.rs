@@ -1,20 +1,25 @@
 //! Rows and the checkpoint in one server transaction (I8).
 
+use std::time::Duration;
+
 use plimsoll_mysql::server::{Family, quote_bytes};
 use plimsoll_node::cluster::ErrorClass;
 use wal::{Gtid, TransactionClass};
 
 use super::changes::{Changes, TableName};
 use super::checkpoint::{self, Origin};
+use super::ddl::default_database;
 use super::feed::{self, Apply, Work};
-use super::intent::{self, Intent, Step};
+use super::intent::{self, Intent};
 use super::packet::{self, Part};
 use super::schedule::{Item, Mark};
 use super::worker::Worker;
-use super::{Error, Format, fingerprint};
+use super::{Error, Format};
 
 /// Ends a transaction that has no name of its own.
 const COMMIT: &str = "COMMIT";
+/// After a deadlock or a lock wait timeout.
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 impl Worker<'_> {
     /// Applies items that may go together; splits off those that, at this server, may not.
@@ -23,15 +28,11 @@ impl Worker<'_> {
         self.engines.learn(session, items.iter().flat_map(tables)).await?;
         let mut rest = items.as_slice();
         while !rest.is_empty() {
-            let alone = |item: &Item<Work>| {
-                matches!(item.work, Work::Apply(_)) && !self.is_transactional(item)
-                    || is_xa_commit(item)
-            };
-            let together = rest.iter().position(alone).unwrap_or(rest.len());
+            let together = rest.iter().position(|item| self.goes_alone(item)).unwrap_or(rest.len());
             let (now, later) = rest.split_at(together.max(1));
             match &now[0].work {
                 Work::Apply(apply) if together == 0 => self.alone(now[0].mark, apply).await?,
-                _ => self.share(now).await?,
+                _ => self.share_keeping_session(now).await?,
             }
             rest = later;
             self.reached(now[now.len() - 1].mark);
@@ -39,16 +40,66 @@ impl Worker<'_> {
         Ok(())
     }
 
-    fn is_transactional(&self, item: &Item<Work>) -> bool {
-        tables(item).all(|table| self.engines.transactional(table))
+    fn goes_alone(&self, item: &Item<Work>) -> bool {
+        let Some(changes) = executed(item) else { return false };
+        let logs = self.parts.options.replica_binlog;
+        is_xa_commit(item)
+            || changes.rolled_back
+            || self.is_nontransactional(changes)
+            || changes
+                .statements
+                .as_ref()
+                .is_some_and(|it| logs || it.uses_temporary_tables() || it.asks_for_no_database)
+            || self.temporary.outlived_by(changes)
     }
 
-    async fn alone(&mut self, mark: Mark, apply: &Apply) -> Result<(), Error> {
-        let done = match apply.class {
-            TransactionClass::XaCommit => self.xa_commit(mark, apply).await,
-            _ => self.without_transactions(mark, apply).await,
+    /// One transaction in a server transaction of its own.
+    pub async fn alone(&mut self, mark: Mark, apply: &Apply) -> Result<(), Error> {
+        let changes = &apply.changes;
+        let done = async {
+            if apply.class == TransactionClass::XaCommit {
+                return self.xa_commit(mark, apply).await;
+            }
+            self.engines.learn(&mut self.session, changes.possible_tables()).await?;
+            self.before_temporary_tables(mark.lsn, changes).await?;
+            if changes.statements.as_ref().is_some_and(|it| it.asks_for_no_database) {
+                default_database::select(&mut self.session, b"").await?;
+            }
+            match changes.rolled_back || self.is_nontransactional(changes) {
+                true => self.nontransactional(mark, apply).await?,
+                false => self.transaction(mark, &[apply], None, &apply.origin).await?,
+            }
+            self.after_temporary_tables(mark.lsn, changes).await
         };
-        done.map_err(|error| error.at(&apply.place))
+        Box::pin(done).await.map_err(|error| error.at(&apply.place))
+    }
+
+    /// The service retries a refused batch in a new session. While this one holds temporary tables, the retry
+    /// happens here instead.
+    async fn share_keeping_session(&mut self, items: &[Item<Work>]) -> Result<(), Error> {
+        let passes = |error: &Error| error.class() == ErrorClass::Retry;
+        match self.share(items).await {
+            Err(error) if passes(&error) || matches!(error, Error::Joined { .. }) => {
+                if !self.temporary.any_open() {
+                    return Err(error);
+                }
+            }
+            done => return done,
+        }
+        self.abandon().await?;
+        for item in items {
+            while Some(item.mark.lsn) > self.at {
+                match self.share(std::slice::from_ref(item)).await {
+                    Ok(()) => self.reached(item.mark),
+                    Err(error) if passes(&error) => {
+                        self.abandon().await?;
+                        tokio::time::sleep(RETRY_PAUSE).await;
+                    }
+                    Err(error) => return Err(error),
+                }
+            }
+        }
+        Ok(())
     }
 
     /// One server transaction. Where the server refuses a joined one, it is told so to the service,
@@ -76,16 +127,19 @@ impl Worker<'_> {
         if let Some(intent) = &self.intent {
             return Err(Error::StrayIntent { intent: intent.lsn.get(), next: mark.lsn });
         }
-        if let [apply] = applies
-            && apply.changes.first_chunk.is_some()
-            && !matches!(apply.class, TransactionClass::XaPrepare | TransactionClass::XaRollback)
-        {
+        let executes = |apply: &&&Apply| {
+            !matches!(apply.class, TransactionClass::XaPrepare | TransactionClass::XaRollback)
+        };
+        let all: Vec<&Changes> = applies.iter().filter(executes).map(|it| &it.changes).collect();
+        if all.iter().any(|changes| changes.first_chunk.is_some() || changes.statements.is_some()) {
             let (mut begin, end) = self.frame(applies);
-            begin.extend(also.map(str::to_owned).into_iter().chain(own_statement(apply)));
+            begin.extend(also.map(str::to_owned));
             begin.push(checkpoint::advance(&mark, self.format.lsn, Some(origin)));
             self.send(vec![begin.join(";").into_bytes()], begin.len() - 1).await?;
-            self.send_rows(&apply.changes).await?;
-            self.session.execute_unbounded(end).await?;
+            self.send_all(&all).await?;
+            let own: Vec<String> =
+                applies.iter().filter_map(|apply| own_statement(apply)).collect();
+            self.session.execute_unbounded([own, vec![end.to_owned()]].concat().join(";")).await?;
             return Ok(());
         }
         let (packets, checkpoint_at) = self.packets(mark, applies, also, origin);
@@ -140,18 +194,22 @@ impl Worker<'_> {
 
     /// Whether the server can take all of it back.
     pub async fn can_take_back(&mut self, items: &[Item<Work>]) -> Result<bool, Error> {
+        // A statement can reach any table through a trigger or a function.
+        if items.iter().filter_map(executed).any(|it| it.statements.is_some() || it.rolled_back) {
+            return Ok(false);
+        }
         self.engines.learn(&mut self.session, items.iter().flat_map(tables)).await?;
         Ok(items.iter().flat_map(tables).all(|table| self.engines.rolls_back(table)))
     }
 
     /// How the transaction begins, and how it ends.
     pub fn frame(&self, applies: &[&Apply]) -> (Vec<String>, &'static str) {
-        let begin = "BEGIN".to_owned();
+        let begin = self.temporary.keep_session().into_iter().chain(["BEGIN".to_owned()]);
         if !self.parts.options.replica_binlog {
-            return (vec![begin], COMMIT);
+            return (begin.collect(), COMMIT);
         }
         let mut all = named(applies.first().and_then(|apply| apply.origin.gtid.as_ref()));
-        all.push(begin);
+        all.extend(begin);
         let end = match self.session.family() {
             Family::Mysql => "COMMIT;SET gtid_next='AUTOMATIC';SET sql_log_bin=0",
             Family::Mariadb => "COMMIT;SET sql_log_bin=0",
@@ -184,44 +242,6 @@ impl Worker<'_> {
         self.set_format(now).await
     }
 
-    /// Rows of tables without transactions: with an intent, because they stay when the checkpoint
-    /// does not.
-    async fn without_transactions(&mut self, mark: Mark, apply: &Apply) -> Result<(), Error> {
-        let tables: Vec<TableName> = apply.changes.tables.clone();
-        let tables: Vec<TableName> =
-            tables.into_iter().filter(|table| !self.engines.transactional(table)).collect();
-        let before = fingerprint::of_contents(&mut self.session, &tables).await?;
-        let intent = Intent { lsn: mark.lsn, step: Step::Rows, before };
-        let untouched = self.enter(intent).await?;
-        let named = self.parts.options.replica_binlog && apply.origin.gtid.is_some();
-        if !named || self.session.family() == Family::Mariadb {
-            return match untouched {
-                true => self.rows_after_intent(mark, apply).await,
-                false => Err(Error::Ambiguous),
-            };
-        }
-        // MySQL lets no transaction of a name touch both kinds of tables (1785): rows, then the
-        // checkpoint. The name, once taken, says that the rows are in.
-        if !self.is_executed(apply).await? {
-            if !untouched {
-                return Err(Error::Ambiguous);
-            }
-            let (begin, end) = self.frame(&[apply]);
-            self.session.execute_unbounded(begin.join(";")).await?;
-            self.send_rows(&apply.changes).await?;
-            self.session.execute_unbounded(end).await?;
-        }
-        self.finish(mark, apply).await
-    }
-
-    /// Whether a MySQL server has executed a transaction of this name.
-    async fn is_executed(&mut self, apply: &Apply) -> Result<bool, Error> {
-        let name = apply.origin.gtid.as_ref().map(Gtid::to_string);
-        let name = name.unwrap_or_default();
-        let sql = format!("SELECT GTID_SUBSET('{name}', @@GLOBAL.gtid_executed)");
-        Ok(self.session.value(sql).await?.as_deref() == Some("1"))
-    }
-
     /// The rows, the end of the intent and the checkpoint in one transaction.
     pub async fn rows_after_intent(&mut self, mark: Mark, apply: &Apply) -> Result<(), Error> {
         self.transaction(mark, &[apply], Some(intent::DELETE), &apply.origin).await
@@ -250,10 +270,14 @@ fn apply_of(item: &Item<Work>) -> Option<(Mark, &Apply)> {
     }
 }
 
-fn tables(item: &Item<Work>) -> impl Iterator<Item = &TableName> {
-    // A prepared transaction's tables matter at its commit.
+/// What is executed for the item now. A prepared XA transaction waits for its commit.
+fn executed(item: &Item<Work>) -> Option<&Changes> {
     let apply = apply_of(item).filter(|(_, apply)| apply.class != TransactionClass::XaPrepare);
-    apply.into_iter().flat_map(|(_, apply)| apply.changes.tables.iter())
+    apply.map(|(_, apply)| &apply.changes)
+}
+
+fn tables(item: &Item<Work>) -> impl Iterator<Item = &TableName> {
+    executed(item).into_iter().flat_map(Changes::possible_tables)
 }
 
 fn is_xa_commit(item: &Item<Work>) -> bool {

@@ -1,19 +1,20 @@
 //! From a transaction's raw events to what is sent to the server. Pure.
 //!
-//! Row events and their table maps are given to BINLOG; what only frames them (GTID, BEGIN, XID,
-//! comments) is left out; savepoints are said as SQL where the source rolled back to one; anything
-//! else stops the stream (I9).
+//! Row events and their table maps are given to BINLOG, and statements are executed with their context events.
+//! What only frames them (GTID, BEGIN, XID, comments) is left out; savepoints are said as SQL where the source
+//! rolled back to one; anything else stops the stream (I9).
 
 use bytes::Bytes;
 use plimsoll_mysql::binlog::{
-    Checksum, Event, EventKind, QueryEvent, QueryRole, TableMap, XaPrepare, events,
-    expand_compressed, expand_payload, is_compressed, xid_of_statement,
+    Checksum, Event, EventKind, MariadbGtidEvent, QueryEvent, QueryRole, TableMap, XaPrepare,
+    events, expand_compressed, expand_payload, is_compressed, xid_of_statement,
 };
 use wal::{Lsn, Transaction, TransactionClass};
 
 use super::ddl::own_schema;
 use super::join::Group;
 use super::packet::{self, PacketLimit, Part};
+use super::statements::{self, Logged, StatementReader, Summary};
 use super::{Error, Format};
 
 /// A compressed event of the source may not grow beyond what the source could have held.
@@ -50,6 +51,12 @@ pub struct Changes {
     pub xid: Option<String>,
     /// The rows are not in `parts`, but in the log's chunks from this record on (`replay`).
     pub first_chunk: Option<Lsn>,
+    /// Its statement-format events and DDL, if it has any. For a chunk, this covers the chunks before it too.
+    pub statements: Option<Summary>,
+    /// It ends with ROLLBACK. The source logs such a transaction for its temporary or non-transactional tables.
+    pub rolled_back: bool,
+    /// The server where it originated.
+    pub server_id: Option<u32>,
 }
 
 impl Changes {
@@ -65,6 +72,14 @@ impl Changes {
         self.tables.dedup();
         self.statement = self.statement.take().or(chunk.statement);
         self.xid = chunk.xid.or(self.xid.take());
+        self.statements = chunk.statements;
+        self.rolled_back = chunk.rolled_back;
+        self.server_id = self.server_id.or(chunk.server_id);
+    }
+
+    /// The tables of its row events, and every table that its statements may name.
+    pub fn possible_tables(&self) -> impl Iterator<Item = &TableName> {
+        self.tables.iter().chain(self.statements.iter().flat_map(|statements| &statements.names))
     }
 
     /// Bytes as sent.
@@ -84,6 +99,18 @@ enum Piece {
     Group(Group),
     Savepoint(Vec<u8>),
     RollbackTo(Vec<u8>),
+    Logged(Logged),
+}
+
+/// What the binlog shows about the engines that a transaction changed at the source.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Evidence {
+    None,
+    /// MySQL keeps non-transactional changes out of a transaction that has a GTID and ends with XID or XA_PREPARE.
+    MysqlGtid,
+    Transactional,
+    /// MariaDB did not flag it as transactional.
+    Nontransactional,
 }
 
 /// A transaction being read.
@@ -96,6 +123,8 @@ pub(super) struct Walk {
     found: Changes,
     /// Table maps whose rows describe the source, and are left out.
     local: Vec<Bytes>,
+    statements: StatementReader,
+    evidence: Evidence,
 }
 
 /// Reads a transaction.
@@ -119,7 +148,17 @@ impl Walk {
     /// Before its first event.
     pub fn new(format: &Format, class: TransactionClass) -> Walk {
         let (format, found) = (format.clone(), Changes::default());
-        Walk { format, class, group: Vec::new(), pieces: Vec::new(), found, local: Vec::new() }
+        let (statements, evidence) = (StatementReader::default(), Evidence::None);
+        Walk {
+            format,
+            class,
+            group: Vec::new(),
+            pieces: Vec::new(),
+            found,
+            local: Vec::new(),
+            statements,
+            evidence,
+        }
     }
 
     /// Reads on.
@@ -154,23 +193,68 @@ impl Walk {
                 Ok(())
             }
             EventKind::QUERY => self.query(event),
-            EventKind::XA_PREPARE => {
-                let xa = XaPrepare::decode(event.body(checksum)?)?;
-                self.found.xid = Some(xa.xid());
+            EventKind::XA_PREPARE => self.xa_prepare(&XaPrepare::decode(event.body(checksum)?)?),
+            EventKind::XID => {
+                self.committed_by_engine();
                 Ok(())
             }
-            EventKind::GTID
-            | EventKind::ANONYMOUS_GTID
-            | EventKind::GTID_TAGGED
-            | EventKind::MARIADB_GTID
-            | EventKind::XID
-            | EventKind::ROWS_QUERY
-            | EventKind::ANNOTATE_ROWS => Ok(()),
+            kind if kind.begins_transaction() => self.gtid(&event),
+            EventKind::ROWS_QUERY | EventKind::ANNOTATE_ROWS => Ok(()),
             kind if kind.is_statement_part() => {
-                Err(Error::StatementEvent { what: kind.to_string() })
+                let logged = self.statements.event(&event, checksum)?;
+                self.logged(logged)
             }
             kind => Err(Error::NotApplicable { what: kind.to_string() }),
         }
+    }
+
+    fn gtid(&mut self, event: &Event) -> Result<(), Error> {
+        self.found.server_id = Some(event.header.server_id);
+        self.statements.mariadb = event.header.kind == EventKind::MARIADB_GTID;
+        self.evidence = match event.header.kind {
+            EventKind::MARIADB_GTID => {
+                let gtid =
+                    MariadbGtidEvent::decode(&event.header, event.body(self.format.checksum)?)?;
+                match gtid.has(MariadbGtidEvent::TRANSACTIONAL) {
+                    true => Evidence::Transactional,
+                    false => Evidence::Nontransactional,
+                }
+            }
+            EventKind::ANONYMOUS_GTID => Evidence::None,
+            _ => Evidence::MysqlGtid,
+        };
+        Ok(())
+    }
+
+    fn committed_by_engine(&mut self) {
+        if self.evidence == Evidence::MysqlGtid {
+            self.evidence = Evidence::Transactional;
+        }
+    }
+
+    fn xa_prepare(&mut self, xa: &XaPrepare) -> Result<(), Error> {
+        self.found.xid = Some(xa.xid());
+        self.committed_by_engine();
+        // A replica applies nothing before XA COMMIT, but these changes would outlive an XA ROLLBACK.
+        let lasting = self.statements.summary(false).is_some_and(|it| !it.transactional);
+        if lasting && !xa.one_phase && self.evidence == Evidence::Nontransactional {
+            let what = "a prepared XA transaction has changed a non-transactional or temporary \
+                        table. Rebuild this replica from a backup taken after the transaction ended";
+            return Err(Error::StatementEvent { what: what.to_owned() });
+        }
+        Ok(())
+    }
+
+    fn logged(&mut self, logged: Option<Logged>) -> Result<(), Error> {
+        if logged.is_some() && !self.group.is_empty() {
+            // Table maps may precede a statement that then changed no rows.
+            if !self.group.iter().all(|event| packet::is_map(event)) {
+                return Err(Error::Malformed { what: "a statement inside another's row events" });
+            }
+            self.group.clear();
+        }
+        self.pieces.extend(logged.map(Piece::Logged));
+        Ok(())
     }
 
     fn table(&mut self, map: &TableMap, raw: &Bytes) {
@@ -191,19 +275,22 @@ impl Walk {
             QueryRole::XaPrepare | QueryRole::XaCommit | QueryRole::XaRollback => {
                 self.found.xid = Some(xid_of_statement(query.text));
             }
-            QueryRole::Savepoint => self.pieces.push(Piece::Savepoint(query.text.to_vec())),
-            QueryRole::RollbackTo => self.pieces.push(Piece::RollbackTo(query.text.to_vec())),
-            QueryRole::Rollback => {
-                return Err(Error::NotApplicable {
-                    what: "a rolled-back transaction that changed non-transactional tables".into(),
-                });
+            QueryRole::Savepoint => {
+                self.pieces.push(Piece::Savepoint(statements::savepoint(query.text)));
             }
+            QueryRole::RollbackTo => {
+                self.pieces.push(Piece::RollbackTo(statements::savepoint(query.text)));
+            }
+            QueryRole::Rollback => self.found.rolled_back = true,
             // The second half of a two-phase ALTER is the statement; this one changes nothing.
             QueryRole::Other if !self.takes_statement() && query.session()?.announces_alter() => {}
-            _ if self.takes_statement() => self.found.statement = Some(event.clone()),
+            _ if self.takes_statement() && !self.statements.is_temporary_ddl(&query)? => {
+                self.statements.ddl(&event, &query)?;
+                self.found.statement = Some(event.clone());
+            }
             _ => {
-                let head = &query.text[..query.text.len().min(80)];
-                return Err(Error::StatementEvent { what: String::from_utf8_lossy(head).into() });
+                let logged = self.statements.query(&event, &query)?;
+                self.logged(logged)?;
             }
         }
         Ok(())
@@ -249,6 +336,7 @@ impl Walk {
             // Later chunks may hold only rows.
             self.class = TransactionClass::Rows;
         }
+        found.statements = self.statements.summary(self.evidence == Evidence::Transactional);
         let mut groups = Vec::new();
         for piece in self.pieces.drain(..) {
             match piece {
@@ -265,6 +353,10 @@ impl Walk {
                     found.parts.push(Part::Statement(text));
                 }
                 Piece::Savepoint(_) | Piece::RollbackTo(_) => {}
+                Piece::Logged(logged) => {
+                    found.rows(&mut groups);
+                    found.parts.push(Part::Logged(logged));
+                }
             }
         }
         found.rows(&mut groups);
@@ -310,16 +402,20 @@ mod tests {
                 EventKind::GTID
                     | EventKind::ANONYMOUS_GTID
                     | EventKind::GTID_TAGGED
-                    | EventKind::MARIADB_GTID
                     | EventKind::XID
                     | EventKind::ROWS_QUERY
                     | EventKind::ANNOTATE_ROWS
+                    | EventKind::DELETE_FILE
             );
             match found {
-                Ok(found) => assert!(needs_nothing && found == Changes::default(), "{kind}"),
-                Err(Error::StatementEvent { what } | Error::NotApplicable { what }) => {
-                    assert_eq!(what, kind.to_string());
+                Ok(found) if kind == EventKind::BEGIN_LOAD_QUERY => {
+                    assert_eq!(found.parts.len(), 1)
                 }
+                Ok(found) => {
+                    let nothing = Changes { server_id: found.server_id, ..Changes::default() };
+                    assert!(needs_nothing && found == nothing, "{kind}");
+                }
+                Err(Error::NotApplicable { what }) => assert_eq!(what, kind.to_string()),
                 // Used: a body of four zeros is none of theirs.
                 Err(Error::Binlog(_) | Error::Malformed { .. }) => assert!(
                     kind.is_rows()
@@ -330,6 +426,12 @@ mod tests {
                                 | EventKind::TABLE_MAP
                                 | EventKind::XA_PREPARE
                                 | EventKind::TRANSACTION_PAYLOAD
+                                | EventKind::MARIADB_GTID
+                                | EventKind::INTVAR
+                                | EventKind::RAND
+                                | EventKind::USER_VAR
+                                | EventKind::APPEND_BLOCK
+                                | EventKind::EXECUTE_LOAD_QUERY
                         ),
                     "{kind}"
                 ),

@@ -25,8 +25,8 @@ enum Fate {
     Shared,
     /// MariaDB's sequences: a COMMIT is needed, but a ROLLBACK does not take values back.
     Sequence,
-    /// It has happened.
-    Own,
+    /// It has happened. `counted`: the engine stores the number of rows.
+    Own { counted: bool },
 }
 
 impl Engines {
@@ -44,16 +44,13 @@ impl Engines {
         session: &mut Session,
         tables: impl Iterator<Item = &'a TableName>,
     ) -> Result<(), Error> {
+        if self.known.len() > REMEMBERED_MAX {
+            self.forget();
+        }
         let mut unknown: Vec<&TableName> =
             tables.filter(|table| !self.known.contains_key(*table)).collect();
         unknown.sort();
         unknown.dedup();
-        if unknown.is_empty() {
-            return Ok(());
-        }
-        if self.known.len() + unknown.len() > REMEMBERED_MAX {
-            self.forget();
-        }
         for some in unknown.chunks(ASKED_MAX) {
             let mut others = ask(session, some).await?;
             for &table in some {
@@ -66,7 +63,12 @@ impl Engines {
     /// Whether it shares the fate of a server transaction. A table that the server has not does, as
     /// far as we are concerned: the server will say so itself.
     pub fn transactional(&self, table: &TableName) -> bool {
-        self.known.get(table) != Some(&Fate::Own)
+        !matches!(self.known.get(table), Some(Fate::Own { .. }))
+    }
+
+    /// Whether `COUNT(*)` reads no rows.
+    pub fn stores_row_count(&self, table: &TableName) -> bool {
+        self.known.get(table) == Some(&Fate::Own { counted: true })
     }
 
     /// Whether a ROLLBACK takes all back.
@@ -87,7 +89,9 @@ async fn ask(
     };
     let rows = session
         .rows(format!(
-            "SELECT t.TABLE_SCHEMA, t.TABLE_NAME, e.TRANSACTIONS FROM information_schema.TABLES t \
+            "SELECT t.TABLE_SCHEMA, t.TABLE_NAME, e.TRANSACTIONS, \
+             t.ENGINE IN ('MyISAM', 'Aria', 'MEMORY') AND t.TABLE_TYPE = 'BASE TABLE' \
+             FROM information_schema.TABLES t \
              JOIN information_schema.ENGINES e ON e.ENGINE = t.ENGINE \
              WHERE (e.TRANSACTIONS = 'NO' OR t.TABLE_TYPE = 'SEQUENCE') AND t.TABLE_SCHEMA IN ({}) AND t.TABLE_NAME IN ({})",
             list(|table| &table.database),
@@ -97,7 +101,10 @@ async fn ask(
     let part = |row: &plimsoll_mysql::server::Row, column: usize| {
         row.get(column).cloned().flatten().unwrap_or_default()
     };
-    let fate = |row| if part(row, 2) == b"NO" { Fate::Own } else { Fate::Sequence };
+    let fate = |row| match part(row, 2) == b"NO" {
+        true => Fate::Own { counted: part(row, 3) == b"1" },
+        false => Fate::Sequence,
+    };
     let named = |row| (TableName { database: part(row, 0), table: part(row, 1) }, fate(row));
     Ok(rows.iter().map(named).collect())
 }

@@ -84,15 +84,13 @@ pub enum Error {
         /// The server's limit.
         limit: usize,
     },
-    /// The source wrote a statement where rows are needed (I9).
+    /// A change in statement format cannot be repeated here (I9).
     #[error(
-        "the source logged a change in statement format ({what}), which may give a different \
-         result on a replica: set binlog_format=ROW at the source (also in running sessions), \
-         then rebuild this replica, or make the change by hand and skip the transaction with \
-         `plimsoll adopt`"
+        "a change in statement format cannot be applied: {what}. Changes logged with \
+         binlog_format=ROW are not affected"
     )]
     StatementEvent {
-        /// The event or the statement's beginning.
+        /// The cause and the fix.
         what: String,
     },
     /// An event that cannot be applied yet (I9).

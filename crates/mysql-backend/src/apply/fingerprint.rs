@@ -12,7 +12,7 @@ use ring::digest::{Context, SHA256};
 use super::Error;
 use super::changes::TableName;
 
-/// 64 hexadecimal digits.
+/// Up to 64 ASCII characters.
 pub type Fingerprint = String;
 
 const NO_SUCH_TABLE: u16 = 1146;
@@ -22,14 +22,21 @@ const ACCOUNTS: &str = "CHECKSUM TABLE mysql.user,mysql.global_priv,mysql.db,mys
     mysql.columns_priv,mysql.procs_priv,mysql.proxies_priv,mysql.roles_mapping,mysql.role_edges,\
     mysql.default_roles,mysql.global_grants,mysql.servers,mysql.func";
 
-/// Definitions of everything called one of `names`, in any database, and all InnoDB table ids.
+/// Starts a fingerprint that has row counts. The first release wrote hexadecimal digits only, and scanned every
+/// named table outside InnoDB.
+const WITHOUT_SCANS: char = 'n';
+
+/// Definitions of everything called one of `names`, in any database, and all InnoDB table ids. It is computed the
+/// same way as `earlier`, the fingerprint that it will be compared with.
 ///
 /// # Errors
 /// [`Error::Server`]; the account needs PROCESS.
 pub async fn of_catalog(
     session: &mut Session,
     names: &BTreeSet<String>,
+    earlier: Option<&str>,
 ) -> Result<Fingerprint, Error> {
+    let scans = earlier.is_some_and(|earlier| !earlier.starts_with(WITHOUT_SCANS));
     let list = names.iter().map(|name| quote(name)).collect::<Vec<_>>().join(",");
     let list = if list.is_empty() { "''".to_owned() } else { list };
     let mut sum = Sum::new();
@@ -65,14 +72,53 @@ pub async fn of_catalog(
             rows => rows?,
         });
     }
-    tables(session, &list, &mut sum).await?;
+    let others = tables(session, &list, scans, &mut sum).await?;
+    let is_named = |word: &str| names.iter().any(|name| name.eq_ignore_ascii_case(word));
+    let (swaps, empties) = (is_named("RENAME") || is_named("EXCHANGE"), is_named("TRUNCATE"));
+    if !scans && (swaps || empties) {
+        sizes(session, &others, swaps, &mut sum).await?;
+    }
     sum.add(session.rows(ACCOUNTS).await?);
-    Ok(sum.finish())
+    let digest = sum.finish();
+    Ok(if scans { digest } else { format!("{WITHOUT_SCANS}{}", &digest[1..]) })
 }
 
-/// SHOW CREATE of each table and view of a name in `list`; contents too where no InnoDB id shows
-/// that a table is another one.
-async fn tables(session: &mut Session, list: &str, sum: &mut Sum) -> Result<(), Error> {
+/// Stands in for InnoDB's table ids at other engines. Only tables that a statement `swaps`, and that have the same
+/// number of rows, are scanned to tell them apart.
+async fn sizes(
+    session: &mut Session,
+    tables: &[Vec<u8>],
+    swaps: bool,
+    sum: &mut Sum,
+) -> Result<(), Error> {
+    let mut counts = Vec::new();
+    for name in tables {
+        counts.push(
+            session.rows([b"SELECT COUNT(*) FROM ", &name[..]].concat()).await.map_or_else(
+                // The statement itself decides whether a table that cannot be read matters.
+                |error| error.number().map(|_| Vec::new()).ok_or(error),
+                Ok,
+            )?,
+        );
+    }
+    for (name, count) in tables.iter().zip(&counts) {
+        sum.add(count.clone());
+        if swaps && counts.iter().filter(|other| *other == count).count() > 1 {
+            sum.add(session.rows([b"CHECKSUM TABLE ", &name[..]].concat()).await?);
+        }
+    }
+    Ok(())
+}
+
+/// SHOW CREATE of each table and view of a name in `list`. Returns the quoted names of the tables outside InnoDB,
+/// whose contents are added too if it `scans`.
+async fn tables(
+    session: &mut Session,
+    list: &str,
+    scans: bool,
+    sum: &mut Sum,
+) -> Result<Vec<Vec<u8>>, Error> {
+    let mut others = Vec::new();
     let found = session
         .rows(format!(
             "SELECT TABLE_SCHEMA,TABLE_NAME,ENGINE FROM information_schema.TABLES \
@@ -97,10 +143,13 @@ async fn tables(session: &mut Session, list: &str, sum: &mut Sum) -> Result<(), 
         }
         let engine = part(2);
         if !engine.is_empty() && !engine.eq_ignore_ascii_case(b"InnoDB") {
-            sum.add(session.rows([b"CHECKSUM TABLE ", &name[..]].concat()).await?);
+            if scans {
+                sum.add(session.rows([b"CHECKSUM TABLE ", &name[..]].concat()).await?);
+            }
+            others.push(name);
         }
     }
-    Ok(())
+    Ok(others)
 }
 
 /// Cuts `AUTO_INCREMENT=n` out: a crash may leave the counter higher or lower than it was, and to
@@ -115,7 +164,7 @@ fn without_counter(definition: &mut Vec<u8>) {
     definition.drain(at..end);
 }
 
-/// The contents of `tables`, by the server's own CHECKSUM TABLE.
+/// The contents of `tables` by CHECKSUM TABLE, as the first release recorded them in an intent.
 ///
 /// # Errors
 /// [`Error::Server`].

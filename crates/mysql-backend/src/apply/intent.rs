@@ -77,6 +77,6 @@ pub async fn write(session: &mut Session, intent: &Intent) -> Result<(), Error> 
         intent.step.word(),
         intent.before
     );
-    session.execute(sql).await?;
+    session.execute_unbounded(sql).await?;
     Ok(())
 }

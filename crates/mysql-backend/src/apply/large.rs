@@ -1,16 +1,26 @@
 //! One server transaction, given piece by piece (I14): nobody sees any of it before its last.
 //!
-//! A ROLLBACK must undo it, so its tables have transactions; others stop the replica.
+//! The last chunk may never come, so only what a ROLLBACK undoes is executed as it arrives. A transaction with
+//! statements or non-transactional tables is applied from the log once its last chunk is committed (`replay`).
 
-use plimsoll_mysql::binlog::PIECE_BYTES;
 use plimsoll_mysql::server::Family;
 use wal::TransactionClass;
 
 use super::Error;
+use super::changes::Changes;
 use super::checkpoint;
 use super::feed::{Apply, Work};
 use super::schedule::{Item, Kind, Mark};
 use super::worker::Worker;
+
+/// The chunked transaction in progress.
+#[derive(Debug, Default)]
+pub(super) struct Chunked {
+    /// What its chunks so far amount to, without their rows.
+    changes: Changes,
+    /// Its chunks are being executed in an open server transaction.
+    executing: bool,
+}
 
 impl Worker<'_> {
     /// The next piece; `begins` if it is the first.
@@ -19,7 +29,12 @@ impl Worker<'_> {
             // Its rows are read again later (`replay`).
             return Ok(());
         }
-        self.rows_of_piece(mark, apply, begins).await.map_err(|error| error.at(&apply.place))
+        if begins {
+            // An intent can only be that of this transaction's last chunk.
+            let executing = self.intent.is_none();
+            self.chunked = Chunked { changes: Changes::in_log(mark.lsn), executing };
+        }
+        self.rows_of_piece(apply, begins).await.map_err(|error| error.at(&apply.place))
     }
 
     /// The last piece, the checkpoint, and the COMMIT.
@@ -28,7 +43,11 @@ impl Worker<'_> {
             return self.deferred(mark, apply).await;
         }
         let done = async {
-            self.rows_of_piece(mark, apply, false).await?;
+            self.rows_of_piece(apply, false).await?;
+            let Chunked { changes, executing } = std::mem::take(&mut self.chunked);
+            if !executing {
+                return self.deferred(mark, &Apply { changes, ..apply.clone() }).await;
+            }
             let sql = checkpoint::advance(&mark, self.format.lsn, Some(&apply.origin));
             if self.session.execute_unbounded(sql).await?.first() != Some(&1) {
                 return Err(Error::CheckpointLost);
@@ -37,12 +56,12 @@ impl Worker<'_> {
             self.session.execute_unbounded(end).await?;
             Ok(())
         };
-        done.await.map_err(|error| error.at(&apply.place))
+        Box::pin(done).await.map_err(|error| error.at(&apply.place))
     }
 
     /// Nothing of it was executed yet: it is applied like a whole transaction of its class.
     async fn deferred(&mut self, mark: Mark, apply: &Apply) -> Result<(), Error> {
-        if apply.class == TransactionClass::CreateSelect {
+        if matches!(apply.class, TransactionClass::CreateSelect | TransactionClass::Ddl) {
             return self.barrier(mark, apply).await;
         }
         let work = Work::Apply(Box::new(apply.clone()));
@@ -60,29 +79,23 @@ impl Worker<'_> {
         Ok(())
     }
 
-    async fn rows_of_piece(
-        &mut self,
-        mark: Mark,
-        apply: &Apply,
-        begins: bool,
-    ) -> Result<(), Error> {
-        if let Some(intent) = &self.intent {
-            return Err(Error::StrayIntent { intent: intent.lsn.get(), next: mark.lsn });
+    async fn rows_of_piece(&mut self, apply: &Apply, begins: bool) -> Result<(), Error> {
+        let changes = &apply.changes;
+        self.chunked.changes.note(changes.clone());
+        if !self.chunked.executing {
+            return Ok(());
         }
-        let tables = &apply.changes.tables;
         // Asked before BEGIN: the answer must not depend on a snapshot.
-        self.engines.learn(&mut self.session, tables.iter()).await?;
-        if let Some(table) = tables.iter().find(|table| !self.engines.transactional(table)) {
-            let (table, most) = (table.display(), PIECE_BYTES >> 20);
-            let what = format!(
-                "a transaction of more than {most} MiB that changes the non-transactional table {table}"
-            );
-            return Err(Error::NotApplicable { what });
+        self.engines.learn(&mut self.session, changes.tables.iter()).await?;
+        if changes.statements.is_some() || changes.rolled_back || self.is_nontransactional(changes)
+        {
+            self.chunked.executing = false;
+            return self.abandon().await;
         }
         if begins {
             let (begin, _) = self.frame(&[apply]);
             self.session.execute_unbounded(begin.join(";")).await?;
         }
-        self.send_rows(&apply.changes).await
+        self.send_rows(changes).await
     }
 }

@@ -33,9 +33,11 @@ mod intent;
 mod join;
 mod large;
 mod names;
+mod nontransactional;
 mod packet;
 mod parked;
 mod pieces;
+mod progress;
 mod replay;
 mod rest;
 mod schedule;
@@ -44,6 +46,7 @@ mod service;
 pub mod skip;
 #[doc(hidden)]
 pub mod statement;
+mod statements;
 mod undo;
 mod worker;
 

@@ -11,6 +11,7 @@ use bytes::Bytes;
 
 use super::Error;
 use super::join::{Group, join};
+use super::statements::Logged;
 
 /// One thing to send inside a server transaction.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -19,6 +20,8 @@ pub enum Part {
     Rows(Vec<Group>),
     /// A statement as it is: SAVEPOINT, ROLLBACK TO, or our own.
     Statement(Vec<u8>),
+    /// A statement-format event. It needs a context of its own, so only `statements::Sender` sends it.
+    Logged(Logged),
 }
 
 impl Part {
@@ -27,6 +30,7 @@ impl Part {
         match self {
             Part::Rows(groups) => groups.iter().flatten().map(Bytes::len).sum::<usize>() / 3 * 4,
             Part::Statement(text) => text.len(),
+            Part::Logged(logged) => logged.len(),
         }
     }
 }
@@ -36,6 +40,8 @@ const OVERHEAD: usize = 4 << 10;
 /// `BINLOG '` and `'`.
 const OPEN: &[u8] = b"BINLOG '";
 const CLOSE: &[u8] = b"'";
+/// Fails the transaction instead of leaving out a part that a caller should not have passed (I9).
+const MISPLACED: &[u8] = b"SIGNAL SQLSTATE '45000' SET MESSAGE_TEXT='a statement among row events'";
 /// Type codes: table map.
 const TABLE_MAP: u8 = 19;
 /// Offset of the type code in an event's header; of the flags in a row event.
@@ -53,6 +59,16 @@ impl PacketLimit {
     /// `max_allowed_packet` of the server, bytes.
     pub fn new(max_allowed_packet: usize) -> PacketLimit {
         PacketLimit(max_allowed_packet)
+    }
+
+    /// Refuses SQL text that does not fit in a packet.
+    ///
+    /// # Errors
+    /// [`Error::EventTooLarge`].
+    pub fn check(self, text_bytes: usize) -> Result<(), Error> {
+        // The command byte counts, and a packet of exactly the limit is refused.
+        let bytes = text_bytes + 2;
+        if bytes <= self.0 { Ok(()) } else { Err(Error::EventTooLarge { bytes, limit: self.0 }) }
     }
 
     /// The most base64 one packet takes.
@@ -179,15 +195,18 @@ pub fn packets<'a>(
     let mut packets = Packets { most, done: Vec::new(), open: begin.as_bytes().to_vec() };
     let mut rows: Vec<&Group> = Vec::new();
     for part in parts {
-        match part {
-            Part::Rows(groups) => rows.extend(groups),
-            Part::Statement(text) => {
-                packets.binlog(encode(rows.drain(..), checksum, limit));
-                packets.room(text.len() + 1);
-                packets.open.extend_from_slice(text);
-                packets.open.push(b';');
+        let text = match part {
+            Part::Rows(groups) => {
+                rows.extend(groups);
+                continue;
             }
-        }
+            Part::Statement(text) => text,
+            Part::Logged(_) => MISPLACED,
+        };
+        packets.binlog(encode(rows.drain(..), checksum, limit));
+        packets.room(text.len() + 1);
+        packets.open.extend_from_slice(text);
+        packets.open.push(b';');
     }
     packets.binlog(encode(rows.drain(..), checksum, limit));
     packets.room(end.len());

@@ -128,7 +128,7 @@ async fn prepare(
         session.execute("SET gtid_next='AUTOMATIC'").await?;
     }
     session.execute(format!("XA START {xid}")).await?;
-    replay::send_rows(&mut session, reader, &changes, &format, limit).await?;
+    Box::pin(replay::send_all(&mut session, config, reader, &[&changes], &format, limit)).await?;
     session.execute_unbounded(format!("XA END {xid};XA PREPARE {xid}")).await?;
     session.close().await;
     Ok(())

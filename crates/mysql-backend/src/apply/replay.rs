@@ -1,17 +1,20 @@
-//! Applies the rows of a chunked XA transaction or CREATE TABLE … SELECT by reading the log again.
+//! Applies a chunked transaction by reading the log again.
 //!
-//! Their chunks cannot be executed as they arrive: XA rows wait for XA COMMIT, and a ROLLBACK would not
-//! remove the table if the last chunk never came. One chunk is in memory at a time (I14).
+//! Some chunks cannot be executed as they arrive: XA rows wait for XA COMMIT, and a ROLLBACK would not undo
+//! CREATE TABLE … SELECT or non-transactional changes if the last chunk never came. One chunk is in memory at a
+//! time (I14).
 
 use std::collections::VecDeque;
 
 use plimsoll_mysql::binlog::begins_transaction;
 use plimsoll_mysql::server::Session;
+use plimsoll_node::config::ServerConfig;
 use wal::{Body, Cursor, LogReader, Lsn, Record};
 
 use super::changes::Changes;
-use super::packet::{self, PacketLimit};
+use super::packet::PacketLimit;
 use super::pieces::Run;
+use super::statements::{Sender, Target};
 use super::worker::Worker;
 use super::{Error, Format};
 
@@ -19,23 +22,50 @@ const INCOMPLETE: Error =
     Error::Malformed { what: "a chunked transaction is incomplete in the log" };
 
 impl Worker<'_> {
-    /// Executes the rows of `changes` in the open transaction.
+    /// Executes the rows and statements of `changes` in the open transaction.
     pub async fn send_rows(&mut self, changes: &Changes) -> Result<(), Error> {
-        send_rows(&mut self.session, &self.parts.reader, changes, &self.format, self.limit).await
+        self.send_all(&[changes]).await
+    }
+
+    /// The same for several transactions, in order.
+    pub async fn send_all(&mut self, all: &[&Changes]) -> Result<(), Error> {
+        let (reader, server) = (&self.parts.reader, &self.parts.options.server);
+        Box::pin(send_all(&mut self.session, server, reader, all, &self.format, self.limit)).await
     }
 }
 
-/// Executes the rows of `changes`, from memory or from the log, in the session's open transaction.
-pub(super) async fn send_rows(
+/// Executes transactions' rows and statements, from memory or from the log, in the session's open transaction.
+pub(super) async fn send_all(
     session: &mut Session,
+    server: &ServerConfig,
     reader: &LogReader,
-    changes: &Changes,
+    all: &[&Changes],
     format: &Format,
     limit: PacketLimit,
 ) -> Result<(), Error> {
-    let Some(first) = changes.first_chunk else {
-        return send(session, changes, format, limit).await;
+    let spool_dir = reader.dir().parent().unwrap_or(reader.dir());
+    let checksum = !format.checksum.is_empty();
+    let mut sender = Sender::new(session, Target { server, limit, spool_dir, checksum });
+    let sent = async {
+        for changes in all {
+            match changes.first_chunk {
+                None => sender.send(&changes.parts).await?,
+                Some(first) => send_chunks(&mut sender, reader, first, format, limit).await?,
+            }
+        }
+        Ok(())
     };
+    let sent = sent.await;
+    sender.finish(sent).await
+}
+
+async fn send_chunks(
+    sender: &mut Sender<'_>,
+    reader: &LogReader,
+    first: Lsn,
+    format: &Format,
+    limit: PacketLimit,
+) -> Result<(), Error> {
     let mut chunks = Chunks {
         cursor: reader.cursor(first)?,
         records: VecDeque::new(),
@@ -47,27 +77,12 @@ pub(super) async fn send_rows(
     loop {
         let read = tokio::task::spawn_blocking(move || chunks.read().map(|rows| (chunks, rows)));
         let (rest, rows) = read.await.map_err(|_| Error::ReaderGone)??;
-        send(session, &rows, format, limit).await?;
+        sender.send(&rows.parts).await?;
         if rest.run.is_none() {
             return Ok(());
         }
         chunks = rest;
     }
-}
-
-async fn send(
-    session: &mut Session,
-    changes: &Changes,
-    format: &Format,
-    limit: PacketLimit,
-) -> Result<(), Error> {
-    let checksum = !format.checksum.is_empty();
-    for packet in packet::packets("", changes.parts.iter(), "", checksum, limit) {
-        if !packet.is_empty() {
-            session.execute_unbounded(packet).await?;
-        }
-    }
-    Ok(())
 }
 
 struct Chunks {

@@ -95,7 +95,11 @@ impl Applier {
         applied: watch::Sender<Applied>,
         shown: Shown,
     ) -> Applier {
-        Applier { parts: Parts { options, reader, visible, written, shown }, applied }
+        let uninterrupted = tokio::sync::Mutex::default();
+        Applier {
+            parts: Parts { options, reader, visible, written, shown, uninterrupted },
+            applied,
+        }
     }
 
     /// Applies until `cancel`. A statement that is under way is then abandoned; the server ends it,
@@ -108,7 +112,7 @@ impl Applier {
             let before = self.applied.borrow().lsn;
             let done = tokio::select! {
                 done = self.session(singly, &cancel) => done,
-                () = cancel.cancelled() => return Exit::Stopped,
+                () = self.parts.stopped(&cancel) => return Exit::Stopped,
             };
             let mut error = match done {
                 Ok(()) => return Exit::Stopped,

@@ -44,6 +44,8 @@ pub(super) struct Parts {
     /// The last record that is written here, committed or not.
     pub written: watch::Receiver<Option<Lsn>>,
     pub shown: Shown,
+    /// Held while non-transactional tables are changed. A stop waits for it.
+    pub uninterrupted: tokio::sync::Mutex<()>,
 }
 
 pub(super) struct Worker<'a> {
@@ -53,6 +55,8 @@ pub(super) struct Worker<'a> {
     pub format: Format,
     pub intent: Option<Intent>,
     pub engines: Engines,
+    pub temporary: super::statements::TemporaryTables,
+    pub chunked: super::large::Chunked,
     /// Called with each mark that is reached, durable at the server; without a number where only time
     /// has gone on.
     pub reached: &'a Reached<'a>,
@@ -146,6 +150,8 @@ impl Standing {
             format: format.clone(),
             intent: self.intent,
             engines: Engines::default(),
+            temporary: Default::default(),
+            chunked: Default::default(),
             reached,
             at: self.applied.map(|(lsn, _)| lsn),
             early: None,
@@ -349,7 +355,7 @@ impl Worker<'_> {
             self.session.execute("SET gtid_next='AUTOMATIC'").await?;
         }
         self.format = format;
-        Ok(())
+        self.drop_temporary_tables_after_restart().await
     }
 }
 

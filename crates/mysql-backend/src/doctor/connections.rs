@@ -101,7 +101,7 @@ pub(super) fn finding(role: Role, old: &[Client], own_user: &str) -> Option<Find
     let names: Vec<String> = old.iter().map(name).collect();
     let what = format!(
         "connections that still use the old binlog_format: {}. Their writes are logged as statements, which \
-         stop the replicas",
+         can give different results on a replica and have no rows in the change feed",
         names.join(", ")
     );
     let fix = "reconnect these clients (recycle their connection pools), then run doctor again";

@@ -157,7 +157,7 @@ impl EventKind {
         matches!(self.0, 33 | 34 | 42 | 162)
     }
 
-    /// Parts of a change in statement format: what row-based applying cannot do.
+    /// Context events and LOAD DATA events, which accompany a change in statement format.
     pub const fn is_statement_part(self) -> bool {
         matches!(self.0, 5 | 6 | 8..=14 | 17 | 18)
     }

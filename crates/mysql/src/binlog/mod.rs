@@ -17,6 +17,8 @@ mod assembly_group;
 pub mod commit;
 mod chunk;
 mod compressed;
+#[doc(hidden)]
+pub mod context_events;
 mod control;
 mod error;
 mod event;

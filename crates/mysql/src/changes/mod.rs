@@ -21,7 +21,7 @@ mod error;
 pub mod json;
 mod legacy_charset;
 mod line;
-mod number;
+pub(crate) mod number;
 mod table;
 mod temporal;
 #[cfg(test)]

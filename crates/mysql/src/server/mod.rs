@@ -45,6 +45,8 @@ pub use family::Family;
 pub use gtid_state::{executed_gtids, gtids_before, gtids_in_use, reset_binlog, stand_at};
 pub use identity::{ServerIdentity, identity};
 pub use mode::{hold_writes, is_read_only, let_write, make_replica, set_read_only};
+#[doc(hidden)]
+pub use mysql_async::InfileData;
 pub use native::{Native, Upstream, native, replicate, resume, stop_replicating, withdraw};
 #[doc(hidden)]
 pub use release::{

@@ -126,6 +126,24 @@ impl Session {
         run(&mut self.conn, sql.as_ref()).await
     }
 
+    /// Runs a LOAD DATA LOCAL statement, without a deadline. `file` is called when the server asks for the data,
+    /// whatever name it asks for, and is dropped by the time this returns.
+    ///
+    /// # Errors
+    /// As [`Session::execute_unbounded`].
+    #[doc(hidden)]
+    pub async fn load_local(
+        &mut self,
+        sql: &[u8],
+        file: impl FnOnce() -> mysql_async::InfileData + Send + Sync + 'static,
+    ) -> Result<(), Error> {
+        self.conn.set_infile_handler(async move { Ok(file()) });
+        let done = run(&mut self.conn, sql).await;
+        self.conn
+            .set_infile_handler(async { Err(mysql_async::LocalInfileError::NoHandler.into()) });
+        done.map(drop)
+    }
+
     /// Runs one query and gives its rows, all in memory: for small answers.
     ///
     /// # Errors

@@ -27,6 +27,7 @@ pub fn fuzz_statement(bits: u8, sql: &[u8]) {
         charset: Some(QueryCharset { client, connection: client, server: client }),
         ..StatusVars::default()
     };
+    super::statements::fuzz_text(sql, &session, family);
     let statement = Statement::new(sql, &session, family);
     let _ = (statement.changes_rows(), statement.granted(), statement.names().count());
     let _ = own_schema::substitute(&statement, b"plimsoll");

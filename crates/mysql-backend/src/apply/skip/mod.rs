@@ -191,7 +191,7 @@ async fn commit(
 
 /// Whether the server has logged this GTID already, as it does for a statement that failed halfway.
 /// MySQL would ignore a second transaction with it, and MariaDB would log a duplicate.
-async fn is_logged(session: &mut Session, gtid: &Gtid) -> Result<bool, server::Error> {
+pub(super) async fn is_logged(session: &mut Session, gtid: &Gtid) -> Result<bool, server::Error> {
     let sql = match session.family() {
         Family::Mysql => format!("SELECT GTID_SUBSET('{gtid}', @@GLOBAL.gtid_executed)"),
         Family::Mariadb => format!("SELECT FIND_IN_SET('{gtid}', @@GLOBAL.gtid_binlog_state) > 0"),

@@ -17,6 +17,7 @@ use wal::{Gtid, Lsn, Transaction, TransactionClass};
 use super::changes::{self, Changes, TableName};
 use super::join::Group;
 use super::packet::{self, PacketLimit, Part};
+use super::statements::Logged;
 use super::{Error, Format};
 
 pub use server::{finish_undo, undone_up_to};
@@ -113,6 +114,9 @@ impl Undo {
         if transaction.class != TransactionClass::Rows {
             return Err(Obstacle::NoRows(statement(&found, self.format.checksum)?).into());
         }
+        if found.rolled_back {
+            return Err(Obstacle::NoRows("ROLLBACK".to_owned()).into());
+        }
         for part in &found.parts {
             match part {
                 Part::Rows(groups) => {
@@ -123,6 +127,10 @@ impl Undo {
                 }
                 // Back to a savepoint, with changes that stayed.
                 Part::Statement(text) => return Err(Obstacle::NoRows(brief(text)).into()),
+                Part::Logged(Logged::Query(query)) => {
+                    return Err(Obstacle::NoRows(query.brief()).into());
+                }
+                Part::Logged(Logged::FileBlock { .. }) => {}
             }
         }
         Ok(())

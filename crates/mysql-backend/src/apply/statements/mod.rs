@@ -1,0 +1,118 @@
+//! Statement-format events: DML inside transactions, with its context events, LOAD DATA files and temporary tables.
+//!
+//! `read` turns events into [`Logged`] parts and a [`Summary`], `send` executes the parts, and `temporary` tracks
+//! which temporary tables the applier's session holds for the source's connections.
+
+mod load_data;
+mod read;
+mod send;
+mod temporary;
+mod text;
+mod variables;
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use plimsoll_mysql::binlog::context_events::{ContextEvent, Duplicates};
+
+pub(super) use read::StatementReader;
+pub(super) use send::{Sender, Target};
+pub(super) use temporary::TemporaryTables;
+pub(super) use text::{fuzz_text, savepoint};
+
+use super::changes::TableName;
+
+/// A statement-format part of a transaction.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Logged {
+    /// A statement.
+    Query(Box<Query>),
+    /// Data for the next LOAD DATA statement.
+    FileBlock {
+        /// It starts a new file.
+        first: bool,
+        /// The file's next bytes.
+        data: Bytes,
+    },
+}
+
+impl Logged {
+    /// Its approximate size as sent.
+    pub fn len(&self) -> usize {
+        match self {
+            Logged::Query(query) => {
+                query.text.len() + query.variables.iter().map(variables::len).sum::<usize>()
+            }
+            Logged::FileBlock { data, .. } => data.len(),
+        }
+    }
+}
+
+/// A statement, and the session that it ran in at the source.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Query {
+    thread_id: u32,
+    seconds: u32,
+    /// The error with which it failed at the source, or 0.
+    error_code: u16,
+    status_vars: Bytes,
+    database: Bytes,
+    text: Bytes,
+    variables: Vec<ContextEvent>,
+    /// For LOAD DATA.
+    load: Option<Duplicates>,
+}
+
+impl Query {
+    /// The start of its text, for messages.
+    pub fn brief(&self) -> String {
+        String::from_utf8_lossy(&self.text[..self.text.len().min(80)]).into_owned()
+    }
+}
+
+/// A client connection of a source.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+struct Connection {
+    server_id: u32,
+    thread_id: u32,
+}
+
+/// What a statement does to its connection's set of temporary tables.
+#[derive(Debug, Clone, PartialEq, Eq)]
+enum TemporaryChange {
+    Create {
+        table: TableName,
+        if_not_exists: bool,
+    },
+    Drop(TableName),
+    /// Concerns a temporary table only if `from` is one.
+    Rename {
+        from: TableName,
+        to: TableName,
+    },
+}
+
+/// What the applier must know about a transaction's statements before it executes them.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Summary {
+    /// Every table that the texts may name. Most entries are keywords and columns.
+    pub names: BTreeSet<TableName>,
+    /// The binlog proves that the source changed only transactional tables.
+    pub transactional: bool,
+    /// A statement without a default database calls DATABASE(), which must then return NULL.
+    pub asks_for_no_database: bool,
+    connection: Connection,
+    seconds: u32,
+    /// The source flagged a statement as depending on its connection, other than DROP TEMPORARY TABLE.
+    thread_specific: bool,
+    temporary: Vec<TemporaryChange>,
+    /// The context events of a DDL statement.
+    ddl_variables: Vec<ContextEvent>,
+}
+
+impl Summary {
+    /// Whether it may create, use or drop a temporary table. A ROLLBACK does not undo all of that.
+    pub fn uses_temporary_tables(&self) -> bool {
+        self.thread_specific || !self.temporary.is_empty()
+    }
+}

@@ -1,0 +1,71 @@
+//! Context events as SET statements. Pure.
+
+use plimsoll_mysql::binlog::context_events::{ContextEvent, UserValue};
+use plimsoll_mysql::server::quote_name;
+
+/// The approximate size of an event's SET statement.
+pub(super) fn len(event: &ContextEvent) -> usize {
+    match event {
+        ContextEvent::UserVar(name, UserValue::String(_, bytes)) => name.len() + bytes.len(),
+        _ => size_of::<ContextEvent>(),
+    }
+}
+
+/// Assignments for INTVAR and RAND events, each with a leading comma. They are valid in any session context.
+pub(super) fn numbers(events: &[ContextEvent]) -> String {
+    let assignment = |event: &ContextEvent| match event {
+        ContextEvent::LastInsertId(id) => format!(",last_insert_id={id}"),
+        ContextEvent::InsertId(id) => format!(",insert_id={id}"),
+        ContextEvent::Rand(first, second) => format!(",rand_seed1={first},rand_seed2={second}"),
+        ContextEvent::UserVar(..) => String::new(),
+    };
+    events.iter().map(assignment).collect()
+}
+
+/// One packet for each user variable. They need the applier's own `sql_mode`, and restore its character sets.
+pub(super) fn user_variables(events: &[ContextEvent]) -> Vec<Vec<u8>> {
+    let packet = |event: &ContextEvent| match event {
+        ContextEvent::UserVar(name, value) => Some(assign(name, value)),
+        _ => None,
+    };
+    events.iter().filter_map(packet).collect()
+}
+
+/// Assignments that free the user variables, each with a leading comma.
+pub(super) fn release(events: &[ContextEvent]) -> Vec<u8> {
+    let assignment = |event: &ContextEvent| match event {
+        ContextEvent::UserVar(name, _) => [b",@", &quote_name(name)[..], b"=NULL"].concat(),
+        _ => Vec::new(),
+    };
+    events.iter().flat_map(assignment).collect()
+}
+
+fn assign(name: &[u8], value: &UserValue) -> Vec<u8> {
+    let set = [b"SET @", &quote_name(name)[..], b"="].concat();
+    let literal = match value {
+        UserValue::Null => "NULL".to_owned(),
+        UserValue::Real(real) => format!("{real:e}"),
+        UserValue::Signed(number) => format!("CAST({number} AS SIGNED)"),
+        UserValue::Unsigned(number) => format!("CAST({number} AS UNSIGNED)"),
+        UserValue::Decimal(digits) if digits.contains('.') => digits.clone(),
+        // Without the point it would be an integer.
+        UserValue::Decimal(digits) => format!("{digits}."),
+        UserValue::String(collation, bytes) => return assign_string(&set, *collation, bytes),
+    };
+    [set, literal.into_bytes()].concat()
+}
+
+/// A binary client's literal gets the connection's collation and is neither converted nor checked. CAST and
+/// introducers would change or refuse bytes that are invalid in the character set, which a variable can hold.
+fn assign_string(set: &[u8], collation: u32, bytes: &[u8]) -> Vec<u8> {
+    let before = format!("SET character_set_client=binary,collation_connection={collation};");
+    let mut sql = [before.as_bytes(), set, b"'"].concat();
+    for &byte in bytes {
+        if matches!(byte, b'\'' | b'\\') {
+            sql.push(byte);
+        }
+        sql.push(byte);
+    }
+    sql.extend_from_slice(b"';SET NAMES utf8mb4,character_set_client=utf8mb3");
+    sql
+}
