@@ -56,6 +56,10 @@ enum Verb {
         /// base64.
         #[arg(long)]
         convert_charsets: bool,
+        /// With --json: print DML in statement format as a line with the op `statement`, instead of
+        /// an error.
+        #[arg(long)]
+        report_statements: bool,
     },
     /// List the segments with their LSNs, times, sizes, codecs and indexes.
     Ls {
@@ -131,9 +135,13 @@ struct What {
 pub fn run(args: LogArgs) -> anyhow::Result<ExitCode> {
     let mut out = BufWriter::new(io::stdout().lock());
     let done = match args.verb {
-        Verb::Dump { dir, from, limit, json, heads, convert_charsets } => {
-            dump(&mut out, &dir, from, limit, Look { json, heads, convert_charsets })
-        }
+        Verb::Dump { dir, from, limit, json, heads, convert_charsets, report_statements } => dump(
+            &mut out,
+            &dir,
+            from,
+            limit,
+            Look { json, heads, convert_charsets, report_statements },
+        ),
         Verb::Ls { dir, json } => survey::ls(&mut out, &open(&dir)?, json),
         Verb::Stat { dir, json } => survey::stat(&mut out, &open(&dir)?, json),
         Verb::Verify { dir, json } => verify(&mut out, &dir, json),

@@ -74,6 +74,11 @@ pub struct Args {
     /// base64. No effect with --format sql.
     #[arg(long)]
     convert_charsets: bool,
+    /// Continue past DML that the source logged in statement format, instead of stopping there. In
+    /// JSON it is a line with the op `statement`. In SQL it is a comment and a warning, and is not
+    /// applied.
+    #[arg(long)]
+    report_statements: bool,
     /// Do not acknowledge; the reader does that itself (POST /v1/consumers/NAME).
     #[arg(long)]
     no_ack: bool,
@@ -304,6 +309,9 @@ impl Tail {
         }
         if self.args.convert_charsets {
             add("convert_charsets", "true");
+        }
+        if self.args.report_statements {
+            add("report_statements", "true");
         }
         if let Some(tables) = &self.args.tables {
             add("tables", tables);

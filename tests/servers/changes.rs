@@ -2,8 +2,12 @@
 
 mod charsets;
 mod consumers;
+mod feed;
 mod model;
+mod random_columns;
+mod random_tables;
 mod script;
+mod transactions;
 
 use tokio::process::Command;
 
@@ -14,9 +18,9 @@ use plimsoll::binlog::EventKind;
 use crate::coverage::case::{BOTH, MYSQL};
 use crate::coverage::{Case, changes, switches, types};
 use crate::support::playground::PLIMSOLL;
-use crate::support::{Context, Family, Playground, Result, compare, ensure, on_both_families, sql};
+use crate::support::{Context, Family, Playground, Result, compare, ensure, on_both_families};
 
-on_both_families!(values_are_those_of_the_server, collations_are_known);
+on_both_families!(values_are_those_of_the_server);
 
 /// MariaDB 5.3's fractions: nothing in the binlog says how long they are.
 const NOT_ON_THE_WIRE: &str = "TIME, DATETIME, TIMESTAMP of MariaDB 5.3";
@@ -60,7 +64,7 @@ const COLUMN_ORDER: Case = Case::applied(
 
 /// Every column type: the rows that the changes add up to are those that the server has.
 async fn values_are_those_of_the_server(family: Family) -> Result<()> {
-    let play = Playground::start(family).await?;
+    let play = Playground::start_with(family, &["--replicas", "1"]).await?;
     let told = |case: &&Case| case.name != NOT_ON_THE_WIRE;
     let forms = switches::CASES.iter().chain(changes::CASES);
     let forms = forms.filter(|case| FORMS.contains(&case.name));
@@ -78,7 +82,8 @@ async fn values_are_those_of_the_server(family: Family) -> Result<()> {
     compare::caught_up(&play).await?;
     let mut model = Model::default();
     for line in dumped(&play).await?.lines() {
-        model.take(line).with_context(|| line.chars().take(2000).collect::<String>())?;
+        let taken = model.take(serde_json::from_str(line)?);
+        taken.with_context(|| line.chars().take(2000).collect::<String>())?;
     }
     ensure!(model.created >= cases.len(), "{} CREATE TABLE", model.created);
     let source = play.source()?;
@@ -87,32 +92,18 @@ async fn values_are_those_of_the_server(family: Family) -> Result<()> {
         let values = compared.with_context(|| format!("case {:?}", case.name))?;
         ensure!(values > 0, "case {:?}: nothing was compared", case.name);
     }
+    random_tables::compare(&source, family).await?;
     play.end().await
 }
 
 /// What the source's log holds, as JSON lines; every record of it can be told.
 pub async fn dumped(play: &Playground) -> Result<String> {
     let log = play.dir().join("s1-agent").join("log");
-    let done = Command::new(PLIMSOLL).args(["log", "dump", "--json"]).arg(log).output().await?;
+    let done = Command::new(PLIMSOLL)
+        .args(["log", "dump", "--json", "--report-statements"])
+        .arg(log)
+        .output()
+        .await?;
     ensure!(done.status.success(), "log dump: {}", String::from_utf8_lossy(&done.stdout));
     Ok(String::from_utf8(done.stdout)?)
-}
-
-/// The numbers that stand for character sets are those of the server.
-async fn collations_are_known(family: Family) -> Result<()> {
-    let play = Playground::start_with(family, &["--bare"]).await?;
-    let query = match family {
-        Family::Mariadb => {
-            "SELECT id, character_set_name FROM \
-             information_schema.collation_character_set_applicability WHERE id IS NOT NULL"
-        }
-        Family::Mysql => "SELECT id, character_set_name FROM information_schema.collations",
-    };
-    let collations: Vec<(u64, String)> = sql::rows(&play.source()?, query).await?;
-    ensure!(collations.len() > 200, "{} collations", collations.len());
-    for (id, name) in collations {
-        let known = plimsoll::changes::charset_of_collation(id);
-        ensure!(known == Some(name.as_str()), "{id} is {name}, here {known:?}");
-    }
-    play.end().await
 }

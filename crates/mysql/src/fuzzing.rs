@@ -87,11 +87,24 @@ pub fn read_event(event: &Event, checksum: Checksum) {
     if let Ok(query) = QueryEvent::decode(body) {
         let _ = (query.session(), query.role());
     }
+    if matches!(event.header.kind, EventKind::QUERY | EventKind::EXECUTE_LOAD_QUERY) {
+        feed_statement(event, checksum);
+    }
     if let Ok(table) = TableMap::decode(body) {
         let _ = table.metadata();
     }
     if let Ok(rows) = RowsEvent::decode(event.header.kind, body) {
         assert!(rows.columns <= body.len() * 8);
+    }
+}
+
+/// As the change feed reads a statement: its character set, its kind, its savepoint.
+fn feed_statement(event: &Event, checksum: Checksum) {
+    for mariadb in [false, true] {
+        let open = || Ok(std::iter::once(Ok(event.raw.clone())));
+        if let Ok(changes) = Changes::in_chunks(Dialect { checksum, mariadb }, open) {
+            assert!(changes.report_statements(true).convert_charsets(true).count() <= 1);
+        }
     }
 }
 
@@ -161,7 +174,9 @@ fn tell_rows(events: &[Event]) {
         let Ok(changes) = Changes::of(&transaction, dialect) else { continue };
         let timestamp = Timestamp::from_bits(1 << 8).expect("is not 0");
         let envelope = Envelope::new(String::new(), Lsn::FIRST, timestamp, &transaction);
-        for line in envelope.lines(changes, |_| true).map_while(Result::ok) {
+        for line in
+            envelope.lines(changes.convert_charsets(mariadb), |_| true).map_while(Result::ok)
+        {
             serde_json::from_str::<IgnoredAny>(&line).expect("a line is JSON");
         }
     }

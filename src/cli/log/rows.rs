@@ -6,6 +6,7 @@ use anyhow::Context;
 use wal::{Body, Epoch, LogReader, Lsn, Record, Transaction};
 
 use super::line;
+use crate::changes::statement::is_dml;
 use crate::changes::{Change, Changes, Dialect, Envelope, Error, Operation, RowChange};
 use crate::feed;
 use crate::token::Token;
@@ -19,6 +20,8 @@ pub(super) struct Look {
     pub heads: bool,
     /// Legacy character sets as text.
     pub convert_charsets: bool,
+    /// In JSON too, DML in statement format is a change and not an error.
+    pub report_statements: bool,
 }
 
 /// Prints records in their order.
@@ -54,7 +57,7 @@ impl Printer {
         epoch: Epoch,
         record: &Record,
     ) -> anyhow::Result<()> {
-        let Look { json, heads, convert_charsets } = self.look;
+        let Look { json, heads, convert_charsets, report_statements } = self.look;
         let one = match &record.body {
             Body::Transaction(one) | Body::ChunkEnd(one) if !heads => one,
             body => {
@@ -70,7 +73,8 @@ impl Printer {
             line::write(out, epoch, record, json)?;
         }
         let changes = self.dialect.map(|dialect| {
-            self.changes(record, one, dialect).map(|all| all.convert_charsets(convert_charsets))
+            let all = self.changes(record, one, dialect)?.convert_charsets(convert_charsets);
+            Ok(all.report_statements(report_statements || !json))
         });
         let told = match changes {
             Some(Ok(changes)) if json => self.lines(out, epoch, record, one, changes)?,
@@ -103,8 +107,9 @@ impl Printer {
     ) -> Result<Changes, feed::Error> {
         let lsn = record.lsn;
         if matches!(record.body, Body::ChunkEnd(_)) {
-            return Ok(Changes::in_pieces(dialect, feed::pieces(&self.reader, None, lsn)?)
-                .with_class(one.class));
+            return Ok(
+                feed::chunked_changes(&self.reader, None, lsn, dialect)?.with_class(one.class)
+            );
         }
         Changes::of(one, dialect).map_err(|source| feed::Error::Changes { lsn, source })
     }
@@ -139,8 +144,9 @@ fn texts(out: &mut impl Write, changes: Changes) -> io::Result<Result<(), Error>
     for change in changes {
         match change {
             Ok(Change::Row(row)) => write_row(out, &row)?,
-            Ok(Change::Statement { database, text, .. }) => {
-                writeln!(out, "  ddl {database:?} {}", serde_json::json!(text))?;
+            Ok(Change::Statement { database, text, event }) => {
+                let kind = if is_dml(&text, &event) { "statement" } else { "ddl" };
+                writeln!(out, "  {kind} {database:?} {}", serde_json::json!(text))?;
             }
             Err(error) => return Ok(Err(error)),
         }

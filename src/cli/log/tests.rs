@@ -39,8 +39,14 @@ fn log_of(count: u64) -> (tempfile::TempDir, PathBuf) {
 
 fn dumped(dir: &Path, from: u64, limit: Option<u64>, json: bool) -> String {
     let mut out = Vec::new();
-    dump(&mut out, dir, Lsn::new(from), limit, Look { json, heads: true, convert_charsets: false })
-        .unwrap();
+    dump(
+        &mut out,
+        dir,
+        Lsn::new(from),
+        limit,
+        Look { json, heads: true, convert_charsets: false, report_statements: false },
+    )
+    .unwrap();
     String::from_utf8(out).unwrap()
 }
 

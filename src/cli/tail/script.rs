@@ -12,6 +12,8 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde::Deserialize;
 
+use crate::changes::statement::excerpt;
+use crate::cli::output::note;
 use crate::cluster::ConsumerName;
 use crate::feed::sql::SESSION;
 use crate::server::session_state;
@@ -30,6 +32,8 @@ pub struct Line {
     joins: bool,
     /// None in a line of progress.
     sql: Option<Sql>,
+    /// DML in statement format, for which `sql` is only a comment.
+    statement: Option<String>,
 }
 
 #[derive(Deserialize)]
@@ -113,7 +117,13 @@ impl Script {
     /// The statements of a line.
     pub fn write(&mut self, line: &[u8], out: &mut impl Write) -> io::Result<()> {
         let line: Line = serde_json::from_slice(line)?;
-        let Line { token, lsn, index, last, joins, sql } = line;
+        let Line { token, lsn, index, last, joins, sql, statement } = line;
+        if let Some(statement) = statement.as_deref().map(excerpt) {
+            note(format!(
+                "plimsoll tail: LSN {lsn}: the statement-format change {statement} is not applied; \
+                 if the target needs its rows, copy them from the source"
+            ));
+        }
         if !token.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.~".contains(&byte)) {
             return Err(io::Error::new(
                 io::ErrorKind::InvalidData,

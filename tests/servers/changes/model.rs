@@ -22,16 +22,26 @@ type Row = Map<String, Value>;
 pub struct Model {
     tables: HashMap<String, Vec<Row>>,
     pub created: usize,
+    converts_charsets: bool,
+}
+
+/// Checks a line against the JSON Schema.
+pub fn check_schema(line: &Value) -> Result<()> {
+    schema::check(&SCHEMA, line)
 }
 
 impl Model {
+    /// For a feed with `--convert-charsets`.
+    pub fn converting_charsets() -> Model {
+        Model { converts_charsets: true, ..Model::default() }
+    }
+
     /// Takes one line of a feed.
-    pub fn take(&mut self, line: &str) -> Result<()> {
-        let line: Value = serde_json::from_str(line)?;
+    pub fn take(&mut self, line: Value) -> Result<()> {
         if line.get("kind").is_some() {
             return Ok(());
         }
-        schema::check(&SCHEMA, &line)?;
+        check_schema(&line)?;
         ensure!(line["metadata"].is_null(), "not all metadata");
         if line["op"] == "ddl" {
             let statement = line["statement"].as_str().context("a statement")?;
@@ -69,13 +79,17 @@ impl Model {
             .await?;
         let mut values = 0;
         for table in tables {
-            let columns: Vec<(String, String, Option<String>)> = conn
+            let mut columns: Vec<(String, String, Option<String>)> = conn
                 .query(format!(
                     "SELECT column_name, data_type, character_set_name FROM \
                      information_schema.columns WHERE table_schema = '{database}' AND \
                      table_name = '{table}' ORDER BY ordinal_position"
                 ))
                 .await?;
+            if self.converts_charsets {
+                let charsets = columns.iter_mut().filter_map(|(_, _, charset)| charset.as_mut());
+                charsets.for_each(|charset| "utf8mb4".clone_into(charset));
+            }
             let shown: Vec<String> = columns.iter().map(expression).collect();
             let query = format!("SELECT {} FROM {database}.{table}", shown.join(", "));
             let found: Vec<mysql_async::Row> = conn.query(&query).await.context(query)?;
@@ -90,6 +104,11 @@ impl Model {
             let mut ours = Vec::new();
             let name = format!("{database}.{table}");
             for row in self.tables.get(&name).map(Vec::as_slice).unwrap_or_default() {
+                ensure!(
+                    row.len() == columns.len(),
+                    "{name} has {:?}",
+                    row.keys().collect::<Vec<_>>()
+                );
                 let mut texts = BTreeMap::new();
                 for (name, kind, charset) in &columns {
                     let value = row.get(name).with_context(|| format!("no column {name}"))?;
@@ -97,8 +116,9 @@ impl Model {
                 }
                 ours.push(texts);
             }
-            ours.sort();
-            theirs.sort();
+            for rows in [&mut ours, &mut theirs] {
+                rows.sort_by(|one, other| (one.get("id"), one).cmp(&(other.get("id"), other)));
+            }
             ensure!(ours.len() == theirs.len(), "{name}: {} rows, {}", ours.len(), theirs.len());
             for (ours, theirs) in ours.iter().zip(&theirs) {
                 for (column, ours) in ours {
@@ -130,7 +150,11 @@ fn converted(charset: &str) -> bool {
 /// What to ask the server for.
 fn expression((name, kind, charset): &(String, String, Option<String>)) -> String {
     match (kind.as_str(), charset.as_deref()) {
-        ("float", _) => format!("CAST({name} AS DOUBLE)"),
+        ("float" | "double", _) => format!("CAST({name} AS DOUBLE)"),
+        // Without the zeros of ZEROFILL.
+        ("tinyint" | "smallint" | "mediumint" | "int" | "bigint" | "decimal", _) => {
+            format!("{name} + 0")
+        }
         ("datetime", _) => format!("REPLACE(CAST({name} AS CHAR), ' ', 'T')"),
         ("timestamp", _) => format!("CONCAT(REPLACE(CAST({name} AS CHAR), ' ', 'T'), 'Z')"),
         ("bit", _) => format!("BIN({name} + 0)"),
@@ -157,7 +181,7 @@ fn of_server(kind: &str, value: mysql_async::Value) -> Result<Option<String>> {
         "float" => format!("{:?}", text().parse::<f64>()? as f32),
         "double" => format!("{:?}", text().parse::<f64>()?),
         "binary" | "varbinary" | "tinyblob" | "blob" | "mediumblob" | "longblob" | "vector" => {
-            hex(&bytes)
+            STANDARD.encode(&bytes)
         }
         _ => match String::from_utf8(bytes) {
             Ok(text) => text,
@@ -167,11 +191,7 @@ fn of_server(kind: &str, value: mysql_async::Value) -> Result<Option<String>> {
 }
 
 fn hex(bytes: &[u8]) -> String {
-    // Values have up to 20 MiB.
-    let mut text = vec![0; bytes.len() * 2];
-    hex::encode_to_slice(bytes, &mut text).expect("twice the length");
-    text.make_ascii_uppercase();
-    String::from_utf8(text).expect("ASCII")
+    hex::encode_upper(bytes)
 }
 
 /// The same text from a line, which must have the shape that the page promises.
@@ -183,6 +203,7 @@ fn of_line(kind: &str, charset: Option<&str>, value: &Value) -> Result<Option<St
         let text = value[name].as_str().with_context(|| format!("{value}"))?;
         Ok(STANDARD.decode(text)?)
     };
+    let base64 = || value["base64"].as_str().map(str::to_owned).with_context(|| format!("{value}"));
     let number = || value.as_f64().with_context(|| format!("{kind} {value}"));
     let text = || value.as_str().map(str::to_owned).with_context(|| format!("{kind} {value}"));
     Ok(Some(match kind {
@@ -199,15 +220,17 @@ fn of_line(kind: &str, charset: Option<&str>, value: &Value) -> Result<Option<St
         }
         "geometry" | "point" | "polygon" | "multipoint" | "geomcollection"
         | "geometrycollection" => format!("{} {}", value["srid"], hex(&decoded("wkb")?)),
-        "binary" | "varbinary" | "tinyblob" | "blob" | "mediumblob" | "longblob" | "uuid"
-        | "inet4" | "inet6" => hex(&decoded("base64")?),
+        "binary" | "varbinary" | "tinyblob" | "blob" | "mediumblob" | "longblob" => base64()?,
+        "uuid" | "inet4" | "inet6" => hex(&decoded("base64")?),
+        // MariaDB's.
+        "vector" if value.is_object() => base64()?,
         "vector" => {
             let numbers = value.as_array().with_context(|| format!("{value}"))?;
             let mut bytes = Vec::new();
             for number in numbers {
                 bytes.extend_from_slice(&number.to_string().parse::<f32>()?.to_le_bytes());
             }
-            hex(&bytes)
+            STANDARD.encode(bytes)
         }
         _ => match charset.filter(|charset| !converted(charset)) {
             Some(charset) => {

@@ -6,15 +6,17 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
 
+use mysql_async::prelude::Queryable;
 use tokio::process::{Child, Command};
 
+use super::feed::Feed;
 use super::{NOT_ON_THE_WIRE, PARTIAL_JSON};
 use crate::coverage::{Case, changes, switches, tables, types, xa};
 use crate::servers::coverage::run;
 use crate::support::playground::{PLIMSOLL, Server};
 use crate::support::random::Choices;
 use crate::support::{
-    Context, Family, Playground, Result, compare, ensure, on_both_families, sql, wait,
+    Context, Family, Playground, Result, compare, ensure, http, on_both_families, sql, wait,
 };
 
 on_both_families!(
@@ -81,6 +83,13 @@ impl Pipe {
 
 /// The family's own client, with what the documentation says.
 fn client(target: &Server) -> Result<Command> {
+    let mut command = tool(target, "usr/bin/mysql", "mariadb")?;
+    command.args(["--binary-mode", "--comments", "--max-allowed-packet=1G"]);
+    Ok(command)
+}
+
+/// One of the server's client programs, with the options to log in.
+fn tool(target: &Server, mysql: &str, mariadb: &str) -> Result<Command> {
     let running = std::fs::read_to_string(format!("/proc/{}/cmdline", target.pid))?;
     let words: Vec<&str> = running.split('\0').collect();
     // MySQL runs through the loader of its own root.
@@ -89,12 +98,12 @@ fn client(target: &Server) -> Result<Command> {
         Some(server) if server > 0 => {
             let root = Path::new(words[server]).ancestors().nth(3).context("a root")?;
             let mut command = Command::new(words[0]);
-            command.args(&words[1..server]).arg(root.join("usr/bin/mysql"));
+            command.args(&words[1..server]).arg(root.join(mysql));
             command
         }
-        _ => Command::new("mariadb"),
+        _ => Command::new(mariadb),
     };
-    command.args(["--no-defaults", "--binary-mode", "--comments", "--max-allowed-packet=1G"]);
+    command.arg("--no-defaults");
     command.args(["--protocol=tcp", "--host", &target.host, "--port", &target.port.to_string()]);
     command.args(["--user", &target.user]).env("MYSQL_PWD", &target.password);
     Ok(command)
@@ -125,7 +134,7 @@ async fn there(pipe: &Pipe, source: &Server, target: &Server) -> Result<()> {
 }
 
 async fn a_second_server_becomes_the_same(family: Family) -> Result<()> {
-    let play = Playground::start(family).await?;
+    let play = Playground::start_with(family, &["--replicas", "1"]).await?;
     let other = Playground::start_with(family, &["--bare"]).await?;
     let (source, target) = (play.source()?, other.source()?);
     let forms = [switches::CASES, changes::CASES, tables::CASES, xa::CASES].concat();
@@ -145,7 +154,7 @@ async fn a_second_server_becomes_the_same(family: Family) -> Result<()> {
 
 /// Each run begins behind the token that the target has: every transaction once, whatever was killed.
 async fn a_killed_client_is_gone_on_behind(family: Family) -> Result<()> {
-    let play = Playground::start(family).await?;
+    let play = Playground::start_with(family, &["--replicas", "1"]).await?;
     let other = Playground::start_with(family, &["--bare"]).await?;
     let (source, target) = (play.source()?, other.source()?);
     sql::run(&source, &["CREATE DATABASE k", "CREATE TABLE k.t (id INT, v INT)"]).await?;
@@ -256,7 +265,7 @@ async fn a_broken_off_statement_is_asked_about(
 }
 
 async fn what_has_no_words_ends_the_feed(family: Family) -> Result<()> {
-    let play = Playground::start(family).await?;
+    let play = Playground::start_with(family, &["--replicas", "1"]).await?;
     let other = Playground::start_with(family, &["--bare"]).await?;
     let (source, target) = (play.source()?, other.source()?);
     sql::run(
@@ -282,6 +291,70 @@ async fn what_has_no_words_ends_the_feed(family: Family) -> Result<()> {
     there(&pipe, &source, &target).await?;
     ensure!(sql::number(&target, "SELECT COUNT(*) FROM w.said").await? == 1, "{}", pipe.said());
     pipe.kill().await?;
+    statement_format_is_reported(&play, &source, &target).await?;
+    a_restored_dump_stops_no_feed(&play, family, &target).await?;
     other.end().await?;
     play.end().await
+}
+
+/// `--from` for what is written from now on, after which [`there`] can be used again.
+async fn from_now(source: &Server, target: &Server) -> Result<String> {
+    for server in [source, target] {
+        sql::run(server, &["DROP DATABASE last_of_all"]).await?;
+    }
+    Ok(format!("--from={}", http::token(&source.agent.http).await?))
+}
+
+async fn statement_format_is_reported(
+    play: &Playground,
+    source: &Server,
+    target: &Server,
+) -> Result<()> {
+    let from = from_now(source, target).await?;
+    let dml = "DELETE FROM w.said\nWHERE id = 99";
+    sql::run(source, &["SET binlog_format = STATEMENT", dml]).await?;
+    std::fs::remove_file(play.dir().join("client.said"))?;
+    let mut pipe = Pipe::start(play, target, &[&from])?;
+    let ended = tokio::time::timeout(SOON, pipe.tail.wait()).await.context("it goes on")??;
+    let named = format!("the statement-format change {dml:?} at source position");
+    ensure!(!ended.success() && pipe.said().contains(&named), "{ended}: {}", pipe.said());
+    ensure!(pipe.said().contains("PLM518"), "{}", pipe.said());
+
+    // One connection's temporary table hides a table that another connection writes to.
+    let mut conn = sql::connect(source).await?;
+    conn.query_drop("SET binlog_format = STATEMENT; CREATE TEMPORARY TABLE w.said (id INT)")
+        .await?;
+    let long_key = "CREATE TABLE w.long_key (t TEXT /*M! UNIQUE */)";
+    let rows = ["INSERT INTO w.said VALUES (2)", long_key, "INSERT INTO w.long_key VALUES ('a')"];
+    sql::run(source, &rows).await?;
+    conn.query_drop("TRUNCATE w.said; DROP TABLE w.said").await?;
+    conn.disconnect().await?;
+    let pipe = Pipe::start(play, target, &[&from, "--report-statements"])?;
+    there(&pipe, source, target).await?;
+    ensure!(pipe.said().contains(&format!("{dml:?} is not applied")), "{}", pipe.said());
+    ensure!(sql::number(target, "SELECT COUNT(*) FROM w.said").await? == 2, "{}", pipe.said());
+    pipe.kill().await
+}
+
+async fn a_restored_dump_stops_no_feed(
+    play: &Playground,
+    family: Family,
+    target: &Server,
+) -> Result<()> {
+    let source = play.source()?;
+    let from = from_now(&source, target).await?;
+    let mut json = Feed::open(&source, &[]).await?;
+    let mut dump = tool(&source, "usr/bin/mysqldump", "mariadb-dump")?;
+    dump.args((family == Family::Mysql).then_some("--set-gtid-purged=OFF"));
+    dump.args(["--single-transaction", "--skip-triggers", "--databases", "plimsoll", "w"]);
+    let file = play.dir().join("dump.sql");
+    ensure!(dump.stdout(File::create(&file)?).status().await?.success(), "the dump failed");
+    let restored = client(&source)?.stdin(File::open(&file)?).status().await?;
+    ensure!(restored.success(), "the restore failed");
+    let lines = json.read().await?;
+    ensure!(lines.iter().any(|line| line["table"]["name"] == "said"), "{lines:?}");
+    let pipe = Pipe::start(play, target, &[&from])?;
+    there(&pipe, &source, target).await?;
+    compare::equal(&source, target).await?;
+    pipe.kill().await
 }

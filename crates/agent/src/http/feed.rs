@@ -71,6 +71,9 @@ pub(super) struct Asked {
     /// In JSON: give text in legacy character sets as strings instead of base64.
     #[serde(default)]
     convert_charsets: bool,
+    /// Report DML in statement format and continue, instead of ending there.
+    #[serde(default)]
+    report_statements: bool,
 }
 
 #[derive(Deserialize, Default, JsonSchema)]
@@ -103,7 +106,7 @@ async fn begin(
     asked: Result<Query<Asked>, QueryRejection>,
 ) -> Result<Feed, Refused> {
     let Query(asked) = asked.map_err(|error| bad(error.body_text()))?;
-    let Asked { consumer, from, tables, format, without_triggers, convert_charsets } = asked;
+    let Asked { consumer, from, tables, format, without_triggers, .. } = asked;
     let language = match format {
         Format::Json => Language::Json,
         Format::Sql => Language::Sql(Speaker::new(catalog(parts), without_triggers)),
@@ -118,7 +121,8 @@ async fn begin(
         }
         Some(name) => place(parts, name, from.as_deref()).await?.acknowledged,
     };
-    let (log, feeds) = (parts.log.clone(), parts.feeds.convert_charsets(convert_charsets));
+    let feeds = parts.feeds.convert_charsets(asked.convert_charsets);
+    let (log, feeds) = (parts.log.clone(), feeds.report_statements(asked.report_statements));
     let archive = parts.archived.as_ref().and_then(Archived::proven);
     let opening = tokio::task::spawn_blocking(move || {
         feeds.open(log.reader().clone(), archive, log.visible(), behind, tables, language)

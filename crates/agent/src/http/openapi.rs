@@ -95,6 +95,7 @@ fn change_feed(api: &mut Api) {
             ("format", "Default: `json`."),
             ("without_triggers", "With `format=sql`: leave out DDL for triggers and events."),
             ("convert_charsets", "In JSON: give text in sjis, gbk and the like as strings."),
+            ("report_statements", "Report statement-format DML and continue, instead of ending."),
         ])
         .text(
             200,

@@ -19,6 +19,7 @@
 //! Does not: keep places, speak HTTP, or hold the log (that is retention's, by `View::lowest_needed`).
 
 mod error;
+mod line;
 mod past;
 mod pieces;
 mod reading;
@@ -27,6 +28,8 @@ pub mod sql;
 mod xa;
 
 pub use error::Error;
+#[doc(hidden)]
+pub use pieces::chunked_changes;
 pub use pieces::{Pieces, pieces};
 pub use reading::{Feed, Feeds, Language};
 pub use select::{BadTables, Tables};

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 use plimsoll_mysql::binlog::begins_transaction;
-use plimsoll_mysql::changes;
+use plimsoll_mysql::changes::{self, Changes, Dialect};
 use wal::{Body, Cursor, LogReader, Lsn, Record};
 
 use super::Error;
@@ -19,6 +19,26 @@ pub fn pieces(reader: &LogReader, first: Option<Lsn>, end: Lsn) -> Result<Pieces
         Some(first) => first,
         None => beginning(reader, end)?.ok_or(Error::NoBeginning { lsn: end })?,
     };
+    Ok(open(reader, first, end)?)
+}
+
+/// The changes in the [`pieces`] of a transaction, without the rows that it rolled back.
+///
+/// # Errors
+/// Those of [`pieces`]; [`Error::Changes`].
+#[doc(hidden)]
+pub fn chunked_changes(
+    reader: &LogReader,
+    first: Option<Lsn>,
+    end: Lsn,
+    dialect: Dialect,
+) -> Result<Changes, Error> {
+    let first = pieces(reader, first, end)?.next;
+    Changes::in_chunks(dialect, || Ok(open(reader, first, end)?))
+        .map_err(|source| Error::Changes { lsn: end, source })
+}
+
+fn open(reader: &LogReader, first: Lsn, end: Lsn) -> Result<Pieces, wal::Error> {
     Ok(Pieces { cursor: reader.cursor(first)?, records: VecDeque::new(), next: first, end })
 }
 

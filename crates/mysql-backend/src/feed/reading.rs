@@ -4,11 +4,9 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use plimsoll_mysql::binlog::begins_transaction;
-use plimsoll_mysql::changes::{self, Changes, Dialect, Envelope, Line, Numbered, numbered};
+use plimsoll_mysql::changes::{self, Changes, Dialect, Envelope, numbered};
 use plimsoll_node::token::Token;
 use plimsoll_replication::archive::{self, Archive};
 use serde_json::json;
@@ -20,10 +18,10 @@ use wal::{
 };
 
 use super::past::{Older, Past};
-use super::pieces::pieces;
-use super::sql::{Said, Speaker};
+use super::pieces::chunked_changes;
+use super::sql::Speaker;
 use super::xa::{Prepared, changes_at, dialect_at, search};
-use super::{Error, Tables};
+use super::{Error, Tables, line};
 
 /// Feeds at a time: each has a thread.
 const FEEDS_MAX: usize = 32;
@@ -52,6 +50,7 @@ pub struct Feeds {
     folder: Arc<Path>,
     stop: CancellationToken,
     convert_charsets: bool,
+    report_statements: bool,
 }
 
 /// What comes out of a feed.
@@ -72,6 +71,7 @@ impl Feeds {
             folder: folder.into(),
             stop,
             convert_charsets: false,
+            report_statements: false,
         }
     }
 
@@ -79,6 +79,13 @@ impl Feeds {
     #[doc(hidden)]
     pub fn convert_charsets(&self, convert_charsets: bool) -> Feeds {
         Feeds { convert_charsets, ..self.clone() }
+    }
+
+    /// The same feeds; those opened through the result report DML in statement format and continue, instead
+    /// of ending there.
+    #[doc(hidden)]
+    pub fn report_statements(self, report_statements: bool) -> Feeds {
+        Feeds { report_statements, ..self }
     }
 
     /// Begins behind the record `behind` (`None`: with the first one), and goes on as `visible` rises.
@@ -133,6 +140,7 @@ impl Feeds {
             tables,
             language,
             convert_charsets: self.convert_charsets,
+            report_statements: self.report_statements,
             dialect,
             prepared: Prepared::default(),
             out: Out { lines: Vec::new(), sender, runtime, told: Instant::now(), count: 0 },
@@ -157,6 +165,7 @@ struct Reading {
     tables: Tables,
     language: Language,
     convert_charsets: bool,
+    report_statements: bool,
     /// As the records before say.
     dialect: Option<Dialect>,
     prepared: Prepared,
@@ -342,8 +351,8 @@ impl Reading {
             Body::ChunkEnd(one) => {
                 let told = self.out.count;
                 let dialect = self.dialect.ok_or(wal::Error::NoFormat(lsn))?;
-                let pieces = pieces(&self.reader, self.run.take(), lsn)?;
-                let changes = Changes::in_pieces(dialect, pieces).with_class(one.class);
+                let changes = chunked_changes(&self.reader, self.run.take(), lsn, dialect)?;
+                let changes = changes.with_class(one.class);
                 if self.lines(&token, lsn, one, changes)?.is_err() {
                     return Ok(Err(Gone));
                 }
@@ -419,20 +428,17 @@ impl Reading {
     ) -> Result<Result<(), Gone>, Error> {
         let envelope = Envelope::new(token.to_string(), lsn, token.timestamp, one);
         let wrong = |source| Error::Changes { lsn, source };
+        if let Some(statement) = changes.first_dml().filter(|_| !self.report_statements) {
+            return Err(line::statement_error(&self.language, &envelope, statement));
+        }
+        let changes = changes.report_statements(self.report_statements);
+        let dialect = self.dialect.ok_or(wal::Error::NoFormat(lsn))?;
         let changes = match self.language {
             Language::Json => changes.convert_charsets(self.convert_charsets),
             Language::Sql(_) => changes.verbatim(),
         };
         for one in numbered(changes, |table| self.tables.wants(table)) {
-            let one = one.map_err(wrong)?;
-            let line = match &mut self.language {
-                Language::Json => Line::new(&envelope, &one).to_string(),
-                Language::Sql(speaker) => {
-                    let dialect = self.dialect.ok_or(wal::Error::NoFormat(lsn))?;
-                    let said = speaker.say(&one, dialect);
-                    sql_line(&envelope, &one, &said.map_err(|what| Error::Unsaid { lsn, what })?)
-                }
-            };
+            let line = line::format(&mut self.language, &envelope, &one.map_err(wrong)?, dialect)?;
             if self.out.line(&line).is_err() {
                 return Ok(Err(Gone));
             }
@@ -453,19 +459,6 @@ fn next_frame(
         None => cursor.insert(reader.cursor(next)?),
     };
     cursor.next_frame(visible)
-}
-
-/// A change in SQL, as its consumer reads it (`schemas/change.md`).
-fn sql_line(envelope: &Envelope, one: &Numbered, said: &Said) -> String {
-    let sql = match std::str::from_utf8(&said.sql) {
-        Ok(text) => json!(text),
-        Err(_) => json!({ "base64": STANDARD.encode(&said.sql) }),
-    };
-    json!({
-        "token": envelope.token, "lsn": envelope.lsn, "timestamp": envelope.timestamp,
-        "index": one.index, "last": one.last, "op": "sql", "joins": said.joins, "sql": sql,
-    })
-    .to_string()
 }
 
 /// Lines on their way out.

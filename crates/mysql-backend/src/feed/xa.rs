@@ -6,7 +6,7 @@ use plimsoll_mysql::binlog::{Opening, begins_transaction};
 use plimsoll_mysql::changes::{self, Changes, Dialect};
 use wal::{Body, LogReader, Lsn, Record, Transaction, TransactionClass};
 
-use super::{Error, pieces};
+use super::{Error, chunked_changes};
 
 /// Where each prepared transaction or its first chunk stands, by its id. As many as the source has open.
 #[derive(Debug, Default)]
@@ -60,9 +60,7 @@ pub fn changes_at(reader: &LogReader, at: Lsn, lsn: Lsn, xid: String) -> Result<
     match record.map(|record| record.body) {
         Some(Body::Transaction(prepared)) => Changes::of(&prepared, dialect_at(reader, at)?)
             .map_err(|source| Error::Changes { lsn, source }),
-        Some(Body::Chunk(_)) => {
-            Ok(Changes::in_pieces(dialect_at(reader, at)?, pieces(reader, Some(at), lsn)?))
-        }
+        Some(Body::Chunk(_)) => chunked_changes(reader, Some(at), lsn, dialect_at(reader, at)?),
         _ => Err(Error::NotPrepared { lsn, xid }),
     }
 }

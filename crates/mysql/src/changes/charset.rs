@@ -128,6 +128,13 @@ impl Charset {
         Some(Charset(run.2))
     }
 
+    /// By its name in SQL, in any case.
+    pub(super) fn named(name: &[u8]) -> Option<Charset> {
+        let name = if name.eq_ignore_ascii_case(b"utf8") { b"utf8mb3" } else { name };
+        let run = RUNS.iter().find(|run| name.eq_ignore_ascii_case(run.2.as_bytes()))?;
+        Some(Charset(run.2))
+    }
+
     /// As the servers name it.
     pub fn name(self) -> &'static str {
         self.0

@@ -2,9 +2,12 @@
 //!
 //! encoding_rs implements the web's variants of these encodings, which assign more codes than the servers
 //! and map a few differently. [`SETS`] lists the differences, which are the same for MySQL and MariaDB.
+//! `charset_tables` has the characters and character sets that it lacks.
 //! tests/servers/changes/charsets.rs compares every code with `CONVERT(... USING utf8mb4)`.
 
 use encoding_rs::Encoding;
+
+use super::charset_tables::{self, Lookup};
 
 /// A code is a character's bytes, read as a big-endian number.
 struct Legacy {
@@ -13,8 +16,7 @@ struct Legacy {
     encoding: &'static Encoding,
     /// Codes that the servers map to another character.
     replaced: &'static [(u32, char)],
-    /// First and last code of ranges that are not converted: the servers have no character there, or
-    /// a private-use or control character, or a vendor's extension.
+    /// First and last code of ranges where encoding_rs has characters that the servers do not.
     refused: &'static [(u32, u32)],
 }
 
@@ -81,7 +83,7 @@ static SETS: &[Legacy] = &[
         name: "eucjpms",
         encoding: encoding_rs::EUC_JP,
         replaced: &[(0x8fa2c3, '\u{ffe4}')],
-        refused: &[(0xf9a1, 0xfcfe)],
+        refused: &[],
     },
     Legacy {
         name: "euckr",
@@ -93,11 +95,7 @@ static SETS: &[Legacy] = &[
         name: "gb18030",
         encoding: encoding_rs::GB18030,
         replaced: &[],
-        refused: &[
-            (0x80, 0x80), (0xa3a0, 0xa3a0), (0xa6d9, 0xa6df), (0xa6ec, 0xa6ed),
-            (0xa6f3, 0xa6f3), (0xfe59, 0xfe59), (0xfe61, 0xfe61), (0xfe66, 0xfe67),
-            (0xfe6d, 0xfe6d), (0xfe7e, 0xfe7e), (0xfe90, 0xfe90), (0xfea0, 0xfea0),
-        ],
+        refused: &[(0x80, 0x80)],
     },
     Legacy {
         name: "gb2312",
@@ -151,7 +149,7 @@ static SETS: &[Legacy] = &[
         name: "latin5",
         encoding: encoding_rs::WINDOWS_1254,
         replaced: &[],
-        refused: &[(0x80, 0x80), (0x82, 0x8c), (0x91, 0x9c), (0x9f, 0x9f)],
+        refused: &[],
     },
     Legacy {
         name: "latin7",
@@ -178,7 +176,7 @@ static SETS: &[Legacy] = &[
         name: "tis620",
         encoding: encoding_rs::WINDOWS_874,
         replaced: &[],
-        refused: &[(0x80, 0x80), (0x85, 0x85), (0x91, 0x97), (0xa0, 0xa0)],
+        refused: &[(0xa0, 0xa0)],
     },
     Legacy {
         name: "ujis",
@@ -188,37 +186,56 @@ static SETS: &[Legacy] = &[
             (0xa1dd, '\u{2212}'), (0xa1f1, '\u{a2}'), (0xa1f2, '\u{a3}'), (0xa2cc, '\u{ac}'),
             (0x8fa2b7, '\u{7e}'),
         ],
-        refused: &[(0xada1, 0xadfc), (0xf9a1, 0xfcfe)],
+        refused: &[(0xada1, 0xadfc)],
     },
 ];
 
-/// The text of `bytes` in the servers' character set `name`. `None` if that is not a legacy set known
-/// here, or if any character is invalid or not converted.
-pub fn decode_legacy(name: &str, mut bytes: &[u8]) -> Option<String> {
-    let set = SETS.iter().find(|set| set.name == name)?;
-    let mut text = String::with_capacity(bytes.len());
-    while let Some(&first) = bytes.first() {
-        let (code, rest) = bytes.split_at_checked(set.width(first))?;
-        text.push(if first.is_ascii() { char::from(first) } else { set.character(code)? });
-        bytes = rest;
+/// The text of `bytes` in the servers' character set `name`. `None` if that is not a legacy set, or if any
+/// code is invalid or has no character.
+pub fn decode_legacy(name: &str, bytes: &[u8]) -> Option<String> {
+    let set = SETS.iter().find(|set| set.name == name);
+    if set.is_none() && !charset_tables::covers(name) {
+        return None;
     }
-    Some(text)
+    let keeps_ascii = name != "swe7";
+    let character = |bytes: &[u8]| {
+        let code = bytes.iter().fold(0, |code, &byte| code << 8 | u32::from(byte));
+        let ascii = char::from_u32(code).filter(char::is_ascii);
+        if keeps_ascii && ascii.is_some() {
+            return ascii;
+        }
+        match charset_tables::lookup(name, code) {
+            Lookup::Character(character) => Some(character),
+            Lookup::Unassigned => None,
+            Lookup::NotListed => ascii.or_else(|| set?.character(code, bytes)),
+        }
+    };
+    characters(name, bytes).map(character).collect()
+}
+
+/// Splits text in the character set `name` into the codes of its characters. The last may be cut short.
+/// Character sets that are not legacy ones are split into bytes.
+pub(super) fn characters<'a>(name: &str, mut bytes: &'a [u8]) -> impl Iterator<Item = &'a [u8]> {
+    let multibyte = SETS.iter().find(|set| set.name == name && !set.encoding.is_single_byte());
+    let multibyte = multibyte.map(|set| set.name);
+    std::iter::from_fn(move || {
+        let width = match (bytes, multibyte) {
+            ([], _) => return None,
+            (_, None) | ([..0x80, ..], _) | ([0xa1..=0xdf, ..], Some("sjis" | "cp932")) => 1,
+            ([0x8f, ..], Some("ujis" | "eucjpms")) => 3,
+            ([_, b'0'..=b'9', ..], Some("gb18030")) => 4,
+            // No character has such a second byte: it may be the quote after an invalid code.
+            ([_, ..0x40, ..], _) => 1,
+            _ => 2,
+        };
+        let code;
+        (code, bytes) = bytes.split_at(width.min(bytes.len()));
+        Some(code)
+    })
 }
 
 impl Legacy {
-    /// Bytes of the character that starts with `first`. The four-byte codes of gb18030 are not
-    /// converted: their first two bytes are not a character.
-    fn width(&self, first: u8) -> usize {
-        match (self.name, first) {
-            (_, ..0x80) | ("sjis" | "cp932", 0xa1..=0xdf) => 1,
-            ("ujis" | "eucjpms", 0x8f) => 3,
-            _ if self.encoding.is_single_byte() => 1,
-            _ => 2,
-        }
-    }
-
-    fn character(&self, bytes: &[u8]) -> Option<char> {
-        let code = bytes.iter().fold(0, |code, &byte| code << 8 | u32::from(byte));
+    fn character(&self, code: u32, bytes: &[u8]) -> Option<char> {
         if let Some((_, character)) = self.replaced.iter().find(|(one, _)| *one == code) {
             return Some(*character);
         }
@@ -250,6 +267,8 @@ mod tests {
             ("ujis", b"\x8f\xb0\xa1\x8e\xb1\xa4\xa2", "丂ｱあ"),
             ("gbk", b"\xd6\xd0x\x81\x40", "中x丂"),
             ("cp1251", b"\xc4\xe0!", "Да!"),
+            ("gb18030", b"\x81\x30\x81\x30\x90\x30\x81\x30", "\u{80}\u{10000}"),
+            ("keybcs2", b"a\x80", "aČ"),
         ] {
             assert_eq!(decode_legacy(name, bytes).as_deref(), Some(text), "{name}");
         }
@@ -261,10 +280,11 @@ mod tests {
             ("sjis", &b"a\x95"[..]),
             ("sjis", b"a\x87\x40"),
             ("gb2312", b"\x81\x40"),
-            ("gb18030", b"\x81\x30\x81\x30"),
+            ("gb18030", b"\x81\x30\x81"),
             ("big5", b"\x88\x62"),
             ("cp1251", b"a\x98"),
-            ("keybcs2", b"a"),
+            ("swe7", b"\x80"),
+            ("utf16", b"aa"),
         ] {
             assert_eq!(decode_legacy(name, bytes), None, "{name} {bytes:02x?}");
         }

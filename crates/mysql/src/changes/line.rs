@@ -6,6 +6,7 @@ use plimsoll_node::wall_clock::Time;
 use serde::Serialize;
 use wal::{BinlogPosition, Gtid, Lsn, Timestamp, Transaction};
 
+use super::statement::is_dml;
 use super::{Change, Changes, Detail, Error, Operation, Row, Table};
 
 /// What all lines of a transaction have in common.
@@ -58,7 +59,7 @@ pub struct Line<'a> {
     envelope: &'a Envelope,
     index: u64,
     last: bool,
-    op: Operation,
+    op: Op,
     table: Option<TableName<'a>>,
     before: Option<&'a Row>,
     after: Option<&'a Row>,
@@ -70,6 +71,15 @@ pub struct Line<'a> {
     default_database: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     statement: Option<&'a str>,
+}
+
+#[derive(Debug, Clone, Copy, Serialize)]
+#[serde(rename_all = "snake_case")]
+enum Op {
+    /// DML in statement format.
+    Statement,
+    #[serde(untagged)]
+    Known(Operation),
 }
 
 #[derive(Debug, Clone, Copy, Serialize)]
@@ -85,7 +95,7 @@ impl<'a> Line<'a> {
             envelope,
             index: one.index,
             last: one.last,
-            op: Operation::Ddl,
+            op: Op::Known(Operation::Ddl),
             table: None,
             before: None,
             after: None,
@@ -97,7 +107,7 @@ impl<'a> Line<'a> {
         match &one.change {
             Change::Row(row) => {
                 let table = &row.table;
-                line.op = row.operation;
+                line.op = Op::Known(row.operation);
                 line.table = Some(TableName { database: &table.database, name: &table.name });
                 (line.before, line.after) = (row.before.as_ref(), row.after.as_ref());
                 line.metadata = Some(table.detail).filter(|detail| *detail != Detail::Full);
@@ -105,7 +115,10 @@ impl<'a> Line<'a> {
                 let names: Vec<&str> = names.map(|column| column.name.as_str()).collect();
                 line.key = Some(names).filter(|names| !names.is_empty());
             }
-            Change::Statement { database, text, .. } => {
+            Change::Statement { database, text, event } => {
+                if is_dml(text, event) {
+                    line.op = Op::Statement;
+                }
                 line.default_database = Some(database);
                 line.statement = Some(text);
             }

@@ -7,7 +7,7 @@
 //! Invariants: any bytes end in an error, never in a panic; one row is in memory at a time, beside the
 //! transaction's raw events; no value is rounded: what JSON's numbers cannot hold is text, bytes that
 //! are no text in a character set known here are base64. I9: an event that is not understood is an
-//! error, never left out.
+//! error, never left out. Rows that the transaction rolled back are left out.
 //!
 //! Names of columns, signs, character sets and the words of ENUM and SET come with the table maps, as
 //! `binlog_row_metadata` says. [`Detail`] tells how much was there.
@@ -16,12 +16,18 @@
 
 mod compressed;
 mod charset;
+mod charset_tables;
 mod error;
 #[doc(hidden)]
 pub mod json;
 mod legacy_charset;
 mod line;
 pub(crate) mod number;
+mod outline;
+mod savepoint;
+#[doc(hidden)]
+pub mod statement;
+mod statement_text;
 mod table;
 mod temporal;
 #[cfg(test)]
@@ -35,8 +41,13 @@ pub use json::{DECIMAL, Difference, Json};
 #[doc(hidden)]
 pub use legacy_charset::decode_legacy;
 pub use line::{Envelope, Line, Numbered, numbered};
+#[doc(hidden)]
+pub use statement_text::THREAD_SPECIFIC;
 pub use table::{Column, Detail, Dialect, Table};
 #[doc(hidden)]
 pub use temporal::{clock, day};
 pub use transaction::{Change, Changes, Operation, Row, RowChange, xid};
 pub use value::Value;
+
+/// A compressed event of the source may not grow beyond what the source could have held.
+const EXPANDED_MAX: u64 = 1 << 30;

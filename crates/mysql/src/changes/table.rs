@@ -82,8 +82,17 @@ impl Column {
         let legacy = || self.convert_charsets.then(|| decode_legacy(charset.name(), bytes))?;
         charset.text(bytes).or_else(legacy)
     }
+
+    /// A label of an ENUM or SET. One in the binary character set converts if it is UTF-8.
+    fn label(&self, bytes: &[u8]) -> Option<String> {
+        match self.convert_charsets && self.charset?.is_binary() {
+            true => String::from_utf8(bytes.to_vec()).ok(),
+            false => self.text(bytes),
+        }
+    }
 }
 
+const BIGINT: u8 = 8;
 const YEAR: u8 = 13;
 /// MySQL counts it among the columns that have a character set.
 const VECTOR: u8 = 242;
@@ -147,6 +156,7 @@ impl Table {
             (false, false) => Detail::Minimal,
             (false, true) => Detail::Absent,
         };
+        while dialect.mariadb && columns.pop_if(|column| is_row_hash(column)).is_some() {}
         let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
         let (database, name) = (text(&map.database), text(&map.table));
         Ok(Table { database, name, columns, key, detail, map })
@@ -166,6 +176,13 @@ impl Table {
     pub fn display(&self) -> String {
         format!("{}.{}", self.database, self.name)
     }
+}
+
+/// Whether it is the internal column that MariaDB appends for a UNIQUE key on a long value. No statement
+/// can read or write it.
+fn is_row_hash(column: &Column) -> bool {
+    let number = column.name.strip_prefix("DB_ROW_HASH_");
+    column.kind.code == BIGINT && number.is_some_and(|number| number.parse::<u16>().is_ok())
 }
 
 /// One bit for each numeric column, highest first. Both flavors count YEAR as numeric, but not BIT.
@@ -222,7 +239,7 @@ fn words_of(
         for _ in 0..reader.lenenc()? {
             let len = reader.lenenc()?;
             let word = reader.take_u64(len)?;
-            words.push(column.text(word));
+            words.push(column.label(word));
         }
         // All or none: a number says as much as a word.
         column.words = words.into_iter().collect::<Option<_>>().unwrap_or_default();

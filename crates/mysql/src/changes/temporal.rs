@@ -69,8 +69,8 @@ fn fraction(kind: ColumnType, value: u64) -> String {
 }
 
 fn timestamp(seconds: u64, fraction: &str) -> Option<String> {
-    // As everywhere in the servers: no time at all.
-    if seconds == 0 {
+    // The zero date. With a fraction, it is MariaDB's first second of 1970.
+    if seconds == 0 && fraction.trim_matches(['.', '0']).is_empty() {
         return Some(format!("0000-00-00T00:00:00{fraction}Z"));
     }
     let text = Time::from_micros(i64::try_from(seconds).ok()?.checked_mul(1_000_000)?).to_string();
@@ -134,6 +134,7 @@ mod tests {
         assert_eq!(text(19, 0, &[0x80, 0x00, 0x00]), "00:00:00");
         assert_eq!(text(17, 0, &[0, 0, 0, 1]), "1970-01-01T00:00:01Z");
         assert_eq!(text(17, 3, &[0, 0, 0, 0, 0, 0]), "0000-00-00T00:00:00.000Z");
+        assert_eq!(text(17, 2, &[0, 0, 0, 0, 6]), "1970-01-01T00:00:00.06Z");
         assert_eq!(text(7, 0, &[0xff; 4]), "2106-02-07T06:28:15Z");
         assert_eq!(text(12, 0, &20_200_102_030_405_u64.to_le_bytes()), "2020-01-02T03:04:05");
     }

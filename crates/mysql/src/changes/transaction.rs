@@ -7,25 +7,24 @@ use bytes::Bytes;
 use serde::ser::{Serialize, SerializeMap, Serializer};
 use wal::{Transaction, TransactionClass};
 
-use super::{Dialect, Error, Table, Value};
+use super::outline::Outline;
+use super::statement::{excerpt, is_dml, query_body};
+use super::{Dialect, EXPANDED_MAX, Error, Table, Value, statement_text};
 use crate::binlog::{
     Cell, Checksum, Event, EventKind, Events, Image, QueryEvent, QueryRole, RowsEvent, TableMap,
     XaPrepare, events, expand_compressed, expand_payload, is_compressed, xid_of_statement,
 };
-
-/// A compressed event of the source may not grow beyond what the source could have held.
-const EXPANDED_MAX: u64 = 1 << 30;
 
 /// One change.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Change {
     /// Of a row.
     Row(RowChange),
-    /// DDL, account management, or going back to a savepoint.
+    /// DDL or account management. On request also DML in statement format, and its savepoints.
     Statement {
         /// Default database; empty for none.
         database: String,
-        /// As it was run.
+        /// As it was run, converted to Unicode.
         text: String,
         /// The raw QUERY event, with the session that it ran in.
         event: Event,
@@ -95,9 +94,11 @@ pub struct Changes {
     tables: HashMap<u64, Arc<Table>>,
     /// The rows event that is being walked through, and where its next row begins.
     rows: Option<(Event, usize)>,
-    stated: bool,
-    /// Somewhere the transaction goes back to a savepoint.
-    goes_back: bool,
+    /// Row events so far.
+    row_events: u64,
+    /// `None` if the transaction could not be read ahead.
+    outline: Option<Outline>,
+    report_statements: bool,
     verbatim: bool,
     convert_charsets: bool,
     more: More,
@@ -124,24 +125,29 @@ impl Changes {
     /// # Errors
     /// [`Error::Binlog`].
     pub fn of(transaction: &Transaction, dialect: Dialect) -> Result<Changes, Error> {
-        let mut changes = Changes {
-            class: transaction.class,
-            dialect,
-            events: vec![events(&transaction.events)],
-            tables: HashMap::new(),
-            rows: None,
-            stated: false,
-            goes_back: false,
-            verbatim: false,
-            convert_charsets: false,
-            more: More(Box::new(std::iter::empty())),
-        };
-        changes.goes_back = changes.looks_back(&transaction.events)?;
-        Ok(changes)
+        let open = || Ok(std::iter::once(Ok(transaction.events.clone())));
+        Ok(Changes::in_chunks(dialect, open)?.with_class(transaction.class))
+    }
+
+    /// Of a transaction of rows whose raw events come in chunks of whole events. `open` gives them from the
+    /// start, up to three times.
+    ///
+    /// # Errors
+    /// [`Error::Binlog`], and those of the chunks.
+    #[doc(hidden)]
+    pub fn in_chunks<I>(
+        dialect: Dialect,
+        open: impl Fn() -> Result<I, Error>,
+    ) -> Result<Changes, Error>
+    where
+        I: Iterator<Item = Result<Bytes, Error>> + Send + 'static,
+    {
+        let outline = Some(Outline::read(dialect, &open)?);
+        Ok(Changes { outline, ..Changes::in_pieces(dialect, open()?) })
     }
 
     /// Of a transaction of rows whose raw events come in pieces of whole events. Its savepoints are all
-    /// told: whether it goes back to one shows only later.
+    /// told, and so are the rows that it rolls back: whether it goes back to one shows only later.
     pub fn in_pieces(
         dialect: Dialect,
         pieces: impl Iterator<Item = Result<Bytes, Error>> + Send + 'static,
@@ -152,8 +158,9 @@ impl Changes {
             events: Vec::new(),
             tables: HashMap::new(),
             rows: None,
-            stated: false,
-            goes_back: true,
+            row_events: 0,
+            outline: None,
+            report_statements: false,
             verbatim: false,
             convert_charsets: false,
             more: More(Box::new(pieces)),
@@ -173,26 +180,16 @@ impl Changes {
         Changes { convert_charsets, ..self }
     }
 
-    /// A savepoint that nobody goes back to changes nothing; the others are told.
-    fn looks_back(&self, raw: &Bytes) -> Result<bool, Error> {
-        for event in events(raw) {
-            let event = event?;
-            let found = match event.header.kind {
-                EventKind::TRANSACTION_PAYLOAD => {
-                    self.looks_back(&expand_payload(&event, self.dialect.checksum, EXPANDED_MAX)?)?
-                }
-                EventKind::QUERY | EventKind::QUERY_COMPRESSED => {
-                    let event = expand_compressed(&event, self.dialect.checksum, EXPANDED_MAX)?;
-                    let query = QueryEvent::decode(event.body(self.dialect.checksum)?)?;
-                    query.role() == QueryRole::RollbackTo
-                }
-                _ => false,
-            };
-            if found {
-                return Ok(true);
-            }
-        }
-        Ok(false)
+    /// The same with DML in statement format as [`Change::Statement`], instead of an error.
+    #[doc(hidden)]
+    pub fn report_statements(self, report_statements: bool) -> Changes {
+        Changes { report_statements, ..self }
+    }
+
+    /// The start of the transaction's first DML in statement format, quoted.
+    #[doc(hidden)]
+    pub fn first_dml(&self) -> Option<&str> {
+        self.outline.as_ref()?.first_dml.as_deref()
     }
 
     fn step(&mut self) -> Result<Option<Change>, Error> {
@@ -239,8 +236,19 @@ impl Changes {
                     self.tables.insert(id, Arc::new(table));
                 }
             }
-            kind if kind.is_rows() => self.rows = Some((event, 0)),
-            EventKind::QUERY => return self.query(&event),
+            kind if kind.is_rows() => {
+                let undone = |outline: &Outline| outline.is_undone(self.row_events);
+                self.rows = (!self.outline.as_ref().is_some_and(undone)).then_some((event, 0));
+                self.row_events += 1;
+            }
+            EventKind::QUERY | EventKind::EXECUTE_LOAD_QUERY => return self.query(&event),
+            // The context of the statement that follows.
+            EventKind::INTVAR
+            | EventKind::RAND
+            | EventKind::USER_VAR
+            | EventKind::BEGIN_LOAD_QUERY
+            | EventKind::APPEND_BLOCK
+            | EventKind::DELETE_FILE => {}
             EventKind::GTID
             | EventKind::ANONYMOUS_GTID
             | EventKind::GTID_TAGGED
@@ -254,10 +262,13 @@ impl Changes {
         Ok(None)
     }
 
-    fn query(&mut self, event: &Event) -> Result<Option<Change>, Error> {
-        let query = QueryEvent::decode(event.body(self.dialect.checksum)?)?;
-        let takes_statement = !self.stated
-            && matches!(self.class, TransactionClass::Ddl | TransactionClass::CreateSelect);
+    fn query(&self, event: &Event) -> Result<Option<Change>, Error> {
+        let Some(body) = query_body(event, self.dialect.checksum)? else { return Ok(None) };
+        let query = QueryEvent::decode(&body)?;
+        // Rolled-back rows are left out, but a statement may have had effects that no rollback undoes.
+        let has_savepoints = self.outline.as_ref().is_none_or(|outline| {
+            self.report_statements && outline.rolls_back && outline.first_dml.is_some()
+        });
         match query.role() {
             QueryRole::Begin
             | QueryRole::Commit
@@ -266,25 +277,24 @@ impl Changes {
             | QueryRole::XaPrepare
             | QueryRole::XaCommit
             | QueryRole::XaRollback => return Ok(None),
-            QueryRole::Savepoint | QueryRole::RollbackTo if self.goes_back => {}
-            QueryRole::Savepoint => return Ok(None),
-            QueryRole::Rollback => {
+            QueryRole::Rollback if self.outline.is_none() => {
                 let what = "a rolled-back transaction that changed non-transactional tables";
                 return Err(Error::Untellable { what: what.to_owned() });
             }
+            QueryRole::Savepoint | QueryRole::RollbackTo | QueryRole::Rollback => {
+                let text = String::from_utf8_lossy(query.text).into_owned();
+                return Ok(has_savepoints.then(|| statement(event, &query, text)));
+            }
             // The second half of a two-phase ALTER is the statement; this one changes nothing.
             QueryRole::Other if query.session()?.announces_alter() => return Ok(None),
-            _ if takes_statement => self.stated = true,
-            _ => {
-                let head = String::from_utf8_lossy(query.text.get(..80).unwrap_or(query.text));
-                return Err(Error::Untellable {
-                    what: format!("a statement-format change, {head:?},"),
-                });
-            }
+            _ => {}
         }
-        let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
-        let (database, text) = (text(query.database), text(query.text));
-        Ok(Some(Change::Statement { database, text, event: event.clone() }))
+        let text = statement_text::decode(event, &query, self.class, self.dialect);
+        if !self.report_statements && is_dml(&text, event) {
+            let what = format!("the statement-format change {}", excerpt(&text));
+            return Err(Error::Untellable { what });
+        }
+        Ok(Some(statement(event, &query, text)))
     }
 
     /// The row that begins at `offset`, with the rest of the event kept for later.
@@ -320,6 +330,11 @@ impl Changes {
         self.rows = Some((event, next));
         Ok(Some(Change::Row(RowChange { table, flags, operation, before, after })))
     }
+}
+
+fn statement(event: &Event, query: &QueryEvent<'_>, text: String) -> Change {
+    let database = String::from_utf8_lossy(query.database).into_owned();
+    Change::Statement { database, text, event: event.clone() }
 }
 
 /// Cells becoming values.

@@ -63,7 +63,15 @@ pub fn shown_as_hex(value: &Value) -> Option<String> {
 
 /// Two letters for each byte.
 pub fn digits(bytes: &[u8]) -> String {
-    hex::encode_upper(bytes)
+    // Values have up to 1 GiB, and `hex::encode_upper` builds its result one `char` at a time.
+    const DIGITS: &[u8; 16] = b"0123456789ABCDEF";
+    let mut text = vec![0; bytes.len() * 2];
+    let (letters, mut at) = (&mut text[..], 0);
+    for &byte in bytes {
+        (letters[at], letters[at + 1]) = (DIGITS[byte as usize >> 4], DIGITS[byte as usize & 15]);
+        at += 2;
+    }
+    String::from_utf8(text).unwrap_or_default()
 }
 
 fn binary(bytes: &[u8]) -> String {

@@ -21,7 +21,9 @@ use std::sync::Arc;
 
 pub use columns::{LIST, Special};
 
-use plimsoll_mysql::changes::{Change, Dialect, Numbered, RowChange, Table};
+use plimsoll_mysql::binlog::{Event, QueryEvent};
+use plimsoll_mysql::changes::statement::is_temporary;
+use plimsoll_mysql::changes::{Change, Dialect, Numbered, RowChange, THREAD_SPECIFIC, Table};
 
 /// What the statements are made for. Strict, so that a table that is not the source's refuses what does
 /// not fit; but nothing is refused that the source has accepted.
@@ -57,12 +59,20 @@ pub struct Speaker {
     known: HashMap<(String, String), Arc<HashMap<String, Special>>>,
     /// Flags of the rows event that the session stands as.
     flags: u16,
+    /// The source has logged a temporary table.
+    has_temporary_tables: bool,
 }
 
 impl Speaker {
     /// For a session as [`SESSION`] makes it.
     pub fn new(catalog: Catalog, without_triggers: bool) -> Speaker {
-        Speaker { catalog, without_triggers, known: HashMap::new(), flags: 0 }
+        Speaker {
+            catalog,
+            without_triggers,
+            known: HashMap::new(),
+            flags: 0,
+            has_temporary_tables: false,
+        }
     }
 
     /// Says the next change.
@@ -72,12 +82,35 @@ impl Speaker {
     pub fn say(&mut self, one: &Numbered, dialect: Dialect) -> Result<Said, Unsaid> {
         match &one.change {
             Change::Row(row) => self.row(row, one.last),
-            Change::Statement { event, .. } => {
-                // It may have made any table another one.
-                self.known.clear();
-                statement::say(event, dialect, self.without_triggers)
-            }
+            Change::Statement { event, text, .. } => self.statement(event, text, dialect),
         }
+    }
+
+    /// A comment in the place of a change. `text` has no line break.
+    pub(super) fn comment(&mut self, text: &str) -> Said {
+        let mut sql = String::new();
+        self.checks(0, &mut sql);
+        Said { sql: format!("{sql}-- {text}\n").into_bytes(), joins: true }
+    }
+
+    fn statement(&mut self, event: &Event, text: &str, dialect: Dialect) -> Result<Said, Unsaid> {
+        let said = statement::say(event, dialect, self.without_triggers)?;
+        // It may have made any table another one.
+        self.known.clear();
+        let (mut before, mut after) = (String::new(), "");
+        self.checks(0, &mut before);
+        // A temporary table must be visible only to the statements of the connection that created it.
+        // Setting the id takes a privilege, so it is not done before there is such a table.
+        let temporary = is_temporary(text);
+        self.has_temporary_tables |= temporary;
+        if (temporary || self.has_temporary_tables && event.header.flags.has(THREAD_SPECIFIC))
+            && let Ok(query) = event.body(dialect.checksum).and_then(QueryEvent::decode)
+        {
+            let id = query.thread_id;
+            before += &format!("SET @plimsoll_thread=@@pseudo_thread_id,pseudo_thread_id={id};\n");
+            after = "SET pseudo_thread_id=@plimsoll_thread;\n";
+        }
+        Ok(Said { sql: [before.as_bytes(), &said.sql, after.as_bytes()].concat(), ..said })
     }
 
     fn row(&mut self, row: &RowChange, last: bool) -> Result<Said, Unsaid> {

@@ -1,0 +1,66 @@
+//! One change as a line of the feed (`schemas/change.md`), in either format.
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use plimsoll_mysql::binlog::QueryRole;
+use plimsoll_mysql::changes::statement::{excerpt, is_dml};
+use plimsoll_mysql::changes::{self, Change, Dialect, Envelope, Line, Numbered};
+use serde_json::json;
+
+use super::sql::Unsaid;
+use super::{Error, Language};
+
+/// The line for a change.
+pub(super) fn format(
+    language: &mut Language,
+    envelope: &Envelope,
+    one: &Numbered,
+    dialect: Dialect,
+) -> Result<String, Error> {
+    let Language::Sql(speaker) = language else { return Ok(Line::new(envelope, one).to_string()) };
+    let mut line = json!({
+        "token": envelope.token, "lsn": envelope.lsn, "timestamp": envelope.timestamp,
+        "index": one.index, "last": one.last, "op": "sql",
+    });
+    let said = match &one.change {
+        Change::Statement { text, event, .. } if is_dml(text, event) => {
+            line["statement"] = json!(text);
+            speaker.comment(&format!("not applied: {}", describe(envelope, &excerpt(text))))
+        }
+        // The rows that these undo are left out already.
+        Change::Statement { text, .. } if is_rollback_marker(text) => {
+            speaker.comment(&excerpt(text))
+        }
+        _ => speaker.say(one, dialect).map_err(|what| Error::Unsaid { lsn: envelope.lsn, what })?,
+    };
+    line["joins"] = json!(said.joins);
+    line["sql"] = match std::str::from_utf8(&said.sql) {
+        Ok(text) => json!(text),
+        Err(_) => json!({ "base64": STANDARD.encode(&said.sql) }),
+    };
+    Ok(line.to_string())
+}
+
+/// Ends a feed before a transaction with DML in statement format. `statement` is quoted.
+pub(super) fn statement_error(language: &Language, envelope: &Envelope, statement: &str) -> Error {
+    let Envelope { token, lsn, .. } = envelope;
+    let what = format!(
+        "{} (continue with --report-statements or report_statements=true, or skip its transaction \
+         with the token {token})",
+        describe(envelope, statement)
+    );
+    match language {
+        Language::Json => Error::Changes { lsn: *lsn, source: changes::Error::Untellable { what } },
+        Language::Sql(_) => Error::Unsaid { lsn: *lsn, what: Unsaid(what) },
+    }
+}
+
+fn describe(Envelope { gtid, position, .. }: &Envelope, statement: &str) -> String {
+    let gtid = gtid.as_ref().map(|gtid| format!(", GTID {gtid}")).unwrap_or_default();
+    format!("the statement-format change {statement} at source position {position}{gtid}")
+}
+
+fn is_rollback_marker(text: &str) -> bool {
+    let role = QueryRole::of(text.as_bytes());
+    matches!(role, QueryRole::Savepoint | QueryRole::RollbackTo | QueryRole::Rollback)
+}

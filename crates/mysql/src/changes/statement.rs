@@ -1,0 +1,160 @@
+//! Classifies the statements of a binlog: DML in statement format, or anything else.
+
+use bytes::Bytes;
+
+use super::Error;
+use crate::binlog::{self, Checksum, Event, EventKind, QueryEvent, StatusVars};
+use crate::lexer::{Lexer, Token};
+use crate::server::Family;
+
+/// First keywords of statements that are logged because they changed rows. A call of a stored function
+/// is logged as SELECT.
+const DML: &[&str] =
+    &["INSERT", "UPDATE", "DELETE", "REPLACE", "LOAD", "SELECT", "WITH", "DO", "CALL", "EXECUTE"];
+
+/// Characters of a statement that a message quotes.
+const EXCERPT_CHARS: usize = 200;
+
+/// The body of a QUERY event, or of an EXECUTE_LOAD_QUERY event in the same layout.
+pub(super) fn query_body(event: &Event, checksum: Checksum) -> Result<Option<Bytes>, Error> {
+    /// Length of a QUERY event's fixed fields, and of the file fields that LOAD DATA adds.
+    const FIXED: usize = 13;
+    Ok(match event.header.kind {
+        EventKind::QUERY => Some(event.raw.slice_ref(event.body(checksum)?)),
+        EventKind::EXECUTE_LOAD_QUERY => {
+            let mut reader = binlog::reader::Reader::new(event.body(checksum)?, "LOAD DATA");
+            let (fixed, _file) = (reader.take(FIXED)?, reader.take(FIXED)?);
+            Some([fixed, reader.rest()].concat().into())
+        }
+        _ => None,
+    })
+}
+
+/// The tokens of the statement itself, without comments and MariaDB's `SET STATEMENT … FOR`.
+fn tokens(lexer: Lexer<'_>) -> impl Iterator<Item = Token<'_>> + Clone {
+    let mut all = lexer.filter(|token| !matches!(token, Token::Comment(_)));
+    loop {
+        let mut rest = all.clone();
+        let mut next_is = |word| rest.next().is_some_and(|token| token.is(word));
+        if !(next_is("SET") && next_is("STATEMENT") && rest.any(|token| token.is("FOR"))) {
+            return all;
+        }
+        all = rest;
+    }
+}
+
+/// Whether the statement changes rows without row events: DML, or `CREATE TABLE … SELECT` as the client
+/// sent it. `text` is the statement of `event`, converted to Unicode.
+pub fn is_dml(text: &str, event: &Event) -> bool {
+    // A checksum would only lengthen the event's own text, which is not used.
+    let body = query_body(event, Checksum::None).ok().flatten().unwrap_or_default();
+    let session = QueryEvent::decode(&body).and_then(|query| query.session()).unwrap_or_default();
+    // MySQL logs this variable with every statement.
+    let is_mysql = session.default_collation_for_utf8mb4.is_some();
+    let family = if is_mysql { Family::Mysql } else { Family::Mariadb };
+    changes_rows(Lexer::in_session(
+        text.as_bytes(),
+        &StatusVars { charset: None, ..session },
+        family,
+    ))
+}
+
+fn changes_rows(lexer: Lexer<'_>) -> bool {
+    let mut tokens = tokens(lexer);
+    match tokens.next() {
+        Some(Token::Symbol(b'(')) => true,
+        // MariaDB's `ANALYZE [FORMAT=JSON] UPDATE` runs the statement.
+        Some(first) if first.is("ANALYZE") => {
+            tokens.next().is_some_and(|token| token.is("FORMAT") || token.is_any(DML))
+        }
+        Some(first) if first.is("CREATE") => {
+            let object = tokens.find(|token| !token.is_any(&["OR", "REPLACE"]));
+            object.is_some_and(|object| object.is("TABLE")) && has_query(tokens)
+        }
+        first => first.is_some_and(|first| first.is_any(DML)),
+    }
+}
+
+/// Whether the rest of a CREATE TABLE has a query. Its keywords are reserved, except after a dot.
+fn has_query<'a>(tokens: impl Iterator<Item = Token<'a>>) -> bool {
+    let mut previous: Option<Token<'a>> = None;
+    for token in tokens {
+        if previous == Some(Token::Symbol(b'.')) {
+            previous = None;
+            continue;
+        }
+        // A partition has VALUES IN or VALUES LESS THAN.
+        let constructs_rows = previous.is_some_and(|previous| previous.is("VALUES"))
+            && (token == Token::Symbol(b'(') || token.is("ROW"));
+        if constructs_rows || token.is_any(&["SELECT", "TABLE"]) {
+            return true;
+        }
+        previous = Some(token);
+    }
+    false
+}
+
+/// Whether the statement creates or drops a temporary table or sequence.
+pub fn is_temporary(text: &str) -> bool {
+    let mut tokens =
+        tokens(Lexer::logged(text.as_bytes())).filter(|token| !token.is_any(&["OR", "REPLACE"]));
+    tokens.next().is_some_and(|verb| verb.is_any(&["CREATE", "DROP"]))
+        && tokens.next().is_some_and(|token| token.is("TEMPORARY"))
+}
+
+/// The start of a statement, quoted and on one line.
+pub fn excerpt(text: &str) -> String {
+    let mut rest = text.chars();
+    let start: String = rest.by_ref().take(EXCERPT_CHARS).collect();
+    format!("{start:?}{}", if rest.next().is_some() { "…" } else { "" })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn statements_that_change_rows() {
+        for text in [
+            "insert into t values (1)",
+            "/* app */ -- x\n REPLACE INTO t SELECT 1",
+            "/*!40000 DELETE FROM t */",
+            "SELECT `d`.`f`()",
+            "with x as (select 1) update t, x set a = 1",
+            "SET STATEMENT max_statement_time=1 FOR UPDATE t SET a = 1",
+            "ANALYZE FORMAT=JSON DELETE FROM t",
+            "analyze update t set a = 1",
+            "create or replace table t (select 1)",
+            "CREATE TABLE t AS VALUES (1)",
+            "CREATE TABLE t VALUES ROW(1)",
+            "CREATE TABLE t TABLE u",
+        ] {
+            assert!(changes_rows(Lexer::logged(text.as_bytes())), "{text}");
+        }
+    }
+
+    #[test]
+    fn other_statements() {
+        for text in [
+            "",
+            "ANALYZE TABLE t",
+            "TRUNCATE t",
+            "GRANT SELECT ON *.* TO u",
+            "SET STATEMENT lock_wait_timeout=1 FOR ALTER TABLE t ADD a INT",
+            "CREATE VIEW v AS SELECT 1",
+            "CREATE TABLE d.select (`table` INT COMMENT 'select') /* select */",
+            "CREATE TABLE d.values (a INT)",
+            "CREATE TABLE t (a INT) PARTITION BY LIST (a) (PARTITION p VALUES IN (1))",
+            "CREATE TEMPORARY TABLE t SELECT 1",
+        ] {
+            assert!(!changes_rows(Lexer::logged(text.as_bytes())), "{text}");
+        }
+    }
+
+    #[test]
+    fn temporary_tables() {
+        assert!(is_temporary("create or replace temporary table t (a int)"));
+        assert!(is_temporary("DROP /*!40005 TEMPORARY */ TABLE IF EXISTS `t`"));
+        assert!(!is_temporary("DROP TABLE temporary"));
+    }
+}

@@ -1,0 +1,79 @@
+//! Reads the JSON feed in step with a test's statements.
+
+use std::collections::HashMap;
+use std::process::Stdio;
+
+use serde_json::Value;
+use serde_json::value::RawValue;
+use tokio::io::{AsyncBufReadExt, BufReader, Lines};
+use tokio::process::{Child, ChildStdout, Command};
+
+use crate::support::operator::SOON;
+use crate::support::playground::{PLIMSOLL, Server};
+use crate::support::{Context, Result, bail, ensure, http, sql};
+
+/// Logged each time, whether the database exists or not.
+const MARK: &str = "CREATE DATABASE IF NOT EXISTS feed_mark";
+
+/// Parses a line. Floating-point values are parsed again, because serde_json may miss their last bit.
+fn parse(text: &str) -> Result<Value> {
+    let mut line: Value = serde_json::from_str(text)?;
+    let fields: HashMap<String, &RawValue> = serde_json::from_str(text)?;
+    for image in ["before", "after"] {
+        let row: Option<HashMap<String, &RawValue>> = serde_json::from_str(fields[image].get())?;
+        for (column, raw) in row.into_iter().flatten() {
+            if line[image][&column].is_f64() {
+                line[image][&column] = raw.get().parse::<f64>()?.into();
+            }
+        }
+    }
+    Ok(line)
+}
+
+/// A running `plimsoll tail`.
+pub struct Feed {
+    source: Server,
+    child: Child,
+    lines: Lines<BufReader<ChildStdout>>,
+}
+
+impl Feed {
+    /// Starts after everything that is committed.
+    pub async fn open(source: &Server, flags: &[&str]) -> Result<Feed> {
+        Feed::after(source, &http::token(&source.agent.http).await?, flags)
+    }
+
+    /// Starts after a token.
+    pub fn after(source: &Server, token: &str, flags: &[&str]) -> Result<Feed> {
+        let mut command = Command::new(PLIMSOLL);
+        command.args(["tail", "--agent", &source.agent.http, &format!("--from={token}")]);
+        command.args(flags).stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true);
+        let mut child = command.spawn()?;
+        let lines = BufReader::new(child.stdout.take().context("no output")?).lines();
+        Ok(Feed { source: source.clone(), child, lines })
+    }
+
+    /// The lines for what was committed since the last call. Only one feed may be read at a time.
+    pub async fn read(&mut self) -> Result<Vec<Value>> {
+        sql::run(&self.source, &[MARK]).await?;
+        let mut all = Vec::new();
+        while let Some(line) = tokio::time::timeout(SOON, self.lines.next_line()).await?? {
+            let line = parse(&line)?;
+            if line["statement"] == MARK {
+                return Ok(all);
+            }
+            all.push(line);
+        }
+        bail!("the feed ended after {:?}: {}", all.last(), self.error().await?)
+    }
+
+    /// Waits for the feed to fail without another line, and returns its message.
+    pub async fn error(&mut self) -> Result<String> {
+        let line = tokio::time::timeout(SOON, self.lines.next_line()).await??;
+        ensure!(line.is_none(), "the feed continues: {line:?}");
+        let mut message = Vec::new();
+        tokio::io::copy(self.child.stderr.as_mut().context("no output")?, &mut message).await?;
+        ensure!(!self.child.wait().await?.success(), "tail ended with success");
+        Ok(String::from_utf8(message)?)
+    }
+}

@@ -1,0 +1,218 @@
+//! Random column definitions and values. Sessions are not strict, so the server clips what does not fit.
+
+use crate::support::Family;
+use crate::support::random::Choices;
+
+/// A character set, and some of its characters.
+#[derive(Clone)]
+pub struct Charset {
+    pub name: String,
+    pub letters: Vec<char>,
+}
+
+/// A column type, or a family of them.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub enum Kind {
+    Integer(&'static str, u32),
+    Decimal,
+    Float(&'static str),
+    Bit,
+    Year,
+    Date,
+    Time,
+    DateTime(&'static str),
+    /// A type name and its greatest length, if it takes one.
+    Text(&'static str, u64),
+    Bytes(&'static str, u64),
+    Compressed(&'static str),
+    Labels(&'static str),
+    Json,
+    Geometry,
+    Vector,
+    Uuid,
+    Inet(&'static str),
+    Generated(&'static str),
+}
+
+/// Every kind that the server has.
+pub fn kinds(family: Family, version: (u32, u32)) -> Vec<Kind> {
+    use Kind::*;
+    let mut all = vec![Decimal, Bit, Year, Date, Time, Json, Geometry];
+    all.extend([Integer("TINYINT", 8), Integer("SMALLINT", 16), Integer("MEDIUMINT", 24)]);
+    all.extend([Integer("INT", 32), Integer("BIGINT", 64), Float("FLOAT"), Float("DOUBLE")]);
+    all.extend([DateTime("DATETIME"), DateTime("TIMESTAMP"), Labels("ENUM"), Labels("SET")]);
+    all.extend([Text("CHAR", 255), Text("VARCHAR", 400)]);
+    all.extend([Bytes("BINARY", 255), Bytes("VARBINARY", 400)]);
+    all.extend(["TINYTEXT", "TEXT", "MEDIUMTEXT", "LONGTEXT"].map(|name| Text(name, 0)));
+    all.extend(["TINYBLOB", "BLOB", "MEDIUMBLOB", "LONGBLOB"].map(|name| Bytes(name, 0)));
+    all.extend([Generated("VIRTUAL"), Generated("STORED")]);
+    if family == Family::Mariadb {
+        all.extend([Uuid, Inet("INET4"), Inet("INET6"), Compressed("TEXT")]);
+        all.extend(["VARCHAR(60)", "VARCHAR(255)", "VARCHAR(900)"].map(Compressed));
+    }
+    if version >= if family == Family::Mariadb { (11, 7) } else { (9, 0) } {
+        all.push(Vector);
+    }
+    all
+}
+
+/// One of `all`.
+pub fn one_of<T: Clone>(choices: &mut Choices, all: &[T]) -> T {
+    all[choices.pick(0..all.len() as u64) as usize].clone()
+}
+
+/// A column of a random table.
+pub struct Column {
+    pub kind: Kind,
+    pub definition: String,
+    letters: Vec<char>,
+    /// Its length, precision or number of labels.
+    size: u64,
+    scale: u64,
+}
+
+impl Column {
+    pub fn new(choices: &mut Choices, kind: Kind, charset: &Charset) -> Column {
+        let (least, most) = match kind {
+            Kind::Decimal => (1, 65),
+            Kind::Bit | Kind::Labels("SET") => (1, 64),
+            Kind::Labels(_) => (1, 300),
+            Kind::Vector => (1, 9),
+            Kind::Text(_, most) | Kind::Bytes(_, most) => (0, most),
+            _ => (0, 6),
+        };
+        let any = choices.pick(least..most + 1);
+        let size = one_of(choices, &[least, most, any, any]);
+        let scale = choices.pick(0..size.min(30) + 1);
+        let sign = one_of(choices, &["", "", " UNSIGNED", " ZEROFILL"]);
+        let set = format!("CHARACTER SET {}", charset.name);
+        let definition = match kind {
+            Kind::Integer(name, _) | Kind::Float(name) => format!("{name}{sign}"),
+            Kind::Decimal => format!("DECIMAL({size},{scale}){sign}"),
+            Kind::Bit | Kind::Time | Kind::Vector => format!("{kind:?}({size})"),
+            Kind::DateTime(name) => format!("{name}({size}) NULL"),
+            Kind::Text(name, 0) => format!("{name} {set}"),
+            Kind::Text(name, _) => format!("{name}({size}) {set}"),
+            Kind::Bytes(name, 0) | Kind::Inet(name) => name.to_owned(),
+            Kind::Bytes(name, _) => format!("{name}({size})"),
+            Kind::Compressed(name) => format!("{name} COMPRESSED {set}"),
+            Kind::Labels(name) => {
+                let letters = charset.letters.iter().filter(|letter| letter.is_alphabetic());
+                let labels = (0..size).zip(letters.cycle()).map(|(n, one)| format!("'{one}{n}'"));
+                format!("{name}({}) {set}", labels.collect::<Vec<_>>().join(","))
+            }
+            Kind::Generated(how) => match choices.pick(0..3) {
+                0 => format!("INT AS (-id) {how}"),
+                1 => format!("INT UNSIGNED AS (id + 4000000000) {how}"),
+                _ => format!("VARCHAR(9) {set} AS (id + 1) {how}"),
+            },
+            Kind::Year | Kind::Date | Kind::Json | Kind::Geometry | Kind::Uuid => {
+                format!("{kind:?}")
+            }
+        };
+        Column { kind, definition, letters: charset.letters.clone(), size, scale }
+    }
+
+    /// An SQL expression.
+    pub fn value(&self, choices: &mut Choices) -> String {
+        if !matches!(self.kind, Kind::Generated(_)) && choices.pick(0..8) == 0 {
+            return "NULL".to_owned();
+        }
+        let sign = one_of(choices, &["", "-"]);
+        match self.kind {
+            Kind::Integer(_, bits) => format!("{sign}{}", bits_of(choices, bits.into())),
+            Kind::Decimal => {
+                let whole = digits(choices, self.size - self.scale);
+                format!("{sign}0{whole}.{}0", digits(choices, self.scale))
+            }
+            Kind::Float(name) => float(choices, if name == "FLOAT" { 40 } else { 300 }),
+            Kind::Bit | Kind::Labels("SET") => bits_of(choices, self.size).to_string(),
+            Kind::Labels(_) => edge(choices, self.size).to_string(),
+            Kind::Year => (1900 + edge(choices, 255)).to_string(),
+            Kind::Date => format!("'{}'", date(choices, 0, 9999)),
+            Kind::Time => format!("'{sign}{}'", clock(choices, 838)),
+            Kind::DateTime(name) => {
+                let (first, last) = if name == "DATETIME" { (0, 9999) } else { (1970, 2038) };
+                format!("'{} {}'", date(choices, first, last), clock(choices, 23))
+            }
+            Kind::Text(..) | Kind::Compressed(_) => {
+                let letters = (0..edge(choices, 12)).map(|_| one_of(choices, &self.letters));
+                let text = hex::encode(letters.collect::<String>());
+                let count = one_of(choices, &[1, 1, 40]);
+                format!("REPEAT(_utf8mb4 X'{text}', {count})")
+            }
+            Kind::Bytes(..) => {
+                let len = edge(choices, 9);
+                format!("REPEAT(X'{}', {})", bytes(choices, len), one_of(choices, &[1, 1, 40]))
+            }
+            Kind::Json => format!("JSON_ARRAY({})", json(choices, 2)),
+            Kind::Geometry => {
+                let point = format!("POINT({}, {})", float(choices, 30), float(choices, 30));
+                one_of(choices, &[format!("LINESTRING({point}, POINT(0, 1))"), point])
+            }
+            Kind::Vector => {
+                let number = |_| (choices.pick(0..2000) as f32 / 7.0 - 99.0).to_le_bytes();
+                format!("X'{}'", hex::encode((0..self.size).flat_map(number).collect::<Vec<_>>()))
+            }
+            Kind::Uuid => format!("'{}-1{}'", bytes(choices, 6), &bytes(choices, 10)[1..]),
+            Kind::Inet(name) => {
+                format!("X'{}'", bytes(choices, if name == "INET4" { 4 } else { 16 }))
+            }
+            Kind::Generated(_) => "DEFAULT".to_owned(),
+        }
+    }
+}
+
+/// Up to `most`, and often at an end.
+fn edge(choices: &mut Choices, most: u64) -> u64 {
+    let any = choices.pick(0..most + 1);
+    one_of(choices, &[0, most, any, any, any])
+}
+
+fn bits_of(choices: &mut Choices, bits: u64) -> u64 {
+    let all = u64::MAX >> (64 - bits);
+    let any = choices.pick(0..u64::MAX) & all;
+    one_of(choices, &[0, 1, all, all / 2, all / 2 + 1, any, any])
+}
+
+fn digits(choices: &mut Choices, most: u64) -> String {
+    let range = one_of(choices, &[0..10, 0..10, 9..10, 0..2]);
+    (0..edge(choices, most)).map(|_| choices.pick(range.clone()).to_string()).collect()
+}
+
+fn bytes(choices: &mut Choices, len: u64) -> String {
+    (0..len).map(|_| format!("{:02x}", edge(choices, 255))).collect()
+}
+
+fn float(choices: &mut Choices, exponent_max: u64) -> String {
+    let (sign, exponent_sign) = (one_of(choices, &["", "-"]), one_of(choices, &["", "-"]));
+    let most = one_of(choices, &[17, exponent_max]);
+    let (first, rest) = (choices.pick(0..10), digits(choices, 17));
+    format!("{sign}{first}.{rest}0e{exponent_sign}{}", choices.pick(0..most + 1))
+}
+
+fn date(choices: &mut Choices, first_year: u64, last_year: u64) -> String {
+    let year = first_year + edge(choices, last_year - first_year);
+    format!("{year:04}-{:02}-{:02}", edge(choices, 12), edge(choices, 31))
+}
+
+fn clock(choices: &mut Choices, hours: u64) -> String {
+    let (hour, minute, second) = (edge(choices, hours), edge(choices, 59), edge(choices, 59));
+    format!("{hour:02}:{minute:02}:{second:02}.{:06}", edge(choices, 999_999))
+}
+
+fn json(choices: &mut Choices, depth: u32) -> String {
+    match choices.pick(if depth == 0 { 2 } else { 0 }..9) {
+        0 => format!("JSON_ARRAY({}, {})", json(choices, depth - 1), json(choices, depth - 1)),
+        1 => format!("JSON_OBJECT('é\"', {}, '', JSON_OBJECT())", json(choices, depth - 1)),
+        2 | 3 => float(choices, 300),
+        4 => {
+            let bits = one_of(choices, &[16, 32, 64]);
+            format!("{}{}", one_of(choices, &["", "-"]), bits_of(choices, bits))
+        }
+        5 => format!("-0{}.{}0", digits(choices, 20), digits(choices, 20)),
+        6 => format!("CAST('-{}' AS TIME(6))", clock(choices, 837)),
+        7 => format!("CAST('2024-02-29 {}' AS DATETIME(6))", clock(choices, 23)),
+        _ => one_of(choices, &["NULL", "TRUE", "'\\0\\n\\\\/\u{7f}🚢'", "DATE'2024-01-02'"]).into(),
+    }
+}
