@@ -41,7 +41,6 @@ fn client(program: &str, server: &Server) -> Command {
 async fn restore_all_databases(play: &Playground) -> Result<()> {
     let (source, file) = (play.source()?, play.dir().join("all.sql"));
     let mut dump = client("mariadb-dump", &source);
-    dump.arg("--net-buffer-length=65536");
     dump.args(["--single-transaction", "--all-databases", "--add-drop-database", "--result-file"]);
     ensure!(dump.arg(&file).status().await?.success(), "mariadb-dump failed");
     let input = Stdio::from(std::fs::File::open(&file)?);

@@ -31,6 +31,9 @@ const BOTH: &[&[u8]] = &[
     b"SET GLOBAL log_bin_trust_function_creators = 1",
     b"CREATE FUNCTION untrusted() RETURNS INT RETURN RAND()",
     b"CREATE TABLE first (a INT) ENGINE=MyISAM",
+    // Several chunks, as a dump has them.
+    b"CREATE TABLE large (a MEDIUMTEXT) ENGINE=MyISAM",
+    b"INSERT INTO large SELECT REPEAT('x', 900000) FROM (SELECT 1 UNION SELECT 2 UNION SELECT 3) n",
     b"!DROP TABLE first, missing",
     b"CREATE VIEW v AS SELECT CURRENT_USER() IS NULL AS u",
     b"!DROP VIEW v, missing",
@@ -45,6 +48,15 @@ const MARIADB: &[&[u8]] = &[
     b"SET STATEMENT lock_wait_timeout = 5 FOR ALTER EVENT plain RENAME TO renamed",
 ];
 
+const MYSQL: &[&[u8]] = &[
+    b"CREATE TABLESPACE space",
+    b"DROP TABLESPACE space",
+    b"DROP SPATIAL REFERENCE SYSTEM 2000",
+    b"SET sql_generate_invisible_primary_key = 1",
+    b"CREATE TABLE generated_key (a INT)",
+    b"SET sql_generate_invisible_primary_key = 0",
+];
+
 pub async fn check(play: &Playground, family: Family) -> Result<()> {
     let source = play.source()?;
     let mut conn = sql::connect(&source).await?;
@@ -52,6 +64,8 @@ pub async fn check(play: &Playground, family: Family) -> Result<()> {
     if family == Family::Mariadb {
         run(&mut conn, &["CREATE EVENT plain ON SCHEDULE EVERY 1 DAY DO DO 1"]).await?;
         run(&mut conn, MARIADB).await?;
+    } else {
+        run(&mut conn, MYSQL).await?;
     }
 
     // Each statement follows one in database `a`, which must not leak into it.

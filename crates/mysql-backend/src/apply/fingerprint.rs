@@ -22,6 +22,15 @@ const ACCOUNTS: &str = "CHECKSUM TABLE mysql.user,mysql.global_priv,mysql.db,mys
     mysql.columns_priv,mysql.procs_priv,mysql.proxies_priv,mysql.roles_mapping,mysql.role_edges,\
     mysql.default_roles,mysql.global_grants,mysql.servers,mysql.func";
 
+/// Further objects of MySQL, each listed for the statements that have its keyword.
+const MYSQL_OBJECTS: [(&str, &str); 2] = [
+    (
+        "TABLESPACE",
+        "SELECT NAME FROM information_schema.INNODB_TABLESPACES WHERE SPACE_TYPE <> 'Single'",
+    ),
+    ("REFERENCE", "SELECT SRS_ID FROM information_schema.ST_SPATIAL_REFERENCE_SYSTEMS"),
+];
+
 /// Starts a fingerprint that has row counts. The first release wrote hexadecimal digits only, and scanned every
 /// named table outside InnoDB.
 const WITHOUT_SCANS: char = 'n';
@@ -77,6 +86,11 @@ pub async fn of_catalog(
     let (swaps, empties) = (is_named("RENAME") || is_named("EXCHANGE"), is_named("TRUNCATE"));
     if !scans && (swaps || empties) {
         sizes(session, &others, swaps, &mut sum).await?;
+    }
+    for (word, sql) in MYSQL_OBJECTS {
+        if !scans && session.family() == Family::Mysql && is_named(word) {
+            sum.add(session.rows(sql).await?);
+        }
     }
     sum.add(session.rows(ACCOUNTS).await?);
     let digest = sum.finish();

@@ -53,15 +53,7 @@ impl Worker<'_> {
         let parts = self.parts;
         let _uninterrupted = parts.uninterrupted.lock().await;
         let tables = self.nontransactional_tables(changes);
-        if parts.options.replica_binlog && changes.first_chunk.is_some() && !tables.is_empty() {
-            // The server would log each chunk under a GTID of its own.
-            let what = format!(
-                "with replica_binlog, a transaction of more than 1 MiB that changes the \
-                 non-transactional table {}",
-                tables[0].display()
-            );
-            return Err(Error::NotApplicable { what });
-        }
+        let whole = self.for_one_gtid(changes, &tables).await?;
         match self.intent.take() {
             None => {
                 let before =
@@ -84,12 +76,29 @@ impl Worker<'_> {
         let (mut begin, _) = self.frame(&[apply]);
         begin.extend(changes.statements.as_ref().map(|_| format!("SAVEPOINT {SAVEPOINT}")));
         self.session.execute_unbounded(begin.join(";")).await?;
-        if let Err(error) = self.send_rows(changes).await {
+        if let Err(error) = self.send_rows(whole.as_ref().unwrap_or(changes)).await {
             // If this fails too, the intent stays, which is safe.
             let _ = self.withdraw_intent(&error, changes, &tables).await;
             return Err(error);
         }
         self.end_nontransactional(mark, apply).await
+    }
+
+    /// With `replica_binlog`, the server would log each chunk of non-transactional rows under a GTID of its own,
+    /// so they are sent together. `None` if the transaction can be sent as it is.
+    async fn for_one_gtid(
+        &mut self,
+        changes: &Changes,
+        tables: &[TableName],
+    ) -> Result<Option<Changes>, Error> {
+        let chunked = changes.first_chunk.filter(|_| self.parts.options.replica_binlog);
+        let (Some(first), Some(table)) = (chunked, tables.first()) else { return Ok(None) };
+        let what = format!(
+            "with replica_binlog, a change to the non-transactional table {} that exceeds \
+             max_allowed_packet or 64 MiB",
+            table.display()
+        );
+        self.unchunked(first).await?.ok_or(Error::NotApplicable { what }).map(Some)
     }
 
     fn nontransactional_tables(&self, changes: &Changes) -> Vec<TableName> {

@@ -77,7 +77,7 @@ impl PacketLimit {
     }
 
     /// The most raw bytes whose base64 fits.
-    fn raw(self) -> usize {
+    pub fn raw(self) -> usize {
         self.text() / 4 * 3
     }
 }

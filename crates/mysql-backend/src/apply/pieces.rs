@@ -49,6 +49,14 @@ impl Run {
         self.walk.cut(limit)
     }
 
+    /// Reads a piece, and keeps what it does for [`Run::last`].
+    ///
+    /// # Errors
+    /// As [`super::changes::changes`].
+    pub fn keep(&mut self, piece: &Bytes) -> Result<(), Error> {
+        self.walk.all(piece)
+    }
+
     /// What the last one does.
     ///
     /// # Errors

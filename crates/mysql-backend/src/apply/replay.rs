@@ -18,6 +18,9 @@ use super::statements::{Sender, Target};
 use super::worker::Worker;
 use super::{Error, Format};
 
+/// The most that [`Worker::unchunked`] holds in memory, whatever `max_allowed_packet` allows (I14).
+const WHOLE_MAX: usize = 64 << 20;
+
 const INCOMPLETE: Error =
     Error::Malformed { what: "a chunked transaction is incomplete in the log" };
 
@@ -27,7 +30,13 @@ impl Worker<'_> {
         self.send_all(&[changes]).await
     }
 
-    /// The same for several transactions, in order.
+    /// The chunked transaction that begins at `first`, in memory, if one BINLOG statement can carry it.
+    pub async fn unchunked(&mut self, first: Lsn) -> Result<Option<Changes>, Error> {
+        let chunks = Chunks::new(&self.parts.reader, first, &self.format, self.limit)?;
+        tokio::task::spawn_blocking(|| chunks.read_all()).await.map_err(|_| Error::ReaderGone)?
+    }
+
+    /// As [`Worker::send_rows`], for several transactions in order.
     pub async fn send_all(&mut self, all: &[&Changes]) -> Result<(), Error> {
         let (reader, server) = (&self.parts.reader, &self.parts.options.server);
         Box::pin(send_all(&mut self.session, server, reader, all, &self.format, self.limit)).await
@@ -66,14 +75,7 @@ async fn send_chunks(
     format: &Format,
     limit: PacketLimit,
 ) -> Result<(), Error> {
-    let mut chunks = Chunks {
-        cursor: reader.cursor(first)?,
-        records: VecDeque::new(),
-        next: first,
-        run: None,
-        format: format.clone(),
-        limit,
-    };
+    let mut chunks = Chunks::new(reader, first, format, limit)?;
     loop {
         let read = tokio::task::spawn_blocking(move || chunks.read().map(|rows| (chunks, rows)));
         let (rest, rows) = read.await.map_err(|_| Error::ReaderGone)??;
@@ -96,6 +98,42 @@ struct Chunks {
 }
 
 impl Chunks {
+    fn new(
+        reader: &LogReader,
+        first: Lsn,
+        format: &Format,
+        limit: PacketLimit,
+    ) -> Result<Chunks, Error> {
+        let (cursor, format) = (reader.cursor(first)?, format.clone());
+        Ok(Chunks { cursor, records: VecDeque::new(), next: first, run: None, format, limit })
+    }
+
+    /// The rows of all chunks; `None` if they do not fit in one packet.
+    fn read_all(mut self) -> Result<Option<Changes>, Error> {
+        let mut room = self.limit.raw().min(WHOLE_MAX);
+        loop {
+            let Record { lsn, body, .. } = self.record()?;
+            let (events, last) = match body {
+                Body::Chunk(events) => (events, false),
+                Body::ChunkEnd(end) => (end.events, true),
+                Body::Transaction(_) | Body::EpochStart(_) => return Err(INCOMPLETE),
+                Body::Heartbeat { .. } | Body::Membership(_) | Body::FormatDescription { .. } => {
+                    continue;
+                }
+            };
+            let Some(left) = room.checked_sub(events.len()) else { return Ok(None) };
+            let mut run = match self.run.take() {
+                Some(run) => run,
+                None => Run::begun_by(lsn, &events, &self.format)?.ok_or(INCOMPLETE)?,
+            };
+            if last {
+                return run.last(&events, self.limit).map(Some);
+            }
+            run.keep(&events)?;
+            (self.run, room) = (Some(run), left);
+        }
+    }
+
     /// The rows of the next chunk.
     fn read(&mut self) -> Result<Changes, Error> {
         loop {
