@@ -38,6 +38,7 @@ async fn statements_apply_as_they_do_natively(family: Family) -> Result<()> {
     ensure!(ours == theirs, "s2 has GTIDs {ours}, the source {theirs}");
     set_replica_binlog(&play, false).await?;
     interrupted_myisam_changes(&play).await.context("interruptions")?;
+    temporary_tables_outlive_a_retry(&play).await.context("retry")?;
     a_source_restart(&play).await.context("source restart")?;
     undecidable_changes_stop_the_replica(&play).await.context("stops")?;
     play.end().await
@@ -156,8 +157,14 @@ async fn myisam_is_not_scanned(play: &Playground) -> Result<()> {
         "INSERT INTO d.m (v) VALUES (0)",
     ];
     fill.extend(["INSERT INTO d.m (v) SELECT v FROM d.m"; ROWS.ilog2() as usize]);
+    fill.extend([
+        "CREATE TABLE d.log (v LONGTEXT) ENGINE=MyISAM",
+        // Several chunks.
+        "INSERT INTO d.log SELECT REPEAT(id, 600000) FROM d.m WHERE id < 5",
+        "DELETE FROM d.log WHERE v LIKE '2%'",
+    ]);
     sql::run(&source, &fill).await?;
-    compare::caught_up(play).await?;
+    equal(play).await?;
     let replica = play.server("s3")?;
     let read = async || {
         let status = "SHOW GLOBAL STATUS LIKE 'Handler_read_rnd_next'";
@@ -197,11 +204,6 @@ async fn crash_before_checkpoint(play: &Playground, change: &str) -> Result<()> 
 
 async fn interrupted_myisam_changes(play: &Playground) -> Result<()> {
     let (source, replica) = (play.source()?, play.server("s3")?);
-    let table = "CREATE TABLE d.log (v LONGTEXT) ENGINE=MyISAM";
-    let large = "INSERT INTO d.log SELECT REPEAT(id, 500000) FROM d.m WHERE id < 5";
-    sql::run(&source, &[table, large, "DELETE FROM d.log WHERE v LIKE '2%'"]).await?;
-    equal(play).await?;
-
     // Row counts show that an INSERT is complete.
     crash_before_checkpoint(play, "INSERT INTO d.log VALUES ('once'), ('once')").await?;
     equal(play).await?;
@@ -251,6 +253,27 @@ async fn first_release_intent(play: &Playground) -> Result<()> {
     sql::run(&replica, &["SET sql_log_bin = 0", &old]).await?;
     ensure!(sql::number(&replica, "SELECT COUNT(*) FROM plimsoll.intent").await? == 1);
     play.restart("s3-agent").await?;
+    equal(play).await
+}
+
+/// Two connections have a temporary table of the same name while the applier's statement is killed.
+async fn temporary_tables_outlive_a_retry(play: &Playground) -> Result<()> {
+    let source = play.source()?;
+    let mut conns = [sql::connect(&source).await?, sql::connect(&source).await?];
+    for (id, conn) in (10..).zip(&mut conns) {
+        conn.query_drop(STATEMENT).await?;
+        conn.query_drop(format!("CREATE TEMPORARY TABLE d.scratch SELECT {id} AS id")).await?;
+    }
+    let update = format!("{STATEMENT}; UPDATE d.counter SET n = n + 1");
+    let lock = "BEGIN; SELECT * FROM d.counter FOR UPDATE";
+    let (mut holder, id) = blocked(play, lock, "info LIKE 'UPDATE d.counter%'", &update).await?;
+    holder.query_drop(format!("KILL QUERY {id}")).await?;
+    holder.disconnect().await?;
+    for mut conn in conns {
+        conn.query_drop("INSERT INTO d.same SELECT id, 0 FROM d.scratch").await?;
+        conn.query_drop("DROP TEMPORARY TABLE d.scratch").await?;
+        conn.disconnect().await?;
+    }
     equal(play).await
 }
 

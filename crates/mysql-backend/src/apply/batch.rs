@@ -18,7 +18,7 @@ use super::{Error, Format};
 
 /// Ends a transaction that has no name of its own.
 const COMMIT: &str = "COMMIT";
-/// After a deadlock or a lock wait timeout.
+/// After a deadlock or KILL QUERY.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 impl Worker<'_> {
@@ -77,9 +77,8 @@ impl Worker<'_> {
     /// The service retries a refused batch in a new session. While this one holds temporary tables, the retry
     /// happens here instead.
     async fn share_keeping_session(&mut self, items: &[Item<Work>]) -> Result<(), Error> {
-        let passes = |error: &Error| error.class() == ErrorClass::Retry;
         match self.share(items).await {
-            Err(error) if passes(&error) || matches!(error, Error::Joined { .. }) => {
+            Err(error) if can_retry(&error) || matches!(error, Error::Joined { .. }) => {
                 if !self.temporary.any_open() {
                     return Err(error);
                 }
@@ -91,7 +90,7 @@ impl Worker<'_> {
             while Some(item.mark.lsn) > self.at {
                 match self.share(std::slice::from_ref(item)).await {
                     Ok(()) => self.reached(item.mark),
-                    Err(error) if passes(&error) => {
+                    Err(error) if can_retry(&error) => {
                         self.abandon().await?;
                         tokio::time::sleep(RETRY_PAUSE).await;
                     }
@@ -260,6 +259,16 @@ impl Worker<'_> {
             }
             Some(found) => Err(Error::StrayIntent { intent: found.lsn.get(), next: intent.lsn }),
         }
+    }
+}
+
+/// Whether the session is intact after the error, and the same statement may succeed.
+fn can_retry(error: &Error) -> bool {
+    const QUERY_KILLED: u16 = 1317;
+    match error {
+        Error::At { source, .. } => can_retry(source),
+        Error::Server(refusal) if refusal.number() == Some(QUERY_KILLED) => true,
+        other => other.class() == ErrorClass::Retry,
     }
 }
 

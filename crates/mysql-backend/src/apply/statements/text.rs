@@ -75,11 +75,12 @@ impl<'a> Text<'a> {
 
     /// Adds every table that the statement may name.
     pub fn add_names(mut self, names: &mut BTreeSet<TableName>) {
-        let is_number =
-            |word: &[u8]| word.starts_with(b"0x") || word.iter().all(u8::is_ascii_digit);
         while !self.is_at_end() {
-            let name = self.table();
-            names.extend(name.filter(|it| it.table.len() <= NAME_LEN_MAX && !is_number(&it.table)));
+            names.extend(self.table().filter(|name| {
+                let word = &name.table;
+                let number = word.starts_with(b"0x") || word.iter().all(u8::is_ascii_digit);
+                !number && fits_catalog(&name.database) && fits_catalog(word)
+            }));
         }
     }
 
@@ -154,6 +155,11 @@ impl<'a> Text<'a> {
     }
 }
 
+/// The catalog is utf8mb3, and refuses to be compared with other characters.
+fn fits_catalog(name: &[u8]) -> bool {
+    name.len() <= NAME_LEN_MAX && String::from_utf8_lossy(name).chars().all(|it| it.len_utf8() <= 3)
+}
+
 fn unquote(inside: &[u8], quote: u8) -> Vec<u8> {
     let mut doubled = false;
     let keep = |byte: &u8| {
@@ -222,7 +228,7 @@ mod tests {
 
     #[test]
     fn names_and_targets() {
-        let sql = "insert ignore into e.t values (1, 0xAB, 'text', \"q\") -- w";
+        let sql = "insert ignore into e.t values (1, 0xAB, `👍`, 'text', \"q\") -- w";
         let mut names = BTreeSet::new();
         text(sql).add_names(&mut names);
         let names: Vec<String> = names.iter().map(TableName::display).collect();
