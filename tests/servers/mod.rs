@@ -5,6 +5,7 @@ mod alerts;
 mod all_disks_full;
 mod appliers;
 mod archive;
+mod backlog;
 mod blocked_logins;
 mod capture;
 mod changes;

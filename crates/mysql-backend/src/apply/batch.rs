@@ -106,6 +106,9 @@ impl Worker<'_> {
     async fn share(&mut self, items: &[Item<Work>]) -> Result<(), Error> {
         let applies: Vec<(Mark, &Apply)> = items.iter().filter_map(apply_of).collect();
         let (Some(&(_, last)), Some(end)) = (applies.last(), items.last()) else { return Ok(()) };
+        if self.parts.options.replica_binlog && applies.len() > 1 {
+            return self.pipeline(&applies).await;
+        }
         let all: Vec<&Apply> = applies.iter().map(|(_, apply)| *apply).collect();
         let done = self.transaction(end.mark, &all, None, &last.origin).await;
         done.map_err(|error| match applies.len() > 1 && error.class() == ErrorClass::Fatal {
@@ -146,7 +149,7 @@ impl Worker<'_> {
     }
 
     /// The packets of a transaction, and which statement of the first one is the checkpoint.
-    fn packets(
+    pub fn packets(
         &self,
         mark: Mark,
         applies: &[&Apply],
@@ -165,7 +168,7 @@ impl Worker<'_> {
         (packet::packets(&begin, parts, end, self.checksum(), self.limit), checkpoint_at)
     }
 
-    async fn send(&mut self, packets: Vec<Vec<u8>>, checkpoint_at: usize) -> Result<(), Error> {
+    pub async fn send(&mut self, packets: Vec<Vec<u8>>, checkpoint_at: usize) -> Result<(), Error> {
         for (index, packet) in packets.into_iter().enumerate() {
             let affected = self.session.execute_unbounded(packet).await?;
             // It always changes its row. Nothing is committed yet, except where there was nothing

@@ -290,6 +290,8 @@ impl Feed {
             TransactionClass::Ddl | TransactionClass::CreateSelect => Kind::Barrier,
             // Reads what an earlier one has parked.
             TransactionClass::XaCommit => Kind::Single,
+            // With `single`, these share a batch but not a server transaction (`pipeline`).
+            TransactionClass::Rows => Kind::Share,
             _ if self.options.single => Kind::Single,
             _ => Kind::Share,
         };

@@ -37,6 +37,8 @@ mod nontransactional;
 mod packet;
 mod parked;
 mod pieces;
+mod pipeline;
+mod prefetch;
 mod progress;
 mod replay;
 mod rest;

@@ -31,6 +31,9 @@ impl Default for Limits {
 
 /// Items that a batch begins with, before any has shown how long it takes.
 const FIRST_ITEMS: usize = 200;
+/// The prefetch window moves only between batches. With this many batches in it, the pages of the next ones are
+/// read while one is applied.
+const BATCHES_PER_WINDOW: usize = 3;
 
 /// How many items take the time that a batch should.
 #[derive(Debug, Clone, Copy)]
@@ -128,6 +131,17 @@ pub enum Step<W> {
 }
 
 impl<W> Step<W> {
+    /// The items that it executes.
+    pub fn items(&self) -> &[Item<W>] {
+        match self {
+            Step::Batch(items) => items,
+            Step::Barrier(item) | Step::Piece(item) | Step::LastPiece(item) => {
+                std::slice::from_ref(item)
+            }
+            Step::Advance(_) | Step::Close(_) | Step::Abandon | Step::Stray(_) => &[],
+        }
+    }
+
     /// The last mark that readers at the server may see once the step has begun.
     pub fn shows(&self) -> Option<Mark> {
         match self {
@@ -149,6 +163,8 @@ pub struct Scheduler<W> {
     bytes: usize,
     /// A large transaction is begun.
     open: bool,
+    /// Items in the prefetch window, while prefetch is on.
+    window: Option<usize>,
 }
 
 impl<W> Scheduler<W> {
@@ -160,6 +176,7 @@ impl<W> Scheduler<W> {
             waiting: VecDeque::new(),
             bytes: 0,
             open: false,
+            window: None,
         }
     }
 
@@ -180,9 +197,20 @@ impl<W> Scheduler<W> {
         self.pace.took(items, time);
     }
 
-    /// `false` while a full batch waits: reading further would only fill memory (I14).
+    /// Sets how many items the prefetch window holds. That many should wait, and a batch takes a part of them.
+    pub fn set_window(&mut self, items: Option<usize>) {
+        self.window = items;
+    }
+
+    /// The items that wait, in order.
+    pub fn waiting(&self) -> impl Iterator<Item = &Item<W>> {
+        self.waiting.iter()
+    }
+
+    /// `false` while a full batch and a full prefetch window wait: reading further would only fill memory (I14).
     pub fn wants_more(&self) -> bool {
-        self.bytes < self.limits.bytes && self.waiting.len() < self.pace.items
+        let enough = self.pace.items.max(self.window.unwrap_or(0));
+        self.bytes < self.limits.bytes && self.waiting.len() < enough
     }
 
     /// The next step, of records up to `visible` alone; `None` if there is none yet.
@@ -214,9 +242,11 @@ impl<W> Scheduler<W> {
     fn shared(&mut self, visible: Lsn) -> Step<W> {
         let mut batch = Vec::new();
         let (mut mark, mut bytes) = (None, 0);
+        let most = self.window.map_or(usize::MAX, |items| items / BATCHES_PER_WINDOW);
+        let most = most.min(self.pace.items);
         while let Some(item) = self.waiting.front() {
-            let fits = batch.is_empty()
-                || batch.len() < self.pace.items && bytes + item.bytes <= self.limits.bytes;
+            let fits =
+                batch.is_empty() || batch.len() < most && bytes + item.bytes <= self.limits.bytes;
             let joins = matches!(item.kind, Kind::Control | Kind::Start | Kind::Share);
             if item.mark.lsn > visible || !joins || !fits {
                 break;
@@ -303,6 +333,20 @@ mod tests {
         assert_eq!(steps(scheduler(9, 20, &[S; 3]), 3), ["batch 1 2", "batch 3"]);
         // Larger than a whole batch: still goes, alone.
         assert_eq!(steps(scheduler(9, 5, &[S; 2]), 2), ["batch 1", "batch 2"]);
+    }
+
+    #[test]
+    fn a_prefetch_window_spans_several_batches() {
+        for (window, wants_more, expected) in [
+            (None, false, vec!["batch 1 2 3 4"]),
+            (Some(6), true, vec!["batch 1 2", "batch 3 4"]),
+            (Some(1), false, vec!["batch 1", "batch 2", "batch 3", "batch 4"]),
+        ] {
+            let mut scheduler = scheduler(4, 1_000, &[Kind::Share; 4]);
+            scheduler.set_window(window);
+            assert_eq!(scheduler.wants_more(), wants_more, "{window:?}");
+            assert_eq!(steps(scheduler, 4), expected, "{window:?}");
+        }
     }
 
     #[test]

@@ -18,6 +18,7 @@ use super::feed::{self, Fed, FeedOptions, Work};
 use super::history;
 use super::intent::{self, Intent};
 use super::packet::{self, PacketLimit};
+use super::prefetch::Prefetch;
 use super::schedule::{Item, Kind, Mark, Scheduler, Step};
 use super::service::ApplierOptions;
 use super::{Error, Format, context};
@@ -239,7 +240,9 @@ impl Worker<'_> {
         let mut visible = self.parts.visible.clone();
         let mut ended = None;
         let mut heard = Instant::now();
+        let prefetch = Prefetch::start(&self.parts.options.server);
         loop {
+            scheduler.set_window(prefetch.window());
             while ended.is_none() && scheduler.wants_more() {
                 match feed.try_recv() {
                     Ok(portion) => ended = take(&mut scheduler, portion, singly),
@@ -251,6 +254,7 @@ impl Worker<'_> {
             }
             let now = *visible.borrow_and_update();
             if let Some(step) = scheduler.next(now) {
+                prefetch.before(&step, &scheduler, now, &self.format);
                 let Some(step) = self.settle(step).await? else {
                     heard = Instant::now();
                     continue;
@@ -264,6 +268,7 @@ impl Worker<'_> {
             if let Some(error) = ended {
                 return Err(error);
             }
+            prefetch.idle();
             tokio::select! {
                 () = cancel.cancelled() => return Ok(()),
                 portion = feed.recv(), if scheduler.wants_more() => match portion {

@@ -1,0 +1,189 @@
+//! A replica works off a backlog: with page prefetch, and with pipelined commits if it writes its own binlog.
+
+use std::time::Duration;
+
+use mysql_async::Conn;
+use mysql_async::prelude::Queryable;
+
+use crate::support::playground::Server;
+use crate::support::{
+    Context, Family, Playground, Result, Signal, compare, ensure, http, on_both_families, sql, wait,
+};
+
+on_both_families!(a_backlog_is_prefetched_and_pipelined);
+
+const SOON: Duration = Duration::from_secs(60);
+
+const SCHEMA: &[&str] = &[
+    "CREATE DATABASE b",
+    "CREATE TABLE b.gate (id INT PRIMARY KEY, n INT)",
+    "INSERT INTO b.gate VALUES (1, 0)",
+    "CREATE TABLE b.digit (n INT PRIMARY KEY) ENGINE=MyISAM",
+    "INSERT INTO b.digit VALUES (0), (1), (2), (3), (4), (5), (6), (7), (8), (9)",
+    // Larger than the buffer pool.
+    "CREATE TABLE b.cold (id INT PRIMARY KEY, k INT, pad VARBINARY(7000), KEY cold_k (k))",
+    "INSERT INTO b.cold SELECT a.n * 100 + b.n * 10 + c.n, a.n, REPEAT('x', 7000) \
+     FROM b.digit a, b.digit b, b.digit c ORDER BY 1",
+    "CREATE TABLE b.types (id BIGINT UNSIGNED PRIMARY KEY, `la'tin` VARCHAR(20) CHARACTER SET latin1, \
+     emoji CHAR(20) CHARACTER SET utf8mb4, bin BINARY(4), price DECIMAL(8,2), at DATETIME(3), \
+     stamp TIMESTAMP NULL, word ENUM('a', 'b'), small SMALLINT UNSIGNED, nothing INT, \
+     KEY `te``xts` (`la'tin`, emoji), UNIQUE KEY bytes (bin), KEY times (at, stamp), \
+     KEY numbers (price, word, small, nothing))",
+    "INSERT INTO b.types VALUES (18446744073709551615, 'é''; DROP TABLE x\\\\', '👍\" OR 1 -- ', \
+     X'27FF', -1.50, '2024-02-29 10:00:00.125', '2024-03-01 00:00:01', 'b', 65535, NULL)",
+];
+
+/// The applier blocks at the gate. Prefetch then reads what the rest of the transaction touches.
+const BLOCKED: &[&str] = &[
+    "BEGIN",
+    "UPDATE b.gate SET n = 1",
+    "DELETE FROM b.types",
+    "UPDATE b.cold SET k = k + 1 WHERE id IN (5, 505)",
+    "INSERT INTO b.cold VALUES (2000, 0, '')",
+    "COMMIT",
+];
+
+/// For each index: the entries that `BLOCKED` touches, and how many of them exist before it.
+const LOOKUPS: [(&str, usize, u64); 7] = [
+    ("`cold` FORCE INDEX (`PRIMARY`)", 3, 2),
+    ("(`cold_k`)", 5, 2),
+    ("`types` FORCE INDEX (`PRIMARY`)", 1, 1),
+    ("(`te``xts`)", 1, 1),
+    ("(`bytes`)", 1, 1),
+    ("(`times`)", 1, 1),
+    ("(`numbers`)", 1, 1),
+];
+
+/// Rows that must not be looked up while the applier is blocked: not InnoDB, or after a DDL statement.
+const LATER: &[&str] = &[
+    "DELETE FROM b.digit WHERE n = 9",
+    "ALTER TABLE b.cold DROP KEY cold_k, ADD first_column INT FIRST",
+    "UPDATE b.cold SET k = 77 WHERE id % 50 = 0",
+];
+
+async fn a_backlog_is_prefetched_and_pipelined(family: Family) -> Result<()> {
+    // Each flavor's default, with which row events do not name their columns.
+    let metadata = match family {
+        Family::Mariadb => "--server-option=binlog_row_metadata=NO_LOG",
+        Family::Mysql => "--server-option=binlog_row_metadata=MINIMAL",
+    };
+    let pool = "--server-option=innodb_buffer_pool_size=6M";
+    let play =
+        Playground::start_with(family, &["--replicas=1", "--witnesses=1", pool, metadata]).await?;
+    sql::run(&play.source()?, SCHEMA).await?;
+    compare::caught_up(&play).await?;
+    prefetch(&play).await.context("prefetch")?;
+    pipeline(&play, family).await.context("pipeline")?;
+    play.end().await
+}
+
+/// Commits `statements` at the source, and lets the applier start when the replica's log has them all.
+async fn backlog(play: &Playground, statements: &[&str]) -> Result<()> {
+    let (source, replica) = (play.source()?, play.server("s2")?);
+    play.signal("s2-agent", Signal::Kill).await?;
+    let mut lock = sql::connect(&replica).await?;
+    let locked = lock.query_first("SELECT GET_LOCK('plimsoll.applier', 60)").await?;
+    ensure!(locked == Some(true), "the applier's session has not ended");
+    sql::run(&source, statements).await?;
+    play.restart("s2-agent").await?;
+    let status = async |server: &Server| http::json(&server.agent.http, "/v1/status").await;
+    let end = status(&source).await?["released"]["lsn"].as_u64().context("no commit point")?;
+    wait::until("the replica's log has the backlog", SOON, async || {
+        ensure!(status(&replica).await?["visible"].as_u64() > Some(end), "not yet");
+        Ok(())
+    })
+    .await?;
+    Ok(lock.disconnect().await?)
+}
+
+async fn prefetch(play: &Playground) -> Result<()> {
+    let replica = play.server("s2")?;
+    sql::run(&replica, &["SET GLOBAL log_output = 'TABLE'", "SET GLOBAL general_log = 1"]).await?;
+    let mut gate = sql::connect(&replica).await?;
+    gate.query_drop("BEGIN; SELECT * FROM b.gate FOR UPDATE").await?;
+    backlog(play, &[BLOCKED, LATER].concat()).await?;
+    let mut conn = sql::connect(&replica).await?;
+    conn.query_drop("SET sql_log_off = 1, time_zone = '+00:00'").await?;
+    let sessions = wait::until("every index entry is looked up", SOON, async || {
+        // The blocked applier reads no pages, so this scan stands in for it.
+        conn.query_drop("SELECT SUM(LENGTH(pad)) FROM b.cold").await?;
+        check_lookups(&mut conn).await
+    })
+    .await?;
+    gate.query_drop("ROLLBACK; SET GLOBAL general_log = 0").await?;
+    compare::all_equal(play).await?;
+    let open = format!(
+        "SELECT COUNT(*) FROM information_schema.PROCESSLIST WHERE ID IN ({})",
+        sessions.join(",")
+    );
+    wait::until("the prefetch sessions are closed", SOON, async || {
+        ensure!(sql::number(&replica, &open).await? == 0, "some are open");
+        Ok(())
+    })
+    .await
+}
+
+/// Repeats the lookups in the general log, to see that they find their entries. Returns the prefetch sessions.
+async fn check_lookups(conn: &mut Conn) -> Result<Vec<String>> {
+    let logged: Vec<(String, String)> = conn
+        .query(
+            "SELECT thread_id, argument FROM mysql.general_log \
+             WHERE argument LIKE 'SELECT COUNT(*) FROM `b`.%' OR argument LIKE '%buffer_pool_reads%'",
+        )
+        .await?;
+    let (sessions, mut lookups): (Vec<String>, Vec<String>) = logged.into_iter().unzip();
+    lookups.sort();
+    lookups.dedup();
+    ensure!(!lookups.iter().any(|sql| sql.contains("`digit`")), "MyISAM is read: {lookups:#?}");
+    for (index, touched, existing) in LOOKUPS {
+        let (mut keys, mut found) = (0, 0);
+        for sql in lookups.iter().filter(|sql| sql.contains(index)) {
+            keys += sql.split(" OR ").count();
+            found += conn.query_first::<u64, _>(sql).await?.context("no count")?;
+        }
+        ensure!(
+            (keys, found) == (touched, existing),
+            "{index}: {keys} keys find {found} entries: {lookups:#?}"
+        );
+    }
+    Ok(sessions)
+}
+
+/// A conflict in the middle of a batch stops the replica exactly there, and the binlog keeps the source's order.
+async fn pipeline(play: &Playground, family: Family) -> Result<()> {
+    let (source, replica) = (play.source()?, play.server("s2")?);
+    let file = play.dir().join("conf").join("s2-agent.toml");
+    // The last table is [agent.server].
+    std::fs::write(&file, std::fs::read_to_string(&file)? + "replica_binlog = true\n")?;
+    sql::run(&replica, &["SET sql_log_bin = 0", "INSERT INTO b.gate VALUES (30, -1)"]).await?;
+    let before = gtids_in_binlog(&source, family).await?.len();
+    let inserts: Vec<_> =
+        (2..=60).map(|id| format!("INSERT INTO b.gate VALUES ({id}, 0)")).collect();
+    backlog(play, &inserts.iter().map(String::as_str).collect::<Vec<_>>()).await?;
+    wait::until("the applier stops at the conflict", SOON, async || {
+        ensure!(play.words("s2-agent").contains("the applier has stopped"), "not yet");
+        Ok(())
+    })
+    .await?;
+    let applied: Vec<u32> =
+        sql::rows(&replica, "SELECT id FROM b.gate WHERE n >= 0 ORDER BY id").await?;
+    ensure!(applied == (1..30).collect::<Vec<_>>(), "applied before the conflict: {applied:?}");
+    sql::run(&replica, &["SET sql_log_bin = 0", "DELETE FROM b.gate WHERE id = 30"]).await?;
+    play.restart("s2-agent").await?;
+    compare::all_equal(play).await?;
+    let expected = gtids_in_binlog(&source, family).await?.split_off(before);
+    let found = gtids_in_binlog(&replica, family).await?;
+    ensure!(expected.len() == inserts.len(), "the source logged {expected:?}");
+    ensure!(found == expected, "the replica logged {found:?}, the source {expected:?}");
+    Ok(())
+}
+
+/// The GTID events of the server's current binlog file, in order.
+async fn gtids_in_binlog(server: &Server, family: Family) -> Result<Vec<String>> {
+    let end = sql::binlog_end(server, family).await?;
+    let file = end.split(':').next().context("no binlog file")?;
+    let events: Vec<(String, u64, String, u64, u64, Vec<u8>)> =
+        sql::rows(server, &format!("SHOW BINLOG EVENTS IN '{file}'")).await?;
+    let gtids = events.into_iter().filter(|event| event.2 == "Gtid");
+    Ok(gtids.map(|event| String::from_utf8_lossy(&event.5).into_owned()).collect())
+}
