@@ -32,8 +32,18 @@ impl Deref for Cluster {
 impl Cluster {
     /// Starts one with these further arguments and returns when it is usable.
     pub async fn start(family: Family, arguments: &[&str]) -> Result<Cluster> {
+        Cluster::start_with(family, arguments, &[]).await
+    }
+
+    /// The same, with environment variables for all its processes.
+    pub async fn start_with(
+        family: Family,
+        arguments: &[&str],
+        environment: &[(&str, PathBuf)],
+    ) -> Result<Cluster> {
         let mut command = Command::new(program());
         command.args(["playground", "--server", family.name()]).args(arguments);
+        command.envs(environment.iter().cloned());
         let mut playground = Playground::spawn(&program(), command)?;
         playground.usable().await?;
         Ok(Cluster(playground))
@@ -202,7 +212,7 @@ impl Cluster {
 }
 
 /// Of a process and all below it.
-fn processor_of(pid: u32) -> Result<Duration> {
+pub fn processor_of(pid: u32) -> Result<Duration> {
     let tasks = format!("/proc/{pid}/task");
     let stat = std::fs::read_to_string(format!("/proc/{pid}/stat"));
     let stat = stat.with_context(|| format!("process {pid}"))?;

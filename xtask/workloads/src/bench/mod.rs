@@ -53,7 +53,7 @@ enum What {
     Capture,
     /// Single-row updates with 1, 16 and 64 threads; beside native semi-synchronous replication.
     Commit,
-    /// A replica's catch-up; beside the native parallel replica.
+    /// A replica's catch-up on four workloads; beside the native parallel replica.
     Apply,
     /// From COMMIT at the source until a replica shows it; beside native replication.
     Lag,
@@ -97,6 +97,8 @@ pub struct Args {
     /// Small sizes: shows that the bench works. Its figures mean nothing.
     #[arg(long)]
     quick: bool,
+    #[command(flatten)]
+    apply: apply::Options,
 }
 
 /// What every bench needs to know.
@@ -140,6 +142,10 @@ impl Bench {
 /// Something could not be done, or a side did not do its work.
 pub fn run(args: &Args) -> Result<()> {
     ensure!(!args.host || args.what == What::Failover, "--host is for `bench failover`");
+    ensure!(
+        !args.apply.are_given() || args.what == What::Apply,
+        "--workload and --transactions are for `bench apply`"
+    );
     let family = match (args.what, args.server) {
         (What::Log, Some(Family::Mariadb)) => bail!("`bench log` needs MySQL: leave --server away"),
         (What::Log, _) => Family::Mysql,
@@ -153,7 +159,7 @@ pub fn run(args: &Args) -> Result<()> {
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
     let runtime = runtime.context("start the runtime")?;
     // On this thread: the clusters end with the thread that starts them.
-    let report = runtime.block_on(until_interrupted(measure(args.what, bench)))?;
+    let report = runtime.block_on(until_interrupted(measure(args, bench)))?;
     println!("\n{report}");
     if let Some(file) = &args.json {
         let text = serde_json::to_string_pretty(&report).context("the report as JSON")?;
@@ -163,7 +169,8 @@ pub fn run(args: &Args) -> Result<()> {
     Ok(())
 }
 
-async fn measure(what: What, bench: Bench) -> Result<Report> {
+async fn measure(args: &Args, bench: Bench) -> Result<Report> {
+    let what = args.what;
     let machine = Machine::describe().context("describe the machine")?;
     println!("{machine}");
     let name = match what {
@@ -186,7 +193,7 @@ async fn measure(what: What, bench: Bench) -> Result<Report> {
     match what {
         What::Capture => Box::pin(capture::run(bench, &mut report)).await?,
         What::Commit => Box::pin(commit::run(bench, &mut report)).await?,
-        What::Apply => Box::pin(apply::run(bench, &mut report)).await?,
+        What::Apply => Box::pin(apply::run(bench, &args.apply, &mut report)).await?,
         What::Lag => Box::pin(lag::run(bench, &mut report)).await?,
         What::Log => Box::pin(log::run(bench, &mut report)).await?,
         What::Timestamps => Box::pin(timestamps::run(bench, &mut report)).await?,

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail, ensure};
 use mysql_async::Row;
 use mysql_async::prelude::Queryable;
+use plimsoll_driver::wait;
 
 use crate::cluster::{Cluster, Family, Server};
 
@@ -87,11 +88,11 @@ pub async fn caught_up(
     replica: &Server,
     within: Duration,
 ) -> Result<()> {
-    let (end, wait) = match family {
-        Family::Mariadb => ("SELECT @@GLOBAL.gtid_binlog_pos", "MASTER_GTID_WAIT"),
-        Family::Mysql => ("SELECT @@GLOBAL.gtid_executed", "WAIT_FOR_EXECUTED_GTID_SET"),
+    let wait = match family {
+        Family::Mariadb => "MASTER_GTID_WAIT",
+        Family::Mysql => "WAIT_FOR_EXECUTED_GTID_SET",
     };
-    let end = Cluster::text(source, end).await?.replace('\n', "");
+    let end = position(family, source).await?;
     let seconds = within.as_secs();
     let mut conn = Cluster::connect(replica).await?;
     let waited: Option<Option<i64>> =
@@ -108,23 +109,56 @@ pub async fn caught_up(
     Ok(conn.disconnect().await?)
 }
 
-/// Empties a replica, whoever followed there, as if nothing had ever been applied.
+/// The GTID position of the source's binlog.
 ///
 /// # Errors
 /// The server refuses.
-pub async fn forget(family: Family, replica: &Server, schema: &str) -> Result<()> {
-    let mut all = vec!["SET sql_log_bin=0".to_owned()];
-    all.extend(
-        match family {
-            Family::Mariadb => ["STOP SLAVE", "RESET SLAVE ALL", "SET GLOBAL gtid_slave_pos=''"],
-            Family::Mysql => ["STOP REPLICA", "RESET REPLICA ALL", "RESET BINARY LOGS AND GTIDS"],
-        }
-        .map(str::to_owned),
-    );
-    for schema in [schema, OURS] {
-        all.push(format!("DROP DATABASE IF EXISTS {schema}"));
-    }
-    statements(replica, &all).await
+pub async fn position(family: Family, source: &Server) -> Result<String> {
+    let ask = match family {
+        Family::Mariadb => "SELECT @@GLOBAL.gtid_binlog_pos",
+        Family::Mysql => "SELECT @@GLOBAL.gtid_executed",
+    };
+    Ok(Cluster::text(source, ask).await?.replace('\n', ""))
+}
+
+/// Makes a replica continue after `position`, with an empty binlog.
+///
+/// # Errors
+/// The server refuses.
+pub async fn set_position(family: Family, replica: &Server, position: &str) -> Result<()> {
+    let (reset, variable) = match family {
+        Family::Mariadb => ("RESET MASTER", "gtid_slave_pos"),
+        Family::Mysql => ("RESET BINARY LOGS AND GTIDS", "gtid_purged"),
+    };
+    statements(replica, &[reset.to_owned(), format!("SET GLOBAL {variable}='{position}'")]).await
+}
+
+/// Starts only the replica's I/O thread, and returns when the relay log has the source's whole binlog.
+///
+/// # Errors
+/// It has not within that time.
+pub async fn fill_relay_log(
+    family: Family,
+    source: &Server,
+    replica: &Server,
+    within: Duration,
+) -> Result<()> {
+    let (word, file, offset) = match family {
+        Family::Mariadb => ("SLAVE", "Master_Log_File", "Read_Master_Log_Pos"),
+        Family::Mysql => ("REPLICA", "Source_Log_File", "Read_Source_Log_Pos"),
+    };
+    let end = binlog_end(family, source).await?;
+    let mut conn = Cluster::connect(replica).await?;
+    conn.query_drop(format!("START {word} IO_THREAD")).await?;
+    wait::until("the relay log has the backlog", within, async || {
+        let status: Option<Row> = conn.query_first(format!("SHOW {word} STATUS")).await?;
+        let status = status.context("no replica status")?;
+        let read: Option<(String, u64)> = status.get(file).zip(status.get(offset));
+        ensure!(read.as_ref() == Some(&end), "at {read:?} of {end:?} {}", errors(&status));
+        Ok(())
+    })
+    .await?;
+    Ok(conn.disconnect().await?)
 }
 
 /// Removes what our agent keeps at a source.

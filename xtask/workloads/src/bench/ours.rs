@@ -9,11 +9,9 @@ use serde_json::Value;
 
 use super::native;
 use crate::cluster::{Cluster, Family, Server, get, program};
-use plimsoll_driver::Signal;
 
 /// A log that does not have the binlog by then never gets it.
 const CAPTURE_MAX: Duration = Duration::from_secs(300);
-const INTRODUCTION_MAX: Duration = Duration::from_secs(60);
 const LOOK_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Has the source's agent, at its first start, begin at the binlog's beginning.
@@ -70,26 +68,6 @@ pub async fn captured(family: Family, source: &Server) -> Result<()> {
             return Ok(());
         }
         ensure!(Instant::now() < until, "the log does not reach {file}:{offset}: {status:?}");
-        tokio::time::sleep(LOOK_INTERVAL).await;
-    }
-}
-
-/// Starts a replica's agent and kills it as soon as the coordinator knows it: a cluster begins when all
-/// of its members have been there once.
-///
-/// # Errors
-/// It does not come up.
-pub async fn introduce(cluster: &Cluster, name: &str) -> Result<()> {
-    cluster.restart(&format!("{name}-agent")).await?;
-    let until = Instant::now() + INTRODUCTION_MAX;
-    loop {
-        let status = cluster.status().await?;
-        let members = status["members"].as_array().into_iter().flatten();
-        let mut known = members.filter(|member| member["http"].is_string());
-        if known.any(|member| member["name"] == name) {
-            return cluster.signal_agent(name, Signal::Kill);
-        }
-        ensure!(Instant::now() < until, "the coordinator does not know {name}: {status}");
         tokio::time::sleep(LOOK_INTERVAL).await;
     }
 }

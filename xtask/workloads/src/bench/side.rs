@@ -189,7 +189,10 @@ pub async fn same_rows(source: &Server, replica: &Server, schema: &str) -> Resul
     Ok(())
 }
 
-async fn checksums(server: &Server, schema: &str) -> Result<Vec<(String, Option<u64>)>> {
+/// Each table's name and checksum.
+pub type Checksums = Vec<(String, Option<u64>)>;
+
+pub async fn checksums(server: &Server, schema: &str) -> Result<Checksums> {
     let mut conn = Cluster::connect(server).await?;
     let tables: Vec<String> = conn
         .query(format!(

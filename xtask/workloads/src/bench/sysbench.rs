@@ -64,12 +64,21 @@ impl Load<'_> {
     /// # Errors
     /// sysbench cannot, or it lost a connection.
     pub async fn run(self, until: Until) -> Result<Outcome> {
+        self.run_with(until, &[]).await
+    }
+
+    /// Runs the load with further sysbench options.
+    ///
+    /// # Errors
+    /// As [`Load::run`].
+    pub async fn run_with(self, until: Until, options: &[&str]) -> Result<Outcome> {
         let (time, events) = match until {
             Until::Seconds(seconds) => (seconds, 0),
             Until::Transactions(transactions) => (0, transactions),
         };
         let (time, events) = (format!("--time={time}"), format!("--events={events}"));
-        let said = self.call(&["--histogram=on", &time, &events, "run"]).await?;
+        let said =
+            self.call(&[options, &["--histogram=on", &time, &events, "run"]].concat()).await?;
         Outcome::parse(&said).with_context(|| format!("what sysbench said:\n{said}"))
     }
 

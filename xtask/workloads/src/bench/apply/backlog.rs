@@ -1,0 +1,243 @@
+//! A cluster whose replica lacks a backlog, and can be reset to that state for each side.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, ensure};
+use mysql_async::prelude::Queryable;
+use plimsoll_driver::{Signal, exists, wait};
+
+use super::super::native::{self, Follow};
+use super::super::side::{self, CATCH_UP_MAX, Checksums};
+use super::super::sysbench::SCHEMA;
+use super::super::{Bench, ours};
+use super::slow_reads::SlowReads;
+use super::workload::Workload;
+use crate::cluster::{Cluster, Family, Server, get, processor_of};
+
+const REPLICA: &str = "s2";
+const REPLICA_AGENT: &str = "s2-agent";
+const SOURCE_AGENT: &str = "s1-agent";
+/// The applier holds this lock. While the benchmark does, the agent receives the log and applies nothing.
+const APPLIER_LOCK: &str = "'plimsoll.applier'";
+const POLL: Duration = Duration::from_millis(2);
+
+/// Who applies the backlog.
+#[derive(Debug, Clone, Copy)]
+pub enum Applier {
+    Ours,
+    /// With this many parallel workers.
+    Native(u32),
+}
+
+/// What applying the backlog took.
+#[derive(Debug)]
+pub struct Cost {
+    pub transactions: f64,
+    pub time: Duration,
+    pub server_cpu: Duration,
+    pub agent_cpu: Duration,
+    pub page_reads: u64,
+}
+
+pub struct Backlog {
+    cluster: Cluster,
+    family: Family,
+    slow_reads: Option<SlowReads>,
+    transactions: u64,
+    /// The source's GTID position before the backlog.
+    start: String,
+    /// The source's tables after it.
+    checksums: Checksums,
+}
+
+impl Backlog {
+    /// Starts a cluster, loads the tables, saves the replica's data directory, and writes the backlog.
+    pub async fn write(bench: Bench, workload: Workload, transactions: u32) -> Result<Backlog> {
+        let family = bench.family;
+        let slow_reads = (workload == Workload::DiskBound).then(SlowReads::build).transpose()?;
+        let environment = slow_reads.as_ref().map(SlowReads::environment).unwrap_or_default();
+        let mut arguments = bench.server_options();
+        // In observe mode the source commits without its agent, which is faster.
+        arguments.extend([
+            "--replicas",
+            "1",
+            "--witnesses",
+            "1",
+            "--observe",
+            "--promote",
+            "manual",
+        ]);
+        let cluster = Cluster::start_with(family, &arguments, &environment).await?;
+        if workload == Workload::ReplicaBinlog {
+            // The last table is [agent.server].
+            ours::edit(&cluster, "s2-agent.toml", |text| text + "replica_binlog = true\n")?;
+            cluster.restart(REPLICA_AGENT).await?;
+        }
+        let source = cluster.source()?;
+        workload.prepare(bench, &source).await?;
+        side::all_caught_up(&cluster).await?;
+        let start = native::position(family, &source).await?;
+        for agent in [REPLICA_AGENT, SOURCE_AGENT] {
+            cluster.signal(agent, Signal::Kill).await?;
+        }
+        save_replica(&cluster).await?;
+        ours::edit(&cluster, "s2.cnf", |text| {
+            text + "innodb_buffer_pool_load_at_startup=OFF\n" + workload.replica_options(family)
+        })?;
+        native::flush_commits(&source, false).await?;
+        let transactions = workload.write(bench, &source, transactions).await?;
+        native::flush_commits(&source, true).await?;
+        cluster.restart(SOURCE_AGENT).await?;
+        // In observe mode, a token waits until the log has the whole binlog.
+        let token = async || Cluster::token(&source).await;
+        wait::until("the source's log has the backlog", CATCH_UP_MAX, token).await?;
+        let checksums = side::checksums(&source, SCHEMA).await?;
+        Ok(Backlog { cluster, family, slow_reads, transactions, start, checksums })
+    }
+
+    pub async fn server_version(&self) -> Result<String> {
+        Cluster::text(&self.cluster.source()?, "SELECT VERSION()").await
+    }
+
+    /// Resets the replica, has `applier` work off the backlog, and checks the result.
+    pub async fn apply(&self, applier: Applier) -> Result<Cost> {
+        let (source, replica) = (self.cluster.source()?, self.restore_replica().await?);
+        let cost = match applier {
+            Applier::Ours => self.ours(&source, &replica).await?,
+            Applier::Native(workers) => self.native(&source, &replica, workers).await?,
+        };
+        let found = side::checksums(&replica, SCHEMA).await?;
+        ensure!(
+            found == self.checksums,
+            "the replica has {found:?}, the source {:?}",
+            self.checksums
+        );
+        self.cluster.signal(REPLICA, Signal::Kill).await?;
+        Ok(cost)
+    }
+
+    pub async fn end(self) -> Result<()> {
+        self.cluster.end().await
+    }
+
+    async fn restore_replica(&self) -> Result<Server> {
+        let (data, saved) = directories(&self.cluster);
+        std::fs::remove_dir_all(&data).with_context(|| format!("remove {}", data.display()))?;
+        copy(&saved, &data)?;
+        self.cluster.restart(REPLICA).await?;
+        let replica = self.cluster.server(REPLICA)?;
+        if self.slow_reads.is_none() {
+            read_all_indexes(&replica).await?;
+        }
+        Ok(replica)
+    }
+
+    /// Timed from the moment that the applier gets its lock.
+    async fn ours(&self, source: &Server, replica: &Server) -> Result<Cost> {
+        let mut conn = Cluster::connect(replica).await?;
+        conn.query_drop(format!("DO GET_LOCK({APPLIER_LOCK}, 0)")).await?;
+        self.cluster.restart(REPLICA_AGENT).await?;
+        let status = async |server: &Server| get(&server.agent.http, "/v1/status").await;
+        let end = status(source).await?["released"]["lsn"].as_u64().context("no commit point")?;
+        wait::until("the replica's log has the backlog", CATCH_UP_MAX, async || {
+            ensure!(status(replica).await?["visible"].as_u64() >= Some(end), "not yet");
+            Ok(())
+        })
+        .await?;
+        sync()?;
+        conn.query_drop(format!("DO RELEASE_LOCK({APPLIER_LOCK})")).await?;
+        let (is_free, until) =
+            (format!("SELECT IS_FREE_LOCK({APPLIER_LOCK})"), Instant::now() + CATCH_UP_MAX);
+        while conn.query_first(&is_free).await? == Some(true) {
+            ensure!(Instant::now() < until, "the applier does not start");
+            tokio::time::sleep(POLL).await;
+        }
+        let agent = self.cluster.pid_of(REPLICA_AGENT)?;
+        let before = processor_of(agent)?;
+        let cost = self.measure(replica, side::ours_caught_up(source, replica)).await?;
+        let agent_cpu = processor_of(agent)? - before;
+        self.cluster.signal(REPLICA_AGENT, Signal::Kill).await?;
+        Ok(Cost { agent_cpu, ..cost })
+    }
+
+    /// Timed from the start of the SQL thread.
+    async fn native(&self, source: &Server, replica: &Server, workers: u32) -> Result<Cost> {
+        let how = Follow { semi_sync: false, flush_relay_log: false, workers: Some(workers) };
+        native::set_position(self.family, replica, &self.start).await?;
+        native::configure(self.family, source, replica, how).await?;
+        native::fill_relay_log(self.family, source, replica, CATCH_UP_MAX).await?;
+        sync()?;
+        self.measure(replica, async {
+            native::start(self.family, replica).await?;
+            native::caught_up(self.family, source, replica, CATCH_UP_MAX).await
+        })
+        .await
+    }
+
+    async fn measure(
+        &self,
+        replica: &Server,
+        work: impl Future<Output = Result<()>>,
+    ) -> Result<Cost> {
+        let began = Instant::now();
+        let reads = || Cluster::number(replica, "SHOW GLOBAL STATUS LIKE 'Innodb_pages_read'");
+        let slow = |on| self.slow_reads.as_ref().map_or(Ok(()), |slow| slow.switch(on));
+        slow(true)?;
+        let (cpu_before, reads_before) = (processor_of(replica.pid)?, reads().await?);
+        work.await?;
+        let (time, server_cpu) = (began.elapsed(), processor_of(replica.pid)? - cpu_before);
+        slow(false)?;
+        let (transactions, page_reads) = (self.transactions as f64, reads().await? - reads_before);
+        Ok(Cost { transactions, time, server_cpu, agent_cpu: Duration::ZERO, page_reads })
+    }
+}
+
+/// The replica's data directory, and its saved copy.
+fn directories(cluster: &Cluster) -> (PathBuf, PathBuf) {
+    (cluster.dir().join(REPLICA), cluster.home().join("saved"))
+}
+
+/// Shuts the replica's server down cleanly, and copies its data directory.
+async fn save_replica(cluster: &Cluster) -> Result<()> {
+    let pid = cluster.pid_of(REPLICA)?;
+    cluster.signal(REPLICA, Signal::Terminate).await?;
+    wait::until("the replica's server shuts down", CATCH_UP_MAX, async || {
+        ensure!(!exists(pid), "it still runs");
+        Ok(())
+    })
+    .await?;
+    let (data, saved) = directories(cluster);
+    copy(&data, &saved)
+}
+
+/// Without holes, which would make the server's writes allocate blocks.
+fn copy(from: &Path, to: &Path) -> Result<()> {
+    let mut cp = Command::new("cp");
+    let status = cp.args(["-a", "--sparse=never", "--reflink=never"]).args([from, to]).status();
+    ensure!(status.context("start cp")?.success(), "cannot copy {}", from.display());
+    Ok(())
+}
+
+/// Flushes the page cache's dirty pages, so that the preparation does not slow the measurement.
+fn sync() -> Result<()> {
+    ensure!(Command::new("sync").status().context("start sync")?.success(), "sync failed");
+    Ok(())
+}
+
+/// Loads the tables into the buffer pool.
+async fn read_all_indexes(replica: &Server) -> Result<()> {
+    let mut conn = Cluster::connect(replica).await?;
+    let indexes: Vec<(String, String, String)> = conn
+        .query(format!(
+            "SELECT TABLE_NAME, INDEX_NAME, COLUMN_NAME FROM information_schema.STATISTICS \
+             WHERE TABLE_SCHEMA = '{SCHEMA}' AND SEQ_IN_INDEX = 1"
+        ))
+        .await?;
+    for (table, index, column) in indexes {
+        let scan = format!("SELECT SUM({column}) FROM {SCHEMA}.{table} FORCE INDEX (`{index}`)");
+        conn.query_drop(scan).await?;
+    }
+    Ok(conn.disconnect().await?)
+}

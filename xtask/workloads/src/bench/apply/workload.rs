@@ -1,0 +1,88 @@
+//! The workloads of `bench apply`.
+
+use anyhow::Result;
+
+use super::super::Bench;
+use super::super::sysbench::{Load, SCHEMA, Tables, Until};
+use super::order_entry;
+use crate::cluster::{Cluster, Family, Server};
+
+/// Sessions that write the backlog.
+const SESSIONS: u32 = 8;
+
+/// What the backlog consists of, and how the replica is set up.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+pub enum Workload {
+    /// sysbench write-only on 100,000 rows, all in the buffer pool.
+    InMemory,
+    /// The writing transactions of an order-entry system shaped like TPC-C, with 2 warehouses.
+    OrderEntry,
+    /// sysbench write-only with uniform keys on 800,000 rows, a 32 MiB buffer pool and slow page reads.
+    DiskBound,
+    /// As in-memory, at a replica that writes its own binlog.
+    ReplicaBinlog,
+}
+
+impl Workload {
+    pub fn name(self) -> &'static str {
+        match self {
+            Workload::InMemory => "in-memory",
+            Workload::OrderEntry => "order-entry",
+            Workload::DiskBound => "disk-bound",
+            Workload::ReplicaBinlog => "replica-binlog",
+        }
+    }
+
+    /// The target for our rate divided by the native one.
+    pub fn aim(self) -> f64 {
+        match self {
+            Workload::InMemory => 3.0,
+            Workload::OrderEntry => 2.0,
+            Workload::DiskBound => 1.5,
+            Workload::ReplicaBinlog => 1.2,
+        }
+    }
+
+    /// The default size of the backlog.
+    pub fn transactions(self) -> u32 {
+        if self == Workload::OrderEntry { 10_000 } else { 20_000 }
+    }
+
+    /// Lines for the replica's option file while it is measured.
+    pub fn replica_options(self, family: Family) -> &'static str {
+        match (self, family) {
+            // Native asynchronous I/O would bypass `slow_reads`.
+            (Workload::DiskBound, _) => "innodb_buffer_pool_size=32M\ninnodb_use_native_aio=0\n",
+            (Workload::ReplicaBinlog, Family::Mariadb) => "log_slave_updates=ON\n",
+            (Workload::ReplicaBinlog, Family::Mysql) => "log_replica_updates=ON\n",
+            (Workload::InMemory | Workload::OrderEntry, _) => "",
+        }
+    }
+
+    /// Creates and fills the tables.
+    pub async fn prepare(self, bench: Bench, source: &Server) -> Result<()> {
+        Cluster::run(source, &format!("CREATE DATABASE {SCHEMA}")).await?;
+        match self {
+            Workload::OrderEntry => order_entry::prepare(source, bench.size(100, 1)).await,
+            _ => self.sysbench(bench, source).prepare().await,
+        }
+    }
+
+    /// Commits about `transactions`, and returns how many.
+    pub async fn write(self, bench: Bench, source: &Server, transactions: u32) -> Result<u64> {
+        let (load, until) = (self.sysbench(bench, source), Until::Transactions(transactions));
+        Ok(match self {
+            Workload::OrderEntry => order_entry::run(source, SESSIONS, transactions).await?,
+            Workload::DiskBound => {
+                load.run_with(until, &["--rand-type=uniform"]).await?.transactions
+            }
+            Workload::InMemory | Workload::ReplicaBinlog => load.run(until).await?.transactions,
+        })
+    }
+
+    fn sysbench(self, bench: Bench, server: &Server) -> Load<'_> {
+        let rows = if self == Workload::DiskBound { 200_000 } else { 25_000 };
+        let tables = Tables { number: 4, rows: bench.size(rows, 1_000) };
+        Load { server, tables, script: "oltp_write_only", threads: SESSIONS, rate: None }
+    }
+}
