@@ -51,8 +51,11 @@ impl Workload {
     /// Lines for the replica's option file while it is measured.
     pub fn replica_options(self, family: Family) -> &'static str {
         match (self, family) {
-            // Native asynchronous I/O would bypass `slow_reads`.
-            (Workload::DiskBound, _) => "innodb_buffer_pool_size=32M\ninnodb_use_native_aio=0\n",
+            // Native asynchronous I/O would bypass `slow_reads`. With buffered reads, its delay is all that a read
+            // takes, whatever the local disk.
+            (Workload::DiskBound, _) => {
+                "innodb_buffer_pool_size=32M\ninnodb_use_native_aio=0\ninnodb_flush_method=fsync\n"
+            }
             (Workload::ReplicaBinlog, Family::Mariadb) => "log_slave_updates=ON\n",
             (Workload::ReplicaBinlog, Family::Mysql) => "log_replica_updates=ON\n",
             (Workload::InMemory | Workload::OrderEntry, _) => "",
