@@ -34,6 +34,7 @@ async fn statements_run_in_their_original_context(family: Family) -> Result<()> 
     );
     ensure!(ours == theirs, "s2 has transactions {theirs:?}, the source {ours:?}");
     dump::switch_over(&play).await.context("switchover")?;
+    sessions::a_string_never_runs_as_a_statement(&play).await?;
     play.end().await
 }
 

@@ -12,6 +12,9 @@ const BOTH: &[&[u8]] = &[
     "CREATE TABLE emoji (a CHAR(1) DEFAULT \"👍\", b CHAR(1) DEFAULT '👍') CHARSET utf8mb4"
         .as_bytes(),
     b"CREATE FUNCTION f(role INT) RETURNS INT DETERMINISTIC RETURN role",
+    b"CREATE PROCEDURE body() BEGIN DO 1; DO ';'; END",
+    b"CREATE TRIGGER body BEFORE INSERT ON kept FOR EACH ROW BEGIN DO 1; DO 2; END",
+    b"CREATE EVENT body ON SCHEDULE EVERY 1 DAY DO BEGIN DO 1; DO 2; END",
     b"CREATE TABLE a.select (event INT) /*!999999 SELECT 1 */",
     // The second byte of these characters is a backslash.
     b"SET NAMES sjis",
@@ -22,6 +25,7 @@ const BOTH: &[&[u8]] = &[
     b"CREATE EVENT `\xe9` ON SCHEDULE EVERY 1 DAY DO SET @a = '\xe9'",
     b"ALTER EVENT `\xe9` COMMENT '\xe9'",
     b"ALTER DEFINER = CURRENT_USER() EVENT `\xe9` ENABLE",
+    b"CREATE PROCEDURE latin() BEGIN DO '\xe9'; DO 2; END",
     b"SET NAMES binary",
     b"CREATE TABLE bytes (a VARBINARY(2) DEFAULT '\xc3\xa9')",
     b"SET NAMES utf8mb4, sql_mode = 'NO_BACKSLASH_ESCAPES,ANSI_QUOTES'",
@@ -36,6 +40,7 @@ const BOTH: &[&[u8]] = &[
     b"INSERT INTO large SELECT REPEAT('x', 900000) FROM (SELECT 1 UNION SELECT 2 UNION SELECT 3) n",
     b"!DROP TABLE first, missing",
     b"CREATE VIEW v AS SELECT CURRENT_USER() IS NULL AS u",
+    b"CREATE OR REPLACE VIEW v AS SELECT id FROM kept",
     b"!DROP VIEW v, missing",
 ];
 
@@ -94,4 +99,25 @@ pub async fn check(play: &Playground, family: Family) -> Result<()> {
     }
     compare::all_equal(play).await?;
     run(&mut conn, &["DROP DATABASE a"]).await
+}
+
+/// The statement is parsed under one `sql_mode` and logged with another, under which its comment ends early.
+pub async fn a_string_never_runs_as_a_statement(play: &Playground) -> Result<()> {
+    let prepared = [
+        r#"SET @text = "CREATE TABLE g.k (a INT) COMMENT 'x\\'; CREATE DATABASE extra; -- '""#,
+        "PREPARE s FROM @text",
+        "SET sql_mode = 'NO_BACKSLASH_ESCAPES'",
+        "EXECUTE s",
+    ];
+    sql::run(&play.source()?, &prepared).await?;
+    let stop = caught_up(play).await.err().context("the replicas follow")?.to_string();
+    ensure!(stop.contains("not one valid statement"), "{stop}");
+    for replica in play.replicas()? {
+        ensure!(
+            lines(&replica, "SHOW DATABASES LIKE 'extra'").await?.is_empty(),
+            "{}",
+            replica.name
+        );
+    }
+    Ok(())
 }

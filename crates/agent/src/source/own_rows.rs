@@ -10,10 +10,9 @@ use plimsoll_mysql_backend::apply::{self, Role};
 use plimsoll_node::cluster::causes;
 use plimsoll_node::config::ServerConfig;
 use tokio::sync::watch;
-use wal::BinlogPosition;
+use wal::{BinlogPosition, Lsn};
 
 use super::SourceParts;
-use super::enable_writes::Reached;
 use crate::error::Error;
 use crate::mysql::locks::yielding_session;
 use crate::rejoin::source_marker::Tenure;
@@ -29,7 +28,7 @@ pub(crate) async fn watch(
     parts: &SourceParts,
     server: &ServerConfig,
     start: &BinlogPosition,
-    mut reached: watch::Receiver<Reached>,
+    mut reached: watch::Receiver<Option<(BinlogPosition, Lsn)>>,
 ) {
     let (mut missing, mut checked) = (0, None);
     loop {

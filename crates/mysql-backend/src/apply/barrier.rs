@@ -17,7 +17,7 @@ use super::ddl::grants::{self, Account, Routine};
 use super::ddl::overrides::{self, Override};
 use super::ddl::own_schema::{self, Substitute};
 use super::ddl::rewrite::{self, Rewrite};
-use super::ddl::{default_database, outcome};
+use super::ddl::{default_database, first_release, outcome, single_statement};
 use super::feed::Apply;
 use super::intent::{self, Intent, Step};
 use super::schedule::Mark;
@@ -146,6 +146,7 @@ impl Worker<'_> {
         }
         let has_events = ddl.statement.does(&["CREATE", "ALTER"], &["EVENT"]);
         if has_events || invoker.is_some() || routine.is_some() {
+            self.note_committed().await?;
             self.session.execute(format!("SET timestamp={}", ddl.seconds)).await?;
             if let Some(invoker) = &invoker {
                 grants::record_grantor(&mut self.session, &ddl.statement, ddl.charset, invoker)
@@ -166,14 +167,33 @@ impl Worker<'_> {
     /// Notes the intent; `false` if the catalog shows that the statement ran already.
     async fn enter_ddl(&mut self, mark: Mark, step: Step, ddl: &Ddl<'_>) -> Result<bool, Error> {
         let mut names = BTreeSet::from([String::from_utf8_lossy(ddl.query.database).into_owned()]);
-        for name in ddl.statement.names().collect::<BTreeSet<_>>() {
-            names.insert(ddl.charset.decode(&mut self.session, name).await?);
+        if self.intent.as_ref().is_some_and(|found| fingerprint::is_of_first_release(&found.before))
+        {
+            names.extend(first_release::names(ddl.query.text));
+            // That release wrote the invoker into these statements first.
+            let (statement, invoker) = (&ddl.statement, ddl.vars.invoker);
+            let adds = statement.does(&["ALTER"], &["EVENT"]) && statement.definer.is_none()
+                || statement.does(&["CREATE"], &["ROLE"])
+                    && statement.find(0, &["ADMIN"]).is_none();
+            let parts = invoker.filter(|_| adds).into_iter().flat_map(<[&[u8]; 2]>::from);
+            names.extend(parts.map(|part| String::from_utf8_lossy(part).into_owned()));
+        } else {
+            for name in ddl.statement.names().collect::<BTreeSet<_>>() {
+                names.insert(ddl.charset.decode(&mut self.session, name).await?);
+            }
         }
         // The catalog is utf8mb3: it has no such names, and refuses to be compared with them.
         names.retain(|name| name.chars().all(|letter| letter.len_utf8() <= 3));
         let earlier = self.intent.as_ref().map(|intent| intent.before.as_str());
         let before = fingerprint::of_catalog(&mut self.session, &names, earlier).await?;
         self.enter(Intent { lsn: mark.lsn, step, before }).await
+    }
+
+    /// Keeps a retry from running the statement again if what follows it fails.
+    async fn note_committed(&mut self) -> Result<(), Error> {
+        let sql =
+            format!("UPDATE plimsoll.intent SET fingerprint='{}' WHERE id=1", intent::COMMITTED);
+        Ok(self.session.execute_unbounded(sql).await.map(drop)?)
     }
 
     /// Whether a statement that has changed the catalog may have been cut short, and can be repeated.
@@ -197,6 +217,15 @@ impl Worker<'_> {
 
     /// Runs the statement; an error that the source had too is its effect, not a fault.
     async fn run_ddl(&mut self, apply: &Apply, ddl: &Ddl<'_>) -> Result<(), Error> {
+        let done = self.run_with_overrides(apply, ddl).await;
+        // The applier may stay stopped for long. If this fails too, the next session reverts them.
+        if done.is_err() && self.leave_context(ddl, &Rewrite::default()).await.is_ok() {
+            let _ = overrides::revert(&mut self.session).await;
+        }
+        done
+    }
+
+    async fn run_with_overrides(&mut self, apply: &Apply, ddl: &Ddl<'_>) -> Result<(), Error> {
         let (statement, expected) = (&ddl.statement, ddl.query.error_code);
         let mut overridden =
             expected == 0 && overrides::refuses_hashes(&mut self.session, statement).await?;
@@ -268,12 +297,13 @@ impl Worker<'_> {
             all.push("SET check_constraint_checks=0".to_owned());
         }
         all.extend(context::after_use(&ddl.vars).filter(|_| ddl.uses_database));
-        if self.parts.options.replica_binlog {
-            all.extend(named(apply.origin.gtid.as_ref()));
-        } else if family == Family::Mysql {
-            all.push("SET gtid_next='AUTOMATIC'".to_owned());
-        }
         session.execute(all.join(";")).await?;
+        single_statement::check(session, &ddl.statement, &rewrite.apply(&ddl.statement)).await?;
+        if self.parts.options.replica_binlog {
+            session.execute(named(apply.origin.gtid.as_ref()).join(";")).await?;
+        } else if family == Family::Mysql {
+            session.execute("SET gtid_next='AUTOMATIC'").await?;
+        }
         Ok(rewrite)
     }
 
@@ -323,6 +353,7 @@ impl Worker<'_> {
         }
         if fresh {
             self.run_ddl(apply, ddl).await?;
+            self.note_committed().await?;
         }
         let tables = &apply.changes.tables;
         self.engines.forget();

@@ -5,6 +5,7 @@ use plimsoll_node::cluster::MemberName;
 use wal::{BinlogPosition, ClusterId, Epoch, Gtid, Lsn, Timestamp};
 
 use super::Error;
+use super::ddl::overrides;
 use super::schedule::Mark;
 
 /// What the server is.
@@ -130,6 +131,7 @@ pub async fn place(
     applied: Option<(Lsn, Timestamp)>,
 ) -> Result<(), Error> {
     session.without_binlog().await?;
+    overrides::revert(session).await?;
     let (lsn, stamp) = match applied {
         None => ("NULL".to_owned(), "NULL".to_owned()),
         Some((lsn, timestamp)) => (lsn.to_string(), timestamp.bits().to_string()),

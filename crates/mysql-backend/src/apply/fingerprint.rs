@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use plimsoll_mysql::server::{Family, Row, Session, quote, quote_name};
+use plimsoll_mysql::server::{Family, Row, Session, quote, quote_name, text};
 use ring::digest::{Context, SHA256};
 
 use super::Error;
@@ -35,6 +35,15 @@ const MYSQL_OBJECTS: [(&str, &str); 2] = [
 /// named table outside InnoDB.
 const WITHOUT_SCANS: char = 'n';
 
+/// The agent's tables in the first release. An upgrade adds others, which is no statement's doing.
+const FIRST_TABLES: &str = "'plimsoll/checkpoint','plimsoll/intent','plimsoll/undone','plimsoll/xa_parked',\
+    'plimsoll/identity','plimsoll/canary','plimsoll/requests'";
+
+/// Whether the first release wrote this fingerprint.
+pub fn is_of_first_release(fingerprint: &str) -> bool {
+    !fingerprint.starts_with(WITHOUT_SCANS)
+}
+
 /// Definitions of everything called one of `names`, in any database, and all InnoDB table ids. It is computed the
 /// same way as `earlier`, the fingerprint that it will be compared with.
 ///
@@ -45,7 +54,7 @@ pub async fn of_catalog(
     names: &BTreeSet<String>,
     earlier: Option<&str>,
 ) -> Result<Fingerprint, Error> {
-    let scans = earlier.is_some_and(|earlier| !earlier.starts_with(WITHOUT_SCANS));
+    let scans = earlier.is_some_and(is_of_first_release);
     let list = names.iter().map(|name| quote(name)).collect::<Vec<_>>().join(",");
     let list = if list.is_empty() { "''".to_owned() } else { list };
     let mut sum = Sum::new();
@@ -54,7 +63,12 @@ pub async fn of_catalog(
         Family::Mariadb => "INNODB_SYS_TABLES",
         Family::Mysql => "INNODB_TABLES",
     };
-    let ids = format!("SELECT * FROM information_schema.{ids} WHERE NAME NOT LIKE '%/#sql%'");
+    let own = if scans { FIRST_TABLES } else { "''" };
+    let ids = format!(
+        "SELECT * FROM information_schema.{ids} WHERE NAME NOT LIKE '%/#sql%' \
+         AND (NAME NOT LIKE 'plimsoll/%' OR NAME IN ({own}) OR SUBSTRING(NAME,10) IN ({named}))",
+        named = if scans { "''" } else { list.as_str() }
+    );
     let ids = session.rows(ids).await;
     sum.add(ids.map_err(|error| error.or_privilege("read InnoDB's table ids", "PROCESS"))?);
     for (columns, table, name) in [
@@ -144,7 +158,16 @@ async fn tables(
         let part = |column: usize| row.get(column).cloned().flatten().unwrap_or_default();
         let name = [quote_name(&part(0)), quote_name(&part(1))].join(&b'.');
         sum.add(vec![row.clone()]);
-        match session.rows([b"SHOW CREATE TABLE ", &name[..]].concat()).await {
+        // SHOW CREATE writes a view's names relative to the session's default database.
+        let definition = match part(2).is_empty() && !scans {
+            true => {
+                let [schema, view] = [0, 1].map(|column| quote(&text(row, column)));
+                let filter = format!("TABLE_SCHEMA={schema} AND TABLE_NAME={view}");
+                format!("SELECT * FROM information_schema.VIEWS WHERE {filter}").into_bytes()
+            }
+            false => [b"SHOW CREATE TABLE ", &name[..]].concat(),
+        };
+        match session.rows(definition).await {
             Ok(mut rows) => {
                 rows.iter_mut().flatten().flatten().for_each(without_counter);
                 sum.add(rows);

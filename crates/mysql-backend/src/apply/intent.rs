@@ -42,6 +42,9 @@ pub struct Intent {
     pub before: Fingerprint,
 }
 
+/// The fingerprint of DDL whose statement has committed. A later error leaves such an intent in place.
+pub const COMMITTED: &str = "n: committed";
+
 /// Ends an intent, in the transaction that moves the checkpoint past it.
 pub const DELETE: &str = "DELETE FROM plimsoll.intent WHERE id=1";
 

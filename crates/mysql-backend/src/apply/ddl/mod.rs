@@ -3,11 +3,13 @@
 
 pub(super) mod charset;
 pub(super) mod default_database;
+pub(super) mod first_release;
 pub(super) mod grants;
 pub(super) mod outcome;
 pub(super) mod overrides;
 pub(super) mod own_schema;
 pub(crate) mod rewrite;
+pub(super) mod single_statement;
 
 use plimsoll_mysql::binlog::{QueryCharset, StatusVars};
 use plimsoll_mysql::server::Family;
@@ -30,6 +32,7 @@ pub fn fuzz_statement(bits: u8, sql: &[u8]) {
     super::statements::fuzz_text(sql, &session, family);
     let statement = Statement::new(sql, &session, family);
     let _ = (statement.changes_rows(), statement.granted(), statement.names().count());
+    let _ = first_release::names(sql);
     let _ = own_schema::substitute(&statement, b"plimsoll");
     let _ = own_schema::renames_own_table(&statement, b"plimsoll");
     let (invoker, missing_database) = (Some(b"u@h".to_vec()), Some(b"d".to_vec()));

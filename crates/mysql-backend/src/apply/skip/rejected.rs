@@ -97,7 +97,10 @@ async fn lock_intent(
     server: &ServerConfig,
 ) -> Result<Option<(Session, Intent)>, Error> {
     let Some(place) = &stop.place else { return Ok(None) };
-    let wanted = |found: &Intent| found.lsn == place.lsn && (stop.rejected || found.before == MARK);
+    let wanted = |found: &Intent| {
+        let rejected = stop.rejected && found.before != intent::COMMITTED;
+        found.lsn == place.lsn && (rejected || found.before == MARK)
+    };
     // Most transactions have none, and need not wait for the failed session's rollback.
     let mut session = Session::connect(server, DEADLINE).await?;
     let found = intent::read(&mut session).await?;
