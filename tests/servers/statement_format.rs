@@ -32,6 +32,12 @@ async fn statements_apply_as_they_do_natively(family: Family) -> Result<()> {
     sql::run(&play.source()?, &["CREATE DATABASE d"]).await?;
     checksums_find_a_difference(&play).await.context("pt-table-checksum")?;
     each_statement_applies_once(&play).await.context("crashes")?;
+    if family == Family::Mariadb {
+        // The prefix is logged, and a replica could not change the format inside its transaction.
+        let update = "SET STATEMENT binlog_format = 'STATEMENT' FOR UPDATE d.counter SET n = n + 1";
+        sql::run(&play.source()?, &[update]).await?;
+        equal(&play).await.context("SET STATEMENT")?;
+    }
     myisam_is_not_scanned(&play).await.context("scans")?;
     let (ours, theirs) = (play.server("s2")?, play.source()?);
     let (ours, theirs) = (sql::gtids(&ours, family).await?, sql::gtids(&theirs, family).await?);

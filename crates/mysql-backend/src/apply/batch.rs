@@ -24,6 +24,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(100);
 impl Worker<'_> {
     /// Applies items that may go together; splits off those that, at this server, may not.
     pub async fn batch(&mut self, items: Vec<Item<Work>>) -> Result<(), Error> {
+        self.engines.trim();
         let session = &mut self.session;
         self.engines.learn(session, items.iter().flat_map(tables)).await?;
         let mut rest = items.as_slice();

@@ -35,6 +35,13 @@ impl Engines {
         self.known.clear();
     }
 
+    /// Forgets all if there are too many. Only between batches: an unknown table counts as transactional.
+    pub fn trim(&mut self) {
+        if self.known.len() > REMEMBERED_MAX {
+            self.forget();
+        }
+    }
+
     /// Asks the server about those of `tables` that are not known yet.
     ///
     /// # Errors
@@ -44,9 +51,6 @@ impl Engines {
         session: &mut Session,
         tables: impl Iterator<Item = &'a TableName>,
     ) -> Result<(), Error> {
-        if self.known.len() > REMEMBERED_MAX {
-            self.forget();
-        }
         let mut unknown: Vec<&TableName> =
             tables.filter(|table| !self.known.contains_key(*table)).collect();
         unknown.sort();

@@ -147,7 +147,10 @@ impl Worker<'_> {
         }
         if let Some(statements) = &changes.statements {
             let names = &statements.names;
-            if !tables.is_empty()
+            // With a replica binlog the statements commit before the checkpoint, and only a GTID shows that.
+            let untraceable = self.parts.options.replica_binlog && apply.origin.gtid.is_none();
+            if untraceable
+                || !tables.is_empty()
                 || progress::may_reach_nontransactional(&mut self.session, names).await?
             {
                 return Ok(Progress::Unknown);

@@ -106,6 +106,8 @@ pub struct Summary {
     /// The source flagged a statement as depending on its connection, other than DROP TEMPORARY TABLE.
     thread_specific: bool,
     temporary: Vec<TemporaryChange>,
+    /// Temporary tables that no statement names before the one that creates them.
+    created_before_use: Vec<TableName>,
     /// The context events of a DDL statement.
     ddl_variables: Vec<ContextEvent>,
 }

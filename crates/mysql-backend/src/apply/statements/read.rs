@@ -7,10 +7,13 @@ use plimsoll_mysql::binlog::context_events::{ContextEvent, Duplicates, ExecuteLo
 use plimsoll_mysql::binlog::{Checksum, Event, EventFlags, EventKind, QueryEvent};
 use plimsoll_mysql::server::Family;
 
-use super::text::Text;
+use super::temporary::same_name;
+use super::text::{Text, is_several};
 use super::{Connection, Logged, Query, Summary, TemporaryChange};
 use crate::apply::Error;
 use crate::apply::ddl::own_schema::is_local;
+use crate::apply::ddl::rewrite::Rewrite;
+use crate::apply::statement::Statement;
 
 /// The event flag of a statement that uses a temporary table or CONNECTION_ID().
 const THREAD_SPECIFIC: EventFlags = EventFlags(0x4);
@@ -74,6 +77,10 @@ impl StatementReader {
         }
         let sql = match text.clone().temporary_changes().first() {
             Some(TemporaryChange::Drop(_)) => text.drop_if_exists().into(),
+            _ if text.has_prefix() => {
+                let statement = Statement::new(query.text, &query.session()?, self.family());
+                Rewrite::default().apply(&statement).into()
+            }
             _ => event.raw.slice_ref(query.text),
         };
         self.statement(event, query, sql, None).map(Some)
@@ -120,6 +127,10 @@ impl StatementReader {
         load: Option<Duplicates>,
     ) -> Result<Logged, Error> {
         self.note(event, query)?;
+        if is_several(&text, &query.session()?, self.family()) {
+            let what = "text that is not one valid statement under its logged sql_mode".to_owned();
+            return Err(Error::NotApplicable { what });
+        }
         let code = query.error_code;
         let query = Query {
             thread_id: query.thread_id,
@@ -145,8 +156,11 @@ impl StatementReader {
     }
 
     fn text<'a>(&self, query: &QueryEvent<'a>) -> Result<Text<'a>, Error> {
-        let family = if self.mariadb { Family::Mariadb } else { Family::Mysql };
-        Ok(Text::new(query.text, query.database, &query.session()?, family))
+        Ok(Text::new(query.text, query.database, &query.session()?, self.family()))
+    }
+
+    fn family(&self) -> Family {
+        if self.mariadb { Family::Mariadb } else { Family::Mysql }
     }
 
     fn note(&mut self, event: &Event, query: &QueryEvent<'_>) -> Result<&mut Summary, Error> {
@@ -159,6 +173,11 @@ impl StatementReader {
         summary.asks_for_no_database |=
             query.database.is_empty() && text.clone().asks_for_database();
         summary.seconds = event.header.timestamp;
+        if let Some(TemporaryChange::Create { table, if_not_exists: false }) = changes.first()
+            && !summary.names.iter().any(|named| same_name(named, table))
+        {
+            summary.created_before_use.push(table.clone());
+        }
         if !matches!(changes.first(), Some(TemporaryChange::Drop(_))) {
             summary.thread_specific |= event.header.flags.has(THREAD_SPECIFIC);
             text.add_names(&mut summary.names);

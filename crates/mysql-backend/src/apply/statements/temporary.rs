@@ -53,7 +53,7 @@ impl Table {
 }
 
 /// Case is ignored for the sake of `lower_case_table_names`.
-fn same_name(one: &TableName, other: &TableName) -> bool {
+pub(super) fn same_name(one: &TableName, other: &TableName) -> bool {
     one.database.eq_ignore_ascii_case(&other.database)
         && one.table.eq_ignore_ascii_case(&other.table)
 }
@@ -84,12 +84,8 @@ impl TemporaryTables {
 
     /// The lost tables that the statements may need: those of their connection that they do not create anew.
     fn lost(&self, summary: &Summary) -> Vec<TableName> {
-        let created = |name: &TableName| {
-            summary.temporary.iter().any(|change| {
-                matches!(change, TemporaryChange::Create { table, if_not_exists: false }
-                    if same_name(table, name))
-            })
-        };
+        let created =
+            |name: &TableName| summary.created_before_use.iter().any(|it| same_name(it, name));
         let of_connection = self.tables.iter().filter(|it| it.connection == summary.connection);
         of_connection
             .filter(|it| !it.open && !created(&it.name))

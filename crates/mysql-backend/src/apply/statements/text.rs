@@ -12,6 +12,22 @@ use crate::apply::changes::TableName;
 /// The longest identifier, in bytes.
 const NAME_LEN_MAX: usize = 256;
 
+/// A literal or a part of one, such as `2345e` in `1.2345e-07`. A bulk load has any number of them.
+fn is_number(word: &[u8]) -> bool {
+    let is_digits = |part: &[u8]| part.iter().all(u8::is_ascii_digit);
+    let mut parts = word.splitn(2, |byte| byte.eq_ignore_ascii_case(&b'e'));
+    word.starts_with(b"0x") || word.first().is_some_and(u8::is_ascii_digit) && parts.all(is_digits)
+}
+
+/// Whether the server would run `sql` as several statements. That happens if it was parsed under another
+/// `sql_mode` than the logged one, and the rest of a string would then run with the agent's privileges.
+pub(super) fn is_several(sql: &[u8], vars: &StatusVars<'_>, family: Family) -> bool {
+    let mut tokens = Lexer::in_session(sql, vars, family);
+    sql.contains(&b';')
+        && tokens.any(|token| token == Token::Symbol(b';'))
+        && tokens.any(|token| !matches!(token, Token::Comment(_)))
+}
+
 /// A cursor over a statement's tokens, without its comments.
 #[derive(Clone)]
 pub(super) struct Text<'a> {
@@ -33,6 +49,11 @@ impl<'a> Text<'a> {
             text.lexer.find(|token| token.is("FOR"));
         }
         text
+    }
+
+    /// Whether a `SET STATEMENT … FOR` was passed over. Valid before the first token is taken.
+    pub fn has_prefix(&self) -> bool {
+        self.lexer.at() > 0
     }
 
     fn token(&mut self) -> Option<Token<'a>> {
@@ -78,8 +99,7 @@ impl<'a> Text<'a> {
         while !self.is_at_end() {
             names.extend(self.table().filter(|name| {
                 let word = &name.table;
-                let number = word.starts_with(b"0x") || word.iter().all(u8::is_ascii_digit);
-                !number && fits_catalog(&name.database) && fits_catalog(word)
+                !is_number(word) && fits_catalog(&name.database) && fits_catalog(word)
             }));
         }
     }
@@ -227,8 +247,18 @@ mod tests {
     }
 
     #[test]
+    fn a_string_can_end_early_under_another_sql_mode() {
+        let sql = br"INSERT INTO t VALUES ('x\'); DROP TABLE u; -- ')";
+        let mode = |bits| StatusVars { sql_mode: Some(bits), ..StatusVars::default() };
+        assert!(!is_several(sql, &mode(0), Family::Mariadb));
+        assert!(is_several(sql, &mode(1 << 20), Family::Mariadb));
+        assert!(!is_several(b"DO f(); -- done", &mode(0), Family::Mysql));
+    }
+
+    #[test]
     fn names_and_targets() {
-        let sql = "insert ignore into e.t values (1, 0xAB, `👍`, 'text', \"q\") -- w";
+        let sql =
+            "insert ignore into e.t values (1, 1.25e-07, 3E8, 0xAB, `👍`, 'text', \"q\") -- w";
         let mut names = BTreeSet::new();
         text(sql).add_names(&mut names);
         let names: Vec<String> = names.iter().map(TableName::display).collect();
