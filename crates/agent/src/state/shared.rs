@@ -12,6 +12,7 @@ use tokio::sync::{Notify, watch};
 use super::acknowledged::LetGo;
 use super::alarm::Topic;
 use super::eligibility::Decision;
+use super::readers::Readers;
 use super::status::{AgentState, Shield};
 
 /// The phase of a member that has not been told its role.
@@ -24,7 +25,7 @@ pub(crate) struct Shared {
     let_go: Arc<Mutex<LetGo>>,
     damage: Arc<Notify>,
     suspicion: Arc<Notify>,
-    pub readers: super::Readers,
+    pub readers: Readers,
 }
 
 impl Shared {
