@@ -147,7 +147,9 @@ impl<'a> Generator<'a> {
             }
             let keyword = word.bytes().all(|byte| byte.is_ascii_uppercase() || byte == b'_');
             let word = if keyword && lower_case { word.to_lowercase() } else { (*word).to_owned() };
-            text += &match keyword && self.random.pick(0..odds * 3) == 0 {
+            // MariaDB misses an IF EXISTS in an executable comment, and logs DROP with a second one.
+            let wrap = keyword && !word.eq_ignore_ascii_case("IF");
+            text += &match wrap && self.random.pick(0..odds * 3) == 0 {
                 true => format!("{} {word} */", self.expand("{executable_comment}")?),
                 false => word,
             };

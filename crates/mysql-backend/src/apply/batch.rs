@@ -47,6 +47,7 @@ impl Worker<'_> {
         is_xa_commit(item)
             || changes.rolled_back
             || self.is_nontransactional(changes)
+            || self.may_have_partial_sequence_rows(changes)
             || changes
                 .statements
                 .as_ref()
@@ -66,6 +67,8 @@ impl Worker<'_> {
             if changes.statements.as_ref().is_some_and(|it| it.asks_for_no_database) {
                 default_database::select(&mut self.session, b"").await?;
             }
+            let completed = self.with_full_sequence_rows(apply).await?;
+            let apply = completed.as_ref().unwrap_or(apply);
             match changes.rolled_back || self.is_nontransactional(changes) {
                 true => self.nontransactional(mark, apply).await?,
                 false => self.transaction(mark, &[apply], None, &apply.origin).await?,

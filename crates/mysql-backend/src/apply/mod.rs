@@ -43,6 +43,7 @@ mod progress;
 mod replay;
 mod rest;
 mod schedule;
+mod sequences;
 mod service;
 #[doc(hidden)]
 pub mod skip;

@@ -50,10 +50,18 @@ pub async fn record_grantor(
             let name = quote(&charset.decode(session, object.name).await?);
             let tables = format!("LOWER(Table_name)=LOWER({name})");
             invoker.claim(session, "tables_priv", &tables).await?;
-            invoker.claim(session, "procs_priv", &format!("Routine_name={name}")).await
+            invoker.claim(session, "procs_priv", &of_routine(&name)).await
         }
         _ => Ok(()),
     }
+}
+
+/// Matches the `procs_priv` rows of a routine, given as a literal. MySQL stores a name's UTF-8 bytes as latin1 text.
+fn of_routine(name: &str) -> String {
+    format!(
+        "(Routine_name={name} OR \
+         CAST(CONVERT(Routine_name USING latin1) AS BINARY)=CAST({name} AS BINARY))"
+    )
 }
 
 /// A stored routine that a statement creates, and the account that `automatic_sp_privileges` applies to.
@@ -122,9 +130,7 @@ impl Routine {
         let grant =
             format!("GRANT EXECUTE,ALTER ROUTINE ON {kind} {database}.{name} TO {user}@{host}");
         session.execute_unbounded(grant).await?;
-        self.creator
-            .claim(session, "procs_priv", &format!("Routine_name={}", quote(&self.name)))
-            .await
+        self.creator.claim(session, "procs_priv", &of_routine(&quote(&self.name))).await
     }
 
     /// The creator's EXECUTE and ALTER ROUTINE, global and on the database, with those of the roles that the

@@ -119,6 +119,9 @@ impl<'a> Sender<'a> {
         let mut set = format!("SET pseudo_thread_id={};{logged},{own}", query.thread_id);
         if let Some(after) = context::after_use(&vars) {
             set = format!("{set};{after}");
+        } else if query.database.is_empty() {
+            // LOAD DATA reads its file in this character set, which the last USE has left behind.
+            set += ";SET collation_database=@@GLOBAL.collation_server";
         }
         let key = (query.database.to_vec(), set);
         let assignments = variables::user_variables(&query.variables);
