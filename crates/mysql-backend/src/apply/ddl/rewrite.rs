@@ -91,6 +91,21 @@ fn after(statement: &Statement<'_>, token: usize, text: Vec<u8>) -> Edit {
     (end..end, text)
 }
 
+/// MariaDB accepts and ignores IDENTIFIED in ALTER USER CURRENT_USER, but not for a named account. Returns the end of
+/// such a clause at `start`, or `start`.
+fn ignored_authentication_end(statement: &Statement<'_>, start: usize) -> usize {
+    let alters = statement.family == Family::Mariadb && statement.does(&["ALTER"], &["USER"]);
+    if !alters || !statement.is(start, &["IDENTIFIED"]) {
+        return start;
+    }
+    let ends = |&at: &usize| {
+        statement.is_symbol(at, b',')
+            || statement.is(at, &["REQUIRE", "WITH", "ACCOUNT"])
+            || statement.are(at, &["PASSWORD", "EXPIRE"])
+    };
+    (start + 2..statement.len()).find(ends).unwrap_or(statement.len())
+}
+
 /// Names the invoker wherever the statement means the current account, in words or by omission.
 fn name_invoker(statement: &Statement<'_>, invoker: &[u8]) -> Vec<Edit> {
     // Elsewhere CURRENT_USER is an expression, which is evaluated when the object is used.
@@ -103,7 +118,8 @@ fn name_invoker(statement: &Statement<'_>, invoker: &[u8]) -> Vec<Edit> {
         |&at: &usize| statement.is_reserved(at, &CURRENT) && !statement.is_symbol(at + 1, b'.');
     for at in accounts.filter(is_current) {
         edits.push((statement.span(at..at + 1), [b" ", invoker].concat()));
-        edits.extend(erase(statement, at + 1..statement.account_end(at)));
+        let end = ignored_authentication_end(statement, statement.account_end(at));
+        edits.extend(erase(statement, at + 1..end));
     }
     if statement.does(&["ALTER"], &["EVENT"]) && statement.definer.is_none() {
         edits.push(after(statement, statement.verb, [b" DEFINER=", invoker].concat()));
