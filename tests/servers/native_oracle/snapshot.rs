@@ -163,7 +163,8 @@ pub fn difference(
         let (found, expected) = (found.get(query), expected.get(query));
         let excused = match source {
             Some(source) => !query.contains(REPLICAS_ONLY) && found == source.get(query),
-            None => query.contains(REPLICAS_ONLY),
+            // After CREATE ... SELECT in row format, a replica's definition names collations that the source's implies.
+            None => query.contains(REPLICAS_ONLY) || query.starts_with("SHOW CREATE"),
         };
         if found == expected || excused {
             continue;
