@@ -34,14 +34,24 @@ pub(super) fn user_variables(events: &[ContextEvent]) -> Vec<Vec<u8>> {
 /// Assignments that free the user variables, each with a leading comma.
 pub(super) fn release(events: &[ContextEvent]) -> Vec<u8> {
     let assignment = |event: &ContextEvent| match event {
-        ContextEvent::UserVar(name, _) => [b",@", &quote_name(name)[..], b"=NULL"].concat(),
+        ContextEvent::UserVar(name, _) => [b",@", &quote_variable(name)[..], b"=NULL"].concat(),
         _ => Vec::new(),
     };
     events.iter().flat_map(assignment).collect()
 }
 
+/// A name that the client did not quote is logged in the client's character set. The server rejects such bytes in an
+/// identifier, but takes them unchanged from a string.
+fn quote_variable(name: &[u8]) -> Vec<u8> {
+    let unquoted = !name.iter().any(|byte| matches!(byte, b'\'' | b'\\'));
+    match std::str::from_utf8(name) {
+        Err(_) if unquoted => [b"'", name, b"'"].concat(),
+        _ => quote_name(name),
+    }
+}
+
 fn assign(name: &[u8], value: &UserValue) -> Vec<u8> {
-    let set = [b"SET @", &quote_name(name)[..], b"="].concat();
+    let set = [b"SET @", &quote_variable(name)[..], b"="].concat();
     let literal = match value {
         UserValue::Null => "NULL".to_owned(),
         UserValue::Real(real) => format!("{real:e}"),
