@@ -104,11 +104,7 @@ impl Model {
             let mut ours = Vec::new();
             let name = format!("{database}.{table}");
             for row in self.tables.get(&name).map(Vec::as_slice).unwrap_or_default() {
-                ensure!(
-                    row.len() == columns.len(),
-                    "{name} has {:?}",
-                    row.keys().collect::<Vec<_>>()
-                );
+                ensure!(row.len() == columns.len(), "{name} has {:?}", row.keys());
                 let mut texts = BTreeMap::new();
                 for (name, kind, charset) in &columns {
                     let value = row.get(name).with_context(|| format!("no column {name}"))?;

@@ -261,7 +261,8 @@ pub(super) mod tests {
     #[test]
     fn names_follow_sql_mode_and_character_set() {
         let (utf8, latin1, sjis, gbk, big5) = (45, 8, 13, 28, 1);
-        let cases: [(&[u8], u64, u16, &[&[u8]]); 10] = [
+        type Case<'a> = (&'a [u8], u64, u16, &'a [&'a [u8]]);
+        let cases: [Case<'_>; 10] = [
             (b"`d``1`.t2 'x y' \"q\" /* z */ -- w\n--\tv\n# u\ne", 0, utf8, &[b"d`1", b"t2", b"e"]),
             (b"\"q\"\"\\\" a", 4, utf8, &[b"q\"\\", b"a"]),
             (b"'\\' a '' b", 1 << 20, utf8, &[b"a", b"b"]),
