@@ -60,6 +60,12 @@ fn assign(name: &[u8], value: &UserValue) -> Vec<u8> {
         UserValue::Decimal(digits) if digits.contains('.') => digits.clone(),
         // Without the point it would be an integer.
         UserValue::Decimal(digits) => format!("{digits}."),
+        // A binary client cannot use such a name, so the value passes through another variable.
+        UserValue::String(collation, bytes) if std::str::from_utf8(name).is_err() => {
+            let first = assign_string(b"SET @`plimsoll: value`=", *collation, bytes);
+            let copy = b"@`plimsoll: value`;SET @`plimsoll: value`=NULL";
+            return [&first[..], b";", &set[..], &copy[..]].concat();
+        }
         UserValue::String(collation, bytes) => return assign_string(&set, *collation, bytes),
     };
     [set, literal.into_bytes()].concat()
