@@ -21,9 +21,13 @@ use std::sync::Arc;
 
 pub use columns::{LIST, Special};
 
-use plimsoll_mysql::binlog::{Event, QueryEvent};
+use plimsoll_mysql::binlog::{Event, QueryEvent, StatusVars};
 use plimsoll_mysql::changes::statement::is_temporary;
 use plimsoll_mysql::changes::{Change, Dialect, Numbered, RowChange, THREAD_SPECIFIC, Table};
+use plimsoll_mysql::server::Family;
+
+use crate::apply::ddl::rewrite::is_drop;
+use crate::apply::statement::Statement;
 
 /// What the statements are made for. Strict, so that a table that is not the source's refuses what does
 /// not fit; but nothing is refused that the source has accepted.
@@ -59,20 +63,12 @@ pub struct Speaker {
     known: HashMap<(String, String), Arc<HashMap<String, Special>>>,
     /// Flags of the rows event that the session stands as.
     flags: u16,
-    /// The source has logged a temporary table.
-    has_temporary_tables: bool,
 }
 
 impl Speaker {
     /// For a session as [`SESSION`] makes it.
     pub fn new(catalog: Catalog, without_triggers: bool) -> Speaker {
-        Speaker {
-            catalog,
-            without_triggers,
-            known: HashMap::new(),
-            flags: 0,
-            has_temporary_tables: false,
-        }
+        Speaker { catalog, without_triggers, known: HashMap::new(), flags: 0 }
     }
 
     /// Says the next change.
@@ -100,10 +96,10 @@ impl Speaker {
         let (mut before, mut after) = (String::new(), "");
         self.checks(0, &mut before);
         // A temporary table must be visible only to the statements of the connection that created it.
-        // Setting the id takes a privilege, so it is not done before there is such a table.
-        let temporary = is_temporary(text);
-        self.has_temporary_tables |= temporary;
-        if (temporary || self.has_temporary_tables && event.header.flags.has(THREAD_SPECIFIC))
+        // Setting the id takes a privilege, so a DROP of permanent objects goes without, although it has the flag.
+        let family = if dialect.mariadb { Family::Mariadb } else { Family::Mysql };
+        let drops = is_drop(&Statement::new(text.as_bytes(), &StatusVars::default(), family));
+        if (is_temporary(text) || event.header.flags.has(THREAD_SPECIFIC) && !drops)
             && let Ok(query) = event.body(dialect.checksum).and_then(QueryEvent::decode)
         {
             let id = query.thread_id;

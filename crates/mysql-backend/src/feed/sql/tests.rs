@@ -88,3 +88,29 @@ fn a_column_of_an_unknown_kind_has_no_words() {
     let Unsaid(what) = speaker(&[("u", "uuid /* old */")]).say(&one, dialect).unwrap_err();
     assert!(what.contains("uuid /* old */"), "{what}");
 }
+
+/// After a reconnect the target session still has the temporary tables that an earlier feed created.
+#[test]
+fn a_new_feed_sets_the_connection_id_for_a_temporary_table() {
+    for (text, sets_id) in [("TRUNCATE t", true), ("DROP TABLE t", false)] {
+        // Connection 7, without status variables or a default database.
+        let body = [&7_u32.to_le_bytes()[..], &[0; 10], text.as_bytes()].concat();
+        let header = plimsoll_mysql::binlog::EventHeader {
+            timestamp: 1,
+            kind: EventKind::QUERY,
+            server_id: 1,
+            event_len: u32::try_from(plimsoll_mysql::binlog::EventHeader::LEN + body.len())
+                .unwrap(),
+            log_pos: 0,
+            flags: THREAD_SPECIFIC,
+        };
+        let event = Event::new([&header.encode()[..], &body].concat().into()).unwrap();
+        let dialect = Dialect { checksum: Checksum::None, mariadb: true };
+        let sql = speaker(&[]).statement(&event, text, dialect).unwrap().sql;
+        assert_eq!(
+            String::from_utf8(sql).unwrap().contains("pseudo_thread_id=7"),
+            sets_id,
+            "{text}"
+        );
+    }
+}
