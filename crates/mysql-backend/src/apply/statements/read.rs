@@ -4,7 +4,8 @@ use std::mem::take;
 
 use bytes::Bytes;
 use plimsoll_mysql::binlog::context_events::{ContextEvent, Duplicates, ExecuteLoad, file_block};
-use plimsoll_mysql::binlog::{Checksum, Event, EventFlags, EventKind, QueryEvent};
+use plimsoll_mysql::binlog::{Checksum, Event, EventKind, QueryEvent};
+use plimsoll_mysql::changes::THREAD_SPECIFIC;
 use plimsoll_mysql::server::Family;
 
 use super::temporary::same_name;
@@ -14,9 +15,6 @@ use crate::apply::Error;
 use crate::apply::ddl::own_schema::is_local;
 use crate::apply::ddl::rewrite::Rewrite;
 use crate::apply::statement::Statement;
-
-/// The event flag of a statement that uses a temporary table or CONNECTION_ID().
-const THREAD_SPECIFIC: EventFlags = EventFlags(0x4);
 
 /// Network errors, shutdown, KILL, timeouts and deadlocks. A statement that ended with one of them stopped at a
 /// row that the binlog does not name.
