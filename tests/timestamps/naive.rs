@@ -10,7 +10,8 @@ use tokio::task::JoinSet;
 
 use super::cluster::Cluster;
 use super::order::Taken;
-use crate::support::http;
+use crate::support::operator::SOON;
+use crate::support::{http, wait};
 
 const TICK: u8 = 2;
 const TICKED: u8 = 3;
@@ -34,10 +35,15 @@ pub async fn take(cluster: &Cluster, lasts: Duration) -> Result<Vec<Taken>> {
         let mut lines = Vec::new();
         let (told, answers) = mpsc::channel(64);
         for address in &addresses {
-            let connected =
-                connect(address, &me, PeerRole::Member, Duration::from_secs(10)).await?;
-            let (sender, mut receiver) = connected.split();
-            receiver.next().await?.context("no welcome")?;
+            // The coordinator can report a restarted server as serving before it accepts clients.
+            let (sender, receiver) = wait::until("a server welcomes", SOON, async || {
+                let connected =
+                    connect(address, &me, PeerRole::Member, Duration::from_secs(10)).await?;
+                let (sender, mut receiver) = connected.split();
+                receiver.next().await?.context("no welcome")?;
+                Ok((sender, receiver))
+            })
+            .await?;
             tokio::spawn(listen(receiver, told.clone()));
             lines.push(sender);
         }
