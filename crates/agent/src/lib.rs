@@ -36,6 +36,7 @@ mod storage;
 mod tests;
 mod verify;
 
+use std::pin::Pin;
 use std::sync::Arc;
 
 use anyhow::Context;
@@ -78,6 +79,23 @@ use parts::Parts;
 /// # Errors
 /// The reason, for a person: what, where, what to do.
 pub async fn run(
+    config: AgentConfig,
+    renewals: Renewals,
+    stop: CancellationToken,
+) -> anyhow::Result<()> {
+    boxed(config, renewals, stop).await
+}
+
+/// The box makes this crate compile the future. Otherwise every crate that awaits it compiles it again.
+fn boxed(
+    config: AgentConfig,
+    renewals: Renewals,
+    stop: CancellationToken,
+) -> Pin<Box<dyn Future<Output = anyhow::Result<()>> + Send>> {
+    Box::pin(run_member(config, renewals, stop))
+}
+
+async fn run_member(
     config: AgentConfig,
     renewals: Renewals,
     stop: CancellationToken,

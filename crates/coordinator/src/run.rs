@@ -4,6 +4,7 @@
 //! from what the store holds.
 
 use std::net::SocketAddr;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -102,6 +103,19 @@ impl Coordinator {
     /// # Errors
     /// As [`run`].
     pub async fn run(self, renewals: Renewals, stop: CancellationToken) -> anyhow::Result<()> {
+        self.boxed(renewals, stop).await
+    }
+
+    /// The box makes this crate compile the future. Otherwise every crate that awaits it compiles it again.
+    fn boxed(
+        self,
+        renewals: Renewals,
+        stop: CancellationToken,
+    ) -> Pin<Box<dyn Future<Output = anyhow::Result<()>> + Send>> {
+        Box::pin(self.serve(renewals, stop))
+    }
+
+    async fn serve(self, renewals: Renewals, stop: CancellationToken) -> anyhow::Result<()> {
         let Coordinator { config, agents, http, door, identity, store, observe } = self;
         info!(agents = %agents.local_addr(), http = ?http.address().ok(), "listening");
         let parts = stop.child_token();

@@ -13,6 +13,8 @@ mod release_probe;
 pub mod statement;
 mod status;
 
+use std::pin::Pin;
+
 use anyhow::Context;
 use plimsoll_node::config::RouterConfig;
 use plimsoll_node::http::Door;
@@ -30,6 +32,23 @@ use self::status::Watched;
 /// # Errors
 /// A port is taken, or a certificate cannot be used.
 pub async fn run(
+    config: RouterConfig,
+    renewals: Renewals,
+    stop: CancellationToken,
+) -> anyhow::Result<()> {
+    boxed(config, renewals, stop).await
+}
+
+/// The box makes this crate compile the future. Otherwise every crate that awaits it compiles it again.
+fn boxed(
+    config: RouterConfig,
+    renewals: Renewals,
+    stop: CancellationToken,
+) -> Pin<Box<dyn Future<Output = anyhow::Result<()>> + Send>> {
+    Box::pin(run_router(config, renewals, stop))
+}
+
+async fn run_router(
     config: RouterConfig,
     renewals: Renewals,
     stop: CancellationToken,
