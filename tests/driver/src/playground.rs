@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail, ensure};
 use tempfile::TempDir;
 
-use crate::process::{Signal, end_with_this_thread, exists, in_own_session, send};
+use crate::process::{Signal, end_with_this_thread, exists, has_stopped, in_own_session, send};
 use crate::ready::{Ready, Router, Server};
 use crate::wait;
 
@@ -148,13 +148,20 @@ impl Playground {
         pid.with_context(|| format!("no process {name}"))
     }
 
-    /// Sends a signal to a process; after a kill, returns when it is gone.
+    /// Sends a signal to a process; after a kill or a stop, returns when that has taken effect.
     pub async fn signal(&self, name: &str, signal: Signal) -> Result<()> {
         let pid = self.pid_of(name)?;
         send(pid, signal)?;
         if signal == Signal::Kill {
             wait::until("a killed process is gone", Duration::from_secs(10), async || {
                 ensure!(!exists(pid), "{name} ({pid}) still runs");
+                Ok(())
+            })
+            .await?;
+        }
+        if signal == Signal::Stop {
+            wait::until("a process stops", Duration::from_secs(30), async || {
+                ensure!(has_stopped(pid), "{name} ({pid}) still runs");
                 Ok(())
             })
             .await?;

@@ -50,6 +50,17 @@ pub fn exists(pid: u32) -> bool {
     Path::new(&format!("/proc/{pid}")).exists()
 }
 
+/// Whether a SIGSTOP has taken effect, or the process has ended. The signal reaches one thread, and the others
+/// run on until that one is scheduled and stops them all.
+pub(crate) fn has_stopped(pid: u32) -> bool {
+    let threads = std::fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
+    let states: Vec<String> = threads
+        .filter_map(|thread| std::fs::read_to_string(thread.path().join("stat")).ok())
+        .collect();
+    states.iter().any(|stat| stat.contains(") T "))
+        || states.iter().all(|stat| stat.contains(") Z "))
+}
+
 /// Sends a signal by pid.
 #[allow(unsafe_code)]
 pub fn send(pid: u32, signal: Signal) -> Result<()> {
