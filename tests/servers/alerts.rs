@@ -7,7 +7,7 @@ use std::time::Duration;
 use crate::roles::authority::Authority;
 use crate::roles::process::Roles;
 use crate::support::ledger::Ledger;
-use crate::support::{Family, Playground, Result, ensure, http, run};
+use crate::support::{Family, Playground, Result, ensure, http, run, wait};
 
 #[test]
 fn every_alert_rests_on_metrics_that_exist() {
@@ -19,19 +19,7 @@ async fn alerts(family: Family) -> Result<()> {
     let wanted = metrics_of_rules(&std::fs::read_to_string(rules)?);
     ensure!(wanted.len() > 10 && wanted.contains("plimsoll_protected"), "{wanted:?}");
 
-    let play = Playground::start(family).await?;
-    let ledger = Ledger::start(&play.source()?, 1).await?;
-    ledger.grows(20, Duration::from_secs(30)).await?;
-    ledger.stop().await?;
-    let servers = play.ready()?.servers;
-    let mut ports: Vec<String> = servers.into_iter().map(|server| server.agent.http).collect();
-    ports.push(play.coordinator()?);
     let mut found = BTreeSet::new();
-    for port in &ports {
-        found.extend(metrics_shown(port).await?);
-    }
-    play.end().await?;
-
     // The playground has no certificates.
     let tls = "[cluster.tls]\nca = \"ca.pem\"\ncert = \"p.pem\"\nkey = \"p.key\"\n\n\
                [http]\nopen = true\n";
@@ -43,9 +31,26 @@ async fn alerts(family: Family) -> Result<()> {
         ensure!(shown.contains("plimsoll_certificate_expiry_seconds"), "{port}: {shown:?}");
         found.extend(shown);
     }
-    let unknown: Vec<&String> = wanted.difference(&found).collect();
-    ensure!(unknown.is_empty(), "no process shows {unknown:?}; there are {found:?}");
-    Ok(())
+    drop(roles);
+
+    let play = Playground::start(family).await?;
+    let ledger = Ledger::start(&play.source()?, 1).await?;
+    ledger.grows(20, Duration::from_secs(30)).await?;
+    ledger.stop().await?;
+    let servers = play.ready()?.servers;
+    let mut ports: Vec<String> = servers.into_iter().map(|server| server.agent.http).collect();
+    ports.push(play.coordinator()?);
+    // Some metrics appear only with the first periodic check.
+    wait::until("every metric is shown", Duration::from_secs(30), async || {
+        for port in &ports {
+            found.extend(metrics_shown(port).await?);
+        }
+        let unknown: Vec<&String> = wanted.difference(&found).collect();
+        ensure!(unknown.is_empty(), "no process shows {unknown:?}; there are {found:?}");
+        Ok(())
+    })
+    .await?;
+    play.end().await
 }
 
 /// Names of the samples.

@@ -449,7 +449,11 @@ async fn a_commit_that_a_kill_let_go_is_told_of(family: Family) -> Result<()> {
     });
     let waits = format!("SELECT id FROM information_schema.processlist WHERE info = '{insert}'");
     let id = wait::until("it waits", SOON, async || sql::number(&source, &waits).await).await?;
-    tokio::time::sleep(Duration::from_millis(1500)).await;
+    wait::until("it waits for its ACK", SOON, async || {
+        ensure!(super::resume::waiting(&source).await? > 0, "not yet");
+        Ok(())
+    })
+    .await?;
     sql::run(&source, &[&format!("KILL QUERY {id}")]).await?;
     commit.await??;
     unprotected(&source, "1 COMMITs returned without our acknowledgement").await?;
@@ -465,8 +469,11 @@ async fn a_binlog_that_was_reset_is_told_of(family: Family) -> Result<()> {
     let source = play.source()?;
     sql::run(&source, &["CREATE DATABASE r"]).await?;
     protected(&source, SOON).await?;
-    // The guard has to have seen what is there.
-    tokio::time::sleep(Duration::from_millis(1500)).await;
+    // The guard must have seen the GTID of that statement. It has once it reports a later change.
+    sql::run(&source, &["SET GLOBAL sync_binlog=0"]).await?;
+    unprotected(&source, "sync_binlog").await?;
+    sql::run(&source, &["SET GLOBAL sync_binlog=1"]).await?;
+    protected(&source, SOON).await?;
     let reset = match family {
         Family::Mariadb => "RESET MASTER",
         Family::Mysql => "RESET BINARY LOGS AND GTIDS",

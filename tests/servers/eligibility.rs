@@ -229,6 +229,9 @@ async fn locks_refuse_a_switchover(family: Family) -> Result<()> {
     let play = Playground::start_with(family, options).await?;
     let (source, s2) = (play.source()?, play.server("s2")?);
     sql::run(&source, &DATA).await?;
+    for name in ["s2", "s3"] {
+        has_findings(&play, name, &[]).await?;
+    }
     for (lock, writes) in [
         ("FLUSH TABLES WITH READ LOCK", &[][..]),
         (backup, &[]),

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use anyhow::Error;
 
 use crate::support::ledger::Ledger;
+use crate::support::operator::promotable;
 use crate::support::playground::{PLIMSOLL, Server, send};
 use crate::support::{
     Context, Family, Playground, Result, Signal, compare, ensure, http, on_both_families, sql, wait,
@@ -103,12 +104,13 @@ async fn is_known(play: &Playground, family: Family, old: &str, new: &str) -> Re
 
 async fn there_and_back(family: Family) -> Result<()> {
     let (play, ledger) = started(family).await?;
+    promotable(&play, "s2").await?;
     let best = verb(&play, &["status", "--if-source-died"]).await?;
     ensure!(best.starts_with("1. s"), "{best}");
     let mut from = "s1";
     for to in ["s2", "s3", "s1"] {
-        let (before, _load) = (Instant::now(), ledger.full_speed());
-        println!("{} ({:?})", verb(&play, &["switchover", "--to", to]).await?, before.elapsed());
+        promotable(&play, to).await?;
+        println!("{}", ledger.during(verb(&play, &["switchover", "--to", to])).await?);
         ledger.grows(100, SOON).await.with_context(|| format!("at {to}"))?;
         is_known(&play, family, from, to).await?;
         from = to;
@@ -125,9 +127,8 @@ async fn the_sources_server_is_killed(family: Family) -> Result<()> {
             // The brake between two promotions.
             tokio::time::sleep(Duration::from_secs(5)).await;
         }
-        ledger.grows(20, SOON).await?;
+        ledger.during(play.signal(&source, Signal::Kill)).await?;
         let killed = Instant::now();
-        play.signal(&source, Signal::Kill).await?;
         ledger.grows(1, SOON).await.with_context(|| format!("round {round}"))?;
         println!("{source} killed, writable again after {:?}", killed.elapsed());
         let next = succeeded(&play, &source).await?;
@@ -141,12 +142,13 @@ async fn the_sources_server_is_killed(family: Family) -> Result<()> {
 
 async fn server_and_agent_are_killed_together(family: Family) -> Result<()> {
     let (play, ledger) = started(family).await?;
-    let killed = Instant::now();
+    let (killed, load) = (Instant::now(), ledger.full_speed());
     // As in a power loss: the server must not outlive its agent, however slowly that exits.
     let agent = play.pid_of("s1-agent")?;
     send(agent, Signal::Stop)?;
     send(play.pid_of("s1")?, Signal::Kill)?;
     send(agent, Signal::Kill)?;
+    drop(load);
     succeeded(&play, "s1").await?;
     ledger.grows(1, SOON).await?;
     println!("writable again after {:?}", killed.elapsed());
@@ -158,7 +160,7 @@ async fn server_and_agent_are_killed_together(family: Family) -> Result<()> {
 /// The successor is in the store; whoever restarts the coordinator goes on with it.
 async fn the_coordinator_is_killed_in_the_middle(family: Family) -> Result<()> {
     let (play, ledger) = started(family).await?;
-    play.signal("s1", Signal::Kill).await?;
+    ledger.during(play.signal("s1", Signal::Kill)).await?;
     wait::until("a successor is named", SOON, async || {
         ensure!(play.words("coordinator-1").contains("promoting another source"), "not yet");
         Ok(())
@@ -169,6 +171,7 @@ async fn the_coordinator_is_killed_in_the_middle(family: Family) -> Result<()> {
     ledger.grows(100, SOON).await?;
     succeeded(&play, "s1").await?;
     play.restart("s1").await?;
+    super::former::ready_names_the_source(&play).await?;
     let at = play.source()?;
     ensure!(sql::number(&at, "SELECT @@read_only").await? == 0, "{} is open", at.name);
     finish(play, ledger).await
@@ -182,6 +185,7 @@ async fn a_prepared_transaction_keeps_its_source(family: Family) -> Result<()> {
     let xa = ["XA START 'x'", "INSERT INTO k.t VALUES (1)", "XA END 'x'", "XA PREPARE 'x'"];
     sql::run(&s1, &["CREATE DATABASE k", table]).await?;
     sql::run(&s1, &xa).await?;
+    promotable(&play, "s2").await?;
     let refused = verb(&play, &["switchover", "--to", "s2"]).await;
     ensure!(refused.is_err(), "{refused:?}");
     ensure!(play.words("s1-agent").contains("a prepared XA transaction"), "the reason is told");

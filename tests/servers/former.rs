@@ -6,6 +6,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use super::failover::{follows, succeeded, verb};
+use crate::support::operator::promotable;
 use crate::support::playground::exists;
 use crate::support::{
     Context, Family, Playground, Result, Signal, compare, ensure, http, on_both_families, sql, wait,
@@ -58,6 +59,19 @@ async fn shut_down_under(
     for &transaction in transactions {
         let at = source.clone();
         waiting.push(tokio::spawn(async move { sql::run(&at, transaction).await }));
+        let last = transaction.last().context("no statement")?;
+        let running = format!(
+            "SELECT COUNT(*) FROM information_schema.processlist \
+             WHERE user = '{}' AND info = '{last}'",
+            source.user
+        );
+        let expected = u64::try_from(waiting.len())?;
+        wait::until("it has come to its last statement", SOON, async || {
+            ensure!(sql::number(&source, &running).await? == expected, "not yet");
+            Ok(())
+        })
+        .await?;
+        // Only the first commit group shows as waiting for an ACK; the next one queues behind it.
         tokio::time::sleep(Duration::from_secs(1)).await;
     }
     ensure!(waiting.iter().all(|one| !one.is_finished()), "nobody has acknowledged them");
@@ -148,6 +162,7 @@ async fn what_a_shutdown_let_through_is_held_until_dropped(family: Family) -> Re
     ready_names_the_source(&play).await?;
     sql::run(&play.source()?, &["INSERT INTO d.keyed VALUES (20, 'later', NULL)"]).await?;
     compare::all_equal(&play).await?;
+    promotable(&play, "s1").await?;
     verb(&play, &["switchover", "--to", "s1"]).await?;
     is_source(&play, "s1").await?;
     sql::run(&play.server("s1")?, &["INSERT INTO d.keyless VALUES (4, 'again')"]).await?;

@@ -68,15 +68,26 @@ async fn source_without_room(family: Family) -> Result<()> {
     .await?;
     sql::run(&source, &[FILL]).await?;
     compare::all_equal(&play).await?;
+    // Up to here: when the agents are killed, only one of them may have the last heartbeat.
+    let visible = http::json(&source.agent.http, "/v1/status").await?["visible"].as_u64();
+    let visible = visible.context("nothing is committed")?;
+    let other = play.ready()?.witnesses.remove(0).agent.log;
+    wait::until("both logs have every record", SOON, async || {
+        for log in [&log, &other] {
+            let (said, records) = verified(&play, log).await?;
+            ensure!(records >= visible, "{said}");
+        }
+        Ok(())
+    })
+    .await?;
     let segment = async |log: &Path| {
-        shell(&play, &format!("{PLIMSOLL} log dump --heads --json {} | md5sum", log.display()))
-            .await
+        let dump = format!("{PLIMSOLL} log dump --heads --json --limit {visible}");
+        shell(&play, &format!("{dump} {} | md5sum", log.display())).await
     };
     play.signal("s1-agent", Signal::Kill).await?;
     play.signal("witness-1", Signal::Kill).await?;
     let (said, records) = verified(&play, &log).await?;
     ensure!(records > flushed, "{said}");
-    let other = play.ready()?.witnesses.remove(0).agent.log;
     ensure!(segment(&log).await? == segment(&other).await?, "the two logs differ");
     shell(&play, &format!("umount --lazy {}", folder.display())).await?;
     play.end().await

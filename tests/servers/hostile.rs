@@ -4,14 +4,14 @@
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
 use crate::support::ledger::Ledger;
 use crate::support::random::Choices;
 use crate::support::{
-    Context, Family, Playground, Result, Signal, compare, ensure, on_both_families,
+    Context, Family, Playground, Result, Signal, compare, ensure, on_both_families, wait,
 };
 
 on_both_families!(strangers_on_every_port);
@@ -40,10 +40,12 @@ async fn strangers_on_every_port(family: Family) -> Result<()> {
     let before = sizes(&play, &processes)?;
 
     let stop = Arc::new(AtomicBool::new(false));
+    let knocked = Arc::new(AtomicUsize::new(0));
     let mut strangers = Vec::new();
     let mut random = Choices::new("strangers");
     for address in ports.wire.iter().chain(&ports.http) {
-        strangers.push(pester(address.clone(), random.pick(0..u64::MAX), Arc::clone(&stop)));
+        let seed = random.pick(0..u64::MAX);
+        strangers.push(pester(address.clone(), seed, Arc::clone(&stop), Arc::clone(&knocked)));
     }
     let wrong = wrong_secret(&play).await;
     ledger.grows(500, PATIENCE).await.context("while strangers knock")?;
@@ -59,13 +61,18 @@ async fn strangers_on_every_port(family: Family) -> Result<()> {
     back.context("a member that comes back among half-open connections")?;
     drop(held);
 
+    let knocked = wait::until("enough strangers knock", PATIENCE, async || {
+        let knocked = knocked.load(Ordering::Relaxed);
+        ensure!(knocked > 200, "only {knocked} strangers knocked");
+        Ok(knocked)
+    })
+    .await;
     stop.store(true, Ordering::Relaxed);
-    let mut knocked = 0;
     for stranger in strangers {
-        knocked += stranger.join().map_err(|_| anyhow::anyhow!("a stranger panicked"))?;
+        stranger.join().map_err(|_| anyhow::anyhow!("a stranger panicked"))?;
     }
     wrong?;
-    ensure!(knocked > 200, "only {knocked} strangers knocked");
+    let knocked = knocked?;
     for ((name, before), (_, after)) in before.into_iter().zip(sizes(&play, &processes)?) {
         ensure!(after < before + GROWTH_MAX, "{name} grew from {before} to {after} bytes");
     }
@@ -96,12 +103,16 @@ fn ports(play: &Playground) -> Result<Ports> {
     Ok(ports)
 }
 
-/// Knocks with noise until told to stop; says how often.
-fn pester(address: String, seed: u64, stop: Arc<AtomicBool>) -> JoinHandle<usize> {
+/// Knocks with noise until told to stop, and counts how often.
+fn pester(
+    address: String,
+    seed: u64,
+    stop: Arc<AtomicBool>,
+    knocked: Arc<AtomicUsize>,
+) -> JoinHandle<()> {
     use rand::{Rng, RngExt, SeedableRng};
     std::thread::spawn(move || {
         let mut random = rand::rngs::StdRng::seed_from_u64(seed);
-        let mut knocked = 0;
         while !stop.load(Ordering::Relaxed) {
             let Ok(mut stream) = TcpStream::connect(&address) else { continue };
             drop(stream.set_read_timeout(Some(Duration::from_millis(50))));
@@ -125,10 +136,9 @@ fn pester(address: String, seed: u64, stop: Arc<AtomicBool>) -> JoinHandle<usize
                 drop(stream.write_all(bytes));
             }
             drop(stream.read(&mut [0; 512]));
-            knocked += 1;
+            knocked.fetch_add(1, Ordering::Relaxed);
             std::thread::sleep(Duration::from_millis(25));
         }
-        knocked
     })
 }
 
@@ -165,14 +175,21 @@ async fn wrong_secret(play: &Playground) -> Result<()> {
     std::fs::copy(conf.join("password"), home.path().join("password"))?;
     let mut command = tokio::process::Command::new(crate::support::playground::PLIMSOLL);
     command.arg("agent").arg("--config").arg(home.path().join("agent.toml"));
-    command.kill_on_drop(true).stderr(std::process::Stdio::piped());
-    let child = command.spawn()?;
+    let log = home.path().join("agent.log");
+    command.kill_on_drop(true).stderr(std::fs::File::create(&log)?);
+    let mut child = command.spawn()?;
+    wait::until("the agent is refused", PATIENCE, async || {
+        let said = std::fs::read_to_string(&log)?;
+        ensure!(said.contains("secret"), "it does not say why nobody talks to it: {said}");
+        Ok(())
+    })
+    .await?;
+    // Its further attempts must fail too.
     tokio::time::sleep(Duration::from_secs(2)).await;
     let pid = child.id().context("it has ended by itself")?;
     crate::support::playground::send(pid, Signal::Terminate)?;
-    let said = tokio::time::timeout(Duration::from_secs(20), child.wait_with_output()).await??;
-    let said = String::from_utf8_lossy(&said.stderr).into_owned();
-    ensure!(said.contains("secret"), "it does not say why nobody talks to it: {said}");
+    tokio::time::timeout(Duration::from_secs(20), child.wait()).await??;
+    let said = std::fs::read_to_string(&log)?;
     ensure!(!said.contains("registered"), "{said}");
     Ok(())
 }

@@ -3,8 +3,9 @@
 
 use mysql_async::prelude::Queryable;
 
+use crate::support::operator::SOON;
 use crate::support::{
-    Context, Family, Playground, Result, Signal, compare, on_both_families, random, sql,
+    Context, Family, Playground, Result, Signal, compare, ensure, on_both_families, sql, wait,
 };
 
 on_both_families!(a_backlog_in_which_everything_depends_on_order);
@@ -39,11 +40,16 @@ async fn a_backlog_in_which_everything_depends_on_order(family: Family) -> Resul
             conn.query_drop(&statement).await.with_context(|| statement.clone())?;
         }
     }
-    let mut random = random::Choices::new("joined");
+    let (replica, rounds) = (play.server("s2")?, "SELECT n FROM j.hot WHERE id = 1");
     for _ in 0..KILLS {
+        let before = sql::number(&replica, rounds).await?;
         play.restart("s2-agent").await?;
-        let pause = std::time::Duration::from_millis(random.pick(50..600));
-        tokio::time::sleep(pause).await;
+        wait::until("the applier is under way", SOON, async || {
+            let now = sql::number(&replica, rounds).await?;
+            ensure!(now > before || now == ROUNDS, "{now} rounds are applied, as before");
+            Ok(())
+        })
+        .await?;
         play.signal("s2-agent", Signal::Kill).await?;
     }
     play.restart("s2-agent").await?;

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use crate::support::ledger::Ledger;
+use crate::support::operator::order;
 use crate::support::random::Choices;
 use crate::support::{
     Context, Family, Playground, Result, Signal, compare, ensure, on_both_families, wait,
@@ -36,9 +37,11 @@ async fn under_load(family: Family, names: &[&str]) -> Result<()> {
             .grows(random.pick(20..200), RECOVERY_MAX)
             .await
             .with_context(|| format!("round {round}"))?;
+        let load = ledger.full_speed();
         for name in names {
             play.signal(name, Signal::Kill).await?;
         }
+        drop(load);
         for name in names {
             play.restart(name).await?;
         }
@@ -64,16 +67,19 @@ async fn the_sources_agent(family: Family) -> Result<()> {
 /// The source's agent never has a durable log of its own ahead of the others: its restart must take
 /// the longer log from them.
 async fn the_sources_agent_while_replicas_are_ahead(family: Family) -> Result<()> {
-    let play = Playground::start_with_witness(family, &[]).await?;
+    // A witness applies nothing, so the member that is ahead must be a replica.
+    let play = Playground::start(family).await?;
     let mut random = Choices::new("replicas ahead");
     let ledger = Ledger::start(&play.source()?, CLIENTS).await?;
     for _ in 0..ROUNDS {
         ledger.grows(random.pick(20..200), RECOVERY_MAX).await?;
         // One replica lags, the other is in the quorum with the source; then the source dies, and
         // comes back while only the lagging one and the one that is ahead answer, one after another.
+        let load = ledger.full_speed();
         play.signal("s2-agent", Signal::Stop).await?;
         ledger.grows(random.pick(20..200), RECOVERY_MAX).await.context("with one stopped")?;
         play.signal("s1-agent", Signal::Kill).await?;
+        drop(load);
         play.signal("s2-agent", Signal::Continue).await?;
         play.restart("s1-agent").await?;
     }
@@ -91,7 +97,7 @@ async fn the_coordinator(family: Family) -> Result<()> {
     let ledger = Ledger::start(&play.source()?, CLIENTS).await?;
     for _ in 0..ROUNDS {
         ledger.grows(50, RECOVERY_MAX).await?;
-        play.signal("coordinator-1", Signal::Kill).await?;
+        ledger.during(play.signal("coordinator-1", Signal::Kill)).await?;
         ledger.grows(100, RECOVERY_MAX).await.context("without a coordinator")?;
         play.restart("coordinator-1").await?;
     }
@@ -104,7 +110,7 @@ async fn a_lost_timestamp_server_is_replaced(family: Family) -> Result<()> {
     let play = Playground::start_with_witness(family, &[]).await?;
     let ledger = Ledger::start(&play.source()?, CLIENTS).await?;
     ledger.grows(100, RECOVERY_MAX).await?;
-    play.signal("s2-agent", Signal::Kill).await?;
+    ledger.during(play.signal("s2-agent", Signal::Kill)).await?;
     std::fs::remove_file(play.dir().join("s2-agent/timestamp.state")).context("lose the state")?;
     play.restart("s2-agent").await?;
     ledger.grows(100, RECOVERY_MAX).await.context("with two timestamp servers")?;
@@ -115,12 +121,9 @@ async fn a_lost_timestamp_server_is_replaced(family: Family) -> Result<()> {
         Ok(())
     })
     .await?;
-    let mut replace = tokio::process::Command::new(crate::support::playground::PLIMSOLL);
-    replace.args(["timestamp", "replace", "s2", "--coordinator", &coordinator]);
-    let done = replace.output().await?;
-    ensure!(done.status.success(), "timestamp replace: {}", String::from_utf8_lossy(&done.stderr));
+    ledger.during(order(&play, &["timestamp", "replace", "s2"])).await?;
     ledger.grows(50, RECOVERY_MAX).await?;
-    play.signal("witness-1", Signal::Kill).await?;
+    ledger.during(play.signal("witness-1", Signal::Kill)).await?;
     ledger.grows(50, RECOVERY_MAX).await.context("the replaced server counts")?;
     play.restart("witness-1").await?;
     finish(play, ledger).await
@@ -143,13 +146,13 @@ async fn a_wiped_log_does_not_count_until_it_is_replaced(family: Family) -> Resu
     let play = Playground::start_with_witness(family, &[]).await?;
     let ledger = Ledger::start(&play.source()?, CLIENTS).await?;
     ledger.grows(100, RECOVERY_MAX).await?;
-    play.signal("s2-agent", Signal::Kill).await?;
+    ledger.during(play.signal("s2-agent", Signal::Kill)).await?;
     std::fs::remove_dir_all(play.server("s2")?.agent.log).context("wipe the log")?;
     play.restart("s2-agent").await?;
     ledger.grows(100, RECOVERY_MAX).await.context("with a wiped member")?;
 
     // It must not stand in for the member that is lost now.
-    play.signal("witness-1", Signal::Stop).await?;
+    ledger.during(play.signal("witness-1", Signal::Stop)).await?;
     let stalled = wait::until("COMMITs wait", RECOVERY_MAX, async || {
         let before = ledger.acknowledged();
         tokio::time::sleep(Duration::from_secs(3)).await;
@@ -161,11 +164,7 @@ async fn a_wiped_log_does_not_count_until_it_is_replaced(family: Family) -> Resu
     play.signal("witness-1", Signal::Continue).await?;
     ledger.grows(50, RECOVERY_MAX).await?;
 
-    let coordinator = play.coordinator()?;
-    let mut replace = tokio::process::Command::new(crate::support::playground::PLIMSOLL);
-    replace.args(["member", "replace", "s2", "--coordinator", &coordinator]);
-    let done = replace.output().await?;
-    ensure!(done.status.success(), "member replace: {}", String::from_utf8_lossy(&done.stderr));
+    ledger.during(order(&play, &["member", "replace", "s2"])).await?;
     ledger.grows(50, RECOVERY_MAX).await?;
     wait::until("the replaced member counts", RECOVERY_MAX, async || {
         play.signal("witness-1", Signal::Stop).await?;

@@ -10,6 +10,7 @@ use tokio::process::{Child, Command};
 
 use super::failover::{finish, verb};
 use crate::support::ledger::Ledger;
+use crate::support::operator::stop;
 use crate::support::playground::{PLIMSOLL, send};
 use crate::support::{
     Context, Family, Playground, Result, Signal, compare, ensure, http, on_both_families, sql, wait,
@@ -89,6 +90,22 @@ async fn refused(play: &Playground, arguments: &[&str], why: &str) -> Result<()>
     Ok(())
 }
 
+/// Changes the members or the quorum rule with COMMITs in flight.
+async fn change(play: &Playground, ledger: &Ledger, arguments: &[&str]) -> Result<()> {
+    println!("{}", ledger.during(verb(play, arguments)).await?);
+    Ok(())
+}
+
+/// Waits until the coordinator has noticed that the agents of s2 and s3 are gone.
+async fn replicas_are_gone(play: &Playground) -> Result<()> {
+    wait::until("both replicas are missed", SOON, async || {
+        let now = status(play).await?;
+        ensure!(now["members"][1]["live"] == false && now["members"][2]["live"] == false, "{now}");
+        Ok(())
+    })
+    .await
+}
+
 /// `plimsoll quorum explain` and `plimsoll status` say that this is the rule.
 async fn explained(play: &Playground, rule: &str) -> Result<()> {
     for arguments in [&["quorum", "explain"][..], &["status"]] {
@@ -104,7 +121,7 @@ async fn a_cluster_grows_and_shrinks_under_load(family: Family) -> Result<()> {
     ledger.grows(100, SOON).await?;
     let (mut w1, mut w2) = (Witness::new("w1")?, Witness::new("w2")?);
     w1.start(&play)?;
-    println!("{}", w1.add(&play, &[]).await?);
+    println!("{}", ledger.during(w1.add(&play, &[])).await?);
     explained(&play, "2 of s1, s2, s3, w1 flushed").await?;
 
     let early = w2.add(&play, &["--wait", "1"]).await;
@@ -112,24 +129,24 @@ async fn a_cluster_grows_and_shrinks_under_load(family: Family) -> Result<()> {
     ensure!(early.as_ref().is_err_and(|error| error.to_string().contains(why)), "{early:?}");
     ensure!(status(&play).await?["joining_generation"].is_null(), "nothing has begun");
     w2.start(&play)?;
-    println!("{}", w2.add(&play, &[]).await?);
-    println!("{}", verb(&play, &["quorum", "set", "--tolerate", "2"]).await?);
+    println!("{}", ledger.during(w2.add(&play, &[])).await?);
+    change(&play, &ledger, &["quorum", "set", "--tolerate", "2"]).await?;
     explained(&play, "3 of s1, s2, s3, w1, w2 flushed").await?;
     ledger.grows(100, SOON).await.context("with five members")?;
     refused(&play, &["member", "remove", "s1"], "s1 is the source").await?;
     refused(&play, &["quorum", "set", "--tolerate", "5"], "set tolerate to a value from 0 to 4")
         .await?;
 
-    a_change_outlives_the_coordinator(&play, &w1).await?;
+    ledger.during(a_change_outlives_the_coordinator(&play, &w1)).await?;
     explained(&play, "2 of s1, s2, s3, w1, w2 flushed").await?;
     ledger.grows(100, SOON).await.context("after the coordinator's death")?;
     logs_weigh_for_a_while(&play, &ledger).await?;
 
     a_server_goes_and_comes_back(&play, &ledger).await?;
     let back = ["timestamp", "replace", "w1", "--with", "s3"];
-    println!("{}", verb(&play, &back).await?);
+    change(&play, &ledger, &back).await?;
     for witness in [w1, w2] {
-        println!("{}", verb(&play, &["member", "remove", witness.name]).await?);
+        change(&play, &ledger, &["member", "remove", witness.name]).await?;
         witness.end().await?;
     }
     explained(&play, "2 of s1, s2, s3 flushed").await?;
@@ -168,14 +185,14 @@ async fn listen(play: &Playground, name: &str) -> Result<String> {
 async fn logs_weigh_for_a_while(play: &Playground, ledger: &Ledger) -> Result<()> {
     // Refused until everybody has registered with the new coordinator.
     let said = wait::until("logs weigh", SOON, async || {
-        verb(play, &["quorum", "set", "--weighted"]).await
+        ledger.during(verb(play, &["quorum", "set", "--weighted"])).await
     });
     let said = said.await?;
     ensure!(said.contains("WARNING: with these weights, writes block at s1 while"), "{said}");
     explained(play, "2 of s1 (12), s2 (").await?;
     ledger.grows(100, SOON).await.context("with logs that weigh")?;
     println!("{}", verb(play, &["status", "--if-source-died"]).await?);
-    println!("{}", verb(play, &["quorum", "set", "--weighted=false"]).await?);
+    change(play, ledger, &["quorum", "set", "--weighted=false"]).await?;
     explained(play, "2 of s1, s2, s3, w1, w2 flushed").await
 }
 
@@ -184,11 +201,11 @@ async fn a_server_goes_and_comes_back(play: &Playground, ledger: &Ledger) -> Res
     let listen = &listen(play, "s3").await?;
     let remove = ["member", "remove", "s3"];
     refused(play, &remove, "plimsoll timestamp replace s3 --with").await?;
-    println!("{}", verb(play, &["timestamp", "replace", "s3", "--with", "w1"]).await?);
-    println!("{}", verb(play, &remove).await?);
+    change(play, ledger, &["timestamp", "replace", "s3", "--with", "w1"]).await?;
+    change(play, ledger, &remove).await?;
     explained(play, "2 of s1, s2, w1, w2 flushed").await?;
     ledger.grows(100, SOON).await.context("without s3")?;
-    println!("{}", verb(play, &["member", "add", "s3", "--listen", listen]).await?);
+    change(play, ledger, &["member", "add", "s3", "--listen", listen]).await?;
     explained(play, "2 of s1, s2, w1, w2, s3 flushed").await?;
     ledger.grows(100, SOON).await.context("with s3")
 }
@@ -200,9 +217,8 @@ async fn a_person_goes_on_with_fewer(family: Family) -> Result<()> {
     ledger.grows(50, SOON).await?;
     let degrade = ["quorum", "degrade", "--i-accept-data-loss"];
     refused(&play, &degrade, "no need to degrade it").await?;
-    for name in ["s2-agent", "s3-agent"] {
-        play.signal(name, Signal::Kill).await?;
-    }
+    ledger.during(stop(&play, &["s2-agent", "s3-agent"], Signal::Kill)).await?;
+    replicas_are_gone(&play).await?;
     println!("{}", verb(&play, &degrade).await?);
     ledger.grows(100, SOON).await.context("alone")?;
     let degraded = async || {
@@ -215,9 +231,9 @@ async fn a_person_goes_on_with_fewer(family: Family) -> Result<()> {
     for name in ["s2", "s3"] {
         play.restart(&format!("{name}-agent")).await?;
         let listen = listen(&play, name).await?;
-        println!("{}", verb(&play, &["member", "add", name, "--listen", &listen]).await?);
+        change(&play, &ledger, &["member", "add", name, "--listen", &listen]).await?;
     }
-    println!("{}", verb(&play, &["quorum", "set", "--tolerate", "1"]).await?);
+    change(&play, &ledger, &["quorum", "set", "--tolerate", "1"]).await?;
     ensure!(!degraded().await?, "it is undone");
     wait::until("three give the time again", SOON, async || {
         let servers = status(&play).await?["timestamps"]["servers"].clone();
@@ -237,6 +253,7 @@ async fn those_left_out_take_over_by_force(family: Family) -> Result<()> {
     play.signal("s2-agent", Signal::Kill).await?;
     sql::run(&s1, &["INSERT INTO k.t VALUES (1)"]).await?;
     play.signal("s3-agent", Signal::Kill).await?;
+    replicas_are_gone(&play).await?;
     verb(&play, &["quorum", "degrade", "--i-accept-data-loss"]).await?;
     sql::run(&s1, &["INSERT INTO k.t VALUES (2)"]).await?;
     for name in ["s1-agent", "s1"] {
@@ -275,12 +292,13 @@ async fn a_person_gives_up_what_is_lost(family: Family) -> Result<()> {
     sql::run(&s1, &["CREATE DATABASE k", table, "INSERT INTO k.t VALUES (1)"]).await?;
     compare::caught_up(&play).await?;
     play.signal("s2-agent", Signal::Kill).await?;
-    let before = status(&play).await?["commit_lsn"].as_u64();
     sql::run(&s1, &["INSERT INTO k.t VALUES (2)"]).await?;
     let lost = http::token(&s1.agent.http).await?;
+    let released = http::json(&s1.agent.http, "/v1/status").await?["released"]["lsn"].as_u64();
+    let released = released.context("nothing is committed")?;
     wait::until("the coordinator has heard of it", SOON, async || {
         let now = status(&play).await?["commit_lsn"].as_u64();
-        ensure!(now > before, "{now:?}");
+        ensure!(now >= Some(released), "{now:?} of {released}");
         Ok(())
     })
     .await?;

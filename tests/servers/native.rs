@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use super::failover::{finish, verb};
 use crate::support::ledger::Ledger;
+use crate::support::operator::promotable;
 use crate::support::playground::Server;
 use crate::support::{
     Context, Family, Playground, Result, Signal, ensure, http, on_both_families, sql, wait,
@@ -32,6 +33,7 @@ async fn there_and_back(family: Family) -> Result<()> {
 
     under_load(&[&detach[..], &["--replica", "s3"]].concat()).await?;
     for (from, to) in [("s1", "s2"), ("s2", "s1")] {
+        promotable(&play, to).await?;
         under_load(&["switchover", "--to", to]).await?;
         ledger.grows(50, SOON).await?;
         point_at(&play, family, from, to).await.with_context(|| format!("s3 follows {to}"))?;

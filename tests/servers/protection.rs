@@ -47,11 +47,13 @@ async fn a_first_start_that_fails_never_holds_a_commit(family: Family) -> Result
     agent_alarm(&play, "s2").await?;
     ledger.grows(20, SOON).await.context("before the other agents start")?;
     start(&play, &["s2-agent", "s3-agent"]).await?;
-    agent_alarm(&play, "binlgo").await?;
+    ledger.during(agent_alarm(&play, "binlgo")).await?;
     ledger.grows(20, SOON).await.context("with a mistyped start")?;
     edit(&play, "s1-agent", "binlgo.000001:4", "earliest")?;
+    let load = ledger.full_speed();
     start(&play, &["s1-agent"]).await?;
     ensure!(protected(&play, "").await? == "s1");
+    drop(load);
     let book = ledger.stop().await?;
     ensure!(book.acknowledged == book.attempted, "a client got an error");
     has_all(&play, "s2", &book).await?;
@@ -63,7 +65,7 @@ async fn a_source_that_was_freed_stays_the_source(family: Family) -> Result<()> 
     let source = play.source()?;
     let ledger = Ledger::start(&source, 1).await?;
     ledger.grows(20, SOON).await?;
-    stop(&play, &ALL, Signal::Kill).await?;
+    ledger.during(stop(&play, &ALL, Signal::Kill)).await?;
     sql::unprotect(&source, family).await?;
     start(&play, &["coordinator-1", "s2-agent", "s3-agent"]).await?;
     let now = alarm(&play, "PLM760", "commits without waiting").await?;
@@ -93,7 +95,7 @@ async fn an_agent_that_cannot_start_an_epoch_is_failed_over_unless_paused(
     order(&play, &["pause"]).await?;
     start(&play, &["coordinator-1", "s1-agent"]).await?;
     ledger.grows(20, SOON).await?;
-    play.signal("s1-agent", Signal::Kill).await?;
+    ledger.during(play.signal("s1-agent", Signal::Kill)).await?;
     edit(&play, "s1-agent", "password_file = \"password\"", "password_file = \"secret\"")?;
     start(&play, &["s1-agent"]).await?;
     let now =
@@ -118,7 +120,7 @@ async fn observe_protect_fail_over_and_release(family: Family) -> Result<()> {
     start(&play, &["s1-agent", "s2-agent", "coordinator-1", "s3-agent"]).await?;
     observes(&play, &ledger).await?;
     for switch in ["on", "off", "on"] {
-        order(&play, &["protect", switch]).await?;
+        ledger.during(order(&play, &["protect", switch])).await?;
         ledger.grows(20, SOON).await?;
     }
     let book = ledger.stop().await?;
@@ -156,10 +158,10 @@ async fn observes(play: &Playground, ledger: &Ledger) -> Result<()> {
         reads_own_write(play, "s1", "s2", id).await?;
     }
     verify::equal(play).await?;
-    play.signal("s1-agent", Signal::Stop).await?;
+    ledger.during(play.signal("s1-agent", Signal::Stop)).await?;
     ledger.grows(50, SOON).await.context("with a frozen agent")?;
     play.signal("s1-agent", Signal::Continue).await?;
-    stop(play, &["s2-agent", "s3-agent"], Signal::Kill).await?;
+    ledger.during(stop(play, &["s2-agent", "s3-agent"], Signal::Kill)).await?;
     ledger.grows(50, SOON).await.context("without a quorum")?;
     status(play, "the quorum is missed", |now| now["healthy"] == false).await?;
     ensure!(order(play, &["protect", "on"]).await.is_err(), "protection without a quorum");

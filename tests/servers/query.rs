@@ -101,6 +101,8 @@ async fn answers_are_typed_and_never_stale(family: Family) -> Result<()> {
 
     let token = written.token.context("a write without a token")?;
     let after = [("Plimsoll-Timestamp", token.as_str())];
+    // A replica that lags for too long would send the read to the source.
+    compare::caught_up(&play).await?;
     let read = query(&routers[1], "SELECT * FROM shop.t", json!([]), &after).await?.ok()?;
     ensure!(read.server.as_deref().is_some_and(|name| name != "s1"), "read at {:?}", read.server);
     let row = json!(["1", "it's ?", "1.50", 7, { "base64": "/w==" }, "2026-01-02T03:04:05.6Z"]);

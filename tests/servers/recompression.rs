@@ -71,8 +71,12 @@ async fn old_segments_become_smaller(family: Family) -> Result<()> {
         let said = String::from_utf8_lossy(&verified.stdout);
         ensure!(verified.status.success(), "{}: {said}", server.name);
     }
-    let (small, large) =
-        (metric(&s2, "plimsoll_log_bytes").await?, metric(&s3, "plimsoll_log_bytes").await?);
-    ensure!(small < large * 0.95, "{small} bytes at s2, {large} at s3");
+    wait::until("the log of s2 is smaller", SOON, async || {
+        let (small, large) =
+            (metric(&s2, "plimsoll_log_bytes").await?, metric(&s3, "plimsoll_log_bytes").await?);
+        ensure!(small < large * 0.95, "{small} bytes at s2, {large} at s3");
+        Ok(())
+    })
+    .await?;
     play.end().await
 }

@@ -26,6 +26,8 @@ async fn mended(family: Family) -> Result<()> {
     play.signal("s1-agent", Signal::Kill).await?;
     play.restart("s1-agent").await?;
     ledger.grows(100, SOON).await?;
+    // The member outside the quorum may not have reached the new segment yet.
+    compare::caught_up(&play).await?;
     let (ours, theirs) = (first_segment(&play, "s2")?, first_segment(&play, "s3")?);
     let sound = fs::read(&ours)?;
     ensure!(sound == fs::read(&theirs)?, "two members keep different bytes");
@@ -72,6 +74,7 @@ async fn one_that_nobody_has_holds_no_other_up(play: &Playground, ledger: &Ledge
     play.signal("s1-agent", Signal::Kill).await?;
     play.restart("s1-agent").await?;
     ledger.grows(50, SOON).await?;
+    compare::caught_up(play).await?;
     let names = ["s1", "s2", "s3"];
     let mut whole = Vec::new();
     for name in names {

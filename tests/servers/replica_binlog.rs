@@ -44,13 +44,16 @@ async fn a_replica_writes_its_own_binlog(family: Family) -> Result<()> {
     let source = play.source()?;
     let ledger = Ledger::start(&source, 4).await?;
     for name in ["s2-agent", "s2"] {
+        let load = ledger.full_speed();
         ledger.grows(60, SOON).await?;
         let table = format!("CREATE TABLE ledger.`at {name}` (id INT PRIMARY KEY)");
         sql::run(&source, &[&table]).await?;
         play.signal(name, Signal::Kill).await?;
+        drop(load);
         ledger.grows(20, SOON).await?;
         play.restart(name).await?;
     }
+    let load = ledger.full_speed();
     ledger.grows(60, SOON).await?;
     sql::run(
         &source,
@@ -62,6 +65,7 @@ async fn a_replica_writes_its_own_binlog(family: Family) -> Result<()> {
         ],
     )
     .await?;
+    drop(load);
     let book = ledger.stop().await?;
     compare::all_equal(&play).await?;
     for server in play.ready()?.servers {

@@ -213,6 +213,8 @@ async fn the_binlog_rotates_and_agents_resume(family: Family) -> Result<()> {
     let mut conn = sql::connect(&source).await?;
     let flush = "FLUSH BINARY LOGS";
     for round in 0..4 {
+        // This costs little while the agent is away, because the clients wait for it.
+        let _load = ledger.full_speed();
         ledger.grows(40, SOON).await.with_context(|| format!("round {round}"))?;
         let rotated = tokio::time::timeout(SOON, conn.query_drop(flush)).await;
         rotated.context("a rotation waits although the quorum is there")??;

@@ -1,6 +1,8 @@
 //! `plimsoll verify`: equal is proven under writes, every kind of difference is found and named, and
 //! nobody is left held.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use mysql_async::prelude::Queryable;
@@ -18,9 +20,8 @@ on_both_families!(equal_under_writes, differences_are_named, nobody_stays_held);
 
 const SOON: Duration = Duration::from_secs(30);
 
-/// One more while a snapshot is open.
-const AGENTS_SESSIONS: &str =
-    "SELECT COUNT(*) FROM information_schema.processlist WHERE user = 'plimsoll'";
+/// Rounds that are written before each verification: more than the writers can have committed and not counted.
+const ROUNDS_BETWEEN: u64 = 20;
 
 /// Tables that need care, beside those of the mixed workload.
 const ODD: &[&str] = &[
@@ -57,9 +58,14 @@ const ODD_MYSQL: &[&str] = &[
 
 /// Writes until told to stop: each transaction touches two tables, so that a snapshot that is not of
 /// one moment shows.
-async fn keep_writing(source: Server, writer: u32, stop: CancellationToken) -> Result<u64> {
+async fn keep_writing(
+    source: Server,
+    writer: u32,
+    stop: CancellationToken,
+    rounds: Arc<AtomicU64>,
+) -> Result<()> {
     let mut conn = sql::connect(&source).await?;
-    let mut done = 0;
+    let mut done = 0_u64;
     while !stop.is_cancelled() {
         let id = (u64::from(writer) * 37 + done * 13) % 500;
         for statement in [
@@ -73,15 +79,21 @@ async fn keep_writing(source: Server, writer: u32, stop: CancellationToken) -> R
             conn.query_drop(statement).await?;
         }
         done += 1;
+        rounds.fetch_add(1, Ordering::Relaxed);
     }
     conn.disconnect().await?;
-    Ok(done)
+    Ok(())
 }
 
 /// The same as two-phase transactions: prepared, they are in the log and in no snapshot.
-async fn keep_writing_xa(source: Server, writer: u32, stop: CancellationToken) -> Result<u64> {
+async fn keep_writing_xa(
+    source: Server,
+    writer: u32,
+    stop: CancellationToken,
+    rounds: Arc<AtomicU64>,
+) -> Result<()> {
     let mut conn = sql::connect(&source).await?;
-    let mut done = 0;
+    let mut done = 0_u64;
     while !stop.is_cancelled() {
         let id = (u64::from(writer) * 37 + done * 13) % 500;
         let xid = format!("'verify-{writer}-{done}'");
@@ -98,9 +110,20 @@ async fn keep_writing_xa(source: Server, writer: u32, stop: CancellationToken) -
             conn.query_drop(statement).await?;
         }
         done += 1;
+        rounds.fetch_add(1, Ordering::Relaxed);
     }
     conn.disconnect().await?;
-    Ok(done)
+    Ok(())
+}
+
+async fn more_is_written(rounds: &AtomicU64) -> Result<()> {
+    let wanted = rounds.load(Ordering::Relaxed) + ROUNDS_BETWEEN;
+    wait::until("the writers go on", SOON, async || {
+        let now = rounds.load(Ordering::Relaxed);
+        ensure!(now >= wanted, "{now} of {wanted} rounds");
+        Ok(())
+    })
+    .await
 }
 
 async fn equal_under_writes(family: Family) -> Result<()> {
@@ -122,14 +145,15 @@ async fn equal_under_writes(family: Family) -> Result<()> {
         ],
     )
     .await?;
-    let stop = CancellationToken::new();
+    let (stop, rounds) = (CancellationToken::new(), Arc::new(AtomicU64::new(0)));
     let mut writers = tokio::task::JoinSet::new();
     for writer in 0..6 {
-        writers.spawn(keep_writing(source.clone(), writer, stop.clone()));
+        writers.spawn(keep_writing(source.clone(), writer, stop.clone(), Arc::clone(&rounds)));
     }
     for writer in 6..8 {
-        writers.spawn(keep_writing_xa(source.clone(), writer, stop.clone()));
+        writers.spawn(keep_writing_xa(source.clone(), writer, stop.clone(), Arc::clone(&rounds)));
     }
+    more_is_written(&rounds).await?;
     // All of it once, in small chunks; then again and again what is written to.
     let first = verify::verify(&play, &["--chunk", "7"]).await?;
     ensure!(first.code == Some(0) && first.report["outcome"] == "equal", "{first:#?}");
@@ -138,16 +162,17 @@ async fn equal_under_writes(family: Family) -> Result<()> {
     ensure!(first.table("odd.words")["chunks"] == 1, "{first:#?}");
     let mut records = vec![first.report["records"][0].clone()];
     for _ in 0..4 {
+        more_is_written(&rounds).await?;
         let tables = ["--table", "busy.a", "--table", "busy.b", "--table", "busy.keyless"];
         let again = verify::verify(&play, &tables).await?;
         ensure!(again.code == Some(0) && again.report["outcome"] == "equal", "{again:#?}");
         records.push(again.report["records"][0].clone());
     }
     stop.cancel();
-    let mut written = 0;
     while let Some(writer) = writers.join_next().await {
-        written += writer??;
+        writer??;
     }
+    let written = rounds.load(Ordering::Relaxed);
     let moved = records.windows(2).all(|pair| pair[0].as_u64() < pair[1].as_u64());
     ensure!(moved && written > 50, "{written} written, at {records:?}: nothing was proven");
     println!("{written} rounds were written meanwhile; snapshots at {records:?}");
@@ -351,11 +376,11 @@ async fn nobody_stays_held(family: Family) -> Result<()> {
     compare::caught_up(&play).await?;
 
     // Killed in the middle of its reading: the appliers go on at once.
-    let before = sql::number(&replica, AGENTS_SESSIONS).await?;
+    let before = snapshots(&replica).await?;
     let mut killed = verify::command(&play, &["--chunk", "10", "--pause", "50"])?.spawn()?;
     wait::until("a verification reads", SOON, async || {
-        let now = sql::number(&replica, AGENTS_SESSIONS).await?;
-        ensure!(now > before, "{now} sessions of the agent, as before");
+        let now = snapshots(&replica).await?;
+        ensure!(now > before, "{now} snapshots, as before");
         Ok(())
     })
     .await?;
@@ -389,6 +414,14 @@ async fn nobody_stays_held(family: Family) -> Result<()> {
     verify::equal(&play).await?;
     stopped_is_not_equal(&play).await?;
     play.end().await
+}
+
+/// A verification sets one savepoint when it opens its snapshot, and nothing else in this test sets any.
+async fn snapshots(server: &Server) -> Result<u64> {
+    let rows: Vec<(String, String)> =
+        sql::rows(server, "SHOW GLOBAL STATUS LIKE 'Com_savepoint'").await?;
+    let (_, count) = rows.first().context("no Com_savepoint")?;
+    Ok(count.parse()?)
 }
 
 /// A replica whose agent is away is not proven, and the other one is.

@@ -18,10 +18,14 @@ use super::sql;
 /// COMMITs that wait must come back once the cluster is whole again.
 const DRAIN_MAX: Duration = Duration::from_secs(90);
 
+/// Writes at full speed before a fault, so that the clients have left their pauses.
+const BEFORE_FAULT: u64 = 10;
+
 /// One write: which client, and its how-manieth.
 pub type Entry = (u32, u64);
 
-/// Clients at work. They write slowly, except during [`Ledger::grows`] and [`Ledger::full_speed`].
+/// Clients at work. They write slowly, except in [`Ledger::grows`], [`Ledger::during`] and
+/// [`Ledger::full_speed`].
 pub struct Ledger {
     stop: watch::Sender<bool>,
     pace: Pace,
@@ -95,6 +99,13 @@ impl Ledger {
     /// Keeps COMMITs in flight until the result is dropped.
     pub fn full_speed(&self) -> FullSpeed {
         self.pace.full_speed()
+    }
+
+    /// Injects a fault, or changes the cluster, with COMMITs in flight. The cluster must accept writes until then.
+    pub async fn during<T>(&self, fault: impl Future<Output = Result<T>>) -> Result<T> {
+        let _load = self.full_speed();
+        self.grows(BEFORE_FAULT, DRAIN_MAX).await.context("before the fault")?;
+        fault.await
     }
 
     /// For other clients that are to speed up and slow down with these.

@@ -67,6 +67,13 @@ pub async fn protected(play: &Playground, but: &str) -> Result<String> {
     Ok(now["source"].as_str().context("no source")?.to_owned())
 }
 
+/// Waits until the coordinator would accept a switchover to this replica. Its reports lag behind the agent.
+pub async fn promotable(play: &Playground, name: &str) -> Result<()> {
+    let fits = |one: &Value| one["name"] == name && one["promotable"] == true;
+    let any = |now: &Value| now["members"].as_array().is_some_and(|all| all.iter().any(fits));
+    status(play, &format!("{name} can be promoted"), any).await.map(drop)
+}
+
 /// Signals the processes at once, and waits until all have ended.
 pub async fn stop(play: &Playground, names: &[&str], signal: Signal) -> Result<()> {
     let pids = names.iter().map(|name| play.pid_of(name)).collect::<Result<Vec<_>>>()?;

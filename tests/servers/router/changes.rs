@@ -8,6 +8,7 @@ use mysql_async::prelude::Queryable;
 use super::clients::{python, run, script};
 use super::{connect, options, start};
 use crate::servers::failover::verb;
+use crate::support::operator::promotable;
 use crate::support::playground::Server;
 use crate::support::{
     Context, Family, Playground, Result, Signal, bail, compare, ensure, on_both_families, sql, wait,
@@ -165,6 +166,7 @@ async fn a_transaction_is_told_of_a_switchover(family: Family) -> Result<()> {
     conn.query_drop("CREATE DATABASE o").await?;
     conn.query_drop("CREATE TABLE o.t (id INT PRIMARY KEY)").await?;
     compare::caught_up(&play).await?;
+    promotable(&play, "s2").await?;
     conn.query_drop("BEGIN").await?;
     conn.query_drop("INSERT INTO o.t VALUES (1)").await?;
     verb(&play, &["switchover", "--to", "s2"]).await?;

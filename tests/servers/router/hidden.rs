@@ -8,6 +8,7 @@ use mysql_async::{Conn, Error};
 use super::tokens::status;
 use super::{connect, start};
 use crate::servers::query::query;
+use crate::servers::resume::waiting;
 use crate::support::{
     Context, Family, Playground, Result, Signal, bail, compare, ensure, on_both_families, sql, wait,
 };
@@ -53,10 +54,10 @@ async fn a_read_that_writes_is_never_repeated(family: Family) -> Result<()> {
     let look = format!("SELECT COUNT(*) FROM information_schema.processlist WHERE info = '{READ}'");
     wait::until("the read waits for its COMMIT", PATIENCE, async || {
         ensure!(sql::number(&source, &look).await? == 1, "not there yet");
+        ensure!(waiting(&source).await? > 0, "not in the binlog yet");
         Ok(())
     })
     .await?;
-    tokio::time::sleep(Duration::from_secs(1)).await;
     play.signal(&source.name, Signal::Kill).await?;
     for name in ["s2-agent", "witness-1"] {
         play.signal(name, Signal::Continue).await?;

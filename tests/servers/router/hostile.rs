@@ -5,7 +5,7 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use mysql_async::Error;
 use mysql_async::prelude::Queryable;
@@ -17,6 +17,7 @@ on_both_families!(strangers_are_not_noticed);
 
 /// The session goes on until it has run this many, and as many strangers have connected.
 const STATEMENTS: u32 = 200;
+const PATIENCE: Duration = Duration::from_secs(120);
 const HALF_OPEN: usize = 100;
 /// What the router may take on meanwhile.
 const GROWTH_MAX: u64 = 64 << 20;
@@ -46,8 +47,10 @@ async fn strangers_are_not_noticed(family: Family) -> Result<()> {
         }
         held.push(stream);
     }
-    let few_strangers = || knocked.load(Ordering::Relaxed) < STATEMENTS as usize;
-    for id in (0..10 * STATEMENTS).take_while(|id| *id < STATEMENTS || few_strangers()) {
+    let began = Instant::now();
+    let few_strangers =
+        || knocked.load(Ordering::Relaxed) < STATEMENTS as usize && began.elapsed() < PATIENCE;
+    for id in (0..u32::MAX).take_while(|id| *id < STATEMENTS || few_strangers()) {
         there.query_drop(format!("INSERT INTO h.t VALUES ({id})")).await?;
         let found: Option<u32> = there.query_first("SELECT COUNT(*) FROM h.t").await?;
         ensure!(found == Some(id + 1), "{found:?}");

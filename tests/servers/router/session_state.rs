@@ -8,6 +8,7 @@ use serde_json::json;
 
 use super::changes::as_an_application;
 use crate::servers::failover::{follows, succeeded, verb};
+use crate::support::operator::promotable;
 use crate::support::playground::Server;
 use crate::support::{
     Context, Family, Playground, Result, Signal, compare, ensure, http, on_both_families, sql,
@@ -92,6 +93,7 @@ async fn unusual_globals_change_nothing(family: Family) -> Result<()> {
     let at = play.router()?.http;
     let post = async |sql: &str| http::post(&at, "/v1/query", json!({ "sql": sql })).await;
     for (round, (from, to)) in [("s1", "s2"), ("s2", "s1")].into_iter().enumerate() {
+        promotable(&play, to).await?;
         verb(&play, &["switchover", "--to", to]).await?;
         succeeded(&play, from).await?;
         follows(&play, from).await?;
@@ -159,6 +161,7 @@ async fn a_change_of_source_resets_the_old_role(family: Family) -> Result<()> {
 }
 
 async fn switch(play: &Playground, from: &Server, to: &Server) -> Result<()> {
+    promotable(play, &to.name).await?;
     verb(play, &["switchover", "--to", &to.name]).await?;
     succeeded(play, &from.name).await?;
     follows(play, &from.name).await?;

@@ -31,6 +31,7 @@ async fn sqlx_is_told_the_same(family: Family) -> Result<()> {
     ensure!(told.len() == expected.len(), "{told:?}\n---- at the server\n{expected:?}");
 
     // What the library sets when it connects does not keep its reads from the replicas.
+    compare::caught_up(&play).await?;
     let mut connection = MySqlConnection::connect_with(&through).await?;
     sqlx::query("SELECT 1").fetch_one(&mut connection).await?;
     let status = sqlx::raw_sql("SHOW PLIMSOLL STATUS").fetch_all(&mut connection).await?;
