@@ -11,12 +11,13 @@
 use std::time::Duration;
 
 use plimsoll_mysql::server::{Family, Session, quote};
+use plimsoll_mysql_backend::verify::xa_commit::Unfinished;
 use plimsoll_mysql_backend::verify::{self, snapshot};
 use plimsoll_node::cluster::causes;
 use plimsoll_node::config::ServerConfig;
 use plimsoll_node::freshness::{Named, Shows};
 use tokio::time::{sleep, timeout};
-use wal::Timestamp;
+use wal::{LogReader, Timestamp};
 
 use super::SourceParts;
 use crate::state::Released;
@@ -81,7 +82,7 @@ async fn find_out(
         Some(session) => session,
         None => session.insert(Session::connect(server, ANSWER).await?),
     };
-    while !shows(session, &last).await? {
+    while !shows(session, parts.log.reader(), &last).await? {
         sleep(LOOK).await;
     }
     if released().is_some_and(|now| now.epoch == epoch) {
@@ -92,11 +93,15 @@ async fn find_out(
 }
 
 /// Whether whoever reads now sees `last`, and with it everything before it.
-async fn shows(session: &mut Session, last: &Named) -> Result<bool, verify::Error> {
+async fn shows(
+    session: &mut Session,
+    log: &LogReader,
+    last: &Named,
+) -> Result<bool, verify::Error> {
     if session.family() == Family::Mariadb {
-        let stands = snapshot::open_mariadb(session).await?;
-        session.execute("ROLLBACK").await?;
-        return Ok(stands >= last.end);
+        let unfinished = Unfinished::read(session).await?;
+        let position = unfinished.position.clone();
+        return Ok(position >= last.end && unfinished.all_visible(log, position).await?);
     }
     snapshot::check_mysql(session).await?;
     // Nothing has been committed yet.

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use plimsoll_mysql::server::{Family, Session};
+use plimsoll_mysql_backend::verify::xa_commit::Unfinished;
 use plimsoll_mysql_backend::verify::{
     Error, Place, Reading, UpTo, place, place_of_gtids, same_data, settle, snapshot, unheld,
 };
@@ -97,8 +98,12 @@ async fn logged(parts: &VerifyParts) -> Result<Lsn, Error> {
 }
 
 async fn mariadb(parts: &VerifyParts, session: &mut Session) -> Result<Option<Place>, Error> {
+    let unfinished = Unfinished::read(session).await?;
     let position = snapshot::open_mariadb(session).await?;
     logged(parts).await?;
+    if !unfinished.all_visible(parts.log.reader(), position.clone()).await? {
+        return Ok(None);
+    }
     find(parts, UpTo::Position(position), None).await
 }
 

@@ -63,6 +63,7 @@ pub use ddl::fuzz_statement;
 pub use error::{Error, Place};
 pub use feed::Seen;
 pub use names::name_applied;
+pub(crate) use parked::prepared_xids;
 pub use parked::{Needs, needs, prepare_parked};
 pub use rest::{Rest, at_rest, leave};
 pub use schedule::Limits;

@@ -92,7 +92,12 @@ fn parse_parked(row: &Row) -> Result<(String, Lsn), Error> {
 
 /// The ids of what is prepared at the server, as the log writes them.
 async fn prepared(session: &mut Session) -> Result<Vec<String>, Error> {
-    Ok(session.rows("XA RECOVER").await?.iter().filter_map(xid_of).collect())
+    Ok(prepared_xids(&session.rows("XA RECOVER").await?))
+}
+
+/// The ids in the result of `XA RECOVER`.
+pub(crate) fn prepared_xids(rows: &[Row]) -> Vec<String> {
+    rows.iter().filter_map(xid_of).collect()
 }
 
 /// From format id, length of the global and of the branch part, and both parts' bytes.

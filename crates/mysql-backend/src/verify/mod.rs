@@ -30,6 +30,8 @@ mod select;
 pub mod snapshot;
 #[doc(hidden)]
 pub mod unheld;
+#[doc(hidden)]
+pub mod xa_commit;
 
 pub use compare::{ObjectDifference, Presence, compare};
 pub use error::Error;

@@ -29,7 +29,7 @@ pub async fn open(session: &mut Session) -> Result<(), Error> {
 }
 
 /// Opens a snapshot on MariaDB, and gives its place in the binlog: everything that ends at or before
-/// it is shown, and nothing else.
+/// it is shown, and nothing else. The exception is an XA COMMIT that is still running (`xa_commit`).
 ///
 /// # Errors
 /// [`Error::Answer`] where the server writes no binlog; the server's.
