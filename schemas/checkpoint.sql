@@ -25,17 +25,29 @@ CREATE TABLE IF NOT EXISTS plimsoll.checkpoint (
   source_offset BIGINT UNSIGNED NULL
 ) ENGINE=InnoDB;
 
--- What is being done that cannot share a server transaction with the checkpoint: a DDL statement,
--- MySQL's CREATE ... SELECT, rows of a table without transactions. One row, committed before it
--- begins, deleted in the transaction that writes the checkpoint after it.
--- fingerprint  of the definitions or row counts that it may change, as they were before: after a crash
---              it tells whether the statement ran
--- A row with an id above 1 names a check that the agent has lifted for one statement and must restore.
+-- Row 1 is a change in progress that cannot share a server transaction with the checkpoint. It is
+-- committed before the change, and deleted in the transaction that writes the checkpoint.
+-- kind         ddl, create-select, or rows: a transaction that may change a non-transactional table
+-- fingerprint  a digest of the definitions or row counts before the change, which shows after a crash
+--              whether it ran. Or 'n: committed': the DDL has run. Or 'rejected': the server refused
+--              the rows partway, and the applier waits for `plimsoll replica retry` or `skip`
+-- A row with a higher id is an override that the agent must revert (docs/security.md).
 CREATE TABLE IF NOT EXISTS plimsoll.intent (
   id TINYINT UNSIGNED NOT NULL PRIMARY KEY,
   lsn BIGINT UNSIGNED NOT NULL,
   kind VARCHAR(16) CHARACTER SET ascii NOT NULL,
   fingerprint CHAR(64) CHARACTER SET ascii NOT NULL
+) ENGINE=InnoDB;
+
+-- The accounts, roles and triggers that a replica's agent has changed or created for one transaction.
+-- Each row is committed before its change, and deleted after the change is reverted.
+-- kind   read-only-admin, account-lock, lock-attribute, role or trigger
+-- scope  the host of an account or role, or the database of a trigger
+CREATE TABLE IF NOT EXISTS plimsoll.overrides (
+  kind VARCHAR(16) CHARACTER SET ascii NOT NULL,
+  name VARBINARY(512) NOT NULL,
+  scope VARBINARY(255) NOT NULL,
+  PRIMARY KEY (kind, name, scope)
 ) ENGINE=InnoDB;
 
 -- At a former source, while it comes back: what it had beyond the log was undone, in the transaction that

@@ -153,6 +153,8 @@ fn lines(name: &str, status: &ApplierStatus) -> Vec<(&'static str, String)> {
             Code::TRANSACTION_SKIPPED
         );
         lines.push(("excluded", text));
+        let text = "verify does not compare passwords or grants: repeat a skipped account statement by hand";
+        lines.push(("note", text.to_owned()));
     }
     lines
 }

@@ -13,10 +13,16 @@ mod router;
 mod texts;
 
 pub use peers::{message, packet};
-pub use plimsoll_mysql::fuzzing::{event, gtid_set, json, payload, rows, stream};
+pub use plimsoll_mysql::fuzzing::{gtid_set, json, payload, rows, stream};
 pub use router::{answer, command};
 pub use texts::{config, promise, statement, token};
 pub use wal::fuzzing::{beginning, frame, index, parcel, record, segment};
+
+/// One binlog event, for the decoders and for the applier.
+pub fn event(bytes: &[u8]) {
+    plimsoll_mysql::fuzzing::event(bytes);
+    crate::apply::fuzz_sequence_event(bytes);
+}
 
 /// Takes hostile bytes.
 pub type Target = fn(&[u8]);

@@ -44,7 +44,8 @@ These come from the servers and also affect native replication.
 - MariaDB does not log foreign key cascades. Each replica performs them itself.
 - `CHECKSUM TABLE` differs between servers with the same rows if the table has a VIRTUAL column (MariaDB 10.11) or a
   functional index (MySQL 9.7).
-- Changes that are not in the binlog are not replicated: temporary tables, `SET GLOBAL`, `INSTALL PLUGIN`, `sql_log_bin=0`.
+- Changes that are not in the binlog are not replicated: temporary tables in row format, `SET GLOBAL`, `INSTALL PLUGIN`,
+  `sql_log_bin=0`.
 ";
 
 const VERSIONS: &str = "tests/coverage/ran_on.txt";

@@ -78,6 +78,36 @@ pub const CASES: &[Case] = &[
         ],
     ),
     Case::applied(
+        "Triggers, functions and views whose definers are subject to read_only",
+        BOTH,
+        &[
+            "CREATE USER c_first, c_second@localhost, c_third",
+            "ALTER USER c_third ACCOUNT LOCK",
+            "GRANT SELECT, INSERT, TRIGGER, EXECUTE ON *.* TO c_first, c_second@localhost, c_third",
+            "CREATE TABLE m (a INT) ENGINE=MyISAM",
+            "CREATE TABLE n (who VARCHAR(99)) ENGINE=MyISAM",
+            "CREATE TABLE t (a INT)",
+            "CREATE TABLE l (id INT AUTO_INCREMENT PRIMARY KEY, who VARCHAR(99))",
+            "CREATE PROCEDURE p() SQL SECURITY INVOKER INSERT INTO l (who) VALUES (CURRENT_USER())",
+            "CREATE FUNCTION i() RETURNS INT DETERMINISTIC SQL SECURITY INVOKER BEGIN CALL p(); RETURN 1; END",
+            "CREATE DEFINER = c_third FUNCTION f() RETURNS INT DETERMINISTIC RETURN i()",
+            "CREATE DEFINER = c_first VIEW v AS SELECT i() AS a",
+            "CREATE DEFINER = c_first TRIGGER g AFTER INSERT ON m FOR EACH ROW INSERT INTO n VALUES (CURRENT_USER())",
+            "CREATE DEFINER = c_second@localhost TRIGGER h AFTER INSERT ON t FOR EACH ROW CALL p()",
+            STATEMENT,
+            "INSERT INTO m VALUES (1), (2)",
+            "INSERT INTO t VALUES (3)",
+            "DO f()",
+            "INSERT INTO t SELECT a FROM v",
+            "XA START 'definer'",
+            "INSERT INTO t VALUES (4)",
+            "XA END 'definer'",
+            "XA PREPARE 'definer'",
+            "XA COMMIT 'definer'",
+        ],
+    )
+    .remark("the agent [grants the privilege for a moment](security.md#definers)"),
+    Case::applied(
         "LOAD DATA in statement format",
         BOTH,
         &[
@@ -110,6 +140,25 @@ pub const CASES: &[Case] = &[
         ],
     )
     .events(&[E::DELETE_FILE]),
+    Case::applied(
+        "LOAD DATA that fails halfway on MyISAM",
+        BOTH,
+        &[
+            "CREATE TABLE m (a INT PRIMARY KEY, b INT) ENGINE=MyISAM",
+            "CREATE TABLE n (a INT, b TINYINT) ENGINE=MyISAM",
+            "CREATE TABLE l (a INT) ENGINE=MyISAM",
+            "CREATE TRIGGER g BEFORE INSERT ON m FOR EACH ROW INSERT INTO l VALUES (NEW.a)",
+            "CREATE TRIGGER h BEFORE DELETE ON m FOR EACH ROW INSERT INTO l VALUES (-OLD.a)",
+            "SELECT 1, 1 UNION SELECT 2, 2 UNION SELECT 1, 300 UNION SELECT 4, 4 \
+             INTO OUTFILE '../plimsoll_halfway.txt'",
+            STATEMENT,
+            "-- fails 1062: LOAD DATA INFILE '../plimsoll_halfway.txt' INTO TABLE m",
+            "DELETE FROM m WHERE a = 2",
+            "SET sql_mode = 'STRICT_ALL_TABLES'",
+            "-- fails 1264: LOAD DATA INFILE '../plimsoll_halfway.txt' INTO TABLE n",
+        ],
+    )
+    .remark("it stops at the same row on the replica"),
     Case::applied(
         "Temporary tables in statement format",
         BOTH,

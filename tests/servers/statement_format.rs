@@ -29,6 +29,10 @@ async fn statements_apply_as_they_do_natively(family: Family) -> Result<()> {
     }
     equal(&play).await?;
     ensure!(sql::number(&play.server("s3")?, "SELECT @@local_infile").await? == local_infile);
+    // Every later comparison would read their tables again.
+    for case in CASES.iter().filter(|case| case.runs_on(family)) {
+        sql::run(&play.source()?, &[&format!("DROP DATABASE {}", case.database())]).await?;
+    }
     sql::run(&play.source()?, &["CREATE DATABASE d"]).await?;
     checksums_find_a_difference(&play).await.context("pt-table-checksum")?;
     each_statement_applies_once(&play).await.context("crashes")?;
@@ -38,6 +42,7 @@ async fn statements_apply_as_they_do_natively(family: Family) -> Result<()> {
         sql::run(&play.source()?, &[update]).await?;
         equal(&play).await.context("SET STATEMENT")?;
     }
+    a_definers_clients_cannot_write(&play, family).await.context("definer")?;
     myisam_is_not_scanned(&play).await.context("scans")?;
     let (ours, theirs) = (play.server("s2")?, play.source()?);
     let (ours, theirs) = (sql::gtids(&ours, family).await?, sql::gtids(&theirs, family).await?);
@@ -120,11 +125,12 @@ async fn checksums_find_a_difference(play: &Playground) -> Result<()> {
     sql::run(&source, &["DROP DATABASE percona", "DROP TABLE d.differs"]).await
 }
 
-/// The source has MyISAM tables by now, which these statements do not reach.
+/// There is a MyISAM table, which these statements do not reach.
 async fn each_statement_applies_once(play: &Playground) -> Result<()> {
     let source = play.source()?;
     let counter = ["CREATE TABLE d.counter (n INT)", "INSERT INTO d.counter VALUES (0)"];
     sql::run(&source, &counter).await?;
+    sql::run(&source, &["CREATE TABLE d.unrelated (n INT) ENGINE=MyISAM"]).await?;
     // This connection has no default database, but the applier's session had one before.
     sql::run(&source, &[STATEMENT, "USE d", "UPDATE counter SET n = 1"]).await?;
     sql::run(&source, &[STATEMENT, "UPDATE d.counter SET n = n + ISNULL(DATABASE())"]).await?;
@@ -155,6 +161,73 @@ async fn each_statement_applies_once(play: &Playground) -> Result<()> {
     equal(play).await
 }
 
+/// s3's applier waits inside a trigger while its definer has the privilege, and then its agent is killed.
+async fn a_definers_clients_cannot_write(play: &Playground, family: Family) -> Result<()> {
+    const WRITE: &str = "INSERT INTO d.same VALUES (99, 99)";
+    let (source, replica) = (play.source()?, play.server("s3")?);
+    let (default_role, row) = match family {
+        Family::Mariadb => ("SET DEFAULT ROLE staff FOR app", "Priv FROM mysql.global_priv"),
+        Family::Mysql => (
+            "SET DEFAULT ROLE staff TO app",
+            "CONCAT(account_locked, (SELECT GROUP_CONCAT(DEFAULT_ROLE_USER) FROM mysql.default_roles)) \
+             FROM mysql.user",
+        ),
+    };
+    let setup = [
+        "CREATE USER app IDENTIFIED BY 'secret'; CREATE ROLE staff; GRANT staff TO app",
+        default_role,
+        "GRANT ALL ON d.* TO app; CREATE TABLE d.watched (id INT)",
+        "CREATE DEFINER = app TRIGGER d.g AFTER INSERT ON d.watched FOR EACH ROW UPDATE d.counter SET n = n + 1",
+    ];
+    sql::run(&source, &setup).await?;
+    compare::caught_up(play).await?;
+    let account = async |server: &Server| -> Result<Vec<String>> {
+        let mut all = sql::rows(server, "SHOW GRANTS FOR app").await?;
+        all.extend(sql::rows::<String>(server, &format!("SELECT {row} WHERE User = 'app'")).await?);
+        Ok(all)
+    };
+    let before = account(&replica).await?;
+    let login =
+        async || sql::open(sql::options(&replica.host, replica.port, "app", "secret")).await;
+    let refused = async |conn: &mut Conn| {
+        let done = conn.query_drop(WRITE).await;
+        ensure!(
+            matches!(&done, Err(mysql_async::Error::Server(it)) if it.code == 1290),
+            "{done:?}"
+        );
+        Ok(())
+    };
+    let mut open = login().await?;
+    let insert = format!("{STATEMENT}; INSERT INTO d.watched VALUES (1)");
+    let (lock, at) =
+        ("BEGIN; SELECT * FROM d.counter FOR UPDATE", "info REGEXP 'd.(watched|counter)'");
+    let (mut holder, id) = blocked(play, lock, at, &insert).await?;
+    play.signal("s3-agent", Signal::Kill).await?;
+    drop(holder.query_drop(format!("KILL {id}")).await);
+    ensure!(account(&replica).await? != before, "the definer has no privilege");
+    refused(&mut open).await?;
+    let error = format!("{:#}", login().await.err().context("a login got the privilege")?);
+    ensure!(error.contains("is locked"), "{error}");
+    holder.disconnect().await?;
+    // As if the agent had been killed in a LOAD DATA too.
+    let load = [
+        "INSERT INTO plimsoll.intent VALUES (6, 0, 'local-infile', '')",
+        "SET GLOBAL local_infile = 1",
+    ];
+    sql::run(&replica, &[&["SET sql_log_bin = 0"][..], &load].concat()).await?;
+    play.restart("s3-agent").await?;
+    equal(play).await?;
+    ensure!(sql::number(&replica, "SELECT @@local_infile").await? == 0);
+    for replica in play.replicas()? {
+        let after = account(&replica).await?;
+        ensure!(after == before, "{}: {after:?}, before {before:?}", replica.name);
+        let locked: Vec<String> = sql::rows(&replica, "SHOW CREATE USER c_third").await?;
+        ensure!(locked.concat().contains("ACCOUNT LOCK"), "{locked:?}");
+    }
+    refused(&mut open).await?;
+    refused(&mut login().await?).await
+}
+
 async fn myisam_is_not_scanned(play: &Playground) -> Result<()> {
     const ROWS: u64 = 1 << 15;
     let source = play.source()?;
@@ -170,7 +243,7 @@ async fn myisam_is_not_scanned(play: &Playground) -> Result<()> {
         "DELETE FROM d.log WHERE v LIKE '2%'",
     ]);
     sql::run(&source, &fill).await?;
-    equal(play).await?;
+    compare::caught_up(play).await?;
     let replica = play.server("s3")?;
     let read = async || {
         let status = "SHOW GLOBAL STATUS LIKE 'Handler_read_rnd_next'";
@@ -184,7 +257,11 @@ async fn myisam_is_not_scanned(play: &Playground) -> Result<()> {
     compare::caught_up(play).await?;
     let rows = read().await? - before;
     ensure!(rows < ROWS, "the replica read {rows} rows");
-    equal(play).await
+    equal(play).await?;
+    // Small tables keep the later comparisons cheap.
+    let small = ["TRUNCATE d.log", "TRUNCATE d.m", "INSERT INTO d.m (v) VALUES (0), (0), (0)"];
+    sql::run(&source, &small).await?;
+    compare::caught_up(play).await
 }
 
 /// Holds s3's applier at a lock while the source runs `change`. Returns the lock's session and the applier's id.

@@ -27,8 +27,6 @@ const SHORT_RUN: usize = 2 * round::STATEMENTS;
 const SHORT_RUN_SEED: u64 = 0;
 /// The kind that is not random: the cases in `grammar/regressions.txt`.
 const REGRESSIONS: &str = "regressions";
-/// The kind that runs only on request, because it fails: `grammar/known_faults.txt`.
-const KNOWN_FAULTS: &str = "known_faults";
 /// A long run ends early after so many failed rounds.
 const FAILURES_MAX: usize = 5;
 /// Of a long run on a slow machine.
@@ -60,13 +58,12 @@ impl<'a> Options<'a> {
         let mut regressions = true;
         if let Some(selected) = variable("KINDS") {
             let selected: Vec<&str> = selected.split(',').collect();
-            let mut known = [&kinds[..], &[REGRESSIONS, KNOWN_FAULTS]].concat();
+            let mut known = [&kinds[..], &[REGRESSIONS]].concat();
             known.dedup();
             for kind in &selected {
                 ensure!(known.contains(kind), "no kind {kind:?}; use {}", known.join(", "));
             }
             kinds.retain(|kind| selected.contains(kind));
-            kinds.extend(selected.contains(&KNOWN_FAULTS).then_some(KNOWN_FAULTS));
             regressions = selected.contains(&REGRESSIONS);
         }
         Ok(Options {

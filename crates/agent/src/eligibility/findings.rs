@@ -136,7 +136,8 @@ impl Findings {
             let earlier = if earlier.is_empty() { "" } else { ", and earlier ones" };
             format!(
                 "the replica skipped the transaction at LSN {lsn} (by {by} at {at}: {reason})\
-                 {earlier}: {REPAIR}; if the source is lost, `plimsoll accept` overrides this"
+                 {earlier}: {REPAIR}, which does not compare passwords or grants; if the source is \
+                 lost, `plimsoll accept` overrides this"
             )
         });
         let schemas = list(missing(false))

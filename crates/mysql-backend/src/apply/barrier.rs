@@ -22,6 +22,7 @@ use super::feed::Apply;
 use super::intent::{self, Intent, Step};
 use super::schedule::Mark;
 use super::statement::{Granted, Statement};
+use super::statements::StoredPrograms;
 use super::worker::Worker;
 use super::{Error, checkpoint, context, fingerprint};
 
@@ -43,7 +44,8 @@ impl Worker<'_> {
         let changes = &apply.changes;
         if changes.statement.is_none() && changes.statements.is_some() {
             // CREATE or DROP TEMPORARY TABLE.
-            return self.alone(mark, apply).await;
+            let done = self.alone(mark, apply).await;
+            return self.after_statements(done).await;
         }
         let done = async {
             self.before_temporary_tables(mark.lsn, changes).await?;
@@ -55,7 +57,8 @@ impl Worker<'_> {
         let done = Box::pin(done).await;
         // A DDL may have made any table another one.
         self.engines.forget();
-        done.map_err(|error| error.at(&apply.place))
+        self.programs = StoredPrograms::default();
+        self.after_statements(done.map_err(|error| error.at(&apply.place))).await
     }
 
     async fn barrier_at(&mut self, mark: Mark, apply: &Apply) -> Result<(), Error> {
@@ -227,6 +230,9 @@ impl Worker<'_> {
 
     async fn run_with_overrides(&mut self, apply: &Apply, ddl: &Ddl<'_>) -> Result<(), Error> {
         let (statement, expected) = (&ddl.statement, ddl.query.error_code);
+        if statement.changes_rows() {
+            self.before_statements(&[&apply.changes]).await?;
+        }
         let mut overridden =
             expected == 0 && overrides::refuses_hashes(&mut self.session, statement).await?;
         if overridden {
@@ -298,7 +304,8 @@ impl Worker<'_> {
         }
         all.extend(context::after_use(&ddl.vars).filter(|_| ddl.uses_database));
         session.execute(all.join(";")).await?;
-        single_statement::check(session, &ddl.statement, &rewrite.apply(&ddl.statement)).await?;
+        single_statement::check(session, &ddl.statement, &ddl.vars, &rewrite.apply(&ddl.statement))
+            .await?;
         if self.parts.options.replica_binlog {
             session.execute(named(apply.origin.gtid.as_ref()).join(";")).await?;
         } else if family == Family::Mysql {

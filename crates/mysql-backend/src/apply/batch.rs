@@ -31,10 +31,11 @@ impl Worker<'_> {
         while !rest.is_empty() {
             let together = rest.iter().position(|item| self.goes_alone(item)).unwrap_or(rest.len());
             let (now, later) = rest.split_at(together.max(1));
-            match &now[0].work {
-                Work::Apply(apply) if together == 0 => self.alone(now[0].mark, apply).await?,
-                _ => self.share_keeping_session(now).await?,
-            }
+            let done = match &now[0].work {
+                Work::Apply(apply) if together == 0 => self.alone(now[0].mark, apply).await,
+                _ => self.share_keeping_session(now).await,
+            };
+            self.after_statements(done).await?;
             rest = later;
             self.reached(now[now.len() - 1].mark);
         }
@@ -64,6 +65,7 @@ impl Worker<'_> {
             }
             self.engines.learn(&mut self.session, changes.possible_tables()).await?;
             self.before_temporary_tables(mark.lsn, changes).await?;
+            self.before_statements(&[changes]).await?;
             if changes.statements.as_ref().is_some_and(|it| it.asks_for_no_database) {
                 default_database::select(&mut self.session, b"").await?;
             }
@@ -114,7 +116,11 @@ impl Worker<'_> {
             return self.pipeline(&applies).await;
         }
         let all: Vec<&Apply> = applies.iter().map(|(_, apply)| *apply).collect();
-        let done = self.transaction(end.mark, &all, None, &last.origin).await;
+        let changes: Vec<&Changes> = items.iter().filter_map(executed).collect();
+        let done = match self.before_statements(&changes).await {
+            Ok(()) => self.transaction(end.mark, &all, None, &last.origin).await,
+            failed => failed,
+        };
         done.map_err(|error| match applies.len() > 1 && error.class() == ErrorClass::Fatal {
             true => Error::Joined { to: end.mark.lsn, source: Box::new(error) },
             false => error.at(&last.place),
@@ -238,6 +244,7 @@ impl Worker<'_> {
         let changes = Changes { xid: apply.changes.xid.clone(), ..Changes::clone(&changes) };
         let apply = Apply { changes, ..apply.clone() };
         self.engines.learn(&mut self.session, apply.changes.tables.iter()).await?;
+        self.before_statements(&[&apply.changes]).await?;
         let now = self.format.clone();
         if format.event == now.event {
             return self.transaction(mark, &[&apply], None, &apply.origin).await;

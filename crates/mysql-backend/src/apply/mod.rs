@@ -67,6 +67,8 @@ pub(crate) use parked::prepared_xids;
 pub use parked::{Needs, needs, prepare_parked};
 pub use rest::{Rest, at_rest, leave};
 pub use schedule::Limits;
+#[doc(hidden)]
+pub use sequences::fuzz_sequence_event;
 pub use service::{Applied, Applier, ApplierOptions, ApplierState, Exit};
 pub use undo::{Obstacle, Undo, finish_undo, undone_up_to};
 pub use worker::APPLIER_IS_FREE;

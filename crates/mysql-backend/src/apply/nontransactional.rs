@@ -51,7 +51,10 @@ impl Worker<'_> {
             return self.checkpoint_only(mark, apply).await;
         }
         let parts = self.parts;
-        let _uninterrupted = parts.uninterrupted.lock().await;
+        let _uninterrupted = match self.overriding {
+            Some(_) => None,
+            None => Some(parts.uninterrupted.lock().await),
+        };
         let tables = self.nontransactional_tables(changes);
         let whole = self.for_one_gtid(changes, &tables).await?;
         match self.intent.take() {

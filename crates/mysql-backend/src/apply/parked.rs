@@ -15,7 +15,9 @@ use plimsoll_node::config::ServerConfig;
 use wal::{LogReader, Lsn};
 
 use super::checkpoint::{self, Role};
+use super::ddl::overrides;
 use super::packet::{self, PacketLimit};
+use super::statements::{Preparation, StoredPrograms};
 use super::{Error, context, feed, replay};
 
 const DEADLINE: Duration = Duration::from_secs(30);
@@ -32,10 +34,15 @@ const DEADLINE: Duration = Duration::from_secs(30);
 pub async fn prepare_parked(reader: &LogReader, config: &ServerConfig) -> Result<usize, Error> {
     let mut session = Session::connect(config, DEADLINE).await?;
     session.without_binlog().await?;
+    // The applier may have been cut off with overrides in force.
+    overrides::revert(&mut session).await?;
     let mut done = 0;
     for (xid, lsn) in parked(&mut session).await? {
         if !prepared(&mut session).await?.contains(&xid) {
-            prepare(reader, config, &xid, lsn).await?;
+            let prepared = Box::pin(prepare(&mut session, reader, config, &xid, lsn)).await;
+            let reverted = overrides::revert(&mut session).await;
+            prepared?;
+            reverted?;
             done += 1;
         }
         let name = quote_bytes(xid.as_bytes());
@@ -111,8 +118,10 @@ fn xid_of(row: &Row) -> Option<String> {
     Some(plimsoll_mysql::binlog::xid_text(global, branch, format as u64))
 }
 
-/// In a session of its own: the transaction stays with the server when that session ends.
+/// In a session of its own: the transaction stays with the server when that session ends. `admin`, which has no
+/// binlog, enables the overrides that it needs.
 async fn prepare(
+    admin: &mut Session,
     reader: &LogReader,
     config: &ServerConfig,
     xid: &str,
@@ -127,6 +136,11 @@ async fn prepare(
     let (log, limit, id) = (reader.clone(), PacketLimit::new(limit), xid.to_owned());
     let read = tokio::task::spawn_blocking(move || feed::parked(&log, lsn, &id, limit));
     let (format, changes) = read.await.map_err(|_| Error::ReaderGone)??;
+    if let Some(needed) =
+        Preparation::of(admin, &mut StoredPrograms::default(), &[&changes]).await?
+    {
+        needed.enable(admin).await?;
+    }
     session.execute(context::ROWS).await?;
     session.execute(packet::format_statement(&format.event)).await?;
     if session.family() == Family::Mysql {

@@ -127,3 +127,19 @@ fn complete(raw: &[u8], values: &Values, checksum_len: usize) -> Option<Bytes> {
     full[LENGTH].copy_from_slice(&length.to_le_bytes());
     Some(packet::with_end(&full, packet::ends_statement(raw), checksum_len > 0))
 }
+
+/// For the fuzzer: reads any bytes as a row event of a sequence.
+#[doc(hidden)]
+pub fn fuzz_sequence_event(raw: &[u8]) {
+    let values: Values = [8, 8, 8, 8, 8, 8, 1, 8].map(|width| vec![0; width]).into();
+    for checksum in [Checksum::None, Checksum::Crc32] {
+        let _ = partial_insert(&Bytes::copy_from_slice(raw), checksum);
+        if let Some(full) = complete(raw, &values, checksum.len()) {
+            assert_eq!(
+                complete(&full, &values, checksum.len()),
+                Some(full),
+                "no column is missing"
+            );
+        }
+    }
+}

@@ -45,7 +45,7 @@ pub(super) struct Parts {
     /// The last record that is written here, committed or not.
     pub written: watch::Receiver<Option<Lsn>>,
     pub shown: Shown,
-    /// Held while non-transactional tables are changed. A stop waits for it.
+    /// Held while non-transactional tables are changed or overrides are in force. A stop waits for it.
     pub uninterrupted: tokio::sync::Mutex<()>,
 }
 
@@ -57,6 +57,9 @@ pub(super) struct Worker<'a> {
     pub intent: Option<Intent>,
     pub engines: Engines,
     pub temporary: super::statements::TemporaryTables,
+    pub programs: super::statements::StoredPrograms,
+    /// Holds [`Parts::uninterrupted`] while accounts or tables are changed for statements.
+    pub overriding: Option<tokio::sync::MutexGuard<'a, ()>>,
     pub chunked: super::large::Chunked,
     /// Called with each mark that is reached, durable at the server; without a number where only time
     /// has gone on.
@@ -152,6 +155,8 @@ impl Standing {
             intent: self.intent,
             engines: Engines::default(),
             temporary: Default::default(),
+            programs: Default::default(),
+            overriding: None,
             chunked: Default::default(),
             reached,
             at: self.applied.map(|(lsn, _)| lsn),

@@ -30,6 +30,7 @@ pub fn fuzz_statement(bits: u8, sql: &[u8]) {
         ..StatusVars::default()
     };
     super::statements::fuzz_text(sql, &session, family);
+    let _ = single_statement::check_dml(sql, &session, family);
     let statement = Statement::new(sql, &session, family);
     let _ = (statement.changes_rows(), statement.granted(), statement.names().count());
     let _ = first_release::names(sql);

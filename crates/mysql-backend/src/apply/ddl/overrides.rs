@@ -1,7 +1,9 @@
-//! Lifts, for one statement, a check that the source has already made and that would refuse the agent here.
+//! Lifts, for one statement or transaction, a check that the source has already made and that would refuse the agent here.
 //!
 //! Each override is recorded in `plimsoll.intent` before it takes effect, so that the next session reverts it
 //! after a crash. Nothing here reaches the binlog.
+
+pub mod objects;
 
 use plimsoll_mysql::server::{Error, Family, Session, quote, text};
 
@@ -26,14 +28,20 @@ pub enum Override {
     PasswordHashes,
     /// `log_bin_trust_function_creators` may be on at the source only.
     FunctionCreators,
+    /// LOAD DATA LOCAL needs `local_infile`, which MySQL has off by default.
+    LocalInfile,
+    /// Changes to accounts and tables, which the caller records and makes: see [`objects`].
+    Objects,
 }
 
 impl Override {
-    const ALL: [Override; 4] = [
+    const ALL: [Override; 6] = [
         Override::RoleAdmin,
         Override::Proxy,
         Override::PasswordHashes,
         Override::FunctionCreators,
+        Override::LocalInfile,
+        Override::Objects,
     ];
 
     /// The override for an error that the server raises before the statement has any effect.
@@ -53,6 +61,8 @@ impl Override {
             Override::Proxy => (3, "proxy"),
             Override::PasswordHashes => (4, "password-hashes"),
             Override::FunctionCreators => (5, "trust-functions"),
+            Override::LocalInfile => (6, "local-infile"),
+            Override::Objects => (7, "objects"),
         }
     }
 
@@ -60,7 +70,7 @@ impl Override {
     pub async fn enable(self, session: &mut Session, role: &str) -> Result<(), Error> {
         let (id, kind) = self.row();
         session
-            .execute(format!("REPLACE INTO plimsoll.intent VALUES ({id},0,'{kind}','')"))
+            .execute_unbounded(format!("REPLACE INTO plimsoll.intent VALUES ({id},0,'{kind}','')"))
             .await?;
         let sql = match self {
             Override::RoleAdmin => format!(
@@ -75,7 +85,19 @@ impl Override {
             ),
             Override::PasswordHashes => "SET GLOBAL strict_password_validation=0".to_owned(),
             Override::FunctionCreators => "SET GLOBAL log_bin_trust_function_creators=1".to_owned(),
+            Override::LocalInfile => "SET GLOBAL local_infile=1".to_owned(),
+            Override::Objects => return Ok(()),
         };
+        session.execute_unbounded(sql).await.map(drop)
+    }
+
+    /// Restores the check, and deletes its record.
+    pub async fn revert(self, session: &mut Session) -> Result<(), Error> {
+        if self == Override::Objects {
+            objects::revert(session).await?;
+        }
+        let sql =
+            format!("{};DELETE FROM plimsoll.intent WHERE id={}", self.reverting(), self.row().0);
         session.execute_unbounded(sql).await.map(drop)
     }
 
@@ -87,6 +109,8 @@ impl Override {
             }
             Override::PasswordHashes => "SET GLOBAL strict_password_validation=1".to_owned(),
             Override::FunctionCreators => "SET GLOBAL log_bin_trust_function_creators=0".to_owned(),
+            Override::LocalInfile => "SET GLOBAL local_infile=0".to_owned(),
+            Override::Objects => "DELETE FROM plimsoll.overrides".to_owned(),
         }
     }
 }
@@ -111,10 +135,8 @@ pub async fn refuses_hashes(
 pub async fn revert(session: &mut Session) -> Result<(), Error> {
     let rows = session.rows("SELECT kind FROM plimsoll.intent WHERE id > 1").await?;
     for one in Override::ALL {
-        let (id, kind) = one.row();
-        if rows.iter().any(|row| text(row, 0) == kind) {
-            let sql = format!("{};DELETE FROM plimsoll.intent WHERE id={id}", one.reverting());
-            session.execute_unbounded(sql).await?;
+        if rows.iter().any(|row| text(row, 0) == one.row().1) {
+            one.revert(session).await?;
         }
     }
     default_database::drop_placeholder(session).await

@@ -3,7 +3,9 @@
 //! A statement can be logged with another `sql_mode` than it was parsed under, as with `SET STATEMENT` or `PREPARE`.
 //! Part of a string may then read as a further statement, which would run with the agent's privileges.
 
-use plimsoll_mysql::server::{Session, quote_bytes};
+use plimsoll_mysql::binlog::StatusVars;
+use plimsoll_mysql::lexer::{Lexer, Token};
+use plimsoll_mysql::server::{Family, Session, quote_bytes};
 
 use crate::apply::Error;
 use crate::apply::statement::Statement;
@@ -11,15 +13,24 @@ use crate::apply::statement::Statement;
 const STORED_PROGRAMS: [&str; 5] = ["PROCEDURE", "FUNCTION", "TRIGGER", "EVENT", "PACKAGE"];
 const SYNTAX_ERROR: u16 = 1064;
 
+/// For a statement that cannot contain others.
+pub fn check_dml(text: &[u8], vars: &StatusVars<'_>, family: Family) -> Result<(), Error> {
+    let mut tokens = Lexer::in_session(text, vars, family);
+    let several = text.contains(&b';')
+        && tokens.any(|token| token == Token::Symbol(b';'))
+        && tokens.any(|token| !matches!(token, Token::Comment(_)));
+    let what = "text that is not one valid statement under its logged sql_mode";
+    if several { Err(Error::NotApplicable { what: what.to_owned() }) } else { Ok(()) }
+}
+
 /// The session must be in the statement's context. `text` is what will be sent.
 pub async fn check(
     session: &mut Session,
     statement: &Statement<'_>,
+    vars: &StatusVars<'_>,
     text: &[u8],
 ) -> Result<(), Error> {
-    if !(0..statement.len()).any(|at| statement.is_symbol(at, b';')) {
-        return Ok(());
-    }
+    let Err(several) = check_dml(text, vars, statement.family) else { return Ok(()) };
     // Only the server's parser knows where a program's body ends, and PREPARE accepts a single statement.
     if statement.does(&["CREATE", "ALTER"], &STORED_PROGRAMS) {
         session.execute(format!("SET @plimsoll_text={}", quote_bytes(text))).await?;
@@ -30,6 +41,19 @@ pub async fn check(
             return Ok(());
         }
     }
-    let what = "text that is not one valid statement under its logged sql_mode".to_owned();
-    Err(Error::NotApplicable { what })
+    Err(several)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_string_can_end_early_under_another_sql_mode() {
+        let sql = br"INSERT INTO t VALUES ('x\'); DROP TABLE u; -- ')";
+        let mode = |bits| StatusVars { sql_mode: Some(bits), ..StatusVars::default() };
+        assert!(check_dml(sql, &mode(0), Family::Mariadb).is_ok());
+        assert!(check_dml(sql, &mode(1 << 20), Family::Mariadb).is_err());
+        assert!(check_dml(b"DO f(); -- done", &mode(0), Family::Mysql).is_ok());
+    }
 }

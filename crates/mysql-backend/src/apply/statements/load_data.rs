@@ -13,7 +13,9 @@ use tokio::sync::oneshot;
 use tokio_util::io::ReaderStream;
 
 use super::Query;
+use super::failed_load::SWITCH;
 use crate::apply::Error;
+use crate::apply::ddl::overrides::Override;
 
 const DEADLINE: Duration = Duration::from_secs(30);
 /// Below any `max_allowed_packet` in practice.
@@ -47,7 +49,7 @@ fn disk(error: std::io::Error) -> Error {
     Error::StatementEvent { what }
 }
 
-/// Executes the statement in the session's current context.
+/// Executes the statement in the session's current context, and returns the server's answer.
 ///
 /// `local_infile` is off by default on MySQL. The server checks it before it asks for the file, so a second
 /// session switches it on for just that moment.
@@ -57,10 +59,11 @@ pub(super) async fn execute(
     query: &Query,
     duplicates: Duplicates,
     Spool(mut file): Spool,
-) -> Result<(), Error> {
+) -> Result<Result<(), server::Error>, Error> {
     file.rewind().await.map_err(disk)?;
     // The warnings show skipped rows.
-    session.execute("SET max_error_count=65535").await?;
+    let stops = query.error_code != 0 && duplicates == Duplicates::Error;
+    session.execute(format!("SET max_error_count=65535,{SWITCH}={stops}")).await?;
     let (in_use, asked_or_failed) = oneshot::channel();
     let mut restoring = None;
     if session.value("SELECT @@global.local_infile").await?.as_deref() == Some("0") {
@@ -78,8 +81,9 @@ pub(super) async fn execute(
     if let Some(restoring) = restoring {
         restoring.await.map_err(|_| Error::ReaderGone)??;
     }
-    loaded?;
-    if duplicates == Duplicates::Error {
+    if stops {
+        session.execute(format!("SET {SWITCH}=NULL")).await?;
+    } else if loaded.is_ok() && duplicates == Duplicates::Error {
         // LOCAL implies IGNORE, but the source met no duplicate.
         let warnings = session.rows("SHOW WARNINGS").await?;
         if let Some(row) = warnings.iter().find(|row| server::text(row, 1) == DUPLICATE_ENTRY) {
@@ -87,7 +91,7 @@ pub(super) async fn execute(
             return Err(server::Error::Server { code: 1062, state, message }.into());
         }
     }
-    Ok(())
+    Ok(loaded)
 }
 
 async fn allow_local_infile(
@@ -95,10 +99,11 @@ async fn allow_local_infile(
     ready: oneshot::Sender<()>,
     until: oneshot::Receiver<()>,
 ) -> Result<(), server::Error> {
-    admin.execute("SET GLOBAL local_infile=ON").await?;
+    admin.without_binlog().await?;
+    Override::LocalInfile.enable(&mut admin, "").await?;
     drop(ready);
     let _ = until.await;
-    admin.execute("SET GLOBAL local_infile=OFF").await?;
+    Override::LocalInfile.revert(&mut admin).await?;
     admin.close().await;
     Ok(())
 }

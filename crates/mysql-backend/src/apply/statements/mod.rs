@@ -1,9 +1,15 @@
 //! Statement-format events: DML inside transactions, with its context events, LOAD DATA files and temporary tables.
 //!
 //! `read` turns events into [`Logged`] parts and a [`Summary`], `send` executes the parts, and `temporary` tracks
-//! which temporary tables the applier's session holds for the source's connections.
+//! which temporary tables the applier's session holds for the source's connections. `preparation` enables the
+//! overrides that statements need.
 
+mod definers;
+mod failed_load;
 mod load_data;
+mod preparation;
+mod programs;
+mod reach;
 mod read;
 mod send;
 mod temporary;
@@ -15,12 +21,17 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use plimsoll_mysql::binlog::context_events::{ContextEvent, Duplicates};
 
+pub(super) use preparation::Preparation;
+pub(super) use programs::StoredPrograms;
 pub(super) use read::StatementReader;
 pub(super) use send::{Sender, Target};
 pub(super) use temporary::TemporaryTables;
 pub(super) use text::{fuzz_text, savepoint};
 
 use super::changes::TableName;
+
+/// Which of these a duplicate key gives depends on the server version and the code path.
+const DUPLICATE_KEY: [u16; 4] = [1022, 1062, 1569, 1586];
 
 /// A statement-format part of a transaction.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -101,6 +112,9 @@ pub struct Summary {
     pub transactional: bool,
     /// A statement without a default database calls DATABASE(), which must then return NULL.
     pub asks_for_no_database: bool,
+    /// Those of `names` whose triggers may fire.
+    changed: BTreeSet<TableName>,
+    failed_loads: Vec<failed_load::FailedLoad>,
     connection: Connection,
     seconds: u32,
     /// The source flagged a statement as depending on its connection, other than DROP TEMPORARY TABLE.

@@ -8,12 +8,14 @@ use plimsoll_mysql::binlog::{Checksum, Event, EventKind, QueryEvent};
 use plimsoll_mysql::changes::THREAD_SPECIFIC;
 use plimsoll_mysql::server::Family;
 
+use super::failed_load::FailedLoad;
 use super::temporary::same_name;
-use super::text::{Text, is_several};
-use super::{Connection, Logged, Query, Summary, TemporaryChange};
+use super::text::Text;
+use super::{Connection, DUPLICATE_KEY, Logged, Query, Summary, TemporaryChange};
 use crate::apply::Error;
 use crate::apply::ddl::own_schema::is_local;
 use crate::apply::ddl::rewrite::Rewrite;
+use crate::apply::ddl::single_statement;
 use crate::apply::statement::Statement;
 
 /// Network errors, shutdown, KILL, timeouts and deadlocks. A statement that ended with one of them stopped at a
@@ -107,12 +109,26 @@ impl StatementReader {
         if self.file_id.take() != Some(load.file_id) {
             return Err(Error::Malformed { what: "a LOAD DATA statement without its file" });
         }
-        let clause: &[u8] = match load.duplicates {
+        let (query, file) = (&load.query, &load.file_clause);
+        let mut duplicates = load.duplicates;
+        if duplicates == Duplicates::Error && query.error_code != 0 {
+            // LOCAL alone would turn the error into a warning.
+            duplicates = Duplicates::Replace;
+            if DUPLICATE_KEY.contains(&query.error_code) {
+                let table = self.text(query)?.target();
+                let table = table.ok_or(Error::Malformed { what: "LOAD DATA without a table" })?;
+                self.summary.get_or_insert_default().failed_loads.push(FailedLoad {
+                    in_default_database: table.database == query.database,
+                    table,
+                    status_vars: Bytes::copy_from_slice(query.status_vars),
+                });
+            }
+        }
+        let clause: &[u8] = match duplicates {
             Duplicates::Error => b" LOCAL INFILE 'binlog' INTO",
             Duplicates::Ignore => b" LOCAL INFILE 'binlog' IGNORE INTO",
             Duplicates::Replace => b" LOCAL INFILE 'binlog' REPLACE INTO",
         };
-        let (query, file) = (&load.query, &load.file_clause);
         let sql = [&query.text[..file.start], clause, &query.text[file.end..]].concat();
         self.statement(event, query, sql.into(), Some(load.duplicates)).map(Some)
     }
@@ -125,10 +141,7 @@ impl StatementReader {
         load: Option<Duplicates>,
     ) -> Result<Logged, Error> {
         self.note(event, query)?;
-        if is_several(&text, &query.session()?, self.family()) {
-            let what = "text that is not one valid statement under its logged sql_mode".to_owned();
-            return Err(Error::NotApplicable { what });
-        }
+        single_statement::check_dml(&text, &query.session()?, self.family())?;
         let code = query.error_code;
         let query = Query {
             thread_id: query.thread_id,
@@ -140,8 +153,7 @@ impl StatementReader {
             variables: take(&mut self.variables),
             load,
         };
-        // LOAD DATA LOCAL does not stop at a bad row.
-        if INTERRUPTED.contains(&code) || code != 0 && load.is_some() {
+        if INTERRUPTED.contains(&code) {
             let what = format!(
                 "{:?} ended with error {code} at the source after it had changed part of a \
                  non-transactional table, and cannot be stopped at the same row here. Copy the \
@@ -178,6 +190,7 @@ impl StatementReader {
         }
         if !matches!(changes.first(), Some(TemporaryChange::Drop(_))) {
             summary.thread_specific |= event.header.flags.has(THREAD_SPECIFIC);
+            text.clone().add_changed(&mut summary.changed);
             text.add_names(&mut summary.names);
         }
         summary.temporary.extend(changes);

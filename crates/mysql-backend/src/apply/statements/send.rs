@@ -7,14 +7,12 @@ use plimsoll_mysql::server::{self, Family, Session, quote_name};
 use plimsoll_node::config::ServerConfig;
 
 use super::load_data::{self, Spool};
-use super::{Logged, Query, variables};
+use super::{DUPLICATE_KEY, Logged, Query, variables};
 use crate::apply::packet::{self, PacketLimit, Part};
 use crate::apply::{Error, context};
 
 const UNKNOWN_DATABASE: u16 = 1049;
 const OPTION_PREVENTS_STATEMENT: u16 = 1290;
-/// Which of these a duplicate key gives depends on the server version and the code path.
-const DUPLICATE_KEY: [u16; 4] = [1022, 1062, 1569, 1586];
 
 /// The server that a transaction goes to.
 #[derive(Clone, Copy)]
@@ -99,7 +97,8 @@ impl<'a> Sender<'a> {
             let file = file.ok_or(Error::Malformed { what: "LOAD DATA without its file" })?;
             let load =
                 load_data::execute(self.session, self.target.server, query, duplicates, file);
-            return Box::pin(load).await;
+            let done = Box::pin(load).await?;
+            return outcome(query, done, self.session.family());
         }
         let mut packet = [set.as_bytes(), b";", &query.text].concat();
         if self.target.limit.check(packet.len()).is_err() {
@@ -169,7 +168,7 @@ fn outcome(query: &Query, done: Result<(), server::Error>, family: Family) -> Re
     match error.number() {
         Some(found) if found == expected => Ok(()),
         Some(found) if [found, expected].iter().all(|code| DUPLICATE_KEY.contains(code)) => Ok(()),
-        // Only the server's own replication thread is exempt from read_only inside a stored program.
+        // `definers` does not grant the privilege to a role.
         Some(OPTION_PREVENTS_STATEMENT) if error.to_string().contains("--read-only") => {
             let privilege = match family {
                 Family::Mariadb => "READ_ONLY ADMIN",
@@ -177,8 +176,8 @@ fn outcome(query: &Query, done: Result<(), server::Error>, family: Family) -> Re
             };
             let what = format!(
                 "{:?} runs a trigger or function whose definer may not write on a read-only \
-                 server (error 1290). Grant the definer {privilege} on this replica after SET \
-                 sql_log_bin=0, retry, and revoke it again",
+                 server (error 1290), probably a role. Grant the definer {privilege} on this replica \
+                 after SET sql_log_bin=0, retry, and revoke it again",
                 query.brief()
             );
             Err(Error::StatementEvent { what })

@@ -7,6 +7,7 @@ use plimsoll_mysql::lexer::{Lexer, Token};
 use plimsoll_mysql::server::{Family, quote_name};
 
 use super::TemporaryChange;
+use super::reach::{Kind, Program, key};
 use crate::apply::changes::TableName;
 
 /// The longest identifier, in bytes.
@@ -17,15 +18,6 @@ fn is_number(word: &[u8]) -> bool {
     let is_digits = |part: &[u8]| part.iter().all(u8::is_ascii_digit);
     let mut parts = word.splitn(2, |byte| byte.eq_ignore_ascii_case(&b'e'));
     word.starts_with(b"0x") || word.first().is_some_and(u8::is_ascii_digit) && parts.all(is_digits)
-}
-
-/// Whether the server would run `sql` as several statements. That happens if it was parsed under another
-/// `sql_mode` than the logged one, and the rest of a string would then run with the agent's privileges.
-pub(super) fn is_several(sql: &[u8], vars: &StatusVars<'_>, family: Family) -> bool {
-    let mut tokens = Lexer::in_session(sql, vars, family);
-    sql.contains(&b';')
-        && tokens.any(|token| token == Token::Symbol(b';'))
-        && tokens.any(|token| !matches!(token, Token::Comment(_)))
 }
 
 /// A cursor over a statement's tokens, without its comments.
@@ -104,6 +96,15 @@ impl<'a> Text<'a> {
         }
     }
 
+    /// Adds the tables whose rows the statement itself may change.
+    pub fn add_changed(mut self, names: &mut BTreeSet<TableName>) {
+        if self.clone().keyword(&["INSERT", "REPLACE", "LOAD"]) {
+            names.extend(self.target());
+        } else if !self.keyword(&["SELECT", "DO", "CREATE"]) {
+            self.add_names(names);
+        }
+    }
+
     /// Whether the statement calls DATABASE() or its synonym.
     pub fn asks_for_database(mut self) -> bool {
         while let Some(token) = self.token() {
@@ -114,11 +115,13 @@ impl<'a> Text<'a> {
         false
     }
 
-    /// The first table of an INSERT, REPLACE, UPDATE or DELETE.
+    /// The first table of an INSERT, REPLACE, UPDATE, DELETE or LOAD DATA.
     pub fn target(mut self) -> Option<TableName> {
         const MODIFIERS: [&str; 7] =
             ["LOW_PRIORITY", "HIGH_PRIORITY", "DELAYED", "QUICK", "IGNORE", "INTO", "FROM"];
-        if !self.keyword(&["INSERT", "REPLACE", "UPDATE", "DELETE"]) {
+        if self.keyword(&["LOAD"]) {
+            self.lexer.find(|token| token.is("TABLE"))?;
+        } else if !self.keyword(&["INSERT", "REPLACE", "UPDATE", "DELETE"]) {
             return None;
         }
         while self.keyword(&MODIFIERS) {}
@@ -206,6 +209,8 @@ pub fn savepoint(text: &[u8]) -> Vec<u8> {
 pub fn fuzz_text(sql: &[u8], vars: &StatusVars<'_>, family: Family) {
     let text = Text::new(sql, b"d", vars, family);
     text.clone().add_names(&mut BTreeSet::new());
+    text.clone().add_changed(&mut BTreeSet::new());
+    let _ = (Program::new(Kind::Routine, None, &String::from_utf8_lossy(sql)), key(sql));
     let _ = (text.clone().target(), text.clone().temporary_changes(), savepoint(sql));
     let _ = (text.clone().asks_for_database(), text.drop_if_exists());
 }
@@ -244,15 +249,6 @@ mod tests {
             let found: Vec<String> = text(sql).temporary_changes().iter().map(shown).collect();
             assert_eq!(found.join(" "), expected, "{sql}");
         }
-    }
-
-    #[test]
-    fn a_string_can_end_early_under_another_sql_mode() {
-        let sql = br"INSERT INTO t VALUES ('x\'); DROP TABLE u; -- ')";
-        let mode = |bits| StatusVars { sql_mode: Some(bits), ..StatusVars::default() };
-        assert!(!is_several(sql, &mode(0), Family::Mariadb));
-        assert!(is_several(sql, &mode(1 << 20), Family::Mariadb));
-        assert!(!is_several(b"DO f(); -- done", &mode(0), Family::Mysql));
     }
 
     #[test]
