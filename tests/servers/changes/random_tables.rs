@@ -93,6 +93,10 @@ impl Table {
         }
         let place = choices.pick(0..parts.len() as u64 + 1) as usize;
         parts.insert(place, "id INT PRIMARY KEY".to_owned());
+        // The name, type and place of MariaDB's hidden column.
+        if self.name.ends_with(['0', '3', '6']) {
+            parts.push("DB_ROW_HASH_1 BIGINT UNSIGNED DEFAULT 7".to_owned());
+        }
         let engine = one_of(choices, &["InnoDB", "InnoDB", "MyISAM"]);
         // Either index adds a column that SELECT cannot see.
         if engine == "InnoDB" && choices.pick(0..3) > 0 {

@@ -291,7 +291,7 @@ async fn what_has_no_words_ends_the_feed(family: Family) -> Result<()> {
     there(&pipe, &source, &target).await?;
     ensure!(sql::number(&target, "SELECT COUNT(*) FROM w.said").await? == 1, "{}", pipe.said());
     pipe.kill().await?;
-    statement_format_is_reported(&play, &source, &target).await?;
+    statement_format_is_reported(&play, family, &source, &target).await?;
     a_restored_dump_stops_no_feed(&play, family, &target).await?;
     other.end().await?;
     play.end().await
@@ -307,6 +307,7 @@ async fn from_now(source: &Server, target: &Server) -> Result<String> {
 
 async fn statement_format_is_reported(
     play: &Playground,
+    family: Family,
     source: &Server,
     target: &Server,
 ) -> Result<()> {
@@ -327,7 +328,12 @@ async fn statement_format_is_reported(
     let long_key = "CREATE TABLE w.long_key (t TEXT /*M! UNIQUE */)";
     let rows = ["INSERT INTO w.said VALUES (2)", long_key, "INSERT INTO w.long_key VALUES ('a')"];
     sql::run(source, &rows).await?;
-    conn.query_drop("TRUNCATE w.said; DROP TABLE w.said").await?;
+    let rename =
+        if family == Family::Mariadb { "RENAME TABLE w.said" } else { "ALTER TABLE w.said RENAME" };
+    conn.query_drop(format!("TRUNCATE w.said; {rename} TO w.other; DROP TABLE w.other")).await?;
+    // So does one whose CREATE is only reported.
+    conn.query_drop("CREATE TEMPORARY TABLE w.said SELECT 1 AS id; TRUNCATE w.said").await?;
+    conn.query_drop("DROP TABLE w.said").await?;
     conn.disconnect().await?;
     let pipe = Pipe::start(play, target, &[&from, "--report-statements"])?;
     there(&pipe, source, target).await?;

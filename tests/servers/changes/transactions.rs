@@ -44,6 +44,10 @@ const MARIADB_ROLLBACKS: &[&str] = &[
      CREATE TRIGGER copy AFTER INSERT ON aria FOR EACH ROW INSERT INTO t (v) VALUES ('trigger')",
     "BEGIN; +; SAVEPOINT a; +; !; INSERT INTO aria VALUES (1); ROLLBACK TO a; COMMIT",
     "BEGIN; +; CREATE TEMPORARY TABLE x (a INT); !; INSERT INTO aria VALUES (2); ROLLBACK",
+    "CREATE TABLE nested (n INT); CREATE TRIGGER undoes AFTER INSERT ON nested FOR EACH ROW BEGIN \
+     SAVEPOINT own;INSERT INTO t (v) VALUES (NEW.n);IF NEW.n = 2 THEN ROLLBACK TO own;END IF;END",
+    "BEGIN; !; SAVEPOINT a; INSERT INTO nested VALUES (1), (2), (3), (2), (4); +; COMMIT",
+    "BEGIN; !; +; SAVEPOINT a; INSERT INTO nested VALUES (5), (2), (6); ROLLBACK TO a; +; COMMIT",
     "SET GLOBAL log_bin_compress = 1, GLOBAL log_bin_compress_min_len = 10; \
      BEGIN; !; +; SAVEPOINT a; +; ROLLBACK TO a; +; COMMIT; SET GLOBAL log_bin_compress = 0",
 ];
@@ -56,6 +60,9 @@ async fn rollbacks_are_left_out_and_statements_reported(family: Family) -> Resul
     let play = Playground::start_with(family, &["--replicas", "1"]).await?;
     let source = play.source()?;
     rolled_back_rows_are_left_out(&source, family).await?;
+    if family == Family::Mariadb {
+        an_ambiguous_rollback_ends_the_feed(&source).await?;
+    }
     dml_ends_the_feed(&source).await?;
     dml_is_reported(&source, family).await?;
     let dump = ["log", "dump", "--json", &source.agent.log.to_string_lossy()];
@@ -148,6 +155,31 @@ fn random_savepoints(choices: &mut Choices) -> String {
     script + "; COMMIT"
 }
 
+/// The function's savepoint ends with it, so the client rolls back to its own. The binlog does not show that.
+async fn an_ambiguous_rollback_ends_the_feed(source: &Server) -> Result<()> {
+    let mut feed = Feed::open(source, &["--tables", "r.t"]).await?;
+    let reuse = |set| format!("BEGIN; !; +; SAVEPOINT sp; +; {set}; +; ROLLBACK TO sp; COMMIT");
+    run(source, &reuse("SAVEPOINT sp")).await?;
+    ensure!(feed.read().await?.len() == 2, "the client replaced its own savepoint");
+    let function = "CREATE FUNCTION f() RETURNS INT DETERMINISTIC BEGIN \
+        INSERT INTO t (v) VALUES ('f');SAVEPOINT sp;RETURN 1;END";
+    run(source, function).await?;
+    feed.read().await?;
+    run(source, &format!("{}; +", reuse("DO f()"))).await?;
+    ends_before_one_row(source, &mut feed, &["ROLLBACK TO \"SP\""]).await
+}
+
+/// The feed ends with an error that has these parts, and a token after which one more row comes.
+async fn ends_before_one_row(source: &Server, feed: &mut Feed, parts: &[&str]) -> Result<()> {
+    let error = feed.error().await?;
+    let always = ["PLM301", "source position", "GTID"];
+    ensure!(always.iter().chain(parts).all(|part| error.contains(part)), "{error}");
+    let token = error.split_once("the token ").and_then(|(_, rest)| rest.get(..28));
+    let lines = Feed::after(source, token.context(error.clone())?, &[])?.read().await?;
+    ensure!(lines.len() == 1 && lines[0]["after"]["v"] == "row", "{lines:?}");
+    Ok(())
+}
+
 /// By default no line of the transaction is delivered, and the error has a token to resume after it.
 async fn dml_ends_the_feed(source: &Server) -> Result<()> {
     for (script, statement) in [
@@ -160,12 +192,7 @@ async fn dml_ends_the_feed(source: &Server) -> Result<()> {
         let mut feed = Feed::open(source, &["--tables", "r.five"]).await?;
         run(source, &format!("SET binlog_format = MIXED; {script}; SET binlog_format = ROW; +"))
             .await?;
-        let error = feed.error().await?;
-        let named = ["PLM301", statement, "source position", "GTID", "--report-statements"];
-        ensure!(named.iter().all(|part| error.contains(part)), "{error}");
-        let token = error.split_once("the token ").and_then(|(_, rest)| rest.get(..28));
-        let lines = Feed::after(source, token.context(error.clone())?, &[])?.read().await?;
-        ensure!(lines.len() == 1 && lines[0]["after"]["v"] == "row", "{lines:?}");
+        ends_before_one_row(source, &mut feed, &[statement, "--report-statements"]).await?;
     }
     Ok(())
 }
@@ -182,6 +209,12 @@ async fn dml_is_reported(source: &Server, family: Family) -> Result<()> {
     let create = r"CREATE TABLE modes (a INT COMMENT '\', b INT COMMENT 'SELECT')";
     run(source, &format!("SET sql_mode = NO_BACKSLASH_ESCAPES; {create}")).await?;
     starts_are(&feed.read().await?, &[("ddl", create)])?;
+
+    // A query is: it may call a function that changes rows.
+    let create = "CREATE TEMPORARY TABLE x SELECT * FROM five";
+    run(source, &format!("{statement}; {create}; DROP TABLE x")).await?;
+    let error = feed.error().await?;
+    ensure!(error.contains(create), "{error}");
 
     let token = http::token(&source.agent.http).await?;
     let mut feed = Feed::after(source, &token, &["--report-statements"])?;

@@ -26,11 +26,11 @@ use plimsoll_replication::report::{self, Consumer, ConsumerAsk};
 use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::json;
-use tokio::io::{AsyncWriteExt, DuplexStream};
+use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 use tokio_util::io::ReaderStream;
 use wal::{Find, Lsn};
 
-use super::feed_catalog::catalog;
+use super::feed_catalog::{catalog, definitions};
 use super::response::refuse;
 use crate::parts::Parts;
 use crate::storage::archived::Archived;
@@ -121,7 +121,8 @@ async fn begin(
         }
         Some(name) => place(parts, name, from.as_deref()).await?.acknowledged,
     };
-    let feeds = parts.feeds.convert_charsets(asked.convert_charsets);
+    let feeds =
+        parts.feeds.convert_charsets(asked.convert_charsets).definitions(definitions(parts));
     let (log, feeds) = (parts.log.clone(), feeds.report_statements(asked.report_statements));
     let archive = parts.archived.as_ref().and_then(Archived::proven);
     let opening = tokio::task::spawn_blocking(move || {
@@ -235,7 +236,14 @@ async fn covered(parts: &Parts, text: &str) -> Result<(Token, Option<Lsn>), Refu
 
 /// From the feed to the socket, until either ends. `busy` keeps the connection from counting as idle.
 async fn hand_on(mut feed: Feed, mut write: DuplexStream, _busy: Arc<Busy>) {
-    while let Some(chunk) = feed.chunks.recv().await {
+    let mut nothing = [0];
+    loop {
+        let chunk = tokio::select! {
+            chunk = feed.chunks.recv() => chunk,
+            // Returns when the response is dropped, also while the feed has nothing to write.
+            _ = write.read(&mut nothing) => None,
+        };
+        let Some(chunk) = chunk else { return };
         let (chunk, last) = match chunk {
             Ok(chunk) => (chunk, false),
             Err(error) => {

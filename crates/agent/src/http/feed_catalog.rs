@@ -1,10 +1,11 @@
-//! What a feed in SQL asks about tables: this member's own server knows it.
+//! What a feed asks about tables and stored programs: this member's own server knows it.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use plimsoll_mysql::changes::Table;
 use plimsoll_mysql::server::{self, Session};
+use plimsoll_mysql_backend::feed::Definitions;
 use plimsoll_mysql_backend::feed::sql::Catalog;
 use plimsoll_node::cluster::causes;
 use plimsoll_replication::report::MemberRole;
@@ -29,8 +30,27 @@ pub(super) fn catalog(parts: &Parts) -> Catalog {
     })
 }
 
+/// Asks on the thread of the feed.
+pub(super) fn definitions(parts: &Parts) -> Definitions {
+    let (parts, runtime) = (parts.clone(), Handle::current());
+    Definitions::new(move |sql| {
+        let rows = runtime.block_on(async {
+            let Some(mut session) = connect(&parts).await? else { return Ok(Vec::new()) };
+            session.rows(sql).await
+        });
+        rows.inspect_err(|error| tracing::debug!(error = causes(error), "definitions not known"))
+            .ok()
+    })
+}
+
 async fn special(parts: &Parts, table: &Table) -> Result<Vec<(String, String)>, server::Error> {
-    let Some(server) = &parts.config.server else { return Ok(Vec::new()) };
+    let Some(mut session) = connect(parts).await? else { return Ok(Vec::new()) };
+    listed(&mut session, &table.database, &table.name).await
+}
+
+/// `None` at a witness.
+async fn connect(parts: &Parts) -> Result<Option<Session>, server::Error> {
+    let Some(server) = &parts.config.server else { return Ok(None) };
     if parts.shared.now().role == MemberRole::Replica {
         // A table that was just made is not there yet.
         let visible = *parts.log.visible().borrow();
@@ -38,6 +58,5 @@ async fn special(parts: &Parts, table: &Table) -> Result<Vec<(String, String)>, 
         let there = applied.wait_for(|applied| applied.map(|(lsn, _)| lsn) >= visible);
         let _ = timeout(WITHIN, there).await;
     }
-    let mut session = Session::connect(&server.connection, WITHIN).await?;
-    listed(&mut session, &table.database, &table.name).await
+    Session::connect(&server.connection, WITHIN).await.map(Some)
 }

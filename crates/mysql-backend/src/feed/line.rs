@@ -5,7 +5,9 @@ use base64::engine::general_purpose::STANDARD;
 use plimsoll_mysql::binlog::QueryRole;
 use plimsoll_mysql::changes::statement::{excerpt, is_dml};
 use plimsoll_mysql::changes::{self, Change, Dialect, Envelope, Line, Numbered};
+use plimsoll_node::token::Token;
 use serde_json::json;
+use wal::Lsn;
 
 use super::sql::Unsaid;
 use super::{Error, Language};
@@ -22,16 +24,18 @@ pub(super) fn format(
         "token": envelope.token, "lsn": envelope.lsn, "timestamp": envelope.timestamp,
         "index": one.index, "last": one.last, "op": "sql",
     });
+    let unsaid = |what| Error::Unsaid { lsn: envelope.lsn, what };
     let said = match &one.change {
         Change::Statement { text, event, .. } if is_dml(text, event) => {
             line["statement"] = json!(text);
-            speaker.comment(&format!("not applied: {}", describe(envelope, &excerpt(text))))
+            let comment = format!("not applied: {}", describe(envelope, &excerpt(text)));
+            speaker.not_applied(&comment, event, text, dialect).map_err(unsaid)?
         }
         // The rows that these undo are left out already.
         Change::Statement { text, .. } if is_rollback_marker(text) => {
             speaker.comment(&excerpt(text))
         }
-        _ => speaker.say(one, dialect).map_err(|what| Error::Unsaid { lsn: envelope.lsn, what })?,
+        _ => speaker.say(one, dialect).map_err(unsaid)?,
     };
     line["joins"] = json!(said.joins);
     line["sql"] = match std::str::from_utf8(&said.sql) {
@@ -55,9 +59,32 @@ pub(super) fn statement_error(language: &Language, envelope: &Envelope, statemen
     }
 }
 
-fn describe(Envelope { gtid, position, .. }: &Envelope, statement: &str) -> String {
+/// Ends a feed before a transaction whose `ROLLBACK TO` may mean either of two savepoints.
+pub(super) fn savepoint_error(envelope: &Envelope, name: &str) -> Error {
+    let what = format!(
+        "ROLLBACK TO {name:?} {}, which may mean a savepoint of the client or of a trigger or stored \
+         function (give them different names, skip the transaction with the token {}, and read its \
+         tables again)",
+        place(envelope),
+        envelope.token
+    );
+    Error::Changes { lsn: envelope.lsn, source: changes::Error::Untellable { what } }
+}
+
+/// The line that reports how far the log has been read.
+pub(super) fn progress((token, lsn): &(Token, Lsn)) -> String {
+    let timestamp = token.timestamp.to_string();
+    json!({ "token": token.to_string(), "lsn": lsn, "timestamp": timestamp, "op": "progress" })
+        .to_string()
+}
+
+fn describe(envelope: &Envelope, statement: &str) -> String {
+    format!("the statement-format change {statement} {}", place(envelope))
+}
+
+fn place(Envelope { gtid, position, .. }: &Envelope) -> String {
     let gtid = gtid.as_ref().map(|gtid| format!(", GTID {gtid}")).unwrap_or_default();
-    format!("the statement-format change {statement} at source position {position}{gtid}")
+    format!("at source position {position}{gtid}")
 }
 
 fn is_rollback_marker(text: &str) -> bool {

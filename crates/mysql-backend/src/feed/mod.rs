@@ -18,8 +18,10 @@
 //!
 //! Does not: keep places, speak HTTP, or hold the log (that is retention's, by `View::lowest_needed`).
 
+mod definitions;
 mod error;
 mod line;
+mod monitor;
 mod past;
 mod pieces;
 mod reading;
@@ -27,6 +29,8 @@ mod select;
 pub mod sql;
 mod xa;
 
+#[doc(hidden)]
+pub use definitions::Definitions;
 pub use error::Error;
 #[doc(hidden)]
 pub use pieces::chunked_changes;

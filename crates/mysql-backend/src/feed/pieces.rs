@@ -8,6 +8,7 @@ use plimsoll_mysql::changes::{self, Changes, Dialect};
 use wal::{Body, Cursor, LogReader, Lsn, Record};
 
 use super::Error;
+use super::monitor::Monitor;
 
 /// The pieces of the transaction that the record `end` ends, in their order; `first` is the record of
 /// the first one, where that is known. Holds one frame.
@@ -15,11 +16,7 @@ use super::Error;
 /// # Errors
 /// [`Error::Log`]; [`Error::NoBeginning`].
 pub fn pieces(reader: &LogReader, first: Option<Lsn>, end: Lsn) -> Result<Pieces, Error> {
-    let first = match first {
-        Some(first) => first,
-        None => beginning(reader, end)?.ok_or(Error::NoBeginning { lsn: end })?,
-    };
-    Ok(open(reader, first, end)?)
+    Ok(open(reader, beginning(reader, first, end, &Monitor::default())?, end)?)
 }
 
 /// The changes in the [`pieces`] of a transaction, without the rows that it rolled back.
@@ -33,8 +30,19 @@ pub fn chunked_changes(
     end: Lsn,
     dialect: Dialect,
 ) -> Result<Changes, Error> {
-    let first = pieces(reader, first, end)?.next;
-    Changes::in_chunks(dialect, || Ok(open(reader, first, end)?))
+    monitored_changes(reader, first, end, dialect, &Monitor::default())
+}
+
+/// [`chunked_changes`] for a feed.
+pub(super) fn monitored_changes(
+    reader: &LogReader,
+    first: Option<Lsn>,
+    end: Lsn,
+    dialect: Dialect,
+    monitor: &Monitor,
+) -> Result<Changes, Error> {
+    let first = pieces(reader, Some(beginning(reader, first, end, monitor)?), end)?.next;
+    Changes::in_chunks(dialect, || Ok(monitor.clone().watch(open(reader, first, end)?)))
         .map_err(|source| Error::Changes { lsn: end, source })
 }
 
@@ -85,14 +93,23 @@ impl Iterator for Pieces {
     }
 }
 
-/// The last piece before `end` that begins a transaction, searched for from the newest segment back: a
-/// feed began behind it.
-fn beginning(reader: &LogReader, end: Lsn) -> Result<Option<Lsn>, Error> {
+/// `first`, or else the last piece before `end` that begins a transaction, searched for from the newest
+/// segment back: a feed began behind it.
+fn beginning(
+    reader: &LogReader,
+    first: Option<Lsn>,
+    end: Lsn,
+    monitor: &Monitor,
+) -> Result<Lsn, Error> {
+    if let Some(first) = first {
+        return Ok(first);
+    }
     let mut before = end;
     for segment in reader.segments().iter().rev().filter(|segment| segment.base_lsn < end) {
         let mut found = None;
         let mut cursor = reader.cursor(segment.base_lsn)?;
         while let Some(frame) = cursor.next_frame(before)? {
+            monitor.check().map_err(|source| Error::Changes { lsn: end, source })?;
             for record in frame.records()?.into_iter().filter(|record| record.lsn < before) {
                 if let Body::Chunk(events) = &record.body
                     && begins_transaction(events)
@@ -103,10 +120,10 @@ fn beginning(reader: &LogReader, end: Lsn) -> Result<Option<Lsn>, Error> {
                 }
             }
         }
-        if found.is_some() {
+        if let Some(found) = found {
             return Ok(found);
         }
         before = segment.base_lsn;
     }
-    Ok(None)
+    Err(Error::NoBeginning { lsn: end })
 }

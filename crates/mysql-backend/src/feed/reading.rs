@@ -9,7 +9,6 @@ use plimsoll_mysql::binlog::begins_transaction;
 use plimsoll_mysql::changes::{self, Changes, Dialect, Envelope, numbered};
 use plimsoll_node::token::Token;
 use plimsoll_replication::archive::{self, Archive};
-use serde_json::json;
 use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
 use tokio_util::sync::CancellationToken;
@@ -17,11 +16,12 @@ use wal::{
     Body, ClusterId, Cursor, Epoch, Frame, LogReader, Lsn, Record, Transaction, TransactionClass,
 };
 
+use super::monitor::{Monitor, PROGRESS_EVERY};
 use super::past::{Older, Past};
-use super::pieces::chunked_changes;
+use super::pieces::monitored_changes;
 use super::sql::Speaker;
 use super::xa::{Prepared, changes_at, dialect_at, search};
-use super::{Error, Tables, line};
+use super::{Definitions, Error, Tables, line};
 
 /// Feeds at a time: each has a thread.
 const FEEDS_MAX: usize = 32;
@@ -32,8 +32,6 @@ const CHUNKS_AHEAD: usize = 4;
 /// Whoever takes nothing for so long is given up: it asks again from its place.
 const TAKEN_WITHIN: Duration = Duration::from_secs(30);
 const STOPPING: Error = Error::Ended("the agent is stopping; use another member's agent");
-/// How often a consumer is told that nothing for it was passed over.
-const PROGRESS_EVERY: Duration = Duration::from_secs(5);
 
 /// What the changes are told in.
 pub enum Language {
@@ -51,6 +49,7 @@ pub struct Feeds {
     stop: CancellationToken,
     convert_charsets: bool,
     report_statements: bool,
+    definitions: Arc<Definitions>,
 }
 
 /// What comes out of a feed.
@@ -72,6 +71,7 @@ impl Feeds {
             stop,
             convert_charsets: false,
             report_statements: false,
+            definitions: Arc::default(),
         }
     }
 
@@ -86,6 +86,12 @@ impl Feeds {
     #[doc(hidden)]
     pub fn report_statements(self, report_statements: bool) -> Feeds {
         Feeds { report_statements, ..self }
+    }
+
+    /// The same feeds; one that is opened through the result asks `definitions` what the binlog leaves open.
+    #[doc(hidden)]
+    pub fn definitions(self, definitions: Definitions) -> Feeds {
+        Feeds { definitions: Arc::new(definitions), ..self }
     }
 
     /// Begins behind the record `behind` (`None`: with the first one), and goes on as `visible` rises.
@@ -141,10 +147,13 @@ impl Feeds {
             language,
             convert_charsets: self.convert_charsets,
             report_statements: self.report_statements,
+            definitions: Arc::clone(&self.definitions),
             dialect,
             prepared: Prepared::default(),
+            monitor: Monitor::new(self.stop.clone(), sender.clone()),
             out: Out { lines: Vec::new(), sender, runtime, told: Instant::now(), count: 0 },
             passed: None,
+            reached: None,
             run: None,
             stop: self.stop.clone(),
         };
@@ -166,12 +175,16 @@ struct Reading {
     language: Language,
     convert_charsets: bool,
     report_statements: bool,
+    definitions: Arc<Definitions>,
+    monitor: Monitor,
     /// As the records before say.
     dialect: Option<Dialect>,
     prepared: Prepared,
     out: Out,
     /// The last record read since anything was told: its token and the rest of a progress line.
     passed: Option<(Token, Lsn)>,
+    /// The last record that is done with, whether it had lines or not.
+    reached: Option<(Token, Lsn)>,
     /// The first piece of a large transaction whose end has not come.
     run: Option<Lsn>,
     stop: CancellationToken,
@@ -183,6 +196,7 @@ struct Gone;
 impl Reading {
     fn run(mut self, _place: OwnedSemaphorePermit) {
         if let Err(error) = self.all() {
+            let error = if self.stop.is_cancelled() { STOPPING } else { error };
             let _ = self.out.flush();
             // Nobody listens any more if this fails.
             let _ = self.out.send(Err(error));
@@ -275,6 +289,12 @@ impl Reading {
     /// Tells what of a frame is needed and visible. The first one may begin before what is needed; the
     /// last one may end behind what is visible, and is read again then.
     fn frame(&mut self, frame: &Frame, visible: Lsn) -> Result<Result<(), Gone>, Error> {
+        if self.stop.is_cancelled() {
+            return Err(STOPPING);
+        }
+        if self.out.sender.is_closed() {
+            return Ok(Err(Gone));
+        }
         let needed = |record: &Record| record.lsn >= self.next && record.lsn <= visible;
         for record in frame.records()?.into_iter().filter(needed).collect::<Vec<_>>() {
             self.next = record.lsn.next();
@@ -305,28 +325,37 @@ impl Reading {
         if self.out.told.elapsed() < PROGRESS_EVERY {
             return Ok(());
         }
-        let Some((token, lsn)) = self.passed.take() else { return Ok(()) };
-        let timestamp = token.timestamp.to_string();
-        let line = json!({
-            "token": token.to_string(), "lsn": lsn, "timestamp": timestamp, "op": "progress",
-        });
-        self.out.line(&line.to_string())?;
+        let Some(passed) = self.passed.take() else { return Ok(()) };
+        self.out.line(&line::progress(&passed))?;
         self.out.flush()
+    }
+
+    /// The position to report again and again within a large transaction, which has none that could be
+    /// acknowledged. Not in SQL: the target refuses a position that it already has.
+    fn repeatable(&self) -> Option<(Token, Lsn)> {
+        self.reached.filter(|_| matches!(self.language, Language::Json))
+    }
+
+    /// Before a transaction that may take long to its first line.
+    fn begin_long_read(&mut self) -> Result<(), Gone> {
+        self.out.flush()?;
+        if let Some(position) = self.repeatable() {
+            self.monitor.repeat(&line::progress(&position), self.out.told + PROGRESS_EVERY);
+        }
+        Ok(())
     }
 
     fn record(&mut self, epoch: Epoch, record: &Record) -> Result<Result<(), Gone>, Error> {
         let lsn = record.lsn;
         let token = Token { cluster: self.cluster, epoch, timestamp: record.timestamp };
         let wrong = |source| Error::Changes { lsn, source };
+        let told = self.out.count;
         match &record.body {
             Body::Transaction(one) => {
                 self.run = None;
-                let told = self.out.count;
                 if self.transaction(&token, lsn, one)?.is_err() {
                     return Ok(Err(Gone));
                 }
-                self.passed = (self.out.count == told).then_some((token, lsn));
-                return Ok(Ok(()));
             }
             Body::EpochStart(start) => {
                 self.run = None;
@@ -349,23 +378,25 @@ impl Reading {
                 }
             }
             Body::ChunkEnd(one) => {
-                let told = self.out.count;
-                let dialect = self.dialect.ok_or(wal::Error::NoFormat(lsn))?;
-                let changes = chunked_changes(&self.reader, self.run.take(), lsn, dialect)?;
-                let changes = changes.with_class(one.class);
-                if self.lines(&token, lsn, one, changes)?.is_err() {
+                if self.begin_long_read().is_err() {
                     return Ok(Err(Gone));
                 }
-                self.passed = (self.out.count == told).then_some((token, lsn));
-                return Ok(Ok(()));
+                let (first, dialect) =
+                    (self.run.take(), self.dialect.ok_or(wal::Error::NoFormat(lsn))?);
+                let changes = monitored_changes(&self.reader, first, lsn, dialect, &self.monitor)?;
+                if self.lines(&token, lsn, one, changes.with_class(one.class))?.is_err() {
+                    return Ok(Err(Gone));
+                }
             }
             Body::Heartbeat { .. } | Body::Membership(_) => {}
         }
         if self.run.is_some() {
             // Its first pieces are still to be told: no place behind them may be acknowledged.
+            self.passed = self.passed.or(self.repeatable());
             return Ok(Ok(()));
         }
-        self.passed = Some((token, lsn));
+        self.reached = Some((token, lsn));
+        self.passed = self.reached.filter(|_| self.out.count == told);
         Ok(Ok(()))
     }
 
@@ -380,7 +411,10 @@ impl Reading {
             TransactionClass::XaPrepare => return self.prepared.note(lsn, one, dialect).map(Ok),
             TransactionClass::XaRollback => return self.prepared.forget(lsn, one, dialect).map(Ok),
             TransactionClass::XaCommit => {
-                match self.prepared.commit(&self.reader, lsn, one, dialect) {
+                if self.begin_long_read().is_err() {
+                    return Ok(Err(Gone));
+                }
+                match self.prepared.commit(&self.reader, lsn, one, dialect, &self.monitor) {
                     Err(Error::NotPrepared { xid, .. }) => {
                         // Chunks are read from `_past` while the lines are sent.
                         let (changes, _past) = self.prepared_before(lsn, xid)?;
@@ -409,10 +443,10 @@ impl Reading {
                 past => past?,
             };
             let reader = past.reader();
-            if let Some(at) = search(&reader, last.next(), &xid)? {
+            if let Some(at) = search(&reader, last.next(), &xid, &self.monitor)? {
                 let visible = self.visible.borrow().unwrap_or(lsn);
                 past.complete(&older.runtime, &self.local, at, visible)?;
-                return Ok((changes_at(&reader, at, lsn, xid)?, past));
+                return Ok((changes_at(&reader, at, lsn, xid, &self.monitor)?, past));
             }
             first = reader.first_lsn();
         }
@@ -431,18 +465,33 @@ impl Reading {
         if let Some(statement) = changes.first_dml().filter(|_| !self.report_statements) {
             return Err(line::statement_error(&self.language, &envelope, statement));
         }
-        let changes = changes.report_statements(self.report_statements);
+        if matches!(one.class, TransactionClass::Ddl | TransactionClass::CreateSelect) {
+            self.definitions.forget();
+        }
+        let definitions = Arc::clone(&self.definitions);
+        if let Some(name) =
+            changes.reused_savepoints().find(|it| definitions.has_nested_savepoint(it))
+        {
+            return Err(line::savepoint_error(&envelope, name));
+        }
+        let changes =
+            changes.report_statements(self.report_statements).with_declared_columns(definitions);
         let dialect = self.dialect.ok_or(wal::Error::NoFormat(lsn))?;
         let changes = match self.language {
             Language::Json => changes.convert_charsets(self.convert_charsets),
             Language::Sql(_) => changes.verbatim(),
         };
         for one in numbered(changes, |table| self.tables.wants(table)) {
-            let line = line::format(&mut self.language, &envelope, &one.map_err(wrong)?, dialect)?;
+            let one = one.map_err(wrong)?;
+            if one.index == 0 {
+                self.monitor.silence();
+            }
+            let line = line::format(&mut self.language, &envelope, &one, dialect)?;
             if self.out.line(&line).is_err() {
                 return Ok(Err(Gone));
             }
         }
+        self.monitor.silence();
         Ok(Ok(()))
     }
 }

@@ -6,7 +6,9 @@ use plimsoll_mysql::binlog::{Opening, begins_transaction};
 use plimsoll_mysql::changes::{self, Changes, Dialect};
 use wal::{Body, LogReader, Lsn, Record, Transaction, TransactionClass};
 
-use super::{Error, chunked_changes};
+use super::Error;
+use super::monitor::Monitor;
+use super::pieces::monitored_changes;
 
 /// Where each prepared transaction or its first chunk stands, by its id. As many as the source has open.
 #[derive(Debug, Default)]
@@ -35,32 +37,41 @@ impl Prepared {
     }
 
     /// The changes that the XA COMMIT at `lsn` makes visible.
-    pub fn commit(
+    pub(super) fn commit(
         &mut self,
         reader: &LogReader,
         lsn: Lsn,
         one: &Transaction,
         dialect: Dialect,
+        monitor: &Monitor,
     ) -> Result<Changes, Error> {
         let xid = xid(lsn, one, dialect)?.unwrap_or_default();
         let at = match self.0.remove(&xid) {
             Some(at) => Some(at).filter(|at| Some(*at) >= reader.first_lsn()),
-            None => search(reader, lsn, &xid)?,
+            None => search(reader, lsn, &xid, monitor)?,
         };
         match at {
-            Some(at) => changes_at(reader, at, lsn, xid),
+            Some(at) => changes_at(reader, at, lsn, xid, monitor),
             None => Err(Error::NotPrepared { lsn, xid }),
         }
     }
 }
 
 /// The changes that the XA PREPARE at `at` holds, for the XA COMMIT at `lsn`.
-pub fn changes_at(reader: &LogReader, at: Lsn, lsn: Lsn, xid: String) -> Result<Changes, Error> {
+pub(super) fn changes_at(
+    reader: &LogReader,
+    at: Lsn,
+    lsn: Lsn,
+    xid: String,
+    monitor: &Monitor,
+) -> Result<Changes, Error> {
     let record = reader.record_at(at)?;
     match record.map(|record| record.body) {
         Some(Body::Transaction(prepared)) => Changes::of(&prepared, dialect_at(reader, at)?)
             .map_err(|source| Error::Changes { lsn, source }),
-        Some(Body::Chunk(_)) => chunked_changes(reader, Some(at), lsn, dialect_at(reader, at)?),
+        Some(Body::Chunk(_)) => {
+            monitored_changes(reader, Some(at), lsn, dialect_at(reader, at)?, monitor)
+        }
         _ => Err(Error::NotPrepared { lsn, xid }),
     }
 }
@@ -179,11 +190,17 @@ pub fn dialect_at(reader: &LogReader, lsn: Lsn) -> Result<Dialect, Error> {
 
 /// The last XA PREPARE of that id before `end`: the feed began behind it. Reads the whole log: once for
 /// each transaction that was prepared when a feed began.
-pub fn search(reader: &LogReader, end: Lsn, xid: &str) -> Result<Option<Lsn>, Error> {
+pub(super) fn search(
+    reader: &LogReader,
+    end: Lsn,
+    xid: &str,
+    monitor: &Monitor,
+) -> Result<Option<Lsn>, Error> {
     let Some(first) = reader.first_lsn() else { return Ok(None) };
     let mut cursor = reader.cursor(first)?;
     let mut found = None;
     while let Some(frame) = cursor.next_frame(end)? {
+        monitor.check().map_err(|source| Error::Changes { lsn: end, source })?;
         for record in frame.records()?.into_iter().take_while(|record| record.lsn < end) {
             if started(reader, &record)?.as_deref() == Some(xid) {
                 found = Some(record.lsn);

@@ -24,6 +24,7 @@ mod legacy_charset;
 mod line;
 pub(crate) mod number;
 mod outline;
+mod row_hash;
 mod savepoint;
 #[doc(hidden)]
 pub mod statement;
@@ -41,6 +42,10 @@ pub use json::{DECIMAL, Difference, Json};
 #[doc(hidden)]
 pub use legacy_charset::decode_legacy;
 pub use line::{Envelope, Line, Numbered, numbered};
+#[doc(hidden)]
+pub use row_hash::DeclaredColumns;
+#[doc(hidden)]
+pub use savepoint::may_set_savepoint;
 #[doc(hidden)]
 pub use statement_text::THREAD_SPECIFIC;
 pub use table::{Column, Detail, Dialect, Table};

@@ -5,8 +5,11 @@
 //! non-transactional or temporary table it keeps them, and logs `ROLLBACK TO` or `ROLLBACK`. Row events of
 //! non-transactional tables are logged as transactions of their own, so a rollback undoes every row event
 //! in its range.
+//!
+//! A trigger or stored function has savepoints of its own, which end with it. They are logged exactly like the
+//! client's, so a name that was set twice may have been replaced, or only hidden for a while.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::ops::Range;
 
 use bytes::Bytes;
@@ -15,7 +18,7 @@ use wal::TransactionClass;
 use super::statement::{excerpt, is_dml, query_body};
 use super::{Dialect, EXPANDED_MAX, Error, savepoint, statement_text};
 use crate::binlog::{
-    Event, EventKind, QueryEvent, QueryRole, events, expand_compressed, expand_payload,
+    Event, EventKind, QueryEvent, QueryRole, RowsEvent, events, expand_compressed, expand_payload,
 };
 
 /// Logged `ROLLBACK TO` statements in one transaction. Each may keep a name and a range in memory (I14).
@@ -30,6 +33,26 @@ pub(super) struct Outline {
     pub first_dml: Option<String>,
     /// Whether it has a `ROLLBACK` or `ROLLBACK TO`.
     pub rolls_back: bool,
+    /// Keys of the savepoints that were set more than once before a `ROLLBACK TO` that may be the client's. The
+    /// last one is taken, which is wrong if a trigger or stored function set it.
+    pub reused_savepoints: BTreeSet<String>,
+}
+
+/// Where a statement stands in its transaction.
+#[derive(Clone, Copy, Default)]
+struct Place {
+    /// Row events before it.
+    rows: u64,
+    /// It directly follows rows of an unfinished statement, so it runs in a trigger or stored function.
+    nested: bool,
+}
+
+/// A savepoint that is rolled back to.
+struct Savepoint {
+    /// Row events before the place where it was last set.
+    rows: u64,
+    /// It was set at another place too.
+    reused: bool,
 }
 
 impl Outline {
@@ -65,33 +88,39 @@ impl Outline {
         if whole {
             outline.undone.push(0..u64::MAX);
         } else if rollbacks > 0 {
-            statements(open()?, dialect, |rows, _, query| {
-                outline.track(&mut targets, rows, query)
+            statements(open()?, dialect, |place, _, query| {
+                outline.track(&mut targets, place, query)
             })?;
         }
         Ok(outline)
     }
 
-    /// Follows one statement, which comes after `rows` row events. `targets` has the savepoints that are
-    /// rolled back to, with the place where each was last set.
+    /// Follows one statement. `targets` has the savepoints that are rolled back to.
     fn track(
         &mut self,
-        targets: &mut HashMap<String, Option<u64>>,
-        rows: u64,
+        targets: &mut HashMap<String, Option<Savepoint>>,
+        Place { rows, nested }: Place,
         query: &QueryEvent<'_>,
     ) -> Result<(), Error> {
         match query.role() {
             QueryRole::Savepoint => {
-                targets.entry(savepoint::key(query.text)).and_modify(|place| *place = Some(rows));
+                if let Some(target) = targets.get_mut(&savepoint::key(query.text)) {
+                    let reused = target.as_ref().is_some_and(|old| old.reused || old.rows != rows);
+                    *target = Some(Savepoint { rows, reused });
+                }
             }
             QueryRole::RollbackTo => {
-                let Some(&Some(start)) = targets.get(&savepoint::key(query.text)) else {
+                let key = savepoint::key(query.text);
+                let Some(Some(target)) = targets.get(&key) else {
                     let text = excerpt(&String::from_utf8_lossy(query.text));
                     return Err(Error::Untellable {
                         what: format!("{text} without its SAVEPOINT"),
                     });
                 };
-                let mut undone = start..rows;
+                if target.reused && !nested {
+                    self.reused_savepoints.insert(key);
+                }
+                let mut undone = target.rows..rows;
                 while let Some(inner) = self.undone.pop_if(|last| last.end >= undone.start) {
                     undone.start = undone.start.min(inner.start);
                 }
@@ -109,21 +138,27 @@ impl Outline {
     }
 }
 
-/// Calls `visit` for each statement, with the number of row events before it.
+/// Calls `visit` for each statement.
 fn statements(
     chunks: impl Iterator<Item = Result<Bytes, Error>>,
     dialect: Dialect,
-    mut visit: impl FnMut(u64, &Event, &QueryEvent<'_>) -> Result<(), Error>,
+    mut visit: impl FnMut(Place, &Event, &QueryEvent<'_>) -> Result<(), Error>,
 ) -> Result<(), Error> {
-    let (checksum, mut rows) = (dialect.checksum, 0);
+    let (checksum, mut place) = (dialect.checksum, Place::default());
     let mut take = |event: Event| {
         if event.header.kind.is_rows() {
-            rows += 1;
+            // The flags follow the table id, and are never compressed.
+            let ends = |&flags: &u8| u16::from(flags) & RowsEvent::STATEMENT_END != 0;
+            let nested = !event.body(checksum)?.get(6).is_none_or(ends);
+            place = Place { rows: place.rows + 1, nested };
             return Ok(());
         }
         let event = expand_compressed(&event, checksum, EXPANDED_MAX)?;
         match query_body(&event, checksum)? {
-            Some(body) => visit(rows, &event, &QueryEvent::decode(&body)?),
+            Some(body) => {
+                let here = Place { nested: std::mem::take(&mut place.nested), ..place };
+                visit(here, &event, &QueryEvent::decode(&body)?)
+            }
             None => Ok(()),
         }
     };

@@ -29,6 +29,18 @@ pub(super) fn key(statement: &[u8]) -> String {
     unquoted.as_deref().unwrap_or(name).chars().map(fold).collect()
 }
 
+/// Whether the body of a stored program may set the savepoint with this key. It errs towards yes.
+///
+/// This looks for words, because MariaDB's catalog shows a body without the escapes of its strings.
+pub fn may_set_savepoint(body: &str, key: &str) -> bool {
+    let words = |text: &str| -> Vec<String> {
+        let words = text.split(|letter: char| !letter.is_alphanumeric() && letter != '_');
+        words.filter(|word| !word.is_empty()).map(|word| word.chars().map(fold).collect()).collect()
+    };
+    let body = words(body);
+    words("SAVEPOINT").iter().chain(&words(key)).all(|word| body.contains(word))
+}
+
 fn fold(letter: char) -> char {
     if letter.is_ascii() {
         return letter.to_ascii_uppercase();
@@ -42,6 +54,13 @@ fn fold(letter: char) -> char {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn bodies_that_may_set_a_savepoint() {
+        assert!(may_set_savepoint("begin savepoint /* x */ `é b`; end", &key(b"SAVEPOINT `E B`")));
+        assert!(!may_set_savepoint("begin savepoint sp_1; end", "SP"));
+        assert!(!may_set_savepoint("set @sp = 1", "SP"));
+    }
 
     #[test]
     fn case_accents_and_quoting_are_ignored() {

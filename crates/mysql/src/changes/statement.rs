@@ -31,7 +31,7 @@ pub(super) fn query_body(event: &Event, checksum: Checksum) -> Result<Option<Byt
 }
 
 /// The tokens of the statement itself, without comments and MariaDB's `SET STATEMENT … FOR`.
-fn tokens(lexer: Lexer<'_>) -> impl Iterator<Item = Token<'_>> + Clone {
+pub fn tokens(lexer: Lexer<'_>) -> impl Iterator<Item = Token<'_>> + Clone {
     let mut all = lexer.filter(|token| !matches!(token, Token::Comment(_)));
     loop {
         let mut rest = all.clone();
@@ -44,7 +44,8 @@ fn tokens(lexer: Lexer<'_>) -> impl Iterator<Item = Token<'_>> + Clone {
 }
 
 /// Whether the statement changes rows without row events: DML, or `CREATE TABLE … SELECT` as the client
-/// sent it. `text` is the statement of `event`, converted to Unicode.
+/// sent it. That includes a temporary table, whose query may call a stored function, even through a view.
+/// `text` is the statement of `event`, converted to Unicode.
 pub fn is_dml(text: &str, event: &Event) -> bool {
     // A checksum would only lengthen the event's own text, which is not used.
     let body = query_body(event, Checksum::None).ok().flatten().unwrap_or_default();
@@ -68,18 +69,18 @@ fn changes_rows(lexer: Lexer<'_>) -> bool {
             tokens.next().is_some_and(|token| token.is("FORMAT") || token.is_any(DML))
         }
         Some(first) if first.is("CREATE") => {
-            let object = tokens.find(|token| !token.is_any(&["OR", "REPLACE"]));
+            let object = tokens.find(|token| !token.is_any(&["OR", "REPLACE", "TEMPORARY"]));
             object.is_some_and(|object| object.is("TABLE")) && has_query(tokens)
         }
         first => first.is_some_and(|first| first.is_any(DML)),
     }
 }
 
-/// Whether the rest of a CREATE TABLE has a query. Its keywords are reserved, except after a dot.
+/// Whether the rest of a CREATE TABLE has a query. Its keywords are reserved, except after `.` or `@`.
 fn has_query<'a>(tokens: impl Iterator<Item = Token<'a>>) -> bool {
     let mut previous: Option<Token<'a>> = None;
     for token in tokens {
-        if previous == Some(Token::Symbol(b'.')) {
+        if matches!(previous, Some(Token::Symbol(b'.' | b'@'))) {
             previous = None;
             continue;
         }
@@ -92,14 +93,6 @@ fn has_query<'a>(tokens: impl Iterator<Item = Token<'a>>) -> bool {
         previous = Some(token);
     }
     false
-}
-
-/// Whether the statement creates or drops a temporary table or sequence.
-pub fn is_temporary(text: &str) -> bool {
-    let mut tokens =
-        tokens(Lexer::logged(text.as_bytes())).filter(|token| !token.is_any(&["OR", "REPLACE"]));
-    tokens.next().is_some_and(|verb| verb.is_any(&["CREATE", "DROP"]))
-        && tokens.next().is_some_and(|token| token.is("TEMPORARY"))
 }
 
 /// The start of a statement, quoted and on one line.
@@ -128,6 +121,11 @@ mod tests {
             "CREATE TABLE t AS VALUES (1)",
             "CREATE TABLE t VALUES ROW(1)",
             "CREATE TABLE t TABLE u",
+            "create table view as select 1",
+            "create table if not exists t (select 1)",
+            "SET STATEMENT max_statement_time=(1) FOR DELETE FROM t",
+            "CREATE TEMPORARY TABLE t SELECT f()",
+            "CREATE OR REPLACE TEMPORARY TABLE t SELECT * FROM a_view",
         ] {
             assert!(changes_rows(Lexer::logged(text.as_bytes())), "{text}");
         }
@@ -145,16 +143,13 @@ mod tests {
             "CREATE TABLE d.select (`table` INT COMMENT 'select') /* select */",
             "CREATE TABLE d.values (a INT)",
             "CREATE TABLE t (a INT) PARTITION BY LIST (a) (PARTITION p VALUES IN (1))",
-            "CREATE TEMPORARY TABLE t SELECT 1",
+            "CREATE TEMPORARY TABLE t (a INT DEFAULT (@select))",
+            "create table `select` (a int)",
+            "CREATE ALGORITHM=MERGE DEFINER=`r`@`h` SQL SECURITY DEFINER VIEW v AS SELECT 1",
+            "CREATE DEFINER=`r`@`h` TRIGGER t BEFORE INSERT ON t FOR EACH ROW SELECT 1",
+            "CREATE DEFINER=`r`@`h` PROCEDURE p() BEGIN CREATE TEMPORARY TABLE x SELECT 1; END",
         ] {
             assert!(!changes_rows(Lexer::logged(text.as_bytes())), "{text}");
         }
-    }
-
-    #[test]
-    fn temporary_tables() {
-        assert!(is_temporary("create or replace temporary table t (a int)"));
-        assert!(is_temporary("DROP /*!40005 TEMPORARY */ TABLE IF EXISTS `t`"));
-        assert!(!is_temporary("DROP TABLE temporary"));
     }
 }

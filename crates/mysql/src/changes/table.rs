@@ -3,6 +3,7 @@
 use super::Error;
 use super::charset::Charset;
 use super::decode_legacy;
+use super::row_hash::{self, DeclaredColumns};
 use crate::binlog::reader::Reader;
 use crate::binlog::{Checksum, ColumnType, FormatDescription, TableMap, TableMetadata};
 
@@ -92,7 +93,6 @@ impl Column {
     }
 }
 
-const BIGINT: u8 = 8;
 const YEAR: u8 = 13;
 /// MySQL counts it among the columns that have a character set.
 const VECTOR: u8 = 242;
@@ -113,13 +113,14 @@ impl Table {
     /// # Errors
     /// [`Error::Binlog`]: its metadata cannot be read, or speaks of other columns.
     pub fn new(map: TableMap, dialect: Dialect) -> Result<Table, Error> {
-        Table::read(map, dialect, false)
+        Table::read(map, dialect, false, None)
     }
 
     pub(super) fn read(
         map: TableMap,
         dialect: Dialect,
         convert_charsets: bool,
+        declared: Option<&dyn DeclaredColumns>,
     ) -> Result<Table, Error> {
         let metadata = map.metadata()?;
         let mut columns: Vec<Column> = map
@@ -156,10 +157,13 @@ impl Table {
             (false, false) => Detail::Minimal,
             (false, true) => Detail::Absent,
         };
-        while dialect.mariadb && columns.pop_if(|column| is_row_hash(column)).is_some() {}
         let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
         let (database, name) = (text(&map.database), text(&map.table));
-        Ok(Table { database, name, columns, key, detail, map })
+        let mut table = Table { database, name, columns, key, detail, map };
+        if dialect.mariadb {
+            row_hash::remove(&mut table, declared);
+        }
+        Ok(table)
     }
 
     /// With values as they are stored, for who writes them again: texts that are not UTF-8 stay bytes of
@@ -176,13 +180,6 @@ impl Table {
     pub fn display(&self) -> String {
         format!("{}.{}", self.database, self.name)
     }
-}
-
-/// Whether it is the internal column that MariaDB appends for a UNIQUE key on a long value. No statement
-/// can read or write it.
-fn is_row_hash(column: &Column) -> bool {
-    let number = column.name.strip_prefix("DB_ROW_HASH_");
-    column.kind.code == BIGINT && number.is_some_and(|number| number.parse::<u16>().is_ok())
 }
 
 /// One bit for each numeric column, highest first. Both flavors count YEAR as numeric, but not BIT.

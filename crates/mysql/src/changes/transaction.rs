@@ -9,7 +9,7 @@ use wal::{Transaction, TransactionClass};
 
 use super::outline::Outline;
 use super::statement::{excerpt, is_dml, query_body};
-use super::{Dialect, EXPANDED_MAX, Error, Table, Value, statement_text};
+use super::{DeclaredColumns, Dialect, EXPANDED_MAX, Error, Table, Value, statement_text};
 use crate::binlog::{
     Cell, Checksum, Event, EventKind, Events, Image, QueryEvent, QueryRole, RowsEvent, TableMap,
     XaPrepare, events, expand_compressed, expand_payload, is_compressed, xid_of_statement,
@@ -101,6 +101,7 @@ pub struct Changes {
     report_statements: bool,
     verbatim: bool,
     convert_charsets: bool,
+    declared: Option<Arc<dyn DeclaredColumns>>,
     more: More,
 }
 
@@ -163,6 +164,7 @@ impl Changes {
             report_statements: false,
             verbatim: false,
             convert_charsets: false,
+            declared: None,
             more: More(Box::new(pieces)),
         }
     }
@@ -184,6 +186,19 @@ impl Changes {
     #[doc(hidden)]
     pub fn report_statements(self, report_statements: bool) -> Changes {
         Changes { report_statements, ..self }
+    }
+
+    /// The same with a user's own columns that look like MariaDB's internal `DB_ROW_HASH_n`.
+    #[doc(hidden)]
+    pub fn with_declared_columns(self, declared: Arc<dyn DeclaredColumns>) -> Changes {
+        Changes { declared: Some(declared), ..self }
+    }
+
+    /// Savepoints that the transaction set more than once and rolled back to. The changes are right unless a
+    /// trigger or stored function set one of them; see [`may_set_savepoint`](super::may_set_savepoint).
+    #[doc(hidden)]
+    pub fn reused_savepoints(&self) -> impl Iterator<Item = &str> {
+        self.outline.iter().flat_map(|outline| &outline.reused_savepoints).map(String::as_str)
     }
 
     /// The start of the transaction's first DML in statement format, quoted.
@@ -230,8 +245,8 @@ impl Changes {
                 let map = TableMap::decode(event.body(self.dialect.checksum)?)?;
                 let known = self.tables.get(&map.table_id);
                 if known.is_none_or(|known| known.map != map) {
-                    let (id, table) =
-                        (map.table_id, Table::read(map, self.dialect, self.convert_charsets)?);
+                    let (id, declared) = (map.table_id, self.declared.as_deref());
+                    let table = Table::read(map, self.dialect, self.convert_charsets, declared)?;
                     let table = if self.verbatim { table.verbatim() } else { table };
                     self.tables.insert(id, Arc::new(table));
                 }

@@ -32,7 +32,7 @@ pub fn fuzz_statement(bits: u8, sql: &[u8]) {
     super::statements::fuzz_text(sql, &session, family);
     let _ = single_statement::check_dml(sql, &session, family);
     let statement = Statement::new(sql, &session, family);
-    let _ = (statement.changes_rows(), statement.granted(), statement.names().count());
+    let _ = (statement.object_text(), statement.granted(), statement.names().count());
     let _ = first_release::names(sql);
     let _ = own_schema::substitute(&statement, b"plimsoll");
     let _ = own_schema::renames_own_table(&statement, b"plimsoll");

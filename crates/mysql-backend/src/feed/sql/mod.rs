@@ -15,19 +15,16 @@ mod columns;
 mod literal;
 mod row;
 mod statement;
+mod temporary;
 
 use std::collections::HashMap;
 use std::sync::Arc;
 
 pub use columns::{LIST, Special};
 
-use plimsoll_mysql::binlog::{Event, QueryEvent, StatusVars};
-use plimsoll_mysql::changes::statement::is_temporary;
-use plimsoll_mysql::changes::{Change, Dialect, Numbered, RowChange, THREAD_SPECIFIC, Table};
-use plimsoll_mysql::server::Family;
-
-use crate::apply::ddl::rewrite::is_drop;
-use crate::apply::statement::Statement;
+use plimsoll_mysql::binlog::Event;
+use plimsoll_mysql::changes::statement::{excerpt, is_dml};
+use plimsoll_mysql::changes::{Change, Dialect, Numbered, RowChange, Table};
 
 /// What the statements are made for. Strict, so that a table that is not the source's refuses what does
 /// not fit; but nothing is refused that the source has accepted.
@@ -89,24 +86,36 @@ impl Speaker {
         Said { sql: format!("{sql}-- {text}\n").into_bytes(), joins: true }
     }
 
+    /// A comment in the place of DML in statement format. If that creates a temporary table, an empty one is created:
+    /// a later TRUNCATE, RENAME or ALTER would otherwise reach a permanent table of the same name.
+    pub(super) fn not_applied(
+        &mut self,
+        comment: &str,
+        event: &Event,
+        text: &str,
+        dialect: Dialect,
+    ) -> Result<Said, Unsaid> {
+        let mut said = self.comment(comment);
+        if temporary::is_created_by(text)
+            && let Some(sql) = statement::placeholder(event, dialect)?
+        {
+            said.sql.extend(temporary::in_connection(sql, event, text, dialect));
+            said.joins = false;
+        }
+        Ok(said)
+    }
+
     fn statement(&mut self, event: &Event, text: &str, dialect: Dialect) -> Result<Said, Unsaid> {
-        let said = statement::say(event, dialect, self.without_triggers)?;
+        if is_dml(text, event) {
+            return Err(Unsaid(format!("a change in statement format ({})", excerpt(text))));
+        }
+        let Said { sql, joins } = statement::say(event, dialect, self.without_triggers)?;
         // It may have made any table another one.
         self.known.clear();
-        let (mut before, mut after) = (String::new(), "");
+        let mut before = String::new();
         self.checks(0, &mut before);
-        // A temporary table must be visible only to the statements of the connection that created it.
-        // Setting the id takes a privilege, so a DROP of permanent objects goes without, although it has the flag.
-        let family = if dialect.mariadb { Family::Mariadb } else { Family::Mysql };
-        let drops = is_drop(&Statement::new(text.as_bytes(), &StatusVars::default(), family));
-        if (is_temporary(text) || event.header.flags.has(THREAD_SPECIFIC) && !drops)
-            && let Ok(query) = event.body(dialect.checksum).and_then(QueryEvent::decode)
-        {
-            let id = query.thread_id;
-            before += &format!("SET @plimsoll_thread=@@pseudo_thread_id,pseudo_thread_id={id};\n");
-            after = "SET pseudo_thread_id=@plimsoll_thread;\n";
-        }
-        Ok(Said { sql: [before.as_bytes(), &said.sql, after.as_bytes()].concat(), ..said })
+        let sql = if joins { sql } else { temporary::in_connection(sql, event, text, dialect) };
+        Ok(Said { sql: [before.into_bytes(), sql].concat(), joins })
     }
 
     fn row(&mut self, row: &RowChange, last: bool) -> Result<Said, Unsaid> {

@@ -1,6 +1,6 @@
 //! Statements of the source, in the session that they ran in.
 
-use plimsoll_mysql::binlog::{Event, QueryEvent, QueryRole};
+use plimsoll_mysql::binlog::{self, Event, QueryEvent, QueryRole, StatusVars};
 use plimsoll_mysql::changes::{Dialect, charset_of_collation};
 use plimsoll_mysql::server::{Family, quote_name};
 
@@ -12,13 +12,18 @@ use crate::apply::statement::Statement;
 /// What MySQL puts behind a CREATE TABLE whose rows follow.
 const GROUP: &[u8] = b" START TRANSACTION";
 
+fn family(dialect: Dialect) -> Family {
+    if dialect.mariadb { Family::Mariadb } else { Family::Mysql }
+}
+
+fn unreadable(error: binlog::Error) -> Unsaid {
+    Unsaid(format!("a statement ({error})"))
+}
+
 /// Says it as the source ran it.
 pub fn say(event: &Event, dialect: Dialect, without_triggers: bool) -> Result<Said, Unsaid> {
-    let family = if dialect.mariadb { Family::Mariadb } else { Family::Mysql };
-    let unreadable =
-        |error: plimsoll_mysql::binlog::Error| Unsaid(format!("a statement ({error})"));
-    let query = QueryEvent::decode(event.body(dialect.checksum).map_err(unreadable)?)
-        .map_err(unreadable)?;
+    let family = family(dialect);
+    let query = event.body(dialect.checksum).and_then(QueryEvent::decode).map_err(unreadable)?;
     if matches!(query.role(), QueryRole::Savepoint | QueryRole::RollbackTo) {
         return Ok(Said { sql: [query.text, b";\n"].concat(), joins: true });
     }
@@ -37,9 +42,6 @@ pub fn say(event: &Event, dialect: Dialect, without_triggers: bool) -> Result<Sa
             "its effects on the source are already logged as rows and would be applied twice";
         return Err(Unsaid(format!("a trigger or scheduled event ({:?}: {what})", head())));
     }
-    if statement.changes_rows() {
-        return Err(Unsaid(format!("a change in statement format ({:?})", head())));
-    }
     if query.error_code != 0 && !rewrite::is_drop(&statement) {
         let error = query.error_code;
         return Err(Unsaid(format!("a statement that failed partway ({:?}: {error})", head())));
@@ -48,19 +50,46 @@ pub fn say(event: &Event, dialect: Dialect, without_triggers: bool) -> Result<Sa
     // Objects that are not there were not there at the source either.
     let text = Rewrite { invoker, missing_database: None, if_exists: true }.apply(&statement);
     let text = text.strip_suffix(GROUP).unwrap_or(&text);
+    let uses_database = statement.uses_database(event.header.flags.0);
+    let database = Some(query.database).filter(|_| uses_database).unwrap_or_default();
+    Ok(Said {
+        sql: in_session(text, database, &vars, event.header.timestamp, family),
+        joins: false,
+    })
+}
 
+/// Creates an empty table in the place of a `CREATE TEMPORARY TABLE … SELECT`, unless that failed.
+pub fn placeholder(event: &Event, dialect: Dialect) -> Result<Option<Vec<u8>>, Unsaid> {
+    let family = family(dialect);
+    let query = event.body(dialect.checksum).and_then(QueryEvent::decode).map_err(unreadable)?;
+    let vars = query.session().map_err(unreadable)?;
+    let statement = Statement::new(query.text, &vars, family);
+    let create: &[u8] = b"CREATE TEMPORARY TABLE IF NOT EXISTS ";
+    let text = [create, statement.object_text(), b" (placeholder INT)"].concat();
+    let sql = in_session(&text, query.database, &vars, event.header.timestamp, family);
+    Ok((query.error_code == 0).then_some(sql))
+}
+
+/// Runs `text` with these settings and then restores [`SESSION`]. An empty `database` is not selected.
+fn in_session(
+    text: &[u8],
+    database: &[u8],
+    vars: &StatusVars<'_>,
+    seconds: u32,
+    family: Family,
+) -> Vec<u8> {
     let end = delimiter(text);
     let mut sql = format!("DELIMITER {end}\n").into_bytes();
     let mut add = |parts: &[&[u8]]| {
         parts.iter().for_each(|part| sql.extend_from_slice(part));
         sql.extend_from_slice(format!("{end}\n").as_bytes());
     };
-    let uses_database = !query.database.is_empty() && statement.uses_database(event.header.flags.0);
+    let uses_database = !database.is_empty();
     if uses_database {
-        add(&[b"USE ", &quote_name(query.database)]);
+        add(&[b"USE ", &quote_name(database)]);
     }
-    add(&[context::statement(&vars, event.header.timestamp, family).as_bytes()]);
-    if let Some(after) = context::after_use(&vars).filter(|_| uses_database) {
+    add(&[context::statement(vars, seconds, family).as_bytes()]);
+    if let Some(after) = context::after_use(vars).filter(|_| uses_database) {
         add(&[after.as_bytes()]);
     }
     // The client has to know where texts end.
@@ -74,10 +103,10 @@ pub fn say(event: &Event, dialect: Dialect, without_triggers: bool) -> Result<Sa
     if client.is_some() {
         add(&[b"/*!\\C utf8mb4 */"]);
     }
-    add(&[context::reset(&vars, family).as_bytes()]);
+    add(&[context::reset(vars, family).as_bytes()]);
     add(&[SESSION.as_bytes()]);
     sql.extend_from_slice(b"DELIMITER ;\n");
-    Ok(Said { sql, joins: false })
+    sql
 }
 
 /// One that the text does not hold.

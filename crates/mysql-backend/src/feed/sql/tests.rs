@@ -1,8 +1,8 @@
 //! Statements from real binlogs, and what has none.
 
 use bytes::Bytes;
-use plimsoll_mysql::binlog::{Checksum, EventKind, events};
-use plimsoll_mysql::changes::{Changes, Detail, numbered};
+use plimsoll_mysql::binlog::{Checksum, EventFlags, EventHeader, EventKind, events};
+use plimsoll_mysql::changes::{Changes, Detail, THREAD_SPECIFIC, numbered};
 use wal::{BinlogPosition, Transaction, TransactionClass};
 
 use super::*;
@@ -89,28 +89,48 @@ fn a_column_of_an_unknown_kind_has_no_words() {
     assert!(what.contains("uuid /* old */"), "{what}");
 }
 
-/// After a reconnect the target session still has the temporary tables that an earlier feed created.
+/// A QUERY event of connection 7, without status variables or a default database.
+fn query(text: &str, flags: EventFlags) -> Event {
+    let body = [&7_u32.to_le_bytes()[..], &[0; 10], text.as_bytes()].concat();
+    let header = EventHeader {
+        timestamp: 1,
+        kind: EventKind::QUERY,
+        server_id: 1,
+        event_len: u32::try_from(EventHeader::LEN + body.len()).unwrap(),
+        log_pos: 0,
+        flags,
+    };
+    Event::new([&header.encode()[..], &body].concat().into()).unwrap()
+}
+
+const MARIADB: Dialect = Dialect { checksum: Checksum::None, mariadb: true };
+
+/// Each statement gets a new feed: after a reconnect the target session still has its temporary tables.
 #[test]
-fn a_new_feed_sets_the_connection_id_for_a_temporary_table() {
-    for (text, sets_id) in [("TRUNCATE t", true), ("DROP TABLE t", false)] {
-        // Connection 7, without status variables or a default database.
-        let body = [&7_u32.to_le_bytes()[..], &[0; 10], text.as_bytes()].concat();
-        let header = plimsoll_mysql::binlog::EventHeader {
-            timestamp: 1,
-            kind: EventKind::QUERY,
-            server_id: 1,
-            event_len: u32::try_from(plimsoll_mysql::binlog::EventHeader::LEN + body.len())
-                .unwrap(),
-            log_pos: 0,
-            flags: THREAD_SPECIFIC,
-        };
-        let event = Event::new([&header.encode()[..], &body].concat().into()).unwrap();
-        let dialect = Dialect { checksum: Checksum::None, mariadb: true };
-        let sql = speaker(&[]).statement(&event, text, dialect).unwrap().sql;
-        assert_eq!(
-            String::from_utf8(sql).unwrap().contains("pseudo_thread_id=7"),
-            sets_id,
-            "{text}"
-        );
+fn the_connection_id_is_set_where_it_may_be_needed() {
+    let (always, if_used) = (",pseudo_thread_id=7;", "'SET pseudo_thread_id=7'");
+    for (text, flags, expected) in [
+        ("create or replace temporary table t (a int)", THREAD_SPECIFIC, Some(always)),
+        ("ALTER TABLE t ADD a INT DEFAULT (CONNECTION_ID())", THREAD_SPECIFIC, Some(always)),
+        ("DROP /*!40005 TEMPORARY */ TABLE IF EXISTS `t`", THREAD_SPECIFIC, Some(if_used)),
+        ("TRUNCATE t", THREAD_SPECIFIC, Some(if_used)),
+        ("DROP INDEX i ON t", THREAD_SPECIFIC, Some(if_used)),
+        ("rename table t to u", EventFlags(0), Some(if_used)),
+        ("DROP TABLE temporary", THREAD_SPECIFIC, None),
+        ("TRUNCATE t", EventFlags(0), None),
+    ] {
+        let sql = speaker(&[]).statement(&query(text, flags), text, MARIADB).unwrap().sql;
+        let sql = String::from_utf8(sql).unwrap();
+        assert_eq!([always, if_used].into_iter().find(|set| sql.contains(set)), expected, "{sql}");
     }
+}
+
+#[test]
+fn a_temporary_table_with_a_query_gets_a_placeholder() {
+    let text = "CREATE TEMPORARY TABLE d.`t 1` SELECT f()";
+    let event = query(text, THREAD_SPECIFIC);
+    assert!(speaker(&[]).statement(&event, text, MARIADB).is_err());
+    let sql = speaker(&[]).not_applied("comment", &event, text, MARIADB).unwrap().sql;
+    let sql = String::from_utf8(sql).unwrap();
+    assert!(sql.contains("EXISTS d.`t 1` (placeholder INT)") && !sql.contains("f()"), "{sql}");
 }

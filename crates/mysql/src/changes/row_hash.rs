@@ -1,0 +1,28 @@
+//! The internal columns that MariaDB appends to a table for UNIQUE keys on long values. No statement can read or
+//! write them, but a table map lists them like any other.
+
+use super::Table;
+
+const BIGINT: u8 = 8;
+
+/// A source of table definitions.
+pub trait DeclaredColumns: std::fmt::Debug + Send + Sync {
+    /// Whether the table is known to have this column in its definition.
+    fn is_declared(&self, table: &Table, column: &str) -> bool;
+}
+
+/// Removes them. A user's last column can have the same name and type, which only `declared` can tell.
+pub(super) fn remove(table: &mut Table, declared: Option<&dyn DeclaredColumns>) {
+    while let Some(column) = table.columns.last()
+        && let Some(number) = column.name.strip_prefix("DB_ROW_HASH_")
+        && number.parse::<u16>().is_ok()
+        && !number.starts_with(['0', '+'])
+        && column.kind.code == BIGINT
+        && column.unsigned
+        && table.columns.len() > 1
+        && !table.key.contains(&(table.columns.len() - 1))
+        && !declared.is_some_and(|declared| declared.is_declared(table, &column.name))
+    {
+        table.columns.pop();
+    }
+}
