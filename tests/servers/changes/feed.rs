@@ -14,6 +14,9 @@ use crate::support::{Context, Result, bail, ensure, http, sql};
 
 /// Logged each time, whether the database exists or not.
 const MARK: &str = "CREATE DATABASE IF NOT EXISTS feed_mark";
+/// Follows [`MARK`], and is left out. A source's own log learns of a commit with the next record, which would
+/// otherwise be a heartbeat, a second later.
+const FILLER: &str = "CREATE DATABASE IF NOT EXISTS `feed_mark`";
 
 /// Parses a line. Floating-point values are parsed again, because serde_json may miss their last bit.
 fn parse(text: &str) -> Result<Value> {
@@ -55,10 +58,9 @@ impl Feed {
 
     /// The lines for what was committed since the last call. Only one feed may be read at a time.
     pub async fn read(&mut self) -> Result<Vec<Value>> {
-        sql::run(&self.source, &[MARK]).await?;
+        sql::run(&self.source, &[MARK, FILLER]).await?;
         let mut all = Vec::new();
-        while let Some(line) = tokio::time::timeout(SOON, self.lines.next_line()).await?? {
-            let line = parse(&line)?;
+        while let Some(line) = self.next().await? {
             if line["statement"] == MARK {
                 return Ok(all);
             }
@@ -67,9 +69,19 @@ impl Feed {
         bail!("the feed ended after {:?}: {}", all.last(), self.error().await?)
     }
 
+    async fn next(&mut self) -> Result<Option<Value>> {
+        while let Some(line) = tokio::time::timeout(SOON, self.lines.next_line()).await?? {
+            let line = parse(&line)?;
+            if line["statement"] != FILLER {
+                return Ok(Some(line));
+            }
+        }
+        Ok(None)
+    }
+
     /// Waits for the feed to fail without another line, and returns its message.
     pub async fn error(&mut self) -> Result<String> {
-        let line = tokio::time::timeout(SOON, self.lines.next_line()).await??;
+        let line = self.next().await?;
         ensure!(line.is_none(), "the feed continues: {line:?}");
         let mut message = Vec::new();
         tokio::io::copy(self.child.stderr.as_mut().context("no output")?, &mut message).await?;
