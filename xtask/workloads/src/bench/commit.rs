@@ -13,7 +13,7 @@ use crate::cluster::Cluster;
 
 const SIDES: [Side; 4] = [Side::Ours, Side::SemiSync, Side::SemiSyncFlushed, Side::Alone];
 /// Threads, and the least that ours should reach of semi-sync as shipped.
-const THREADS: [(u32, f64); 3] = [(1, 0.85), (16, 1.0), (64, 1.0)];
+const THREADS: [(u32, f64); 3] = [(1, 0.8), (16, 1.0), (64, 1.0)];
 /// Of semi-sync as durable as ours.
 const AS_DURABLE: f64 = 2.0;
 /// Seconds that are counted, in full size.

@@ -26,7 +26,7 @@ pub struct Options {
     /// `apply`: the workloads to measure, separated by commas. Default: all.
     #[arg(long, value_enum, value_delimiter = ',')]
     workload: Vec<Workload>,
-    /// `apply`: transactions in the backlog. Default: 20,000, and 10,000 for order-entry.
+    /// `apply`: transactions in the backlog. Default: 4,000 to 40,000, depending on the workload.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(100..))]
     transactions: Option<u32>,
 }

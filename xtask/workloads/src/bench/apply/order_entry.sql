@@ -132,8 +132,12 @@ INSERT INTO customer SELECT w, d, n, LEFT(t, 12), 'OE', CONCAT('NAME', n % 1000)
   REPEAT(t, 13 + n % 8)
 FROM district STRAIGHT_JOIN generator.number WHERE n <= 30 * @percent ORDER BY w, d, n
 //
-INSERT INTO stock SELECT w, n, 10 + n % 91, t, t, t, t, t, t, t, t, t, t, 0, 0, 0, CONCAT(t, LEFT(t, n % 24))
-FROM warehouse STRAIGHT_JOIN generator.number WHERE n <= 1000 * @percent ORDER BY w, n
+-- One statement per warehouse gives the rows in key order without a sort.
+INSERT INTO stock SELECT 1, n, 10 + n % 91, t, t, t, t, t, t, t, t, t, t, 0, 0, 0, CONCAT(t, LEFT(t, n % 24))
+FROM generator.number WHERE n <= 1000 * @percent ORDER BY n
+//
+INSERT INTO stock SELECT 2, n, 10 + n % 91, t, t, t, t, t, t, t, t, t, t, 0, 0, 0, CONCAT(t, LEFT(t, n % 24))
+FROM generator.number WHERE n <= 1000 * @percent ORDER BY n
 //
 -- Each district starts with 100 undelivered orders.
 INSERT INTO orders SELECT w, d, n, 1 + n * 29 % (30 * @percent), '2024-01-01', NULL, 10, 1

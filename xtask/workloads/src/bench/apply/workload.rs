@@ -45,7 +45,11 @@ impl Workload {
 
     /// The default size of the backlog.
     pub fn transactions(self) -> u32 {
-        if self == Workload::OrderEntry { 10_000 } else { 20_000 }
+        match self {
+            Workload::InMemory => 40_000,
+            Workload::OrderEntry | Workload::ReplicaBinlog => 8_000,
+            Workload::DiskBound => 4_000,
+        }
     }
 
     /// Lines for the replica's option file while it is measured.
