@@ -1,5 +1,6 @@
 //! A replica works off a backlog: with page prefetch, and with pipelined commits if it writes its own binlog.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use mysql_async::Conn;
@@ -54,6 +55,9 @@ const LOOKUPS: [(&str, usize, u64); 7] = [
     ("(`numbers`)", 1, 1),
 ];
 
+/// Matches the lookups of prefetch, and not this test's repetitions of them.
+const LOOKUP: &str = "SELECT COUNT(*) FROM `b`.% FORCE INDEX %";
+
 /// Rows that must not be looked up while the applier is blocked: not InnoDB, or after a DDL statement.
 const LATER: &[&str] = &[
     "DELETE FROM b.digit WHERE n = 9",
@@ -68,8 +72,9 @@ async fn a_backlog_is_prefetched_and_pipelined(family: Family) -> Result<()> {
         Family::Mysql => "--server-option=binlog_row_metadata=MINIMAL",
     };
     let pool = "--server-option=innodb_buffer_pool_size=6M";
-    let play =
-        Playground::start_with(family, &["--replicas=1", "--witnesses=1", pool, metadata]).await?;
+    let account_limit = "--server-option=max_user_connections=60";
+    let options = ["--replicas=1", "--witnesses=1", pool, metadata, account_limit];
+    let play = Playground::start_with(family, &options).await?;
     sql::run(&play.source()?, SCHEMA).await?;
     compare::caught_up(&play).await?;
     prefetch(&play).await.context("prefetch")?;
@@ -104,49 +109,68 @@ async fn prefetch(play: &Playground) -> Result<()> {
     backlog(play, &[BLOCKED, LATER].concat()).await?;
     let mut conn = sql::connect(&replica).await?;
     conn.query_drop("SET sql_log_off = 1, time_zone = '+00:00'").await?;
-    let sessions = wait::until("every index entry is looked up", SOON, async || {
+    wait::until("every index entry is looked up", SOON, async || {
         // The blocked applier reads no pages, so this scan stands in for it.
         conn.query_drop("SELECT SUM(LENGTH(pad)) FROM b.cold").await?;
         check_lookups(&mut conn).await
     })
     .await?;
-    gate.query_drop("ROLLBACK; SET GLOBAL general_log = 0").await?;
+    let started = play.words("s2-agent");
+    let started = started.lines().rfind(|line| line.contains("page prefetch has started"));
+    let sessions = started.and_then(|line| line.split("sessions=").nth(1)?.split(' ').next());
+    let sessions: u32 = sessions.context("no log line")?.parse()?;
+    ensure!(sessions < 60 / 4, "{sessions} sessions, with max_user_connections = 60");
+    // Prefetch stays on, since no rows change. Only the session that samples the server is still needed.
+    closed(&replica, LOOKUP).await.context("while the applier is blocked")?;
+    gate.query_drop("ROLLBACK").await?;
     compare::all_equal(play).await?;
+    closed(&replica, LOOKUP).await?;
+    closed(&replica, "SHOW GLOBAL STATUS%buffer_pool_reads%").await?;
+    sql::run(&replica, &["SET GLOBAL general_log = 0"]).await
+}
+
+/// Waits until every session that has sent a statement like `pattern` is closed.
+async fn closed(replica: &Server, pattern: &str) -> Result<()> {
+    let senders =
+        format!("SELECT DISTINCT thread_id FROM mysql.general_log WHERE argument LIKE '{pattern}'");
+    let sessions: Vec<String> = sql::rows(replica, &senders).await?;
+    ensure!(!sessions.is_empty(), "no session has sent {pattern}");
     let open = format!(
         "SELECT COUNT(*) FROM information_schema.PROCESSLIST WHERE ID IN ({})",
         sessions.join(",")
     );
     wait::until("the prefetch sessions are closed", SOON, async || {
-        ensure!(sql::number(&replica, &open).await? == 0, "some are open");
+        ensure!(sql::number(replica, &open).await? == 0, "some are open");
         Ok(())
     })
     .await
 }
 
-/// Repeats the lookups in the general log, to see that they find their entries. Returns the prefetch sessions.
-async fn check_lookups(conn: &mut Conn) -> Result<Vec<String>> {
-    let logged: Vec<(String, String)> = conn
-        .query(
-            "SELECT thread_id, argument FROM mysql.general_log \
-             WHERE argument LIKE 'SELECT COUNT(*) FROM `b`.%' OR argument LIKE '%buffer_pool_reads%'",
-        )
-        .await?;
-    let (sessions, mut lookups): (Vec<String>, Vec<String>) = logged.into_iter().unzip();
-    lookups.sort();
-    lookups.dedup();
+/// Repeats the lookups in the general log, to see that they find their entries. Distinct keys are counted, because
+/// prefetch may start again and group them differently.
+async fn check_lookups(conn: &mut Conn) -> Result<()> {
+    let logged = format!("SELECT argument FROM mysql.general_log WHERE argument LIKE '{LOOKUP}'");
+    let lookups: Vec<String> = conn.query(logged).await?;
     ensure!(!lookups.iter().any(|sql| sql.contains("`digit`")), "MyISAM is read: {lookups:#?}");
     for (index, touched, existing) in LOOKUPS {
-        let (mut keys, mut found) = (0, 0);
+        let mut keys = BTreeSet::new();
         for sql in lookups.iter().filter(|sql| sql.contains(index)) {
-            keys += sql.split(" OR ").count();
+            let sql = sql.split(" LIMIT ").next().unwrap_or(sql);
+            let (select, conditions) = sql.split_once(" WHERE ").context("no condition")?;
+            keys.extend(
+                conditions.split(" OR ").map(|key| format!("/* test */ {select} WHERE {key}")),
+            );
+        }
+        let mut found = 0;
+        for sql in &keys {
             found += conn.query_first::<u64, _>(sql).await?.context("no count")?;
         }
         ensure!(
-            (keys, found) == (touched, existing),
-            "{index}: {keys} keys find {found} entries: {lookups:#?}"
+            (keys.len(), found) == (touched, existing),
+            "{index}: {found} entries for {keys:#?}"
         );
     }
-    Ok(sessions)
+    Ok(())
 }
 
 /// A conflict in the middle of a batch stops the replica exactly there, and the binlog keeps the source's order.
@@ -159,7 +183,11 @@ async fn pipeline(play: &Playground, family: Family) -> Result<()> {
     let before = gtids_in_binlog(&source, family).await?.len();
     let inserts: Vec<_> =
         (2..=60).map(|id| format!("INSERT INTO b.gate VALUES ({id}, 0)")).collect();
+    let mut gate = sql::connect(&replica).await?;
+    gate.query_drop("SET sql_log_bin = 0; BEGIN; INSERT INTO b.gate VALUES (20, -1)").await?;
     backlog(play, &inserts.iter().map(String::as_str).collect::<Vec<_>>()).await?;
+    reported_while_blocked(&replica).await?;
+    gate.query_drop("ROLLBACK").await?;
     wait::until("the applier stops at the conflict", SOON, async || {
         ensure!(play.words("s2-agent").contains("the applier has stopped"), "not yet");
         Ok(())
@@ -176,6 +204,26 @@ async fn pipeline(play: &Playground, family: Family) -> Result<()> {
     ensure!(expected.len() == inserts.len(), "the source logged {expected:?}");
     ensure!(found == expected, "the replica logged {found:?}, the source {expected:?}");
     Ok(())
+}
+
+/// Row 19 commits in the packet that then waits for row 20. It must be reported without waiting for that.
+async fn reported_while_blocked(replica: &Server) -> Result<()> {
+    wait::until("the row before the locked one is applied", SOON, async || {
+        ensure!(
+            sql::number(replica, "SELECT COUNT(*) FROM b.gate WHERE id = 19").await? == 1,
+            "not yet"
+        );
+        Ok(())
+    })
+    .await?;
+    let committed = sql::number(replica, "SELECT lsn FROM plimsoll.checkpoint").await?;
+    // Less than the applier's lock wait timeout, after which a new session would report it anyway.
+    wait::until("the agent reports it as applied", Duration::from_secs(40), async || {
+        let status = http::json(&replica.agent.http, "/v1/status").await?;
+        ensure!(status["applied"].as_u64() >= Some(committed), "{status}");
+        Ok(())
+    })
+    .await
 }
 
 /// The GTID events of the server's current binlog file, in order.

@@ -11,8 +11,8 @@ use super::checkpoint::{self, Origin};
 use super::ddl::default_database;
 use super::feed::{self, Apply, Work};
 use super::intent::{self, Intent};
-use super::packet::{self, Part};
 use super::schedule::{Item, Mark};
+use super::slices;
 use super::worker::Worker;
 use super::{Error, Format};
 
@@ -20,6 +20,15 @@ use super::{Error, Format};
 const COMMIT: &str = "COMMIT";
 /// After a deadlock or KILL QUERY.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
+
+/// Our own statements around the rows of a server transaction.
+pub struct Envelope {
+    /// Up to the checkpoint update, with a final semicolon.
+    pub begin: String,
+    /// Which statement of `begin` that update is.
+    pub checkpoint_at: usize,
+    pub end: &'static str,
+}
 
 impl Worker<'_> {
     /// Applies items that may go together; splits off those that, at this server, may not.
@@ -154,8 +163,21 @@ impl Worker<'_> {
             self.session.execute_unbounded([own, vec![end.to_owned()]].concat().join(";")).await?;
             return Ok(());
         }
-        let (packets, checkpoint_at) = self.packets(mark, applies, also, origin);
-        self.send(packets, checkpoint_at).await
+        self.send_in_slices(self.envelope(mark, applies, also, origin), applies).await
+    }
+
+    fn envelope(
+        &self,
+        mark: Mark,
+        applies: &[&Apply],
+        also: Option<&str>,
+        origin: &Origin,
+    ) -> Envelope {
+        let (mut begin, end) = self.frame(applies);
+        begin.extend(also.map(str::to_owned));
+        let checkpoint_at = begin.len();
+        begin.push(checkpoint::advance(&mark, self.format.lsn, Some(origin)));
+        Envelope { begin: begin.join(";") + ";", checkpoint_at, end }
     }
 
     /// The packets of a transaction, and which statement of the first one is the checkpoint.
@@ -166,16 +188,8 @@ impl Worker<'_> {
         also: Option<&str>,
         origin: &Origin,
     ) -> (Vec<Vec<u8>>, usize) {
-        let (mut begin, end) = self.frame(applies);
-        begin.extend(also.map(str::to_owned));
-        let checkpoint_at = begin.len();
-        begin.push(checkpoint::advance(&mark, self.format.lsn, Some(origin)));
-        let begin = begin.join(";") + ";";
-        let part = |sql: String| Part::Statement(sql.into_bytes());
-        let own: Vec<_> = applies.iter().map(|apply| own_statement(apply).map(part)).collect();
-        let parts = applies.iter().zip(&own);
-        let parts = parts.flat_map(|(apply, own)| apply.changes.parts.iter().chain(own));
-        (packet::packets(&begin, parts, end, self.checksum(), self.limit), checkpoint_at)
+        let Envelope { begin, checkpoint_at, end } = self.envelope(mark, applies, also, origin);
+        (slices::encode(&begin, applies, end, self.checksum(), self.limit), checkpoint_at)
     }
 
     pub async fn send(&mut self, packets: Vec<Vec<u8>>, checkpoint_at: usize) -> Result<(), Error> {
@@ -308,7 +322,7 @@ fn is_xa_commit(item: &Item<Work>) -> bool {
 }
 
 /// Our own statement about an XA transaction.
-fn own_statement(apply: &Apply) -> Option<String> {
+pub(super) fn own_statement(apply: &Apply) -> Option<String> {
     let xid = || quote_bytes(apply.changes.xid.as_deref().unwrap_or_default().as_bytes());
     let sql = match apply.class {
         TransactionClass::XaPrepare => format!(

@@ -47,6 +47,7 @@ mod sequences;
 mod service;
 #[doc(hidden)]
 pub mod skip;
+mod slices;
 #[doc(hidden)]
 pub mod statement;
 mod statements;

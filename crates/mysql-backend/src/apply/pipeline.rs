@@ -39,17 +39,44 @@ impl Worker<'_> {
             // With temporary tables open, a failure is retried in this session, which must know what has committed.
             let may_wait = next_has_gtid && !self.temporary.any_open();
             let stays_open = may_wait && packets.pop_if(|last| last == end.as_bytes()).is_some();
-            self.send(packets, checkpoint_at).await.map_err(|error| match error.class() {
+            self.prefetch.advance(mark.lsn);
+            let sent = self.send_after(open, packets, checkpoint_at).await;
+            sent.map_err(|error| match error.class() {
                 // Either transaction may have failed. Applying them singly finds out which.
                 ErrorClass::Fatal if open.is_some() => {
                     Error::Joined { to: mark.lsn, source: Box::new(error) }
                 }
                 _ => error.at(&apply.place),
             })?;
-            if let Some(committed) = if stays_open { open } else { Some(mark) } {
-                self.reached(committed);
+            if !stays_open {
+                self.reached(mark);
             }
             open = stays_open.then_some(mark);
+        }
+        Ok(())
+    }
+
+    /// Sends a transaction's packets, which begin with the COMMIT of `open`. That one is reported as applied at
+    /// once, because the statements after it may wait for a lock.
+    async fn send_after(
+        &mut self,
+        open: Option<Mark>,
+        packets: Vec<Vec<u8>>,
+        checkpoint_at: usize,
+    ) -> Result<(), Error> {
+        let Some(open) = open else { return self.send(packets, checkpoint_at).await };
+        let mut packets = packets.into_iter();
+        let (first, at, reached) = (packets.next().unwrap_or_default(), &mut self.at, self.reached);
+        let committed = || {
+            *at = Some(open.lsn);
+            reached(*at, open.timestamp);
+        };
+        let affected = self.session.execute_observed(&first, committed).await?;
+        if affected.get(checkpoint_at) != Some(&1) {
+            return Err(Error::CheckpointLost);
+        }
+        for packet in packets {
+            self.session.execute_unbounded(packet).await?;
         }
         Ok(())
     }

@@ -31,9 +31,6 @@ impl Default for Limits {
 
 /// Items that a batch begins with, before any has shown how long it takes.
 const FIRST_ITEMS: usize = 200;
-/// The prefetch window moves only between batches. With this many batches in it, the pages of the next ones are
-/// read while one is applied.
-const BATCHES_PER_WINDOW: usize = 3;
 
 /// How many items take the time that a batch should.
 #[derive(Debug, Clone, Copy)]
@@ -197,7 +194,7 @@ impl<W> Scheduler<W> {
         self.pace.took(items, time);
     }
 
-    /// Sets how many items the prefetch window holds. That many should wait, and a batch takes a part of them.
+    /// Sets how many items the prefetch window holds. That many should wait behind a batch.
     pub fn set_window(&mut self, items: Option<usize>) {
         self.window = items;
     }
@@ -209,7 +206,7 @@ impl<W> Scheduler<W> {
 
     /// `false` while a full batch and a full prefetch window wait: reading further would only fill memory (I14).
     pub fn wants_more(&self) -> bool {
-        let enough = self.pace.items.max(self.window.unwrap_or(0));
+        let enough = self.pace.items + self.window.unwrap_or(0);
         self.bytes < self.limits.bytes && self.waiting.len() < enough
     }
 
@@ -242,8 +239,7 @@ impl<W> Scheduler<W> {
     fn shared(&mut self, visible: Lsn) -> Step<W> {
         let mut batch = Vec::new();
         let (mut mark, mut bytes) = (None, 0);
-        let most = self.window.map_or(usize::MAX, |items| items / BATCHES_PER_WINDOW);
-        let most = most.min(self.pace.items);
+        let most = self.pace.items;
         while let Some(item) = self.waiting.front() {
             let fits =
                 batch.is_empty() || batch.len() < most && bytes + item.bytes <= self.limits.bytes;
@@ -336,16 +332,12 @@ mod tests {
     }
 
     #[test]
-    fn a_prefetch_window_spans_several_batches() {
-        for (window, wants_more, expected) in [
-            (None, false, vec!["batch 1 2 3 4"]),
-            (Some(6), true, vec!["batch 1 2", "batch 3 4"]),
-            (Some(1), false, vec!["batch 1", "batch 2", "batch 3", "batch 4"]),
-        ] {
-            let mut scheduler = scheduler(4, 1_000, &[Kind::Share; 4]);
+    fn a_prefetch_window_waits_behind_a_full_batch() {
+        for (window, wants_more) in [(None, false), (Some(2), false), (Some(3), true)] {
+            let mut scheduler = scheduler(4, 1_000, &[Kind::Share; 6]);
             scheduler.set_window(window);
             assert_eq!(scheduler.wants_more(), wants_more, "{window:?}");
-            assert_eq!(steps(scheduler, 4), expected, "{window:?}");
+            assert_eq!(steps(scheduler, 6), ["batch 1 2 3 4", "batch 5 6"], "{window:?}");
         }
     }
 

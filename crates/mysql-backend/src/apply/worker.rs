@@ -61,6 +61,7 @@ pub(super) struct Worker<'a> {
     /// Holds [`Parts::uninterrupted`] while accounts or tables are changed for statements.
     pub overriding: Option<tokio::sync::MutexGuard<'a, ()>>,
     pub chunked: super::large::Chunked,
+    pub prefetch: Prefetch,
     /// Called with each mark that is reached, durable at the server; without a number where only time
     /// has gone on.
     pub reached: &'a Reached<'a>,
@@ -158,6 +159,7 @@ impl Standing {
             programs: Default::default(),
             overriding: None,
             chunked: Default::default(),
+            prefetch: Prefetch::start(&parts.options.server),
             reached,
             at: self.applied.map(|(lsn, _)| lsn),
             early: None,
@@ -245,9 +247,8 @@ impl Worker<'_> {
         let mut visible = self.parts.visible.clone();
         let mut ended = None;
         let mut heard = Instant::now();
-        let prefetch = Prefetch::start(&self.parts.options.server);
         loop {
-            scheduler.set_window(prefetch.window());
+            scheduler.set_window(self.prefetch.window());
             while ended.is_none() && scheduler.wants_more() {
                 match feed.try_recv() {
                     Ok(portion) => ended = take(&mut scheduler, portion, singly),
@@ -259,7 +260,7 @@ impl Worker<'_> {
             }
             let now = *visible.borrow_and_update();
             if let Some(step) = scheduler.next(now) {
-                prefetch.before(&step, &scheduler, now, &self.format);
+                self.prefetch.before(&step, &scheduler, now, &self.format);
                 let Some(step) = self.settle(step).await? else {
                     heard = Instant::now();
                     continue;
@@ -273,7 +274,7 @@ impl Worker<'_> {
             if let Some(error) = ended {
                 return Err(error);
             }
-            prefetch.idle();
+            self.prefetch.idle();
             tokio::select! {
                 () = cancel.cancelled() => return Ok(()),
                 portion = feed.recv(), if scheduler.wants_more() => match portion {

@@ -4,7 +4,7 @@ use std::future::Future;
 use std::time::Duration;
 
 use mysql_async::prelude::Queryable;
-use mysql_async::{Conn, OptsBuilder, SslOpts, Value};
+use mysql_async::{Conn, OptsBuilder, QueryResult, SslOpts, TextProtocol, Value};
 use plimsoll_node::certificate::read_pem;
 use plimsoll_node::config::{ServerConfig, TlsMode};
 
@@ -124,6 +124,21 @@ impl Session {
     /// As [`Session::execute`], without [`Error::Deadline`].
     pub async fn execute_unbounded(&mut self, sql: impl AsRef<[u8]>) -> Result<Vec<u64>, Error> {
         run(&mut self.conn, sql.as_ref()).await
+    }
+
+    /// As [`Session::execute_unbounded`]. Calls `first_done` as soon as the first statement has succeeded.
+    ///
+    /// # Errors
+    /// As [`Session::execute_unbounded`].
+    #[doc(hidden)]
+    pub async fn execute_observed(
+        &mut self,
+        sql: &[u8],
+        first_done: impl FnOnce(),
+    ) -> Result<Vec<u64>, Error> {
+        let result = self.conn.query_iter(sql).await.map_err(Error::from_driver)?;
+        first_done();
+        affected_rows(result).await
     }
 
     /// Runs a LOAD DATA LOCAL statement, without a deadline. `file` is called when the server asks for the data,
@@ -277,7 +292,12 @@ async fn within<T>(
 }
 
 async fn run(conn: &mut Conn, sql: &[u8]) -> Result<Vec<u64>, Error> {
-    let mut result = conn.query_iter(sql).await.map_err(Error::from_driver)?;
+    affected_rows(conn.query_iter(sql).await.map_err(Error::from_driver)?).await
+}
+
+async fn affected_rows(
+    mut result: QueryResult<'_, 'static, TextProtocol>,
+) -> Result<Vec<u64>, Error> {
     let mut affected = Vec::new();
     loop {
         // The driver stands on a result whose rows, if any, are not read yet; "empty" means that it

@@ -26,8 +26,13 @@ pub struct Sample {
     pub reads: u64,
     /// Rows inserted, updated and deleted.
     pub rows: u64,
-    /// Open client connections.
-    pub connections: u64,
+}
+
+/// A limit on connections, and how many count against it.
+#[derive(Debug, Clone, Copy)]
+pub struct Connections {
+    pub limit: u64,
+    pub open: u64,
 }
 
 /// Whether prefetch should be on after the interval between two samples, given whether it was `on`.
@@ -46,9 +51,11 @@ pub fn window_keys(pool_pages: u64) -> usize {
     usize::try_from(keys).unwrap_or(0)
 }
 
-/// How many sessions may read pages, if `others` connections are in use by anyone else.
-pub fn sessions(max_connections: u64, others: u64) -> usize {
-    let free = max_connections.saturating_sub(others);
+/// How many sessions may read pages, under the server's limit and that of the agent's account. `own` of the open
+/// connections do so already.
+pub fn sessions(server: Connections, account: Option<Connections>, own: u64) -> usize {
+    let free = |of: Connections| of.limit.saturating_sub(of.open.saturating_sub(own));
+    let free = free(server).min(account.map_or(u64::MAX, free));
     usize::try_from((free / CONNECTIONS_FRACTION).min(SESSIONS_MAX)).unwrap_or(0)
 }
 
@@ -68,8 +75,8 @@ mod tests {
             // The applier is blocked.
             (0, 0, false, true),
         ] {
-            let before = Sample { reads: 7, rows: 9, connections: 0 };
-            let now = Sample { reads: 7 + reads, rows: 9 + rows, connections: 0 };
+            let before = Sample { reads: 7, rows: 9 };
+            let now = Sample { reads: 7 + reads, rows: 9 + rows };
             let found = (is_needed(before, now, false), is_needed(before, now, true));
             assert_eq!(found, (starts, continues), "{reads} reads for {rows} rows");
         }
@@ -78,6 +85,15 @@ mod tests {
     #[test]
     fn it_leaves_most_of_the_pool_and_of_the_connections_to_others() {
         assert_eq!([320, 2_048, 8 << 20].map(window_keys), [32, 128, 8_192]);
-        assert_eq!([5, 130, 148, 200].map(|others| sessions(151, others)), [16, 5, 0, 0]);
+        let server = |open| Connections { limit: 151, open };
+        let alone = [5, 130, 148, 200].map(|open| sessions(server(open), None, 0));
+        assert_eq!(alone, [16, 5, 0, 0]);
+        assert_eq!(sessions(server(135), None, 5), 5, "its own sessions count as free");
+        for (limit, open, own, expected) in
+            [(20, 4, 0, 4), (20, 8, 4, 4), (6, 4, 0, 0), (999, 4, 0, 16)]
+        {
+            let account = Some(Connections { limit, open });
+            assert_eq!(sessions(server(open), account, own), expected, "{open} of {limit}");
+        }
     }
 }

@@ -2,7 +2,7 @@
 //! the buffer pool instead of waiting for each in turn.
 //!
 //! In: the applier's next step and the items behind it. Out: non-locking SELECTs, whose results are dropped, and
-//! the number of transactions that fit into the prefetch window, which limits the applier's batches.
+//! the number of transactions that fit into the prefetch window, which limits the applier's slices.
 //!
 //! Invariants: the applier never waits for this module and never sees its errors. Nothing after a DDL statement is
 //! read before that statement has been applied. Only events that the applier still holds are queued (I14).
@@ -33,6 +33,10 @@ use super::schedule::{Item, Kind, Scheduler, Step};
 /// A larger item is not decoded: it consists of large values, and decoding would delay the applier's thread.
 const ITEM_BYTES_MAX: usize = 4 << 20;
 
+/// The window moves between the slices of a batch. With this many slices in it, the pages of the next ones are
+/// read while one is applied.
+const SLICES_PER_WINDOW: usize = 3;
+
 /// The table maps and row events of one transaction or chunk.
 struct Upcoming {
     lsn: Lsn,
@@ -45,12 +49,20 @@ struct Upcoming {
 struct Backlog {
     /// The applier could not take all committed records in one step, and has not been idle since.
     behind: bool,
-    /// The first record of the step being applied. Kept current only while `behind`.
+    /// The first record of the step or slice being applied. Kept current only while `behind`.
     applying: Option<Lsn>,
     /// Counts DDL statements, which outdate the index definitions.
     schema_version: u64,
     /// In LSN order, from `applying` on. Empty unless `behind`.
     items: VecDeque<Arc<Upcoming>>,
+}
+
+impl Backlog {
+    fn advance(&mut self, lsn: Lsn) {
+        self.applying = Some(lsn);
+        let applied = self.items.partition_point(|item| item.lsn < lsn);
+        self.items.drain(..applied);
+    }
 }
 
 /// The applier's handle. Dropping it ends the task and closes its sessions.
@@ -77,6 +89,22 @@ impl Prefetch {
         Some(self.window.load(Ordering::Relaxed)).filter(|&items| items > 0)
     }
 
+    /// How many transactions the applier may send before it calls [`Prefetch::advance`] again.
+    pub fn slice(&self) -> usize {
+        self.window().map_or(usize::MAX, |items| items / SLICES_PER_WINDOW)
+    }
+
+    /// Within a step, the applier has executed everything before `lsn`.
+    pub fn advance(&self, lsn: Lsn) {
+        self.backlog.send_if_modified(|backlog| {
+            let moved = backlog.behind && backlog.applying < Some(lsn);
+            if moved {
+                backlog.advance(lsn);
+            }
+            moved
+        });
+    }
+
     /// The applier has nothing to do.
     pub fn idle(&self) {
         self.backlog.send_if_modified(|backlog| {
@@ -100,9 +128,7 @@ impl Prefetch {
             if !backlog.behind {
                 return false;
             }
-            backlog.applying = Some(first.mark.lsn);
-            let applied = backlog.items.partition_point(|item| item.lsn < first.mark.lsn);
-            backlog.items.drain(..applied);
+            backlog.advance(first.mark.lsn);
             if let Ok(dialect) = Dialect::of(&format.event) {
                 let queued = backlog.items.back().map(|item| item.lsn);
                 let coming = step.items().iter().chain(scheduler.waiting());

@@ -36,11 +36,19 @@ pub struct Sessions {
     limit: usize,
     idle: Vec<Session>,
     busy: JoinSet<Result<Session, server::Error>>,
+    /// A lookup was started since the last call of `trim`.
+    used: bool,
 }
 
 impl Sessions {
     pub fn new(server: &ServerConfig) -> Sessions {
-        Sessions { server: server.clone(), limit: 0, idle: Vec::new(), busy: JoinSet::new() }
+        Sessions {
+            server: server.clone(),
+            limit: 0,
+            idle: Vec::new(),
+            busy: JoinSet::new(),
+            used: false,
+        }
     }
 
     /// The number of sessions that are open or being opened.
@@ -48,10 +56,12 @@ impl Sessions {
         self.idle.len() + self.busy.len()
     }
 
-    /// Sets how many there may be, and closes idle ones beyond that.
-    pub fn set_limit(&mut self, limit: usize) {
+    /// Sets how many there may be, and closes idle ones beyond that. Closes all idle ones if there was no lookup
+    /// since the last call, as when the applier is blocked.
+    pub fn trim(&mut self, limit: usize) {
         self.limit = limit;
-        self.idle.truncate(limit.saturating_sub(self.busy.len()));
+        let kept = if std::mem::take(&mut self.used) { limit } else { 0 };
+        self.idle.truncate(kept.saturating_sub(self.busy.len()));
     }
 
     pub fn has_room(&self) -> bool {
@@ -59,6 +69,7 @@ impl Sessions {
     }
 
     pub fn start(&mut self, lookup: Lookup) {
+        self.used = true;
         let idle = self.idle.pop().ok_or_else(|| self.server.clone());
         self.busy.spawn(async move {
             let mut session = match idle {

@@ -11,7 +11,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::catalog::Catalog;
-use super::demand::{self, Sample};
+use super::demand::{self, Connections, Sample};
 use super::keys::{self, Key};
 use super::sessions::{self, Sessions};
 use super::window::Window;
@@ -23,7 +23,7 @@ const DELAY: Duration = Duration::from_millis(50);
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(500);
 /// All sessions are closed when the applier was not behind at this many samples in a row.
 const CAUGHT_UP_SAMPLES: u32 = 4;
-/// Prefetch stays off this long after an error.
+/// Prefetch stays off this long after an error, and when connections are scarce.
 const PAUSE: Duration = Duration::from_secs(30);
 /// Index definitions are then read again, which notices local DDL and retries indexes that failed.
 const CATALOG_AGE_MAX: Duration = Duration::from_secs(60);
@@ -32,7 +32,28 @@ const ROWS_PER_TURN: usize = 256;
 
 const STATUS: &str = "SHOW GLOBAL STATUS WHERE Variable_name IN ('Innodb_buffer_pool_reads', \
     'Handler_write', 'Handler_update', 'Handler_delete', 'Threads_connected')";
-const SIZES: &str = "SELECT @@innodb_buffer_pool_size DIV @@innodb_page_size, @@max_connections";
+/// In a session, `max_user_connections` is the account's own limit if it has one, and otherwise the global one.
+const SIZES: &str = "SELECT @@innodb_buffer_pool_size DIV @@innodb_page_size, @@max_connections, \
+    @@max_user_connections";
+const ACCOUNT_CONNECTIONS: &str = "SELECT COUNT(*) FROM information_schema.PROCESSLIST \
+    WHERE USER = (SELECT USER FROM information_schema.PROCESSLIST WHERE ID = CONNECTION_ID())";
+
+/// Why prefetch pauses.
+#[derive(Debug, thiserror::Error)]
+enum Pause {
+    #[error(transparent)]
+    Server(#[from] server::Error),
+    #[error("too few connections are free; raise max_connections or max_user_connections")]
+    Connections,
+}
+
+/// What one look at the server finds.
+struct Observed {
+    sample: Sample,
+    pool_pages: u64,
+    /// How many sessions may read pages.
+    sessions: usize,
+}
 
 /// Runs until the applier's handle is dropped. `fit` is where it publishes how many items fit into the window.
 pub async fn run(
@@ -60,11 +81,9 @@ async fn while_behind(
     server: &ServerConfig,
     backlog: &mut watch::Receiver<Backlog>,
     fit: &AtomicUsize,
-) -> Result<(), server::Error> {
+) -> Result<(), Pause> {
     let mut session = sessions::connect(server).await?;
-    let sizes = session.row(SIZES).await?;
-    let [pool_pages, max_connections] = [0, 1].map(|at| text(&sizes, at).parse().unwrap_or(0));
-    let mut before = sample(&mut session).await?;
+    let mut before = observe(&mut session, 0).await?.sample;
     let mut reader: Option<Reader> = None;
     let (mut interval, mut caught_up) = (DELAY, 0);
     while caught_up < CAUGHT_UP_SAMPLES {
@@ -74,10 +93,9 @@ async fn while_behind(
         }
         interval = SAMPLE_INTERVAL;
         caught_up = if backlog.borrow().behind { 0 } else { caught_up + 1 };
-        let now = sample(&mut session).await?;
         let own = reader.as_ref().map_or(0, |reader| reader.sessions.count() as u64);
-        let sessions = demand::sessions(max_connections, now.connections.saturating_sub(own));
-        if sessions > 0 && demand::is_needed(before, now, reader.is_some()) {
+        let Observed { sample, pool_pages, sessions } = observe(&mut session, own).await?;
+        if demand::is_needed(before, sample, reader.is_some()) {
             let keys = demand::window_keys(pool_pages);
             let reader = reader.get_or_insert_with(|| {
                 tracing::info!(sessions, keys, "page prefetch has started");
@@ -85,28 +103,39 @@ async fn while_behind(
                 fit.store(keys.div_ceil(8), Ordering::Relaxed);
                 Reader::new(server, keys)
             });
-            reader.sessions.set_limit(sessions);
+            reader.sessions.trim(sessions);
         } else {
             fit.store(0, Ordering::Relaxed);
             reader = None;
         }
-        before = now;
+        before = sample;
     }
     session.close().await;
     Ok(())
 }
 
-async fn sample(session: &mut Session) -> Result<Sample, server::Error> {
-    let mut sample = Sample::default();
+/// `own` sessions are open for lookups. If there is no room for any, this session is given up too.
+async fn observe(session: &mut Session, own: u64) -> Result<Observed, Pause> {
+    let number = |row: &server::Row, at| text(row, at).parse::<u64>().unwrap_or(0);
+    let sizes = session.row(SIZES).await?;
+    let [pool_pages, limit, account_limit] = [0, 1, 2].map(|at| number(&sizes, at));
+    let (mut sample, mut open) = (Sample::default(), 0);
     for row in session.rows(STATUS).await? {
-        let value = text(&row, 1).parse().unwrap_or(0);
         match text(&row, 0).as_str() {
-            "Innodb_buffer_pool_reads" => sample.reads = value,
-            "Threads_connected" => sample.connections = value,
-            _ => sample.rows = sample.rows.saturating_add(value),
+            "Innodb_buffer_pool_reads" => sample.reads = number(&row, 1),
+            "Threads_connected" => open = number(&row, 1),
+            _ => sample.rows = sample.rows.saturating_add(number(&row, 1)),
         }
     }
-    Ok(sample)
+    let mut account = None;
+    if account_limit > 0 {
+        let open = number(&session.row(ACCOUNT_CONNECTIONS).await?, 0);
+        account = Some(Connections { limit: account_limit, open });
+    }
+    match demand::sessions(Connections { limit, open }, account, own) {
+        0 => Err(Pause::Connections),
+        sessions => Ok(Observed { sample, pool_pages, sessions }),
+    }
 }
 
 /// Exists while prefetch is on.

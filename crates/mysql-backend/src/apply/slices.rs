@@ -1,0 +1,120 @@
+//! Sends one server transaction in slices of a few source transactions.
+//!
+//! The next slice is encoded while the server executes the present one, and the prefetch window moves with each
+//! slice instead of waiting for the batch's COMMIT.
+
+use std::collections::VecDeque;
+
+use wal::Lsn;
+
+use super::Error;
+use super::batch::{Envelope, own_statement};
+use super::feed::Apply;
+use super::packet::{self, PacketLimit, Part};
+use super::worker::Worker;
+
+/// A slice ends at this size. Smaller ones cost more round trips; larger ones leave the server idle for longer at
+/// the start of a batch.
+const SLICE_BYTES: usize = 256 << 10;
+
+/// The packets of a server transaction, encoded when they are asked for.
+struct Slices<'a> {
+    /// The transactions that are not encoded yet.
+    rest: &'a [&'a Apply],
+    /// Empty once it is in a packet.
+    begin: String,
+    end: &'static str,
+    checksum: bool,
+    limit: PacketLimit,
+    /// Encoded packets, each with the first record of its slice.
+    ready: VecDeque<(Lsn, Vec<u8>)>,
+}
+
+impl Slices<'_> {
+    /// The next packet. A new slice takes up to `most` transactions.
+    fn next(&mut self, most: usize) -> Option<(Lsn, Vec<u8>)> {
+        while self.ready.is_empty() {
+            let first = self.rest.first()?.place.lsn;
+            let count = slice_len(self.rest.iter().map(|apply| apply.changes.len()), most);
+            let (slice, rest) = self.rest.split_at(count);
+            self.rest = rest;
+            let begin = std::mem::take(&mut self.begin);
+            let end = if rest.is_empty() { self.end } else { "" };
+            let packets = encode(&begin, slice, end, self.checksum, self.limit);
+            self.ready
+                .extend(packets.into_iter().filter(|it| !it.is_empty()).map(|it| (first, it)));
+        }
+        self.ready.pop_front()
+    }
+}
+
+/// How many of the transactions with these sizes form the next slice: at least one, if there is one.
+fn slice_len(sizes: impl Iterator<Item = usize>, most: usize) -> usize {
+    let mut bytes = 0;
+    let has_room = |size: &usize| {
+        let before = bytes;
+        bytes += size;
+        before < SLICE_BYTES
+    };
+    sizes.take(most.max(1)).take_while(has_room).count()
+}
+
+/// The packets that carry `begin`, what `applies` do, and `end`.
+pub fn encode(
+    begin: &str,
+    applies: &[&Apply],
+    end: &str,
+    checksum: bool,
+    limit: PacketLimit,
+) -> Vec<Vec<u8>> {
+    let part = |sql: String| Part::Statement(sql.into_bytes());
+    let own: Vec<_> = applies.iter().map(|apply| own_statement(apply).map(part)).collect();
+    let parts = applies.iter().zip(&own);
+    let parts = parts.flat_map(|(apply, own)| apply.changes.parts.iter().chain(own));
+    packet::packets(begin, parts, end, checksum, limit)
+}
+
+impl Worker<'_> {
+    /// Executes and commits `applies`, which is not empty, as one server transaction (I8, I12).
+    pub async fn send_in_slices(
+        &mut self,
+        Envelope { begin, checkpoint_at, end }: Envelope,
+        applies: &[&Apply],
+    ) -> Result<(), Error> {
+        let (checksum, limit, ready) = (self.checksum(), self.limit, VecDeque::new());
+        let mut slices = Slices { rest: applies, begin, end, checksum, limit, ready };
+        let mut checkpoint_at = Some(checkpoint_at);
+        let mut next = slices.next(self.prefetch.slice());
+        while let Some((first, packet)) = next {
+            self.prefetch.advance(first);
+            let most = self.prefetch.slice();
+            let executing = self.session.execute_unbounded(packet);
+            let (affected, encoded) = tokio::join!(biased; executing, async { slices.next(most) });
+            let affected = affected?;
+            if checkpoint_at.take().is_some_and(|at| affected.get(at) != Some(&1)) {
+                return Err(Error::CheckpointLost);
+            }
+            next = encoded;
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_slice_ends_at_its_size_or_count_and_is_never_empty() {
+        let half = SLICE_BYTES / 2;
+        for (sizes, most, expected) in [
+            (vec![1, 1, 1], usize::MAX, 3),
+            (vec![1, 1, 1], 2, 2),
+            (vec![1, 1, 1], 0, 1),
+            (vec![half, half, 1], usize::MAX, 2),
+            (vec![4 * half, 1], usize::MAX, 1),
+        ] {
+            assert_eq!(slice_len(sizes.iter().copied(), most), expected, "{sizes:?}, {most}");
+        }
+    }
+}
