@@ -219,6 +219,16 @@ impl<'a> Statement<'a> {
         names.filter(|name| !name.is_empty() && name.len() <= NAME_LEN_MAX).take(NAMES_MAX)
     }
 
+    /// Whether the statement changes rows: DML, or CREATE TABLE ... SELECT in statement format.
+    pub(super) fn changes_rows(&self) -> bool {
+        const DML: [&str; 10] = [
+            "INSERT", "UPDATE", "DELETE", "REPLACE", "LOAD", "CALL", "DO", "SELECT", "WITH",
+            "EXECUTE",
+        ];
+        let selects = || (self.object..self.len()).any(|at| self.is_reserved(at, &["SELECT"]));
+        self.is(self.verb, &DML) || self.does(&["CREATE"], &["TABLE"]) && selects()
+    }
+
     /// The name of the first object, as it is written.
     pub(crate) fn object_text(&self) -> &[u8] {
         self.sql.get(self.span(self.object_name().at)).unwrap_or_default()
@@ -284,6 +294,37 @@ pub(super) mod tests {
         let sql = b"/*!50001a*/ /*+ 'h' */ /*M!100100 b */ /*!80016 c */ /*!3d*/ /* 99999 e */";
         assert_eq!(names(sql, 0, 45, Family::Mariadb), [&b"a"[..], b"b", b"3d"]);
         assert_eq!(names(sql, 0, 45, Family::Mysql), [&b"a"[..], b"c", b"3d"]);
+    }
+
+    #[test]
+    fn statements_that_change_rows_are_known() {
+        for (sql, changes) in [
+            ("insert into t values (1)", true),
+            ("/* hint */ UPDATE t SET a=1", true),
+            ("SET STATEMENT max_statement_time=(1) FOR DELETE FROM t", true),
+            ("create table t as select * from u", true),
+            ("create table view as select 1", true),
+            ("create table if not exists t (select 1)", true),
+            ("create table t (a int default 1 comment 'select')", false),
+            ("create table `select` (a int)", false),
+            ("create table d.select (a int)", false),
+            ("create view v as select * from t", false),
+            (
+                "CREATE ALGORITHM=MERGE DEFINER=`r`@`h` SQL SECURITY DEFINER VIEW v AS SELECT 1",
+                false,
+            ),
+            ("CREATE DEFINER=`r`@`h` TRIGGER t BEFORE INSERT ON t FOR EACH ROW SELECT 1", false),
+            (
+                "CREATE DEFINER=`r`@`h` PROCEDURE p() BEGIN CREATE TEMPORARY TABLE x SELECT 1; END",
+                false,
+            ),
+            ("alter table t add b int", false),
+            ("TRUNCATE TABLE t", false),
+            ("grant select on *.* to u", false),
+            ("", false),
+        ] {
+            assert_eq!(read(sql).changes_rows(), changes, "{sql}");
+        }
     }
 
     #[test]
