@@ -100,8 +100,8 @@ async fn shows(
 ) -> Result<bool, verify::Error> {
     if session.family() == Family::Mariadb {
         let unfinished = Unfinished::read(session).await?;
-        let position = unfinished.position.clone();
-        return Ok(position >= last.end && unfinished.all_visible(log, position).await?);
+        let reached = unfinished.position >= last.end;
+        return Ok(reached && unfinished.all_visible(log, last.end.clone()).await?);
     }
     snapshot::check_mysql(session).await?;
     // Nothing has been committed yet.

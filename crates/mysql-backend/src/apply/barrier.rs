@@ -188,7 +188,9 @@ impl Worker<'_> {
         // The catalog is utf8mb3: it has no such names, and refuses to be compared with them.
         names.retain(|name| name.chars().all(|letter| letter.len_utf8() <= 3));
         let earlier = self.intent.as_ref().map(|intent| intent.before.as_str());
-        let before = fingerprint::of_catalog(&mut self.session, &names, earlier).await?;
+        let changes_rows = ddl.statement.changes_rows();
+        let before =
+            fingerprint::of_catalog(&mut self.session, &names, earlier, changes_rows).await?;
         self.enter(Intent { lsn: mark.lsn, step, before }).await
     }
 

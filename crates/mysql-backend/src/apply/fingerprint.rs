@@ -47,12 +47,15 @@ pub fn is_of_first_release(fingerprint: &str) -> bool {
 /// Definitions of everything called one of `names`, in any database, and all InnoDB table ids. It is computed the
 /// same way as `earlier`, the fingerprint that it will be compared with.
 ///
+/// If the statement `changes_rows`, accounts are left out: letting a definer write can change its account's row for good.
+///
 /// # Errors
 /// [`Error::Server`]; the account needs PROCESS.
 pub async fn of_catalog(
     session: &mut Session,
     names: &BTreeSet<String>,
     earlier: Option<&str>,
+    changes_rows: bool,
 ) -> Result<Fingerprint, Error> {
     let scans = earlier.is_some_and(is_of_first_release);
     let list = names.iter().map(|name| quote(name)).collect::<Vec<_>>().join(",");
@@ -106,7 +109,9 @@ pub async fn of_catalog(
             sum.add(session.rows(sql).await?);
         }
     }
-    sum.add(session.rows(ACCOUNTS).await?);
+    if scans || !changes_rows {
+        sum.add(session.rows(ACCOUNTS).await?);
+    }
     let digest = sum.finish();
     Ok(if scans { digest } else { format!("{WITHOUT_SCANS}{}", &digest[1..]) })
 }

@@ -3,6 +3,7 @@
 use plimsoll_mysql::server::Session;
 use wal::{LogReader, Lsn};
 
+use super::ddl::overrides;
 use super::worker::LOCK_SOON;
 use super::{Error, checkpoint, history, intent, parked};
 
@@ -17,7 +18,7 @@ pub enum Rest {
     Prepared(String),
 }
 
-/// Looks, and keeps appliers away until the session ends.
+/// Looks, reverts the overrides that an interrupted applier has left, and keeps appliers away until the session ends.
 ///
 /// # Errors
 /// [`Error::Busy`] while one applies; [`Error::FormerSource`], [`Error::OtherCluster`], [`Error::Unplaced`] where
@@ -30,6 +31,8 @@ pub async fn at_rest(session: &mut Session, reader: &LogReader) -> Result<Rest, 
         return Err(Error::Unplaced { example: "plimsoll.checkpoint is empty".to_owned() });
     };
     let applied = found.replica_of(reader.cluster())?;
+    session.without_binlog().await?;
+    overrides::revert(session).await?;
     if let Some(applied) = applied {
         history::is_ours(reader, applied).await?;
     }

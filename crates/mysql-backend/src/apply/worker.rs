@@ -94,8 +94,9 @@ impl Standing {
         if session.value(LOCK).await?.as_deref() != Some("1") {
             return Err(Error::Busy);
         }
-        alone(&mut session).await?;
+        // Also where native replication has taken over since the last applier.
         overrides::revert(&mut session).await?;
+        alone(&mut session).await?;
         let applied = match checkpoint::read(&mut session).await? {
             None => first_start(&mut session, parts).await?,
             Some(found) => found.replica_of(parts.reader.cluster())?,

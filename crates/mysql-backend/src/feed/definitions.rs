@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
 
 use plimsoll_mysql::changes::{DeclaredColumns, Table, may_set_savepoint};
 use plimsoll_mysql::server::{Row, quote, text};
@@ -13,6 +14,9 @@ const PROGRAMS: &str = "SELECT * FROM (SELECT ROUTINE_TYPE AS kind,ROUTINE_DEFIN
     FROM information_schema.TRIGGERS) programs \
     WHERE UPPER(body) LIKE '%SAVEPOINT%' OR UPPER(body) LIKE '%CALL%'";
 
+/// A server that did not answer is not asked again for this long, since each attempt may wait for a timeout.
+const RETRY_AFTER: Duration = Duration::from_secs(60);
+
 type Query = dyn Fn(&str) -> Option<Vec<Row>> + Send + Sync;
 
 /// One feed's view of the server's definitions. The default has no server, and knows nothing.
@@ -21,6 +25,7 @@ pub struct Definitions {
     query: Option<Box<Query>>,
     /// Results by their query, since the last DDL.
     results: Mutex<HashMap<String, Arc<[Row]>>>,
+    failed_at: Mutex<Option<Instant>>,
 }
 
 impl fmt::Debug for Definitions {
@@ -32,7 +37,7 @@ impl fmt::Debug for Definitions {
 impl Definitions {
     /// `query` runs a SELECT on the feed's thread, and returns `None` if the server does not answer.
     pub fn new(query: impl Fn(&str) -> Option<Vec<Row>> + Send + Sync + 'static) -> Definitions {
-        Definitions { query: Some(Box::new(query)), results: Mutex::default() }
+        Definitions { query: Some(Box::new(query)), ..Definitions::default() }
     }
 
     /// Called at each DDL.
@@ -62,7 +67,12 @@ impl Definitions {
         if let Some(rows) = self.results().get(sql) {
             return Arc::clone(rows);
         }
+        let mut failed_at = self.failed_at.lock().unwrap_or_else(PoisonError::into_inner);
+        if failed_at.is_some_and(|at| at.elapsed() < RETRY_AFTER) {
+            return Arc::default();
+        }
         let Some(rows) = self.query.as_ref().and_then(|query| query(sql)) else {
+            *failed_at = Some(Instant::now());
             return Arc::default();
         };
         Arc::clone(self.results().entry(sql.to_owned()).or_insert(rows.into()))
@@ -88,6 +98,18 @@ mod tests {
         let row = |program: &[&str; 2]| program.iter().map(|it| Some((*it).into())).collect();
         let rows: Vec<Row> = programs.iter().map(row).collect();
         Definitions::new(move |_| Some(rows.clone())).has_nested_savepoint("A")
+    }
+
+    #[test]
+    fn a_server_that_is_down_is_not_asked_for_each_transaction() {
+        let asked = Arc::new(Mutex::new(0));
+        let counter = Arc::clone(&asked);
+        let definitions = Definitions::new(move |_| {
+            *counter.lock().unwrap() += 1;
+            None
+        });
+        assert!(!definitions.has_nested_savepoint("A") && !definitions.has_nested_savepoint("B"));
+        assert_eq!(*asked.lock().unwrap(), 1);
     }
 
     #[test]

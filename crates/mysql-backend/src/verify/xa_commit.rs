@@ -69,11 +69,11 @@ impl Unfinished {
     /// Keeps in `doubtful` the ids whose XA COMMIT may be invisible. [pure]
     fn note(&self, record: &Record, up_to: &BinlogPosition, doubtful: &mut BTreeSet<String>) {
         let Body::Transaction(transaction) = &record.body else { return };
-        if transaction.end > *up_to {
+        if transaction.end > *up_to.max(&self.position) {
             return;
         }
         match transaction.class {
-            TransactionClass::XaCommit => {
+            TransactionClass::XaCommit if transaction.end <= *up_to => {
                 let xid = xid(transaction).unwrap_or_default();
                 if transaction.end > self.position || self.xids.contains(&xid) {
                     doubtful.insert(xid);
@@ -142,6 +142,8 @@ mod tests {
             (30, "b", 40, true),
             (40, "a", 40, false),
             (50, "a", 50, true),
+            (30, "ab", 20, true),
+            (50, "a", 30, true),
         ] {
             let xids = listed.bytes().map(|name| xid_text(&[name], &[], 1)).collect();
             let (unfinished, mut doubtful) =

@@ -30,9 +30,10 @@ impl Definer {
         let Some((user, host)) = name.rsplit_once('@').filter(|(_, host)| !host.is_empty()) else {
             return Ok(None);
         };
+        // After an upgrade of MariaDB, the `mysql.user` view may have a collation that conflicts with the session's.
         let excluded = match session.family() {
             Family::Mariadb => {
-                "is_role='Y' OR CONCAT('''',User,'''@''',Host,'''') COLLATE utf8_bin IN \
+                "BINARY is_role='Y' OR BINARY CONCAT('''',User,'''@''',Host,'''') IN \
                  (SELECT GRANTEE FROM information_schema.USER_PRIVILEGES WHERE \
                  PRIVILEGE_TYPE='READ_ONLY ADMIN' OR PRIVILEGE_TYPE='SUPER' /*M!101100 AND FALSE */)"
             }
@@ -101,6 +102,8 @@ pub async fn bypass_read_only(session: &mut Session, definers: &[Definer]) -> Re
     }
     sql.extend((family == Family::Mysql).then(|| Change::Role.record(ROLE, "%")));
     sql.push("COMMIT".to_owned());
+    // MariaDB's accounts are not in InnoDB, so they could survive a crash that loses an unflushed record.
+    sql.extend((family == Family::Mariadb).then(|| "FLUSH LOCAL ENGINE LOGS".to_owned()));
     sql.extend(definers.iter().map(|it| format!("ALTER USER {} ACCOUNT LOCK", it.name())));
     session.execute_unbounded(sql.join(";")).await?;
     wait_for_logins(session).await?;

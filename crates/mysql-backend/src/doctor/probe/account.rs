@@ -82,7 +82,7 @@ async fn mysql_holders(session: &mut Session, names: &[String]) -> Result<Vec<St
 /// MariaDB shows a role's privileges, with those of its roles, only with SHOW GRANTS.
 async fn mariadb_holders(session: &mut Session) -> Result<Vec<String>, Error> {
     let mut holders = Vec::new();
-    for role in session.rows("SELECT User FROM mysql.user WHERE is_role = 'Y'").await? {
+    for role in session.rows("SELECT User FROM mysql.user WHERE BINARY is_role = 'Y'").await? {
         let role = text(&role, 0);
         let show = [b"SHOW GRANTS FOR ", &*quote_name(role.as_bytes())].concat();
         let mut may = Account::default();
