@@ -4,6 +4,7 @@
 pub(super) mod charset;
 pub(super) mod default_database;
 pub(super) mod first_release;
+mod grant_tables;
 pub(super) mod grants;
 pub(super) mod outcome;
 pub(super) mod overrides;

@@ -7,7 +7,7 @@ pub mod objects;
 
 use plimsoll_mysql::server::{Error, Family, Session, quote, text};
 
-use super::default_database;
+use super::{default_database, grant_tables};
 use crate::apply::statement::{Granted, Statement};
 
 /// The agent's role while it administers another one on MariaDB.
@@ -75,20 +75,24 @@ impl Override {
         let sql = match self {
             Override::RoleAdmin => format!(
                 "CREATE ROLE {ROLE};INSERT INTO mysql.roles_mapping (Host,User,Role,Admin_option) \
-                 VALUES ('','{ROLE}',{},'Y');FLUSH PRIVILEGES",
+                 VALUES ('','{ROLE}',{},'Y')",
                 quote(role)
             ),
             Override::Proxy => format!(
                 "INSERT IGNORE INTO mysql.proxies_priv (Host,User,Proxied_host,Proxied_user,With_grant,Grantor) \
                  SELECT Host,User,'','',1,'{GRANTOR}' FROM mysql.user \
-                 WHERE CAST(CONCAT(User,'@',Host) AS BINARY)=CAST(CURRENT_USER() AS BINARY);FLUSH PRIVILEGES"
+                 WHERE CAST(CONCAT(User,'@',Host) AS BINARY)=CAST(CURRENT_USER() AS BINARY)"
             ),
             Override::PasswordHashes => "SET GLOBAL strict_password_validation=0".to_owned(),
             Override::FunctionCreators => "SET GLOBAL log_bin_trust_function_creators=1".to_owned(),
             Override::LocalInfile => "SET GLOBAL local_infile=1".to_owned(),
             Override::Objects => return Ok(()),
         };
-        session.execute_unbounded(sql).await.map(drop)
+        session.execute_unbounded(sql).await?;
+        if matches!(self, Override::RoleAdmin | Override::Proxy) {
+            grant_tables::flush(session).await?;
+        }
+        Ok(())
     }
 
     /// Restores the check, and deletes its record.
@@ -96,8 +100,11 @@ impl Override {
         if self == Override::Objects {
             objects::revert(session).await?;
         }
-        let sql =
-            format!("{};DELETE FROM plimsoll.intent WHERE id={}", self.reverting(), self.row().0);
+        session.execute_unbounded(self.reverting()).await?;
+        if self == Override::Proxy {
+            grant_tables::flush(session).await?;
+        }
+        let sql = format!("DELETE FROM plimsoll.intent WHERE id={}", self.row().0);
         session.execute_unbounded(sql).await.map(drop)
     }
 
@@ -105,7 +112,7 @@ impl Override {
         match self {
             Override::RoleAdmin => format!("DROP ROLE IF EXISTS {ROLE}"),
             Override::Proxy => {
-                format!("DELETE FROM mysql.proxies_priv WHERE Grantor='{GRANTOR}';FLUSH PRIVILEGES")
+                format!("DELETE FROM mysql.proxies_priv WHERE Grantor='{GRANTOR}'")
             }
             Override::PasswordHashes => "SET GLOBAL strict_password_validation=1".to_owned(),
             Override::FunctionCreators => "SET GLOBAL log_bin_trust_function_creators=0".to_owned(),
