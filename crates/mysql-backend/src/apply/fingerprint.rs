@@ -22,6 +22,29 @@ const ACCOUNTS: &str = "CHECKSUM TABLE mysql.user,mysql.global_priv,mysql.db,mys
     mysql.columns_priv,mysql.procs_priv,mysql.proxies_priv,mysql.roles_mapping,mysql.role_edges,\
     mysql.default_roles,mysql.global_grants,mysql.servers,mysql.func";
 
+const ROUTINE: &[&str] = &["PROCEDURE", "FUNCTION", "PACKAGE"];
+
+/// Keywords, and the columns, table and name column of `information_schema` to read for a statement that has one of
+/// them. MariaDB answers by opening every routine or table on the server.
+const DEFINITIONS: [(&[&str], &str, &str, &str); 5] = [
+    (&["DATABASE", "SCHEMA"], "*", "SCHEMATA", "SCHEMA_NAME"),
+    (
+        ROUTINE,
+        "ROUTINE_SCHEMA,ROUTINE_NAME,ROUTINE_TYPE,ROUTINE_DEFINITION,SQL_MODE,DEFINER,LAST_ALTERED",
+        "ROUTINES",
+        "ROUTINE_NAME",
+    ),
+    (ROUTINE, "*", "PARAMETERS", "SPECIFIC_NAME"),
+    (&["TRIGGER"], "*", "TRIGGERS", "TRIGGER_NAME"),
+    (
+        &["EVENT"],
+        "EVENT_SCHEMA,EVENT_NAME,EVENT_DEFINITION,INTERVAL_VALUE,INTERVAL_FIELD,EXECUTE_AT,STARTS,\
+         ENDS,SQL_MODE,DEFINER,EVENT_COMMENT,LAST_ALTERED",
+        "EVENTS",
+        "EVENT_NAME",
+    ),
+];
+
 /// Further objects of MySQL, each listed for the statements that have its keyword.
 const MYSQL_OBJECTS: [(&str, &str); 2] = [
     (
@@ -74,22 +97,12 @@ pub async fn of_catalog(
     );
     let ids = session.rows(ids).await;
     sum.add(ids.map_err(|error| error.or_privilege("read InnoDB's table ids", "PROCESS"))?);
-    for (columns, table, name) in [
-        ("*", "SCHEMATA", "SCHEMA_NAME"),
-        (
-            "ROUTINE_SCHEMA,ROUTINE_NAME,ROUTINE_TYPE,ROUTINE_DEFINITION,SQL_MODE,DEFINER,LAST_ALTERED",
-            "ROUTINES",
-            "ROUTINE_NAME",
-        ),
-        ("*", "PARAMETERS", "SPECIFIC_NAME"),
-        ("*", "TRIGGERS", "TRIGGER_NAME"),
-        (
-            "EVENT_SCHEMA,EVENT_NAME,EVENT_DEFINITION,INTERVAL_VALUE,INTERVAL_FIELD,EXECUTE_AT,STARTS,\
-          ENDS,SQL_MODE,DEFINER,EVENT_COMMENT,LAST_ALTERED",
-            "EVENTS",
-            "EVENT_NAME",
-        ),
-    ] {
+    let is_named = |word: &str| names.iter().any(|name| name.eq_ignore_ascii_case(word));
+    for (keywords, columns, table, name) in DEFINITIONS {
+        if !scans && !keywords.iter().any(|word| is_named(word)) {
+            sum.add(Vec::new());
+            continue;
+        }
         let sql =
             format!("SELECT {columns} FROM information_schema.{table} WHERE {name} IN ({list})");
         sum.add(match session.rows(sql).await {
@@ -99,7 +112,6 @@ pub async fn of_catalog(
         });
     }
     let others = tables(session, &list, scans, &mut sum).await?;
-    let is_named = |word: &str| names.iter().any(|name| name.eq_ignore_ascii_case(word));
     let (swaps, empties) = (is_named("RENAME") || is_named("EXCHANGE"), is_named("TRUNCATE"));
     if !scans && (swaps || empties) {
         sizes(session, &others, swaps, &mut sum).await?;
