@@ -22,6 +22,8 @@ pub enum Problem {
     Ours(String),
     /// The native replica has stopped, or differs from the source. It is no oracle from here on.
     Native(String),
+    /// Both replicas differ from the source in the same way, so the native one is still an oracle.
+    Both(String),
 }
 
 pub struct Cluster {
@@ -120,7 +122,9 @@ impl Cluster {
         }
         let legend = "the native replica (+) differs from the source (-)";
         let drift = snapshot::difference(&native, &source, None);
-        Ok(drift.map(|text| Problem::Native(format!("{legend}:{text}"))))
+        let alike = snapshot::difference(&ours, &native, None).is_none();
+        let problem = if alike { Problem::Both } else { Problem::Native };
+        Ok(drift.map(|text| problem(format!("{legend}:{text}"))))
     }
 
     async fn native_error(&mut self) -> Result<Option<String>> {

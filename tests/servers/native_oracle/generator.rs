@@ -138,6 +138,10 @@ impl<'a> Generator<'a> {
     fn decorate(&mut self, words: &[&str]) -> Result<String> {
         let lower_case = self.random.pick(0..2) == 0;
         let mut text = self.expand("{leading_comment}")?;
+        // MariaDB logs these statements anew. It misses an IF EXISTS in an executable comment, or copies the comment.
+        let regenerated = self.sessions[self.session]["flavor"] == "mariadb"
+            && words.first() == Some(&"DROP")
+            && words.iter().any(|word| ["TABLE", "SEQUENCE"].contains(word));
         for (index, word) in words.iter().enumerate() {
             // The first words are those from which an applier might guess what a statement does.
             let odds = if index < 5 { 4 } else { 20 };
@@ -147,9 +151,7 @@ impl<'a> Generator<'a> {
             }
             let keyword = word.bytes().all(|byte| byte.is_ascii_uppercase() || byte == b'_');
             let word = if keyword && lower_case { word.to_lowercase() } else { (*word).to_owned() };
-            // MariaDB misses an IF EXISTS in an executable comment, and logs DROP with a second one.
-            let wrap = keyword && !word.eq_ignore_ascii_case("IF");
-            text += &match wrap && self.random.pick(0..odds * 3) == 0 {
+            text += &match keyword && !regenerated && self.random.pick(0..odds * 3) == 0 {
                 true => format!("{} {word} */", self.expand("{executable_comment}")?),
                 false => word,
             };

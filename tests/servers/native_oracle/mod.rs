@@ -84,7 +84,7 @@ async fn replicas_agree(family: Family) -> Result<()> {
     for case in grammar.alternatives(REGRESSIONS, &flags)?.iter().filter(|_| options.regressions) {
         let mut round = Round::new(&grammar, family, 0);
         let problem = round.fixed(&mut cluster, case).await?;
-        if let Some(Problem::Ours(text) | Problem::Native(text)) = &problem {
+        if let Some(Problem::Ours(text) | Problem::Native(text) | Problem::Both(text)) = &problem {
             failures.push(format!("a regression case failed:\n{}\n{text}", round.recent()));
         }
         cluster = emptied(cluster, problem.is_some(), family, &catalog).await?;
@@ -101,6 +101,7 @@ async fn replicas_agree(family: Family) -> Result<()> {
         let problem = outcome.with_context(|| format!("{place}:\n{}\n", round.recent()))?;
         match &problem {
             None => println!("{place}: equal, {:.0?}", began.elapsed()),
+            Some(Problem::Both(text)) => println!("{place}: the replicas are equal, but {text}"),
             Some(Problem::Native(text)) => {
                 println!("{place}: round abandoned, {text}");
                 abandoned += 1;

@@ -38,7 +38,7 @@ impl<'a> Round<'a> {
         cluster.check().await
     }
 
-    /// Runs random scenarios until the first problem. Adds those after which the servers were equal to `compared`.
+    /// Runs random scenarios until the replicas stop or disagree. Adds those after which they agreed to `compared`.
     pub async fn random(
         &mut self,
         cluster: &mut Cluster,
@@ -47,23 +47,29 @@ impl<'a> Round<'a> {
     ) -> Result<Option<Problem>> {
         cluster.set_replica_binlog(self.seed % 2 == 1).await?;
         self.clients.run(cluster, "setup", &self.generator.plain("{setup}")?).await?;
-        let mut sent = 0;
+        let (mut sent, mut drift) = (0, None);
         for due in (INTERVAL..=STATEMENTS).step_by(INTERVAL) {
             let mut tally = Tally::default();
             while sent + tally.sent() < due {
                 let (kind, steps) = self.generator.next(kinds)?;
                 tally.add(self.clients.run(cluster, kind, &steps).await?);
             }
-            if let Some(problem) = cluster.check().await? {
-                self.clients.disconnect_all(cluster).await?;
-                return Ok(Some(problem));
+            match cluster.check().await? {
+                None => {}
+                Some(Problem::Both(text)) => drift = drift.or(Some(Problem::Both(text))),
+                Some(problem) => {
+                    self.clients.disconnect_all(cluster).await?;
+                    return Ok(Some(problem));
+                }
             }
+            let with = if drift.is_some() { "each other" } else { "the source" };
+            self.clients.transcript.push(format!("-- the replicas agree with {with}"));
             self.equal_at = self.clients.transcript.len();
             sent += tally.sent();
             compared.add(tally);
         }
         self.clients.disconnect_all(cluster).await?;
-        Ok(None)
+        Ok(drift)
     }
 
     /// The steps since the servers were last equal.
