@@ -16,7 +16,7 @@ mod status;
 use std::pin::Pin;
 
 use anyhow::Context;
-use plimsoll_node::config::RouterConfig;
+use plimsoll_node::config::{RouterConfig, RouterOptions};
 use plimsoll_node::http::Door;
 use plimsoll_node::metrics::Exporter;
 use plimsoll_node::renewal::{Doors, Renewals};
@@ -27,7 +27,7 @@ use tracing::info;
 use self::fleet::Fleet;
 use self::status::Watched;
 
-/// Runs a router until `stop`.
+/// Runs a router until `stop`. Only `plimsoll router` reads the `consistency` keys and `router.http`.
 ///
 /// # Errors
 /// A port is taken, or a certificate cannot be used.
@@ -36,20 +36,32 @@ pub async fn run(
     renewals: Renewals,
     stop: CancellationToken,
 ) -> anyhow::Result<()> {
-    boxed(config, renewals, stop).await
+    run_with_options((config, RouterOptions::default()), renewals, stop).await
+}
+
+/// As [`run`], with the keys that [`RouterConfig`] has no field for.
+#[doc(hidden)]
+pub async fn run_with_options(
+    (config, options): (RouterConfig, RouterOptions),
+    renewals: Renewals,
+    stop: CancellationToken,
+) -> anyhow::Result<()> {
+    boxed(config, options, renewals, stop).await
 }
 
 /// The box makes this crate compile the future. Otherwise every crate that awaits it compiles it again.
 fn boxed(
     config: RouterConfig,
+    options: RouterOptions,
     renewals: Renewals,
     stop: CancellationToken,
 ) -> Pin<Box<dyn Future<Output = anyhow::Result<()>> + Send>> {
-    Box::pin(run_router(config, renewals, stop))
+    Box::pin(run_router(config, options, renewals, stop))
 }
 
 async fn run_router(
     config: RouterConfig,
+    _options: RouterOptions,
     renewals: Renewals,
     stop: CancellationToken,
 ) -> anyhow::Result<()> {

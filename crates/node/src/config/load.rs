@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 use super::error::Problem;
 use super::raw::{RawCluster, RawConfig, RawMode};
 use super::{
-    AgentConfig, ClusterConfig, Config, CoordinatorConfig, Error, RouterConfig, Secret, TlsFiles,
-    agent, coordinator, http, router,
+    AgentConfig, ClusterConfig, Config, CoordinatorConfig, Error, RouterConfig, RouterOptions,
+    Secret, TlsFiles, agent, coordinator, http, router, router_options,
 };
 use crate::text_file::{self, BOM};
 
@@ -129,6 +129,24 @@ impl Config {
         path: &Path,
         env: &dyn Fn(&str) -> Option<String>,
     ) -> Result<Config, Error> {
+        Config::parse_with_options(text, path, env).map(|(config, _)| config)
+    }
+
+    /// The router's table, with the keys that [`RouterConfig`] has no field for.
+    #[doc(hidden)]
+    pub fn load_router(path: &Path) -> Result<(RouterConfig, RouterOptions), Error> {
+        let text = text_file::read(path)
+            .map_err(|source| Error::Read { file: path.to_owned(), source })?;
+        let (config, options) =
+            Config::parse_with_options(&text, path, &|name| std::env::var(name).ok())?;
+        Ok((config.into_router()?, options))
+    }
+
+    pub(super) fn parse_with_options(
+        text: &str,
+        path: &Path,
+        env: &dyn Fn(&str) -> Option<String>,
+    ) -> Result<(Config, RouterOptions), Error> {
         let raw = parse_raw(text, path)?;
         let folder = path.parent().unwrap_or(Path::new("")).to_owned();
         let files = Files { folder, env };
@@ -189,7 +207,7 @@ fn parse_raw(text: &str, path: &Path) -> Result<RawConfig, Error> {
     })
 }
 
-fn validate(raw: RawConfig, path: &Path, files: &Files) -> Result<Config, Fault> {
+fn validate(raw: RawConfig, path: &Path, files: &Files) -> Result<(Config, RouterOptions), Fault> {
     let cluster = validate_cluster(raw.cluster, files)?;
     let http = raw.http.map(|raw| http::validate(raw, files)).transpose()?;
     let agent = raw
@@ -200,14 +218,16 @@ fn validate(raw: RawConfig, path: &Path, files: &Files) -> Result<Config, Fault>
         .coordinator
         .map(|raw| coordinator::validate(raw, cluster.clone(), http.clone(), files))
         .transpose()?;
+    let options = raw.router.as_ref().map(|raw| router_options::validate(raw, http.clone()));
+    let options = options.transpose()?.unwrap_or_default();
     let router = raw
         .router
         .map(|raw| router::validate(raw, cluster.clone(), http.clone(), files))
         .transpose()?;
     let config = Config { path: path.to_owned(), cluster, http, agent, coordinator, router };
-    check_ports(&config)?;
+    check_ports(&config, &options)?;
     at("agent.name", check_membership(&config))?;
-    Ok(config)
+    Ok((config, options))
 }
 
 fn validate_cluster(raw: RawCluster, files: &Files) -> Result<ClusterConfig, Fault> {
@@ -227,7 +247,7 @@ fn validate_cluster(raw: RawCluster, files: &Files) -> Result<ClusterConfig, Fau
 }
 
 /// Roles of one file run on one machine: no two may listen on one address.
-fn check_ports(config: &Config) -> Result<(), Fault> {
+fn check_ports(config: &Config, options: &RouterOptions) -> Result<(), Fault> {
     let mut listeners: Vec<(&'static str, &str)> = Vec::new();
     if let Some(agent) = &config.agent {
         listeners.extend([("agent.listen", &*agent.listen), ("agent.http", &*agent.http)]);
@@ -239,6 +259,7 @@ fn check_ports(config: &Config) -> Result<(), Fault> {
     if let Some(router) = &config.router {
         listeners.push(("router.listen", &router.listen));
         listeners.extend(router.query.iter().map(|query| ("router.query.http", &*query.http)));
+        listeners.extend(options.http.iter().map(|(address, _)| ("router.http", &**address)));
     }
     for (index, (key, address)) in listeners.iter().enumerate() {
         if let Some((other, _)) = listeners[..index].iter().find(|(_, earlier)| earlier == address)

@@ -23,6 +23,7 @@ mod query;
 mod raw;
 mod reference;
 mod router;
+mod router_options;
 mod secret;
 mod server;
 mod start;
@@ -48,6 +49,8 @@ pub use raw::schema;
 #[doc(hidden)]
 pub use reference::reference;
 pub use router::{RouterConfig, RouterTls, RouterUser};
+#[doc(hidden)]
+pub use router_options::RouterOptions;
 pub use secret::Secret;
 pub use server::{ServerConfig, TlsMode};
 pub use start::StartAt;

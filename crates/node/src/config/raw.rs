@@ -9,6 +9,7 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 
 use super::Promote;
+use super::router_options::DefaultLevel;
 use super::units::{DurationText, OrOff, SizeText};
 use crate::cluster::{AckWhen, DomainName, MemberName};
 
@@ -25,7 +26,7 @@ pub fn schema() -> String {
 #[schemars(title = "plimsoll")]
 pub(super) struct RawConfig {
     pub cluster: RawCluster,
-    /// Authentication for the HTTP ports. Required for an agent, a coordinator and `[router.query]`.
+    /// Authentication for the HTTP ports. Required for an agent, a coordinator, `router.http` and `[router.query]`.
     pub http: Option<RawHttp>,
     /// For `plimsoll agent`.
     pub agent: Option<RawAgent>,
@@ -321,6 +322,11 @@ pub(super) struct RawRouter {
     pub listen: String,
     /// `host:port` of each coordinator.
     pub coordinators: Vec<String>,
+    /// `host:port` for health, status and metrics. Needs `[http]`.
+    pub http: Option<String>,
+    /// The default consistency level of reads: "session", "strong", "bounded=DURATION" or "eventual".
+    /// Default: "session".
+    pub consistency: Option<DefaultLevel>,
     /// Maximum number of client sessions. Default: 1000.
     #[serde(default = "connections")]
     pub connections: usize,
@@ -395,6 +401,8 @@ pub(super) struct RawRouterUser {
     pub server_password_file: Option<PathBuf>,
     /// Environment variable with the password of `server_user`, instead of the file.
     pub server_password_env: Option<String>,
+    /// This user's default consistency level. Default: `router.consistency`.
+    pub consistency: Option<DefaultLevel>,
 }
 
 fn connections() -> usize {
