@@ -5,7 +5,7 @@ use bytes::{Bytes, BytesMut};
 use crate::router::mysql::answer::{Answer, Expected, Seen};
 use crate::router::mysql::ok::{OkPacket, Wants};
 use crate::router::mysql::statements::{ConnectionNumber, Statements};
-use crate::router::mysql::{attributes, door};
+use crate::router::mysql::{attributes, door, parameters};
 
 /// What a client sends, without the heads of its packets: a login, another one on the same connection, a
 /// query with attributes, the execution of a prepared statement.
@@ -16,10 +16,10 @@ pub fn command(bytes: &[u8]) {
         let taken: usize = attributes.iter().map(|(name, value)| name.len() + value.len()).sum();
         assert!(taken + sql.len() <= bytes.len());
     }
-    let Some((&parameters, payload)) = bytes.split_first() else { return };
+    let Some((&count, payload)) = bytes.split_first() else { return };
     for attributes in [false, true] {
         let (mut all, here) = (Statements::default(), ConnectionNumber(1));
-        all.add(Bytes::new(), u16::from(parameters), (here, 7));
+        all.add(Bytes::new(), u16::from(count), (here, 7));
         let mut payload = payload.to_vec();
         if let Some(id) = payload.get_mut(1..5) {
             id.copy_from_slice(&[1, 0, 0, 0]);
@@ -31,6 +31,9 @@ pub fn command(bytes: &[u8]) {
         let statement = all.get(1, "fuzzing").expect("it was added");
         let sent = statement.execute(&payload, &execution, 7);
         assert!(sent.len() >= payload.len() && sent[1..5] == [7, 0, 0, 0]);
+        if let Ok(values) = parameters::read(&sent, count.into(), attributes) {
+            assert_eq!(values.len(), usize::from(count));
+        }
     }
 }
 

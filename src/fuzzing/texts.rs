@@ -9,6 +9,7 @@ use wal::ClusterId;
 use crate::cluster::Shipper;
 use crate::config::Config;
 use crate::log::promise::{decode, encode};
+use crate::router::mysql::own_sql::{self, Request};
 use crate::router::statement::{Charset, Facts, Place, SqlMode, classify};
 use crate::server::Family;
 use crate::token::Token;
@@ -59,6 +60,11 @@ pub fn statement(bytes: &[u8]) {
         (true, false) => Charset::Plain,
         (true, true) => Charset::Shifting,
     };
+    match own_sql::parse(sql, &facts) {
+        Some(Request::Set(set)) => drop(set.bind(&[])),
+        Some(Request::Kill(_, id)) => drop(id.bind(&[]).map(|id| own_sql::integer(&id))),
+        _ => {}
+    }
     let verdict = classify(sql, &facts);
     let after_comment = classify(&[b"/**/\n", sql].concat(), &facts);
     assert_eq!(after_comment, verdict, "a comment changes nothing");

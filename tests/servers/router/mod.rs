@@ -8,6 +8,7 @@ mod hidden;
 mod session_state;
 mod hostile;
 mod orm;
+mod own_statements;
 mod sqlx;
 mod tokens;
 

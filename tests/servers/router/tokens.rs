@@ -44,6 +44,7 @@ async fn reads_see_writes_wherever_they_run(family: Family) -> Result<()> {
     let refused = reader.query_drop("SET plimsoll_consistency = 'sometimes'").await;
     ensure!(refused.is_err_and(|e| e.to_string().contains("sometimes")), "a wrong level is taken");
     one_transaction_sees_one_state(&mut writer, &mut reader).await?;
+    super::own_statements::take_parameters(&router, &mut writer).await?;
     writer.query_drop("DROP DATABASE w").await?;
     play.end().await
 }

@@ -63,7 +63,10 @@ pub fn of_execution<'a>(
 pub fn wish(attributes: Attributes<'_>) -> Result<Wish, BadWish> {
     let mut wish = Wish::default();
     for (name, value) in attributes {
-        if let Some(name) = name.strip_prefix(OWN) {
+        let Some(name) = name.strip_prefix(OWN) else { continue };
+        let name = if name == b"timestamp" { b"after" } else { name };
+        // An empty token is none.
+        if name != b"after" || !value.is_empty() {
             wish.say(&String::from_utf8_lossy(name), &String::from_utf8_lossy(value))?;
         }
     }

@@ -24,6 +24,8 @@ pub struct Client {
     pub manner: Manner,
     pub wants: Wants,
     pub fleet: Fleet,
+    /// The last command that was given to a server ended with an error.
+    pub failed: bool,
 }
 
 /// A write is done when its token is looked for: who asked for one does not wait for ever.
@@ -32,7 +34,8 @@ const TOKEN_WITHIN: std::time::Duration = std::time::Duration::from_secs(2);
 impl Client {
     pub fn new(pipe: Pipe, id: u32, from: IpAddr, guest: Guest, fleet: Fleet) -> Client {
         let Guest { user, manner, .. } = guest;
-        let mut client = Client { pipe, id, from, user, manner, wants: Wants::default(), fleet };
+        let wants = Wants::default();
+        let mut client = Client { pipe, id, from, user, manner, wants, fleet, failed: false };
         client.reset_wants();
         client
     }

@@ -6,7 +6,7 @@
 //!
 //! The way of a command: `listener` -> `door` (who is it) -> `session` (what is it) -> `places` (where
 //! does it run) -> `exchange` and `relay` (there and back). `answer`, `ok`, `state`, `statements`,
-//! `attributes`, `tracking` and `table` are pure.
+//! `attributes`, `own_sql`, `parameters`, `tracking` and `table` are pure.
 //!
 //! Invariants: a session's memory is bounded, whatever passes through it ([`command::HELD_MAX`],
 //! [`pipe`], [`statements`]); a slow side slows the other down; a command that is not known is an error,
@@ -33,6 +33,11 @@ mod listener;
 #[doc(hidden)]
 pub mod ok;
 mod own;
+mod own_prepared;
+#[doc(hidden)]
+pub mod own_sql;
+#[doc(hidden)]
+pub mod parameters;
 mod parse_context;
 mod pipe;
 mod places;

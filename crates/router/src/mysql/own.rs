@@ -1,5 +1,7 @@
 //! What the router answers by itself: `SHOW PLIMSOLL …`, `SET plimsoll_…`, KILL, and new beginnings.
 
+use std::pin::Pin;
+
 use bytes::BytesMut;
 
 use super::answer::Expected;
@@ -8,36 +10,107 @@ use super::command::Command;
 use super::door::{Door, Refused};
 use super::error::Error;
 use super::ok::Status;
+use super::own_sql::{self, Assignments, KillMode, Request};
+use super::parameters::Value;
 use super::places::Errand;
 use super::session::{Session, Stopped};
 use super::sessions::Sessions;
-use super::state::State;
-use super::table;
-use crate::level::Wish;
+use super::state::{State, query};
+use super::table::{self, Protocol};
+use crate::level::{BadWish, Wish};
 use crate::statement::{Facts, Own, Trace};
 
+/// The columns of a request's result.
+pub fn columns(request: &Request) -> &'static [&'static str] {
+    match request {
+        Request::Timestamp => &["plimsoll_timestamp"],
+        Request::Status => &["Variable_name", "Value"],
+        Request::Set(_) | Request::Kill(..) | Request::KillAtSource(_) => &[],
+    }
+}
+
 impl Session {
+    /// Answers a statement that only `classify` has recognized, such as one after a lone `;`.
     pub(super) async fn answer(&mut self, command: &mut Command, own: Own) -> Result<(), Stopped> {
-        match own {
+        let request = match own {
             Own::Set(wish) => {
                 self.reads.set(&wish, &self.shared.fleet)?;
                 self.say_ok(command);
+                return Ok(());
             }
-            Own::Timestamp => {
-                let token = self.token().await?;
-                self.say_table(command, &["plimsoll_timestamp"], &[vec![token]]);
+            Own::Kill { query, id } => {
+                return self.kill(command, id.into(), KillMode { query, soft: false }).await;
             }
-            Own::Status => {
-                let rows = self.told().await;
-                self.say_table(command, &["Variable_name", "Value"], &rows);
+            Own::Timestamp => Request::Timestamp,
+            Own::Status => Request::Status,
+        };
+        Box::pin(self.answer_request(command, request, &[], Protocol::Text)).await
+    }
+
+    pub(super) async fn answer_request(
+        &mut self,
+        command: &mut Command,
+        request: Request,
+        parameters: &[Value],
+        protocol: Protocol,
+    ) -> Result<(), Stopped> {
+        let rows = match &request {
+            Request::Timestamp => vec![vec![self.token().await?]],
+            Request::Status => self.told().await,
+            Request::Set(set) => return self.set_own(command, set, parameters).await,
+            Request::Kill(mode, id) => {
+                let id = id.bind(parameters).and_then(|id| own_sql::integer(&id));
+                return self.kill(command, id.ok_or(Error::Wish(BadWish::Kill))?, *mode).await;
             }
-            // The servers' own ids are lower: the source knows whom is meant, and who may.
-            Own::Kill { id, .. } if !Sessions::is_own(id) => {
-                self.at_home(command, &Errand::new(Expected::Results)).await?;
+            Request::KillAtSource(sql) => {
+                let sql = sql.bind(parameters).ok_or(Error::Wish(BadWish::Kill))?;
+                return self.run_at_source(&sql).await;
             }
-            Own::Kill { query, id } => self.kill(command, id, query).await?,
+        };
+        let manner = &self.client.manner;
+        let packets = table::table(columns(&request), &rows, protocol, self.status, manner);
+        self.say_packets(command, &packets);
+        Ok(())
+    }
+
+    /// As at a server, a SET that fails changes none of its variables.
+    async fn set_own(
+        &mut self,
+        command: &Command,
+        set: &Assignments,
+        parameters: &[Value],
+    ) -> Result<(), Stopped> {
+        let wish = set.bind(parameters).map_err(Error::Wish)?;
+        let Some(sql) = &set.for_server else {
+            self.reads.set(&wish, &self.shared.fleet)?;
+            self.say_ok(command);
+            return Ok(());
+        };
+        if let Some(token) = &wish.after {
+            self.shared.fleet.check(token)?;
+        }
+        let mut rest = Command::of(&query(sql, self.client.has_attributes()));
+        self.client.failed = false;
+        self.query_boxed(&mut rest).await?;
+        if !self.client.failed {
+            // The client has its OK, and the token was checked above.
+            drop(self.reads.set(&wish, &self.shared.fleet));
         }
         Ok(())
+    }
+
+    /// The named type ends the recursion through [`Session::answer`].
+    fn query_boxed<'a>(
+        &'a mut self,
+        command: &'a mut Command,
+    ) -> Pin<Box<dyn Future<Output = Result<(), Stopped>> + Send + 'a>> {
+        Box::pin(self.query(command))
+    }
+
+    /// Runs a statement without a result set in the place of the client's.
+    pub(super) async fn run_at_source(&mut self, sql: &[u8]) -> Result<(), Stopped> {
+        let mut command = Command::of(&query(sql, self.client.has_attributes()));
+        Box::pin(self.at_home(&mut command, &Errand::new(Expected::Results))).await.map(drop)
     }
 
     async fn token(&mut self) -> Result<String, Error> {
@@ -69,11 +142,11 @@ impl Session {
         rows.map(|(name, value)| vec![name.to_owned(), value]).to_vec()
     }
 
-    fn say_table(&mut self, command: &Command, columns: &[&str], rows: &[Vec<String>]) {
+    pub(super) fn say_packets(&mut self, command: &Command, packets: &[BytesMut]) {
         let mut sequence = command.sequence;
-        for packet in table::table(columns, rows, self.status, &self.client.manner) {
+        for packet in packets {
             sequence = sequence.wrapping_add(1);
-            self.client.pipe.put_packet(sequence, &packet);
+            self.client.pipe.put_packet(sequence, packet);
         }
     }
 
@@ -81,10 +154,18 @@ impl Session {
     pub(super) async fn process_kill(&mut self, command: &mut Command) -> Result<(), Stopped> {
         let id = command.payload().get(1..5).and_then(|id| <[u8; 4]>::try_from(id).ok());
         let id = id.ok_or(Error::Malformed { what: "COM_PROCESS_KILL" })?;
-        self.kill(command, u64::from(u32::from_le_bytes(id)), false).await
+        self.kill(command, u32::from_le_bytes(id).into(), KillMode::default()).await
     }
 
-    async fn kill(&mut self, command: &Command, id: u64, query: bool) -> Result<(), Stopped> {
+    async fn kill(&mut self, command: &Command, id: i128, mode: KillMode) -> Result<(), Stopped> {
+        // Some drivers read the greeting's id as a signed integer.
+        let id = if id < 0 { u64::from(id as u32) } else { id as u64 };
+        let query = mode.query;
+        if !Sessions::is_own(id) {
+            let (soft, what) =
+                (if mode.soft { "SOFT " } else { "" }, if query { "QUERY" } else { "CONNECTION" });
+            return self.run_at_source(format!("KILL {soft}{what} {id}").as_bytes()).await;
+        }
         let sessions = &self.shared.sessions;
         let Some(running) = sessions.kill(id, &self.client.user.name, query)? else {
             self.say_ok(command);

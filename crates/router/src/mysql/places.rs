@@ -405,6 +405,7 @@ impl Session {
             command.go_on_behind(&own);
         }
         self.shared.sessions.runs(self.client.id, None);
+        self.client.failed = !outcome.as_ref().is_ok_and(|outcome| outcome.failed.is_none());
         outcome
     }
 

@@ -158,6 +158,9 @@ impl Session {
     async fn carry_out(&mut self, command: &mut Command) -> Result<(), Stopped> {
         let number =
             *command.payload().first().ok_or(Error::Malformed { what: "empty command" })?;
+        if let Some(request) = self.own_request(command) {
+            return Box::pin(self.run_own(command, request)).await;
+        }
         match number {
             command::QUERY => self.query(command).await,
             command::PING => {
@@ -216,7 +219,7 @@ impl Session {
         Ok(verdict)
     }
 
-    async fn query(&mut self, command: &mut Command) -> Result<(), Stopped> {
+    pub(super) async fn query(&mut self, command: &mut Command) -> Result<(), Stopped> {
         let Verdict { place, wish } = if command.held {
             let sql = command.payload().get(1..).unwrap_or_default();
             let (said, sql) = self.attributes(sql)?;

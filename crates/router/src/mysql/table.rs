@@ -11,25 +11,65 @@ const UTF8MB4: u16 = 45;
 const LENGTH: u32 = 1024;
 const VAR_STRING: u8 = 253;
 
+/// How rows are encoded.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Protocol {
+    Text,
+    /// That of prepared statements.
+    Binary,
+}
+
 /// Packets of a result of texts, in order.
 pub fn table(
     columns: &[&str],
     rows: &[Vec<String>],
+    protocol: Protocol,
     status: Status,
     manner: &Manner,
 ) -> Vec<BytesMut> {
-    let deprecates_eof = manner.capabilities.contains(CapabilityFlags::CLIENT_DEPRECATE_EOF);
+    let mut packets = vec![packet(|to| put_lenenc(to, columns.len() as u64))];
+    packets.extend(definitions(columns, status, manner));
+    for row in rows {
+        packets.push(packet(|to| {
+            if protocol == Protocol::Binary {
+                // The header, and a NULL bitmap whose first two bits are unused.
+                to.put_bytes(0, 1 + (columns.len() + 2).div_ceil(8));
+            }
+            row.iter().for_each(|text| put_text(to, text.as_bytes()));
+        }));
+    }
+    packets.push(packet(|to| {
+        if deprecates_eof(manner) { ok(to, 0xfe, status) } else { eof(to, status) }
+    }));
+    packets
+}
+
+/// Packets of the answer to `COM_STMT_PREPARE`, for a statement whose parameters and columns are texts.
+pub fn prepared(
+    id: u32,
+    parameters: u16,
+    columns: &[&str],
+    status: Status,
+    manner: &Manner,
+) -> Vec<BytesMut> {
+    let mut packets = vec![packet(|to| {
+        to.put_u8(0);
+        to.put_u32_le(id);
+        to.put_u16_le(columns.len() as u16);
+        to.put_u16_le(parameters);
+        // A filler, and no warnings.
+        to.put_bytes(0, 3);
+    })];
+    packets.extend(definitions(&vec!["?"; usize::from(parameters)], status, manner));
+    packets.extend(definitions(columns, status, manner));
+    packets
+}
+
+fn definitions(names: &[&str], status: Status, manner: &Manner) -> Vec<BytesMut> {
     let extended = MariadbCapabilities::MARIADB_CLIENT_EXTENDED_METADATA;
     let extended = manner.mariadb_capabilities.contains(extended);
-    let mut packets = Vec::new();
-    let mut packet = |fill: &mut dyn FnMut(&mut BytesMut)| {
-        let mut packet = BytesMut::new();
-        fill(&mut packet);
-        packets.push(packet);
-    };
-    packet(&mut |to| put_lenenc(to, columns.len() as u64));
-    for name in columns {
-        packet(&mut |to| {
+    let definition = |name: &&str| {
+        packet(|to| {
             for text in ["def", "", "", "", name, ""] {
                 put_text(to, text.as_bytes());
             }
@@ -42,16 +82,23 @@ pub fn table(
             to.put_u8(VAR_STRING);
             // Flags, decimals, and two bytes that mean nothing.
             to.put_bytes(0, 5);
-        });
+        })
+    };
+    let mut packets: Vec<BytesMut> = names.iter().map(definition).collect();
+    if !names.is_empty() && !deprecates_eof(manner) {
+        packets.push(packet(|to| eof(to, status)));
     }
-    if !deprecates_eof {
-        packet(&mut |to| eof(to, status));
-    }
-    for row in rows {
-        packet(&mut |to| row.iter().for_each(|text| put_text(to, text.as_bytes())));
-    }
-    packet(&mut |to| if deprecates_eof { ok(to, 0xfe, status) } else { eof(to, status) });
     packets
+}
+
+fn deprecates_eof(manner: &Manner) -> bool {
+    manner.capabilities.contains(CapabilityFlags::CLIENT_DEPRECATE_EOF)
+}
+
+fn packet(fill: impl FnOnce(&mut BytesMut)) -> BytesMut {
+    let mut packet = BytesMut::new();
+    fill(&mut packet);
+    packet
 }
 
 fn eof(to: &mut BytesMut, status: Status) {

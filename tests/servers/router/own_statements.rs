@@ -1,0 +1,41 @@
+//! The router's own statements, as text and prepared.
+
+use mysql_async::prelude::Queryable;
+use mysql_async::{Conn, Error, Value};
+
+use super::connect;
+use super::tokens::status;
+use crate::support::playground::Router;
+use crate::support::{Context, Result, ensure};
+
+/// `writer` has written something.
+pub async fn take_parameters(router: &Router, writer: &mut Conn) -> Result<()> {
+    let show = "SHOW PLIMSOLL TIMESTAMP";
+    let token: String = writer.exec_first(show, ()).await?.context("no row")?;
+    let mut conn = connect(router).await?;
+    let set = conn.prep("SET plimsoll_timestamp = ?").await?;
+    ensure!(set.num_params() == 1 && token.len() == 28, "{set:?} {token:?}");
+    for value in [Value::from(&token), Value::from(""), Value::NULL] {
+        conn.exec_drop(&set, (value,)).await?;
+    }
+    conn.query_drop("SET plimsoll_timestamp = ''").await?;
+    for bad in [Value::from("a'; DROP TABLE w.t; --"), Value::from(7), Value::from(&token[..27])] {
+        let refused = conn.exec_drop(&set, (bad,)).await;
+        ensure!(matches!(&refused, Err(Error::Server(e)) if e.code == 1231), "{refused:?}");
+    }
+    conn.close(set).await?;
+    let rows: Vec<(String, String)> = conn.exec("SHOW PLIMSOLL STATUS", ()).await?;
+    ensure!(rows.iter().any(|(name, value)| name == "timestamp" && value.len() == 28), "{rows:?}");
+
+    conn.exec_drop("SET time_zone = '+02:00', plimsoll_consistency = ?", ("eventual",)).await?;
+    for refused in [
+        "SET plimsoll_consistency = 'strong', time_zone = 'nowhere'",
+        "SET time_zone = '+03:00', plimsoll_consistency = 'strong', plimsoll_timestamp = 'a'",
+    ] {
+        ensure!(conn.query_drop(refused).await.is_err(), "{refused}");
+    }
+    let zone: Option<String> = conn.query_first("SELECT @@time_zone").await?;
+    let level = status(&mut conn, "consistency").await?;
+    ensure!(zone.as_deref() == Some("+02:00") && level == "eventual", "{zone:?} {level}");
+    Ok(conn.disconnect().await?)
+}
