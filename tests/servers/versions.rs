@@ -5,6 +5,7 @@ use std::time::Duration;
 use super::coverage::run::written;
 use super::doctor::ran;
 use super::failover::{follows, succeeded, verb};
+use super::router::tls::clients_connect_with_their_defaults;
 use crate::coverage::types;
 use crate::support::ledger::Ledger;
 use crate::support::{
@@ -41,7 +42,13 @@ fn mysql_9() {
 async fn types_failover_verify(family: Family, series: &str) -> Result<()> {
     let arguments =
         ["--server-version", series, "--promote", "auto", "--replicas", "1", "--witnesses", "1"];
-    let play = Playground::start_with(family, &arguments).await?;
+    // Each flavor's newest client comes with these servers.
+    let has_client = ["11.8", "9"].contains(&series);
+    let routers = ["--routers", if has_client { "1" } else { "0" }];
+    let play = Playground::start_with(family, &[&arguments[..], &routers].concat()).await?;
+    if has_client {
+        clients_connect_with_their_defaults(&play, family).await?;
+    }
     let source = play.source()?;
     let version = sql::version(&source).await?;
     ensure!(format!("{}.{}", version.0, version.1).starts_with(series), "{version:?} runs");

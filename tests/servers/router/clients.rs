@@ -80,7 +80,7 @@ async fn command_line(family: Family, at: &At<'_>, options: &[&str]) -> Result<S
 }
 
 /// MySQL's client lives in a root of its own, with its own loader and libraries.
-fn mysql() -> Result<Command> {
+pub fn mysql() -> Result<Command> {
     let root = cache()?.join("mysql");
     let loaders = ["lib64/ld-linux-x86-64.so.2", "usr/lib64/ld-linux-x86-64.so.2"];
     let arm = ["lib/ld-linux-aarch64.so.1", "usr/lib/ld-linux-aarch64.so.1"];

@@ -10,6 +10,7 @@ mod hostile;
 mod orm;
 mod own_statements;
 mod sqlx;
+pub mod tls;
 mod tokens;
 
 use mysql_async::{Conn, OptsBuilder};

@@ -6,7 +6,7 @@ use mysql_common::constants::CapabilityFlags;
 use plimsoll_mysql::protocol::login::Manner;
 use tokio::time::Instant;
 
-use super::door::Guest;
+use super::door::{Guest, NONCE};
 use super::exchange::Outcome;
 use super::ok::Wants;
 use super::pipe::Pipe;
@@ -22,6 +22,8 @@ pub struct Client {
     pub user: User,
     /// How its sessions at the servers are to be.
     pub manner: Manner,
+    /// The scramble of its login.
+    pub nonce: [u8; NONCE],
     pub wants: Wants,
     pub fleet: Fleet,
     /// The last command that was given to a server ended with an error.
@@ -33,9 +35,10 @@ const TOKEN_WITHIN: std::time::Duration = std::time::Duration::from_secs(2);
 
 impl Client {
     pub fn new(pipe: Pipe, id: u32, from: IpAddr, guest: Guest, fleet: Fleet) -> Client {
-        let Guest { user, manner, .. } = guest;
+        let Guest { user, manner, nonce, .. } = guest;
         let wants = Wants::default();
-        let mut client = Client { pipe, id, from, user, manner, wants, fleet, failed: false };
+        let mut client =
+            Client { pipe, id, from, user, manner, nonce, wants, fleet, failed: false };
         client.reset_wants();
         client
     }

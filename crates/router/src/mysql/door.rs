@@ -18,16 +18,16 @@ use plimsoll_mysql::binlog::reader::Reader;
 use plimsoll_mysql::protocol::login::Manner;
 use rand::RngExt;
 use ring::{digest, hmac};
-use tokio_rustls::TlsAcceptor;
 
 use super::error::Error;
 use super::face::{Face, NATIVE, SHA2};
 use super::pipe::Pipe;
+use super::tls::Tls;
 use super::users::{User, Users};
 
 /// A client's program may say much of itself, and nothing else here is long.
 const LOGIN_PACKET_MAX: usize = 64 << 10;
-const NONCE: usize = 20;
+pub const NONCE: usize = 20;
 /// An SSL request is a response that ends before the user's name.
 const SSL_REQUEST: usize = 32;
 const ASK_IN_FULL: u8 = 4;
@@ -55,13 +55,17 @@ pub struct Guest {
     pub manner: Manner,
     /// Of the last packet; the OK is the next.
     pub sequence: u8,
+    /// The scramble of this connection.
+    pub nonce: [u8; NONCE],
+    /// The message of the OK packet.
+    pub message: String,
 }
 
 /// One login.
 pub struct Door<'a> {
     pub face: &'a Face,
     pub users: &'a Users,
-    pub tls: Option<&'a TlsAcceptor>,
+    pub tls: &'a Tls,
     /// Of the session.
     pub id: u32,
     pub from: IpAddr,
@@ -74,16 +78,12 @@ impl Door<'_> {
     /// [`Refused`].
     pub async fn admit(&self, pipe: &mut Pipe) -> Result<Guest, Refused> {
         let nonce = nonce();
-        let offered = self.offered();
+        let offered = self.face.capabilities() | CapabilityFlags::CLIENT_SSL;
         pipe.put_packet(0, &self.greeting(&nonce, offered));
         pipe.flush().await?;
         let (mut sequence, mut packet) = self.packet(pipe).await?;
         if packet.len() == SSL_REQUEST && flags(&packet).contains(CapabilityFlags::CLIENT_SSL) {
-            let Some(tls) = self.tls else {
-                let what = "the client requested TLS, which is not configured on the router";
-                return Err(told(sequence, Error::Handshake { what }));
-            };
-            pipe.secure(tls).await?;
+            pipe.secure(&self.tls.acceptor).await?;
             (sequence, packet) = self.packet(pipe).await?;
         }
         let response = read_login(&packet).map_err(|error| told(sequence, error))?;
@@ -105,11 +105,11 @@ impl Door<'_> {
             database: response.db_name().filter(|name| !name.is_empty()).map(<[u8]>::to_vec),
             attributes: response.connect_attributes(),
         };
-        Ok(Guest { user, manner, sequence: trial.sequence })
+        Ok(self.guest(user, manner, &trial))
     }
 
     /// Lets somebody else in on a connection that is there: `COM_CHANGE_USER`, whose payload follows the
-    /// command. Its proof is always asked for anew.
+    /// command. Its proof is always asked for anew, with the login's `nonce`: MariaDB's client library uses no other.
     ///
     /// # Errors
     /// [`Refused`].
@@ -118,28 +118,30 @@ impl Door<'_> {
         pipe: &mut Pipe,
         payload: &[u8],
         before: &Manner,
+        nonce: [u8; NONCE],
     ) -> Result<Guest, Refused> {
         let request = read_change(payload).map_err(|error| told(0, error))?;
         let plugin = self.face.plugin().to_vec();
-        let mut trial = Trial { pipe, sequence: 0, plugin, nonce: nonce() };
+        let mut trial = Trial { pipe, sequence: 0, plugin, nonce };
         let user = self.check(&mut trial, request.user, request.plugin, None).await?;
         let manner = Manner {
             collation: request.collation.unwrap_or(before.collation),
             database: (!request.database.is_empty()).then(|| request.database.to_vec()),
             ..before.clone()
         };
-        Ok(Guest { user, manner, sequence: trial.sequence })
+        Ok(self.guest(user, manner, &trial))
+    }
+
+    fn guest(&self, user: User, manner: Manner, trial: &Trial<'_>) -> Guest {
+        let password = user.password.reveal().as_bytes();
+        let binds = trial.pipe.is_secure() && trial.plugin == NATIVE && !password.is_empty();
+        let message = if binds { self.tls.proof(password, &trial.nonce) } else { String::new() };
+        Guest { user, manner, sequence: trial.sequence, nonce: trial.nonce, message }
     }
 
     async fn packet(&self, pipe: &mut Pipe) -> Result<(u8, BytesMut), Refused> {
         let packet = pipe.one(LOGIN_PACKET_MAX).await?;
         packet.ok_or_else(|| told(1, Error::Handshake { what: "the login packet is too long" }))
-    }
-
-    fn offered(&self) -> CapabilityFlags {
-        let mut offered = self.face.capabilities();
-        offered.set(CapabilityFlags::CLIENT_SSL, self.tls.is_some());
-        offered
     }
 
     fn greeting(&self, nonce: &[u8; NONCE], offered: CapabilityFlags) -> Vec<u8> {
@@ -222,9 +224,8 @@ struct Trial<'a> {
 }
 
 impl Trial<'_> {
-    /// Asks for a proof by [`Trial::plugin`], of another nonce.
+    /// Asks for a proof by [`Trial::plugin`].
     async fn switch(&mut self) -> Result<Vec<u8>, Refused> {
-        self.nonce = nonce();
         let data = [&self.nonce[..], &[0]].concat();
         let mut payload = Vec::new();
         AuthSwitchRequest::new(&self.plugin[..], data).serialize(&mut payload);

@@ -5,16 +5,11 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::BytesMut;
-use plimsoll_node::certificate;
-use plimsoll_node::config::{RouterConfig, RouterTls};
+use plimsoll_node::config::RouterConfig;
 use plimsoll_node::explain::Code;
-use rustls::ServerConfig;
-use rustls::crypto::ring::default_provider;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Mutex, Semaphore};
 use tokio::time::timeout;
-use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -24,6 +19,7 @@ use super::error::Error;
 use super::pipe::Pipe;
 use super::session::Session;
 use super::sessions::{Seat, Sessions};
+use super::tls::Tls;
 use super::users::Users;
 use super::{Shared, table};
 use crate::fleet::Fleet;
@@ -41,7 +37,6 @@ const STOP_WITHIN: Duration = Duration::from_secs(2);
 pub struct Front {
     listener: TcpListener,
     shared: Arc<Shared>,
-    tls: Option<TlsAcceptor>,
 }
 
 impl Front {
@@ -50,15 +45,15 @@ impl Front {
     /// # Errors
     /// The port is taken, or a file cannot be used.
     pub async fn bind(config: RouterConfig, fleet: Fleet) -> anyhow::Result<Front> {
-        let tls = config.tls.as_ref().map(acceptor).transpose()?;
+        let tls = Tls::new(config.tls.as_ref())?;
         let listener = TcpListener::bind(&config.listen).await.map_err(|source| {
             let address = config.listen.clone();
             plimsoll_node::wire::Error::Bind { address, source }
         })?;
         let users = Users::new(&config.users);
         let (sessions, face) = (Arc::default(), Mutex::default());
-        let shared = Arc::new(Shared { config, fleet, users, sessions, face });
-        Ok(Front { listener, shared, tls })
+        let shared = Arc::new(Shared { config, fleet, users, sessions, face, tls });
+        Ok(Front { listener, shared })
     }
 
     /// Who is connected.
@@ -93,9 +88,9 @@ impl Front {
                     continue;
                 }
             };
-            let (shared, tls, stop) = (self.shared.clone(), self.tls.clone(), stop.clone());
+            let (shared, stop) = (self.shared.clone(), stop.clone());
             tasks.spawn(async move {
-                let served = Box::pin(serve(&shared, stream, from, tls.as_ref(), place.ok()));
+                let served = Box::pin(serve(&shared, stream, from, place.ok()));
                 if let Some(Err(error)) = stop.run_until_cancelled(served).await {
                     tracing::debug!(%from, %error, "a client's connection broke");
                 }
@@ -111,7 +106,6 @@ async fn serve(
     shared: &Arc<Shared>,
     stream: TcpStream,
     from: SocketAddr,
-    tls: Option<&TlsAcceptor>,
     login: Option<tokio::sync::OwnedSemaphorePermit>,
 ) -> io::Result<()> {
     // An answer is one small write that somebody waits for.
@@ -122,7 +116,7 @@ async fn serve(
         pipe.put_packet(0, &Error::Full { limit }.packet_before_greeting());
         return pipe.flush().await;
     };
-    let entering = timeout(LOGIN_WITHIN, enter(shared, pipe, from, tls, &seat));
+    let entering = timeout(LOGIN_WITHIN, enter(shared, pipe, from, &seat));
     let Ok(entered) = entering.await else { return Ok(()) };
     let Some(session) = entered? else { return Ok(()) };
     drop(login);
@@ -134,7 +128,6 @@ async fn enter(
     shared: &Arc<Shared>,
     mut pipe: Pipe,
     from: SocketAddr,
-    tls: Option<&TlsAcceptor>,
     seat: &Seat<'_>,
 ) -> io::Result<Option<Session>> {
     let face = match shared.face().await {
@@ -146,7 +139,7 @@ async fn enter(
         }
     };
     let (id, from) = (seat.id, from.ip());
-    let door = Door { face: &face, users: &shared.users, tls, id, from };
+    let door = Door { face: &face, users: &shared.users, tls: &shared.tls, id, from };
     let guest = match door.admit(&mut pipe).await {
         Ok(guest) => guest,
         Err(Refused::Gone(error)) => return Err(error),
@@ -159,29 +152,16 @@ async fn enter(
     };
     shared.sessions.is(id, &guest.user.name);
     let sequence = guest.sequence.wrapping_add(1);
+    let message = guest.message.clone();
     let facts = face.facts(&guest.manner);
     let client = Client::new(pipe, id, from, guest, shared.fleet.clone());
     let mut session = Session::new(shared.clone(), client, facts, face.status);
     let told = match session.begin().await {
-        Ok(()) => {
-            let mut packet = BytesMut::new();
-            table::ok(&mut packet, 0, session.status);
-            packet
-        }
+        Ok(()) => table::logged_in(session.status, &message),
         Err(error) => error.packet(),
     };
     let refused = told.first() != Some(&0);
     session.client.pipe.put_packet(sequence, &told);
     session.client.pipe.flush().await?;
     Ok((!refused).then_some(session))
-}
-
-fn acceptor(tls: &RouterTls) -> anyhow::Result<TlsAcceptor> {
-    let (chain, key) = (certificate::chain(&tls.cert)?, certificate::key(&tls.key)?);
-    let config = ServerConfig::builder_with_provider(Arc::new(default_provider()))
-        .with_safe_default_protocol_versions()?
-        .with_no_client_auth()
-        .with_single_cert(chain, key)
-        .map_err(plimsoll_node::http::Error::Tls)?;
-    Ok(TlsAcceptor::from(Arc::new(config)))
 }

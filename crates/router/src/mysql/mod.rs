@@ -51,6 +51,7 @@ mod state;
 #[doc(hidden)]
 pub mod statements;
 mod table;
+mod tls;
 mod tracking;
 mod users;
 
@@ -64,6 +65,7 @@ use plimsoll_node::config::RouterConfig;
 use tokio::sync::Mutex;
 
 use self::face::Face;
+use self::tls::Tls;
 use self::users::Users;
 use super::fleet::{Fleet, Target};
 
@@ -72,6 +74,7 @@ struct Shared {
     config: RouterConfig,
     fleet: Fleet,
     users: Users,
+    tls: Tls,
     sessions: Arc<Sessions>,
     /// As of which server the router shows itself.
     face: Mutex<Option<(Target, Arc<Face>)>>,

@@ -225,13 +225,13 @@ impl Session {
         let door = Door {
             face: &face,
             users: &shared.users,
-            tls: None,
+            tls: &shared.tls,
             id: self.client.id,
             from: self.client.from,
         };
         let payload = command.payload().get(1..).unwrap_or_default().to_vec();
-        let before = self.client.manner.clone();
-        let guest = match door.change(&mut self.client.pipe, &payload, &before).await {
+        let (before, nonce) = (self.client.manner.clone(), self.client.nonce);
+        let guest = match door.change(&mut self.client.pipe, &payload, &before, nonce).await {
             Ok(guest) => guest,
             Err(Refused::Gone(_)) => return Err(Stopped::Gone),
             Err(Refused::Told(sequence, error)) => {
@@ -239,14 +239,13 @@ impl Session {
             }
         };
         let sequence = guest.sequence.wrapping_add(1);
+        let packet = table::logged_in(face.status, &guest.message);
         self.backends.clear();
         self.state = State::new(guest.manner.database.clone());
         self.client.change(guest);
         shared.sessions.is(self.client.id, &self.client.user.name);
         self.begin_anew(face.status);
         self.facts = face.facts(&self.client.manner);
-        let mut packet = BytesMut::new();
-        table::ok(&mut packet, 0, self.status);
         self.client.pipe.put_packet(sequence, &packet);
         Ok(())
     }

@@ -106,6 +106,16 @@ fn eof(to: &mut BytesMut, status: Status) {
     to.put_u16_le(status.0);
 }
 
+/// The OK packet of a login.
+pub fn logged_in(status: Status, message: &str) -> BytesMut {
+    packet(|to| {
+        ok(to, 0, status);
+        if !message.is_empty() {
+            put_text(to, message.as_bytes());
+        }
+    })
+}
+
 /// An OK packet that says nothing but how the session stands.
 pub fn ok(to: &mut BytesMut, header: u8, status: Status) {
     to.put_slice(&[header, 0, 0]);
