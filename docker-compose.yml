@@ -102,9 +102,10 @@ services:
     command: ["router", "--config", "/etc/plimsoll/plimsoll.toml"]
     environment:
       PLIMSOLL_SECRET: ${PLIMSOLL_SECRET:-for trying out on one machine only}
+      PLIMSOLL_HTTP_TOKEN: ${PLIMSOLL_HTTP_TOKEN:-for-trying-out-on-one-machine-only}
       APP_PASSWORD: ${APP_PASSWORD:-app}
     configs: [{ source: router.toml, target: /etc/plimsoll/plimsoll.toml }]
-    ports: ["127.0.0.1:6446:6446"]
+    ports: ["127.0.0.1:6446:6446", "127.0.0.1:6447:6447"]
     depends_on:
       source: { condition: service_healthy }
       replica-1: { condition: service_healthy }
@@ -180,8 +181,12 @@ configs:
       name = "compose"
       secret_env = "PLIMSOLL_SECRET"
 
+      [http]
+      token_env = "PLIMSOLL_HTTP_TOKEN"
+
       [router]
       listen = "0.0.0.0:6446"
+      http = "router:6447"
       coordinators = ["coordinator:7100"]
       users = [{ name = "app", password_env = "APP_PASSWORD" }]
 

@@ -190,7 +190,8 @@ impl Cluster {
         let agent =
             layout.agent(name).map(|(agent, _)| vec![agent.listen.port(), agent.http.port()]);
         let router = layout.routers.iter().find(|router| router.process == name);
-        let router = router.map(|router| vec![router.listen.port(), router.http.port()]);
+        let router = router
+            .map(|router| vec![router.listen.port(), router.http.port(), router.monitoring.port()]);
         let coordinator = layout.coordinators.iter().find(|one| one.process == name);
         let coordinator = coordinator.map(|one| vec![one.listen.port(), one.http.port()]);
         let etcd = layout.etcd.iter().find(|node| node.process == name);

@@ -98,6 +98,8 @@ pub struct Router {
     /// Of the MySQL protocol.
     pub listen: SocketAddrV4,
     pub http: SocketAddrV4,
+    /// `router.http`: health, status and metrics only.
+    pub monitoring: SocketAddrV4,
 }
 
 impl Layout {
@@ -136,7 +138,8 @@ impl Layout {
         for number in 1..=start.routers {
             let process = format!("router-{number}");
             let (listen, http) = (take(&process)?, take(&process)?);
-            routers.push(Router { process, listen, http });
+            let monitoring = take(&process)?;
+            routers.push(Router { process, listen, http, monitoring });
         }
         let layout = Layout {
             dir: dir.to_owned(),

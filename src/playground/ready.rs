@@ -78,6 +78,8 @@ struct ReadyRouter {
     password: String,
     /// SQL over HTTP.
     http: String,
+    /// Health, status and metrics only.
+    monitoring: String,
     pid: u32,
 }
 
@@ -137,6 +139,7 @@ impl Ready {
             user: USER,
             password: layout.password.clone(),
             http: router.http.to_string(),
+            monitoring: router.monitoring.to_string(),
             pid: pid(&router.process),
         });
         Ready {
@@ -219,6 +222,7 @@ mod tests {
         let router = json!({
             "name": "router-1", "host": "127.0.0.1", "port": layout.routers[0].listen.port(),
             "user": USER, "password": layout.password, "http": layout.routers[0].http.to_string(), "pid": 8,
+            "monitoring": layout.routers[0].monitoring.to_string(),
         });
         assert_eq!(value["routers"], json!([router]));
         assert_eq!(std::fs::read_dir(dir.path()).expect("there").count(), 1, "nothing left beside");

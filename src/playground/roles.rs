@@ -95,11 +95,12 @@ pub fn coordinator(layout: &Layout, own: &Coordinator) -> String {
 /// Configuration of the router with this index.
 pub fn router(layout: &Layout, index: usize) -> String {
     format!(
-        "{cluster}{OPEN}[router]\nlisten = {listen}\ncoordinators = [{coordinators}]\n\
+        "{cluster}{OPEN}[router]\nlisten = {listen}\nhttp = {monitoring}\ncoordinators = [{coordinators}]\n\
          users = [{{ name = {user}, password_file = \"{PLAYER_FILE}\" }}]\nquery = {{ http = {http} }}\n",
         cluster = cluster(),
         listen = quoted(&layout.routers[index].listen.to_string()),
         http = quoted(&layout.routers[index].http.to_string()),
+        monitoring = quoted(&layout.routers[index].monitoring.to_string()),
         coordinators = coordinators(layout),
         user = quoted(USER),
     )

@@ -21,6 +21,7 @@ use plimsoll_node::http::Door;
 use plimsoll_node::metrics::Exporter;
 use plimsoll_node::renewal::{Doors, Renewals};
 use plimsoll_node::wire::{Identity, PeerRole};
+use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tracing::info;
 
@@ -61,36 +62,40 @@ fn boxed(
 
 async fn run_router(
     config: RouterConfig,
-    _options: RouterOptions,
+    options: RouterOptions,
     renewals: Renewals,
     stop: CancellationToken,
 ) -> anyhow::Result<()> {
     let identity = Identity::new(&config.cluster, PeerRole::Router, "router")?;
     let fleet = Fleet::start(config.coordinators.clone(), identity.clone());
     let query = config.query.clone();
-    let door = query.as_ref().map(|query| Door::new(&query.access)).transpose()?;
+    // Both ports have the credentials of `[http]`.
+    let access = options.http.as_ref().map(|(_, access)| access);
+    let door = access.or(query.as_ref().map(|query| &query.access)).map(Door::new).transpose()?;
     let doors = Doors { identity, http: door.clone() };
     let probe = release_probe::run(config.clone(), fleet.clone());
     let front = mysql::Front::bind(config, fleet.clone()).await?;
-    let http = match query.zip(door) {
-        Some((query, door)) => {
-            let (sessions, doors) = (front.sessions(), doors.clone());
-            let exporter = Exporter::install()?;
-            let watched = Watched { fleet: fleet.clone(), sessions, doors, exporter };
-            let api = query::Api::new(query, fleet);
-            Some(api.listen(door, watched.routes()).await.context("router.query.http")?)
+    let (serving, mut ports) = (stop.child_token(), JoinSet::new());
+    if let Some(door) = door {
+        let (sessions, exporter) = (front.sessions(), Exporter::install()?);
+        let watched = Watched { fleet: fleet.clone(), sessions, doors: doors.clone(), exporter };
+        let routes = watched.routes();
+        if let Some((address, _)) = &options.http {
+            let port = status::Port::bind(address, door.clone()).await.context("router.http")?;
+            ports.spawn(port.serve(routes.clone(), serving.clone()));
         }
-        None => None,
-    };
+        if let Some(query) = query {
+            let port = query::Api::new(query, fleet).listen(door, routes).await;
+            ports.spawn(port.context("router.query.http")?.serve(serving.clone()));
+        }
+    }
     info!(address = %front.address()?, "listening for MySQL clients");
-    let serving = stop.child_token();
     let following = tokio::spawn(doors.follow(renewals, serving.clone()));
-    let answering = http.map(|http| tokio::spawn(http.serve(serving.clone())));
     tokio::spawn(serving.clone().run_until_cancelled_owned(probe));
     front.serve(stop).await;
     serving.cancel();
-    if let Some(answering) = answering {
-        answering.await?;
+    while let Some(ended) = ports.join_next().await {
+        ended?;
     }
     Ok(following.await?)
 }

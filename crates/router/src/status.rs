@@ -1,6 +1,7 @@
-//! What an operator sees of a router, at the port of SQL over HTTP: `GET /v1/status` and `GET /metrics`.
+//! What an operator sees of a router, at `router.http` and at the port of SQL over HTTP: health, status and metrics.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::extract::State;
 use axum::http::header;
@@ -10,10 +11,12 @@ use axum::{Json, Router};
 use metrics::{counter, gauge};
 use plimsoll_node::certificate::CertificateStatus;
 use plimsoll_node::explain::Code;
-use plimsoll_node::metrics as names;
+use plimsoll_node::http::{BoundedListener, Door};
 use plimsoll_node::renewal::Doors;
+use plimsoll_node::{metrics as names, wire};
 use schemars::JsonSchema;
 use serde::Serialize;
+use tokio_util::sync::CancellationToken;
 
 use super::fleet::{Fleet, Role, ServerStatus};
 use super::mysql::Sessions;
@@ -42,6 +45,34 @@ impl Watched {
     pub fn routes(self) -> Router {
         let routes = Router::new().route("/v1/status", get(status)).route("/metrics", get(metrics));
         routes.with_state(Arc::new(self))
+    }
+}
+
+/// The port at `router.http`.
+pub struct Port {
+    listener: BoundedListener,
+    door: Door,
+}
+
+impl Port {
+    /// # Errors
+    /// The address is in use, or is not this machine's.
+    pub async fn bind(address: &str, door: Door) -> Result<Port, wire::Error> {
+        match BoundedListener::bind(address, door.clone()).await {
+            Ok(listener) => Ok(Port { listener, door }),
+            Err(source) => Err(wire::Error::Bind { address: address.to_owned(), source }),
+        }
+    }
+
+    /// Answers `/healthz` and `routes` until `stop`.
+    pub async fn serve(self, routes: Router, stop: CancellationToken) {
+        /// How long requests in progress may take when the router stops.
+        const GRACE: Duration = Duration::from_secs(2);
+        let routes = routes.route("/healthz", get(async || "ok\n"));
+        let served = plimsoll_node::http::serve(self.listener, self.door, routes, GRACE, stop);
+        if let Err(error) = served.await {
+            tracing::error!(code = %Code::ACCEPT_FAILED, error = %error, "the HTTP server has stopped");
+        }
     }
 }
 

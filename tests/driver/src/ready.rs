@@ -71,5 +71,8 @@ pub struct Router {
     pub user: String,
     pub password: String,
     pub http: String,
+    /// Empty with the first release.
+    #[serde(default)]
+    pub monitoring: String,
     pub pid: u32,
 }

@@ -93,6 +93,17 @@ async fn serves_an_application(project: &Value, services: &Services) -> Result<(
     router.query_drop("CREATE TABLE t (i INT KEY)").await?;
     router.query_drop("INSERT INTO t VALUES (7)").await?;
     ensure!(router.query_first("SELECT i FROM t").await? == Some(7));
+    let port = format!("127.0.0.1:{}", services.port("router", 6447)?);
+    for (path, token, expected) in [
+        ("/healthz", None, 200),
+        ("/metrics", None, 401),
+        ("/metrics", Some(token), 200),
+        ("/v1/status", Some(token), 200),
+        ("/v1/query", Some(token), 404),
+    ] {
+        let (status, body) = http::get_with(&port, path, token).await?;
+        ensure!(status == expected, "the router's {path}: {status} {body}");
+    }
     for replica in ["replica-1", "replica-2"] {
         let mut replica = login(replica, 3306).await?;
         wait::until("a replica has the row", SOON, async || {

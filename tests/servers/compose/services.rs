@@ -15,7 +15,7 @@ use crate::support::playground::{PLIMSOLL, Signal, end_with_this_thread, send};
 use crate::support::{Context, Result, ensure, wait};
 
 /// The ports that the file uses inside the containers.
-const PORTS: [u16; 7] = [3306, 3309, 6446, 7001, 7002, 7100, 7101];
+const PORTS: [u16; 8] = [3306, 3309, 6446, 6447, 7001, 7002, 7100, 7101];
 
 /// Stands in for the two functions of the image's entrypoint that the init script calls.
 const ENTRYPOINT: &str = r#"
