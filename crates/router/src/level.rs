@@ -7,11 +7,12 @@
 //!
 //! Does not: know what any server has applied, or whether a token is good; `fleet` does.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
 
-use plimsoll_node::config::{duration, duration_text};
+use plimsoll_node::config::{RouterOptions, duration, duration_text};
 use plimsoll_node::explain::Code;
 
 /// What a read must not miss.
@@ -19,7 +20,7 @@ use plimsoll_node::explain::Code;
 pub enum Level {
     /// Whatever was committed anywhere before the read began: linearizable.
     Strong,
-    /// What this session has written or seen, and what its tokens name.
+    /// Every write that this router has acknowledged, what this session has seen, and what its tokens name.
     #[default]
     Session,
     /// What the given tokens name, and nothing else: the session's own writes do not count.
@@ -61,6 +62,31 @@ impl fmt::Display for Level {
             Level::Bounded(age) => write!(f, "bounded={}", duration_text(*age)),
             Level::Eventual => f.write_str("eventual"),
         }
+    }
+}
+
+/// The level of reads that ask for none: `router.consistency` and `router.users.consistency`.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct DefaultLevels {
+    router: Level,
+    users: BTreeMap<String, Level>,
+}
+
+impl DefaultLevels {
+    /// # Errors
+    /// A text that is not a level.
+    pub fn new(options: &RouterOptions) -> Result<DefaultLevels, BadWish> {
+        let router = options.consistency.as_deref().map(str::parse).transpose()?;
+        let mut users = BTreeMap::new();
+        for (user, level) in &options.user_consistency {
+            users.insert(user.clone(), level.parse()?);
+        }
+        Ok(DefaultLevels { router: router.unwrap_or_default(), users })
+    }
+
+    /// By the user's name at the router.
+    pub fn of(&self, user: &str) -> Level {
+        self.users.get(user).copied().unwrap_or(self.router)
     }
 }
 

@@ -26,6 +26,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::info;
 
 use self::fleet::Fleet;
+use self::level::DefaultLevels;
 use self::status::Watched;
 
 /// Runs a router until `stop`. Only `plimsoll router` reads the `consistency` keys and `router.http`.
@@ -74,7 +75,9 @@ async fn run_router(
     let door = access.or(query.as_ref().map(|query| &query.access)).map(Door::new).transpose()?;
     let doors = Doors { identity, http: door.clone() };
     let probe = release_probe::run(config.clone(), fleet.clone());
-    let front = mysql::Front::bind(config, fleet.clone()).await?;
+    let levels = DefaultLevels::new(&options)?;
+    let query_level = levels.of(options.query_user.as_deref().unwrap_or_default());
+    let front = mysql::Front::bind_with(config, levels, fleet.clone()).await?;
     let (serving, mut ports) = (stop.child_token(), JoinSet::new());
     if let Some(door) = door {
         let (sessions, exporter) = (front.sessions(), Exporter::install()?);
@@ -85,7 +88,7 @@ async fn run_router(
             ports.spawn(port.serve(routes.clone(), serving.clone()));
         }
         if let Some(query) = query {
-            let port = query::Api::new(query, fleet).listen(door, routes).await;
+            let port = query::Api::with_level(query, query_level, fleet).listen(door, routes).await;
             ports.spawn(port.context("router.query.http")?.serve(serving.clone()));
         }
     }

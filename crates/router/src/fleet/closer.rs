@@ -48,7 +48,10 @@ async fn close(shared: Arc<Shared>) {
         let observed = shared.state().picture.observed.source().is_some();
         match timeout(if observed { CAUGHT_UP_WITHIN } else { ANSWER_WITHIN }, answered).await {
             Ok(Ok(Some(timestamp))) if sent => {
-                shared.change(|state, _| state.closed.note(asked, timestamp));
+                shared.change(|state, _| {
+                    state.closed.note(asked, timestamp);
+                    state.picture.acknowledged.closed(asked, timestamp);
+                });
             }
             _ => sleep(PAUSE).await,
         }

@@ -10,8 +10,8 @@ use std::time::Duration;
 use plimsoll_node::backoff::Backoff;
 use plimsoll_node::explain::Code;
 use tokio::sync::oneshot;
-use tokio::time::{sleep, timeout};
-use wal::Gtid;
+use tokio::time::{Instant, sleep, timeout};
+use wal::{Gtid, Timestamp};
 
 use super::agents::Ask;
 use super::names::named;
@@ -53,10 +53,14 @@ impl Commit {
 }
 
 impl Fleet {
-    /// Whether a client may hear OK for a commit that has just returned at `source`.
+    /// Whether a client may hear OK for a commit that has just returned at `source`. If so, later `session` reads
+    /// see it.
     pub(crate) async fn confirm(&self, commit: &Commit, source: &Target) -> bool {
-        let confirmed = self.is_confirmed(commit, source)
-            || timeout(CONFIRM_WITHIN, Box::pin(self.confirmation(commit, source))).await.is_ok();
+        let answer = match self.is_confirmed(commit, source) {
+            true => Ok(None),
+            false => timeout(CONFIRM_WITHIN, Box::pin(self.confirmation(commit, source))).await,
+        };
+        let confirmed = answer.map(|answer| self.acknowledge(commit, source, answer)).is_ok();
         if let Some(known) = self.shared.state().picture.servers.get(&source.name) {
             known.server.has_unconfirmed.store(!confirmed, Ordering::Relaxed);
         }
@@ -66,6 +70,25 @@ impl Fleet {
                 "the server answered OK for a commit that the quorum has not confirmed");
         }
         confirmed
+    }
+
+    /// Notes a commit whose client is about to get OK. `answer` is from the agent, if that had to be asked.
+    fn acknowledge(&self, commit: &Commit, source: &Target, answer: Option<Timestamp>) {
+        let (mut state, now) = (self.shared.state(), Instant::now());
+        let newest = |gtids: &[Gtid]| {
+            gtids
+                .iter()
+                .try_fold(None, |newest, gtid| Some(newest.max(Some(state.names.get(gtid)?))))
+        };
+        let pushed = commit.gtids().and_then(newest).flatten();
+        if let Some(timestamp) = pushed {
+            state.picture.returned(&source.name, timestamp);
+        }
+        match (pushed.or(answer), commit.gtids()) {
+            (Some(timestamp), _) => state.picture.acknowledge(&source.name, timestamp, now),
+            (None, Some([gtid])) => state.picture.acknowledged.add_pending(Some(gtid.clone()), now),
+            (None, _) => state.picture.acknowledged.add_pending(None, now),
+        }
     }
 
     /// Whether commits at `source` need confirmation at all.
@@ -89,7 +112,8 @@ impl Fleet {
         commit.gtids().is_some_and(pushed) || !state.picture.confirms_at(&source.name)
     }
 
-    async fn confirmation(&self, commit: &Commit, source: &Target) {
+    /// Returns when the commit is confirmed, with a timestamp that covers it if an agent was asked.
+    async fn confirmation(&self, commit: &Commit, source: &Target) -> Option<Timestamp> {
         let mut changes = self.shared.changes.subscribe();
         let pushed = async {
             while !self.is_confirmed(commit, source) {
@@ -102,34 +126,40 @@ impl Fleet {
                 sleep(NAMED_WITHIN).await;
             }
             let (mut pause, mut replaced) = (Backoff::new(NAMED_WITHIN, PAUSE_MAX), false);
-            while !self.ask_for(commit, source, &mut replaced).await {
+            loop {
+                if let Some(timestamp) = self.ask_for(commit, source, &mut replaced).await {
+                    return timestamp;
+                }
                 pause.wait().await;
             }
         };
         tokio::select! {
-            () = pushed => {}
-            () = asked => {}
+            () = pushed => None,
+            timestamp = asked => Some(timestamp),
         }
     }
 
     /// Asks the current source's agent once. After the server was `replaced` it may have undone the commit, so only
     /// a GTID in the log counts.
-    async fn ask_for(&self, commit: &Commit, source: &Target, replaced: &mut bool) -> bool {
-        let Some(shipper) = self.shared.shipper(tokio::time::Instant::now()) else { return false };
+    async fn ask_for(
+        &self,
+        commit: &Commit,
+        source: &Target,
+        replaced: &mut bool,
+    ) -> Option<Timestamp> {
+        let shipper = self.shared.shipper(Instant::now())?;
         *replaced |= shipper.name != source.name;
         if !*replaced && !matches!(commit, Commit::Own(_)) {
             let (answer, answered) = oneshot::channel();
             self.ask(&shipper.name, Ask::Confirm(answer));
-            return matches!(answered.await, Ok(Some(_)));
+            return answered.await.ok()?;
         }
-        let Some(gtids) = commit.gtids() else { return false };
-        for gtid in gtids {
+        let mut newest = None;
+        for gtid in commit.gtids()? {
             let (answer, answered) = oneshot::channel();
             self.ask(&shipper.name, Ask::Find(gtid.clone(), answer));
-            if !matches!(answered.await, Ok(Some(_))) {
-                return false;
-            }
+            newest = newest.max(Some(answered.await.ok()??));
         }
-        true
+        newest
     }
 }

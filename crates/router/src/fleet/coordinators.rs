@@ -84,7 +84,7 @@ impl Following {
         };
         self.links.retain(|name, (address, _)| listen(name).as_ref() == Some(address));
         self.shared.change(|state, _| {
-            state.picture.cluster = Some(view.cluster);
+            state.picture.follow_cluster(view.cluster);
             state.picture.given_up.clone_from(&view.given_up);
             state.picture.epoch = state.picture.epoch.max(view.epoch);
             state.picture.servers.retain(|name, _| self.links.contains_key(name));

@@ -27,6 +27,13 @@
 //!
 //! So the master's SQL has no part in it, and a cluster without a quorum answers no strong read.
 //!
+//! Usually the agent needs no record for H. It answers with the timestamp of the last transaction that it has shipped,
+//! once a commit quorum has confirmed after t that it has promised no newer epoch (`agent/peers/read_index.rs`).
+//!
+//! *Session.* Before a client gets OK, its commit is noted in `acknowledged`. A read that begins later takes the
+//! highest timestamp there as its lower bound. Timestamps are ordered across epochs (I10), so this holds across
+//! failovers.
+//!
 //! *The source* serves what no replica can. It shows a transaction only after our ACK, perhaps later than
 //! a replica does; and a group that was acknowledged in part not at all until the next ACK. So its agent
 //! says that everything up to H is shown only when its reign's quorum has committed H *and* the server
@@ -45,16 +52,19 @@
 //!
 //! Does not: connect to servers, know sessions or SQL, or decide who is source.
 
+mod acknowledged;
 mod agents;
 mod closed;
 mod closer;
 mod confirm;
 mod coordinators;
+mod delay;
 mod error;
 mod names;
 mod observed;
 mod picture;
 mod reading;
+mod route;
 mod search;
 mod server;
 #[cfg(test)]
@@ -75,6 +85,7 @@ use wal::{Gtid, Timestamp};
 pub use confirm::Commit;
 pub use error::Unserved;
 pub use reading::Reading;
+pub(crate) use route::Requirement;
 pub use search::Need;
 pub use server::{Seen, Target};
 pub use status::{Role, ServerStatus};
@@ -102,6 +113,8 @@ const LOOK_AGAIN: Duration = Duration::from_millis(50);
 const NAMED_WITHIN: Duration = Duration::from_millis(5);
 /// Between questions for it: its record may not be written yet.
 const FIND_PAUSE: Duration = Duration::from_millis(5);
+/// A waiting read looks again so often, because a server can become usable without any message.
+const RECHECK: Duration = Duration::from_millis(100);
 
 /// Everything that is known, for one lock.
 #[derive(Debug)]
@@ -147,7 +160,11 @@ impl Shared {
     }
 
     fn named(&self, names: Vec<(Timestamp, Gtid)>) {
-        self.change(|state, _| state.names.add(names));
+        self.change(|state, now| {
+            state.names.add(names);
+            state.picture.acknowledged.resolve(|gtid| state.names.get(gtid));
+            state.picture.time_replicas(now);
+        });
     }
 
     fn lost(&self, name: &MemberName) {
@@ -272,12 +289,24 @@ impl Fleet {
         seen: &Seen,
         deadline: Instant,
     ) -> Result<Reading, Unserved> {
-        let now = Instant::now();
-        let mut search = Search::new(need, seen, now, deadline);
+        self.run(need, Search::new(need, seen, Instant::now(), deadline)).await
+    }
+
+    async fn run(&self, need: Need, search: Search) -> Result<Reading, Unserved> {
+        Ok(Reading::new(self.find_server(need, search).await?, self.clone()))
+    }
+
+    async fn find_server(
+        &self,
+        need: Need,
+        mut search: Search,
+    ) -> Result<picture::Found, Unserved> {
         let found = match self.look(&mut search) {
             Step::Go(found) => found,
+            Step::Fail(error) => return Err(error),
             // Boxed: nearly every read is done without it.
-            _ => {
+            Step::Wait { .. } => {
+                let now = Instant::now();
                 let found = Box::pin(self.wait(&mut search)).await;
                 histogram!(ROUTER_WAIT).record(now.elapsed().as_secs_f64());
                 found?
@@ -286,7 +315,7 @@ impl Fleet {
         if let Need::Within(bound) = need {
             self.keep_closed(bound);
         }
-        Ok(Reading::new(found, self.clone()))
+        Ok(found)
     }
 
     /// Waits until the source shows what `need` says, for what no other server can answer. One that is cut off
@@ -333,7 +362,7 @@ impl Fleet {
             }
             tokio::select! {
                 _ = changes.changed() => {}
-                () = sleep_until(until) => {}
+                () = sleep_until(until.min(Instant::now() + RECHECK)) => {}
             }
         }
     }
@@ -392,15 +421,20 @@ impl Fleet {
         if let Some(ceiling) = standing.and_then(|standing| sight.ceiling(&standing)) {
             return Ok(self.token(ceiling));
         }
+        Ok(self.token(self.closed_since(sight.at, deadline).await?))
+    }
+
+    /// A timestamp that covers everything that was committed at `at`.
+    async fn closed_since(&self, at: Instant, deadline: Instant) -> Result<Timestamp, Unserved> {
         let began = Instant::now();
         let mut changes = self.shared.changes.subscribe();
         loop {
             changes.borrow_and_update();
-            let found = self.shared.state().closed.covering(sight.at);
+            let found = self.shared.state().closed.covering(at);
             if let Some(timestamp) = found {
-                return Ok(self.token(timestamp));
+                return Ok(timestamp);
             }
-            self.shared.want_closed(sight.at);
+            self.shared.want_closed(at);
             if timeout_at(deadline, changes.changed()).await.is_err() {
                 let now = Instant::now();
                 let why = self.shared.state().picture.told(now);

@@ -18,6 +18,8 @@ use tokio::time::Instant;
 use wal::{ClusterId, Epoch, Timestamp};
 
 use super::Unserved;
+use super::acknowledged::Acknowledged;
+use super::delay::ApplyDelay;
 use super::observed::Observed;
 use super::server::{NO_LIFE, Server, Sight, Target};
 use super::status::{Role, ServerStatus};
@@ -49,6 +51,7 @@ pub(super) struct Known {
     pub avoided: Option<Instant>,
     /// `None` while an older agent is connected, or was last.
     commits: Option<CommitMode>,
+    delay: ApplyDelay,
 }
 
 impl Known {
@@ -63,6 +66,7 @@ impl Known {
             returned,
             avoided,
             commits: Some(CommitMode::default()),
+            delay: ApplyDelay::default(),
         }
     }
 
@@ -88,6 +92,11 @@ impl Known {
 
     fn is_replica(&self, now: Instant) -> bool {
         self.usable(now).is_some_and(|standing| !standing.source)
+    }
+
+    /// Whether it is a replica that a read should wait for.
+    pub fn keeps_up(&self, now: Instant) -> bool {
+        self.is_replica(now) && !self.delay.is_lagging(now)
     }
 
     /// Whether it may be used, and shows everything up to `floor`.
@@ -164,6 +173,9 @@ pub(super) struct Picture {
     pub given_up: Vec<GivenUp>,
     pub servers: BTreeMap<MemberName, Known>,
     pub observed: Observed,
+    pub acknowledged: Acknowledged,
+    /// The newest epoch in which a write was acknowledged. An older source lacks that write.
+    acknowledged_in: Option<Epoch>,
     /// When the first server was heard to show what.
     shown: History<Timestamp>,
     /// Who is asked for all this, and since when: for errors.
@@ -182,9 +194,42 @@ impl Picture {
             given_up,
             servers,
             observed: Observed::default(),
+            acknowledged: Acknowledged::default(),
+            acknowledged_in: None,
             shown,
             coordinators,
             since: now,
+        }
+    }
+
+    /// A coordinator has named the cluster. One that was recreated begins its timestamps and epochs anew.
+    pub fn follow_cluster(&mut self, cluster: ClusterId) {
+        if self.cluster.replace(cluster).is_some_and(|before| before != cluster) {
+            (self.acknowledged, self.acknowledged_in) = (Acknowledged::default(), None);
+            self.servers.values_mut().for_each(|known| known.delay = ApplyDelay::default());
+        }
+    }
+
+    /// A client is about to get OK for a write at `source`, which `timestamp` covers.
+    pub fn acknowledge(&mut self, source: &MemberName, timestamp: Timestamp, now: Instant) {
+        self.acknowledged.add(timestamp);
+        let standing = self.servers.get(source).and_then(|known| known.standing(now));
+        let epoch = standing.filter(|standing| standing.source).and_then(|standing| standing.epoch);
+        self.acknowledged_in = self.acknowledged_in.max(epoch);
+        self.time_replicas(now);
+    }
+
+    /// Compares each replica with the newest commit that is known.
+    pub fn time_replicas(&mut self, now: Instant) {
+        let shown = self.servers.values().filter_map(|known| known.standing(now)?.up_to).max();
+        let newest = shown.max(self.acknowledged.up_to());
+        for known in self.servers.values_mut() {
+            match known.said {
+                Some((standing, _)) if !standing.source => {
+                    known.delay.note(standing.up_to, newest, now);
+                }
+                _ => known.delay = ApplyDelay::default(),
+            }
         }
     }
 
@@ -279,6 +324,7 @@ impl Picture {
         let before = known.standing(now).copied();
         known.heard = now;
         known.said = Some((standing, now));
+        self.time_replicas(now);
         before != Some(standing)
     }
 
@@ -308,6 +354,7 @@ impl Picture {
     pub fn shipper(&self, now: Instant) -> Option<&Known> {
         let all = self.servers.values().filter_map(|known| Some((known, known.standing(now)?)));
         let newest = all.clone().filter_map(|(_, standing)| standing.epoch).max();
+        let newest = newest.max(self.acknowledged_in);
         let mut sources = all.filter(|(_, standing)| standing.source && standing.epoch == newest);
         sources.next().map(|(known, _)| known)
     }
@@ -317,9 +364,17 @@ impl Picture {
         self.shipper(now).filter(|known| known.usable(now).is_some())
     }
 
-    /// Whether reads need not go to the source.
+    /// Whether there is a replica that is worth waiting for.
     pub fn has_replica(&self, now: Instant) -> bool {
-        self.servers.values().any(|known| known.is_replica(now))
+        self.servers.values().any(|known| known.keeps_up(now))
+    }
+
+    /// Whether the replica where the session has read before lacks `floor`, but should have it in a moment.
+    pub fn catches_up(&self, sight: &Sight, floor: Option<Timestamp>, now: Instant) -> bool {
+        self.servers.get(&sight.server.name).is_some_and(|known| {
+            let same = known.standing(now).is_some_and(|standing| standing.life == sight.life);
+            same && known.keeps_up(now) && !known.shows(floor, now)
+        })
     }
 
     /// A replica that shows everything up to `floor`: of two drawn by `dice`, the one where a read is

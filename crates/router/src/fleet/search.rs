@@ -2,7 +2,7 @@
 //!
 //! In: what is known of the cluster now. Out: a server that shows what the read must see, or what to ask
 //! and how long to wait. Fresh replicas first, of two drawn at random the one that is sooner done; then
-//! whoever becomes fresh first; from half of the patience on the source too.
+//! whoever becomes fresh first; from half of the patience on the source too, and at once if every replica lags.
 //!
 //! Never a server that may show less than [`Need`] and [`Seen`] say: `sim` tries that on clusters that
 //! lag, stop and lose messages.
@@ -10,6 +10,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use plimsoll_node::cluster::MemberName;
 use plimsoll_node::freshness::message::Standing;
 use tokio::time::Instant;
 use wal::Timestamp;
@@ -18,6 +19,9 @@ use super::Unserved;
 use super::closed::Closed;
 use super::picture::{Found, Picture};
 use super::server::{Seen, Server, Sight};
+
+/// A read waits so long for what should arrive by itself, before it spends a request to an agent.
+const BRIEFLY: Duration = Duration::from_millis(5);
 
 /// What a read must see.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -56,6 +60,12 @@ pub(super) struct Search {
     source_from: Instant,
     /// No other server will do.
     at_source: bool,
+    /// No other server than this replica will do.
+    at_replica: Option<MemberName>,
+    /// The router's acknowledged writes have yet to be added to `need`.
+    acknowledged: bool,
+    /// It has found a reason to wait [`BRIEFLY`].
+    brief: bool,
     deadline: Instant,
 }
 
@@ -95,6 +105,9 @@ impl Search {
             began,
             source_from: began + patience / 2,
             at_source: false,
+            at_replica: None,
+            acknowledged: false,
+            brief: false,
             deadline,
         }
     }
@@ -102,6 +115,21 @@ impl Search {
     /// The same at the source, and nowhere else.
     pub fn at_source(self) -> Search {
         Search { at_source: true, source_from: self.began, ..self }
+    }
+
+    /// The same at this replica, and nowhere else. Fails at once if it lags.
+    pub fn at_replica(self, name: MemberName) -> Search {
+        Search { at_replica: Some(name), behind: Behind::Nothing, ..self }
+    }
+
+    /// The source is taken after `wait` at the latest.
+    pub fn source_after(self, wait: Duration) -> Search {
+        Search { source_from: self.source_from.min(self.began + wait), ..self }
+    }
+
+    /// Whether the read must also see every write that the router has acknowledged.
+    pub fn with_acknowledged(self, acknowledged: bool) -> Search {
+        Search { acknowledged, ..self }
     }
 
     /// Looks once. `dice` are two random numbers.
@@ -112,9 +140,10 @@ impl Search {
         now: Instant,
         dice: [u32; 2],
     ) -> Step {
+        let lags = |name| !picture.servers.get(name).is_some_and(|known| known.keeps_up(now));
         match self.look(picture, closed, now, dice) {
             Ok(found) => Step::Go(found),
-            Err(wish) if now >= self.deadline => {
+            Err(wish) if now >= self.deadline || self.at_replica.as_ref().is_some_and(lags) => {
                 let waited = now.duration_since(self.began);
                 Step::Fail(match wish {
                     _ if picture.cluster.is_none() => picture.unknown(now),
@@ -124,7 +153,11 @@ impl Search {
             }
             Err(wish) => {
                 let next = if now < self.source_from { self.source_from } else { self.deadline };
-                Step::Wait { wish, until: next }
+                let brief = std::mem::take(&mut self.brief);
+                Step::Wait {
+                    wish,
+                    until: if brief { next.min(self.began + BRIEFLY) } else { next },
+                }
             }
         }
     }
@@ -137,6 +170,37 @@ impl Search {
         }
     }
 
+    /// Whether it is still too early to ask an agent.
+    fn waits_briefly(&mut self, now: Instant) -> bool {
+        self.brief = now < self.source_from.min(self.began + BRIEFLY);
+        self.brief
+    }
+
+    /// Raises the need to the router's acknowledged writes, once their timestamps are known.
+    fn add_acknowledged(
+        &mut self,
+        picture: &Picture,
+        closed: &Closed,
+        now: Instant,
+    ) -> Result<(), Option<Wish>> {
+        let mut floor = picture.acknowledged.up_to();
+        if let Some(pending) = picture.acknowledged.pending(self.began) {
+            let Some(covering) = closed.covering(pending.since) else {
+                let waits = pending.expected && self.waits_briefly(now);
+                return Err((!waits).then_some(Wish::Close(pending.since)));
+            };
+            floor = floor.max(Some(covering));
+        }
+        self.acknowledged = false;
+        self.need = match (self.need, floor) {
+            (need, None) => need,
+            (Need::Any, Some(floor)) => Need::After(floor),
+            (Need::After(timestamp), Some(floor)) => Need::After(timestamp.max(floor)),
+            (Need::Strong | Need::Within(_), Some(_)) => Need::Strong,
+        };
+        Ok(())
+    }
+
     fn look(
         &mut self,
         picture: &Picture,
@@ -145,6 +209,9 @@ impl Search {
         dice: [u32; 2],
     ) -> Result<Found, Option<Wish>> {
         let covering = |at| closed.covering(at).ok_or(Some(Wish::Close(at)));
+        if self.acknowledged {
+            self.add_acknowledged(picture, closed, now)?;
+        }
         if self.need == Need::Strong {
             // The first answer is enough, however many come while it is waited for.
             self.need = Need::After(covering(self.began)?);
@@ -163,6 +230,9 @@ impl Search {
                 Some(covering(since.min(self.began))?)
             }
         };
+        if let Some(name) = &self.at_replica {
+            return picture.servers.get(name).and_then(|known| known.fresh(floor, now)).ok_or(None);
+        }
         let source_too = now >= self.source_from || !picture.has_replica(now);
         let source = picture.source(now).filter(|_| source_too);
         let seen = match &self.behind {
@@ -175,8 +245,12 @@ impl Search {
                     !found.source
                         || source.is_some_and(|known| known.server.name == found.target.name)
                 };
-                let again = picture.again(sight, floor, now).filter(taken);
-                return again.ok_or_else(|| Some(Wish::Ceiling(sight.clone())));
+                if let Some(found) = picture.again(sight, floor, now).filter(taken) {
+                    return Ok(found);
+                }
+                let sight = sight.clone();
+                let stays = picture.catches_up(&sight, floor, now) && self.waits_briefly(now);
+                return Err((!stays).then_some(Wish::Ceiling(sight)));
             }
         };
         let floor = floor.max(seen);
@@ -203,7 +277,6 @@ mod tests {
     use wal::Epoch;
 
     use super::*;
-    use plimsoll_node::cluster::MemberName;
     use plimsoll_node::freshness::message;
 
     const LIFE: u64 = 7;
@@ -280,6 +353,32 @@ mod tests {
             });
             assert_eq!(steps, expected, "{shown:?} {need:?}");
         }
+    }
+
+    #[test]
+    fn a_replica_that_lacks_an_acknowledged_write_is_waited_for_only_at_first() {
+        let now = Instant::now();
+        let mut picture = cluster(now, &[5, 5]);
+        let [s1, s2] = ["s1", "s2"].map(|name| MemberName::new(name).unwrap());
+        picture.returned(&s1, stamp(6).unwrap());
+        picture.acknowledge(&s1, stamp(6).unwrap(), now);
+        let read = |picture: &Picture, acknowledged, at| {
+            let search = Search::new(Need::Any, &Seen::default(), at, at + ms(1000));
+            told(search.with_acknowledged(acknowledged).step(
+                picture,
+                &Closed::default(),
+                at,
+                [0, 0],
+            ))
+        };
+        assert_eq!(read(&picture, false, now), "s2");
+        assert_eq!(read(&picture, true, now), "wait");
+        assert_eq!(read(&picture, true, now + ms(101)), "s1");
+        picture.said(&s2, standing(false, 6), now + ms(102));
+        assert_eq!(read(&picture, true, now + ms(102)), "s2");
+        picture.acknowledge(&s1, stamp(7).unwrap(), now + ms(102));
+        picture.follow_cluster(wal::ClusterId::from_bytes([2; 16]));
+        assert_eq!(read(&picture, true, now + ms(102)), "s2", "a new cluster never has that write");
     }
 
     #[test]

@@ -15,7 +15,7 @@ use plimsoll_node::freshness::message::{self, Standing};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use tokio::time::Instant;
-use wal::{ClusterId, Epoch, Timestamp};
+use wal::{ClusterId, Epoch, Gtid, Timestamp};
 
 use super::closed::Closed;
 use super::picture::{Found, Picture};
@@ -39,6 +39,12 @@ enum Bug {
     SourceBelieved,
     /// Replicas apply what is not committed yet.
     BeyondCommit,
+    /// A session read ignores the writes of other sessions.
+    OtherSessionsIgnored,
+    /// A write is forgotten whose GTID the agent has not reported yet.
+    PendingDropped,
+    /// A write without a GTID is forgotten.
+    AnonymousDropped,
 }
 
 const SERVERS: usize = 3;
@@ -62,6 +68,7 @@ enum ToAgent {
 enum ToRouter {
     Standing(Standing, Option<usize>),
     Closed(Instant, Timestamp),
+    Named(Gtid, Timestamp),
 }
 
 /// A member: its server, and its agent's knowledge of it.
@@ -122,6 +129,8 @@ struct Sim {
     sessions: Vec<Session>,
     /// Of each step, the writes whose COMMIT had returned, or that somebody had seen, by its end.
     settled: Vec<u64>,
+    /// Writes that the router has acknowledged to any session.
+    acknowledged: u64,
     picture: Picture,
     closed: Closed,
     closing: Option<Instant>,
@@ -164,6 +173,7 @@ impl Sim {
             members: (0..SERVERS).map(member).collect(),
             sessions: (0..SESSIONS).map(session).collect(),
             settled: vec![0],
+            acknowledged: 0,
             picture,
             closed: Closed::default(),
             closing: None,
@@ -376,7 +386,11 @@ impl Sim {
             ToRouter::Closed(asked, stamp) => {
                 let asked = if self.bug == Bug::AnswerCounts { now } else { asked };
                 self.closed.note(asked, stamp);
+                self.picture.acknowledged.closed(asked, stamp);
                 self.closing = None;
+            }
+            ToRouter::Named(gtid, stamp) => {
+                self.picture.acknowledged.resolve(|pending| (*pending == gtid).then_some(stamp));
             }
         }
     }
@@ -394,6 +408,9 @@ fn no_read_is_older_than_its_level_allows_and_each_planted_bug_is_seen() {
         Bug::PushedCeiling,
         Bug::SourceBelieved,
         Bug::BeyondCommit,
+        Bug::OtherSessionsIgnored,
+        Bug::PendingDropped,
+        Bug::AnonymousDropped,
     ] {
         let seen = (0..200).any(|seed| Sim::new(bug, seed).run(8_000).is_err());
         assert!(seen, "{bug:?} was not seen");

@@ -23,6 +23,7 @@ use super::tls::Tls;
 use super::users::Users;
 use super::{Shared, table};
 use crate::fleet::Fleet;
+use crate::level::DefaultLevels;
 
 /// Who has not said who he is by then is gone: as the servers' own `connect_timeout`.
 const LOGIN_WITHIN: Duration = Duration::from_secs(10);
@@ -45,6 +46,15 @@ impl Front {
     /// # Errors
     /// The port is taken, or a file cannot be used.
     pub async fn bind(config: RouterConfig, fleet: Fleet) -> anyhow::Result<Front> {
+        Front::bind_with(config, DefaultLevels::default(), fleet).await
+    }
+
+    /// As [`Front::bind`], with configured consistency levels.
+    pub(crate) async fn bind_with(
+        config: RouterConfig,
+        levels: DefaultLevels,
+        fleet: Fleet,
+    ) -> anyhow::Result<Front> {
         let tls = Tls::new(config.tls.as_ref())?;
         let listener = TcpListener::bind(&config.listen).await.map_err(|source| {
             let address = config.listen.clone();
@@ -52,7 +62,7 @@ impl Front {
         })?;
         let users = Users::new(&config.users);
         let (sessions, face) = (Arc::default(), Mutex::default());
-        let shared = Arc::new(Shared { config, fleet, users, sessions, face, tls });
+        let shared = Arc::new(Shared { config, fleet, users, levels, sessions, face, tls });
         Ok(Front { listener, shared })
     }
 

@@ -68,12 +68,14 @@ use self::face::Face;
 use self::tls::Tls;
 use self::users::Users;
 use super::fleet::{Fleet, Target};
+use super::level::DefaultLevels;
 
 /// What the sessions of a router share.
 struct Shared {
     config: RouterConfig,
     fleet: Fleet,
     users: Users,
+    levels: DefaultLevels,
     tls: Tls,
     sessions: Arc<Sessions>,
     /// As of which server the router shows itself.

@@ -1,9 +1,6 @@
 //! Reads at servers that are fresh enough for them.
 
-use std::time::Duration;
-
 use plimsoll_node::cluster::ErrorClass;
-use tokio::time::Instant;
 
 use super::answer::Expected;
 use super::command::Command;
@@ -11,12 +8,9 @@ use super::error::Error;
 use super::exchange::{Failure, Outcome};
 use super::places::{Errand, is_refusal};
 use super::session::{Session, Stopped};
-use crate::fleet::{Fleet, Need, Reading, Seen, Target, Unserved};
+use crate::fleet::{Need, Target};
 use crate::level::Wish;
 use crate::statement::cannot_write;
-
-/// A replica that is not fresh by half of this is left to others.
-const SOON: Duration = Duration::from_millis(200);
 
 impl Session {
     /// Runs a read at a server that is fresh enough.
@@ -28,20 +22,13 @@ impl Session {
     ) -> Result<Outcome, Stopped> {
         let mut deadline = self.deadline(wish);
         let fleet = self.shared.fleet.clone();
-        // In observe mode an application must not depend on the log keeping up.
-        let falls_back = fleet.is_observing() && self.reads.source_suffices(wish);
-        if falls_back {
-            if fleet.log_is_stalled() {
-                return self.at_home(command, errand).await;
-            }
-            deadline = deadline.min(Instant::now() + SOON);
-        }
-        let (need, seen) = self.reads.need(wish, &fleet, deadline).await?;
-        let shows_all = need == Need::Strong || self.reads.shows_all(wish);
+        let Some(required) = self.reads.requirement(wish, &fleet, &mut deadline).await? else {
+            return self.at_home(command, errand).await;
+        };
+        let shows_all = required.need == Need::Strong || self.reads.shows_all(wish);
         loop {
-            let reading = match find(&fleet, need, &seen, deadline).await {
-                Err(_) if falls_back => return self.at_home(command, errand).await,
-                found => found?,
+            let Some(reading) = fleet.route(&required, deadline).await? else {
+                return self.at_home(command, errand).await;
             };
             let target = reading.target.clone();
             // Also at the source, until the session writes: then what is lost can be read again.
@@ -97,22 +84,5 @@ impl Session {
         self.backend(target).is_some_and(|backend| backend.read_only)
             || errand.expected == Expected::Prepared
             || self.sql(command, errand, cannot_write) == Some(true)
-    }
-}
-
-/// Where a read may run. The source is taken from half of a patience on: so that is short at first.
-async fn find(
-    fleet: &Fleet,
-    need: Need,
-    seen: &Seen,
-    deadline: Instant,
-) -> Result<Reading, Unserved> {
-    let mut patience = SOON;
-    loop {
-        let until = deadline.min(Instant::now() + patience);
-        match fleet.reader(need, seen, until).await {
-            Err(error) if error.class() == ErrorClass::Retry && until < deadline => patience *= 2,
-            found => return found,
-        }
     }
 }

@@ -6,12 +6,14 @@ use plimsoll_node::token::Token;
 use tokio::time::Instant;
 
 use super::error::Error;
-use crate::fleet::{Fleet, Need, Seen, Target, Unserved};
+use crate::fleet::{Fleet, Need, Requirement, Seen, Target, Unserved};
 use crate::level::{BadWish, Level, Wish};
 
 /// A session's knowledge of time.
 #[derive(Debug, Default)]
 pub struct Reads {
+    /// The user's configured level.
+    default_level: Level,
     /// `SET plimsoll_consistency`, `plimsoll_max_wait`.
     level: Option<Level>,
     max_wait: Option<Duration>,
@@ -28,6 +30,11 @@ pub struct Reads {
 }
 
 impl Reads {
+    /// Of a new session.
+    pub fn new(default_level: Level) -> Reads {
+        Reads { default_level, ..Reads::default() }
+    }
+
     /// `SET plimsoll_…`
     ///
     /// # Errors
@@ -43,7 +50,7 @@ impl Reads {
 
     /// The level in force.
     pub fn level(&self) -> Level {
-        self.level.unwrap_or_default()
+        self.level.unwrap_or(self.default_level)
     }
 
     /// How long a statement may wait, if the session or the statement says so.
@@ -53,8 +60,8 @@ impl Reads {
 
     /// The session begins anew, perhaps for somebody else in the same program: what one has written, the next
     /// one should see.
-    pub fn reset(&mut self) {
-        (self.level, self.max_wait) = (None, None);
+    pub fn reset(&mut self, default_level: Level) {
+        (self.default_level, self.level, self.max_wait) = (default_level, None, None);
     }
 
     /// The source has committed a transaction of this session, and nothing was read behind it: its token covers
@@ -69,7 +76,7 @@ impl Reads {
         self.written = Some((gtid, source));
     }
 
-    /// A read has ended at a server that was chosen by [`Reads::need`]. Unless that was to show all that the
+    /// A read has ended at a server that was chosen by [`Reads::requirement`]. Unless that was to show all that the
     /// session has seen before, this stays to be seen, too.
     pub fn saw(&mut self, seen: Seen, shows_all: bool) {
         self.elsewhere.retain(|before| !shows_all && !seen.covers(before));
@@ -95,18 +102,35 @@ impl Reads {
     }
 
     /// Whether the session's own connection at the source satisfies this read without any proof.
-    pub fn source_suffices(&self, wish: &Wish) -> bool {
+    fn source_suffices(&self, wish: &Wish) -> bool {
         let level = wish.level.unwrap_or(self.level());
         matches!(level, Level::Session | Level::Eventual)
             && self.given.is_none()
             && wish.after.is_none()
     }
 
-    /// What the next read must see, and what it must not be older than.
+    /// What the next read must see. In observe mode the `deadline` may become earlier, and `None` sends the read to
+    /// the source at once.
     ///
     /// # Errors
     /// A token that is none, or that is missing.
-    pub async fn need(
+    pub async fn requirement(
+        &mut self,
+        wish: &Wish,
+        fleet: &Fleet,
+        deadline: &mut Instant,
+    ) -> Result<Option<Requirement>, Error> {
+        let source_suffices = self.source_suffices(wish);
+        if source_suffices {
+            let Some(sooner) = fleet.observed_deadline(*deadline) else { return Ok(None) };
+            *deadline = sooner;
+        }
+        let (need, seen) = self.need(wish, fleet, *deadline).await?;
+        let acknowledged = wish.level.unwrap_or(self.level()) == Level::Session;
+        Ok(Some(Requirement { need, seen, acknowledged, source_suffices }))
+    }
+
+    async fn need(
         &mut self,
         wish: &Wish,
         fleet: &Fleet,
@@ -206,7 +230,7 @@ mod tests {
         let target = Target { name, host: String::new(), port: 0 };
         reads.saw_at_source(source());
         reads.wrote(b"1".to_vec(), target.clone());
-        reads.reset();
+        reads.reset(Level::Session);
         assert_eq!(at(&reads).1, 1, "it was read behind the write");
         reads.wrote_last(b"2".to_vec(), target);
         assert!(reads.seen.is_nothing() && at(&reads).1 == 0 && reads.written.is_some());

@@ -76,6 +76,7 @@ impl Session {
     /// Of a client that was let in.
     pub fn new(shared: Arc<Shared>, client: Client, facts: Facts, status: Status) -> Session {
         let state = State::new(client.manner.database.clone());
+        let reads = Reads::new(shared.levels.of(&client.user.name));
         Session {
             shared,
             client,
@@ -85,7 +86,7 @@ impl Session {
             last: None,
             state,
             statements: Statements::default(),
-            reads: Reads::default(),
+            reads,
             facts,
             status,
             left: Trace::None,

@@ -21,11 +21,10 @@ impl Api {
         if conn.last_ok_packet().is_some_and(|ok| ok.status_flags().contains(open)) {
             return Err(Error::RolledBack(LEFT_OPEN.to_owned()));
         }
-        if !self.fleet.confirms_at(target) {
-            return Ok(());
-        }
-        let commit = self.last_commit(conn).await.unwrap_or(Commit::Unidentified);
-        self.confirmed(&commit, target).await
+        // In observe mode nothing is confirmed, so the GTID is not worth a query.
+        let commit =
+            if self.fleet.confirms_at(target) { self.last_commit(conn).await } else { None };
+        self.confirmed(&commit.unwrap_or(Commit::Unidentified), target).await
     }
 
     /// Waits for the quorum's confirmation.

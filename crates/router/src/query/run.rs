@@ -14,7 +14,7 @@ use super::once::{self, ANSWER_MAX, Claim};
 use super::pools::Access;
 use super::transactions::{Home, Open};
 use super::{Api, Error};
-use crate::fleet::{Commit, Need, Reading, Seen, Target};
+use crate::fleet::{Commit, Need, Reading, Requirement, Seen, Target};
 use crate::level::{BadWish, Level, Wish};
 use crate::statement::{Facts, Place, classify};
 
@@ -59,7 +59,7 @@ impl Api {
         }
         let deadline = Instant::now() + wish.max_wait.unwrap_or(self.config.max_wait);
         match (verdict.place, &ask.key) {
-            (Place::Read, _) => self.read(ask, self.need(&wish)?, page, deadline).await,
+            (Place::Read, _) => self.read(ask, &wish, page, deadline).await,
             (Place::Source { .. }, None) => self.write(ask, page, deadline).await,
             (Place::Source { .. }, Some(key)) if ask.stays_in_transaction() => {
                 self.write_once(ask, key, page, deadline).await
@@ -88,28 +88,53 @@ impl Api {
         Ok(wish.after.as_deref().map(|token| self.fleet.check(token)).transpose()?)
     }
 
-    /// What a read must see. A request has no session: its tokens say what it knows.
-    pub(super) fn need(&self, wish: &Wish) -> Result<Need, Error> {
-        let level = wish.level.unwrap_or_default();
-        Ok(match (level, self.after(wish)?) {
+    /// A server that is fresh enough for a read. A request has no session: its tokens say what it has seen.
+    async fn reader(&self, wish: &Wish, deadline: Instant) -> Result<Reading, Error> {
+        let level = wish.level.unwrap_or(self.level);
+        let need = match (level, self.after(wish)?) {
             (Level::Strong, _) | (Level::Bounded(_), Some(_)) => Need::Strong,
             (Level::Bounded(age), None) => Need::Within(age),
             (Level::Token, None) => return Err(BadWish::NoToken.into()),
             (_, Some(token)) => Need::After(token.timestamp),
             (_, None) => Need::Any,
-        })
+        };
+        let (seen, acknowledged) = (Seen::default(), level == Level::Session);
+        let source_suffices = acknowledged && need == Need::Any;
+        let required = Requirement { need, seen, acknowledged, source_suffices };
+        let routed = self.fleet.route(&required, deadline).await?;
+        match routed.or_else(|| self.fleet.observed_reader()) {
+            Some(reading) => Ok(reading),
+            // Observe mode has no failover, so a replica is all that is left while the source is down.
+            None => Ok(self.fleet.reader(Need::Any, &required.seen, deadline).await?),
+        }
+    }
+
+    /// As [`Api::reader`], with a connection.
+    async fn connected_reader(
+        &self,
+        wish: &Wish,
+        deadline: Instant,
+    ) -> Result<(Reading, Conn), Error> {
+        loop {
+            let reading = self.reader(wish, deadline).await?;
+            match self.pools.get(&reading.target, Access::Read, deadline).await {
+                Err(Error::Connection(_)) if Instant::now() < deadline => reading.failed(),
+                conn => return Ok((reading, conn?)),
+            }
+            sleep(PAUSE).await;
+        }
     }
 
     /// Reads at a server that is fresh enough; at another one if that breaks off before the answer has begun.
     async fn read(
         &self,
         ask: &Ask,
-        need: Need,
+        wish: &Wish,
         page: &mut Page,
         deadline: Instant,
     ) -> Result<Option<Token>, Error> {
         loop {
-            let reading = self.fleet.reader(need, &Seen::default(), deadline).await?;
+            let reading = self.reader(wish, deadline).await?;
             let error = match self.read_at(&reading, ask, page, deadline).await {
                 Ok(token) => return Ok(token),
                 Err(error) => error,
@@ -275,8 +300,7 @@ impl Api {
         self.after(wish)?;
         let deadline = Instant::now() + wish.max_wait.unwrap_or(self.config.max_wait);
         let (mut conn, home, sql) = if read_only {
-            let reading = self.fleet.reader(self.need(wish)?, &Seen::default(), deadline).await?;
-            let conn = self.pools.get(&reading.target, Access::Read, deadline).await?;
+            let (reading, conn) = self.connected_reader(wish, deadline).await?;
             (conn, Home::Reader(reading), "START TRANSACTION READ ONLY")
         } else {
             let (target, conn) = self.at_source(deadline).await?;

@@ -27,12 +27,31 @@ impl Sim {
         }
         let Record { stamp, writes } = self.log[record - 1];
         self.settle(writes);
-        self.picture.returned(&self.names[self.source], stamp);
+        self.acknowledge(stamp, writes);
         let session = &mut self.sessions[at];
         session.floor = session.floor.max(writes);
         session.seen = Seen::default();
         session.token = Some(stamp).filter(|_| self.bug != Bug::TokenDropped);
         Doing::Nothing
+    }
+
+    /// The OK comes after the timestamp, or before it as in observe mode, or without a GTID.
+    fn acknowledge(&mut self, stamp: Timestamp, writes: u64) {
+        self.acknowledged = self.acknowledged.max(writes);
+        let (now, gtid) =
+            (self.now(), Gtid::Mariadb { domain: 0, server: 1, sequence: stamp.bits() });
+        match (self.below(4), self.bug) {
+            (0, Bug::PendingDropped) | (1, Bug::AnonymousDropped) => {}
+            (0, _) => {
+                self.picture.acknowledged.add_pending(Some(gtid.clone()), now);
+                self.members[self.source].to_router.push_back(ToRouter::Named(gtid, stamp));
+            }
+            (1, _) => self.picture.acknowledged.add_pending(None, now),
+            _ => {
+                self.picture.returned(&self.names[self.source], stamp);
+                self.picture.acknowledge(&self.names[self.source], stamp, now);
+            }
+        }
     }
 
     fn begin(&mut self, at: usize) -> Doing {
@@ -42,8 +61,10 @@ impl Sim {
         let (need, least) = match self.step % 4 {
             0 => (Need::Strong, before(self.step)),
             1 => (Need::Within(Duration::from_millis(30)), 0),
-            _ => (plain, session.floor),
+            2 => (plain, session.floor),
+            _ => (plain, session.floor.max(self.acknowledged)),
         };
+        let acknowledged = self.step % 4 == 3 && self.bug != Bug::OtherSessionsIgnored;
         let seen = match need {
             // Of a session, the two levels alone that promise it.
             Need::Within(_) => Seen::default(),
@@ -52,7 +73,10 @@ impl Sim {
         };
         let now = self.now();
         let search = Search::new(need, &seen, now, now + Duration::from_millis(PATIENCE));
-        Doing::Searching(search, Asked { need, began: self.step, least })
+        Doing::Searching(
+            search.with_acknowledged(acknowledged),
+            Asked { need, began: self.step, least },
+        )
     }
 
     fn search(&mut self, at: usize, mut search: Search, mut asked: Asked) -> Doing {

@@ -1,0 +1,96 @@
+//! Chooses the server for a client's read, over the MySQL protocol or HTTP.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+use wal::Timestamp;
+
+use super::delay::REPLICA_WAIT;
+use super::search::Search;
+use super::{Fleet, Need, Reading, Seen, Target, Unserved};
+
+/// In observe mode an application must not depend on the log keeping up. A read waits no longer for it.
+const OBSERVED_WAIT: Duration = Duration::from_millis(200);
+
+/// What a read must see.
+#[derive(Debug, Clone)]
+pub(crate) struct Requirement {
+    pub need: Need,
+    /// What its session has seen.
+    pub seen: Seen,
+    /// Also every write that this router has acknowledged.
+    pub acknowledged: bool,
+    /// The source has all of that, even if its agent cannot prove it.
+    pub source_suffices: bool,
+}
+
+impl Requirement {
+    fn search(&self, deadline: Instant) -> Search {
+        let search = Search::new(self.need, &self.seen, Instant::now(), deadline);
+        search.source_after(REPLICA_WAIT).with_acknowledged(self.acknowledged)
+    }
+}
+
+impl Fleet {
+    /// A server that meets the requirement. `None` in observe mode, if the read should go to the source without proof.
+    ///
+    /// # Errors
+    /// As [`Fleet::reader`].
+    pub(crate) async fn route(
+        &self,
+        requirement: &Requirement,
+        deadline: Instant,
+    ) -> Result<Option<Reading>, Unserved> {
+        if !requirement.source_suffices || !self.is_observing() {
+            return self.run(requirement.need, requirement.search(deadline)).await.map(Some);
+        }
+        let Some(deadline) = self.observed_deadline(deadline) else { return Ok(None) };
+        let found = self.run(requirement.need, requirement.search(deadline)).await;
+        if found.is_err() {
+            self.shared.state().picture.acknowledged.note_timeout();
+        }
+        Ok(found.ok())
+    }
+
+    /// Until when a read that the source can serve without proof may wait for the log. `None`: not at all.
+    pub(crate) fn observed_deadline(&self, deadline: Instant) -> Option<Instant> {
+        let (state, now) = (self.shared.state(), Instant::now());
+        if state.picture.observed.source().is_none() {
+            return Some(deadline);
+        }
+        let behind = state.picture.log_is_stalled(now) || state.picture.acknowledged.is_overdue();
+        (!behind).then(|| deadline.min(now + OBSERVED_WAIT))
+    }
+
+    /// A read at the source in observe mode, unless one has just failed there.
+    pub(crate) fn observed_reader(&self) -> Option<Reading> {
+        let found = {
+            let picture = &self.shared.state().picture;
+            picture.observed_source().filter(|found| !picture.is_avoided(found, Instant::now()))
+        };
+        found.map(|found| Reading::new(found, self.clone()))
+    }
+
+    /// Whether this replica meets the requirement now or, if the read may `wait`, soon.
+    pub(crate) async fn is_fresh(
+        &self,
+        replica: &Target,
+        requirement: &Requirement,
+        wait: bool,
+    ) -> bool {
+        let deadline = Instant::now() + if wait { REPLICA_WAIT } else { Duration::ZERO };
+        let search = requirement.search(deadline).at_replica(replica.name.clone());
+        self.find_server(requirement.need, search).await.is_ok()
+    }
+
+    /// A timestamp up to which the server is known to have applied everything.
+    pub(crate) fn applied_at(&self, target: &Target) -> Option<Timestamp> {
+        let state = self.shared.state();
+        state.picture.servers.get(&target.name)?.standing(Instant::now())?.up_to
+    }
+
+    /// Whether it is certain that nothing has been committed after `timestamp`.
+    pub(crate) async fn is_latest(&self, timestamp: Timestamp, deadline: Instant) -> bool {
+        self.closed_since(Instant::now(), deadline).await.is_ok_and(|closed| closed <= timestamp)
+    }
+}
