@@ -229,6 +229,8 @@ impl Parts {
     pub fn peers(&self) -> PeerParts {
         PeerParts {
             config: self.config.clone(),
+            identity: self.identity.clone(),
+            view: self.view.clone(),
             log: self.log.clone(),
             shared: self.shared.clone(),
             applied: self.applied.clone(),

@@ -13,6 +13,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use super::read_index::ReadIndex;
 use super::{PeerParts, inquiries, routers};
 
 /// Connections of members that have proved the secret, at once: each costs a task and its buffers.
@@ -33,7 +34,7 @@ pub(crate) async fn bind(listen: &str, identity: Identity) -> anyhow::Result<Lis
 pub(crate) async fn serve(listener: Listener, parts: PeerParts, stop: CancellationToken) {
     let room = Arc::new(Semaphore::new(CONNECTIONS));
     let routers = Arc::new(Semaphore::new(ROUTERS));
-    let tasks = TaskTracker::new();
+    let (tasks, read_index) = (TaskTracker::new(), ReadIndex::default());
     loop {
         let accepted = tokio::select! {
             () = stop.cancelled() => break,
@@ -49,7 +50,7 @@ pub(crate) async fn serve(listener: Listener, parts: PeerParts, stop: Cancellati
         };
         let Ok(place) = room.clone().acquire_owned().await else { break };
         let (parts, stop, routers) = (parts.clone(), stop.clone(), routers.clone());
-        let answered = tasks.clone();
+        let (answered, read_index) = (tasks.clone(), read_index.clone());
         tasks.spawn(async move {
             let met = stop.run_until_cancelled(incoming.handshake()).await;
             let refused = match met {
@@ -60,7 +61,7 @@ pub(crate) async fn serve(listener: Listener, parts: PeerParts, stop: Cancellati
                 Some(Ok(router)) if router.peer().role == PeerRole::Router => {
                     // Routers leave room for members.
                     drop(place);
-                    answer_router(router, &routers, parts, stop).await;
+                    answer_router(router, &routers, parts, read_index, stop).await;
                     return;
                 }
                 Some(Ok(member)) => match member.hand_to(parts.log.runtime()) {
@@ -91,6 +92,7 @@ async fn answer_router(
     router: Connection,
     places: &Semaphore,
     parts: PeerParts,
+    read_index: ReadIndex,
     stop: CancellationToken,
 ) {
     let name = router.peer().name.clone();
@@ -98,7 +100,8 @@ async fn answer_router(
         tracing::info!(router = name, "too many router connections; the router will retry");
         return;
     };
-    if let Some(Err(error)) = stop.run_until_cancelled(routers::serve(router, parts)).await {
+    let serving = routers::serve(router, parts, read_index);
+    if let Some(Err(error)) = stop.run_until_cancelled(serving).await {
         tracing::info!(router = name, error = %causes(&error), "a router's connection ended");
     }
 }

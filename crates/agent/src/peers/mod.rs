@@ -3,14 +3,19 @@
 mod confirm;
 mod inquiries;
 pub(crate) mod listener;
+mod read_index;
 mod readiness;
 pub(crate) mod routers;
+mod throttle;
 
 use std::sync::Arc;
 
 use plimsoll_node::config::AgentConfig;
 use plimsoll_node::freshness::Freshness;
+use plimsoll_node::wire::Identity;
 use plimsoll_replication::log::LogHandle;
+use plimsoll_replication::report::View;
+use tokio::sync::watch;
 
 use crate::coordinator::timestamp_roster::Timekeeping;
 use crate::eligibility::handle::Eligibility;
@@ -20,6 +25,8 @@ use crate::state::{AppliedWatch, CatchUp, Shared};
 #[derive(Clone)]
 pub(crate) struct PeerParts {
     pub config: Arc<AgentConfig>,
+    pub identity: Identity,
+    pub view: watch::Receiver<Option<View>>,
     pub log: LogHandle,
     pub shared: Shared,
     pub applied: AppliedWatch,

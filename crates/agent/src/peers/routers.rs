@@ -17,11 +17,10 @@ use wal::{Epoch, Find, Gtid, Timestamp};
 
 use super::PeerParts;
 use super::confirm::Confirming;
+use super::read_index::ReadIndex;
+use super::throttle::Throttle;
 use crate::state::Shared;
 
-/// Changes of the standing within so short a time are sent together. Committed GTIDs go out at once,
-/// because clients' OKs wait for them.
-const PAUSE: Duration = Duration::from_millis(1);
 /// A sign of life.
 const ALIVE: Duration = Duration::from_millis(250);
 /// A router that takes nothing for so long is given up.
@@ -35,7 +34,11 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(5);
 type Answer = (u8, u64, Option<Timestamp>);
 
 /// Serves the router until its connection is over.
-pub(crate) async fn serve(connection: Connection, parts: PeerParts) -> Result<(), Error> {
+pub(super) async fn serve(
+    connection: Connection,
+    parts: PeerParts,
+    read_index: ReadIndex,
+) -> Result<(), Error> {
     let Some(server) = &parts.config.server else { return Ok(()) };
     let peer = connection.peer().address.to_string();
     let (to, from) = connection.split();
@@ -54,16 +57,21 @@ pub(crate) async fn serve(connection: Connection, parts: PeerParts) -> Result<()
         named: 0,
         said: None,
         confirming: Confirming::default(),
+        read_index,
     };
+    // Reads wait for a standing, so one is held back only in a flood of them.
+    let mut throttle = Throttle::default();
     let mut answers: JoinSet<Answer> = JoinSet::new();
     loop {
         shows.borrow_and_update();
         let source = state.borrow_and_update().role == MemberRole::Source;
         telling.changes(&parts).await?;
-        let (told, alive) = (Instant::now() + PAUSE, Instant::now() + ALIVE);
+        let (held, alive) = (throttle.sent(Instant::now()), Instant::now() + ALIVE);
         loop {
             let changed = async {
-                sleep_until(told).await;
+                if let Some(held) = held {
+                    sleep_until(held).await;
+                }
                 tokio::select! {
                     _ = shows.changed() => {}
                     _ = state.changed() => {}
@@ -99,6 +107,7 @@ struct Telling {
     /// As last sent.
     mode: Option<CommitMode>,
     confirming: Confirming,
+    read_index: ReadIndex,
 }
 
 impl Telling {
@@ -151,8 +160,9 @@ impl Telling {
                 return self.to.send(kind::STANDING, &[&standing]).await;
             }
             (kind::CLOSE, Some(number), _) if source => {
-                let parts = parts.clone();
-                answers.spawn(async move { (kind::CLOSED, number, close(&parts).await) });
+                let (parts, read_index) = (parts.clone(), self.read_index.clone());
+                answers
+                    .spawn(async move { (kind::CLOSED, number, close(&parts, &read_index).await) });
             }
             (kind::CONFIRM, Some(number), _) => {
                 let (parts, confirming) = (parts.clone(), self.confirming.clone());
@@ -182,11 +192,14 @@ impl Telling {
     }
 }
 
-/// A timestamp later than that of every COMMIT that has returned, even one that did not wait for the log.
-async fn close(parts: &PeerParts) -> Option<Timestamp> {
+/// A timestamp that covers every COMMIT that has returned, even one that did not wait for the log.
+async fn close(parts: &PeerParts, read_index: &ReadIndex) -> Option<Timestamp> {
     let closing = async {
         parts.catch_up.wait().await;
-        parts.freshness.closings.ask().await.ok()
+        match read_index.take(parts).await {
+            Some(timestamp) => Some(timestamp),
+            None => parts.freshness.closings.ask().await.ok(),
+        }
     };
     timeout(ANSWER_WITHIN, closing).await.ok()?
 }
