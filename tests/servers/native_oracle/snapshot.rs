@@ -14,6 +14,7 @@ const SYSTEM_USERS: &str = "'root','mysql','mariadb.sys','mysql.sys','mysql.sess
     'mysql.infoschema','player','plimsoll','PUBLIC'";
 /// In a catalog query whose result differs between a source and its replicas by design.
 const REPLICAS_ONLY: &str = "/* replicas */";
+const SHOW_GRANTS: &str = "SHOW GRANTS FOR ";
 /// Lines of a difference that are printed, for each query and side.
 const SHOWN_MAX: usize = 4;
 
@@ -50,6 +51,7 @@ impl Observer {
         for query in self.object_queries().await? {
             let lines = match self.conn.query(&query).await {
                 Ok(rows) if query.starts_with("SHOW CREATE") => definition(&rows),
+                Ok(rows) if query.starts_with(SHOW_GRANTS) => grants(&query, rows),
                 Ok(rows) => lines(&rows),
                 // For example a MERGE table whose parts are gone.
                 Err(Error::Server(error)) => vec![format!("error {}", error.code)],
@@ -78,7 +80,7 @@ impl Observer {
         }
         // The privileges in force, which the grant tables alone do not prove.
         let accounts = self.accounts("TRUE").await?;
-        queries.extend(accounts.iter().map(|account| format!("SHOW GRANTS FOR {account}")));
+        queries.extend(accounts.iter().map(|account| format!("{SHOW_GRANTS}{account}")));
         Ok(queries)
     }
 
@@ -139,6 +141,21 @@ fn lines(rows: &[Row]) -> Vec<String> {
     let mut lines: Vec<String> = rows.iter().map(line).collect();
     lines.sort_unstable();
     lines
+}
+
+/// For a MariaDB role that is its own administrator, only the grants made to the role itself. The server stops listing
+/// inherited grants when it meets that cycle, and where it meets it depends on the order of a hash table: an unrelated
+/// CREATE USER changes the source's own list. The inherited roles are compared by their own queries.
+fn grants(query: &str, mut rows: Vec<Row>) -> Vec<String> {
+    let account = query.trim_start_matches(SHOW_GRANTS);
+    let grant = |row: &Row| {
+        String::from_utf8_lossy(&row.get::<Vec<u8>, _>(0).unwrap_or_default()).into_owned()
+    };
+    let cycle = format!("GRANT {account} TO {account} WITH ADMIN OPTION");
+    if rows.iter().any(|row| grant(row) == cycle) {
+        rows.retain(|row| grant(row).contains(&format!(" TO {account}")));
+    }
+    lines(&rows)
 }
 
 /// Without the AUTO_INCREMENT counter, which also counts rows that were rolled back.

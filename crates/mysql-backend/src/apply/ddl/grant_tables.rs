@@ -5,11 +5,14 @@
 //!
 //! - The servers write the UTF-8 bytes of a name to `mysql.procs_priv` as latin1 text.
 //! - MariaDB does not write a changed grant option to `mysql.proxies_priv`.
+//! - MariaDB's roles: see [`role_mappings`].
 
 use plimsoll_mysql::server::{Error, Family, Row, Session, quote, quote_name, text};
 
+use super::role_mappings;
+
 /// A statement that changes one row, and the statement that undoes it.
-type Correction = (String, String);
+pub type Correction = (String, String);
 
 const NAMES: [&str; 4] = ["Host", "Db", "User", "Routine_name"];
 
@@ -70,17 +73,22 @@ impl Key {
     }
 }
 
-fn name(name: &str) -> String {
+/// Versions differ in how they quote the accounts in SHOW GRANTS.
+pub fn unquoted(text: &str) -> String {
+    text.replace(['\'', '`', '\\'], "")
+}
+
+pub fn name(name: &str) -> String {
     String::from_utf8_lossy(&quote_name(name.as_bytes())).into_owned()
 }
 
 /// A MariaDB role has no host.
-fn account(user: &str, host: &str) -> String {
+pub fn account(user: &str, host: &str) -> String {
     if host.is_empty() { name(user) } else { format!("{}@{}", name(user), name(host)) }
 }
 
 /// The privileges in force. An account that does not exist has none.
-async fn grants(session: &mut Session, account: &str) -> Result<Vec<String>, Error> {
+pub async fn grants(session: &mut Session, account: &str) -> Result<Vec<String>, Error> {
     match session.rows(format!("SHOW GRANTS FOR {account}")).await {
         Err(error) if error.number().is_some() => Ok(Vec::new()),
         rows => Ok(rows?.iter().map(|row| text(row, 0)).collect()),
@@ -113,8 +121,6 @@ async fn routine_corrections(session: &mut Session) -> Result<Vec<Correction>, E
 
 async fn proxy_corrections(session: &mut Session) -> Result<Vec<Correction>, Error> {
     let all = "SELECT User,Host,Proxied_user,Proxied_host,With_grant FROM mysql.proxies_priv";
-    // Versions differ in how they quote these accounts.
-    let unquoted = |text: &str| text.replace(['\'', '`', '\\'], "");
     let mut corrections = Vec::new();
     for row in session.rows(all).await? {
         let key: [String; 4] = std::array::from_fn(|column| text(&row, column));
@@ -141,8 +147,10 @@ async fn proxy_corrections(session: &mut Session) -> Result<Vec<Correction>, Err
 /// Has the server read its grant tables again. The session must not write to the binlog.
 pub async fn flush(session: &mut Session) -> Result<(), Error> {
     let mut corrections = routine_corrections(session).await?;
-    if session.family() == Family::Mariadb {
+    let is_mariadb = session.family() == Family::Mariadb;
+    if is_mariadb {
         corrections.extend(proxy_corrections(session).await?);
+        corrections.extend(role_mappings::corrections(session).await?);
     }
     let mut undo = Vec::new();
     let flushed = async {
@@ -157,5 +165,6 @@ pub async fn flush(session: &mut Session) -> Result<(), Error> {
     for back in undo {
         session.execute_unbounded(back).await?;
     }
-    flushed
+    flushed?;
+    if is_mariadb { role_mappings::restore_inherited(session).await } else { Ok(()) }
 }

@@ -10,6 +10,7 @@ pub(super) mod outcome;
 pub(super) mod overrides;
 pub(super) mod own_schema;
 pub(crate) mod rewrite;
+mod role_mappings;
 pub(super) mod single_statement;
 
 use plimsoll_mysql::binlog::{QueryCharset, StatusVars};

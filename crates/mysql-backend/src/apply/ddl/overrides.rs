@@ -7,11 +7,10 @@ pub mod objects;
 
 use plimsoll_mysql::server::{Error, Family, Session, quote, text};
 
+use super::role_mappings::{ADMIN_ROLE, EMPTY_ROLE};
 use super::{default_database, grant_tables};
 use crate::apply::statement::{Granted, Statement};
 
-/// The agent's role while it administers another one on MariaDB.
-const ROLE: &str = "plimsoll_role_admin";
 /// Marks the agent's temporary row in `mysql.proxies_priv`.
 const GRANTOR: &str = "plimsoll override";
 const ACCESS_DENIED: u16 = 1698;
@@ -74,8 +73,8 @@ impl Override {
             .await?;
         let sql = match self {
             Override::RoleAdmin => format!(
-                "CREATE ROLE {ROLE};INSERT INTO mysql.roles_mapping (Host,User,Role,Admin_option) \
-                 VALUES ('','{ROLE}',{},'Y')",
+                "CREATE ROLE {ADMIN_ROLE};INSERT INTO mysql.roles_mapping (Host,User,Role,Admin_option) \
+                 VALUES ('','{ADMIN_ROLE}',{},'Y')",
                 quote(role)
             ),
             Override::Proxy => format!(
@@ -110,7 +109,7 @@ impl Override {
 
     fn reverting(self) -> String {
         match self {
-            Override::RoleAdmin => format!("DROP ROLE IF EXISTS {ROLE}"),
+            Override::RoleAdmin => format!("DROP ROLE IF EXISTS {ADMIN_ROLE},{EMPTY_ROLE}"),
             Override::Proxy => {
                 format!("DELETE FROM mysql.proxies_priv WHERE Grantor='{GRANTOR}'")
             }
