@@ -3,10 +3,10 @@
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Error, Row, Value};
 
-use super::{connect, options, start};
+use super::{connect, limits, options, start};
 use crate::support::{Context, Family, Playground, Result, compare, ensure, on_both_families, sql};
 
-on_both_families!(every_command_is_answered_as_by_a_server, what_is_large_passes);
+on_both_families!(every_command_is_answered_as_by_a_server);
 
 /// What a statement is answered with, as far as a client can see.
 #[derive(Debug, PartialEq)]
@@ -141,6 +141,8 @@ async fn every_command_is_answered_as_by_a_server(family: Family) -> Result<()> 
     }
     through.disconnect().await?;
     compare::all_equal(&play).await?;
+    what_is_large_passes(&play).await.context("large values")?;
+    limits::failures_stay_with_their_request(&play).await.context("limits")?;
     play.end().await
 }
 
@@ -181,8 +183,7 @@ async fn commands(conn: &mut Conn) -> Result<()> {
     Ok(())
 }
 
-async fn what_is_large_passes(family: Family) -> Result<()> {
-    let play = start(family).await?;
+async fn what_is_large_passes(play: &Playground) -> Result<()> {
     let router = play.router()?;
     let mut conn = sql::open(options(&router).max_allowed_packet(Some(64 << 20))).await?;
     conn.query_drop("CREATE DATABASE l").await?;
@@ -205,26 +206,5 @@ async fn what_is_large_passes(family: Family) -> Result<()> {
     ensure!(peak < 60 << 10, "the router has taken {peak} KiB");
     conn.query_drop("DROP DATABASE l").await?;
     conn.disconnect().await?;
-    too_large(&play).await?;
-    play.end().await
-}
-
-/// The server closes the connection in the middle of a statement: nothing of that becomes another one.
-async fn too_large(play: &Playground) -> Result<()> {
-    sql::run(&play.source()?, &["SET GLOBAL max_allowed_packet = 2097152"]).await?;
-    let options = options(&play.router()?).max_allowed_packet(Some(64 << 20));
-    let mut conn = sql::open(options).await?;
-    for len in [9_000_000, 20_000_000] {
-        let long = "a".repeat(len);
-        for prepared in [false, true] {
-            let done = match prepared {
-                false => conn.query_drop(format!("DO '{long}'")).await,
-                true => conn.exec_drop("DO ?", (&long,)).await,
-            };
-            ensure!(matches!(done, Err(Error::Server(_))), "{len} prepared {prepared}: {done:?}");
-            let one: Option<u8> = conn.query_first("SELECT 1").await?;
-            ensure!(one == Some(1), "{len} prepared {prepared}: {one:?} for 1");
-        }
-    }
-    Ok(conn.disconnect().await?)
+    compare::caught_up(play).await
 }

@@ -7,8 +7,10 @@ mod commits;
 mod hidden;
 mod session_state;
 mod hostile;
+mod limits;
 mod orm;
 mod own_statements;
+mod raw_client;
 mod sqlx;
 pub mod tls;
 mod tokens;
@@ -30,6 +32,11 @@ async fn start_reference(family: Family, arguments: &[&str]) -> Result<Playgroun
 
 fn options(router: &Router) -> OptsBuilder {
     sql::options(&router.host, router.port, &router.user, &router.password)
+}
+
+fn account(router: &Router) -> raw_client::Account {
+    let Router { host, port, user, password, .. } = router.clone();
+    raw_client::Account { host, port, user, password }
 }
 
 async fn connect(router: &Router) -> Result<Conn> {

@@ -5,6 +5,7 @@
 use plimsoll_mysql::binlog::reader::Reader;
 use plimsoll_mysql::protocol::Error;
 
+use super::command::QUERY;
 use super::ok::{OkPacket, Status};
 
 /// What a command is answered with.
@@ -20,6 +21,13 @@ pub enum Expected {
     Columns,
     /// Rows up to an end (`COM_STMT_FETCH`).
     Rows,
+}
+
+impl Expected {
+    /// For a command that sets a session up. `COM_SET_OPTION` is answered with an EOF packet.
+    pub(super) fn of(command: &[u8]) -> Expected {
+        if command.first() == Some(&QUERY) { Expected::Results } else { Expected::One }
+    }
 }
 
 /// An answer that is under way.
@@ -38,7 +46,7 @@ enum State {
     /// The EOF behind them.
     DefinitionsEnd,
     /// So many definitions of a prepared statement's parameters, then of its columns, with their EOFs.
-    Preparing(u16, u16),
+    Preparing(u32, u32),
     Over,
 }
 
@@ -200,8 +208,8 @@ impl Answer {
         };
         let (id, columns, parameters) = read().map_err(|_| STRANGE)?;
         let group = |count: u16| match (count, self.deprecates_eof) {
-            (0, _) | (_, true) => count,
-            (_, false) => count.saturating_add(1),
+            (0, _) | (_, true) => u32::from(count),
+            (_, false) => u32::from(count) + 1,
         };
         self.state = match (group(parameters), group(columns)) {
             (0, 0) => State::Over,
@@ -277,6 +285,13 @@ mod tests {
             let over = over_at(Expected::Prepared, deprecates_eof, &packets);
             assert_eq!(over, Some(packets.len() - 1), "{packets:?}");
         }
+    }
+
+    #[test]
+    fn the_eof_behind_65535_parameters_is_counted() {
+        let first: &[u8] = &[0, 7, 0, 0, 0, 0, 0, 0xff, 0xff, 0, 0, 0];
+        let packets = [vec![first], vec![DEFINITION; 65_535], vec![EOF]].concat();
+        assert_eq!(over_at(Expected::Prepared, false, &packets), Some(65_536));
     }
 
     #[test]

@@ -135,7 +135,7 @@ impl Backend {
         let io = |source| Error::Io { during: "setting the session up", source };
         self.pipe.flush().await.map_err(io)?;
         for command in commands {
-            let error = self.hear(&mut outcome).await?;
+            let error = self.hear(Expected::of(command), &mut outcome).await?;
             // Every statement of the router's own in a session is one.
             self.sets += u32::from(error.is_none() && command.first() == Some(&QUERY));
             failed = failed.or(error);
@@ -152,7 +152,7 @@ impl Backend {
         self.pipe.put(&Command::of(&[PING]).bytes);
         let io = |source| Error::Io { during: "reading session state changes", source };
         self.pipe.flush().await.map_err(io)?;
-        self.hear(outcome).await.map(drop)
+        self.hear(Expected::One, outcome).await.map(drop)
     }
 
     /// Whether its session has created tables, or run SETs that are not known here: the server counts whatever it
@@ -189,8 +189,12 @@ impl Backend {
     }
 
     /// Takes in the answer to a command; gives the server's error.
-    async fn hear(&mut self, outcome: &mut Outcome) -> Result<Option<Error>, Error> {
-        let (mut relay, mut failed) = (Relay::new(Expected::Results, self.deprecates_eof), None);
+    async fn hear(
+        &mut self,
+        expected: Expected,
+        outcome: &mut Outcome,
+    ) -> Result<Option<Error>, Error> {
+        let (mut relay, mut failed) = (Relay::new(expected, self.deprecates_eof), None);
         while let Some(stop) = self.next(&mut relay).await? {
             match stop.kind {
                 Kind::Ok => outcome.note(&OkPacket::read(&stop.packet)?),

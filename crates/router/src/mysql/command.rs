@@ -61,6 +61,8 @@ pub struct Command {
     pub sequence: u8,
     /// All of it is held, so that it can be given again.
     pub held: bool,
+    /// The router has added so much to its beginning that its first frame is full: the bytes that no longer fit.
+    overflow: Option<usize>,
 }
 
 impl Command {
@@ -77,33 +79,112 @@ impl Command {
         let continues = head.len == MAX_FRAME;
         let left = head.len - held;
         let held = left == 0 && !continues;
-        Ok(Command { bytes, left, continues, sequence: head.sequence, held })
+        Ok(Command { bytes, left, continues, sequence: head.sequence, held, overflow: None })
     }
 
     /// One of ours.
     pub fn of(payload: &[u8]) -> Command {
         let bytes = framed(payload, payload.len());
-        Command { bytes, left: 0, continues: false, sequence: 0, held: true }
+        Command { bytes, left: 0, continues: false, sequence: 0, held: true, overflow: None }
     }
 
-    /// The same command with another beginning, in the place of all that is held; `None` if its first
-    /// frame has no room for more.
-    pub fn with(&mut self, payload: &[u8]) -> Option<Command> {
+    /// The same command with another beginning, which replaces all that is held and is no shorter.
+    pub fn with(&mut self, payload: &[u8]) -> Command {
         let len = payload.len() + self.left;
-        let same = payload.len() == self.payload().len();
-        if !same && (self.continues || len >= MAX_FRAME) {
-            return None;
-        }
+        let grown = payload.len().saturating_sub(self.payload().len());
+        let overflow = (grown > 0 && len >= MAX_FRAME).then(|| len - MAX_FRAME);
         let Command { left, continues, sequence, held, .. } = *self;
         // What is not held is passed on once, with the new beginning.
         (self.left, self.continues) = (0, false);
-        Some(Command { bytes: framed(payload, len), left, continues, sequence, held })
+        let bytes = framed(payload, len.min(MAX_FRAME));
+        Command { bytes, left, continues, sequence, held, overflow }
+    }
+
+    /// Sends the command to a server. Returns whether that took one frame more than the client sent.
+    ///
+    /// # Errors
+    /// Which side broke.
+    pub async fn send(&mut self, client: &mut Pipe, server: &mut Pipe) -> Result<bool, Side> {
+        server.put(&self.bytes);
+        let mut extra_frame = false;
+        if let Some(overflow) = self.overflow {
+            extra_frame = Box::pin(self.reframe_rest(client, server, overflow)).await?;
+        } else if !self.is_whole() {
+            self.pass_rest(client, Some(server)).await?;
+        }
+        server.flush().await.map_err(Side::Server)?;
+        Ok(extra_frame)
+    }
+
+    /// The last `overflow` bytes of each of the client's frames begin the server's next frame.
+    async fn reframe_rest(
+        &mut self,
+        client: &mut Pipe,
+        server: &mut Pipe,
+        mut overflow: usize,
+    ) -> Result<bool, Side> {
+        loop {
+            while self.left > overflow {
+                client.until(1).await.map_err(|_| Side::Client)?;
+                let len = (self.left - overflow).min(client.received().len());
+                self.left -= len;
+                server.pass(client, len).await.map_err(Side::Server)?;
+            }
+            client.until(overflow).await.map_err(|_| Side::Client)?;
+            let carried = client.take(overflow);
+            self.left = 0;
+            if !self.continues {
+                server.put_packet(self.sequence.wrapping_add(1), &carried);
+                return Ok(true);
+            }
+            client.until(HEAD).await.map_err(|_| Side::Client)?;
+            let head = client.head(0).ok_or(Side::Client)?;
+            drop(client.take(HEAD));
+            (self.left, self.continues) = (head.len, head.len == MAX_FRAME);
+            self.sequence = head.sequence;
+            let len = carried.len() + head.len;
+            let mut frame = framed(&carried, len.min(MAX_FRAME));
+            frame[HEAD - 1] = head.sequence;
+            server.put(&frame);
+            if len < MAX_FRAME {
+                return self.pass_rest(client, Some(server)).await.map(|()| false);
+            }
+            overflow = len - MAX_FRAME;
+        }
     }
 
     /// `own`, which was made by [`Command::with`], was passed on as far as it was: what is still missing of it
     /// is missing here.
     pub fn go_on_behind(&mut self, own: &Command) {
         (self.left, self.continues, self.sequence) = (own.left, own.continues, own.sequence);
+    }
+
+    /// Receives the rest of a command that fits into one frame, so that all of it is held.
+    ///
+    /// # Errors
+    /// The client is gone.
+    pub async fn hold_rest(&mut self, client: &mut Pipe) -> io::Result<()> {
+        if self.continues {
+            return Ok(());
+        }
+        while self.left > 0 {
+            client.until(1).await?;
+            let len = self.left.min(client.received().len());
+            self.bytes.extend_from_slice(&client.take(len));
+            self.left -= len;
+        }
+        self.held = true;
+        Ok(())
+    }
+
+    /// Its length, if it fits into one frame; else that of its first frame.
+    pub fn first_frame_len(&self) -> usize {
+        self.payload().len() + self.left
+    }
+
+    /// Whether it reaches the lowest value of `max_allowed_packet`.
+    pub fn may_be_too_large(&self) -> bool {
+        self.payload().len() >= 1024
     }
 
     /// All of it is held.
@@ -229,7 +310,7 @@ mod tests {
             drop(gone);
             let mut command = Command::take(&mut client).await.unwrap();
             let payload = command.payload().to_vec();
-            let mut own = prepared.then(|| command.with(&payload).unwrap());
+            let mut own = prepared.then(|| command.with(&payload));
             let passed = own.as_mut().unwrap_or(&mut command);
             let passed = passed.pass_rest(&mut client, Some(&mut server)).await;
             assert!(matches!(passed, Err(Side::Server(_))), "{passed:?}");

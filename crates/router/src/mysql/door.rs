@@ -141,7 +141,9 @@ impl Door<'_> {
 
     async fn packet(&self, pipe: &mut Pipe) -> Result<(u8, BytesMut), Refused> {
         let packet = pipe.one(LOGIN_PACKET_MAX).await?;
-        packet.ok_or_else(|| told(1, Error::Handshake { what: "the login packet is too long" }))
+        packet.ok_or_else(|| {
+            told(1, Error::Handshake { what: "the login packet exceeds the limit of 64 KiB" })
+        })
     }
 
     fn greeting(&self, nonce: &[u8; NONCE], offered: CapabilityFlags) -> Vec<u8> {

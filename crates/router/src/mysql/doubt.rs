@@ -8,7 +8,7 @@ use plimsoll_mysql::protocol;
 
 use super::command::Command;
 use super::error::Error;
-use super::exchange::Outcome;
+use super::exchange::{Outcome, PACKET_TOO_LARGE};
 use super::places::Errand;
 use super::session::Session;
 use crate::fleet::Target;
@@ -27,6 +27,10 @@ impl Session {
         errand: &Errand,
         outcome: &mut Outcome,
     ) {
+        if outcome.failed == Some(PACKET_TOO_LARGE) && command.may_be_too_large() {
+            // The server has not run it.
+            return;
+        }
         // A CALL may do anything, and may have come far before its error.
         let calls = self.sql(command, errand, calls_nothing) != Some(true);
         if let Some(error) = outcome.failed {

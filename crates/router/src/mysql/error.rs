@@ -106,8 +106,8 @@ pub enum Error {
     Wish(#[from] BadWish),
     /// Prepared statements are kept as text, to prepare them again elsewhere.
     #[error(
-        "Can't prepare more statements: the session's prepared statements have reached the limit \
-         of {limit} bytes"
+        "Can't prepare the statement: the session's prepared statements would exceed the router's \
+         limit of {limit} bytes; close some, or send long values as parameters"
     )]
     Statements {
         /// How many they may take.

@@ -1,9 +1,12 @@
 //! One command at one server, and its answer on the way to the client.
 
+use std::time::Duration;
+
 use bytes::BytesMut;
 use plimsoll_mysql::binlog::reader::Reader;
 use plimsoll_mysql::protocol::Error;
 use plimsoll_node::cluster::causes;
+use tokio::time::timeout;
 
 use super::answer::Expected;
 use super::backend::Backend;
@@ -63,6 +66,11 @@ pub enum Failure {
 /// An unknown database; `--read-only`, `--super-read-only` and their like.
 const NOT_HERE: [u16; 4] = [1049, 1290, 1792, 1836];
 
+/// `ER_NET_PACKET_TOO_LARGE`.
+pub const PACKET_TOO_LARGE: u16 = 1153;
+/// A broken connection yields what it has received at once. One that has stalled yields nothing.
+const LAST_PACKET_WITHIN: Duration = Duration::from_secs(1);
+
 /// One command's way.
 pub struct Exchange<'a> {
     pub client: &'a mut Client,
@@ -84,9 +92,16 @@ impl Exchange<'_> {
     /// # Errors
     /// [`Failure`]: whether it may have run.
     pub async fn run(mut self, command: &mut Command) -> Result<Outcome, Failure> {
-        self.send(command).await?;
+        let extra_frame = match command.send(&mut self.client.pipe, &mut self.server.pipe).await {
+            Ok(extra_frame) => extra_frame,
+            Err(Side::Client) => return Err(Failure::Client),
+            Err(Side::Server(source)) => {
+                let error = Error::Io { during: "sending a command", source };
+                return Box::pin(self.not_sent(command, error)).await;
+            }
+        };
         let relay = Relay::new(self.expected, self.client.deprecates_eof());
-        let mut relay = relay.of_source(self.source);
+        let mut relay = relay.of_source(self.source).after_extra_frame(extra_frame);
         let mut outcome = Outcome::default();
         loop {
             let silent = !relay.has_begun();
@@ -95,7 +110,13 @@ impl Exchange<'_> {
             outcome.status = relay.take_status().or(outcome.status);
             let stop = match next {
                 Ok(Some(stop)) => stop,
-                Ok(None) => return Ok(outcome),
+                Ok(None) => {
+                    if outcome.failed == Some(PACKET_TOO_LARGE) && command.may_be_too_large() {
+                        // The server closes the connection next. No command may race with that.
+                        self.server.pipe.close();
+                    }
+                    return Ok(outcome);
+                }
                 Err(Broken::Client(_)) => return Err(Failure::Client),
                 Err(Broken::Server(error)) => {
                     let server = &self.server.target.name;
@@ -111,14 +132,19 @@ impl Exchange<'_> {
         }
     }
 
-    async fn send(&mut self, command: &mut Command) -> Result<(), Failure> {
-        let server = &mut self.server.pipe;
-        server.put(&command.bytes);
-        if !command.is_whole() {
-            let client = &mut self.client.pipe;
-            command.pass_rest(client, Some(server)).await.map_err(not_run)?;
-        }
-        server.flush().await.map_err(|error| not_run(Side::Server(error)))
+    /// A server closes the connection in the middle of a packet that exceeds `max_allowed_packet`. The client gets
+    /// the error that it sent before that, and the command is not tried elsewhere.
+    async fn not_sent(self, command: &mut Command, error: Error) -> Result<Outcome, Failure> {
+        let last = timeout(LAST_PACKET_WITHIN, self.server.pipe.last_packet()).await;
+        let number = PACKET_TOO_LARGE.to_le_bytes();
+        let packet = match last {
+            Ok(Some(packet)) if packet.starts_with(&[0xff, number[0], number[1]]) => packet,
+            _ => return Err(Failure::NotRun(error)),
+        };
+        self.server.pipe.close();
+        command.pass_rest(&mut self.client.pipe, None).await.map_err(|_| Failure::Client)?;
+        self.client.pipe.put_packet(command.sequence.wrapping_add(1), &packet);
+        Ok(Outcome { failed: Some(PACKET_TOO_LARGE), ..Outcome::default() })
     }
 
     /// Passes a packet on as the client should see it.
@@ -194,13 +220,6 @@ impl Exchange<'_> {
         };
         let confirmed = fleet.confirm(&commit, target).await;
         confirmed.then_some(()).ok_or(Failure::Lost { next: Some(sequence), silent: false })
-    }
-}
-
-fn not_run(side: Side) -> Failure {
-    match side {
-        Side::Client => Failure::Client,
-        Side::Server(source) => Failure::NotRun(Error::Io { during: "sending a command", source }),
     }
 }
 

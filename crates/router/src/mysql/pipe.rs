@@ -64,6 +64,13 @@ impl Pipe {
         Some(Head { len, sequence: head[3] })
     }
 
+    /// Gives the frame that starts at `at` in [`Pipe::received`] another sequence number.
+    pub fn renumber(&mut self, at: usize, sequence: u8) {
+        if let Some(byte) = self.received.get_mut(at + HEAD - 1) {
+            *byte = sequence;
+        }
+    }
+
     /// The first `len` of what was received are used.
     pub fn take(&mut self, len: usize) -> BytesMut {
         self.received.split_to(len)
@@ -189,6 +196,16 @@ impl Pipe {
         self.stream = Box::new(acceptor.accept(plain).await?);
         self.secure = true;
         Ok(())
+    }
+
+    /// The packet that the other side sent before it broke the connection.
+    pub async fn last_packet(&mut self) -> Option<BytesMut> {
+        self.one(FIRST_BYTES).await.ok().flatten().map(|(_, packet)| packet)
+    }
+
+    /// Closes the connection. From now on it reads as closed by the other side.
+    pub fn close(&mut self) {
+        *self = Pipe::new(Box::new(tokio::io::empty()));
     }
 
     /// Whether the other side has said something, or gone, while nothing was expected of it.

@@ -481,5 +481,5 @@ impl Session {
 
 /// The server has answered: another try would end the same way.
 pub(super) fn is_refusal(error: &protocol::Error) -> bool {
-    matches!(error, protocol::Error::Server { .. })
+    matches!(error, protocol::Error::Server { .. } | protocol::Error::Malformed { .. })
 }

@@ -14,7 +14,7 @@ use super::exchange::{Failure, Outcome};
 use super::places::Errand;
 use super::session::{Session, Stopped};
 use super::state::State;
-use super::statements::{ConnectionNumber, Statement, Statements, id_of, rename};
+use super::statements::{ConnectionNumber, STATEMENTS_MAX, Statement, Statements, id_of, rename};
 use crate::fleet::Target;
 use crate::level::Wish;
 use crate::statement::{Place, Trace, is_local};
@@ -24,12 +24,12 @@ impl Session {
     pub(super) async fn prepare(&mut self, command: &mut Command) -> Result<(), Stopped> {
         // Drivers send EXECUTE of -1 without waiting: if this fails, that must run nothing.
         self.statements.forget_latest();
-        let sql = Bytes::copy_from_slice(command.payload().get(1..).unwrap_or_default());
-        let limit = super::command::HELD_MAX;
+        self.statements.room_for(command.first_frame_len())?;
+        command.hold_rest(&mut self.client.pipe).await.map_err(|_| Stopped::Gone)?;
         if !command.held {
-            return Err(Error::Statements { limit }.into());
+            return Err(Error::Statements { limit: STATEMENTS_MAX }.into());
         }
-        self.statements.room_for(sql.len())?;
+        let sql = Bytes::copy_from_slice(command.payload().get(1..).unwrap_or_default());
         let verdict = self.judge(&sql, Wish::default())?;
         let errand = Errand::new(Expected::Prepared);
         let outcome = match verdict.place {
@@ -55,6 +55,7 @@ impl Session {
         let id = id_of(command.payload())
             .map_err(|_| Error::Malformed { what: "statement execution" })?;
         let statement = self.statements.get(id, "mysqld_stmt_execute")?;
+        statement.keep_ids(|number| self.backends.iter().any(|backend| backend.number == number));
         let (sql, sent_ahead) = (statement.sql.clone(), statement.has_long_data);
         let local = statement.context.database.as_deref().is_some_and(is_local);
         let only_at = statement.at.filter(|_| sent_ahead);
@@ -232,7 +233,7 @@ pub(super) async fn of_statement(
             payload
         }
     };
-    command.with(&payload).ok_or_else(gone)
+    Ok(command.with(&payload))
 }
 
 /// Prepares a statement on another connection so that it means what it meant at first; gives its id there.
@@ -262,11 +263,12 @@ async fn prepare_again(
 
 /// As a server would say it of a statement that it does not know.
 fn unknown_statement() -> protocol::Error {
+    let message = "the prepared statement's cursor or long data was lost with its server connection, after a \
+         change of source or a packet over max_allowed_packet; prepare it again";
     protocol::Error::Server {
         during: "looking for a prepared statement",
         code: 1243,
         state: "HY000".to_owned(),
-        message: "the prepared statement was lost with its server connection; prepare it again"
-            .to_owned(),
+        message: message.to_owned(),
     }
 }

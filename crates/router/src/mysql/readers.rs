@@ -1,5 +1,6 @@
 //! Reads at servers that are fresh enough for them.
 
+use plimsoll_mysql::protocol;
 use plimsoll_node::cluster::ErrorClass;
 
 use super::answer::Expected;
@@ -11,6 +12,9 @@ use super::session::{Session, Stopped};
 use crate::fleet::{Need, Target};
 use crate::level::Wish;
 use crate::statement::cannot_write;
+
+/// A read that loses this many connections fails. It may itself be the cause.
+const ATTEMPTS: u32 = 3;
 
 impl Session {
     /// Runs a read at a server that is fresh enough.
@@ -26,6 +30,7 @@ impl Session {
             return self.at_home(command, errand).await;
         };
         let shows_all = required.need == Need::Strong || self.reads.shows_all(wish);
+        let mut lost = 0;
         loop {
             let Some(reading) = fleet.route(&required, deadline).await? else {
                 return self.at_home(command, errand).await;
@@ -38,8 +43,15 @@ impl Session {
                     // It may not know the database or the account yet.
                     return self.at_home(command, errand).await;
                 }
-                reading.failed();
-                continue;
+                if is_outage(&error) {
+                    reading.failed();
+                    continue;
+                }
+                lost += 1;
+                if lost < ATTEMPTS {
+                    continue;
+                }
+                return Err(Error::Server { server: target.name.to_string(), source: error }.into());
             }
             match self.give(&target, command, errand).await {
                 Ok(outcome) => {
@@ -52,9 +64,9 @@ impl Session {
                 Err(Failure::Refused(_) | Failure::Unprepared(_)) => {
                     return self.at_home(command, errand).await;
                 }
-                Err(Failure::NotRun(_)) if command.held => {
+                Err(Failure::NotRun(_)) if command.held && lost + 1 < ATTEMPTS => {
                     self.forget(&target);
-                    reading.failed();
+                    lost += 1;
                 }
                 Err(Failure::NotRun(source)) => {
                     self.forget(&target);
@@ -63,8 +75,8 @@ impl Session {
                 Err(Failure::Lost { next, silent }) => {
                     let harmless = self.wrote_nothing(&target, command, errand);
                     self.forget(&target);
-                    if silent && harmless && command.held {
-                        reading.failed();
+                    lost += 1;
+                    if silent && harmless && command.held && lost < ATTEMPTS {
                         continue;
                     }
                     let next = next.ok_or(Stopped::Gone)?;
@@ -84,5 +96,16 @@ impl Session {
         self.backend(target).is_some_and(|backend| backend.read_only)
             || errand.expected == Expected::Prepared
             || self.sql(command, errand, cannot_write) == Some(true)
+    }
+}
+
+/// Whether the server is down for everyone. Only a new connection that fails before it has used anything of the
+/// session shows that. Any later failure may be caused by the session, and must not affect other sessions.
+fn is_outage(error: &protocol::Error) -> bool {
+    use protocol::Error::{Closed, Io, Tls, Unreachable};
+    match error {
+        Unreachable { .. } | Tls { .. } => true,
+        Closed { during } | Io { during, .. } => *during == "logging in",
+        _ => false,
     }
 }

@@ -33,6 +33,8 @@ pub struct Relay<'a> {
     sequence: u8,
     /// What the last EOF said.
     status: Option<Status>,
+    /// The server's sequence numbers are one ahead of those that the client expects.
+    extra_frame: bool,
 }
 
 /// A packet that is not passed on by itself.
@@ -103,12 +105,18 @@ impl<'a> Relay<'a> {
             begun: false,
             sequence: 0,
             status: None,
+            extra_frame: false,
         }
     }
 
     /// The answer is given up when another server is the source.
     pub fn of_source(self, source: Option<Source<'a>>) -> Relay<'a> {
         Relay { source, ..self }
+    }
+
+    /// Whether the server received the command in one frame more than the client sent.
+    pub fn after_extra_frame(self, extra_frame: bool) -> Relay<'a> {
+        Relay { extra_frame, ..self }
     }
 
     /// Something was passed on: the command cannot be repeated.
@@ -150,25 +158,27 @@ impl<'a> Relay<'a> {
                 return Ok(None);
             }
             let head = if self.left == 0 { server.head(run) } else { None };
-            let Some(head) = head else {
+            let Some(mut head) = head else {
                 self.need_more(server, client, std::mem::take(&mut run)).await?;
                 continue;
             };
-            if !self.continues {
-                let first = server.received().get(run + HEAD).copied();
-                if first.is_none() && head.len > 0 {
-                    self.need_more(server, client, std::mem::take(&mut run)).await?;
-                    continue;
+            let first = server.received().get(run + HEAD).copied();
+            if !self.continues && first.is_none() && head.len > 0 {
+                self.need_more(server, client, std::mem::take(&mut run)).await?;
+                continue;
+            }
+            if self.extra_frame {
+                head.sequence = head.sequence.wrapping_sub(1);
+                server.renumber(run, head.sequence);
+            }
+            if !self.continues && self.answer.wants(head.len, first.unwrap_or_default()) {
+                self.pass(server, client, std::mem::take(&mut run)).await?;
+                if let Some(stop) = self.look(server, client, head.len).await? {
+                    return Ok(Some(stop));
                 }
-                if self.answer.wants(head.len, first.unwrap_or_default()) {
-                    self.pass(server, client, std::mem::take(&mut run)).await?;
-                    if let Some(stop) = self.look(server, client, head.len).await? {
-                        return Ok(Some(stop));
-                    }
-                    run = HEAD + head.len;
-                    self.sequence = head.sequence;
-                    continue;
-                }
+                run = HEAD + head.len;
+                self.sequence = head.sequence;
+                continue;
             }
             self.sequence = head.sequence;
             (self.left, self.continues) = (head.len, head.len == MAX_FRAME);

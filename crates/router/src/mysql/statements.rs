@@ -14,7 +14,7 @@ use super::parse_context::ParseContext;
 use crate::level::Wish;
 
 /// What a session's statements may take, texts and types: more than any program prepares in good order.
-const STATEMENTS_MAX: usize = 16 << 20;
+pub(super) const STATEMENTS_MAX: usize = 16 << 20;
 /// MariaDB's clients say so for the one prepared last, whose id they do not know yet.
 const LAST: u32 = u32::MAX;
 const CURSORS: u8 = 0x07;
@@ -169,11 +169,12 @@ impl Statement {
 
     /// It was prepared there, too.
     pub fn prepared(&mut self, connection: ConnectionNumber, id: u32) {
-        // The source's and a replica's; older ones are closed.
-        if self.ids.len() >= 4 {
-            self.ids.remove(0);
-        }
         self.ids.push((connection, id));
+    }
+
+    /// Forgets its ids on connections that are closed.
+    pub(super) fn keep_ids(&mut self, is_open: impl Fn(ConnectionNumber) -> bool) {
+        self.ids.retain(|(connection, _)| is_open(*connection));
     }
 
     /// A part of its parameters was to be sent ahead, to where the statement is `at` now; or it was lost.

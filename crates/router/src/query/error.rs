@@ -8,6 +8,7 @@ use plimsoll_node::explain::Code;
 use plimsoll_node::token;
 use serde_json::json;
 
+use super::limits;
 use crate::fleet::Unserved;
 use crate::level::BadWish;
 use crate::status::count;
@@ -47,7 +48,7 @@ pub enum Error {
         message: String,
     },
     /// No connection, or it broke.
-    #[error("the connection to the server failed: {0}")]
+    #[error("{}", limits::connection_failure(.0))]
     Connection(#[source] Box<mysql_async::Error>),
     /// It broke under a statement that may have changed something.
     #[error(
@@ -127,6 +128,11 @@ impl Error {
         }
     }
 
+    /// Whether the router closed the connection at a row that is too large. A retry would end the same way.
+    pub(super) fn is_row_too_large(&self) -> bool {
+        matches!(self, Error::Connection(error) if limits::is_row_too_large(error))
+    }
+
     /// Its page.
     pub fn code(&self) -> Code {
         match self {
@@ -154,6 +160,7 @@ impl Error {
             | Error::Token(_)
             | Error::Statement(_)
             | Error::Gone => StatusCode::BAD_REQUEST,
+            _ if self.is_row_too_large() => StatusCode::UNPROCESSABLE_ENTITY,
             // The fleet reads tokens; a wrong one is the client's.
             Error::Unserved(Unserved::Token(_)) => StatusCode::BAD_REQUEST,
             Error::NoPath | Error::NoTransaction(_) => StatusCode::NOT_FOUND,

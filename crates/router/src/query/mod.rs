@@ -16,6 +16,7 @@ mod answer;
 mod ask;
 mod durable;
 mod error;
+mod limits;
 mod once;
 mod openapi;
 mod pools;

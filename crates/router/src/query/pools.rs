@@ -10,14 +10,13 @@ use plimsoll_node::config::QueryConfig;
 use tokio::time::{Instant, timeout_at};
 
 use super::Error;
+use super::limits::ROW_MAX;
 use crate::fleet::Target;
 
 /// A connection that nobody has used for so long is closed.
 const IDLE: Duration = Duration::from_secs(60);
 /// Prepared statements that each connection keeps: an application has about so many.
 const STATEMENTS: usize = 64;
-/// As much of one row is held in memory.
-const ROW_MAX: usize = 16 << 20;
 /// Longer than any connection is idle here, so that no server closes one under a statement.
 const SERVER_IDLE: usize = 600;
 

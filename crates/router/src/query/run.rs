@@ -13,13 +13,15 @@ use super::ask::{Ask, Key};
 use super::once::{self, ANSWER_MAX, Claim};
 use super::pools::Access;
 use super::transactions::{Home, Open};
-use super::{Api, Error};
+use super::{Api, Error, limits};
 use crate::fleet::{Commit, Need, Reading, Requirement, Seen, Target};
 use crate::level::{BadWish, Level, Wish};
 use crate::statement::{Facts, Place, classify};
 
 /// Between tries while servers change their roles.
 const PAUSE: Duration = Duration::from_millis(50);
+/// A read that loses this many connections fails. It may itself be the cause.
+const ATTEMPTS: u32 = 3;
 /// The agent is asked for an answer's token; without one in time the answer comes without.
 const TOKEN_WITHIN: Duration = Duration::from_secs(1);
 /// For a goodbye.
@@ -133,16 +135,17 @@ impl Api {
         page: &mut Page,
         deadline: Instant,
     ) -> Result<Option<Token>, Error> {
+        let mut lost = 0;
         loop {
-            let reading = self.reader(wish, deadline).await?;
-            let error = match self.read_at(&reading, ask, page, deadline).await {
+            let (reading, conn) = self.connected_reader(wish, deadline).await?;
+            let error = match self.read_at(&reading, conn, ask, page).await {
                 Ok(token) => return Ok(token),
                 Err(error) => error,
             };
+            lost += 1;
             match error {
-                error if page.has_begun() => return Err(error),
-                Error::Connection(_) if Instant::now() < deadline => {
-                    reading.failed();
+                error if page.has_begun() || error.is_row_too_large() => return Err(error),
+                Error::Connection(_) if lost < ATTEMPTS && Instant::now() < deadline => {
                     sleep(PAUSE).await;
                 }
                 // A view that writes: it was refused, and has changed nothing.
@@ -157,11 +160,10 @@ impl Api {
     async fn read_at(
         &self,
         reading: &Reading,
+        mut conn: Conn,
         ask: &Ask,
         page: &mut Page,
-        deadline: Instant,
     ) -> Result<Option<Token>, Error> {
-        let mut conn = self.pools.get(&reading.target, Access::Read, deadline).await?;
         let (fleet, seen) = (self.fleet.clone(), reading.seen());
         let early = async move { fleet.token_of(&seen, soon()).await.ok().flatten() };
         page.begin(&reading.target.name, Some(Box::pin(early)));
@@ -194,6 +196,7 @@ impl Api {
             release(conn, &done).await;
             match done {
                 Ok(()) => return Ok(self.token_at(&target, &self.fleet.saw(&target)).await),
+                Err(error) if error.is_row_too_large() => return Err(error),
                 Err(error)
                     if is_read_only(&error)
                         && ask.is_refused_whole()
@@ -244,6 +247,7 @@ impl Api {
                     page.repeat(&answer);
                     return Ok(self.token_at(&target, &self.fleet.saw(&target)).await);
                 }
+                Err(error) if error.is_row_too_large() => return Err(error),
                 Err(Error::Connection(_) | Error::Unknown { .. }) if Instant::now() < deadline => {
                     sleep(PAUSE).await;
                 }
@@ -412,6 +416,7 @@ fn soon() -> Instant {
 }
 
 async fn run(conn: &mut Conn, ask: &Ask, page: &mut Page) -> Result<(), Error> {
+    limits::check_request(conn, ask).await?;
     let result = conn.exec_iter(ask.sql.as_str(), ask.params.clone()).await;
     let mut result = result.map_err(Error::driver)?;
     page.tell(&mut result).await?;

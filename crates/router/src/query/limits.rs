@@ -1,0 +1,57 @@
+//! Size limits of SQL over HTTP. A request over one is refused at once, and no other server is tried.
+
+use mysql_async::prelude::Queryable;
+use mysql_async::{Conn, Value};
+
+use super::Error;
+use super::ask::Ask;
+
+/// The largest row of a result. The driver holds one whole row in memory.
+pub const ROW_MAX: usize = 16 << 20;
+/// The servers' default `net_buffer_length`. They check `max_allowed_packet` only for packets that exceed their buffer.
+const ALWAYS_FITS: u64 = 16 << 10;
+
+/// Refuses a statement that would make the server close the connection.
+///
+/// # Errors
+/// [`Error::Request`] names the limit; or the server cannot be asked for it.
+pub async fn check_request(conn: &mut Conn, ask: &Ask) -> Result<(), Error> {
+    let size = largest_packet(ask);
+    if size < ALWAYS_FITS {
+        return Ok(());
+    }
+    let limit: Option<u64> =
+        conn.query_first("SELECT @@max_allowed_packet").await.map_err(Error::driver)?;
+    match limit {
+        Some(limit) if size >= limit => Err(Error::Request(format!(
+            "the statement needs a packet of {size} bytes, but the server's max_allowed_packet is \
+             {limit}; send less data, or raise max_allowed_packet"
+        ))),
+        _ => Ok(()),
+    }
+}
+
+/// The longer of `COM_STMT_PREPARE` and `COM_STMT_EXECUTE`.
+fn largest_packet(ask: &Ask) -> u64 {
+    let count = ask.params.len() as u64;
+    let values: u64 = ask.params.iter().map(Value::bin_len).sum();
+    let execute = 11 + count.div_ceil(8) + 2 * count + values;
+    execute.max(1 + ask.sql.len() as u64)
+}
+
+/// Whether the driver closed its connection at a row over [`ROW_MAX`]. It does not export the error's type.
+pub fn is_row_too_large(error: &mysql_async::Error) -> bool {
+    matches!(error, mysql_async::Error::Io(_)) && error.to_string().contains("max_allowed_packet")
+}
+
+/// The text of [`Error::Connection`].
+pub fn connection_failure(error: &mysql_async::Error) -> String {
+    if !is_row_too_large(error) {
+        return format!("the connection to the server failed: {error}");
+    }
+    format!(
+        "a row of the result exceeds the limit of {} MiB for SQL over HTTP; select less, or use a \
+         MySQL driver. If the statement writes, it may have taken effect",
+        ROW_MAX >> 20
+    )
+}
