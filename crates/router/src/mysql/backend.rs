@@ -10,8 +10,9 @@ use plimsoll_node::config::{ServerConfig, TlsMode};
 use tokio::time::timeout;
 
 use super::answer::{Answer, Expected, Seen};
-use super::command::{Command, PING, QUERY, RESET_CONNECTION};
+use super::command::{Command, PING, QUERY, RESET_CONNECTION, STMT_CLOSE};
 use super::exchange::Outcome;
+use super::literal::Rows;
 use super::ok::OkPacket;
 use super::pipe::Pipe;
 use super::relay::{Broken, Kind, Relay};
@@ -20,6 +21,7 @@ use super::statements::ConnectionNumber;
 use super::tracking;
 use super::users::User;
 use crate::fleet::Target;
+use crate::statement::changes::Counts;
 
 /// A server that does not let a session in by then is not there for it.
 pub const LOGIN_WITHIN: Duration = Duration::from_secs(10);
@@ -35,15 +37,15 @@ pub struct Backend {
     pub repeated: u64,
     /// Its session can only read, whatever its user may: a read may call what writes after all.
     pub read_only: bool,
-    /// How many SETs its session has run that are known here. The server counts them, too.
-    pub sets: u32,
+    /// The statements that the router knows its session has run. The server counts them, too.
+    pub counts: Counts,
     /// The server has been seen to report changes of this session, so it reports its GTIDs too.
     pub tracks: bool,
     deprecates_eof: bool,
 }
 
-/// A name and a number.
-const STATUS_MAX: usize = 64 << 10;
+/// The router's own queries ask for less.
+const ROW_MAX: usize = 1 << 20;
 
 /// Has the server tell the `sql_mode` that the session begins with.
 const SAY_MODE: &str = "SET SESSION sql_mode=@@SESSION.sql_mode";
@@ -83,7 +85,7 @@ impl Backend {
                 number,
                 repeated: 0,
                 read_only: false,
-                sets: 0,
+                counts: Counts::default(),
                 tracks: false,
                 deprecates_eof: capabilities.contains(CapabilityFlags::CLIENT_DEPRECATE_EOF),
             };
@@ -103,7 +105,7 @@ impl Backend {
     /// # Errors
     /// As [`Backend::run`].
     pub async fn reset(&mut self, attributes: bool) -> Result<Outcome, Error> {
-        (self.repeated, self.read_only, self.sets) = (0, false, 0);
+        (self.repeated, self.read_only, self.counts) = (0, false, Counts::default());
         let [track, say_mode] = self.first(attributes);
         let say_charset = query(SAY_CHARSET.as_bytes(), attributes);
         self.run(&[vec![RESET_CONNECTION], track, say_mode, say_charset]).await
@@ -123,6 +125,21 @@ impl Backend {
         self.run(&commands).await
     }
 
+    /// As [`Backend::track`], followed by the client's own `SET session_track_…`. A server does not report all
+    /// variables that were set together with those, so it reports `sql_mode` and the character set again.
+    ///
+    /// # Errors
+    /// As [`Backend::run`].
+    pub async fn track_with(
+        &mut self,
+        sets: Vec<Vec<u8>>,
+        attributes: bool,
+    ) -> Result<Outcome, Error> {
+        let [track, say_mode] = self.first(attributes);
+        let say_charset = query(SAY_CHARSET.as_bytes(), attributes);
+        self.run(&[vec![track], sets, vec![say_mode, say_charset]].concat()).await
+    }
+
     /// Gives it commands of the router's own, all at once. The answers go nowhere.
     ///
     /// # Errors
@@ -136,11 +153,17 @@ impl Backend {
         self.pipe.flush().await.map_err(io)?;
         for command in commands {
             let error = self.hear(Expected::of(command), &mut outcome).await?;
-            // Every statement of the router's own in a session is one.
-            self.sets += u32::from(error.is_none() && command.first() == Some(&QUERY));
+            self.counts.sets += u64::from(error.is_none() && self.counts_as_set(command));
             failed = failed.or(error);
         }
         failed.map_or(Ok(outcome), Err)
+    }
+
+    /// Every statement given to [`Backend::run`] is a SET. MySQL counts `SET ROLE` separately.
+    fn counts_as_set(&self, command: &[u8]) -> bool {
+        let role =
+            [false, true].iter().any(|&with| command.starts_with(&query(b"SET ROLE ", with)));
+        command.first() == Some(&QUERY) && (!role || self.greeting.is_mariadb())
     }
 
     /// Has it say what has changed in the session since its last OK. Runs no statement, so that `SHOW WARNINGS` tells
@@ -155,37 +178,39 @@ impl Backend {
         self.hear(Expected::One, outcome).await.map(drop)
     }
 
-    /// Whether its session has created tables, or run SETs that are not known here: the server counts whatever it
-    /// runs, also in procedures and functions. Fewer than are known: FLUSH STATUS has made it begin anew. MySQL does not tell temporary tables from others.
+    /// Runs a query of the router's own.
     ///
     /// # Errors
     /// The server's, or the connection is lost.
-    pub async fn has_hidden_state(&mut self, attributes: bool) -> Result<bool, Error> {
-        let (during, sets) = ("inspecting session state", self.sets);
-        let tables = if self.greeting.is_mariadb() {
-            "Com_create_temporary_table"
-        } else {
-            "Com_create_table"
-        };
-        let look = format!(
-            "SHOW SESSION STATUS WHERE Variable_name = '{tables}' AND Value > 0 \
-             OR Variable_name = 'Com_set_option' AND Value <> {sets}"
-        );
-        self.pipe.put(&Command::of(&query(look.as_bytes(), attributes)).bytes);
+    pub async fn select(&mut self, sql: &str, attributes: bool) -> Result<Rows, Error> {
+        let during = "inspecting session state";
+        self.pipe.put(&Command::of(&query(sql.as_bytes(), attributes)).bytes);
         let io = |source| Error::Io { during, source };
         self.pipe.flush().await.map_err(io)?;
         let mut answer = Answer::new(Expected::Results, self.deprecates_eof);
-        let mut found = false;
+        let mut rows = Rows::default();
         while !answer.is_over() {
-            let (_, packet) = self.pipe.one(STATUS_MAX).await.map_err(io)?.ok_or(STRANGE)?;
+            let (_, packet) = self.pipe.one(ROW_MAX).await.map_err(io)?.ok_or(STRANGE)?;
             let is_row = answer.is_at_rows();
-            if !answer.wants(packet.len(), packet.first().copied().unwrap_or_default()) {
-                found |= is_row;
-            } else if answer.look(&packet)? == Seen::Failed {
-                return Err(refused(&packet, during).unwrap_or(STRANGE));
+            if answer.wants(packet.len(), packet.first().copied().unwrap_or_default()) {
+                if answer.look(&packet)? == Seen::Failed {
+                    return Err(refused(&packet, during).unwrap_or(STRANGE));
+                }
+            } else if is_row {
+                rows.add_row(&packet).map_err(|_| STRANGE)?;
+            } else {
+                rows.add_column(&packet).ok_or(STRANGE)?;
             }
         }
-        Ok(found)
+        Ok(rows)
+    }
+
+    /// Restarts the server's `wait_timeout`. Closing statement 0, which never exists, has no answer and keeps
+    /// warnings and `ROW_COUNT()`, unlike `COM_PING`.
+    pub async fn keep_alive(&mut self) {
+        self.pipe.put(&Command::of(&[STMT_CLOSE, 0, 0, 0, 0]).bytes);
+        // The next command finds a broken connection.
+        drop(self.pipe.flush().await);
     }
 
     /// Takes in the answer to a command; gives the server's error.

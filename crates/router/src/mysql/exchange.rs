@@ -36,6 +36,8 @@ pub struct Outcome {
     pub database: Option<Vec<u8>>,
     /// The server says that something stays in the session.
     pub leaves_state: bool,
+    /// The last OK reported warnings or affected rows.
+    pub has_diagnostics: bool,
     /// What `LAST_INSERT_ID()` gives now.
     pub last_insert_id: Option<u64>,
     /// The server's id of a statement that was prepared, and how many parameters it has.
@@ -237,6 +239,7 @@ impl Outcome {
     /// Takes in what an OK packet says.
     pub fn note(&mut self, ok: &OkPacket<'_>) {
         self.status = Some(ok.status);
+        self.has_diagnostics = ok.has_diagnostics();
         self.last_insert_id = ok.last_insert_id().or(self.last_insert_id);
         for change in ok.changes() {
             match change {

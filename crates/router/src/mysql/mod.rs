@@ -6,7 +6,7 @@
 //!
 //! The way of a command: `listener` -> `door` (who is it) -> `session` (what is it) -> `places` (where
 //! does it run) -> `exchange` and `relay` (there and back). `answer`, `ok`, `state`, `statements`,
-//! `attributes`, `own_sql`, `parameters`, `tracking` and `table` are pure.
+//! `attributes`, `held`, `literal`, `own_sql`, `parameters`, `tracking` and `table` are pure.
 //!
 //! Invariants: a session's memory is bounded, whatever passes through it ([`command::HELD_MAX`],
 //! [`pipe`], [`statements`]); a slow side slows the other down; a command that is not known is an error,
@@ -25,11 +25,13 @@ mod command;
 mod commits;
 #[doc(hidden)]
 pub mod door;
-mod doubt;
 mod error;
 mod exchange;
 mod face;
+mod held;
+mod inspect;
 mod listener;
+mod literal;
 #[doc(hidden)]
 pub mod ok;
 mod own;
@@ -44,9 +46,11 @@ mod places;
 mod prepared;
 mod readers;
 mod reads;
+mod record;
 mod relay;
 mod session;
 mod sessions;
+mod source_connection;
 mod state;
 #[doc(hidden)]
 pub mod statements;

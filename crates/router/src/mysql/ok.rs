@@ -170,6 +170,11 @@ impl<'a> OkPacket<'a> {
         (self.last_insert_id != 0).then_some(self.last_insert_id)
     }
 
+    /// Whether `SHOW WARNINGS` or `ROW_COUNT()` have anything to report after it.
+    pub(super) fn has_diagnostics(&self) -> bool {
+        self.warnings > 0 || self.affected > 0
+    }
+
     /// What it says about the session.
     pub fn changes(&self) -> impl Iterator<Item = Change<'a>> {
         entries(self.changes).map(|(_, change)| change)

@@ -18,7 +18,7 @@ use super::sessions::Sessions;
 use super::state::{State, query};
 use super::table::{self, Protocol};
 use crate::level::{BadWish, Wish};
-use crate::statement::{Facts, Own, Trace};
+use crate::statement::{Facts, Own};
 
 /// The columns of a request's result.
 pub fn columns(request: &Request) -> &'static [&'static str] {
@@ -205,8 +205,8 @@ impl Session {
 
     fn begin_anew(&mut self, status: Status) {
         self.status = status;
-        (self.home, self.last, self.left) = (None, None, Trace::None);
-        self.in_doubt = false;
+        (self.home, self.last) = (None, None);
+        self.held.clear();
         self.last_insert_id = None;
         let facts = Facts::new(self.facts.family);
         let (sql_mode, charset) = (self.facts.sql_mode, self.facts.charset);

@@ -5,6 +5,7 @@
 //! have run is an error that says so, unless it is a read that has certainly written nothing: it ran in a session
 //! that can only read, or names no table.
 
+use std::pin::pin;
 use std::time::Duration;
 
 use plimsoll_mysql::protocol;
@@ -19,6 +20,7 @@ use super::error::Error;
 use super::exchange::{Exchange, Failure, Outcome};
 use super::prepared::of_statement;
 use super::session::{Session, Stopped};
+use super::source_connection::{keeping_alive, pick};
 use super::state::query;
 use super::statements::{ConnectionNumber, Execution};
 use crate::fleet::{Need, Seen, Target, Unserved};
@@ -86,8 +88,7 @@ impl Session {
             let server = target.name.to_string();
             match self.give(&target, command, errand).await {
                 Ok(outcome) => {
-                    self.next_at_home = false;
-                    return Ok(self.answered_at_home(&target, command, errand, outcome).await);
+                    return Ok(self.answered_at_home(&target, errand, outcome).await);
                 }
                 Err(Failure::Client) => return Err(Stopped::Gone),
                 Err(Failure::Refused(stop)) => {
@@ -111,7 +112,7 @@ impl Session {
                         return Err(Error::RolledBack { server }.into());
                     }
                     let outcome = self.pass_refusal(&stop);
-                    return Ok(self.answered_at_home(&target, command, errand, outcome).await);
+                    return Ok(self.answered_at_home(&target, errand, outcome).await);
                 }
                 Err(Failure::Unprepared(source)) => {
                     return Err(Error::Server { server, source }.into());
@@ -146,14 +147,12 @@ impl Session {
     async fn answered_at_home(
         &mut self,
         target: &Target,
-        command: &Command,
         errand: &Errand,
         mut outcome: Outcome,
     ) -> Outcome {
-        if errand.trace == Trace::Unknown {
-            self.doubt(target, command, errand, &mut outcome).await;
-        } else if outcome.failed.is_some() && self.facts.transaction != Transaction::None {
-            // A deadlock ends the transaction, a duplicate key does not.
+        // A deadlock ends the transaction, a duplicate key does not. A CALL may have begun one.
+        let open = errand.trace >= Trace::Unknown || self.facts.transaction != Transaction::None;
+        if outcome.failed.is_some() && open {
             self.ask_what_changed(target, &mut outcome).await;
         }
         self.reads.saw_at_source(self.shared.fleet.saw(target));
@@ -182,12 +181,6 @@ impl Session {
         Ok((alive && stays && self.catch_up(&home, false).await.is_ok()).then_some(home))
     }
 
-    /// Whether the next statement has to be told if the connection at home is lost.
-    fn depends_on_home(&self) -> bool {
-        let bound = self.facts.transaction != Transaction::None || self.next_at_home;
-        bound || self.in_doubt || self.left >= Trace::Connection
-    }
-
     /// Connects to the source for what has no answer: nothing is lost there that would have to be told.
     pub(super) async fn go_home_silently(&mut self) -> Result<Option<Target>, Stopped> {
         let deadline = self.deadline(&Wish::default());
@@ -202,28 +195,7 @@ impl Session {
         if let Some(home) = self.stay_home(deadline).await? {
             return Ok(home);
         }
-        if let Some((home, _)) = self.home.take() {
-            // A transaction that was to begin there would not be as SET TRANSACTION has said.
-            let bound = self.facts.transaction != Transaction::None || self.next_at_home;
-            self.next_at_home = false;
-            // Nobody can be asked any more what a CALL has left there.
-            let in_doubt = std::mem::take(&mut self.in_doubt);
-            self.facts.pinned = self.left == Trace::Session;
-            self.forget(&home);
-            self.end_transaction();
-            let server = home.name.to_string();
-            if in_doubt || self.left >= Trace::Connection {
-                let what = match self.left {
-                    _ if in_doubt => "state that a CALL may have created",
-                    Trace::Session => "temporary tables, locks or settings",
-                    _ => "variables or locks",
-                };
-                return Err(Error::StateLost { server, what }.into());
-            }
-            if bound {
-                return Err(Error::RolledBack { server }.into());
-            }
-        }
+        Box::pin(self.leave_source()).await?;
         loop {
             let target = self.shared.fleet.source_by(deadline).await?;
             let shared = self.shared.clone();
@@ -252,7 +224,7 @@ impl Session {
     }
 
     /// It is gone with its connection.
-    fn end_transaction(&mut self) {
+    pub(super) fn end_transaction(&mut self) {
         self.facts.transaction = Transaction::None;
         self.status = self.status.rolled_back();
     }
@@ -368,8 +340,9 @@ impl Session {
         command: &mut Command,
         errand: &Errand,
     ) -> Result<Outcome, Failure> {
-        let at = self.backends.iter().position(|backend| backend.target == *target);
-        let Some(server) = at.and_then(|at| self.backends.get_mut(at)) else {
+        let needed = self.needed_source();
+        let (server, idle_source) = pick(&mut self.backends, target, needed);
+        let Some(server) = server else {
             let source = protocol::Error::Closed { during: "connecting" };
             return Err(Failure::NotRun(source));
         };
@@ -400,7 +373,13 @@ impl Session {
             effect,
             in_transaction,
         };
-        let outcome = exchange.run(own.as_mut().unwrap_or(command)).await;
+        let outcome = {
+            let running = pin!(exchange.run(own.as_mut().unwrap_or(command)));
+            keeping_alive(idle_source, running).await
+        };
+        if at_home && needed.is_some() {
+            self.source_used = Instant::now();
+        }
         if let Some(own) = own {
             command.go_on_behind(&own);
         }
@@ -432,7 +411,7 @@ impl Session {
             self.forget(target);
             self.opened += 1;
             let mut manner = self.client.manner.clone();
-            manner.database = self.state.database().map(<[u8]>::to_vec);
+            manner.database = self.state.login_database().map(<[u8]>::to_vec);
             let (user, tls) = (&self.client.user, &self.shared.config.server_tls);
             let number = ConnectionNumber(self.opened);
             let (mut backend, mut outcome) =

@@ -10,14 +10,14 @@ use super::client::Client;
 use super::command::{Command, STMT_BULK_EXECUTE, STMT_PREPARE, Side};
 use super::commits::Effect;
 use super::error::Error;
-use super::exchange::{Failure, Outcome};
+use super::exchange::Failure;
 use super::places::Errand;
 use super::session::{Session, Stopped};
 use super::state::State;
 use super::statements::{ConnectionNumber, STATEMENTS_MAX, Statement, Statements, id_of, rename};
 use crate::fleet::Target;
 use crate::level::Wish;
-use crate::statement::{Place, Trace, is_local};
+use crate::statement::{Place, Trace, Why, is_local};
 
 impl Session {
     /// `COM_STMT_PREPARE`: where it would run, too.
@@ -76,23 +76,13 @@ impl Session {
                 self.at_last(command, &errand).await?;
             }
             place => {
+                let changes = self.changes_of_execution(command, &errand, &place)?;
                 self.fresh_at_home(&errand, &verdict.wish).await?;
                 let outcome = self.at_home(command, &errand).await?;
-                self.executed(place, &outcome);
+                self.record(changes, &outcome).await;
             }
         }
         Ok(())
-    }
-
-    fn executed(&mut self, place: Place, outcome: &Outcome) {
-        match place {
-            Place::Source { trace, .. } => self.leave(trace, outcome),
-            // Set at home only: it is not known as a text that could be repeated.
-            Place::Settings(_) | Place::Use(_) if outcome.failed.is_none() => {
-                self.leave(Trace::Session, outcome);
-            }
-            _ => {}
-        }
     }
 
     /// `COM_STMT_BULK_EXECUTE`, of MariaDB: many rows of parameters.
@@ -102,8 +92,10 @@ impl Session {
         let (statement, trace) = (Some(id), Trace::Unknown);
         let errand =
             Errand { statement, trace, effect: Effect::Writes, ..Errand::new(Expected::Results) };
+        let place = Place::Source { why: Why::Write, trace };
+        let changes = self.changes_of_execution(command, &errand, &place)?;
         let outcome = self.at_home(command, &errand).await?;
-        self.leave(trace, &outcome);
+        self.record(changes, &outcome).await;
         Ok(())
     }
 

@@ -4,7 +4,6 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use plimsoll_mysql::server::Family;
 use tokio::time::{Instant, timeout};
 
 use super::answer::Expected;
@@ -12,18 +11,16 @@ use super::backend::Backend;
 use super::client::Client;
 use super::command::{self, Command};
 use super::error::Error;
-use super::exchange::Outcome;
+use super::held::Held;
 use super::ok::Status;
 use super::places::Errand;
 use super::reads::Reads;
-use super::state::{State, compute, query};
+use super::state::State;
 use super::statements::{ConnectionNumber, Statements};
-use super::{Shared, attributes, table, tracking};
+use super::{Shared, attributes, table};
 use crate::fleet::{Need, Target, Unserved};
 use crate::level::Wish;
-use crate::statement::{
-    Facts, Place, Setting, Trace, Transaction, Verdict, Why, classify, is_local, is_one_set,
-};
+use crate::statement::{Facts, Place, Trace, Transaction, Verdict, Why, classify, is_local};
 
 /// Why a command is not carried out.
 #[derive(Debug)]
@@ -63,11 +60,11 @@ pub struct Session {
     pub(super) reads: Reads,
     pub(super) facts: Facts,
     pub(super) status: Status,
-    /// What was left at home.
-    pub(super) left: Trace,
-    /// Nobody has asked yet whether something else was left there: all goes there until then.
-    pub(super) in_doubt: bool,
-    /// `SET TRANSACTION` was said: the next statement goes there, too.
+    /// The state that only the source connection has.
+    pub(super) held: Held,
+    /// When the source connection last got a command.
+    pub(super) source_used: Instant,
+    /// `SET TRANSACTION` was said: statements go to the source until a transaction has used it.
     pub(super) next_at_home: bool,
     pub(super) last_insert_id: Option<u64>,
 }
@@ -89,8 +86,8 @@ impl Session {
             reads,
             facts,
             status,
-            left: Trace::None,
-            in_doubt: false,
+            held: Held::default(),
+            source_used: Instant::now(),
             next_at_home: false,
             last_insert_id: None,
         }
@@ -148,6 +145,7 @@ impl Session {
                     }
                 }
             }
+            self.keep_source_alive().await;
         }
     }
 
@@ -159,6 +157,7 @@ impl Session {
     async fn carry_out(&mut self, command: &mut Command) -> Result<(), Stopped> {
         let number =
             *command.payload().first().ok_or(Error::Malformed { what: "empty command" })?;
+        self.check_source(number).await?;
         if let Some(request) = self.own_request(command) {
             return Box::pin(self.run_own(command, request)).await;
         }
@@ -234,22 +233,13 @@ impl Session {
         match place {
             Place::Read => drop(self.at_reader(command, &errand, &wish).await?),
             Place::Last => drop(self.at_last(command, &errand).await?),
-            Place::Source { trace, .. } => {
+            Place::Source { .. } | Place::Begin { .. } | Place::End => {
+                let changes = self.changes_of_query(command, &place)?;
                 self.fresh_at_home(&errand, &wish).await?;
                 let outcome = self.at_home(command, &errand).await?;
-                self.leave(trace, &outcome);
-                if matches!(trace, Trace::Next | Trace::Connection)
-                    && outcome.failed.is_none()
-                    && self.sql(command, &errand, is_one_set) == Some(true)
-                {
-                    self.count_set();
-                }
-                if trace >= Trace::Unknown && command.held {
-                    self.track_again(command.payload()).await?;
-                }
+                self.record(changes, &outcome).await;
             }
-            Place::Begin { .. } | Place::End => drop(self.at_home(command, &errand).await?),
-            Place::Settings(settings) => self.set(command, settings).await?,
+            Place::Settings(_) => Box::pin(self.set(command, place)).await?,
             Place::Use(name) => self.use_database(command, &errand, &name).await?,
             Place::Own(own) => self.answer(command, own).await?,
         }
@@ -270,54 +260,6 @@ impl Session {
             Need::Any => Ok(()),
             need => Ok(fleet.shown_by_source(need, self.deadline(wish)).await?),
         }
-    }
-
-    async fn set(&mut self, command: &mut Command, settings: Vec<Setting>) -> Result<(), Stopped> {
-        let (mut settings, mut wants) = (settings, self.client.wants);
-        let mariadb = self.facts.family == Family::Mariadb;
-        let mut own = tracking::adjust(&mut settings, &mut wants, mariadb).then(|| {
-            let all: Vec<&[u8]> = settings.iter().map(|setting| setting.sql.as_slice()).collect();
-            let sql = [b"SET ", all.join(&b", "[..]).as_slice()].concat();
-            Command::of(&query(&sql, self.client.has_attributes()))
-        });
-        let command = own.as_mut().unwrap_or(command);
-        let errand = Errand::new(Expected::Results);
-        let can_be_kept = self.state.has_room_for(&settings);
-        // A replica's connections may begin with another value.
-        let outcome = if !can_be_kept || settings.iter().any(|setting| setting.computed) {
-            self.at_home(command, &errand).await?
-        } else {
-            self.anywhere(command, &errand).await?
-        };
-        if can_be_kept && outcome.failed.is_some() {
-            return Ok(());
-        }
-        if can_be_kept && compute(&mut settings, &outcome.variables) {
-            self.client.wants = wants;
-            self.state.set(settings);
-            self.repeated_at_last();
-            self.count_set();
-        } else {
-            // Known at home only, then.
-            self.leave(Trace::Session, &outcome);
-        }
-        Ok(())
-    }
-
-    /// The statement may have taken from the session what the router must be told.
-    async fn track_again(&mut self, payload: &[u8]) -> Result<(), Stopped> {
-        let name = b"session_track";
-        if !payload.windows(name.len()).any(|word| word.eq_ignore_ascii_case(name)) {
-            return Ok(());
-        }
-        let attributes = self.client.has_attributes();
-        let Some((home, _)) = self.home.clone() else { return Ok(()) };
-        let Some(backend) = self.backend(&home) else { return Ok(()) };
-        if backend.track(attributes).await.is_err() {
-            // The next command finds it gone, and says what is lost.
-            self.forget(&home);
-        }
-        Ok(())
     }
 
     /// Takes attributes and SQL apart; gives what the attributes wish.
@@ -343,22 +285,6 @@ impl Session {
         let (_, payload) =
             command.payload().split_first().filter(|(first, _)| **first == command::QUERY)?;
         self.attributes(payload).ok().map(|(_, sql)| is(sql, &self.facts))
-    }
-
-    /// Notes what a statement has left at home.
-    pub(super) fn leave(&mut self, trace: Trace, outcome: &Outcome) {
-        let left = match trace {
-            Trace::Next => {
-                self.next_at_home = true;
-                Trace::None
-            }
-            // Whether its reads have to go there, too, is asked before the next one.
-            Trace::Unknown if outcome.leaves_state => Trace::Connection,
-            Trace::Unknown => Trace::None,
-            trace => trace,
-        };
-        self.left = self.left.max(left);
-        self.facts.pinned = self.in_doubt || self.left == Trace::Session;
     }
 
     async fn init_db(&mut self, command: &mut Command) -> Result<(), Stopped> {
@@ -397,7 +323,7 @@ impl Session {
     }
 
     /// The connection where the last statement ran has the newest setting, since it was made there.
-    fn repeated_at_last(&mut self) {
+    pub(super) fn repeated_at_last(&mut self) {
         let version = self.state.version();
         if let Some(backend) = self.last_backend() {
             // Perhaps it was about that: one that can only read hears this again, and READ ONLY behind it.

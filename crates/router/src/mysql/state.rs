@@ -12,6 +12,8 @@ pub struct State {
     database: (u64, Option<Vec<u8>>),
     /// `COM_SET_OPTION`: whether several statements may come in one packet.
     option: (u64, Option<[u8; 2]>),
+    /// The text after SET of the last `SET ROLE`.
+    role: (u64, Option<Vec<u8>>),
     was_reset: bool,
     /// As the servers last reported them.
     sql_mode: Option<String>,
@@ -37,12 +39,14 @@ impl State {
         self.version
     }
 
-    /// `COM_RESET_CONNECTION`: nothing is set any more, but the default database stays.
+    /// `COM_RESET_CONNECTION`: nothing is set any more, but the default database and the role stay.
     pub fn reset(&mut self) {
         let version = self.version + 1;
         let database = (version, self.database.1.take());
         let (sql_mode, charset) = (self.sql_mode.take(), self.charset.take());
-        *self = State { version, database, sql_mode, charset, was_reset: true, ..State::default() };
+        let role = (version, self.role.1.take());
+        let fresh = State { was_reset: true, ..State::default() };
+        *self = State { version, database, role, sql_mode, charset, ..fresh };
     }
 
     /// Whether a new connection has to be reset, too. A reset is not a login: MySQL goes over to its own
@@ -54,6 +58,23 @@ impl State {
     /// The default database.
     pub fn database(&self) -> Option<&[u8]> {
         self.database.1.as_deref()
+    }
+
+    /// The database to log in with. Access to it may depend on the role, which is set after the login.
+    pub fn login_database(&self) -> Option<&[u8]> {
+        self.database().filter(|_| self.role.1.is_none())
+    }
+
+    /// The server has accepted `SET ROLE`. The default database is replayed after it.
+    pub fn set_role(&mut self, sql: Vec<u8>) {
+        self.version += 1;
+        self.role = (self.version, Some(sql));
+        self.database.0 = self.version;
+    }
+
+    /// The settings, oldest first.
+    pub fn settings(&self) -> impl Iterator<Item = &Setting> {
+        self.settings.iter().map(|(_, setting)| setting)
     }
 
     /// A server has reported a variable's new value.
@@ -111,7 +132,13 @@ impl State {
 
     /// The commands that bring a connection which is as far as `version` up to now.
     pub fn since(&self, version: u64, attributes: bool) -> Vec<Vec<u8>> {
+        let set = |what: &[u8]| query(&[b"SET ", what].concat(), attributes);
         let mut commands = Vec::new();
+        if let (at, Some(role)) = &self.role
+            && *at > version
+        {
+            commands.push(set(role));
+        }
         if let (at, Some(name)) = &self.database
             && *at > version
         {
@@ -123,9 +150,9 @@ impl State {
             commands.push([&[COM_SET_OPTION], option.as_slice()].concat());
         }
         let new = self.settings.iter().filter(|(at, _)| *at > version).map(|(_, setting)| setting);
-        let (alone, together): (Vec<_>, Vec<_>) = new.partition(|s| s.name == "transaction");
+        let (alone, together): (Vec<_>, Vec<_>) =
+            new.partition(|setting| setting.sql.starts_with(b"SESSION TRANSACTION "));
         let together: Vec<&[u8]> = together.iter().map(|setting| setting.sql.as_slice()).collect();
-        let set = |what: &[u8]| query(&[b"SET ", what].concat(), attributes);
         if !together.is_empty() {
             commands.push(set(&together.join(&b", "[..])));
         }
@@ -167,6 +194,18 @@ mod tests {
         assert!(!compute(&mut settings, &[]));
         assert!(compute(&mut settings, &[("sql_mode".to_owned(), "ANSI,x".to_owned())]));
         assert_eq!(settings.map(|one| one.sql), [&b"NAMES utf8"[..], b"sql_mode='ANSI,x'"]);
+    }
+
+    #[test]
+    fn the_role_precedes_the_database_and_survives_a_reset() {
+        let mut state = State::new(Some(b"shop".to_vec()));
+        state.set_role(b"ROLE clerk".to_vec());
+        assert_eq!(state.login_database(), None);
+        let expected = [&b"\x03SET ROLE clerk"[..], b"\x02shop"];
+        assert_eq!(state.since(0, false), expected);
+        state.set(vec![setting("time_zone", "time_zone='+01:00'")]);
+        state.reset();
+        assert_eq!(state.since(0, false), expected);
     }
 
     #[test]

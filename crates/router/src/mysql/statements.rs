@@ -10,6 +10,7 @@ use plimsoll_mysql::binlog::reader::Reader;
 
 use super::attributes;
 use super::error::Error;
+use super::parameters::{self, Value};
 use super::parse_context::ParseContext;
 use crate::level::Wish;
 
@@ -201,6 +202,17 @@ impl Statement {
         let what = "a plimsoll_… query attribute cannot be combined with a long parameter; put the \
              option in an SQL comment";
         Ok(attributes::wish(all.ok_or(Error::Malformed { what })?)?)
+    }
+
+    /// The parameters of an execution; none if it is malformed.
+    pub(super) fn values(
+        &self,
+        payload: &[u8],
+        execution: &Execution,
+        attributes: bool,
+    ) -> Vec<Value> {
+        let with_types = self.execute(payload, execution, 0);
+        parameters::read(&with_types, self.parameters.into(), attributes).unwrap_or_default()
     }
 
     /// A `COM_STMT_BULK_EXECUTE` with the types in it: a new connection has not seen them.

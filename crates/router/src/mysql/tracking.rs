@@ -41,7 +41,7 @@ fn with_needed(scope: &str, mariadb: bool) -> String {
 /// about something else.
 pub fn adjust(settings: &mut [Setting], wants: &mut Wants, mariadb: bool) -> bool {
     let mut adjusted = false;
-    for setting in settings {
+    for setting in settings.iter_mut().filter(|setting| !setting.computed) {
         let Some(value) = setting.sql.splitn(2, |byte| *byte == b'=').nth(1) else { continue };
         let value = String::from_utf8_lossy(value);
         let value = value.trim().trim_matches(['\'', '"']);

@@ -3,14 +3,14 @@
 use plimsoll_mysql::lexer::{Doubt, Token};
 
 use super::facts::{Facts, Transaction, is_local};
-use super::set::set;
+use super::set::{set, statement_prefix};
 use super::tokens::Tokens;
 use super::words::{Call, call};
 use super::{Own, Place, Trace, Why};
 use crate::level::BadWish;
 
 /// How a read may begin.
-const READS: [&str; 4] = ["SELECT", "WITH", "VALUES", "TABLE"];
+pub const READS: [&str; 4] = ["SELECT", "WITH", "VALUES", "TABLE"];
 /// Statements that change data or the server, and leave nothing in their connection.
 #[rustfmt::skip]
 const PLAIN: [&str; 35] = [
@@ -88,7 +88,18 @@ fn every_statement(sql: &[u8], facts: &Facts, is: fn(Token<'_>) -> bool) -> bool
 }
 
 fn first_word<'a>(tokens: &Tokens<'a>) -> Option<Token<'a>> {
-    tokens.ahead().find(|token| *token != Token::Symbol(b'('))
+    let prefix = statement_prefix(tokens.ahead()).unwrap_or(0);
+    tokens.ahead().skip(prefix).find(|token| *token != Token::Symbol(b'('))
+}
+
+/// Takes MariaDB's `SET STATEMENT … FOR`, which drivers put before a statement for a timeout or a row limit.
+pub fn skip_statement_prefix(tokens: &mut Tokens<'_>) -> bool {
+    let sets = tokens.peek().is_some_and(|first| first.is("SET"));
+    let count = if sets { statement_prefix(tokens.ahead()).unwrap_or(0) } else { 0 };
+    for _ in 0..count {
+        tokens.take();
+    }
+    count > 0
 }
 
 fn does_what_it_says(first: Token<'_>) -> bool {
@@ -105,6 +116,15 @@ fn stays(first: Token<'_>) -> bool {
 /// # Errors
 /// It is for the router, and not understood.
 pub fn judge(tokens: &mut Tokens<'_>, facts: &Facts) -> Result<Place, BadWish> {
+    let prefixed = skip_statement_prefix(tokens);
+    Ok(match judge_plain(tokens, facts)? {
+        place @ (Place::Read | Place::Last | Place::Source { .. }) => place,
+        _ if prefixed => source(Why::Setting, Trace::Unknown),
+        place => place,
+    })
+}
+
+fn judge_plain(tokens: &mut Tokens<'_>, facts: &Facts) -> Result<Place, BadWish> {
     let Some(first) = tokens.take() else { return Ok(source(Why::Write, Trace::None)) };
     Ok(match first {
         Token::Unclear(doubt) => source(why_unclear(doubt), Trace::Unknown),
@@ -112,7 +132,7 @@ pub fn judge(tokens: &mut Tokens<'_>, facts: &Facts) -> Result<Place, BadWish> {
         _ if first.is_any(&READS) => read(tokens, facts),
         _ if first.is_any(&["EXPLAIN", "DESCRIBE", "DESC"]) => read(tokens, facts),
         _ if first.is("SHOW") => return show(tokens, facts),
-        _ if first.is("SET") => return set(tokens),
+        _ if first.is("SET") => return set(tokens, facts),
         _ if first.is("DO") => match read(tokens, facts) {
             Place::Read | Place::Last => source(Why::Write, Trace::None),
             place => place,
@@ -357,6 +377,7 @@ fn write(first: Token<'_>, tokens: &mut Tokens<'_>) -> Place {
                 tokens.skip_all();
                 Trace::None
             }
+            _ if tokens.is_next(b'(') && token.is("GET_LOCK") => Trace::Connection,
             _ if first.is("CREATE") && in_head && token.is("TEMPORARY") => Trace::Session,
             _ if first.is("FLUSH") && token.is_any(&["LOCK", "EXPORT"]) => Trace::Session,
             _ => Trace::None,

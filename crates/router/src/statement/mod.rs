@@ -14,18 +14,23 @@
 //! which reads are beyond doubt). A view may
 //! also tell of the server it is read at (`CONNECTION_ID()`, `performance_schema`): that cannot be seen here.
 
+pub(crate) mod changes;
+mod expressions;
 mod facts;
 mod judge;
 mod set;
 #[cfg(test)]
 mod tests;
 mod tokens;
+mod version_comments;
 mod words;
 
 use std::fmt;
 
+pub(crate) use expressions::hex_literal;
 pub use facts::{Charset, Facts, SqlMode, Transaction, is_local};
 pub use judge::{calls_nothing, cannot_write, is_one_set, is_refused_whole, stays_in_transaction};
+pub(crate) use set::plain_name;
 pub use words::harmless;
 
 use super::level::{BadWish, Wish};

@@ -1,7 +1,9 @@
 //! `SET`: which settings can be repeated on another connection, and which are for the router.
 
 use plimsoll_mysql::lexer::Token;
+use plimsoll_mysql::server::Family;
 
+use super::facts::Facts;
 use super::tokens::Tokens;
 use super::{Own, Place, Setting, Trace, Why};
 use crate::level::{BadWish, Wish};
@@ -12,7 +14,7 @@ const OWN: &str = "plimsoll_";
 const TIMESTAMP: &str = "timestamp";
 
 /// Session variables that mean something to writes, or to one statement only: replicas do not need them.
-const AT_SOURCE: [&str; 16] = [
+pub const AT_SOURCE: [&str; 16] = [
     "binlog_format",
     "default_master_connection",
     "gtid_domain_id",
@@ -31,28 +33,49 @@ const AT_SOURCE: [&str; 16] = [
     "sql_log_bin",
 ];
 
-/// What a new `sql_mode` may be made of beside texts, so that it depends on nothing but the old one.
-const OF_MODE: [&str; 8] =
-    ["CONCAT", "CONCAT_WS", "GLOBAL", "LOCAL", "REPLACE", "SELECT", "SESSION", "SQL_MODE"];
+/// Lists that drivers extend at login.
+const LISTS: [&str; 2] = ["session_track_system_variables", "sql_mode"];
+/// The words of an expression that depends only on the old value of one of the [`LISTS`].
+#[rustfmt::skip]
+const OF_LIST: [&str; 9] = [
+    "CONCAT", "CONCAT_WS", "GLOBAL", "LOCAL", "REPLACE", "SELECT", "SESSION",
+    "SESSION_TRACK_SYSTEM_VARIABLES", "SQL_MODE",
+];
 
-/// One of the assignments with commas between.
-enum Change {
-    /// Can be repeated. The name is as in [`Setting`].
-    Repeatable(String),
-    /// Can be repeated once the server has told the value.
-    Computed(String),
-    /// For the router: what, and its new value.
-    Own(String, String),
-    /// Leaves this at the source.
-    Left(Trace),
+/// One of the comma-separated parts of a SET.
+#[derive(Debug)]
+pub enum Assignment<'a> {
+    /// A session variable, by its lowercase name.
+    Session(String, Value<'a>),
+    /// `NAMES …`
+    Names,
+    /// `CHARACTER SET …`
+    CharacterSet,
+    /// `SESSION TRANSACTION …`: the words of each characteristic.
+    Transaction(Vec<Vec<&'a [u8]>>),
+    /// `TRANSACTION …` or `@@transaction_isolation = …`: for the next transaction only.
+    NextTransaction,
+    /// A user variable. `number`: the value is a number or NULL, which means the same in any session.
+    User { name: Option<String>, number: bool },
+    /// `ROLE …`, with what follows the keyword.
+    Role(&'a [u8]),
+    /// `RESOURCE GROUP …`
+    ResourceGroup,
+    /// A global variable.
+    Global,
+    /// `PASSWORD`, `DEFAULT ROLE`
+    Account,
+    /// Not understood.
+    Unclear,
 }
 
 /// What stands behind `=`.
-enum Value<'a> {
+#[derive(Debug, Clone, Copy)]
+pub enum Value<'a> {
     /// It means the same whenever and wherever it is said.
     Constant(&'a [u8]),
-    /// It is made of [`OF_MODE`].
-    OfMode,
+    /// It is made of [`OF_LIST`].
+    OfList,
     /// Anything else.
     Open,
 }
@@ -61,23 +84,20 @@ enum Value<'a> {
 ///
 /// # Errors
 /// A `plimsoll_…` that is not understood, or is set together with others.
-pub fn set(tokens: &mut Tokens<'_>) -> Result<Place, BadWish> {
+pub fn set(tokens: &mut Tokens<'_>, facts: &Facts) -> Result<Place, BadWish> {
     let (mut settings, mut wish, mut trace) = (Vec::new(), None, None);
-    loop {
-        let from = tokens.taken();
-        let change = change(tokens)?;
-        let computed = matches!(change, Change::Computed(_));
-        match change {
-            Change::Repeatable(name) | Change::Computed(name) => {
-                settings.push(Setting { name, sql: tokens.text(from).to_vec(), computed });
-            }
-            Change::Own(name, value) => {
-                wish.get_or_insert_with(Wish::default).say(&name, &value)?;
-            }
-            Change::Left(left) => trace = trace.max(Some(left)),
+    for (assignment, sql) in assignments(tokens, facts) {
+        if let Assignment::Session(name, value) = &assignment
+            && let Some(own) = name.strip_prefix(OWN)
+        {
+            let Value::Constant(value) = value else { return Err(BadWish::Value(name.clone())) };
+            let own = if own == TIMESTAMP { "after" } else { own };
+            wish.get_or_insert_with(Wish::default).say(own, &String::from_utf8_lossy(value))?;
+            continue;
         }
-        if tokens.take().is_none() {
-            break;
+        match replayed_as(assignment) {
+            Ok((name, computed)) => settings.push(Setting { name, sql: sql.to_vec(), computed }),
+            Err(left) => trace = trace.max(Some(left)),
         }
     }
     match (wish, trace) {
@@ -92,91 +112,195 @@ pub fn set(tokens: &mut Tokens<'_>) -> Result<Place, BadWish> {
     }
 }
 
+/// The name of its [`Setting`] and whether that is computed, or else what it leaves at the source.
+fn replayed_as(assignment: Assignment<'_>) -> Result<(String, bool), Trace> {
+    match assignment {
+        Assignment::Session(name, _) if AT_SOURCE.contains(&name.as_str()) => {
+            Err(Trace::Connection)
+        }
+        // With it `WHERE id IS NULL` asks for the row that the connection has inserted last.
+        Assignment::Session(name, Value::Constant(value))
+            if name == "sql_auto_is_null" && !is_off(value) =>
+        {
+            Err(Trace::Session)
+        }
+        Assignment::Session(name, Value::Constant(_)) => Ok((name, false)),
+        // So do Rails, sqlx and Connector/J when they connect.
+        Assignment::Session(name, Value::OfList) if LISTS.contains(&name.as_str()) => {
+            Ok((name, true))
+        }
+        Assignment::Names | Assignment::CharacterSet => Ok(("names".to_owned(), false)),
+        Assignment::Transaction(_) => Ok(("transaction".to_owned(), false)),
+        Assignment::Session(..) | Assignment::Role(_) => Err(Trace::Session),
+        Assignment::NextTransaction => Err(Trace::Next),
+        Assignment::User { .. } | Assignment::ResourceGroup => Err(Trace::Connection),
+        Assignment::Global | Assignment::Account => Err(Trace::None),
+        Assignment::Unclear => Err(Trace::Unknown),
+    }
+}
+
+/// Reads what follows SET to the statement's end: each assignment with its text.
+pub fn assignments<'a>(tokens: &mut Tokens<'a>, facts: &Facts) -> Vec<(Assignment<'a>, &'a [u8])> {
+    let (mut all, mut after_global) = (Vec::new(), false);
+    loop {
+        let from = tokens.taken();
+        after_global |= tokens.peek().is_some_and(|scope| scope.is_any(&GLOBAL));
+        let assignment = match assignment(tokens, facts) {
+            _ if tokens.is_unclear() => Assignment::Unclear,
+            // The scope GLOBAL carries over to later assignments, so the text alone does not say what is set.
+            Assignment::Session(name, _) if after_global => Assignment::Session(name, Value::Open),
+            assignment => assignment,
+        };
+        all.push((assignment, tokens.text(from)));
+        if tokens.take().is_none() {
+            return all;
+        }
+    }
+}
+
+const GLOBAL: [&str; 3] = ["GLOBAL", "PERSIST", "PERSIST_ONLY"];
+const SESSION: [&str; 2] = ["SESSION", "LOCAL"];
+
 /// Reads one assignment, up to its comma or the end.
-fn change(tokens: &mut Tokens<'_>) -> Result<Change, BadWish> {
+fn assignment<'a>(tokens: &mut Tokens<'a>, facts: &Facts) -> Assignment<'a> {
+    let Some(first) = tokens.take() else { return Assignment::Unclear };
+    match first {
+        _ if first.is("NAMES") => names(tokens, Assignment::Names),
+        _ if first.is("CHARSET")
+            || first.is_any(&["CHARACTER", "CHAR"]) && tokens.take_if("SET") =>
+        {
+            names(tokens, Assignment::CharacterSet)
+        }
+        _ if first.is("TRANSACTION") => to_end(tokens, Assignment::NextTransaction),
+        _ if first.is("GLOBAL") && tokens.take_if("TRANSACTION") => {
+            to_end(tokens, Assignment::Global)
+        }
+        _ if first.is_any(&GLOBAL) => to_comma(tokens, Assignment::Global),
+        _ if first.is("PASSWORD") || first.is("DEFAULT") && tokens.take_if("ROLE") => {
+            skip_roles(tokens, facts);
+            Assignment::Account
+        }
+        _ if first.is("RESOURCE") => to_end(tokens, Assignment::ResourceGroup),
+        _ if first.is("ROLE") => {
+            let from = tokens.taken();
+            skip_roles(tokens, facts);
+            Assignment::Role(tokens.text(from))
+        }
+        _ if first.is_any(&SESSION) && tokens.take_if("TRANSACTION") => characteristics(tokens),
+        _ if first.is_any(&SESSION) => variable(tokens.take(), tokens),
+        Token::Symbol(b'@') if tokens.is_next(b'@') => system_variable(tokens),
+        Token::Symbol(b'@') => user_variable(tokens),
+        name => variable(Some(name), tokens),
+    }
+}
+
+/// In MySQL the commas separate roles, and in MariaDB assignments.
+fn skip_roles(tokens: &mut Tokens<'_>, facts: &Facts) {
+    match facts.family {
+        Family::Mysql => while tokens.take().is_some() {},
+        Family::Mariadb => rest(tokens, drop),
+    }
+}
+
+fn characteristics<'a>(tokens: &mut Tokens<'a>) -> Assignment<'a> {
+    let mut all = Vec::new();
+    loop {
+        let mut words = Vec::new();
+        rest(tokens, |token| {
+            if let Token::Word(word) = token {
+                words.push(word);
+            }
+        });
+        all.push(words);
+        if tokens.take().is_none() {
+            return Assignment::Transaction(all);
+        }
+    }
+}
+
+/// `@@name = value` or `@@scope.name = value`, after the first `@`.
+fn system_variable<'a>(tokens: &mut Tokens<'a>) -> Assignment<'a> {
+    tokens.take();
     let first = tokens.take();
-    let next_is = |tokens: &Tokens<'_>, word: &str| tokens.peek().is_some_and(|t| t.is(word));
-    Ok(match first {
-        Some(word) if word.is_any(&["NAMES", "CHARSET"]) => names(tokens),
-        Some(word) if word.is("CHARACTER") && tokens.take_if("SET") => names(tokens),
-        Some(word) if word.is("TRANSACTION") => {
-            while tokens.take().is_some() {}
-            Change::Left(Trace::Next)
-        }
-        Some(word) if word.is_any(&["GLOBAL", "PASSWORD", "PERSIST", "PERSIST_ONLY"]) => {
-            left(tokens, Trace::None)
-        }
-        Some(word) if word.is("DEFAULT") && next_is(tokens, "ROLE") => left(tokens, Trace::None),
-        Some(word) if word.is("RESOURCE") => left(tokens, Trace::Connection),
-        Some(word) if word.is("ROLE") => left(tokens, Trace::Session),
-        Some(word) if word.is_any(&["SESSION", "LOCAL"]) => {
-            if tokens.take_if("TRANSACTION") {
-                // Its commas are its own.
-                while tokens.take().is_some() {}
-                return Ok(Change::Repeatable("transaction".to_owned()));
+    if !tokens.is_next(b'.') {
+        return match variable(first, tokens) {
+            Assignment::Session(name, _) if characteristic(&name).is_some() => {
+                Assignment::NextTransaction
             }
-            let name = tokens.take();
-            return variable(name, tokens);
-        }
-        Some(Token::Symbol(b'@')) if tokens.is_next(b'@') => {
-            tokens.take();
-            let mut name = tokens.take();
-            if tokens.is_next(b'.') {
-                if !name.is_some_and(|scope| scope.is_any(&["SESSION", "LOCAL"])) {
-                    return Ok(left(tokens, Trace::None));
-                }
-                tokens.take();
-                name = tokens.take();
-            }
-            return variable(name, tokens);
-        }
-        Some(Token::Symbol(b'@')) => left(tokens, Trace::Connection),
-        name => return variable(name, tokens),
-    })
+            assignment => assignment,
+        };
+    }
+    if !first.is_some_and(|scope| scope.is_any(&SESSION)) {
+        return to_comma(tokens, Assignment::Global);
+    }
+    tokens.take();
+    variable(tokens.take(), tokens)
+}
+
+/// The one name under which a transaction characteristic is replayed, by any name of its variable.
+pub fn characteristic(variable: &str) -> Option<&'static str> {
+    match variable {
+        "transaction_isolation" | "tx_isolation" => Some("transaction_isolation"),
+        "transaction_read_only" | "tx_read_only" => Some("transaction_read_only"),
+        _ => None,
+    }
+}
+
+/// `@name = value`, after the `@`.
+fn user_variable<'a>(tokens: &mut Tokens<'a>) -> Assignment<'a> {
+    let name = user_variable_name(tokens.ahead());
+    let (mut count, mut number) = (0, true);
+    rest(tokens, |token| {
+        count += 1;
+        number &= count <= 2
+            || matches!(token, Token::Number(_) | Token::Symbol(b'-'))
+            || token.is_any(&["NULL", "TRUE", "FALSE"]);
+    });
+    Assignment::User { name, number }
+}
+
+/// The lowercase name in the tokens after an `@`. `None` unless it is short and plain ASCII.
+pub fn user_variable_name<'a>(mut tokens: impl Iterator<Item = Token<'a>>) -> Option<String> {
+    let (Token::Word(name) | Token::Name(name) | Token::Text(name)) = tokens.next()? else {
+        return None;
+    };
+    // The server reads `@a.b` and `@a.1` as one name.
+    let goes_on = matches!(tokens.next(), Some(Token::Symbol(b'.') | Token::Number([b'.', ..])));
+    plain_name(name).filter(|_| !goes_on)
+}
+
+/// In lowercase, if it can be put between backquotes under any character set.
+pub fn plain_name(name: &[u8]) -> Option<String> {
+    let plain = |byte: &u8| byte.is_ascii_alphanumeric() || b"_$".contains(byte);
+    let fits = (1..=64).contains(&name.len()) && name.iter().all(plain);
+    fits.then(|| String::from_utf8_lossy(name).to_ascii_lowercase())
 }
 
 /// `name = value`, the name being taken.
-fn variable(name: Option<Token<'_>>, tokens: &mut Tokens<'_>) -> Result<Change, BadWish> {
+fn variable<'a>(name: Option<Token<'_>>, tokens: &mut Tokens<'a>) -> Assignment<'a> {
     let (Some(Token::Word(name) | Token::Name(name)), Some(Token::Symbol(b'=') | Token::Assign)) =
         (name, tokens.peek())
     else {
-        return Ok(left(tokens, Trace::Unknown));
+        return to_comma(tokens, Assignment::Unclear);
     };
     tokens.take();
-    let name = String::from_utf8_lossy(name).to_ascii_lowercase();
-    let value = value(tokens);
-    if let Some(own) = name.strip_prefix(OWN) {
-        let Value::Constant(value) = value else { return Err(BadWish::Value(name)) };
-        let own = if own == TIMESTAMP { "after" } else { own };
-        return Ok(Change::Own(own.to_owned(), String::from_utf8_lossy(value).into_owned()));
-    }
-    Ok(match value {
-        _ if AT_SOURCE.contains(&name.as_str()) => Change::Left(Trace::Connection),
-        // With it `WHERE id IS NULL` asks for the row that the connection has inserted last.
-        Value::Constant(value) if name == "sql_auto_is_null" && !is_off(value) => {
-            Change::Left(Trace::Session)
-        }
-        Value::Constant(_) => Change::Repeatable(name),
-        // So do Rails, sqlx and others when they connect.
-        Value::OfMode if name == "sql_mode" => Change::Computed(name),
-        Value::OfMode | Value::Open => Change::Left(Trace::Session),
-    })
+    Assignment::Session(String::from_utf8_lossy(name).to_ascii_lowercase(), value(tokens))
 }
 
-fn is_off(value: &[u8]) -> bool {
+pub fn is_off(value: &[u8]) -> bool {
     [&b"0"[..], b"OFF", b"FALSE"].iter().any(|off| value.eq_ignore_ascii_case(off))
 }
 
 /// Takes a value up to its comma or the end.
 fn value<'a>(tokens: &mut Tokens<'a>) -> Value<'a> {
     let Some(first) = tokens.peek() else { return Value::Open };
-    let (mut last, mut count, mut of_mode) = (first, 0, true);
+    let (mut last, mut count, mut of_list) = (first, 0, true);
     rest(tokens, |token| {
         (last, count) = (token, count + 1);
-        of_mode &= match token {
+        of_list &= match token {
             Token::Text(_) => true,
             Token::Symbol(symbol) => b"(),@.".contains(&symbol),
-            word => word.is_any(&OF_MODE),
+            word => word.is_any(&OF_LIST),
         };
     });
     let led = match first {
@@ -190,8 +314,52 @@ fn value<'a>(tokens: &mut Tokens<'a>) -> Value<'a> {
         Token::Text(value) | Token::Number(value) if count == 1 || count == 2 && led => {
             Value::Constant(value)
         }
-        _ if of_mode => Value::OfMode,
+        _ if of_list => Value::OfList,
         _ => Value::Open,
+    }
+}
+
+/// The character set's name and perhaps its collation's.
+fn names<'a>(tokens: &mut Tokens<'_>, form: Assignment<'a>) -> Assignment<'a> {
+    let mut plain = true;
+    rest(tokens, |token| {
+        plain &= matches!(token, Token::Word(_) | Token::Text(_) | Token::Name(_))
+    });
+    if plain { form } else { Assignment::Unclear }
+}
+
+fn to_comma<'a>(tokens: &mut Tokens<'_>, assignment: Assignment<'a>) -> Assignment<'a> {
+    rest(tokens, drop);
+    assignment
+}
+
+fn to_end<'a>(tokens: &mut Tokens<'_>, assignment: Assignment<'a>) -> Assignment<'a> {
+    while tokens.take().is_some() {}
+    assignment
+}
+
+/// The number of tokens of MariaDB's `SET STATEMENT … FOR` at the start of `tokens`, if all its values are
+/// constants. They apply to the statement that follows, and stay in no session.
+pub fn statement_prefix<'a>(mut tokens: impl Iterator<Item = Token<'a>>) -> Option<usize> {
+    if !(tokens.next()?.is("SET") && tokens.next()?.is("STATEMENT")) {
+        return None;
+    }
+    let mut count = 2;
+    loop {
+        let (Token::Word(name), Token::Symbol(b'=')) = (tokens.next()?, tokens.next()?) else {
+            return None;
+        };
+        let name = plain_name(name)?;
+        let constant = matches!(tokens.next()?, Token::Word(_) | Token::Number(_) | Token::Text(_));
+        let needs_source = AT_SOURCE.contains(&name.as_str()) || name == "sql_auto_is_null";
+        if !constant || needs_source || characteristic(&name).is_some() {
+            return None;
+        }
+        count += 4;
+        match tokens.next()? {
+            Token::Symbol(b',') => {}
+            last => return last.is("FOR").then_some(count),
+        }
     }
 }
 
@@ -201,23 +369,6 @@ fn tells_time(word: &[u8]) -> bool {
         word.get(..with.len()).is_some_and(|start| start.eq_ignore_ascii_case(with.as_bytes()))
     };
     starts("CURRENT_") || starts("LOCALTIME") || starts("UTC_")
-}
-
-/// The character set's name and perhaps its collation's.
-fn names(tokens: &mut Tokens<'_>) -> Change {
-    let mut plain = true;
-    rest(tokens, |token| plain &= matches!(token, Token::Word(_) | Token::Text(_)));
-    if plain { Change::Repeatable("names".to_owned()) } else { Change::Left(Trace::Session) }
-}
-
-fn left(tokens: &mut Tokens<'_>, trace: Trace) -> Change {
-    let mut trace = trace;
-    rest(tokens, |token| {
-        if matches!(token, Token::Unclear(_)) {
-            trace = trace.max(Trace::Unknown);
-        }
-    });
-    Change::Left(trace)
 }
 
 /// Takes all tokens up to a comma outside of brackets, or to the end.

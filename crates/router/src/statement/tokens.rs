@@ -6,6 +6,7 @@ use super::facts::{Charset, Facts};
 use crate::level::{BadWish, Wish};
 
 /// Goes over the tokens once, one token ahead.
+#[derive(Clone)]
 pub struct Tokens<'a> {
     sql: &'a [u8],
     /// Stands behind `upcoming`.
@@ -13,6 +14,8 @@ pub struct Tokens<'a> {
     upcoming: Option<Token<'a>>,
     /// Where the last token taken ended.
     taken: usize,
+    /// A [`Token::Unclear`] was taken.
+    unclear: bool,
     hint: Option<Result<Wish, BadWish>>,
 }
 
@@ -30,7 +33,8 @@ impl<'a> Tokens<'a> {
             readable: !hidden && !facts.sql_mode.foreign,
         };
         let lexer = Lexer::new(sql, syntax);
-        let mut tokens = Tokens { sql, lexer, upcoming: None, taken: 0, hint: None };
+        let mut tokens =
+            Tokens { sql, lexer, upcoming: None, taken: 0, unclear: false, hint: None };
         tokens.take_any();
         tokens
     }
@@ -38,6 +42,7 @@ impl<'a> Tokens<'a> {
     /// The next token, whatever it is.
     fn take_any(&mut self) -> Option<Token<'a>> {
         self.taken = self.lexer.at();
+        self.unclear |= matches!(self.upcoming, Some(Token::Unclear(_)));
         loop {
             match self.lexer.next() {
                 Some(Token::Comment(body)) => self.read_hint(body),
@@ -96,6 +101,21 @@ impl<'a> Tokens<'a> {
             self.take_any();
         }
         there
+    }
+
+    /// Whether a [`Token::Unclear`] was taken.
+    pub fn is_unclear(&self) -> bool {
+        self.unclear
+    }
+
+    /// Where the next token starts.
+    pub fn next_start(&self) -> usize {
+        self.lexer.span().start
+    }
+
+    /// The value of the next token, which is a string.
+    pub fn next_unquoted(&self) -> Vec<u8> {
+        self.lexer.unquote(self.lexer.span())
     }
 
     /// To the packet's end, whatever stands there.

@@ -1,0 +1,120 @@
+//! The effects of statements about temporary tables and handlers.
+
+use plimsoll_mysql::lexer::Token;
+
+use super::{Change, Reader, Resource, Table};
+use crate::statement::tokens::Tokens;
+
+/// An identifier has at most 64 characters.
+const NAME_MAX: usize = 256;
+
+fn identifier(tokens: &mut Tokens<'_>) -> Option<Vec<u8>> {
+    match tokens.take()? {
+        Token::Word(name) | Token::Name(name) if name.len() <= NAME_MAX => Some(name.to_vec()),
+        _ => None,
+    }
+}
+
+fn take_any(tokens: &mut Tokens<'_>, keywords: &[&str]) -> bool {
+    keywords.iter().any(|keyword| tokens.take_if(keyword))
+}
+
+fn take_comma(tokens: &mut Tokens<'_>) -> bool {
+    tokens.is_next(b',') && tokens.take().is_some()
+}
+
+/// `IF EXISTS` or `IF NOT EXISTS`
+fn skip_condition(tokens: &mut Tokens<'_>) {
+    if tokens.take_if("IF") {
+        tokens.take_if("NOT");
+        tokens.take_if("EXISTS");
+    }
+}
+
+impl Reader<'_> {
+    fn table(&self, tokens: &mut Tokens<'_>) -> Option<Table> {
+        let first = identifier(tokens)?;
+        if !tokens.is_next(b'.') {
+            return Some((self.database.clone()?, first));
+        }
+        tokens.take();
+        Some((first, identifier(tokens)?))
+    }
+
+    pub(super) fn create(&mut self, tokens: &mut Tokens<'_>, temporary: bool) {
+        while take_any(tokens, &["OR", "REPLACE", "TEMPORARY"]) {}
+        let table = tokens.take_if("TABLE");
+        self.changes.counts.tables += u64::from(table && (temporary || !self.is_mariadb()));
+        if temporary {
+            let known = table || tokens.take_if("SEQUENCE");
+            skip_condition(tokens);
+            let name = self.table(tokens).filter(|_| known);
+            self.push(Change::Hold(name.map_or(Resource::Unknown, Resource::TemporaryTable)));
+        }
+    }
+
+    /// Without TEMPORARY, too, DROP TABLE drops the temporary table if there is one. DROP SEQUENCE does not drop
+    /// a table, so it ends nothing here.
+    pub(super) fn drop_tables(&mut self, tokens: &mut Tokens<'_>) {
+        tokens.take_if("TEMPORARY");
+        if !take_any(tokens, &["TABLE", "TABLES"]) {
+            return;
+        }
+        skip_condition(tokens);
+        while let Some(table) = self.table(tokens) {
+            self.push(Change::Release(Resource::TemporaryTable(table)));
+            if !take_comma(tokens) {
+                return;
+            }
+        }
+    }
+
+    pub(super) fn rename(&mut self, tokens: &mut Tokens<'_>) {
+        if !take_any(tokens, &["TABLE", "TABLES"]) {
+            return;
+        }
+        skip_condition(tokens);
+        loop {
+            let from = self.table(tokens).filter(|_| tokens.take_if("TO"));
+            let names = from.zip(self.table(tokens));
+            self.push(Change::Rename(names));
+            if !take_comma(tokens) {
+                return;
+            }
+        }
+    }
+
+    pub(super) fn alter(&mut self, tokens: &mut Tokens<'_>) {
+        while take_any(tokens, &["ONLINE", "IGNORE"]) {}
+        if !tokens.take_if("TABLE") {
+            return;
+        }
+        skip_condition(tokens);
+        let mut name = self.table(tokens);
+        while let Some(token) = tokens.take() {
+            if token.is("RENAME") && !take_any(tokens, &["COLUMN", "INDEX", "KEY"]) {
+                take_any(tokens, &["TO", "AS"]);
+                let new = self.table(tokens);
+                self.push(Change::Rename(name.zip(new.clone())));
+                name = new;
+            }
+        }
+    }
+
+    pub(super) fn handler(&mut self, tokens: &mut Tokens<'_>) {
+        let mut name = identifier(tokens);
+        if tokens.is_next(b'.') {
+            tokens.take();
+            name = identifier(tokens);
+        }
+        if tokens.take_if("CLOSE") {
+            self.changes.list.extend(name.map(Resource::Handler).map(Change::Release));
+        } else if !tokens.take_if("READ") {
+            let opens = tokens.take_if("OPEN");
+            self.changes.counts.handlers += u64::from(opens);
+            tokens.take_if("AS");
+            let name = identifier(tokens).or(name).filter(|_| opens);
+            self.push(Change::Hold(name.map_or(Resource::UnknownVariables, Resource::Handler)));
+        }
+    }
+}
