@@ -4,6 +4,7 @@ mod answers;
 pub mod changes;
 pub mod clients;
 mod commits;
+mod held_state;
 mod hidden;
 mod session_state;
 mod hostile;

@@ -1,5 +1,5 @@
 //! Plimsoll's sessions work whatever the servers' global variables are, and a change of source moves semi-sync,
-//! scheduled events and metrics with it.
+//! scheduled events, metrics and the router's sessions with it.
 
 use std::time::Duration;
 
@@ -7,6 +7,7 @@ use mysql_async::prelude::{FromRow, Queryable};
 use serde_json::json;
 
 use super::changes::as_an_application;
+use super::held_state;
 use crate::servers::failover::{follows, succeeded, verb};
 use crate::support::operator::promotable;
 use crate::support::playground::Server;
@@ -117,7 +118,8 @@ const DEFINITIONS: &str = "SELECT CONCAT_WS(' ', event_name, definer, sql_mode, 
 const ENABLED: &str = "SELECT COUNT(*) FROM information_schema.events WHERE status = 'ENABLED'";
 
 async fn a_change_of_source_resets_the_old_role(family: Family) -> Result<()> {
-    let play = Playground::start_with(family, &["--replicas", "1", "--witnesses", "1"]).await?;
+    let arguments = ["--replicas", "1", "--witnesses", "1", "--routers", "1"];
+    let play = Playground::start_with(family, &arguments).await?;
     let (s1, s2) = (play.server("s1")?, play.server("s2")?);
     let setup = [
         "CREATE DATABASE d",
@@ -133,7 +135,9 @@ async fn a_change_of_source_resets_the_old_role(family: Family) -> Result<()> {
     let defined: Vec<String> = sql::rows(&s1, DEFINITIONS).await?;
     metrics_are_of_role(&s1, &s2).await?;
 
+    let sessions = Box::pin(held_state::before_switchover(&play, family)).await?;
     switch(&play, &s1, &s2).await?;
+    held_state::after_switchover(sessions, &s2).await?;
     let scheduler: Vec<String> = sql::rows(&s2, "SELECT @@event_scheduler").await?;
     ensure!(scheduler == ["OFF"], "dormant events were started");
     let once = "CREATE EVENT d.once ON SCHEDULE AT NOW() + INTERVAL 2 SECOND ON COMPLETION PRESERVE DO \
