@@ -65,6 +65,7 @@ pub fn statement(bytes: &[u8]) {
         Some(Request::Kill(_, id)) => drop(id.bind(&[]).map(|id| own_sql::integer(&id))),
         _ => {}
     }
+    crate::router::mysql::fuzzing::session_state(sql, &facts);
     let verdict = classify(sql, &facts);
     let after_comment = classify(&[b"/**/\n", sql].concat(), &facts);
     assert_eq!(after_comment, verdict, "a comment changes nothing");

@@ -28,6 +28,8 @@ pub mod door;
 mod error;
 mod exchange;
 mod face;
+#[doc(hidden)]
+pub mod fuzzing;
 mod held;
 mod inspect;
 mod listener;
