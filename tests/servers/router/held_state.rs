@@ -46,7 +46,7 @@ const FREE: &[Script] = &[
     // State that has ended.
     "SELECT GET_LOCK('a', 0), GET_LOCK('a', 0)|SELECT RELEASE_LOCK('a')|DO RELEASE_LOCK('a')",
     "?SELECT GET_LOCK(?, 0)|?SELECT RELEASE_LOCK(?)",
-    "SELECT GET_LOCK(UUID(), 0)|SELECT RELEASE_ALL_LOCKS()",
+    "SELECT GET_LOCK(CONCAT(UUID()), 0)|SELECT RELEASE_ALL_LOCKS()",
     "LOCK TABLES t READ|UNLOCK TABLES|HANDLER t OPEN AS x|HANDLER x CLOSE|XA START 'x'|XA END 'x'|XA ROLLBACK 'x'",
     "CREATE TEMPORARY TABLE s (a INT)|ALTER TABLE s RENAME r|DROP TEMPORARY TABLE h.r",
     "PREPARE s FROM 'SELECT 1'|EXECUTE s|DEALLOCATE PREPARE s",
@@ -62,7 +62,7 @@ const FREE_IF_ASKED: &[Script] = &[
 /// Each of these leaves something that cannot move.
 const BOUND: &[Script] = &[
     "SELECT GET_LOCK('b', 0), GET_LOCK('b', 0)|SELECT RELEASE_LOCK('b')",
-    "SELECT GET_LOCK(UUID(), 0)|SELECT RELEASE_LOCK('c')",
+    "SELECT GET_LOCK(CONCAT(UUID()), 0)|SELECT RELEASE_LOCK('c')",
     "CALL locks()|SELECT * FROM t",
     "CREATE TEMPORARY TABLE s (a INT)|ALTER TABLE s RENAME r|CREATE TEMPORARY TABLE s (a INT)|DROP TABLE s",
     "PREPARE s FROM 'SELECT 1'",
@@ -77,7 +77,7 @@ const SCHEMA: &[&str] = &[
     "CREATE TABLE h.triggers (id INT, n INT AUTO_INCREMENT PRIMARY KEY)",
     "CREATE TRIGGER h.assigns BEFORE INSERT ON h.triggers FOR EACH ROW SELECT 7 INTO @b",
     "CREATE PROCEDURE h.nothing() DO 0",
-    "CREATE PROCEDURE h.locks() DO GET_LOCK(UUID(), 0)",
+    "CREATE PROCEDURE h.locks() DO GET_LOCK(CONCAT(UUID()), 0)",
     "CREATE ROLE clerk",
     // A view can show a replica's session to a plain read.
     "CREATE FUNCTION h.f() RETURNS BLOB NO SQL RETURN CONCAT_WS(' ', @@time_zone, @@wait_timeout, \
@@ -87,7 +87,8 @@ const SCHEMA: &[&str] = &[
 const AT_REPLICA: &str = "SELECT session, COLLATION(''), 1 || 0 FROM v";
 const AT_SOURCE: &str = "SELECT @@sql_mode, @@time_zone, @@wait_timeout, @@optimizer_switch, \
     @@ISOLATION_VARIABLE, @@READ_ONLY_VARIABLE, @@character_set_client, @@character_set_results, \
-    @@collation_connection, @@sql_select_limit, CURRENT_ROLE(), DATABASE(), @a, COLLATION(@a), @b";
+    @@collation_connection, @@sql_select_limit, CURRENT_ROLE(), DATABASE(), @a, @b, \
+    IF(@a IS NULL, NULL, COLLATION(@a))";
 
 fn for_flavor(sql: &str, family: Family) -> String {
     let prefix = if family == Family::Mariadb { "tx" } else { "transaction" };
