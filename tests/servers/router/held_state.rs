@@ -55,6 +55,7 @@ const FREE: &[Script] = &[
 /// The same, but only the old source can say that nothing is left: its connection must not be killed.
 const FREE_IF_ASKED: &[Script] = &[
     "CREATE TEMPORARY TABLE s (a INT)|DROP TABLE s|CALL h.nothing()",
+    "CALL makes()|SELECT * FROM made|DROP TEMPORARY TABLE made",
     "SET @a='SELECT 1'|PREPARE s FROM @a|EXECUTE s|DEALLOCATE PREPARE s",
     "SET @a='name'|DO GET_LOCK(@a, 0)|DO RELEASE_LOCK(@a)",
 ];
@@ -65,6 +66,8 @@ const BOUND: &[Script] = &[
     "SELECT GET_LOCK(CONCAT(UUID()), 0)|SELECT RELEASE_LOCK('c')",
     "CALL locks()|SELECT * FROM t",
     "CREATE TEMPORARY TABLE s (a INT)|ALTER TABLE s RENAME r|CREATE TEMPORARY TABLE s (a INT)|DROP TABLE s",
+    "SELECT takes_lock()|SELECT * FROM t",
+    "CALL makes()|CREATE TEMPORARY TABLE s (a INT)|DROP TEMPORARY TABLE s|SELECT * FROM made",
     "PREPARE s FROM 'SELECT 1'",
     "HANDLER t OPEN",
     "SET @a=REPEAT('a', 5000)",
@@ -78,6 +81,8 @@ const SCHEMA: &[&str] = &[
     "CREATE TRIGGER h.assigns BEFORE INSERT ON h.triggers FOR EACH ROW SELECT 7 INTO @b",
     "CREATE PROCEDURE h.nothing() DO 0",
     "CREATE PROCEDURE h.locks() DO GET_LOCK(CONCAT(UUID()), 0)",
+    "CREATE PROCEDURE h.makes() CREATE TEMPORARY TABLE made (a INT)",
+    "CREATE FUNCTION h.takes_lock() RETURNS INT NO SQL RETURN GET_LOCK(CONCAT(UUID()), 0)",
     "CREATE ROLE clerk",
     // A view can show a replica's session to a plain read.
     "CREATE FUNCTION h.f() RETURNS BLOB NO SQL RETURN CONCAT_WS(' ', @@time_zone, @@wait_timeout, \

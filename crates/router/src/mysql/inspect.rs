@@ -245,7 +245,7 @@ impl Session {
         let known = self.source_backend().ok_or(Lost)?.counts;
         let counters = [
             ("Com_set_option", known.sets, Resource::Unknown),
-            (tables, known.tables, Resource::Unknown),
+            (tables, known.tables, Resource::UnknownTables),
             ("Com_lock_tables", known.table_locks, Resource::Unknown),
             ("Com_ha_open", known.handlers, Resource::UnknownVariables),
             ("Com_prepare_sql", known.prepares, Resource::UnknownVariables),

@@ -107,6 +107,7 @@ impl Session {
                     }
                     if bound && stop.is_closed() && errand.trace != Trace::Unknown {
                         // What it has written can never be committed there: it ends with the connection.
+                        Box::pin(self.inspect_former_source()).await;
                         self.forget(&target);
                         self.end_transaction();
                         return Err(Error::RolledBack { server }.into());
@@ -184,7 +185,7 @@ impl Session {
     /// Connects to the source for what has no answer: nothing is lost there that would have to be told.
     pub(super) async fn go_home_silently(&mut self) -> Result<Option<Target>, Stopped> {
         let deadline = self.deadline(&Wish::default());
-        if self.depends_on_home() && self.stay_home(deadline).await?.is_none() {
+        if self.needed_source().is_some() && self.stay_home(deadline).await?.is_none() {
             return Ok(None);
         }
         self.go_home(deadline).await.map(Some)

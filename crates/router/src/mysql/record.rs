@@ -105,12 +105,15 @@ impl Session {
         let settles = |change: &Change| matches!(change, Change::Set(_) | Change::ReleaseLock(_));
         let settles = changes.list.iter().any(settles);
         let ended = Ended { failed: outcome.failed, leaves_state: outcome.leaves_state };
-        let replay = self.held.apply(changes, ended);
-        if let Some(role) = replay.role {
+        let applied = self.held.apply(changes, ended);
+        if let Some(backend) = self.last_backend() {
+            backend.counts.tables += applied.dropped_tables;
+        }
+        if let Some(role) = applied.role {
             self.state.set_role(role);
             self.repeated_at_last();
         }
-        self.keep_settings(replay.settings);
+        self.keep_settings(applied.settings);
         if succeeded && !tracking {
             self.take_reported_mode(outcome);
         }

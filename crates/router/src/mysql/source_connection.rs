@@ -16,6 +16,7 @@ use super::session::Session;
 use super::statements::ConnectionNumber;
 use crate::fleet::Target;
 use crate::statement::Transaction;
+use crate::statement::changes::Resource;
 
 /// Limits keep-alive packets for a busy client. `wait_timeout` can expire this much earlier than at a server.
 const KEEP_ALIVE_GAP: Duration = Duration::from_millis(20);
@@ -29,7 +30,7 @@ impl Session {
     }
 
     /// Whether the client has to be told if the source connection is lost.
-    pub(super) fn depends_on_home(&self) -> bool {
+    fn depends_on_home(&self) -> bool {
         self.has_source_transaction() || self.held.binds()
     }
 
@@ -115,6 +116,11 @@ impl Session {
         let rolled_back = self.has_source_transaction();
         let Some((home, _)) = self.home.take() else { return Ok(()) };
         self.forget(&home);
+        // After KILL or wait_timeout, a direct client would have lost its connection too.
+        let same_source = self.shared.fleet.source().is_ok_and(|source| source == home);
+        if same_source && self.held.ran_stored_code() {
+            self.held.hold(Resource::RoutineLocks);
+        }
         self.held.forget_stored_code();
         if rolled_back {
             self.next_at_home = false;

@@ -42,11 +42,15 @@ pub struct Ended {
     pub leaves_state: bool,
 }
 
-/// What other connections must be given.
+/// What is left for the caller of [`Held::apply`] to record.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct Replay {
+pub struct Applied {
+    /// To replay on other connections, as is the role.
     pub settings: Vec<Setting>,
     pub role: Option<Vec<u8>>,
+    /// Temporary tables that stored code had created are dropped. Each accounts for one CREATE that the server
+    /// has counted.
+    pub dropped_tables: u64,
 }
 
 #[derive(Debug, Default)]
@@ -123,13 +127,13 @@ impl Held {
             });
         };
         Some(match resource {
-            Resource::TemporaryTable(_) => "temporary tables",
+            Resource::TemporaryTable(_) | Resource::UnknownTables => "temporary tables",
             Resource::TableLocks | Resource::ReadLock => "table locks",
             Resource::BackupLock | Resource::BackupStage => "backup lock",
             Resource::Setting(_) | Resource::SourceSetting(_) => "session variables",
             Resource::Unknown => "temporary tables, locks or settings",
             Resource::NamedLock(_) | Resource::UnknownLocks => "named locks",
-            Resource::RoutineLocks => "named locks, if a stored procedure has taken any",
+            Resource::RoutineLocks => "named locks, if stored code has taken any",
             Resource::Handler(_) => "open handlers",
             Resource::Prepared(_) => "statements from PREPARE",
             Resource::Xa => "XA transaction",
@@ -196,8 +200,8 @@ impl Held {
     }
 
     /// Takes in what a packet has done.
-    pub fn apply(&mut self, changes: Changes, ended: Ended) -> Replay {
-        let mut replay = Replay::default();
+    pub fn apply(&mut self, changes: Changes, ended: Ended) -> Applied {
+        let mut applied = Applied::default();
         let succeeded = ended.failed.is_none();
         // After an error nobody knows how many of several statements have run.
         let may_have_run = succeeded || changes.statements > 1;
@@ -206,10 +210,10 @@ impl Held {
             match change {
                 Change::Set(setting) if succeeded && !setting.computed => {
                     self.set(&setting.name);
-                    replay.settings.push(setting);
+                    applied.settings.push(setting);
                 }
                 Change::Set(setting) if may_have_run => self.ask_setting(&setting.name),
-                Change::Role(sql) if succeeded => replay.role = Some(sql),
+                Change::Role(sql) if succeeded => applied.role = Some(sql),
                 Change::Role(_) if may_have_run => self.hold(Resource::Unknown),
                 Change::Variable(name) => self.ask_variable(name),
                 Change::InsertId => self.ask(Question::InsertId),
@@ -221,6 +225,11 @@ impl Held {
                 Change::Hold(resource) if may_have_run => self.hold(resource),
                 Change::MayHold(resource) if began => self.hold(resource),
                 Change::Release(resource) if succeeded => self.release(&resource),
+                Change::DropTemporary if succeeded && self.has_only_unknown_tables() => {
+                    applied.dropped_tables += 1;
+                    self.release(&Resource::UnknownTables);
+                    self.ask(Question::StoredCode);
+                }
                 Change::Rename(names) if may_have_run => self.rename(names, succeeded),
                 Change::Prepare { name, plain } if may_have_run => {
                     self.plain.retain(|known| {
@@ -239,7 +248,12 @@ impl Held {
                 _ => {}
             }
         }
-        replay
+        applied
+    }
+
+    fn has_only_unknown_tables(&self) -> bool {
+        let known = |resource: &Resource| matches!(resource, Resource::TemporaryTable(_));
+        self.ran_stored_code && !self.resources.iter().any(known)
     }
 
     /// A constant replaces whatever the variable was before.

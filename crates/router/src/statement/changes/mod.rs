@@ -34,6 +34,8 @@ pub struct Context<'a> {
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Resource {
     TemporaryTable(Table),
+    /// Tables that stored code has created, which may be temporary.
+    UnknownTables,
     /// `LOCK TABLES`
     TableLocks,
     /// `FLUSH TABLES … WITH READ LOCK` or `FOR EXPORT`
@@ -107,6 +109,8 @@ pub enum Change {
     MayHold(Resource),
     /// Ended if the statement succeeds.
     Release(Resource),
+    /// If the statement succeeds, a temporary table existed and is dropped.
+    DropTemporary,
     /// A table, which may be temporary, has a new name. `None`: that is not understood.
     Rename(Option<(Table, Table)>),
     /// `PREPARE`. `plain`: executing it changes no session state.
@@ -202,9 +206,12 @@ pub fn changes(sql: &[u8], context: &Context<'_>) -> Changes {
     }
     let mut changes = reader.changes;
     let sets = |change: &Change| matches!(change, Change::Set(_) | Change::Runs(_));
-    let word = b"session_track";
-    changes.tracking = changes.list.iter().any(sets)
-        && sql.windows(word.len()).any(|part| part.eq_ignore_ascii_case(word));
+    let mentions =
+        |word: &[u8]| sql.windows(word.len()).any(|part| part.eq_ignore_ascii_case(word));
+    changes.tracking = changes.list.iter().any(sets) && mentions(b"session_track");
+    if changes.list.contains(&Change::Runs(StoredCode::Unreadable)) && mentions(b"GET_LOCK") {
+        changes.list.push(Change::MayHold(Resource::UnknownLocks));
+    }
     changes
 }
 

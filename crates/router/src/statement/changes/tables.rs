@@ -24,11 +24,10 @@ fn take_comma(tokens: &mut Tokens<'_>) -> bool {
 }
 
 /// `IF EXISTS` or `IF NOT EXISTS`
-fn skip_condition(tokens: &mut Tokens<'_>) {
-    if tokens.take_if("IF") {
-        tokens.take_if("NOT");
-        tokens.take_if("EXISTS");
-    }
+fn skip_condition(tokens: &mut Tokens<'_>) -> bool {
+    let conditional = tokens.take_if("IF");
+    while conditional && take_any(tokens, &["NOT", "EXISTS"]) {}
+    conditional
 }
 
 impl Reader<'_> {
@@ -56,12 +55,15 @@ impl Reader<'_> {
     /// Without TEMPORARY, too, DROP TABLE drops the temporary table if there is one. DROP SEQUENCE does not drop
     /// a table, so it ends nothing here.
     pub(super) fn drop_tables(&mut self, tokens: &mut Tokens<'_>) {
-        tokens.take_if("TEMPORARY");
+        let temporary = tokens.take_if("TEMPORARY");
         if !take_any(tokens, &["TABLE", "TABLES"]) {
             return;
         }
-        skip_condition(tokens);
+        let must_exist = !skip_condition(tokens);
         while let Some(table) = self.table(tokens) {
+            if temporary && must_exist {
+                self.push(Change::DropTemporary);
+            }
             self.push(Change::Release(Resource::TemporaryTable(table)));
             if !take_comma(tokens) {
                 return;

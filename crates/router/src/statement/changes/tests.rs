@@ -92,6 +92,7 @@ fn lock_names_are_kept_if_they_can_be_repeated() {
         ("SELECT GET_LOCK(?, 1)", "+UnknownLocks"),
         ("SELECT GET_LOCK(name, 1) FROM t", "Transaction | +UnknownLocks"),
         ("SELECT GET_LOCK(UUID(), 1)", "+UnknownLocks"),
+        ("SELECT /*!999999 1, */ GET_LOCK('a', 1)", "Runs(Unreadable) | +UnknownLocks"),
         ("SELECT RELEASE_ALL_LOCKS() AS n", "ReleaseLock(None) | -UnknownLocks | -RoutineLocks"),
         ("SELECT RELEASE_ALL_LOCKS() FROM t", "Transaction | ReleaseLock(None)"),
     ]);
@@ -104,6 +105,8 @@ fn statements_create_and_end_state() {
         ("USE e; CREATE TEMPORARY TABLE t (a INT)", "Transaction | +e.t"),
         ("USE `a``b`; CREATE TEMPORARY TABLE t (a INT)", "Transaction | +Unknown"),
         ("DROP TABLE IF EXISTS t, e.u", "Transaction | -d.t | -e.u"),
+        ("DROP TEMPORARY TABLE t", "Transaction | DropTemporary | -d.t"),
+        ("DROP TEMPORARY TABLE IF EXISTS t", "Transaction | -d.t"),
         ("DROP TABLE t /*!999999 2 */", "Transaction | Runs(Unreadable)"),
         ("RENAME TABLE t TO u, u TO e.v", "d.t>d.u | d.u>e.v"),
         ("ALTER TABLE t RENAME COLUMN a TO b, RENAME u", "Transaction | d.t>d.u"),
