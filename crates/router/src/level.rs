@@ -184,7 +184,7 @@ pub enum BadWish {
     #[error("SHOW PLIMSOLL shows STATUS and TIMESTAMP, nothing else")]
     Show,
     /// `KILL USER`, `KILL QUERY ID`, or a value that is computed.
-    #[error("KILL and KILL QUERY take the id of one session of this router")]
+    #[error("KILL takes a connection id: a number, or an expression without stored functions")]
     Kill,
     /// A hint without a word.
     #[error("the hint is empty; put consistency=…, after=… or max_wait=… after plimsoll:")]

@@ -109,6 +109,7 @@ async fn an_ok_needs_the_quorum(family: Family) -> Result<()> {
     })
     .await?;
     connect(&router).await?.query_drop(kill).await?;
+    ensure!(sql::number(&source, look).await? == 1, "the KILL has released the commit");
     sql::unprotect(&source, family).await?;
     all_hear(&router, 200, false).await?;
     let heard = cancelled.await?;

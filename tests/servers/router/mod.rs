@@ -1,6 +1,7 @@
 //! Applications through the router: what they get is what a server gives.
 
 mod answers;
+mod cancel;
 pub mod changes;
 pub mod clients;
 mod commits;

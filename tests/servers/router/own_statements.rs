@@ -1,5 +1,7 @@
 //! The router's own statements, as text and prepared.
 
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Error, Value};
 
@@ -37,5 +39,20 @@ pub async fn take_parameters(router: &Router, writer: &mut Conn) -> Result<()> {
     let zone: Option<String> = conn.query_first("SELECT @@time_zone").await?;
     let level = status(&mut conn, "consistency").await?;
     ensure!(zone.as_deref() == Some("+02:00") && level == "eventual", "{zone:?} {level}");
+    a_forged_token_does_not_stay(&mut conn, &token).await?;
     Ok(conn.disconnect().await?)
+}
+
+/// The next caller of a pooled connection must not wait for it.
+async fn a_forged_token_does_not_stay(conn: &mut Conn, token: &str) -> Result<()> {
+    let mut body = URL_SAFE_NO_PAD.decode(&token[1..])?[..16].to_vec();
+    body[9] += 1;
+    body.extend(crc32fast::hash(&[b"a", &body[..]].concat()).to_be_bytes());
+    let forged = format!("a{}", URL_SAFE_NO_PAD.encode(body));
+    conn.exec_drop("SET plimsoll_timestamp = ?", (&forged,)).await?;
+    let refused = conn.query_drop("SELECT /* plimsoll: max_wait=50ms */ 1").await;
+    ensure!(matches!(&refused, Err(Error::Server(e)) if e.code == 3024), "{refused:?}");
+    conn.exec_drop("SET plimsoll_timestamp = ?", (&forged,)).await?;
+    conn.query_drop("SET plimsoll_timestamp = NULL, plimsoll_max_wait = '1m'").await?;
+    Ok(conn.query_drop("SELECT 1").await?)
 }

@@ -60,6 +60,7 @@ mod confirm;
 mod coordinators;
 mod delay;
 mod error;
+mod known;
 mod names;
 mod observed;
 mod picture;

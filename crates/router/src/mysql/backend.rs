@@ -10,6 +10,7 @@ use plimsoll_node::config::{ServerConfig, TlsMode};
 use tokio::time::timeout;
 
 use super::answer::{Answer, Expected, Seen};
+use super::cancel::Markers;
 use super::command::{Command, PING, QUERY, RESET_CONNECTION, STMT_CLOSE};
 use super::exchange::Outcome;
 use super::literal::Rows;
@@ -41,6 +42,8 @@ pub struct Backend {
     pub counts: Counts,
     /// The server has been seen to report changes of this session, so it reports its GTIDs too.
     pub tracks: bool,
+    /// The locks that it holds, by which KILL finds it.
+    pub markers: Markers,
     deprecates_eof: bool,
 }
 
@@ -87,6 +90,7 @@ impl Backend {
                 read_only: false,
                 counts: Counts::default(),
                 tracks: false,
+                markers: Markers::default(),
                 deprecates_eof: capabilities.contains(CapabilityFlags::CLIENT_DEPRECATE_EOF),
             };
             let attributes = capabilities.contains(CapabilityFlags::CLIENT_QUERY_ATTRIBUTES);
@@ -105,6 +109,7 @@ impl Backend {
     /// # Errors
     /// As [`Backend::run`].
     pub async fn reset(&mut self, attributes: bool) -> Result<Outcome, Error> {
+        self.markers = Markers::default();
         (self.repeated, self.read_only, self.counts) = (0, false, Counts::default());
         let [track, say_mode] = self.first(attributes);
         let say_charset = query(SAY_CHARSET.as_bytes(), attributes);

@@ -1,15 +1,18 @@
 //! The client's side of a session.
 
 use std::net::IpAddr;
+use std::sync::Arc;
 
 use mysql_common::constants::CapabilityFlags;
 use plimsoll_mysql::protocol::login::Manner;
 use tokio::time::Instant;
 
+use super::cancel::{Activity, Markers};
 use super::door::{Guest, NONCE};
 use super::exchange::Outcome;
 use super::ok::Wants;
 use super::pipe::Pipe;
+use super::sessions::Seat;
 use super::users::User;
 use crate::fleet::{Fleet, Target};
 
@@ -28,17 +31,32 @@ pub struct Client {
     pub fleet: Fleet,
     /// The last command that was given to a server ended with an error.
     pub failed: bool,
+    pub activity: Arc<Activity>,
+    /// The ids by which it can be killed.
+    pub markers: Markers,
 }
 
 /// A write is done when its token is looked for: who asked for one does not wait for ever.
 const TOKEN_WITHIN: std::time::Duration = std::time::Duration::from_secs(2);
 
 impl Client {
-    pub fn new(pipe: Pipe, id: u32, from: IpAddr, guest: Guest, fleet: Fleet) -> Client {
+    pub fn new(pipe: Pipe, seat: &Seat<'_>, from: IpAddr, guest: Guest, fleet: Fleet) -> Client {
         let Guest { user, manner, nonce, .. } = guest;
-        let wants = Wants::default();
-        let mut client =
-            Client { pipe, id, from, user, manner, nonce, wants, fleet, failed: false };
+        let (id, wants) = (seat.id, Wants::default());
+        let (activity, markers) = (seat.activity.clone(), Markers::new(id));
+        let mut client = Client {
+            pipe,
+            id,
+            from,
+            user,
+            manner,
+            nonce,
+            wants,
+            fleet,
+            failed: false,
+            activity,
+            markers,
+        };
         client.reset_wants();
         client
     }

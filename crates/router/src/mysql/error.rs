@@ -181,6 +181,9 @@ impl Error {
             Error::Full { .. } => Code::ROUTER_FULL,
             Error::Handshake { .. } | Error::Malformed { .. } => Code::ROUTER_CLIENT,
             Error::Command { .. } => Code::ROUTER_COMMAND,
+            Error::Server { source: protocol::Error::Server { during: "KILL", .. }, .. } => {
+                Code::ROUTER_KILL
+            }
             Error::Server { .. } => Code::ROUTER_SERVER,
             Error::Uncertain { .. } => Code::ROUTER_UNCERTAIN,
             Error::RolledBack { .. } => Code::ROUTER_ROLLED_BACK,

@@ -103,7 +103,9 @@ impl Exchange<'_> {
             }
         };
         let relay = Relay::new(self.expected, self.client.deprecates_eof());
-        let mut relay = relay.of_source(self.source).after_extra_frame(extra_frame);
+        let activity = self.client.activity.clone();
+        let mut relay =
+            relay.of_source(self.source).of_session(&activity).after_extra_frame(extra_frame);
         let mut outcome = Outcome::default();
         loop {
             let silent = !relay.has_begun();

@@ -204,6 +204,8 @@ impl Session {
 
     /// The only way to learn whether a session has any named lock. If it had one, the connection is closed.
     async fn release_locks(&mut self) -> Result<(), Lost> {
+        let source = self.source_backend().ok_or(Lost)?.target.clone();
+        self.unmark(&source).await.map_err(|_| Lost)?;
         if self.select_number("RELEASE_ALL_LOCKS()").await? == Ok(Some(0)) {
             self.held.has_no_locks();
             return Ok(());

@@ -13,6 +13,7 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use super::cancel::{Cancels, announce};
 use super::client::Client;
 use super::door::{Door, Refused};
 use super::error::Error;
@@ -62,7 +63,16 @@ impl Front {
         })?;
         let users = Users::new(&config.users);
         let (sessions, face) = (Arc::default(), Mutex::default());
-        let shared = Arc::new(Shared { config, fleet, users, levels, sessions, face, tls });
+        let shared = Arc::new(Shared {
+            cancels: Cancels::default(),
+            config,
+            fleet,
+            users,
+            levels,
+            sessions,
+            face,
+            tls,
+        });
         Ok(Front { listener, shared })
     }
 
@@ -82,6 +92,7 @@ impl Front {
     /// Serves clients until `stop`.
     pub async fn serve(self, stop: CancellationToken) {
         let tasks = TaskTracker::new();
+        tasks.spawn(stop.clone().run_until_cancelled_owned(announce(self.shared.clone())));
         let logins = Arc::new(Semaphore::new(LOGINS));
         loop {
             let place = logins.clone().acquire_owned();
@@ -164,7 +175,7 @@ async fn enter(
     let sequence = guest.sequence.wrapping_add(1);
     let message = guest.message.clone();
     let facts = face.facts(&guest.manner);
-    let client = Client::new(pipe, id, from, guest, shared.fleet.clone());
+    let client = Client::new(pipe, seat, from, guest, shared.fleet.clone());
     let mut session = Session::new(shared.clone(), client, facts, face.status);
     let told = match session.begin().await {
         Ok(()) => table::logged_in(session.status, &message),

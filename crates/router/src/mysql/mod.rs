@@ -20,6 +20,7 @@ pub mod answer;
 #[doc(hidden)]
 pub mod attributes;
 mod backend;
+mod cancel;
 mod client;
 mod command;
 mod commits;
@@ -84,6 +85,7 @@ struct Shared {
     levels: DefaultLevels,
     tls: Tls,
     sessions: Arc<Sessions>,
+    cancels: cancel::Cancels,
     /// As of which server the router shows itself.
     face: Mutex<Option<(Target, Arc<Face>)>>,
 }

@@ -5,16 +5,14 @@ use std::pin::Pin;
 use bytes::BytesMut;
 
 use super::answer::Expected;
-use super::backend::Backend;
 use super::command::Command;
 use super::door::{Door, Refused};
 use super::error::Error;
 use super::ok::Status;
-use super::own_sql::{self, Assignments, KillMode, Request};
+use super::own_sql::{Assignments, KillMode, Request};
 use super::parameters::Value;
 use super::places::Errand;
 use super::session::{Session, Stopped};
-use super::sessions::Sessions;
 use super::state::{State, query};
 use super::table::{self, Protocol};
 use crate::level::{BadWish, Wish};
@@ -59,8 +57,8 @@ impl Session {
             Request::Status => self.told().await,
             Request::Set(set) => return self.set_own(command, set, parameters).await,
             Request::Kill(mode, id) => {
-                let id = id.bind(parameters).and_then(|id| own_sql::integer(&id));
-                return self.kill(command, id.ok_or(Error::Wish(BadWish::Kill))?, *mode).await;
+                let id = id.bind(parameters).ok_or(Error::Wish(BadWish::Kill))?;
+                return self.kill_expression(command, &id, *mode).await;
             }
             Request::KillAtSource(sql) => {
                 let sql = sql.bind(parameters).ok_or(Error::Wish(BadWish::Kill))?;
@@ -81,6 +79,7 @@ impl Session {
         parameters: &[Value],
     ) -> Result<(), Stopped> {
         let wish = set.bind(parameters).map_err(Error::Wish)?;
+        self.reads.limit_given(&self.shared.fleet).await;
         let Some(sql) = &set.for_server else {
             self.reads.set(&wish, &self.shared.fleet)?;
             self.say_ok(command);
@@ -115,7 +114,8 @@ impl Session {
 
     async fn token(&mut self) -> Result<String, Error> {
         let (fleet, deadline) = (self.shared.fleet.clone(), self.deadline(&Wish::default()));
-        let token = self.reads.token(&fleet, deadline).await?;
+        self.reads.limit_given(&fleet).await;
+        let token = self.interruptible().wait(self.reads.token(&fleet, deadline)).await??;
         Ok(token.map(|token| token.to_string()).unwrap_or_default())
     }
 
@@ -157,35 +157,6 @@ impl Session {
         self.kill(command, u32::from_le_bytes(id).into(), KillMode::default()).await
     }
 
-    async fn kill(&mut self, command: &Command, id: i128, mode: KillMode) -> Result<(), Stopped> {
-        // Some drivers read the greeting's id as a signed integer.
-        let id = if id < 0 { u64::from(id as u32) } else { id as u64 };
-        let query = mode.query;
-        if !Sessions::is_own(id) {
-            let (soft, what) =
-                (if mode.soft { "SOFT " } else { "" }, if query { "QUERY" } else { "CONNECTION" });
-            return self.run_at_source(format!("KILL {soft}{what} {id}").as_bytes()).await;
-        }
-        let sessions = &self.shared.sessions;
-        let Some(running) = sessions.kill(id, &self.client.user.name, query)? else {
-            self.say_ok(command);
-            return Ok(());
-        };
-        let (target, thread) = running;
-        let mut manner = self.client.manner.clone();
-        manner.database = None;
-        let (user, tls) = (&self.client.user, &self.shared.config.server_tls);
-        let number = super::statements::ConnectionNumber(0);
-        // Whatever it ran may be over, and its server gone: then nothing is left to kill.
-        if let Ok((mut backend, _)) = Backend::open(&target, user, &manner, tls, number).await {
-            let kill = format!("KILL QUERY {thread}");
-            let attributes = self.client.has_attributes();
-            drop(backend.run(&[super::state::query(kill.as_bytes(), attributes)]).await);
-        }
-        self.say_ok(command);
-        Ok(())
-    }
-
     /// `COM_RESET_CONNECTION`: a pool hands the connection on.
     pub(super) async fn reset(&mut self, command: &Command) -> Result<(), Stopped> {
         let mut kept = Vec::new();
@@ -199,6 +170,12 @@ impl Session {
         self.state.reset();
         let status = self.shared.face().await?.status;
         self.begin_anew(status);
+        self.reads.limit_given(&self.shared.fleet).await;
+        let targets: Vec<_> = self.backends.iter().map(|backend| backend.target.clone()).collect();
+        for target in targets {
+            // A broken connection is replaced when it is needed.
+            drop(self.mark_again(&target, "DO").await);
+        }
         self.say_ok(command);
         Ok(())
     }
@@ -245,6 +222,7 @@ impl Session {
         self.client.change(guest);
         shared.sessions.is(self.client.id, &self.client.user.name);
         self.begin_anew(face.status);
+        self.reads.limit_given(&shared.fleet).await;
         self.facts = face.facts(&self.client.manner);
         self.client.pipe.put_packet(sequence, &packet);
         Ok(())

@@ -194,6 +194,14 @@ fn constant(value: &[Token<'_>]) -> Option<Value> {
     }
 }
 
+impl KillMode {
+    /// The statement for a server.
+    pub fn statement(self, thread: u64) -> String {
+        let soft = if self.soft { "SOFT " } else { "" };
+        format!("KILL {soft}{} {thread}", if self.query { "QUERY" } else { "CONNECTION" })
+    }
+}
+
 impl Request {
     /// How many `?` it has.
     pub fn parameters(&self) -> usize {

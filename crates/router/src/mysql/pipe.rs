@@ -2,7 +2,7 @@
 
 use std::io;
 use std::pin::pin;
-use std::task::{Context, Waker};
+use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use bytes::{Buf, BytesMut};
@@ -37,6 +37,7 @@ pub struct Pipe {
     /// To be sent before anything else.
     waiting: BytesMut,
     secure: bool,
+    half_closed: bool,
     /// For the next read: it grows with what comes.
     room: usize,
 }
@@ -44,7 +45,7 @@ pub struct Pipe {
 impl Pipe {
     pub fn new(stream: Box<dyn Stream>) -> Pipe {
         let (received, waiting) = (BytesMut::new(), BytesMut::new());
-        Pipe { stream, received, waiting, secure: false, room: FIRST_BYTES }
+        Pipe { stream, received, waiting, secure: false, half_closed: false, room: FIRST_BYTES }
     }
 
     /// [`Pipe::secure`] was done.
@@ -210,11 +211,29 @@ impl Pipe {
 
     /// Whether the other side has said something, or gone, while nothing was expected of it.
     pub fn is_disturbed(&mut self) -> bool {
-        let mut context = Context::from_waker(Waker::noop());
-        self.received.reserve(1);
         // The waker is of no use to anyone: the next read sets its own.
-        let read = pin!(self.stream.read_buf(&mut self.received));
-        read.poll(&mut context).is_ready() || !self.received.is_empty()
+        self.poll_disturbed(&mut Context::from_waker(Waker::noop())).is_ready()
+    }
+
+    /// Ready when [`Pipe::is_disturbed`].
+    pub fn poll_disturbed(&mut self, context: &mut Context<'_>) -> Poll<()> {
+        if !self.received.is_empty() {
+            return Poll::Ready(());
+        }
+        self.received.reserve(1);
+        pin!(self.stream.read_buf(&mut self.received)).poll(context).map(drop)
+    }
+
+    /// Ends the sending direction. The other side's answers still arrive.
+    pub async fn half_close(&mut self) {
+        self.half_closed = true;
+        // A broken connection shows at the next read.
+        drop(within(self.stream.shutdown()).await);
+    }
+
+    /// [`Pipe::half_close`] was done.
+    pub fn is_half_closed(&self) -> bool {
+        self.half_closed
     }
 }
 

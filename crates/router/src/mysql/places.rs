@@ -23,7 +23,7 @@ use super::session::{Session, Stopped};
 use super::source_connection::{keeping_alive, pick};
 use super::state::query;
 use super::statements::{ConnectionNumber, Execution};
-use crate::fleet::{Need, Seen, Target, Unserved};
+use crate::fleet::{Need, Seen, Target};
 use crate::level::Wish;
 use crate::statement::{Place, Trace, Transaction, is_refused_whole, stays_in_transaction};
 
@@ -172,13 +172,13 @@ impl Session {
     }
 
     /// The connection at home, if the session can go on there.
-    async fn stay_home(&mut self, deadline: Instant) -> Result<Option<Target>, Unserved> {
+    async fn stay_home(&mut self, deadline: Instant) -> Result<Option<Target>, Error> {
         let Some((home, number)) = self.home.clone() else { return Ok(None) };
         let alive = self.is_alive(&home)
             && self.backend(&home).is_some_and(|backend| backend.number == number);
         // A transaction ends where it began, whoever is source meanwhile.
         let bound = self.facts.transaction != Transaction::None;
-        let stays = bound || self.shared.fleet.source_by(deadline).await? == home;
+        let stays = bound || self.source_by(deadline).await? == home;
         Ok((alive && stays && self.catch_up(&home, false).await.is_ok()).then_some(home))
     }
 
@@ -192,13 +192,13 @@ impl Session {
     }
 
     /// Connects to the source, or stays there.
-    async fn go_home(&mut self, deadline: Instant) -> Result<Target, Stopped> {
+    pub(super) async fn go_home(&mut self, deadline: Instant) -> Result<Target, Stopped> {
         if let Some(home) = self.stay_home(deadline).await? {
             return Ok(home);
         }
         Box::pin(self.leave_source()).await?;
         loop {
-            let target = self.shared.fleet.source_by(deadline).await?;
+            let target = self.source_by(deadline).await?;
             let shared = self.shared.clone();
             let connected = tokio::select! {
                 connected = self.connect(&target, false) => connected,
@@ -334,8 +334,8 @@ impl Session {
         }
     }
 
-    /// Gives a command to a server that the session is connected to.
-    pub(super) async fn give(
+    /// The part of [`Session::give`] that talks to the server.
+    pub(super) async fn exchange(
         &mut self,
         target: &Target,
         command: &mut Command,
@@ -362,7 +362,6 @@ impl Session {
             }
             None => None,
         };
-        self.shared.sessions.runs(client.id, Some((target.clone(), server.greeting.session)));
         let effect = at_home.then_some(errand.effect);
         let in_transaction = self.facts.transaction != Transaction::None;
         let exchange = Exchange {
@@ -384,8 +383,6 @@ impl Session {
         if let Some(own) = own {
             command.go_on_behind(&own);
         }
-        self.shared.sessions.runs(self.client.id, None);
-        self.client.failed = !outcome.as_ref().is_ok_and(|outcome| outcome.failed.is_none());
         outcome
     }
 

@@ -26,13 +26,15 @@ impl Session {
     ) -> Result<Outcome, Stopped> {
         let mut deadline = self.deadline(wish);
         let fleet = self.shared.fleet.clone();
-        let Some(required) = self.reads.requirement(wish, &fleet, &mut deadline).await? else {
+        let killable = self.interruptible();
+        let required = self.reads.requirement(wish, &fleet, &mut deadline);
+        let Some(required) = killable.wait(required).await?? else {
             return self.at_home(command, errand).await;
         };
         let shows_all = required.need == Need::Strong || self.reads.shows_all(wish);
         let mut lost = 0;
         loop {
-            let Some(reading) = fleet.route(&required, deadline).await? else {
+            let Some(reading) = killable.wait(fleet.route(&required, deadline)).await?? else {
                 return self.at_home(command, errand).await;
             };
             let target = reading.target.clone();

@@ -48,6 +48,13 @@ impl Reads {
         Ok(())
     }
 
+    /// A forged token can lie in the future. It must not block the next user of a pooled connection.
+    pub async fn limit_given(&mut self, fleet: &Fleet) {
+        if let Some(given) = self.given {
+            self.given = Some(Box::pin(fleet.at_most_now(given)).await);
+        }
+    }
+
     /// The level in force.
     pub fn level(&self) -> Level {
         self.level.unwrap_or(self.default_level)

@@ -9,6 +9,7 @@ use plimsoll_mysql::protocol::Error;
 use plimsoll_mysql::protocol::packets::{HEAD, MAX_FRAME};
 
 use super::answer::{Answer, Expected, Seen};
+use super::cancel::{Activity, next_bytes};
 use super::ok::Status;
 use super::pipe::Pipe;
 use crate::fleet::{Fleet, Target};
@@ -22,6 +23,7 @@ pub type Source<'a> = (&'a Fleet, &'a Target);
 /// An answer that is being passed on.
 pub struct Relay<'a> {
     source: Option<Source<'a>>,
+    activity: Option<&'a Activity>,
     answer: Answer,
     /// Of the frame that is under way.
     left: usize,
@@ -99,6 +101,7 @@ impl<'a> Relay<'a> {
     pub fn new(expected: Expected, deprecates_eof: bool) -> Relay<'a> {
         Relay {
             source: None,
+            activity: None,
             answer: Answer::new(expected, deprecates_eof),
             left: 0,
             continues: false,
@@ -117,6 +120,11 @@ impl<'a> Relay<'a> {
     /// Whether the server received the command in one frame more than the client sent.
     pub fn after_extra_frame(self, extra_frame: bool) -> Relay<'a> {
         Relay { extra_frame, ..self }
+    }
+
+    /// The answer is given up when a KILL of this session cannot end the command at the server.
+    pub fn of_session(self, activity: &'a Activity) -> Relay<'a> {
+        Relay { activity: Some(activity), ..self }
     }
 
     /// Something was passed on: the command cannot be repeated.
@@ -233,12 +241,16 @@ impl<'a> Relay<'a> {
         if let Some(client) = client {
             client.flush().await.map_err(Broken::Client)?;
         }
-        let more = match self.source {
-            None => server.more().await,
-            Some((fleet, target)) => tokio::select! {
-                more = server.more() => more,
-                () = fleet.replaced(target) => Err(io::ErrorKind::TimedOut.into()),
-            },
+        let (source, activity) = (self.source, self.activity);
+        let more = tokio::select! {
+            biased;
+            more = next_bytes(server, client.as_deref_mut()) => more,
+            Some(()) = async { let (fleet, target) = source?; fleet.replaced(target).await; Some(()) } => {
+                Err(io::ErrorKind::TimedOut.into())
+            }
+            Some(()) = async { activity?.abandoned().await; Some(()) } => {
+                Err(io::ErrorKind::Interrupted.into())
+            }
         };
         more.map_err(lost)
     }

@@ -120,7 +120,7 @@ impl Session {
                 backend.pipe.rest();
             }
             if self.client.pipe.received().is_empty() {
-                match timeout(idle, self.client.pipe.more()).await {
+                match timeout(idle, self.receive_command()).await {
                     Ok(Ok(())) => {}
                     Ok(Err(error)) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(()),
                     Ok(Err(error)) => return Err(error),
@@ -131,6 +131,7 @@ impl Session {
             if command.payload().first() == Some(&command::QUIT) {
                 return Ok(());
             }
+            self.client.activity.begin();
             match Box::pin(self.carry_out(&mut command)).await {
                 Ok(()) => self.client.pipe.flush().await?,
                 Err(Stopped::Gone) => return Ok(()),
@@ -142,6 +143,9 @@ impl Session {
                     self.refuse(sequence, &error).await?;
                     if error.ends_session() {
                         return Ok(());
+                    }
+                    if matches!(error, Error::Unserved(Unserved::NoneFresh { .. })) {
+                        self.reads.limit_given(&self.shared.fleet).await;
                     }
                 }
             }
@@ -258,7 +262,10 @@ impl Session {
         let fleet = &self.shared.fleet;
         match self.reads.need_at_source(wish, fleet)? {
             Need::Any => Ok(()),
-            need => Ok(fleet.shown_by_source(need, self.deadline(wish)).await?),
+            need => {
+                let shown = fleet.shown_by_source(need, self.deadline(wish));
+                Ok(self.interruptible().wait(shown).await??)
+            }
         }
     }
 

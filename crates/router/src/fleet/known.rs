@@ -1,0 +1,38 @@
+//! What sessions ask about all servers at once.
+
+use std::time::Duration;
+
+use plimsoll_node::token::Token;
+use tokio::time::Instant;
+
+use super::{Fleet, Target};
+
+/// Without an answer by then, a token stays as it is.
+const CLOSED_WITHIN: Duration = Duration::from_secs(5);
+
+impl Fleet {
+    /// Every server whose address is known, and whether it is in use.
+    pub(crate) fn targets(&self) -> Vec<(Target, bool)> {
+        let (state, now) = (self.shared.state(), Instant::now());
+        let servers = state.picture.servers.values();
+        servers
+            .filter_map(|known| Some((known.target.clone()?, known.usable(now).is_some())))
+            .collect()
+    }
+
+    /// The token, or one for everything committed so far if that is earlier.
+    pub(crate) async fn at_most_now(&self, token: Token) -> Token {
+        let now = Instant::now();
+        let applied = {
+            let state = self.shared.state();
+            state.picture.servers.values().filter_map(|known| known.standing(now)?.up_to).max()
+        };
+        let can_ask = self.shared.shipper(now).is_some();
+        if applied >= Some(token.timestamp) || !can_ask {
+            return token;
+        }
+        let closed = self.closed_since(now, now + CLOSED_WITHIN).await.ok();
+        let earlier = closed.filter(|closed| *closed < token.timestamp);
+        earlier.and_then(|closed| self.token(closed)).unwrap_or(token)
+    }
+}

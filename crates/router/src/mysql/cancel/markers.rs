@@ -1,0 +1,199 @@
+//! The user-level locks by which any router finds the server connections of a session.
+
+use plimsoll_mysql::protocol;
+use ring::digest::{SHA256, digest};
+
+use super::activity::Running;
+use crate::fleet::Target;
+use crate::mysql::command::Command;
+use crate::mysql::places::Errand;
+use crate::mysql::session::Session;
+use crate::statement::Facts;
+
+/// Only so much of a statement is searched for function names.
+const SEARCHED: usize = 4096;
+
+/// Held by every connection of the session with this greeting id.
+pub fn session(id: u32) -> String {
+    format!("plimsoll.session.{id}")
+}
+
+/// Held instead of [`session`] if another connection has that, as when two routers have drawn one id.
+pub fn duplicate(id: u32) -> String {
+    format!("plimsoll.duplicate.{id}")
+}
+
+/// Tells router users apart that share an account.
+pub fn owner(id: u32, user: &str) -> String {
+    format!("plimsoll.owner.{id}.{:x}", tag(user.as_bytes()))
+}
+
+/// Held by every connection of the session that has this thread on the source.
+pub fn source_thread(source: &Target, thread: u32) -> String {
+    format!("plimsoll.thread.{thread}.{:x}", tag(source.name.as_str().as_bytes()))
+}
+
+/// Held by every connection of the session to which `CONNECTION_ID()` has returned this. The client may keep
+/// that id when the source changes.
+pub fn learned(thread: u32) -> String {
+    format!("plimsoll.learned.{thread}")
+}
+
+/// Held for a moment by whoever kills this connection, to say that its session is to end.
+pub fn killed(thread: u32) -> String {
+    format!("plimsoll.killed.{thread}")
+}
+
+/// MySQL limits the name of a lock to 64 characters.
+pub fn tag(text: &[u8]) -> u64 {
+    digest(&SHA256, text).as_ref().first_chunk().copied().map_or(0, u64::from_be_bytes)
+}
+
+/// The ids that a session is known by, or that one of its connections holds the locks for.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Markers {
+    /// The greeting's.
+    id: Option<u32>,
+    source: Option<Running>,
+    learned: Option<u32>,
+}
+
+impl Markers {
+    /// Of a session that has no connection yet.
+    pub fn new(id: u32) -> Markers {
+        Markers { id: Some(id), ..Markers::default() }
+    }
+
+    fn locks(&self, user: &str) -> Vec<String> {
+        let names = [
+            self.id.map(session),
+            self.id.map(|id| owner(id, user)),
+            self.source.as_ref().map(|(source, thread)| source_thread(source, *thread)),
+            self.learned.map(learned),
+        ];
+        names.into_iter().flatten().collect()
+    }
+
+    /// One expression that leads from these locks to the `wanted` ones.
+    fn change_to(&self, wanted: &Markers, user: &str) -> String {
+        let (mut held, names) = (self.locks(user), wanted.locks(user));
+        held.extend(self.id.filter(|_| wanted.id.is_none()).map(duplicate));
+        let release = |name| format!("RELEASE_LOCK('{name}')");
+        let take = |name: &String| match wanted.id {
+            // The session's previous connection may still be closing.
+            Some(id) if *name == session(id) => {
+                format!("GET_LOCK('{name}', 1) OR GET_LOCK('{}', 0)", duplicate(id))
+            }
+            _ => format!("GET_LOCK('{name}', 0)"),
+        };
+        let released = held.iter().filter(|name| !names.contains(name)).map(release);
+        let taken = names.iter().filter(|name| !held.contains(name)).map(take);
+        format!("CONCAT_WS('', {})", released.chain(taken).collect::<Vec<_>>().join(", "))
+    }
+}
+
+fn mentions(sql: &[u8], name: &[u8]) -> bool {
+    sql.windows(name.len()).take(SEARCHED).any(|word| word.eq_ignore_ascii_case(name))
+}
+
+fn concerns_markers(sql: &[u8], facts: &Facts) -> bool {
+    sql[..sql.len().min(SEARCHED)].contains(&b'(')
+        && (learns_id(sql, facts) || releases(sql, facts))
+}
+
+fn learns_id(sql: &[u8], _: &Facts) -> bool {
+    mentions(sql, b"CONNECTION_ID")
+}
+
+fn releases(sql: &[u8], _: &Facts) -> bool {
+    mentions(sql, b"RELEASE_ALL_LOCKS")
+}
+
+impl Session {
+    /// Brings a connection's markers up to date before it runs a command. For `RELEASE_ALL_LOCKS()`, which would
+    /// count them, they are released instead, and the result is the verb for [`Session::mark_again`].
+    pub(super) async fn mark(
+        &mut self,
+        target: &Target,
+        command: &Command,
+        errand: &Errand,
+    ) -> Result<Option<&'static str>, protocol::Error> {
+        let at_source = self.home.as_ref().is_some_and(|(source, _)| source == target);
+        let thread = self.backend(target).filter(|_| at_source).map(|b| b.greeting.session);
+        if let Some(thread) = thread {
+            let concerned = self.sql(command, errand, concerns_markers) == Some(true);
+            let learns = concerned && self.sql(command, errand, learns_id) == Some(true);
+            self.uses_source_thread(target, thread, learns);
+            if concerned && self.sql(command, errand, releases) == Some(true) {
+                self.unmark(target).await?;
+                // The client's next statement finds the same ROW_COUNT() as without the router.
+                let selects = self.sql(command, errand, |sql, _| mentions(sql, b"SELECT"));
+                return Ok(Some(if selects == Some(true) { "SELECT" } else { "DO" }));
+            }
+        }
+        self.mark_again(target, "DO").await.map(|()| None)
+    }
+
+    fn uses_source_thread(&mut self, target: &Target, thread: u32, learns: bool) {
+        let markers = &mut self.client.markers;
+        let known = markers.source.as_ref().is_some_and(|(at, id)| *id == thread && at == target);
+        if known && !learns {
+            return;
+        }
+        markers.source = Some((target.clone(), thread));
+        markers.learned = learns.then_some(thread).or(markers.learned);
+        self.client.activity.known_as(markers.source.clone(), markers.learned);
+        self.shared.sessions.saw_source_thread(thread);
+    }
+
+    /// Takes the markers that a connection lacks, with a statement that starts with `verb`.
+    pub(in crate::mysql) async fn mark_again(
+        &mut self,
+        target: &Target,
+        verb: &str,
+    ) -> Result<(), protocol::Error> {
+        let wanted = &self.client.markers;
+        if self.backends.iter().any(|b| b.target == *target && b.markers != *wanted) {
+            return Box::pin(self.change_markers(target, wanted.clone(), verb)).await;
+        }
+        Ok(())
+    }
+
+    /// Releases a connection's markers.
+    pub(in crate::mysql) async fn unmark(
+        &mut self,
+        target: &Target,
+    ) -> Result<(), protocol::Error> {
+        Box::pin(self.change_markers(target, Markers::default(), "DO")).await
+    }
+
+    async fn change_markers(
+        &mut self,
+        target: &Target,
+        wanted: Markers,
+        verb: &str,
+    ) -> Result<(), protocol::Error> {
+        let (attributes, user) = (self.client.has_attributes(), self.client.user.clone());
+        let shared = self.shared.clone();
+        let is_source = self.home.as_ref().is_some_and(|(source, _)| source == target);
+        let Some(backend) = self.backend(target).filter(|b| b.markers != wanted) else {
+            return Ok(());
+        };
+        let sql = format!("{verb} {}", backend.markers.change_to(&wanted, &user.name));
+        backend.markers = wanted;
+        let answer = tokio::select! {
+            answer = backend.select(&sql, attributes) => answer,
+            () = shared.fleet.replaced(target), if is_source => {
+                Err(protocol::Error::Closed { during: "marking the connection" })
+            }
+        };
+        match answer {
+            // Without markers the session still works, and its own router can kill it.
+            Ok(_) | Err(protocol::Error::Server { .. }) => Ok(()),
+            Err(lost) => {
+                self.forget(target);
+                Err(lost)
+            }
+        }
+    }
+}

@@ -1,0 +1,60 @@
+//! KILL, and clients that disconnect while their statement runs.
+//!
+//! Routers do not know one another, so they meet at the servers. Each server connection holds user-level locks that
+//! are named after the ids of its session (`markers`). Any router finds the connections with `IS_USED_LOCK()`
+//! (`lookup`), and kills them under the account of the client that asked, so the server checks the privileges (`kill`).
+//! A statement that waits inside a router runs on no connection, and is announced separately (`waiting`).
+//!
+//! On the other side, `activity` is what a KILL sees of a session on this router, and `victim` tells a killed
+//! connection from a failed server.
+
+mod activity;
+mod control;
+mod kill;
+mod lookup;
+mod markers;
+mod victim;
+mod waiting;
+
+pub use activity::{Activity, Running};
+pub use markers::Markers;
+pub use victim::next_bytes;
+pub use waiting::announce;
+
+use std::sync::Arc;
+
+use tokio::sync::Semaphore;
+
+use super::error::Error;
+
+/// Connections that ask a server at one time why another one has ended. A server that closes many at once
+/// must not get as many logins.
+const PROBES: usize = 4;
+/// KILLs whose connections stay open afterwards, for the routers that are to find their note.
+const NOTES: usize = 16;
+
+/// What the sessions of a router share for cancelling.
+pub struct Cancels {
+    probes: Semaphore,
+    notes: Arc<Semaphore>,
+    waiting: waiting::Waiting,
+}
+
+impl Default for Cancels {
+    fn default() -> Cancels {
+        let (probes, notes) = (Semaphore::new(PROBES), Arc::new(Semaphore::new(NOTES)));
+        Cancels { probes, notes, waiting: waiting::Waiting::default() }
+    }
+}
+
+/// What a server answers to a statement that `KILL QUERY` has ended.
+fn interrupted() -> Error {
+    refusal(1317, "70100", "Query execution was interrupted".to_owned())
+}
+
+/// An error in a server's form, for which [`Error`] has no variant.
+fn refusal(code: u16, state: &str, message: String) -> Error {
+    let (during, state) = ("KILL", state.to_owned());
+    let source = plimsoll_mysql::protocol::Error::Server { during, code, state, message };
+    Error::Server { server: "the router".to_owned(), source }
+}
