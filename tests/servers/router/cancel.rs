@@ -51,7 +51,7 @@ async fn kill_ends_what_is_meant(family: Family) -> Result<()> {
         only_with_the_privilege(&cluster, router).await.with_context(context)?;
     }
     killed_at_the_server(&cluster).await?;
-    a_client_leaves(&cluster).await?;
+    a_client_leaves(&cluster, family).await?;
     drop(locks);
     for bystander in bystanders {
         bystander.task.await?.1.context("a bystander")?;
@@ -109,7 +109,7 @@ impl Cluster {
     async fn find(&self, statement: &str) -> Result<Option<(Server, u64)>> {
         let look = format!(
             "SELECT id FROM information_schema.processlist \
-             WHERE info = '{statement}' AND state LIKE 'Waiting for table%'"
+             WHERE info = '{statement}' AND (state LIKE 'Waiting for table%' OR state = 'User lock')"
         );
         for server in &self.servers {
             if let Some(thread) = sql::rows(server, &look).await?.pop() {
@@ -233,7 +233,7 @@ async fn killed_at_the_server(cluster: &Cluster) -> Result<()> {
     cluster.failed(blocked).await.map(drop)
 }
 
-async fn a_client_leaves(cluster: &Cluster) -> Result<()> {
+async fn a_client_leaves(cluster: &Cluster, family: Family) -> Result<()> {
     let router = &cluster.routers[0];
     let client = |statements: &[&str]| {
         let mut command = python()?;
@@ -242,7 +242,14 @@ async fn a_client_leaves(cluster: &Cluster) -> Result<()> {
         command.env("CLIENT_PASSWORD", &router.password);
         anyhow::Ok(command)
     };
-    for statement in ["ALTER TABLE k.t ADD late INT", "SELECT 0 FROM k.t"] {
+    let mut holder = sql::connect(&cluster.play.source()?).await?;
+    holder.query_drop("DO GET_LOCK(7, 0)").await?;
+    let mut waits = vec!["DO GET_LOCK(7, 600)"];
+    // MySQL does not look for the client while it waits for a table.
+    if family == Family::Mariadb {
+        waits.extend(["ALTER TABLE k.t ADD late INT", "SELECT 0 FROM k.t"]);
+    }
+    for statement in waits {
         let mut waiting = client(&["--stay", statement])?.kill_on_drop(true).spawn()?;
         let found = async || cluster.find(statement).await?.context("it has not arrived");
         wait::until("the statement waits", SOON, found).await?;
