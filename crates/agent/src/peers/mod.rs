@@ -7,6 +7,7 @@ mod read_index;
 mod readiness;
 pub(crate) mod routers;
 mod throttle;
+mod visibility_requests;
 
 use std::sync::Arc;
 

@@ -19,6 +19,7 @@ use super::PeerParts;
 use super::confirm::Confirming;
 use super::read_index::ReadIndex;
 use super::throttle::Throttle;
+use super::visibility_requests::VisibilityRequests;
 use crate::state::Shared;
 
 /// A sign of life.
@@ -58,6 +59,7 @@ pub(super) async fn serve(
         said: None,
         confirming: Confirming::default(),
         read_index,
+        visibility: VisibilityRequests::default(),
     };
     // Reads wait for a standing, so one is held back only in a flood of them.
     let mut throttle = Throttle::default();
@@ -79,7 +81,7 @@ pub(super) async fn serve(
             };
             tokio::select! {
                 () = changed => break,
-                Ok(()) = acknowledged.changed(), if source => telling.commits(&parts).await?,
+                Ok(()) = acknowledged.changed(), if source => telling.advanced(&parts).await?,
                 () = sleep_until(alive) => {
                     telling.said = None;
                     break;
@@ -108,9 +110,18 @@ struct Telling {
     mode: Option<CommitMode>,
     confirming: Confirming,
     read_index: ReadIndex,
+    visibility: VisibilityRequests,
 }
 
 impl Telling {
+    /// The source's commit point has advanced.
+    async fn advanced(&mut self, parts: &PeerParts) -> Result<(), Error> {
+        if let Some(goal) = self.visibility.advanced(committed(parts), Instant::now()) {
+            parts.freshness.shown.want(goal);
+        }
+        self.commits(parts).await
+    }
+
     /// Sends the GTIDs that the quorum has, and no others: the router takes them as proof (I4).
     async fn commits(&mut self, parts: &PeerParts) -> Result<(), Error> {
         let released = parts.shared.let_go().released.map(|released| released.lsn);
@@ -182,8 +193,11 @@ impl Telling {
                 });
             }
             (kind::SHOW, Some(timestamp), _) => {
-                if let Some(timestamp) = Timestamp::from_bits(timestamp).filter(|_| source) {
-                    parts.freshness.shown.want(timestamp);
+                if let Some(timestamp) = Timestamp::from_bits(timestamp).filter(|_| source)
+                    && let Some(goal) =
+                        self.visibility.request(timestamp, committed(parts), Instant::now())
+                {
+                    parts.freshness.shown.want(goal);
                 }
             }
             _ => return Err(Error::Garbage { peer: self.peer.clone() }),
@@ -202,6 +216,11 @@ async fn close(parts: &PeerParts, read_index: &ReadIndex) -> Option<Timestamp> {
         }
     };
     timeout(ANSWER_WITHIN, closing).await.ok()?
+}
+
+/// The newest timestamp that the source's quorum has committed.
+fn committed(parts: &PeerParts) -> Option<Timestamp> {
+    parts.applied.now().map(|(_, timestamp)| timestamp)
 }
 
 fn commit_mode(parts: &PeerParts) -> CommitMode {
