@@ -2,6 +2,7 @@
 //!
 //! In: a server family. Out: text on the screen, and failure if a single check does not hold.
 
+mod header;
 mod load;
 mod screen;
 mod story;

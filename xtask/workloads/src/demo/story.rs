@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 
+use super::header;
 use super::load::{self, Work};
 use super::screen::{Screen, count, time};
 use crate::cluster::{Cluster, Family, Server};
@@ -29,7 +30,7 @@ struct Story<'s> {
 pub async fn tell(screen: &mut Screen, family: Family) -> Result<()> {
     screen.chapter("A cluster: a source, two replicas, an agent beside each");
     let began = Instant::now();
-    let cluster = Cluster::start(family, &["--routers", "1"]).await?;
+    let cluster = Cluster::start(family, &["--routers", "2"]).await?;
     let source = cluster.source()?;
     let version = Cluster::connect(&source).await?.server_version();
     screen.say(&format!(
@@ -51,6 +52,7 @@ pub async fn tell(screen: &mut Screen, family: Family) -> Result<()> {
     story.two_stopped().await?;
     story.agent_killed().await?;
     story.token_reads().await?;
+    header::show(story.screen, &story.cluster).await?;
     story.source_killed().await?;
     story.all_equal().await?;
     story.end().await
