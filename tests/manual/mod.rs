@@ -4,16 +4,24 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// The folders that documents cite files in.
-const CITED: [&str; 8] =
-    ["src/", "crates/", "wal/", "tests/", "xtask/", "ops/", "docs/", "schemas/"];
+const CITED: [&str; 9] =
+    ["src/", "crates/", "wal/", "tests/", "xtask/", "ops/", "docs/", "schemas/", "examples/"];
 
 fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))
 }
 
 fn pages() -> Vec<PathBuf> {
-    let folders =
-        ["", "docs", "docs/internals", "schemas", "wal", "fuzz", "crates/node/src/explain/pages"];
+    let folders = [
+        "",
+        "docs",
+        "docs/internals",
+        "examples",
+        "schemas",
+        "wal",
+        "fuzz",
+        "crates/node/src/explain/pages",
+    ];
     let files =
         folders.iter().flat_map(|folder| fs::read_dir(root().join(folder)).expect("a folder"));
     let files = files.map(|entry| entry.expect("a file").path());

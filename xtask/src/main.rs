@@ -3,6 +3,7 @@
 mod chaos;
 mod differential;
 mod dist;
+mod example;
 mod fuzz;
 mod model;
 mod released;
@@ -22,6 +23,8 @@ use xtask::{cargo, servers, shell};
 enum Task {
     /// Run a cluster of real servers under load, kill its processes, and check the data.
     Demo(workloads::DemoArgs),
+    /// Run two services on two routers: reads are stale without the Plimsoll-Timestamp header, and fresh with it.
+    Example(example::Args),
     /// Check format and lints, and run the tests.
     Test(test::Args),
     /// Build a .deb and a tarball in target/dist.
@@ -48,6 +51,7 @@ enum Task {
 fn main() -> ExitCode {
     xtask::exit_code(match Task::parse() {
         Task::Demo(args) => workloads::demo(&args),
+        Task::Example(args) => example::run(&args),
         Task::Test(args) => test::run(&args),
         Task::Dist(args) => dist::run(&args),
         Task::Servers => servers::install(servers::Mysql::Wanted)

@@ -5,6 +5,7 @@ mod cancel;
 pub mod changes;
 pub mod clients;
 mod commits;
+mod header;
 mod held_state;
 mod hidden;
 mod session_state;

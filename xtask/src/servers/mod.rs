@@ -5,6 +5,7 @@
 //! missing, says what it does, and never leaves a system-wide server running that it started.
 
 pub mod apt;
+pub mod examples;
 mod libraries;
 mod mariadb;
 pub mod mysql;
@@ -92,6 +93,7 @@ pub fn install(mysql: Mysql) -> Result<()> {
     wanted.extend(libraries::node_packages());
     install_packages(&wanted)?;
     distribution.install_mysql()?;
+    examples::install()?;
     libraries::install(&cache_dir()?)
 }
 

@@ -1,6 +1,7 @@
 //! `cargo xtask test`: installs what is missing, then runs the checks and the tests in stages.
 
 mod scratch;
+mod script_checks;
 mod selection;
 mod skipped;
 mod stages;
@@ -68,6 +69,7 @@ fn run_stages(args: &Args, stages: &mut Stages) -> Result<()> {
         let clippy = ["clippy", "--workspace", "--all-targets", "--", "-D", "warnings"];
         stages.run("clippy", || cargo::run(&clippy))?;
         stages.run("ruff and shellcheck", lint_scripts)?;
+        stages.run("mypy, eslint and tsc", script_checks::run)?;
         stages.run("fuzz/ and bench/ compile", check_other_workspaces)?;
     }
     if args.upgrade {

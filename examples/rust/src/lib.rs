@@ -1,0 +1,12 @@
+//! Read-your-writes across Plimsoll routers, for tower services that use mysql_async.
+//!
+//! [`TimestampLayer`] puts a [`Timestamp`] into each request's extensions. A [`Connection`] reads
+//! after that timestamp, and advances it with each commit.
+
+mod layer;
+mod mysql;
+mod timestamp;
+
+pub use layer::{TimestampLayer, TimestampService};
+pub use mysql::{Connection, Output};
+pub use timestamp::{HEADER, Timestamp};

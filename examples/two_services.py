@@ -1,0 +1,131 @@
+"""Writes through one service and router, and reads through another pair: without the header, then with it.
+
+`cargo xtask example` installs what this needs and runs it.
+"""
+
+import argparse
+import json
+import os
+import subprocess
+import sys
+import tempfile
+import time
+import urllib.error
+import urllib.request
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+from typing import Any
+
+import pymysql
+
+HEADER = "Plimsoll-Timestamp"
+ORDERS = 10
+EXAMPLES = Path(__file__).parent
+HTTP = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+
+
+@contextmanager
+def running(command: list[str | Path], **environment: str) -> Iterator[subprocess.Popen[bytes]]:
+    """Stops the process at the end of the block, and shows its errors if the block fails."""
+    with tempfile.TemporaryFile() as log:
+        process = subprocess.Popen(command, env=os.environ | environment, stdout=subprocess.PIPE, stderr=log)
+        try:
+            yield process
+        except Exception:
+            log.seek(0)
+            sys.stderr.buffer.write(log.read())
+            raise
+        finally:
+            process.terminate()
+            process.communicate()
+
+
+@contextmanager
+def playground(plimsoll: str, flavor: str) -> Iterator[Path]:
+    """Starts a source, a replica and two routers, and yields the file with their addresses."""
+    with tempfile.TemporaryDirectory() as directory:
+        ready = Path(directory, "ready.json")
+        options = ["--server", flavor, "--replicas", "1", "--routers", "2"]
+        with running([plimsoll, "playground", *options, "--ready-file", ready]) as process:
+            while not ready.exists():
+                if process.poll() is not None:
+                    raise RuntimeError("the playground did not start")
+                time.sleep(0.1)
+            yield ready
+
+
+@contextmanager
+def service(command: list[str | Path], router: dict[str, Any]) -> Iterator[str]:
+    """Starts a service that uses this router, and yields its URL."""
+    settings = {f"DB_{key.upper()}": str(router[key]) for key in ("host", "port", "user", "password")}
+    with running(command, **settings) as process:
+        port = process.stdout.readline().decode().strip() if process.stdout else ""
+        if not port:
+            raise RuntimeError(f"{command[-1]} did not start")
+        yield f"http://127.0.0.1:{port}"
+
+
+@contextmanager
+def lagging_replica(servers: list[dict[str, Any]]) -> Iterator[None]:
+    """Creates the table and locks it at the replica, which then serves reads but applies no writes."""
+    source, replica = (next(one for one in servers if one["role"] == role) for role in ("source", "replica"))
+    with connect(source) as connection, connection.cursor() as cursor:
+        cursor.execute("CREATE DATABASE shop")
+        cursor.execute("CREATE TABLE shop.orders (id INT AUTO_INCREMENT PRIMARY KEY, item VARCHAR(60) NOT NULL)")
+    with HTTP.open(f"http://{source['agent']['http']}/v1/token") as response:
+        token = json.load(response)["token"]
+    HTTP.open(f"http://{replica['agent']['http']}/v1/wait?after={token}&timeout=60s").close()
+    with connect(replica) as connection, connection.cursor() as cursor:
+        cursor.execute("LOCK TABLES shop.orders READ")
+        yield
+
+
+def connect(server: dict[str, Any]) -> "pymysql.Connection[pymysql.cursors.Cursor]":
+    return pymysql.connect(host=server["host"], port=server["port"], user=server["user"], password=server["password"])
+
+
+def count_stale_reads(orders: str, receipts: str, pass_header: bool) -> int:
+    print(f"\n{'With' if pass_header else 'Without'} the header")
+    stale = 0
+    for number in range(ORDERS):
+        with HTTP.open(f"{orders}/orders", data=b"item=anchor") as response:
+            order, token = json.load(response)["id"], response.headers[HEADER]
+        request = urllib.request.Request(f"{receipts}/receipts/{order}", headers={HEADER: token} if pass_header else {})
+        try:
+            with HTTP.open(request) as response:
+                status = response.status
+        except urllib.error.HTTPError as error:
+            if error.code != 404:
+                raise
+            status, stale = error.code, stale + 1
+        if number == 0:
+            print(f"  POST /orders      -> 201, order {order}, {HEADER}: {token}")
+            print(f"  GET  /receipts/{order:<2} -> {status}")
+    print(f"  {stale} of {ORDERS} reads were stale")
+    return stale
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--plimsoll", default="plimsoll", help="the plimsoll binary")
+    parser.add_argument("--server", choices=["mariadb", "mysql"], default="mariadb", help="server flavor")
+    parser.add_argument("--ready-file", type=Path, help="use this running playground, with one replica and two routers")
+    options = parser.parse_args()
+    with ExitStack() as stack:
+        ready = options.ready_file or stack.enter_context(playground(options.plimsoll, options.server))
+        cluster = json.loads(ready.read_text())
+        stack.enter_context(lagging_replica(cluster["servers"]))
+        orders = stack.enter_context(service([sys.executable, EXAMPLES / "python/orders.py"], cluster["routers"][0]))
+        receipts = stack.enter_context(service(["node", EXAMPLES / "node/receipts.js"], cluster["routers"][1]))
+        print(f"orders (Flask) writes through router 1:    {orders}")
+        print(f"receipts (Express) reads through router 2: {receipts}")
+        print("A table lock keeps the replica behind the source.")
+        without_header = count_stale_reads(orders, receipts, pass_header=False)
+        with_header = count_stale_reads(orders, receipts, pass_header=True)
+    if with_header or not without_header:
+        sys.exit("expected stale reads without the header, and none with it")
+
+
+if __name__ == "__main__":
+    main()

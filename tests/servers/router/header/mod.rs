@@ -1,0 +1,112 @@
+//! The middleware in `examples/`, in services that write through one router and read through another.
+//!
+//! A table lock keeps the only replica behind, so a read without the token is stale.
+
+mod cases;
+mod client;
+mod recorder;
+mod service;
+
+use std::path::{Path, PathBuf};
+use std::process::Stdio;
+use std::time::Duration;
+
+use futures_util::future::try_join_all;
+use mysql_async::prelude::Queryable;
+use tokio::io::{AsyncBufReadExt, BufReader};
+use tokio::process::{Child, Command};
+
+use self::cases::Service;
+use self::recorder::Recorder;
+use super::clients::{cache, run};
+use crate::support::playground::Router;
+use crate::support::{Context, Family, Playground, Result, ensure, http, on_both_families, sql};
+
+on_both_families!(middleware_carries_tokens_between_routers);
+
+const SCHEMA: [&str; 4] = [
+    "CREATE DATABASE h",
+    "CREATE TABLE h.t (id INT PRIMARY KEY)",
+    "CREATE PROCEDURE h.insert_and_select (id INT) BEGIN SELECT 7; INSERT INTO h.t VALUES (id); END",
+    "CREATE PROCEDURE h.insert_and_fail (id INT) \
+     BEGIN INSERT INTO h.t VALUES (id); SIGNAL SQLSTATE '45000'; END",
+];
+
+async fn middleware_carries_tokens_between_routers(family: Family) -> Result<()> {
+    // Nearly every request opens a pool, which stays open.
+    let options = ["--routers", "2", "--server-option", "max_connections=1000"];
+    let play = Playground::start_pair(family, &options).await?;
+    the_example_shows_stale_reads_only_without_the_header(&play).await?;
+
+    let (source, replica, routers) = (play.source()?, play.server("s2")?, play.ready()?.routers);
+    let mut applied = Vec::new();
+    for statement in SCHEMA {
+        sql::run(&source, &[statement]).await?;
+        applied.push(http::token(&source.agent.http).await?);
+    }
+    http::applied(&replica.agent.http, &applied[SCHEMA.len() - 1], Duration::from_secs(25)).await?;
+    let mut lock = sql::connect(&replica).await?;
+    lock.query_drop("LOCK TABLES h.t READ").await?;
+
+    let (_wsgi, wsgi) =
+        start(python("tests/servers/router/header/service.py", "wsgi")?, &routers[0]).await?;
+    let (_asgi, asgi) =
+        start(python("tests/servers/router/header/service.py", "asgi")?, &routers[0]).await?;
+    let mut node = with_libraries("node".into())?;
+    node.arg("tests/servers/router/header/service.js");
+    let (_express, express) = start(node, &routers[0]).await?;
+    let tower = service::start(super::options(&routers[0])).await?;
+    let ports = [("wsgi", wsgi), ("asgi", asgi), ("express", express), ("tower", tower)];
+
+    let mut services = Vec::new();
+    for (index, (name, port)) in ports.into_iter().enumerate() {
+        services.push(Service {
+            name,
+            family,
+            url: format!("http://127.0.0.1:{port}/"),
+            other_url: format!("http://127.0.0.1:{}/", ports[(index + 1) % ports.len()].1),
+            writer: Recorder::start(&routers[0]).await?,
+            reader: Recorder::start(&routers[1]).await?,
+            applied: applied.clone(),
+        });
+    }
+    let checks = services.iter().map(async |one| Box::pin(one.check()).await.context(one.name));
+    try_join_all(checks).await?;
+    lock.disconnect().await?;
+    play.end().await
+}
+
+async fn the_example_shows_stale_reads_only_without_the_header(play: &Playground) -> Result<()> {
+    let mut example = python("examples/two_services.py", "--ready-file")?;
+    example.arg(play.home().join("ready.json"));
+    let output = run(example, b"").await?;
+    let (without, with) = output.split_once("With the header").context(output.clone())?;
+    let fresh = "  0 of 10 reads were stale";
+    ensure!(without.contains("reads were stale") && !without.contains(fresh), "{output}");
+    ensure!(with.contains(fresh) && with.ends_with("exit status: 0"), "{output}");
+    Ok(())
+}
+
+fn python(script: &str, argument: &str) -> Result<Command> {
+    let mut command = with_libraries(cache()?.join("examples-python/bin/python"))?;
+    command.args([script, argument]);
+    Ok(command)
+}
+
+fn with_libraries(program: PathBuf) -> Result<Command> {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let mut command = Command::new(program);
+    command.current_dir(root).env("NODE_PATH", cache()?.join("examples-node/node_modules"));
+    command.env("PYTHONPATH", root.join("examples/python")).env("PYTHONDONTWRITEBYTECODE", "1");
+    Ok(command)
+}
+
+/// Returns the service's process and port.
+async fn start(mut command: Command, router: &Router) -> Result<(Child, u16)> {
+    command.env("DB_USER", &router.user).env("DB_PASSWORD", &router.password);
+    let child = command.stdout(Stdio::piped()).kill_on_drop(true).spawn();
+    let mut child = child.with_context(|| format!("{command:?}; run cargo xtask servers"))?;
+    let mut lines = BufReader::new(child.stdout.take().context("no output")?).lines();
+    let port = lines.next_line().await?.with_context(|| format!("{command:?} has ended"))?;
+    Ok((child, port.parse()?))
+}

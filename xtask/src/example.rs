@@ -1,0 +1,38 @@
+//! `cargo xtask example`: installs what `examples/two_services.py` needs, then runs it.
+
+use std::os::unix::process::CommandExt;
+
+use anyhow::{Context, Result};
+
+use crate::servers::{self, Family};
+use crate::{cargo, shell};
+
+/// Options of `cargo xtask example`.
+#[derive(Debug, clap::Args)]
+pub struct Args {
+    /// Server flavor.
+    #[arg(long, value_enum, default_value = "mariadb")]
+    server: Family,
+}
+
+/// Replaces this process, so that Ctrl-C and the exit code are the example's.
+///
+/// # Errors
+/// The installation or the build failed.
+pub fn run(args: &Args) -> Result<()> {
+    let flavor = args.server.name();
+    println!("Installing {flavor} and building Plimsoll. The first time takes a few minutes.");
+    let install_server = servers::installer(args.server)?;
+    let install = || {
+        install_server()?;
+        servers::install_packages(&["python3", "python3-venv"])?;
+        servers::examples::install()
+    };
+    // The same packages as for the demo, so that the two share a build.
+    let build = || cargo::run(&["build", "--package=plimsoll", "--package=xtask-workloads"]);
+    let installed = shell::in_parallel(install, build)?;
+    let mut python = cargo::in_workspace(installed.python_bin.join("python"));
+    python.args(["examples/two_services.py", "--server", flavor, "--plimsoll"]);
+    python.arg(cargo::target_dir()?.join("debug/plimsoll"));
+    Err(python.env("NODE_PATH", installed.node_modules).exec()).context("cannot start Python")
+}

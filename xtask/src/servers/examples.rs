@@ -1,0 +1,59 @@
+//! Installs the libraries and checkers of `examples/` into the servers cache.
+
+use std::path::PathBuf;
+use std::process::Command;
+
+use anyhow::{Context, Result};
+
+use super::libraries::{node_packages, once, python};
+use super::{cache_dir, install_packages};
+use crate::cargo;
+use crate::shell::run_quietly;
+
+/// The type checker, and the ASGI server for the tests.
+const PYTHON_TOOLS: [&str; 3] = ["mypy==1.18.*", "types-PyMySQL==1.1.*", "uvicorn==0.*"];
+
+/// Where they are installed.
+#[derive(Debug)]
+pub struct Installed {
+    /// The `bin` directory of a virtual environment.
+    pub python_bin: PathBuf,
+    /// For `NODE_PATH`.
+    pub node_modules: PathBuf,
+}
+
+/// Installs what is missing.
+///
+/// # Errors
+/// The installation failed.
+pub fn install() -> Result<Installed> {
+    let cache = cache_dir()?;
+    let read = |name: &str| {
+        let path = cargo::workspace().join("examples").join(name);
+        std::fs::read_to_string(&path).with_context(|| format!("cannot read {}", path.display()))
+    };
+    let requirements = read("python/requirements.txt")?;
+    let libraries: Vec<&str> =
+        requirements.lines().filter(|line| !line.starts_with('#')).chain(PYTHON_TOOLS).collect();
+    once(&cache, "examples-python", &libraries.join("\n"), |place, log| {
+        python(place, log, &libraries)
+    })?;
+
+    if !node_packages().is_empty() {
+        install_packages(node_packages())?;
+    }
+    let (package, lock) = (read("node/package.json")?, read("node/package-lock.json")?);
+    once(&cache, "examples-node", &format!("{package}{lock}"), |place, log| {
+        std::fs::create_dir_all(place)?;
+        std::fs::write(place.join("package.json"), &package)?;
+        std::fs::write(place.join("package-lock.json"), &lock)?;
+        let mut npm = Command::new("npm");
+        npm.args(["ci", "--include=dev", "--ignore-scripts", "--no-audit", "--no-fund"]);
+        run_quietly(npm.current_dir(place), log)
+            .context("cannot install the examples' npm packages")
+    })?;
+    Ok(Installed {
+        python_bin: cache.join("examples-python/bin"),
+        node_modules: cache.join("examples-node/node_modules"),
+    })
+}

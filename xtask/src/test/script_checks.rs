@@ -1,0 +1,45 @@
+//! Type checks of the Python and JavaScript in `examples/`, and lints of all JavaScript.
+
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, Result, ensure};
+
+use crate::cargo;
+use crate::servers::examples::{self, Installed};
+use crate::shell::in_parallel;
+
+/// Runs mypy, eslint and tsc.
+pub fn run() -> Result<()> {
+    let Installed { python_bin, node_modules } = examples::install()?;
+    let check = |program: PathBuf, arguments: &[&str]| {
+        let mut command = cargo::in_workspace(&program);
+        command.args(arguments).env("NODE_PATH", &node_modules);
+        command.env("MYPY_CACHE_DIR", python_bin.with_file_name("mypy-cache"));
+        let status = command.status();
+        let status = status.with_context(|| format!("cannot start {}", program.display()))?;
+        ensure!(status.success(), "{} found problems", program.display());
+        Ok(())
+    };
+    let python = ["--strict", "examples/python", "examples/two_services.py"];
+    let lint = ["--config=.config/eslint.config.js", ".config", "examples", "tests"];
+    in_parallel(
+        || check(python_bin.join("mypy"), &python),
+        || {
+            check(node_modules.join(".bin/eslint"), &lint)?;
+            let project = write_tsconfig(&node_modules)?;
+            check(node_modules.join(".bin/tsc"), &["--project", &project.to_string_lossy()])
+        },
+    )
+}
+
+/// tsc ignores `NODE_PATH`. This extends the example's configuration with the packages in the cache.
+fn write_tsconfig(node_modules: &Path) -> Result<PathBuf> {
+    let config = serde_json::json!({
+        "extends": cargo::workspace().join("examples/node/tsconfig.json"),
+        "compilerOptions": { "paths": { "*": ["./node_modules/@types/*", "./node_modules/*"] } },
+    });
+    let path = node_modules.with_file_name("tsconfig.json");
+    std::fs::write(&path, config.to_string())
+        .with_context(|| format!("cannot write {}", path.display()))?;
+    Ok(path)
+}
