@@ -7,7 +7,6 @@ use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, OptsBuilder};
 use tokio::task::JoinSet;
 
-use super::Bench;
 use super::report::Report;
 use crate::cluster::{Cluster, Server};
 
@@ -97,8 +96,12 @@ where
 ///
 /// # Errors
 /// Not every one was answered with its row.
-pub async fn points(bench: Bench, report: &mut Report, way: &Way, clients: usize) -> Result<usize> {
-    let during = Duration::from_millis(bench.size(5000, 300));
+pub async fn points(
+    during: Duration,
+    report: &mut Report,
+    way: &Way,
+    clients: usize,
+) -> Result<usize> {
     let times = load(way, clients, during, |mut conn, until| async move {
         let (mut times, mut id) = (Vec::new(), 7_u32);
         while Instant::now() < until {

@@ -97,6 +97,9 @@ pub struct Args {
     /// Small sizes: shows that the bench works. Its figures mean nothing.
     #[arg(long)]
     quick: bool,
+    /// `reads` and `router`: measure only the figures that have a target, in about two minutes.
+    #[arg(long)]
+    targets: bool,
     #[command(flatten)]
     apply: apply::Options,
 }
@@ -146,7 +149,15 @@ pub fn run(args: &Args) -> Result<()> {
         !args.apply.are_given() || args.what == What::Apply,
         "--workload and --transactions are for `bench apply`"
     );
+    ensure!(
+        !args.targets || matches!(args.what, What::Reads | What::Router),
+        "--targets is for `bench reads` and `bench router`"
+    );
     let family = match (args.what, args.server) {
+        (What::Router, Some(Family::Mariadb)) if args.targets => {
+            bail!("MySQL Router needs MySQL: leave --server away")
+        }
+        (What::Router, None) if args.targets => Family::Mysql,
         (What::Log, Some(Family::Mariadb)) => bail!("`bench log` needs MySQL: leave --server away"),
         (What::Log, _) => Family::Mysql,
         (_, family) => family.unwrap_or(Family::Mariadb),
@@ -197,7 +208,8 @@ async fn measure(args: &Args, bench: Bench) -> Result<Report> {
         What::Lag => Box::pin(lag::run(bench, &mut report)).await?,
         What::Log => Box::pin(log::run(bench, &mut report)).await?,
         What::Timestamps => Box::pin(timestamps::run(bench, &mut report)).await?,
-        What::Router => Box::pin(router::run(bench, &mut report)).await?,
+        What::Router => Box::pin(router::run(bench, args.targets, &mut report)).await?,
+        What::Reads if args.targets => Box::pin(reads::targets(bench, &mut report)).await?,
         What::Reads => Box::pin(reads::run(bench, &mut report)).await?,
         What::Failover => Box::pin(failover::run(bench, &mut report)).await?,
         What::Switchover => Box::pin(switchover::run(bench, &mut report)).await?,

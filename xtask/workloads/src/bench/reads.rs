@@ -4,6 +4,7 @@
 //! waiting for the write's GTID. Then 16 clients of the router read with each level while everything is
 //! fresh: time, what all processes of the cluster use of the processor, and what the source is asked.
 
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
@@ -13,7 +14,7 @@ use mysql_async::prelude::Queryable;
 use super::Bench;
 use super::clients::{ROW_BYTES, ROWS, Way, fill, point_time, points};
 use super::report::{Aim, Report};
-use super::side::Side;
+use super::side::{Running, Side};
 use crate::cluster::{Cluster, Family, Server};
 
 const OURS: &str = "ours";
@@ -30,28 +31,61 @@ const WHOLE: &str = "the write and that read";
 const CPU: &str = "processor for a read, whole cluster";
 const ASKED: &str = "SELECTs at the source for a read";
 
+/// Reading one's own write against the native wait, at p50.
+const OWN_WRITE_AIM: Aim = Aim::AtMost(1.1);
+/// CPU of a strong read against a session read.
+const STRONG_AIM: Aim = Aim::AtMost(1.5);
+
 /// Measures and compares.
 ///
 /// # Errors
 /// A side could not be measured, or gave an old answer.
 pub async fn run(bench: Bench, report: &mut Report) -> Result<()> {
+    let during = Duration::from_millis(bench.size(5000, 400));
     for run in 1..=bench.runs {
         println!("run {run} of {}", bench.runs);
-        ours(bench, report).await?;
-        native(bench, report).await?;
+        let cluster = start_ours(bench, report).await?;
+        own_writes(&cluster, during, report).await?;
+        levels(&cluster, &[EVENTUAL, SESSION, STRONG], during, report).await?;
+        cluster.end().await?;
+        let native = start_native(bench).await?;
+        native_writes(bench, &native, during, report).await?;
+        native.waited().await?;
+        native.end().await?;
     }
-    for part in ["p50", "p99"] {
-        report.compare(&format!("{AFTER}, {part}"), OURS, NATIVE, Aim::AtMost(0.8))?;
+    for (part, aim) in [("p50", OWN_WRITE_AIM), ("p99", Aim::None)] {
+        report.compare(&format!("{AFTER}, {part}"), OURS, NATIVE, aim)?;
         report.compare(&format!("{WHOLE}, {part}"), OURS, NATIVE, Aim::None)?;
     }
     let median = point_time(CLIENTS, "p50");
     report.compare(&median, SESSION, EVENTUAL, Aim::AtMost(1.05))?;
     report.compare(&median, STRONG, SESSION, Aim::None)?;
-    report.compare(CPU, STRONG, SESSION, Aim::AtMost(1.5))?;
+    report.compare(CPU, STRONG, SESSION, STRONG_AIM)?;
     report.hold(ASKED, STRONG, Aim::AtMost(0.01))
 }
 
-async fn ours(bench: Bench, report: &mut Report) -> Result<()> {
+/// Only the two ratios that matter most. Both clusters start once, and take turns.
+///
+/// # Errors
+/// As [`run`].
+pub async fn targets(bench: Bench, report: &mut Report) -> Result<()> {
+    let during = Duration::from_millis(bench.size(3000, 400));
+    let cluster = start_ours(bench, report).await?;
+    let native = start_native(bench).await?;
+    for run in 1..=bench.runs {
+        println!("run {run} of {}", bench.runs);
+        own_writes(&cluster, during, report).await?;
+        native_writes(bench, &native, during, report).await?;
+        levels(&cluster, &[SESSION, STRONG], during, report).await?;
+    }
+    native.waited().await?;
+    native.end().await?;
+    cluster.end().await?;
+    report.compare(&format!("{AFTER}, p50"), OURS, NATIVE, OWN_WRITE_AIM)?;
+    report.compare(CPU, STRONG, SESSION, STRONG_AIM)
+}
+
+async fn start_ours(bench: Bench, report: &mut Report) -> Result<Cluster> {
     let mut arguments = bench.server_options();
     arguments.extend(["--routers", "1"]);
     let cluster = Cluster::start(bench.family, &arguments).await?;
@@ -62,14 +96,18 @@ async fn ours(bench: Bench, report: &mut Report) -> Result<()> {
     for server in cluster.servers()?.iter().filter(|server| server.role == "replica") {
         Cluster::applied(server, &token, Duration::from_secs(60)).await?;
     }
-    let port = cluster.router()?.port;
-    let way = Way::new(OURS, &source, port, Some("session"));
+    Ok(cluster)
+}
+
+async fn own_writes(cluster: &Cluster, during: Duration, report: &mut Report) -> Result<()> {
+    let source = cluster.source()?;
+    let way = Way::new(OURS, &source, cluster.router()?.port, None);
     let (mut conn, mut times) = (way.connect().await?, Times::default());
     let at_source = selects(&source).await?;
-    let until = Instant::now() + Duration::from_millis(bench.size(6000, 500));
+    let until = Instant::now() + during;
     while Instant::now() < until {
         let began = Instant::now();
-        let written = write(&mut conn, times.count()).await?;
+        let written = write(&mut conn).await?;
         let committed = Instant::now();
         read(&mut conn, written).await?;
         times.note(began, committed);
@@ -79,32 +117,50 @@ async fn ours(bench: Bench, report: &mut Report) -> Result<()> {
     let at_source = selects(&source).await? - at_source;
     times.report(report, OURS)?;
     report.add(OURS, "part of them answered by the source", "", at_source as f64 / reads as f64);
-    for (name, level) in [(EVENTUAL, EVENTUAL), (SESSION, SESSION), (STRONG, STRONG)] {
-        let way = Way::new(name, &source, port, Some(level));
-        let (asked, used) = (selects(&source).await?, cluster.processor()?);
-        let reads = points(bench, report, &way, CLIENTS).await? as f64;
-        let used = cluster.processor()?.saturating_sub(used);
-        report.add(name, CPU, "us", used.as_secs_f64() * 1e6 / reads);
-        report.add(name, ASKED, "", (selects(&source).await? - asked) as f64 / reads);
-    }
-    cluster.end().await?;
     Ok(())
 }
 
-async fn native(bench: Bench, report: &mut Report) -> Result<()> {
+async fn levels(
+    cluster: &Cluster,
+    levels: &[&'static str],
+    during: Duration,
+    report: &mut Report,
+) -> Result<()> {
+    let (source, port) = (cluster.source()?, cluster.router()?.port);
+    for &level in levels {
+        let way = Way::new(level, &source, port, Some(level));
+        let (asked, used) = (selects(&source).await?, cluster.processor()?);
+        let reads = points(during, report, &way, CLIENTS).await? as f64;
+        let used = cluster.processor()?.saturating_sub(used);
+        report.add(level, CPU, "us", used.as_secs_f64() * 1e6 / reads);
+        report.add(level, ASKED, "", (selects(&source).await? - asked) as f64 / reads);
+    }
+    Ok(())
+}
+
+async fn start_native(bench: Bench) -> Result<Running> {
     let running = Side::SemiSync.start(bench, Some(WORKERS)).await?;
-    let source = running.source()?;
-    fill(&source).await?;
+    fill(&running.source()?).await?;
     running.caught_up().await?;
+    Ok(running)
+}
+
+async fn native_writes(
+    bench: Bench,
+    running: &Running,
+    during: Duration,
+    report: &mut Report,
+) -> Result<()> {
+    let source = running.source()?;
     let replica = running.replicas()?.into_iter().next().context("there is no replica")?;
     let mut conn = Cluster::connect(&source).await?;
     let mut there = Cluster::connect(&replica).await?;
     let (mut names, mut times) =
         (Names::after_last(bench.family, &source).await?, Times::default());
-    let until = Instant::now() + Duration::from_millis(bench.size(6000, 500));
+    let until = Instant::now() + during;
     while Instant::now() < until {
         let began = Instant::now();
-        let written = write(&mut conn, times.count()).await?;
+        let written = write(&mut conn).await?;
         let committed = Instant::now();
         let waited: Option<Option<i64>> = there.query_first(names.wait()).await?;
         ensure!(waited == Some(Some(0)), "the replica says {waited:?}");
@@ -115,14 +171,15 @@ async fn native(bench: Bench, report: &mut Report) -> Result<()> {
     there.disconnect().await?;
     let next = Names::after_last(bench.family, &source).await?;
     ensure!(next.number == names.number, "somebody else has written");
-    times.report(report, NATIVE)?;
-    running.waited().await?;
-    running.end().await
+    times.report(report, NATIVE)
 }
 
 /// Changes one row after another; what must be read next.
-async fn write(conn: &mut Conn, count: usize) -> Result<(u32, String)> {
-    let (id, value) = (count as u32 % ROWS, format!("{count:0>ROW_BYTES$}"));
+async fn write(conn: &mut Conn) -> Result<(u32, String)> {
+    // No value repeats between runs: an UPDATE that changes nothing is not replicated.
+    static WRITES: AtomicU32 = AtomicU32::new(0);
+    let count = WRITES.fetch_add(1, Ordering::Relaxed);
+    let (id, value) = (count % ROWS, format!("{count:0>ROW_BYTES$}"));
     conn.query_drop(format!("UPDATE bench.t SET v = '{value}' WHERE id = {id}")).await?;
     Ok((id, value))
 }

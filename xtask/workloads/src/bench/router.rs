@@ -1,7 +1,7 @@
 //! `router`: point selects and results of 10 MB, direct and through a router, with 1, 16 and 64 clients.
 //!
-//! The clients read one table at the source, each over a connection of its own. Through ours the reads are
-//! `eventual` and there is no replica, so that every side asks the same server. MySQL Router is measured
+//! The clients read one table at the source, each over a connection of its own. Ours runs at its default
+//! level and has no replica, so that every side asks the same server. MySQL Router is measured
 //! where MySQL is.
 
 use std::time::{Duration, Instant};
@@ -23,11 +23,11 @@ const DIRECT: &str = "direct";
 const OURS: &str = "ours";
 const PEER: &str = "MySQL Router";
 
-/// Measures and compares.
+/// Measures and compares. With `targets`, only point selects through the two routers.
 ///
 /// # Errors
 /// A side could not be measured, or gave something else.
-pub async fn run(bench: Bench, report: &mut Report) -> Result<()> {
+pub async fn run(bench: Bench, targets: bool, report: &mut Report) -> Result<()> {
     let mut arguments = bench.server_options();
     // Its own connections, and those that come through both routers.
     arguments.extend(["--server-option", "max_connections=500"]);
@@ -40,21 +40,33 @@ pub async fn run(bench: Bench, report: &mut Report) -> Result<()> {
         Family::Mysql => Some(MysqlRouter::start(Root::find(), cluster.home(), source.port)?),
         Family::Mariadb => None,
     };
-    let mut ways = vec![
-        Way::new(DIRECT, &source, source.port, None),
-        Way::new(OURS, &source, cluster.router()?.port, Some("eventual")),
-    ];
+    let ours = Way::new(OURS, &source, cluster.router()?.port, None);
+    // From now on every read has an acknowledged write to see.
+    let mut writer = ours.connect().await?;
+    writer.query_drop("UPDATE bench.t SET v = UPPER(v) WHERE id = 0").await?;
+    writer.disconnect().await?;
+    let mut ways = vec![ours];
     ways.extend(peer.as_ref().map(|peer| Way::new(PEER, &source, peer.port(), None)));
+    ways.extend((!targets).then(|| Way::new(DIRECT, &source, source.port, None)));
+    let during = Duration::from_millis(bench.size(if targets { 3000 } else { 5000 }, 300));
     for run in 1..=bench.runs {
         println!("run {run} of {}", bench.runs);
         for clients in CLIENTS {
             for way in &ways {
-                points(bench, report, way, clients).await?;
-                results(bench, report, way, clients).await?;
+                points(during, report, way, clients).await?;
+                if !targets {
+                    results(during, report, way, clients).await?;
+                }
             }
         }
     }
-    compare(report, peer.is_some())?;
+    if targets {
+        for clients in CLIENTS {
+            report.compare(&point_rate(clients), OURS, PEER, Aim::AtLeast(1.0))?;
+        }
+    } else {
+        compare(report, peer.is_some())?;
+    }
     drop(peer);
     cluster.end().await?;
     Ok(())
@@ -79,8 +91,7 @@ fn result_rate(clients: usize) -> String {
     format!("results of 10 MB, {clients} clients")
 }
 
-async fn results(bench: Bench, report: &mut Report, way: &Way, clients: usize) -> Result<()> {
-    let during = Duration::from_millis(bench.size(5000, 300));
+async fn results(during: Duration, report: &mut Report, way: &Way, clients: usize) -> Result<()> {
     let began = Instant::now();
     let times = load(way, clients, during, |mut conn, until| async move {
         let mut times = Vec::new();
