@@ -2,7 +2,7 @@
 //!
 //! A replica that has nothing else to do gives its server the rows as soon as they are written to this member's
 //! log. No quorum may have them yet, and another shipper may still replace them. So their server transaction stays
-//! open until the ordinary way brings the next step, and COMMIT is sent only if that begins with the very same
+//! open until they are visible or the ordinary way brings the next step, and COMMIT is sent only for the very same
 //! records (I4): epoch and number say which, since one shipper alone writes an epoch (I5). Otherwise it is rolled
 //! back, as it is where nothing comes for [`OPEN_MAX`]. Errors are the ordinary way's to find and to say.
 
@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use plimsoll_mysql::server::session_state::LOCK_WAITS;
 use tokio::time::Instant;
-use wal::{Lsn, TransactionClass};
+use wal::{Epoch, Lsn, TransactionClass};
 
 use super::Error;
 use super::feed::Work;
@@ -45,6 +45,15 @@ pub(super) fn can_be(item: &Item<Work>) -> bool {
 fn begins_with<W>(step: &Step<W>, marks: &[Mark]) -> bool {
     let Step::Batch(items) = step else { return false };
     items.len() >= marks.len() && items.iter().zip(marks).all(|(item, mark)| item.mark == *mark)
+}
+
+/// Whether this very record is visible. Then so are those that came before it in its frame (I15).
+fn is_committed(
+    mark: &Mark,
+    visible: Option<Lsn>,
+    epoch_at: impl Fn(Lsn) -> Option<Epoch>,
+) -> bool {
+    Some(mark.lsn) <= visible && epoch_at(mark.lsn) == Some(mark.epoch)
 }
 
 impl Worker<'_> {
@@ -103,9 +112,7 @@ impl Worker<'_> {
         let Step::Batch(mut items) = step else { return Ok(Some(step)) };
         let rest = items.split_off(early.marks.len());
         if let Some(mark) = early.marks.last() {
-            self.parts.shown.may_show(mark.timestamp);
-            self.session.execute_unbounded(format!("COMMIT;SET {LOCK_WAITS}")).await?;
-            self.reached(*mark);
+            self.commit_early(*mark).await?;
         }
         Ok(match rest.last() {
             None => None,
@@ -115,11 +122,34 @@ impl Worker<'_> {
             Some(_) => Some(Step::Batch(rest)),
         })
     }
+
+    /// Commits what was executed early as soon as it is visible, without waiting for another thread to read it again.
+    /// Returns the last record that is committed so. The caller drops the items up to it when they come.
+    ///
+    /// # Errors
+    /// As [`Worker::settle`].
+    pub async fn commit_if_visible(&mut self, visible: Option<Lsn>) -> Result<Option<Lsn>, Error> {
+        let last = self.early.as_ref().and_then(|early| early.marks.last().copied());
+        let epoch_at = |lsn| Some(self.parts.reader.point_at(lsn).ok()??.epoch);
+        let Some(mark) = last.filter(|mark| is_committed(mark, visible, epoch_at)) else {
+            return Ok(None);
+        };
+        self.early = None;
+        self.commit_early(mark).await?;
+        Ok(Some(mark.lsn))
+    }
+
+    async fn commit_early(&mut self, last: Mark) -> Result<(), Error> {
+        self.parts.shown.may_show(last.timestamp);
+        self.session.execute_unbounded(format!("COMMIT;SET {LOCK_WAITS}")).await?;
+        self.reached(last);
+        Ok(())
+    }
 }
 
 #[cfg(test)]
 mod tests {
-    use wal::{Epoch, Timestamp};
+    use wal::Timestamp;
 
     use super::*;
 
@@ -149,6 +179,10 @@ mod tests {
             (Step::Abandon, false),
         ] {
             assert_eq!(begins_with(&step, &marks), same, "{step:?}");
+        }
+        for (visible, epoch, same) in [(6, 1, true), (9, 1, true), (5, 1, false), (6, 2, false)] {
+            let committed = is_committed(&marks[1], Lsn::new(visible), |_| Epoch::new(epoch));
+            assert_eq!(committed, same, "epoch {epoch} is visible up to {visible}");
         }
     }
 }

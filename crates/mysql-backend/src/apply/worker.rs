@@ -248,11 +248,13 @@ impl Worker<'_> {
         let mut visible = self.parts.visible.clone();
         let mut ended = None;
         let mut heard = Instant::now();
+        // Committed before the feed has brought it.
+        let mut done = None;
         loop {
             scheduler.set_window(self.prefetch.window());
             while ended.is_none() && scheduler.wants_more() {
                 match feed.try_recv() {
-                    Ok(portion) => ended = take(&mut scheduler, portion, singly),
+                    Ok(portion) => ended = take(&mut scheduler, portion, done, singly),
                     Err(_) => break,
                 }
             }
@@ -272,6 +274,10 @@ impl Worker<'_> {
                 }
                 continue;
             }
+            if let Some(lsn) = self.commit_if_visible(now).await? {
+                (done, heard) = (Some(lsn), Instant::now());
+                continue;
+            }
             if let Some(error) = ended {
                 return Err(error);
             }
@@ -279,7 +285,7 @@ impl Worker<'_> {
             tokio::select! {
                 () = cancel.cancelled() => return Ok(()),
                 portion = feed.recv(), if scheduler.wants_more() => match portion {
-                    Some(portion) => ended = take(&mut scheduler, portion, singly),
+                    Some(portion) => ended = take(&mut scheduler, portion, done, singly),
                     None if cancel.is_cancelled() => return Ok(()),
                     None => return Err(Error::ReaderGone),
                 },
@@ -374,11 +380,12 @@ impl Worker<'_> {
 fn take(
     scheduler: &mut Scheduler<Work>,
     portion: Result<Portion<Item<Work>>, Error>,
+    done: Option<Lsn>,
     singly: Option<Lsn>,
 ) -> Option<Error> {
     match portion {
         Ok(portion) => {
-            for mut item in portion.items {
+            for mut item in portion.items.into_iter().filter(|item| Some(item.mark.lsn) > done) {
                 if item.kind == Kind::Share && Some(item.mark.lsn) <= singly {
                     item.kind = Kind::Single;
                 }
