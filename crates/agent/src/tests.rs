@@ -1,13 +1,20 @@
 //! A member without a server, a coordinator or other members: what it tells as its role moves.
 
-use plimsoll_node::cluster::{AckWhen, LogFormat, MemberName};
+use std::time::Duration;
+
+use plimsoll_node::cluster::{
+    AckWhen, GrantId, LogFormat, MemberName, QuorumConfig, Rule, Shipper, Voter,
+};
 use plimsoll_node::config::Config;
 use plimsoll_node::explain::{Code, Coded};
-use plimsoll_replication::report::{MemberRole, Protection, View};
+use plimsoll_node::freshness::Named;
+use plimsoll_replication::report::{MemberRole, MemberView, Protection, View};
 use plimsoll_replication::timestamp::Succession;
 use tempfile::TempDir;
+use tokio::time::{Instant, sleep};
 use wal::{BinlogPosition, ClusterId, Epoch, Lsn, Timestamp};
 
+use super::peers::read_index::ReadIndex;
 use super::roles::play_role;
 use super::state::{Released, Topic};
 use super::*;
@@ -37,9 +44,13 @@ struct Member {
 }
 
 fn member() -> Member {
+    member_named("s1")
+}
+
+fn member_named(name: &str) -> Member {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("plimsoll.toml");
-    std::fs::write(&file, CONFIG).unwrap();
+    std::fs::write(&file, CONFIG.replace("s1", name)).unwrap();
     std::fs::write(folder.path().join("secret"), "a-secret-of-sixteen-bytes-and-more").unwrap();
     let config = Config::load(&file).unwrap().into_agent().unwrap();
     let identity = Identity::new(&config.cluster, PeerRole::Member, config.name.as_str()).unwrap();
@@ -164,7 +175,7 @@ async fn a_member_proves_itself_while_the_log_is_busy() {
         tokio::spawn(peers::listener::serve(listener, member.parts.peers(), stop.clone()));
     let (go_on, held) = std::sync::mpsc::channel::<()>();
     let busy = member.parts.log.runtime().spawn(async move { held.recv().is_err() });
-    let within = std::time::Duration::from_secs(4);
+    let within = Duration::from_secs(4);
     let met = plimsoll_node::wire::connect(&address, &identity, PeerRole::Member, within).await;
     drop(go_on);
     assert!(busy.await.unwrap());
@@ -188,8 +199,59 @@ async fn a_source_that_was_told_to_start_again_is_not_given_up_meanwhile() {
     parts.shared.suspect();
     parts.shared.watch().wait_for(|state| state.gone).await.unwrap();
     http::rewind::rewind(axum::extract::State(parts.clone())).await;
-    tokio::time::sleep(std::time::Duration::from_millis(200)).await;
+    tokio::time::sleep(Duration::from_millis(200)).await;
     assert!(!parts.shared.now().gone, "its port still refuses");
     stop.cancel();
     watching.await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_deposed_source_that_does_not_know_it_yet_gives_no_read_index() {
+    // With k = 1 the old source is a commit quorum by itself, as after a forced promotion.
+    for k in [2, 1] {
+        let (source, other) = (member(), member_named("s2"));
+        let (identity, stop) = (other.parts.identity.clone(), CancellationToken::new());
+        let _ends = stop.clone().drop_guard();
+        let listener = plimsoll_node::wire::Listener::bind("127.0.0.1:0", identity).await.unwrap();
+        let listen = listener.local_addr().to_string();
+        tokio::spawn(peers::listener::serve(listener, other.parts.peers(), stop));
+
+        let shipper = |epoch| Shipper { epoch: Epoch::new(epoch).unwrap(), grant: GrantId(1) };
+        let voters = [&source, &other].map(|Member { parts, .. }| Voter {
+            member: parts.config.name.clone(),
+            incarnation: parts.log.incarnation(),
+        });
+        let members = vec![MemberView {
+            member: other.parts.config.name.clone(),
+            incarnation: None,
+            listen,
+            http: None,
+            has_server: true,
+            standing: plimsoll_replication::report::Standing::Counts,
+            reached: None,
+        }];
+        let config =
+            vec![QuorumConfig { generation: 1, rule: Rule::Any { k }, voters: voters.into() }];
+        let view = View { shipper: Some(shipper(1)), members, config, ..led_by("s1").unwrap() };
+        source.view.send_replace(Some(view));
+        source.parts.log.promise(shipper(1)).await.unwrap();
+        let (lsn, timestamp) = (Lsn::FIRST, Timestamp::from_bits(7).unwrap());
+        let end = BinlogPosition::new("binlog.000001", 4);
+        source.parts.freshness.names.add(vec![Named { lsn, timestamp, gtid: None, end }]);
+
+        let (index, parts) = (ReadIndex::default(), source.parts.peers());
+        parts.shared.let_go().released = Some(Released { epoch: Epoch::FIRST, lsn, timestamp });
+        let take = async || {
+            parts.shared.let_go().at = Some(Instant::now());
+            index.take(&parts).await
+        };
+        // On a busy machine the quorum may be too slow at first.
+        let patience = Instant::now() + Duration::from_secs(60);
+        while take().await != Some(timestamp) {
+            assert!(Instant::now() < patience, "k = {k}: no answer with a quorum");
+            sleep(Duration::from_millis(50)).await;
+        }
+        other.parts.log.promise(shipper(2)).await.unwrap();
+        assert_eq!(take().await, None, "k = {k}");
+    }
 }

@@ -3,7 +3,7 @@
 mod confirm;
 mod inquiries;
 pub(crate) mod listener;
-mod read_index;
+pub(crate) mod read_index;
 mod readiness;
 pub(crate) mod routers;
 mod throttle;

@@ -2,7 +2,9 @@
 //!
 //! The last transaction that this epoch has shipped covers everything committed, unless a newer epoch exists. That would
 //! need a fence, which intersects every commit quorum (I6). So it is enough that a commit quorum still keeps its
-//! promise to this shipper, asked after the request came. That takes one round trip, and no timestamp or fsync.
+//! promise to this shipper, asked after the request came. That takes one round trip, no timestamp, and no fsync of its own.
+//!
+//! `plimsoll promote --force` needs no fence. So a majority of the members must answer too, as for a timestamp.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -49,7 +51,7 @@ struct Poll {
 impl ReadIndex {
     /// A timestamp that covers everything committed before this call. `None` if only the shipper can give one.
     pub async fn take(&self, parts: &PeerParts) -> Option<Timestamp> {
-        let epoch = parts.shared.let_go().released?.epoch;
+        let epoch = Some(parts.shared.let_go()).filter(|sent| sent.is_fresh())?.released?.epoch;
         let timestamp = parts.freshness.names.last(Lsn::new(u64::MAX)?)?.timestamp;
         let shipper = parts.log.progress().borrow().promised.filter(|own| own.epoch == epoch)?;
         // The shipper takes changes of the policy from this view, so the view is never behind it.
@@ -97,7 +99,11 @@ impl ReadIndex {
 }
 
 fn is_quorum(configs: &[QuorumConfig], answered: impl Fn(&Voter) -> bool) -> bool {
-    !configs.is_empty() && configs.iter().all(|config| rule::commits(config, &answered))
+    let majority = |config: &QuorumConfig| {
+        2 * config.voters.iter().filter(|voter| answered(voter)).count() > config.voters.len()
+    };
+    !configs.is_empty()
+        && configs.iter().all(|config| rule::commits(config, &answered) && majority(config))
 }
 
 impl Poll {
@@ -142,7 +148,7 @@ impl Probe {
         }
     }
 
-    /// Who keeps the promise. Repeating a promise writes nothing, and members of every release answer it.
+    /// Who keeps the promise. Repeating a promise only flushes pending appends, and members of every release answer it.
     async fn ask(&mut self) -> Option<Voter> {
         let (mut to, mut from) = match self.connection.take() {
             Some(connection) => connection,
