@@ -10,7 +10,7 @@ use crate::cluster::Shipper;
 use crate::config::Config;
 use crate::log::promise::{decode, encode};
 use crate::router::mysql::own_sql::{self, Request};
-use crate::router::statement::{Charset, Facts, Place, SqlMode, classify};
+use crate::router::statement::{Charset, Facts, Place, Setting, SqlMode, classify, read_only};
 use crate::server::Family;
 use crate::token::Token;
 
@@ -66,6 +66,13 @@ pub fn statement(bytes: &[u8]) {
         _ => {}
     }
     crate::router::mysql::fuzzing::session_state(sql, &facts);
+    read_only::usage(sql, &facts);
+    let settings = ["transaction_isolation", "transaction_read_only"].map(|name| Setting {
+        name: name.to_owned(),
+        sql: sql.to_vec(),
+        computed: false,
+    });
+    read_only::Characteristics::of_session(settings.iter(), &facts);
     let verdict = classify(sql, &facts);
     let after_comment = classify(&[b"/**/\n", sql].concat(), &facts);
     assert_eq!(after_comment, verdict, "a comment changes nothing");

@@ -6,6 +6,7 @@ use mysql_async::Error;
 use mysql_async::prelude::Queryable;
 
 use super::clients::{python, run, script};
+use super::read_only::begin_on_replica;
 use super::{connect, options, start};
 use crate::servers::failover::verb;
 use crate::support::operator::promotable;
@@ -169,12 +170,20 @@ async fn a_transaction_is_told_of_a_switchover(family: Family) -> Result<()> {
     promotable(&play, "s2").await?;
     conn.query_drop("BEGIN").await?;
     conn.query_drop("INSERT INTO o.t VALUES (1)").await?;
+    let mut report = connect(&play.router()?).await?;
+    begin_on_replica(&mut report, &["START TRANSACTION READ ONLY"], "o.t").await?;
     verb(&play, &["switchover", "--to", "s2"]).await?;
     let lost = conn.query_drop("COMMIT").await;
     ensure!(matches!(&lost, Err(Error::Server(e)) if e.code == 1213), "{lost:?}");
     conn.query_drop("INSERT INTO o.t VALUES (2)").await.context("at the new source")?;
     let ids: Vec<u32> = conn.query("SELECT id FROM o.t").await?;
     ensure!(ids == [2], "{ids:?}");
+    // The read-only transaction's replica is the source now, and has kept the snapshot.
+    for (statement, expected) in [("DO 0", 0), ("SET @a = 1", 0), ("COMMIT", 1)] {
+        report.query_drop(statement).await?;
+        let found: Option<u32> = report.query_first("SELECT COUNT(*) FROM o.t").await?;
+        ensure!(found == Some(expected), "{found:?} rows after {statement}");
+    }
     play.end().await
 }
 

@@ -9,7 +9,7 @@ use mysql_async::{Conn, Error};
 use serde_json::json;
 
 use super::clients::{python, run, script};
-use super::connect;
+use super::{connect, pools};
 use crate::servers::failover::verb;
 use crate::support::playground::{PLIMSOLL, Router};
 use crate::support::{
@@ -147,11 +147,16 @@ async fn observe_mode_needs_no_agent(family: Family) -> Result<()> {
         let read = format!("SELECT /* plimsoll: consistency={level} */ COUNT(*) FROM d.t");
         ensure!(conn.query_first(read).await? == Some(id), "a {level} read misses row {id}");
     }
+    sql::run(&source, &[pools::TABLE]).await?;
+    let paused = pools::pause_replica(&play).await?;
+    pools::writes_are_seen(&router, 0).await.context("in observe mode")?;
+    paused.disconnect().await?;
     for name in ["s1-agent", "s2-agent", "witness-1", "coordinator-1"] {
         play.signal(name, Signal::Kill).await?;
     }
     conn.query_drop("INSERT INTO d.t VALUES (61)").await?;
     ensure!(conn.query_first("SELECT COUNT(*) FROM d.t").await? == Some(61), "its own write");
+    pools::writes_are_seen(&router, 2).await.context("without agents")?;
     all_hear(&router, 100, true).await?;
     play.end().await
 }

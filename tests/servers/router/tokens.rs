@@ -4,10 +4,10 @@ use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
 
 use super::clients::{python, run, script};
-use super::{connect, start};
+use super::{connect, idle, pools, read_only, start};
 use crate::support::{Context, Family, Playground, Result, ensure, on_both_families};
 
-on_both_families!(reads_see_writes_wherever_they_run, a_client_is_told_what_it_asked_for);
+on_both_families!(reads_see_writes_wherever_they_run, sessions_share_one_replica);
 
 const WRITES: u64 = 150;
 
@@ -74,9 +74,18 @@ pub async fn status(conn: &mut Conn, name: &str) -> Result<String> {
     Ok(row.with_context(|| format!("no {name}"))?.1)
 }
 
-/// `told.py` prints what each OK packet says.
-async fn a_client_is_told_what_it_asked_for(family: Family) -> Result<()> {
+/// One cluster for all cases, which is most of their cost.
+async fn sessions_share_one_replica(family: Family) -> Result<()> {
     let play = start(family).await?;
+    a_client_is_told_what_it_asked_for(&play, family).await?;
+    read_only::transactions_run_on_the_replica(&play, family).await?;
+    idle::sessions_give_their_connections_back(&play).await?;
+    pools::every_connection_sees_every_acknowledged_write(&play).await?;
+    play.end().await
+}
+
+/// `told.py` prints what each OK packet says.
+async fn a_client_is_told_what_it_asked_for(play: &Playground, family: Family) -> Result<()> {
     let router = play.router()?;
     let by_name = "SET SESSION session_track_system_variables = 'autocommit,last_gtid'";
     let ask = match family {
@@ -110,5 +119,5 @@ async fn a_client_is_told_what_it_asked_for(family: Family) -> Result<()> {
         ensure!(line.contains("plimsoll_timestamp") == token, "{}: {line}", statements[index]);
         ensure!(gtid(line) == named, "{}: {line}", statements[index]);
     }
-    play.end().await
+    Ok(())
 }

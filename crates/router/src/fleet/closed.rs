@@ -1,7 +1,7 @@
 //! Closed timestamps, and when they were asked for. [pure]
 //!
-//! A timestamp that was taken after the question of time `t` is greater than that of every transaction
-//! whose COMMIT had returned by `t` (I10). So a server that shows everything up to it shows all of
+//! The answer to a question of time `t` is at least the timestamp of every transaction
+//! whose COMMIT had returned by `t` (I11). So a server that shows everything up to it shows all of
 //! those. Only this process's own steady clock has a part in it: neither wall clocks nor other machines'.
 
 use std::collections::VecDeque;

@@ -84,7 +84,9 @@ impl Following {
         };
         self.links.retain(|name, (address, _)| listen(name).as_ref() == Some(address));
         self.shared.change(|state, _| {
-            state.picture.follow_cluster(view.cluster);
+            if state.picture.follow_cluster(view.cluster) {
+                (state.names, state.closed) = Default::default();
+            }
             state.picture.given_up.clone_from(&view.given_up);
             state.picture.epoch = state.picture.epoch.max(view.epoch);
             state.picture.servers.retain(|name, _| self.links.contains_key(name));

@@ -202,12 +202,16 @@ impl Picture {
         }
     }
 
-    /// A coordinator has named the cluster. One that was recreated begins its timestamps and epochs anew.
-    pub fn follow_cluster(&mut self, cluster: ClusterId) {
-        if self.cluster.replace(cluster).is_some_and(|before| before != cluster) {
+    /// A coordinator has named the cluster. `true` if it was recreated, and begins its timestamps and epochs anew.
+    pub fn follow_cluster(&mut self, cluster: ClusterId) -> bool {
+        let recreated = self.cluster.replace(cluster).is_some_and(|before| before != cluster);
+        if recreated {
             (self.acknowledged, self.acknowledged_in) = (Acknowledged::default(), None);
-            self.servers.values_mut().for_each(|known| known.delay = ApplyDelay::default());
+            for known in self.servers.values_mut() {
+                (known.delay, known.returned) = (ApplyDelay::default(), None);
+            }
         }
+        recreated
     }
 
     /// A client is about to get OK for a write at `source`, which `timestamp` covers.

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 use wal::Timestamp;
 
@@ -48,6 +49,8 @@ impl Fleet {
         let found = self.run(requirement.need, requirement.search(deadline)).await;
         if found.is_err() {
             self.shared.state().picture.acknowledged.note_timeout();
+            // The answer ends the detour. The closer asks until it has one.
+            self.shared.want_closed(Instant::now());
         }
         Ok(found.ok())
     }
@@ -81,6 +84,12 @@ impl Fleet {
         let deadline = Instant::now() + if wait { REPLICA_WAIT } else { Duration::ZERO };
         let search = requirement.search(deadline).at_replica(replica.name.clone());
         self.find_server(requirement.need, search).await.is_ok()
+    }
+
+    /// A place for an idle session's connection to this server, if one is free.
+    pub(crate) fn spare_connection(&self, target: &Target) -> Option<OwnedSemaphorePermit> {
+        let places = self.shared.state().picture.servers.get(&target.name)?.server.spare.clone();
+        places.try_acquire_owned().ok()
     }
 
     /// A timestamp up to which the server is known to have applied everything.

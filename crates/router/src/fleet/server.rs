@@ -6,11 +6,14 @@ use std::time::Duration;
 
 use plimsoll_node::cluster::MemberName;
 use plimsoll_node::freshness::message::Standing;
-use tokio::sync::mpsc;
+use tokio::sync::{Semaphore, mpsc};
 use tokio::time::Instant;
 use wal::Timestamp;
 
 use super::agents::Ask;
+
+/// Idle sessions that may keep their connection to one replica.
+const SPARE_CONNECTIONS: usize = 16;
 
 /// A server that can be connected to.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -31,6 +34,8 @@ pub(super) struct Server {
     pub asks: mpsc::Sender<Ask>,
     /// The last commit there was not confirmed by the quorum.
     pub has_unconfirmed: AtomicBool,
+    /// Places for the connections of idle sessions.
+    pub spare: Arc<Semaphore>,
     /// Reads under way.
     busy: AtomicU32,
     /// What a read took lately, in nanoseconds: an average in which each counts an eighth.
@@ -43,6 +48,7 @@ impl Server {
             name,
             asks,
             has_unconfirmed: AtomicBool::new(false),
+            spare: Arc::new(Semaphore::new(SPARE_CONNECTIONS)),
             busy: AtomicU32::new(0),
             took: AtomicU64::new(0),
         }

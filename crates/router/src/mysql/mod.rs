@@ -32,6 +32,7 @@ mod face;
 #[doc(hidden)]
 pub mod fuzzing;
 mod held;
+mod idle;
 mod inspect;
 mod listener;
 mod literal;
@@ -47,6 +48,7 @@ mod parse_context;
 mod pipe;
 mod places;
 mod prepared;
+mod read_only;
 mod readers;
 mod reads;
 mod record;

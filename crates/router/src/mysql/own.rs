@@ -191,6 +191,7 @@ impl Session {
         self.facts = Facts { sql_mode, charset, local_database, autocommit, ..facts };
         self.statements.clear();
         self.next_at_home = false;
+        self.read_only.reset();
         self.reads.reset(self.shared.levels.of(&self.client.user.name));
         self.client.reset_wants();
     }

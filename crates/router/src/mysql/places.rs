@@ -81,6 +81,7 @@ impl Session {
         command: &mut Command,
         errand: &Errand,
     ) -> Result<Outcome, Stopped> {
+        self.join_source().await?;
         let deadline = self.deadline(&Wish::default());
         loop {
             let target = self.go_home(deadline).await?;
@@ -184,6 +185,7 @@ impl Session {
 
     /// Connects to the source for what has no answer: nothing is lost there that would have to be told.
     pub(super) async fn go_home_silently(&mut self) -> Result<Option<Target>, Stopped> {
+        self.join_source().await?;
         let deadline = self.deadline(&Wish::default());
         if self.needed_source().is_some() && self.stay_home(deadline).await?.is_none() {
             return Ok(None);
@@ -248,6 +250,7 @@ impl Session {
         command: &mut Command,
         errand: &Errand,
     ) -> Result<Outcome, Stopped> {
+        self.restore_last().await;
         let home = self.home.as_ref().map(|(home, _)| home);
         let last = self.last.clone().filter(|last| Some(last) != home);
         let Some(target) = last.filter(|last| self.is_alive(last)) else {
@@ -286,7 +289,7 @@ impl Session {
         self.at_reader(command, errand, &wish).await
     }
 
-    fn pass_refusal(&mut self, stop: &super::relay::Stop) -> Outcome {
+    pub(super) fn pass_refusal(&mut self, stop: &super::relay::Stop) -> Outcome {
         self.client.pipe.put_packet(stop.sequence, &stop.packet);
         Outcome { failed: Some(stop.error_number()), ..Outcome::default() }
     }

@@ -32,10 +32,12 @@ impl Session {
         let sql = Bytes::copy_from_slice(command.payload().get(1..).unwrap_or_default());
         let verdict = self.judge(&sql, Wish::default())?;
         let errand = Errand::new(Expected::Prepared);
-        let outcome = match verdict.place {
-            Place::Read => self.at_reader(command, &errand, &verdict.wish).await?,
-            Place::Last => self.at_last(command, &errand).await?,
-            Place::Own(_) => return Err(Error::NotPrepared.into()),
+        let done = self.in_read_only_transaction(command, &errand, &verdict.place, &verdict.wish);
+        let outcome = match (done.await?, verdict.place) {
+            (Some(outcome), _) => outcome,
+            (_, Place::Read) => self.at_reader(command, &errand, &verdict.wish).await?,
+            (_, Place::Last) => self.at_last(command, &errand).await?,
+            (_, Place::Own(_)) => return Err(Error::NotPrepared.into()),
             _ => self.at_home(command, &errand).await?,
         };
         if let (Some((id, parameters)), Some(number)) = (outcome.prepared, self.last_number()) {
@@ -66,6 +68,10 @@ impl Session {
         let (statement, execution) = (Some(id), Some(execution));
         let errand = Errand { statement, execution, only_at, ..Errand::new(Expected::Results) };
         let errand = errand.judged(&verdict.place);
+        let done = self.in_read_only_transaction(command, &errand, &verdict.place, &verdict.wish);
+        if done.await?.is_some() {
+            return Ok(());
+        }
         // A cursor is read later, and what was sent ahead lies at home.
         let bound = has_cursor || sent_ahead || !command.held;
         match verdict.place {
@@ -140,9 +146,11 @@ impl Session {
     /// `COM_STMT_FETCH`: where the cursor is.
     pub(super) async fn fetch(&mut self, command: &mut Command) -> Result<(), Stopped> {
         let id = self.known(command, "mysqld_stmt_fetch")?;
-        // Cursors are opened at home.
         let only_at = self.statements.get(id, "mysqld_stmt_fetch")?.at;
         let errand = Errand { statement: Some(id), only_at, ..Errand::new(Expected::Rows) };
+        if Box::pin(self.at_cursor(command, &errand, false)).await? {
+            return Ok(());
+        }
         self.at_home(command, &errand).await.map(drop)
     }
 
@@ -159,7 +167,11 @@ impl Session {
             let errand = Errand { statement: Some(id), ..Errand::new(Expected::One) };
             return self.at_home(command, &errand).await.map(drop);
         }
-        // At a reader there is nothing to forget.
+        let errand = Errand { statement: Some(id), only_at: at, ..Errand::new(Expected::One) };
+        if self.read_only.has_cursor(id) && Box::pin(self.at_cursor(command, &errand, true)).await?
+        {
+            return Ok(());
+        }
         self.say_ok(command);
         Ok(())
     }

@@ -24,6 +24,10 @@ impl Session {
         errand: &Errand,
         wish: &Wish,
     ) -> Result<Outcome, Stopped> {
+        if self.read_only.connection().is_some() {
+            // A setting within a read-only transaction.
+            return self.at_home(command, errand).await;
+        }
         let mut deadline = self.deadline(wish);
         let fleet = self.shared.fleet.clone();
         let killable = self.interruptible();
@@ -103,7 +107,7 @@ impl Session {
 
 /// Whether the server is down for everyone. Only a new connection that fails before it has used anything of the
 /// session shows that. Any later failure may be caused by the session, and must not affect other sessions.
-fn is_outage(error: &protocol::Error) -> bool {
+pub(super) fn is_outage(error: &protocol::Error) -> bool {
     use protocol::Error::{Closed, Io, Tls, Unreachable};
     match error {
         Unreachable { .. } | Tls { .. } => true,

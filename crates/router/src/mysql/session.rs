@@ -12,8 +12,10 @@ use super::client::Client;
 use super::command::{self, Command};
 use super::error::Error;
 use super::held::Held;
+use super::idle::Released;
 use super::ok::Status;
 use super::places::Errand;
+use super::read_only::ReadOnly;
 use super::reads::Reads;
 use super::state::State;
 use super::statements::{ConnectionNumber, Statements};
@@ -58,6 +60,8 @@ pub struct Session {
     pub(super) state: State,
     pub(super) statements: Statements,
     pub(super) reads: Reads,
+    pub(super) read_only: ReadOnly,
+    pub(super) released: Option<Released>,
     pub(super) facts: Facts,
     pub(super) status: Status,
     /// The state that only the source connection has.
@@ -84,6 +88,8 @@ impl Session {
             state,
             statements: Statements::default(),
             reads,
+            read_only: ReadOnly::default(),
+            released: None,
             facts,
             status,
             held: Held::default(),
@@ -149,6 +155,7 @@ impl Session {
                     }
                 }
             }
+            self.settle_read_only().await;
             self.keep_source_alive().await;
         }
     }
@@ -234,6 +241,9 @@ impl Session {
             Verdict { place, wish: Wish::default() }
         };
         let errand = Errand::new(Expected::Results).judged(&place);
+        if self.in_read_only_transaction(command, &errand, &place, &wish).await?.is_some() {
+            return Ok(());
+        }
         match place {
             Place::Read => drop(self.at_reader(command, &errand, &wish).await?),
             Place::Last => drop(self.at_last(command, &errand).await?),

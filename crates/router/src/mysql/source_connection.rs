@@ -26,7 +26,8 @@ const KEEP_ALIVE_EVERY: Duration = Duration::from_millis(250);
 impl Session {
     /// A transaction is open on the source connection, or `SET TRANSACTION` has prepared one.
     fn has_source_transaction(&self) -> bool {
-        self.facts.transaction != Transaction::None || self.next_at_home
+        let open = self.facts.transaction != Transaction::None;
+        open && !self.read_only.is_only_at_replica() || self.next_at_home
     }
 
     /// Whether the client has to be told if the source connection is lost.

@@ -119,7 +119,9 @@ fn freshness(route: Route<'_>) -> Route<'_> {
         .header(
             "Plimsoll-Consistency",
             "`strong`: the read sees all earlier commits. `bounded=5s`: all commits older than that. \
-             `session` (default), `token`, `eventual`: only what `Plimsoll-Timestamp` covers.",
+             `session`: all writes that this router has acknowledged, and what `Plimsoll-Timestamp` \
+             covers. `token`, `eventual`: only the latter. The default is `session`, unless the router \
+             is configured otherwise.",
             matching(&format!("(strong|session|token|eventual|bounded={DURATION})")),
         )
         .header(

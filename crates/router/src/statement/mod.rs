@@ -18,6 +18,8 @@ pub(crate) mod changes;
 mod expressions;
 mod facts;
 mod judge;
+#[doc(hidden)]
+pub mod read_only;
 mod set;
 #[cfg(test)]
 mod tests;

@@ -119,6 +119,7 @@ impl Session {
     /// # Errors
     /// `UnexpectedEof` if the client has closed the connection, or another router has killed the session.
     pub(in crate::mysql) async fn receive_command(&mut self) -> io::Result<()> {
+        let mut idle = self.idle_timer();
         loop {
             let backends = &mut self.backends;
             let closed = poll_fn(|context| {
@@ -130,6 +131,10 @@ impl Session {
                 biased;
                 at = closed => at,
                 more = self.client.pipe.more() => return more,
+                () = idle.elapsed() => {
+                    Box::pin(self.release_replicas(&mut idle)).await;
+                    continue;
+                }
             };
             // The next command finds it gone, and reports what was lost with it.
             let backend = self.backends.remove(at);
