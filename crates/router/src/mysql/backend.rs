@@ -42,6 +42,8 @@ pub struct Backend {
     pub counts: Counts,
     /// The server has been seen to report changes of this session, so it reports its GTIDs too.
     pub tracks: bool,
+    /// Stored code may have switched that off, so a missing GTID proves nothing.
+    pub tracking_unsure: bool,
     /// The locks that it holds, by which KILL finds it.
     pub markers: Markers,
     deprecates_eof: bool,
@@ -90,6 +92,7 @@ impl Backend {
                 read_only: false,
                 counts: Counts::default(),
                 tracks: false,
+                tracking_unsure: false,
                 markers: Markers::default(),
                 deprecates_eof: capabilities.contains(CapabilityFlags::CLIENT_DEPRECATE_EOF),
             };
@@ -110,6 +113,7 @@ impl Backend {
     /// As [`Backend::run`].
     pub async fn reset(&mut self, attributes: bool) -> Result<Outcome, Error> {
         self.markers = Markers::default();
+        self.tracking_unsure = false;
         (self.repeated, self.read_only, self.counts) = (0, false, Counts::default());
         let [track, say_mode] = self.first(attributes);
         let say_charset = query(SAY_CHARSET.as_bytes(), attributes);
@@ -140,6 +144,7 @@ impl Backend {
         sets: Vec<Vec<u8>>,
         attributes: bool,
     ) -> Result<Outcome, Error> {
+        self.tracking_unsure = false;
         let [track, say_mode] = self.first(attributes);
         let say_charset = query(SAY_CHARSET.as_bytes(), attributes);
         self.run(&[vec![track], sets, vec![say_mode, say_charset]].concat()).await

@@ -166,8 +166,8 @@ impl Exchange<'_> {
                 let ok = OkPacket::read(&packet).map_err(broken)?;
                 let earlier = outcome.gtid.take();
                 outcome.note(&ok);
-                self.confirm(outcome.gtid.as_deref(), self.server.tracks, ok.status, sequence)
-                    .await?;
+                let tracked = self.server.tracks && !self.server.tracking_unsure;
+                self.confirm(outcome.gtid.as_deref(), tracked, ok.status, sequence).await?;
                 outcome.gtid = outcome.gtid.take().or(earlier);
                 let mut told = BytesMut::new();
                 let token = self.client.token_of(outcome, &self.server.target).await;

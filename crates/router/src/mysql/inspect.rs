@@ -264,6 +264,10 @@ impl Session {
             let Some(counted) = counted else { return Ok(false) };
             if counted != known {
                 self.held.hold(resource);
+            } else if name == "Com_set_option"
+                && let Some(backend) = self.source_backend()
+            {
+                backend.tracking_unsure = false;
             }
         }
         Ok(true)

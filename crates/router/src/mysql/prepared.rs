@@ -7,7 +7,7 @@ use plimsoll_mysql::server::Family;
 use super::answer::Expected;
 use super::backend::Backend;
 use super::client::Client;
-use super::command::{Command, STMT_BULK_EXECUTE, STMT_PREPARE, Side};
+use super::command::{Command, STMT_BULK_EXECUTE, STMT_EXECUTE, STMT_PREPARE, STMT_RESET, Side};
 use super::commits::Effect;
 use super::error::Error;
 use super::exchange::Failure;
@@ -185,6 +185,23 @@ impl Session {
             if let Some(backend) = self.backends.iter_mut().find(|b| b.number == number) {
                 backend.pipe.put(&Command::of(&close).bytes);
             }
+        }
+    }
+
+    /// Does for a command that fails before it runs what a server does regardless. The client sends parameter
+    /// types only once, and long data lasts for one execution.
+    pub(super) fn skip_statement_command(&mut self, command: &Command) {
+        let (payload, attributes) = (command.payload(), self.client.has_attributes());
+        let id = id_of(payload).unwrap_or_default();
+        match payload.first().copied() {
+            Some(STMT_PREPARE) => return self.statements.forget_latest(),
+            Some(STMT_BULK_EXECUTE) => return self.statements.note_bulk(id, payload),
+            Some(STMT_EXECUTE) => drop(self.statements.execution(payload, attributes)),
+            Some(STMT_RESET) => {}
+            _ => return,
+        }
+        if let Ok(statement) = self.statements.get(id, "") {
+            statement.has_long_data = false;
         }
     }
 

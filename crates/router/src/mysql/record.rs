@@ -106,8 +106,10 @@ impl Session {
         let settles = changes.list.iter().any(settles);
         let ended = Ended { failed: outcome.failed, leaves_state: outcome.leaves_state };
         let applied = self.held.apply(changes, ended);
+        let unsure = self.held.questions().any(|question| *question == Question::StoredCode);
         if let Some(backend) = self.last_backend() {
             backend.counts.tables += applied.dropped_tables;
+            backend.tracking_unsure |= unsure;
         }
         if let Some(role) = applied.role {
             self.state.set_role(role);

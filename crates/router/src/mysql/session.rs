@@ -168,7 +168,10 @@ impl Session {
     async fn carry_out(&mut self, command: &mut Command) -> Result<(), Stopped> {
         let number =
             *command.payload().first().ok_or(Error::Malformed { what: "empty command" })?;
-        self.check_source(number).await?;
+        if let Err(error) = self.check_source(number).await {
+            self.skip_statement_command(command);
+            return Err(error.into());
+        }
         if let Some(request) = self.own_request(command) {
             return Box::pin(self.run_own(command, request)).await;
         }
