@@ -115,7 +115,9 @@ async fn admit(
     let (status, error) = match timeout(patience, to_bytes(body, BODY_MAX)).await {
         Ok(Ok(body)) => return next.run(Request::from_parts(head, body.into())).await,
         Ok(Err(error)) => {
-            (StatusCode::BAD_REQUEST, format!("cannot read the request body: {error}"))
+            let limit = BODY_MAX >> 20;
+            let error = format!("cannot read the request body (at most {limit} MiB): {error}");
+            (StatusCode::BAD_REQUEST, error)
         }
         Err(_) => (StatusCode::REQUEST_TIMEOUT, late()),
     };
