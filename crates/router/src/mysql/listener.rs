@@ -178,7 +178,7 @@ async fn enter(
     let client = Client::new(pipe, seat, from, guest, shared.fleet.clone());
     let mut session = Session::new(shared.clone(), client, facts, face.status);
     let told = match session.begin().await {
-        Ok(()) => table::logged_in(session.status, &message),
+        Ok(()) => table::logged_in(session.status, &message, &session.client.manner),
         Err(error) => error.packet(),
     };
     let refused = told.first() != Some(&0);

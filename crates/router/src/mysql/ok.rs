@@ -59,6 +59,16 @@ impl Status {
         Status(self.0 & !(Status::IN_TRANSACTION | Status::READ_ONLY_TRANSACTION))
     }
 
+    /// For an OK packet that reports session state.
+    pub(super) fn with_changes(self) -> Status {
+        Status(self.0 | Status::STATE_CHANGED)
+    }
+
+    /// For a packet that reports no session state.
+    pub(super) fn without_changes(self) -> Status {
+        Status(self.0 & !Status::STATE_CHANGED)
+    }
+
     /// Without what was about one answer only.
     pub fn lasting(self) -> Status {
         Status(self.0 & Status::LASTING)
@@ -238,6 +248,14 @@ fn change(kind: u8, data: &[u8]) -> Option<Change<'_>> {
         STATE => (data == b"1").then_some(Change::State),
         _ => None,
     }
+}
+
+/// The session tracking entry for a new default database.
+pub(super) fn database_change(name: &[u8]) -> BytesMut {
+    let (mut entry, mut data) = (BytesMut::from(&[DATABASE][..]), BytesMut::new());
+    put_text(&mut data, name);
+    put_text(&mut entry, &data);
+    entry
 }
 
 fn put_variable(to: &mut BytesMut, name: &[u8], value: &[u8]) {

@@ -3,6 +3,7 @@
 use std::pin::Pin;
 
 use bytes::BytesMut;
+use mysql_common::constants::CapabilityFlags;
 
 use super::answer::Expected;
 use super::command::Command;
@@ -13,7 +14,7 @@ use super::own_sql::{Assignments, KillMode, Request};
 use super::parameters::Value;
 use super::places::Errand;
 use super::session::{Session, Stopped};
-use super::state::{State, query};
+use super::state::query;
 use super::table::{self, Protocol};
 use crate::level::{BadWish, Wish};
 use crate::statement::{Facts, Own};
@@ -209,7 +210,7 @@ impl Session {
         };
         let payload = command.payload().get(1..).unwrap_or_default().to_vec();
         let (before, nonce) = (self.client.manner.clone(), self.client.nonce);
-        let guest = match door.change(&mut self.client.pipe, &payload, &before, nonce).await {
+        let mut guest = match door.change(&mut self.client.pipe, &payload, &before, nonce).await {
             Ok(guest) => guest,
             Err(Refused::Gone(_)) => return Err(Stopped::Gone),
             Err(Refused::Told(sequence, error)) => {
@@ -217,9 +218,13 @@ impl Session {
             }
         };
         let sequence = guest.sequence.wrapping_add(1);
-        let packet = table::logged_in(face.status, &guest.message);
+        let packet = table::logged_in(face.status, &guest.message, &guest.manner);
         self.backends.clear();
-        self.state = State::new(guest.manner.database.clone());
+        self.state.change_user(guest.manner.database.clone());
+        if face.is_mariadb() {
+            // MariaDB adds IGNORE_SPACE to sql_mode only at the first login.
+            guest.manner.capabilities.remove(CapabilityFlags::CLIENT_IGNORE_SPACE);
+        }
         self.client.change(guest);
         shared.sessions.is(self.client.id, &self.client.user.name);
         self.begin_anew(face.status);

@@ -65,11 +65,9 @@ impl Pipe {
         Some(Head { len, sequence: head[3] })
     }
 
-    /// Gives the frame that starts at `at` in [`Pipe::received`] another sequence number.
-    pub fn renumber(&mut self, at: usize, sequence: u8) {
-        if let Some(byte) = self.received.get_mut(at + HEAD - 1) {
-            *byte = sequence;
-        }
+    /// For changes to a packet that is passed on in place.
+    pub fn received_mut(&mut self) -> &mut [u8] {
+        &mut self.received
     }
 
     /// The first `len` of what was received are used.

@@ -145,6 +145,7 @@ impl Session {
 
     /// `COM_STMT_FETCH`: where the cursor is.
     pub(super) async fn fetch(&mut self, command: &mut Command) -> Result<(), Stopped> {
+        self.require_cursor(command)?;
         let id = self.known(command, "mysqld_stmt_fetch")?;
         let only_at = self.statements.get(id, "mysqld_stmt_fetch")?.at;
         let errand = Errand { statement: Some(id), only_at, ..Errand::new(Expected::Rows) };
@@ -158,7 +159,7 @@ impl Session {
     pub(super) async fn reset_statement(&mut self, command: &mut Command) -> Result<(), Stopped> {
         let id = self.known(command, "mysqld_stmt_reset")?;
         let statement = self.statements.get(id, "mysqld_stmt_reset")?;
-        statement.has_long_data = false;
+        (statement.has_long_data, statement.has_cursor) = (false, false);
         let at = statement.at;
         let there = self.backends.iter().find(|backend| Some(backend.number) == at);
         if there
@@ -188,6 +189,16 @@ impl Session {
         }
     }
 
+<<<<<<< HEAD
+    /// A statement without a cursor may have run on any connection, so the router answers in the server's words.
+    fn require_cursor(&mut self, command: &Command) -> Result<(), Error> {
+        let id = self.known(command, "mysqld_stmt_fetch")?;
+        if self.statements.get(id, "mysqld_stmt_fetch")?.has_cursor {
+            return Ok(());
+        }
+        let source = statement_error(1421, format!("The statement ({id}) has no open cursor"));
+        Err(Error::Server { server: String::new(), source })
+=======
     /// Does for a command that fails before it runs what a server does regardless. The client sends parameter
     /// types only once, and long data lasts for one execution.
     pub(super) fn skip_statement_command(&mut self, command: &Command) {
@@ -203,6 +214,7 @@ impl Session {
         if let Ok(statement) = self.statements.get(id, "") {
             statement.has_long_data = false;
         }
+>>>>>>> origin/main
     }
 
     /// The statement's id as the client means it.
@@ -286,10 +298,10 @@ async fn prepare_again(
 fn unknown_statement() -> protocol::Error {
     let message = "the prepared statement's cursor or long data was lost with its server connection, after a \
          change of source or a packet over max_allowed_packet; prepare it again";
-    protocol::Error::Server {
-        during: "looking for a prepared statement",
-        code: 1243,
-        state: "HY000".to_owned(),
-        message: message.to_owned(),
-    }
+    statement_error(1243, message.to_owned())
+}
+
+fn statement_error(code: u16, message: String) -> protocol::Error {
+    let during = "looking for a prepared statement";
+    protocol::Error::Server { during, code, state: "HY000".to_owned(), message }
 }

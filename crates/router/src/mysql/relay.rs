@@ -177,7 +177,7 @@ impl<'a> Relay<'a> {
             }
             if self.extra_frame {
                 head.sequence = head.sequence.wrapping_sub(1);
-                server.renumber(run, head.sequence);
+                server.received_mut()[run + HEAD - 1] = head.sequence;
             }
             if !self.continues && self.answer.wants(head.len, first.unwrap_or_default()) {
                 self.pass(server, client, std::mem::take(&mut run)).await?;
@@ -215,6 +215,9 @@ impl<'a> Relay<'a> {
             Seen::Part => return Ok(None),
             Seen::End(status) => {
                 self.status = Some(status);
+                // The router tracks more than its client has asked for, and an EOF packet cannot say what changed.
+                let flags = status.without_changes().0.to_le_bytes();
+                server.received_mut()[HEAD + 3..HEAD + 5].copy_from_slice(&flags);
                 if self.answer.is_at_rows() {
                     return Ok(None);
                 }

@@ -39,14 +39,22 @@ impl State {
         self.version
     }
 
-    /// `COM_RESET_CONNECTION`: nothing is set any more, but the default database and the role stay.
+    /// `COM_RESET_CONNECTION`: nothing is set any more, but the default database, the role and the
+    /// `COM_SET_OPTION` stay.
     pub fn reset(&mut self) {
         let version = self.version + 1;
         let database = (version, self.database.1.take());
         let (sql_mode, charset) = (self.sql_mode.take(), self.charset.take());
         let role = (version, self.role.1.take());
-        let fresh = State { was_reset: true, ..State::default() };
+        let fresh = State { was_reset: true, option: (version, self.option.1), ..State::default() };
         *self = State { version, database, role, sql_mode, charset, ..fresh };
+    }
+
+    /// `COM_CHANGE_USER`: only the `COM_SET_OPTION` stays, which belongs to the connection.
+    pub fn change_user(&mut self, database: Option<Vec<u8>>) {
+        let option = self.option.1;
+        *self = State::new(database);
+        option.into_iter().for_each(|option| self.set_option(option));
     }
 
     /// Whether a new connection has to be reset, too. A reset is not a login: MySQL goes over to its own

@@ -55,6 +55,8 @@ pub struct Statement {
     pub at: Option<ConnectionNumber>,
     /// Some of its parameters were sent ahead: it can only run there.
     pub has_long_data: bool,
+    /// Its last execution asked for a cursor.
+    pub(super) has_cursor: bool,
 }
 
 impl Statements {
@@ -97,6 +99,7 @@ impl Statements {
             types: Vec::new(),
             at: None,
             has_long_data: false,
+            has_cursor: false,
         };
         self.all.insert(self.last, statement);
     }
@@ -141,6 +144,7 @@ impl Statements {
         let id = id_of(payload).map_err(broken)?;
         let statement = self.get(id, "mysqld_stmt_execute")?;
         let read = Execution::read(payload, statement.parameters, attributes).map_err(broken)?;
+        statement.has_cursor = read.has_cursor;
         if let Some(types) = read.types(payload) {
             let before = std::mem::replace(&mut statement.types, types.to_vec());
             self.bytes = self.bytes + types.len() - before.len();

@@ -5,7 +5,7 @@ use mysql_common::constants::{CapabilityFlags, MariadbCapabilities};
 use plimsoll_mysql::protocol::login::Manner;
 use plimsoll_mysql::protocol::packets::{put_lenenc, put_text};
 
-use super::ok::Status;
+use super::ok::{Status, database_change};
 
 const UTF8MB4: u16 = 45;
 const LENGTH: u32 = 1024;
@@ -106,12 +106,17 @@ fn eof(to: &mut BytesMut, status: Status) {
     to.put_u16_le(status.0);
 }
 
-/// The OK packet of a login.
-pub fn logged_in(status: Status, message: &str) -> BytesMut {
+/// The OK packet of a login. A client that tracks its session learns its default database from it.
+pub fn logged_in(status: Status, message: &str, manner: &Manner) -> BytesMut {
+    let tracks = manner.capabilities.contains(CapabilityFlags::CLIENT_SESSION_TRACK);
+    let database = manner.database.as_deref().filter(|_| tracks);
     packet(|to| {
-        ok(to, 0, status);
-        if !message.is_empty() {
+        ok(to, 0, if database.is_some() { status.with_changes() } else { status });
+        if !message.is_empty() || database.is_some() {
             put_text(to, message.as_bytes());
+        }
+        if let Some(name) = database {
+            put_text(to, &database_change(name));
         }
     })
 }
