@@ -36,7 +36,7 @@ enum Task {
     Bench(workloads::BenchArgs),
     /// Inject hundreds of faults and operator actions into real clusters, and check that no commit is lost.
     Chaos(chaos::Args),
-    /// Run generated SQL at a source, and compare a Plimsoll replica with a native replica.
+    /// Compare a Plimsoll replica with a native replica, or the router with a server, on generated input.
     Differential(differential::Args),
     /// Model-check the epoch protocol at full size.
     Model(model::Args),

@@ -17,6 +17,7 @@ mod pools;
 mod read_only;
 mod own_statements;
 mod raw_client;
+mod server_oracle;
 mod sqlx;
 pub mod tls;
 mod tokens;

@@ -16,7 +16,7 @@ pub const FRAME_MAX: usize = 0xff_ffff;
 pub const IN_TRANSACTION: u16 = 0x0001;
 const MORE_RESULTS: u16 = 0x0008;
 const CURSOR_EXISTS: u16 = 0x0040;
-const STATE_CHANGED: u16 = 0x4000;
+pub const STATE_CHANGED: u16 = 0x4000;
 /// What the client sends for `LOAD DATA LOCAL`.
 const FILE: &[u8] = b"7\tseven\t7\n8\teight\t8\n";
 

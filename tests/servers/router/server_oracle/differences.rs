@@ -1,0 +1,254 @@
+//! What may differ between the router's reply and the server's. Each [`Difference`] is a row of the table
+//! "Differences from a server" in `docs/router.md`. Everything else must be equal, packet by packet.
+
+use super::sizes::CLASSIFIED_MAX;
+use super::step::{HANDLES, Sql, Step};
+use crate::servers::router::raw_client::{IN_TRANSACTION, Packet, STATE_CHANGED, Text};
+use crate::support::Family;
+
+/// Errors whose message contains a statement id.
+const WITH_STATEMENT_ID: [u16; 2] = [1243, 1421];
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Difference {
+    Ids,
+    RouterErrors,
+    Diagnostics,
+    Tracking,
+    Metadata,
+    InsertId,
+    TransactionLost,
+    ReadOnlyTransaction,
+    StateLost,
+    CursorLost,
+}
+
+/// What a switchover can affect.
+#[derive(Default, Clone, Copy)]
+struct Exposure {
+    state: bool,
+    transaction: bool,
+    /// The last id in an OK packet was given by the client, not generated.
+    explicit_id: bool,
+    /// A cursor was opened, or long data sent, since the statement was prepared.
+    cursors: [bool; HANDLES],
+}
+
+/// What the session has done so far, as far as it permits differences.
+#[derive(Default)]
+pub struct History {
+    mariadb: bool,
+    locked_tables: bool,
+    /// The session may have begun a read-only transaction.
+    read_only: bool,
+    prepared: [Sql; HANDLES],
+    /// How the rows of each statement's last execution may differ.
+    fetched: [Option<Difference>; HANDLES],
+    /// Its `transaction` is that of `SET TRANSACTION`. An open one is known from the status flags.
+    now: Exposure,
+    at_switchover: Exposure,
+    /// The tags of the diagnostics that the previous command has defined.
+    defined: Vec<&'static str>,
+}
+
+impl History {
+    pub fn new(family: Family) -> History {
+        History { mariadb: family == Family::Mariadb, ..History::default() }
+    }
+
+    /// A table lock keeps the source from becoming read-only, or raises an alarm once it is a replica.
+    pub fn may_block_switchover(&self) -> bool {
+        self.locked_tables
+    }
+
+    /// `status` is that of the session at the server.
+    pub fn switchover(&mut self, status: u16) {
+        self.at_switchover = self.now;
+        self.at_switchover.transaction |= status & IN_TRANSACTION != 0;
+        self.defined.clear();
+    }
+
+    /// The loss that the router reports in place of a reply, if the session has given cause for it.
+    pub fn loss(&mut self, step: &Step, reply: &[Packet]) -> Option<Difference> {
+        let [Packet::Error { number, message, .. }] = reply else { return None };
+        let exposed = &mut self.at_switchover;
+        let loss = match number {
+            1053 if message.0.ends_with(b"(PLM847)") && exposed.state => Difference::StateLost,
+            1213 if message.0.starts_with(b"this statement needs the source") && self.read_only => {
+                exposed.transaction = false;
+                Difference::ReadOnlyTransaction
+            }
+            1213 if message.0.ends_with(b"(PLM846)") && exposed.transaction => {
+                // The command after a ping gets the error again.
+                exposed.transaction = matches!(step, Step::Ping);
+                Difference::TransactionLost
+            }
+            1243 if exposed.cursors[step.handle()?] => Difference::CursorLost,
+            _ => return None,
+        };
+        self.defined.clear();
+        Some(loss)
+    }
+
+    /// Compares the replies to a step. `Err` if they differ in a way that is not documented.
+    pub fn compare(
+        &mut self,
+        step: &Step,
+        router: &[Packet],
+        server: &[Packet],
+    ) -> Result<Option<Difference>, ()> {
+        let sql = match step {
+            Step::Query(sql) => Some(sql.clone()),
+            Step::Execute(_) | Step::Bulk { .. } => {
+                step.handle().map(|at| self.prepared[at].clone())
+            }
+            _ => None,
+        };
+        let rows = match step {
+            Step::Fetch(handle, _) => self.fetched[*handle],
+            _ => sql.as_ref().and_then(|sql| self.rows_may_differ(sql)),
+        };
+        if let Step::Execute(execution) = step {
+            self.fetched[execution.handle] = rows;
+        }
+        let verdict = match router == server {
+            true => Ok(None),
+            false => {
+                let text = step.handle().map(|at| &self.prepared[at]).or(sql.as_ref());
+                let text = if let Step::Prepare(_, sql) = step { Some(sql) } else { text };
+                let masked = self.masked_difference(text, router, server);
+                masked.or_else(|| difference(router, server, rows)).map(Some).ok_or(())
+            }
+        };
+        self.defined.clear();
+        if let (Some(sql), Ok(None)) = (&sql, verdict) {
+            self.note_diagnostics(sql, server);
+        }
+        self.note_exposure(step, sql.as_ref(), server);
+        verdict
+    }
+
+    /// Blanks the fields that may differ, one kind after another, until the replies are equal.
+    fn masked_difference(
+        &self,
+        sql: Option<&Sql>,
+        router: &[Packet],
+        server: &[Packet],
+    ) -> Option<Difference> {
+        let changes_tracking = sql.is_some_and(|sql| sql.text.contains("session_track"));
+        let reads_variables = self.at_switchover.state
+            && sql.is_some_and(|sql| ["@x", "@y"].iter().any(|name| sql.text.contains(name)));
+        let mut replies = [router.to_vec(), server.to_vec()];
+        [Difference::Ids, Difference::Tracking, Difference::Metadata].into_iter().find(|kind| {
+            for packet in replies.iter_mut().flatten() {
+                match (kind, packet) {
+                    (Difference::Ids, Packet::Prepared { id, .. }) => *id = 0,
+                    (Difference::Tracking, Packet::Eof { status, .. }) => *status &= !STATE_CHANGED,
+                    (Difference::Tracking, Packet::Ok { status, changes, .. })
+                        if changes_tracking =>
+                    {
+                        (*status, *changes) = (*status & !STATE_CHANGED, Vec::new());
+                    }
+                    (Difference::Metadata, Packet::Column(column)) => {
+                        mask_column(column, reads_variables)
+                    }
+                    _ => {}
+                }
+            }
+            replies[0] == replies[1]
+        })
+    }
+
+    fn rows_may_differ(&self, sql: &Sql) -> Option<Difference> {
+        let undefined = |tag| sql.is(tag) && !self.defined.contains(&tag);
+        if ["warnings", "found", "count"].into_iter().any(undefined) {
+            return Some(Difference::Diagnostics);
+        }
+        (sql.is("insert_id") && self.at_switchover.explicit_id).then_some(Difference::InsertId)
+    }
+
+    fn note_diagnostics(&mut self, sql: &Sql, reply: &[Packet]) {
+        let end = reply.last().and_then(Packet::end);
+        let has_rows =
+            end.is_some() && matches!(reply, [.., Packet::Row(_), _]) && !sql.is("several");
+        // MariaDB keeps older warnings until a statement raises its own or opens a table.
+        let raised = end.is_none_or(|(_, warnings)| warnings > 0);
+        let opened =
+            has_rows && ["FROM {t}", "FROM {a}"].iter().any(|from| sql.text.contains(from));
+        let defined = [
+            ("count", end.is_some()),
+            ("found", has_rows && sql.text.starts_with("SELECT")),
+            ("warnings", !sql.is("warnings") && (!self.mariadb || raised || opened)),
+        ];
+        self.defined.extend(defined.iter().filter(|(_, is)| *is).map(|(tag, _)| tag));
+    }
+
+    fn note_exposure(&mut self, step: &Step, sql: Option<&Sql>, reply: &[Packet]) {
+        let (now, exposed) = (&mut self.now, &mut self.at_switchover);
+        match step {
+            Step::Reset | Step::ChangeUser { .. } => (*now, *exposed) = Default::default(),
+            Step::Prepare(handle, sql) => {
+                self.prepared[*handle] = sql.clone();
+                (now.cursors[*handle], exposed.cursors[*handle]) = (false, false);
+            }
+            Step::Execute(execution) => now.cursors[execution.handle] |= execution.cursor,
+            Step::LongData(handle, _) => now.cursors[*handle] = true,
+            _ => {}
+        }
+        if let Some(sql) = sql {
+            let alone = matches!(step, Step::Query(_)) && !sql.is("several");
+            let unread = sql.packet_len.is_some_and(|len| len > CLASSIFIED_MAX);
+            now.state |=
+                sql.is("state") || (sql.is("setting") || sql.is("next")) && !alone || unread;
+            now.transaction |= sql.is("next");
+            self.read_only |=
+                ["READ ONLY", "read_only = 1"].iter().any(|text| sql.text.contains(text));
+            self.locked_tables |= sql.is("blocks");
+            if reply.iter().any(|packet| matches!(packet, Packet::Ok { insert_id: 1.., .. })) {
+                now.explicit_id = !(alone && sql.is("generates"));
+            }
+        }
+        if exposed.transaction {
+            // The transaction may go on at the former source.
+            *exposed = Exposure { transaction: true, ..*now };
+        }
+        if let Some((status, _)) = reply.last().and_then(Packet::end) {
+            exposed.transaction &= status & IN_TRANSACTION != 0 || now.transaction;
+        }
+    }
+}
+
+/// What explains unequal replies. `rows` is the reason why their rows may differ, if there is one.
+fn difference(
+    router: &[Packet],
+    server: &[Packet],
+    rows: Option<Difference>,
+) -> Option<Difference> {
+    match (router, server) {
+        (
+            [Packet::Error { number: ours, state: our_state, message }],
+            [Packet::Error { number, state, .. }],
+        ) if (ours, our_state) == (number, state) => match is_from_router(&message.0) {
+            true => Some(Difference::RouterErrors),
+            false => WITH_STATEMENT_ID.contains(number).then_some(Difference::Ids),
+        },
+        _ => rows.filter(|_| {
+            [router, server].iter().all(|reply| reply.last().and_then(Packet::end).is_some())
+        }),
+    }
+}
+
+fn is_from_router(message: &[u8]) -> bool {
+    message.last_chunk::<8>().is_some_and(|code| code.starts_with(b"(PLM"))
+}
+
+/// A column definition ends with collation, length, type, flags, decimals and two filler bytes.
+fn mask_column(Text(column): &mut Text, reads_variables: bool) {
+    let is_variable = reads_variables && column.starts_with(b"\x03def\0\0\0\x02@");
+    match column.last_chunk_mut::<12>() {
+        Some(fields) if is_variable => fields.fill(0),
+        // utf8mb4_bin becomes the character set's default, which is utf8mb4_0900_ai_ci on MySQL.
+        Some([collation @ (46 | 255), 0, ..]) => *collation = 45,
+        _ => {}
+    }
+}
