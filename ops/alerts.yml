@@ -1,11 +1,11 @@
-# Prometheus alert rules for Plimsoll. Scrape every agent and every coordinator. The rules assume that
+# Prometheus alert rules for Plimsoll. Scrape every agent, coordinator and router. The rules assume that
 # the scrape job is named "plimsoll". A test checks that real processes export every metric used here.
 #
 #   scrape_configs:
 #     - job_name: plimsoll
 #       authorization: { credentials_file: /etc/prometheus/plimsoll-http-token }
 #       static_configs:
-#         - targets: ["db1:7002", "db2:7002", "db3:7002", "db1:7101"]
+#         - targets: ["db1:7002", "db2:7002", "db3:7002", "db1:7101", "app1:6447"]
 
 groups:
   - name: plimsoll
@@ -183,6 +183,14 @@ groups:
         annotations:
           summary: "{{ $labels.key }} at {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
           action: "Install the renewed certificate and send SIGHUP"
+
+      - alert: PlimsollRouterWithoutServer
+        expr: sum by (instance) (plimsoll_router_server_usable) == 0
+        for: 1m
+        labels: { severity: page }
+        annotations:
+          summary: "The router at {{ $labels.instance }} can use no server"
+          action: "Its /v1/status gives the reason for each server. Check its network path to the agents"
 
       - alert: PlimsollProcessDown
         # Without a coordinator, COMMITs continue, but failover, status and membership changes are unavailable.

@@ -12,7 +12,7 @@ const INTRODUCTION: &str = "\
 The [router](#router), the [agent](#agent) and the [coordinator](#coordinator) each have their own HTTP port.
 [schemas/openapi.json](../schemas/openapi.json) describes the same routes as OpenAPI 3.1.
 
-Every route except `/healthz` needs the [credentials](security.md) in `[http]`, usually `Authorization: Bearer TOKEN`,
+Every route except `/healthz` and `/readyz` needs the [credentials](security.md) in `[http]`, usually `Authorization: Bearer TOKEN`,
 and can answer 400 (invalid request), 401 (missing or wrong token) or 408 (the body arrived too slowly) with an
 [Error](#error). A request body can have up to 2 MiB. Later versions may add routes, fields and values.
 ";

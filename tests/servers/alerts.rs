@@ -33,13 +33,13 @@ async fn alerts(family: Family) -> Result<()> {
     }
     drop(roles);
 
-    let play = Playground::start(family).await?;
+    let play = Playground::start_with(family, &["--routers", "1"]).await?;
     let ledger = Ledger::start(&play.source()?, 1).await?;
     ledger.grows(20, Duration::from_secs(30)).await?;
     ledger.stop().await?;
     let servers = play.ready()?.servers;
     let mut ports: Vec<String> = servers.into_iter().map(|server| server.agent.http).collect();
-    ports.push(play.coordinator()?);
+    ports.extend([play.coordinator()?, play.router()?.monitoring]);
     // Some metrics appear only with the first periodic check.
     wait::until("every metric is shown", Duration::from_secs(30), async || {
         for port in &ports {

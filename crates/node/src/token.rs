@@ -44,7 +44,9 @@ pub struct GivenUp {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// Letters, length or checksum are wrong.
-    #[error("the token is malformed; pass exactly what /v1/token returned")]
+    #[error(
+        "the token is malformed; pass exactly what /v1/token or SHOW PLIMSOLL TIMESTAMP returned"
+    )]
     Damaged,
     /// Sound, but of writes that this cluster never had.
     #[error(
@@ -66,7 +68,8 @@ pub enum Error {
     },
     /// Of a form this build does not know.
     #[error(
-        "the token has an unknown version; it comes from a newer plimsoll, so upgrade this one"
+        "the token has an unknown version; it is not a token, or it comes from a newer plimsoll and \
+         this one needs an upgrade"
     )]
     UnknownVersion,
 }

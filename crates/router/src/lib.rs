@@ -74,6 +74,7 @@ async fn run_router(
     let access = options.http.as_ref().map(|(_, access)| access);
     let door = access.or(query.as_ref().map(|query| &query.access)).map(Door::new).transpose()?;
     let doors = Doors { identity, http: door.clone() };
+    let limit = config.connections;
     let probe = release_probe::run(config.clone(), fleet.clone());
     let levels = DefaultLevels::new(&options)?;
     let query_level = levels.of(options.query_user.as_deref().unwrap_or_default());
@@ -81,7 +82,8 @@ async fn run_router(
     let (serving, mut ports) = (stop.child_token(), JoinSet::new());
     if let Some(door) = door {
         let (sessions, exporter) = (front.sessions(), Exporter::install()?);
-        let watched = Watched { fleet: fleet.clone(), sessions, doors: doors.clone(), exporter };
+        let watched =
+            Watched { fleet: fleet.clone(), sessions, limit, doors: doors.clone(), exporter };
         let routes = watched.routes();
         if let Some((address, _)) = &options.http {
             let port = status::Port::bind(address, door.clone()).await.context("router.http")?;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::extract::State;
-use axum::http::header;
+use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Json, Router};
@@ -25,6 +25,8 @@ use super::mysql::Sessions;
 pub struct Watched {
     pub fleet: Fleet,
     pub sessions: Arc<Sessions>,
+    /// `router.connections`.
+    pub limit: usize,
     pub doors: Doors,
     pub exporter: names::Exporter,
 }
@@ -41,10 +43,10 @@ pub(crate) struct Status {
 }
 
 impl Watched {
-    /// The two paths.
+    /// Those that both ports have.
     pub fn routes(self) -> Router {
         let routes = Router::new().route("/v1/status", get(status)).route("/metrics", get(metrics));
-        routes.with_state(Arc::new(self))
+        routes.route("/readyz", get(ready)).with_state(Arc::new(self))
     }
 }
 
@@ -79,6 +81,18 @@ impl Port {
 /// An error of the router's own was told to a client.
 pub fn count(code: Code) {
     counter!(names::ROUTER_ERRORS, "code" => code.to_string()).increment(1);
+}
+
+/// A missing source is no reason: every router would leave the load balancer during a failover.
+async fn ready(State(watched): State<Arc<Watched>>) -> (StatusCode, &'static str) {
+    let fleet = &watched.fleet;
+    if fleet.source().is_err() && !fleet.targets().iter().any(|(_, usable)| *usable) {
+        (StatusCode::SERVICE_UNAVAILABLE, "no server is usable; see /v1/status\n")
+    } else if watched.sessions.count() >= watched.limit {
+        (StatusCode::SERVICE_UNAVAILABLE, "router.connections is reached\n")
+    } else {
+        (StatusCode::OK, "ok\n")
+    }
 }
 
 async fn status(State(watched): State<Arc<Watched>>) -> Json<Status> {

@@ -96,6 +96,7 @@ async fn serves_an_application(project: &Value, services: &Services) -> Result<(
     let port = format!("127.0.0.1:{}", services.port("router", 6447)?);
     for (path, token, expected) in [
         ("/healthz", None, 200),
+        ("/readyz", None, 200),
         ("/metrics", None, 401),
         ("/metrics", Some(token), 200),
         ("/v1/status", Some(token), 200),

@@ -10,7 +10,7 @@ use super::clients::{python, run, script};
 use super::{connect, options};
 use crate::support::playground::{Router, Server};
 use crate::support::{
-    Context, Family, Playground, Result, Signal, compare, ensure, on_both_families, sql, wait,
+    Context, Family, Playground, Result, Signal, compare, ensure, http, on_both_families, sql, wait,
 };
 
 on_both_families!(kill_ends_what_is_meant);
@@ -284,5 +284,22 @@ async fn while_it_waits_in_the_router(cluster: &Cluster) -> Result<()> {
         };
         ensure!(ended.as_ref().is_err_and(|error| number(error) == Some(1317)), "{ended:?}");
     }
-    cluster.play.signal("s1-agent", Signal::Continue).await
+    // With the replica's agent too, a router has no server left.
+    cluster.play.signal("s2-agent", Signal::Stop).await?;
+    readiness(&cluster.routers[0], 503).await?;
+    for agent in ["s1-agent", "s2-agent"] {
+        cluster.play.signal(agent, Signal::Continue).await?;
+    }
+    readiness(&cluster.routers[0], 200).await
+}
+
+async fn readiness(router: &Router, expected: u16) -> Result<()> {
+    wait::until("the readiness changes", SOON, async || {
+        for port in [&router.monitoring, &router.http] {
+            let (status, body) = http::get(port, "/readyz").await?;
+            ensure!(status == expected, "{port}: {status} {body}");
+        }
+        Ok(())
+    })
+    .await
 }

@@ -8,7 +8,7 @@ use mysql_async::{Conn, Error, Value};
 use super::connect;
 use super::tokens::status;
 use crate::support::playground::Router;
-use crate::support::{Context, Result, ensure};
+use crate::support::{Context, Result, ensure, http};
 
 /// `writer` has written something.
 pub async fn take_parameters(router: &Router, writer: &mut Conn) -> Result<()> {
@@ -21,6 +21,10 @@ pub async fn take_parameters(router: &Router, writer: &mut Conn) -> Result<()> {
         conn.exec_drop(&set, (value,)).await?;
     }
     conn.query_drop("SET plimsoll_timestamp = ''").await?;
+    let url = format!("http://{}/v1/query", router.http);
+    let request = http::client().post(url).header("Plimsoll-Timestamp", "");
+    let answer = request.content_type("application/json").send(r#"{"sql": "SELECT 1"}"#)?;
+    ensure!(answer.status() == 200, "with an empty header: {answer:?}");
     for bad in [Value::from("a'; DROP TABLE w.t; --"), Value::from(7), Value::from(&token[..27])] {
         let refused = conn.exec_drop(&set, (bad,)).await;
         ensure!(matches!(&refused, Err(Error::Server(e)) if e.code == 1231), "{refused:?}");

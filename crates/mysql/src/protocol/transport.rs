@@ -18,6 +18,11 @@ const LOST_AFTER: Duration = Duration::from_secs(60);
 pub trait Stream: AsyncRead + AsyncWrite + Unpin + Send + Sync {
     /// Both directions, each for one task.
     fn halves(self: Box<Self>) -> (ReadHalf, WriteHalf);
+
+    /// The socket under a TLS connection to a server.
+    fn socket(&mut self) -> Option<&mut dyn Stream> {
+        None
+    }
 }
 
 /// What is read from, by one task.
@@ -48,6 +53,10 @@ impl Stream for turmoil::net::TcpStream {
 }
 
 impl Stream for TlsStream<Box<dyn Stream>> {
+    fn socket(&mut self) -> Option<&mut dyn Stream> {
+        Some(&mut **self.get_mut().0)
+    }
+
     fn halves(self: Box<Self>) -> (ReadHalf, WriteHalf) {
         let (reader, writer) = tokio::io::split(self);
         (Box::new(reader), Box::new(writer))

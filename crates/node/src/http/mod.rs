@@ -2,7 +2,7 @@
 //!
 //! In: `[http]` of the configuration, a router. Out: a served port; for the verbs, answers.
 //!
-//! Invariants: nothing but `/healthz` is answered to a request without the credential that the
+//! Invariants: nothing but `/healthz` and `/readyz` is answered to a request without the credential that the
 //! configuration asks for; tokens are compared in constant time. Connections are bounded in number, and
 //! closed when nothing moves on them while no request is under way: a stranger holds no place.
 //! Credentials and certificates can be renewed while connections live on.

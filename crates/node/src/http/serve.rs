@@ -19,8 +19,8 @@ use tokio_util::sync::CancellationToken;
 use super::{BoundedListener, Door};
 use crate::explain::Code;
 
-/// Tells a load balancer that the process lives, and nothing else: open to everybody.
-const HEALTH: &str = "/healthz";
+/// They tell a load balancer whether the process lives and is ready, and nothing else: open to everybody.
+const OPEN: [&str; 2] = ["/healthz", "/readyz"];
 
 /// Bytes of a request's body: a few words of JSON, or a key of a table in a verification.
 const BODY_MAX: usize = 2 << 20;
@@ -100,7 +100,7 @@ async fn admit(
     mut request: Request,
     next: Next,
 ) -> Response {
-    if request.uri().path() != HEALTH && !door.admits(request.headers()) {
+    if !OPEN.contains(&request.uri().path()) && !door.admits(request.headers()) {
         let text = "missing or wrong HTTP token: send Authorization: Bearer TOKEN with the token in [http] \
          token_file; `plimsoll` subcommands take --token-file or PLIMSOLL_HTTP_TOKEN";
         let challenge = [(header::WWW_AUTHENTICATE, "Bearer realm=\"plimsoll\"")];

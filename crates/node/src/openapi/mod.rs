@@ -60,10 +60,11 @@ impl Api {
             responses: settings.for_serialize().into_generator(),
             wording: Vec::new(),
         };
-        api.route("get", "/healthz", "health", "Check that the process is running")
-            .details("Needs no credentials.")
-            .set("security", json!([]))
-            .text(200, "text/plain", "`ok`");
+        api.open("/healthz", "health", "Check that the process is running").text(
+            200,
+            "text/plain",
+            "`ok`",
+        );
         let metrics = api.get("/metrics", "metrics", "Get metrics");
         metrics.text(200, "text/plain", "Prometheus text format.");
         api.reword::<Code>("An error code. `plimsoll explain CODE` prints its page.", &[]);
@@ -78,6 +79,14 @@ impl Api {
             ],
         );
         api
+    }
+
+    /// Adds a GET route that needs no credentials.
+    #[doc(hidden)]
+    pub fn open(&mut self, path: &'static str, id: &str, summary: &str) -> Route<'_> {
+        self.route("get", path, id, summary)
+            .details("Needs no credentials.")
+            .set("security", json!([]))
     }
 
     /// Adds a GET route.

@@ -225,8 +225,13 @@ impl Pipe {
     /// Ends the sending direction. The other side's answers still arrive.
     pub async fn half_close(&mut self) {
         self.half_closed = true;
+        // A server would take TLS's close_notify for a further command, and the client for connected.
+        let closed = match self.stream.socket() {
+            Some(socket) => socket.shutdown().await,
+            None => self.stream.shutdown().await,
+        };
         // A broken connection shows at the next read.
-        drop(within(self.stream.shutdown()).await);
+        drop(closed);
     }
 
     /// [`Pipe::half_close`] was done.

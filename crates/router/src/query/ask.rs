@@ -109,7 +109,9 @@ pub fn wish(headers: &HeaderMap) -> Result<Wish, Error> {
     let mut wish = Wish::default();
     let names = [(&CONSISTENCY, "consistency"), (&TIMESTAMP, "after"), (&MAX_WAIT, "max_wait")];
     for (name, word) in names {
-        if let Some(value) = header(headers, name)? {
+        // An empty token is none.
+        let given = |value: &&str| word != "after" || !value.is_empty();
+        if let Some(value) = header(headers, name)?.filter(given) {
             wish.say(word, value)?;
         }
     }

@@ -27,6 +27,9 @@ pub fn describe() -> Value {
     let mut api = Api::new("router");
     query(&mut api);
     transactions(&mut api);
+    api.open("/readyz", "ready", "Check that the router can serve a new client")
+        .text(200, "text/plain", "`ok`")
+        .text(503, "text/plain", "No server is usable, or `router.connections` is reached.");
     api.get("/v1/status", "status", "Get the cluster as this router sees it")
         .json::<Status>(200, "The router's status.");
     api.get("/v1/openapi.json", "openapi", "Get the router's OpenAPI description").json::<Map<
@@ -39,7 +42,7 @@ pub fn describe() -> Value {
     wording(&mut api);
     api.finish(
         "SQL over HTTP, at `router.query.http`. Writes go to the source, and reads to a server that is \
-         fresh enough.",
+         fresh enough. `router.http` serves only `/healthz`, `/readyz`, `/metrics` and `/v1/status`.",
     )
 }
 
@@ -115,7 +118,7 @@ fn token() -> Value {
 
 fn freshness(route: Route<'_>) -> Route<'_> {
     route
-        .header("Plimsoll-Timestamp", "A token. The read sees all that it covers.", token())
+        .header("Plimsoll-Timestamp", "A token, or empty. The read sees all that it covers.", matching("([A-Za-z0-9_-]{28})?"))
         .header(
             "Plimsoll-Consistency",
             "`strong`: the read sees all earlier commits. `bounded=5s`: all commits older than that. \
