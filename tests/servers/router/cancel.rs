@@ -243,8 +243,8 @@ async fn a_client_leaves(cluster: &Cluster, family: Family) -> Result<()> {
         anyhow::Ok(command)
     };
     let mut holder = sql::connect(&cluster.play.source()?).await?;
-    holder.query_drop("DO GET_LOCK(7, 0)").await?;
-    let mut waits = vec!["DO GET_LOCK(7, 600)"];
+    holder.query_drop("DO GET_LOCK('held', 0)").await?;
+    let mut waits = vec![r#"DO GET_LOCK("held", 600)"#];
     // MySQL does not look for the client while it waits for a table.
     if family == Family::Mariadb {
         waits.extend(["ALTER TABLE k.t ADD late INT", "SELECT 0 FROM k.t"]);

@@ -30,9 +30,9 @@ async fn all_connect(play: &Playground, family: Family) -> Result<()> {
         // MariaDB's client skips the verification for 127.0.0.1, but not for this name.
         client.args(["--no-defaults", "--protocol=tcp", "-h", "localhost", "-u", &router.user]);
         client.args([format!("-P{}", router.port), format!("-p{}", router.password)]);
-        client.args(["-e", "status"]);
+        client.args(["-e", "SELECT 6 * 7 AS answer"]);
         let output = run(client, b"").await?;
-        ensure!(output.contains("Cipher in use is") && output.ends_with(": 0"), "{output}");
+        ensure!(output.starts_with("answer\n42\n") && output.ends_with(": 0"), "{output}");
     }
     Ok(())
 }
