@@ -189,7 +189,6 @@ impl Session {
         }
     }
 
-<<<<<<< HEAD
     /// A statement without a cursor may have run on any connection, so the router answers in the server's words.
     fn require_cursor(&mut self, command: &Command) -> Result<(), Error> {
         let id = self.known(command, "mysqld_stmt_fetch")?;
@@ -198,7 +197,8 @@ impl Session {
         }
         let source = statement_error(1421, format!("The statement ({id}) has no open cursor"));
         Err(Error::Server { server: String::new(), source })
-=======
+    }
+
     /// Does for a command that fails before it runs what a server does regardless. The client sends parameter
     /// types only once, and long data lasts for one execution.
     pub(super) fn skip_statement_command(&mut self, command: &Command) {
@@ -214,7 +214,6 @@ impl Session {
         if let Ok(statement) = self.statements.get(id, "") {
             statement.has_long_data = false;
         }
->>>>>>> origin/main
     }
 
     /// The statement's id as the client means it.
