@@ -7,6 +7,7 @@ pub mod clients;
 mod commits;
 mod header;
 mod held_state;
+mod drivers;
 mod hidden;
 mod session_state;
 mod hostile;

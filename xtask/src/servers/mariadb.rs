@@ -8,14 +8,14 @@ use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::Path;
 use std::process::Command;
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 
+use super::suite::{self, Packages};
 use crate::shell::run_quietly;
 
 const PACKAGES: [&str; 2] = ["mariadb-server-core", "mariadb-client-core"];
 /// Has the plugins. Its dependencies, Perl and Galera among them, are not needed.
 const PLUGINS: &str = "mariadb-server";
-const KEYRING: &str = "/usr/share/keyrings/debian-archive-keyring.gpg";
 
 /// Starts each script. Debian 12 keeps the loader in `lib`, later suites in `usr/lib`.
 const PREAMBLE: &str = r#"#!/bin/sh
@@ -43,19 +43,10 @@ const SCRIPTS: [(&str, &str); 3] = [
 /// Fills `place` from `suite` at `mirror`.
 pub fn unpack(mirror: &str, suite: &str, place: &Path, log: &Path) -> Result<()> {
     let place = std::path::absolute(place)?;
-    let (apt, root, bin) = (place.join("apt"), place.join("root"), place.join("bin"));
-    if apt.exists() || root.exists() {
-        fs::remove_dir_all(&place).context("remove an unfinished installation")?;
-    }
-    download(mirror, suite, &apt, log)
-        .with_context(|| format!("cannot fetch MariaDB from Debian {suite}"))?;
-    for entry in fs::read_dir(apt.join("archives"))? {
-        let package = entry?.path();
-        if package.extension().is_some_and(|ending| ending == "deb") {
-            run_quietly(Command::new("dpkg-deb").arg("-x").arg(&package).arg(&root), log)?;
-        }
-    }
-    fs::remove_dir_all(&apt)?;
+    let packages =
+        Packages { suite, with_dependencies: &PACKAGES, without_dependencies: &[PLUGINS] };
+    suite::unpack(mirror, &packages, &place, log)?;
+    let bin = place.join("bin");
     symlink("root/usr/share", place.join("share"))?;
     symlink("bin", place.join("sbin"))?;
     fs::create_dir(&bin)?;
@@ -64,32 +55,4 @@ pub fn unpack(mirror: &str, suite: &str, place: &Path, log: &Path) -> Result<()>
         fs::set_permissions(bin.join(name), fs::Permissions::from_mode(0o755))?;
     }
     run_quietly(Command::new(bin.join("mariadbd")).args(["--no-defaults", "--version"]), log)
-}
-
-/// Runs apt with package lists of its own in `state`, as on a machine where nothing is installed.
-fn download(mirror: &str, suite: &str, state: &Path, log: &Path) -> Result<()> {
-    for folder in ["lists/partial", "archives/partial", "empty"] {
-        fs::create_dir_all(state.join(folder))?;
-    }
-    fs::write(state.join("status"), "")?;
-    let source = format!("deb [signed-by={KEYRING}] {mirror} {suite} main\n");
-    fs::write(state.join("sources.list"), source)?;
-    let apt = |arguments: &[&str]| {
-        let mut command = Command::new("apt-get");
-        command.current_dir(state.join("archives"));
-        for (option, path) in [
-            ("Etc::SourceList", "sources.list"),
-            ("Etc::SourceParts", "empty"),
-            ("Etc::PreferencesParts", "empty"),
-            ("State", ""),
-            ("State::status", "status"),
-            ("Cache", ""),
-        ] {
-            command.arg("-o").arg(format!("Dir::{option}={}", state.join(path).display()));
-        }
-        run_quietly(command.args(["-o", "Acquire::Languages=none"]).args(arguments), log)
-    };
-    apt(&["update"])?;
-    apt(&["download", PLUGINS])?;
-    apt(&[&["install", "-y", "--download-only", "--no-install-recommends"], &PACKAGES[..]].concat())
 }

@@ -6,9 +6,11 @@
 
 pub mod apt;
 pub mod examples;
+pub mod drivers;
 mod libraries;
 mod mariadb;
 pub mod mysql;
+mod suite;
 pub mod tools;
 pub mod versions;
 

@@ -11,7 +11,7 @@ use std::path::Path;
 use anyhow::{Context, Result, bail, ensure};
 
 use self::scratch::Scratch;
-use self::selection::{REAL_SERVERS, Selection, UPGRADE};
+use self::selection::{ALL_DRIVERS, REAL_SERVERS, Selection, UPGRADE};
 use self::skipped::Skip;
 use self::stages::Stages;
 use crate::servers::versions::{self, VERSIONS};
@@ -38,6 +38,9 @@ pub struct Args {
     /// Run only the rolling upgrade from the first release, which is built from the git history.
     #[arg(long, conflicts_with_all = ["quick", "areas", "all_versions"])]
     upgrade: bool,
+    /// Run only the router's driver tests, with the PHP, Java and Go drivers, which this installs.
+    #[arg(long, conflicts_with_all = ["quick", "areas", "all_versions", "upgrade"])]
+    drivers: bool,
 }
 
 /// The tests that depend most on the server's version.
@@ -56,7 +59,7 @@ pub fn run(args: &Args) -> Result<()> {
 
 fn run_stages(args: &Args, stages: &mut Stages) -> Result<()> {
     let selection = Selection::new(&args.areas, args.server, &selection::packages()?)?;
-    let lints = args.areas.is_empty() && !args.upgrade;
+    let lints = args.areas.is_empty() && !args.upgrade && !args.drivers;
     if lints {
         stages.run("format", || cargo::run(&["fmt", "--all", "--check"]))?;
     }
@@ -80,11 +83,14 @@ fn run_stages(args: &Args, stages: &mut Stages) -> Result<()> {
             run_tests(&nextest, &filter, &[("PLIMSOLL_RELEASED", released)])
         });
     }
-    let strict = args.all_versions || std::env::var_os("CI").is_some_and(|value| !value.is_empty());
+    if args.drivers {
+        return test_drivers(&nextest, &selection, stages);
+    }
+    let strict = args.all_versions || in_ci();
     if let Some(skip) = skips.first().filter(|_| strict) {
         bail!("{skip}; with CI set or --all-versions, no test may be skipped");
     }
-    let wanted = format!("{} & not {UPGRADE}", selection.filter(&skips));
+    let wanted = format!("{} & not {UPGRADE} & not {ALL_DRIVERS}", selection.filter(&skips));
     let without_servers = format!("({wanted}) & not {REAL_SERVERS}");
     if args.quick {
         return stages.run("tests without servers", || run_tests(&nextest, &without_servers, &[]));
@@ -95,6 +101,22 @@ fn run_stages(args: &Args, stages: &mut Stages) -> Result<()> {
     }
     done?;
     if args.all_versions { on_other_versions(&nextest, stages) } else { Ok(()) }
+}
+
+fn test_drivers(nextest: &Path, selection: &Selection, stages: &mut Stages) -> Result<()> {
+    const JAR: &str = "PLIMSOLL_TEST_MYSQL_CONNECTOR_J";
+    stages.run("install the drivers", servers::drivers::install)?;
+    let filter = format!("{} & {ALL_DRIVERS}", selection.filter(&[]));
+    let done = stages.run("driver tests", || run_tests(nextest, &filter, &[]));
+    if std::env::var_os(JAR).is_none() {
+        println!("SKIPPED: MySQL Connector/J: Debian has no package of it; set {JAR} to its jar");
+        ensure!(!in_ci(), "with CI set, no test may be skipped");
+    }
+    done
+}
+
+fn in_ci() -> bool {
+    std::env::var_os("CI").is_some_and(|value| !value.is_empty())
 }
 
 /// Returns the tests that this machine cannot run.

@@ -11,6 +11,8 @@ use crate::servers::Family;
 pub const REAL_SERVERS: &str = "test(/^(servers|compatibility::cluster)::/)";
 /// The tests that need the released binary.
 pub const UPGRADE: &str = "test(/^servers::upgrade::/)";
+/// The tests that need PHP, Java and Go.
+pub const ALL_DRIVERS: &str = "test(/^servers::router::drivers::.*::all_drivers_/)";
 
 /// The tests that were asked for.
 pub struct Selection(String);

@@ -1,0 +1,46 @@
+//! The PHP, Java and Go drivers that `tests/servers/router/drivers/catalog.rs` uses in `cargo xtask test --drivers`.
+
+use anyhow::{Result, ensure};
+
+use super::libraries::once;
+use super::suite::{self, Packages};
+use super::{Distribution, apt, cache_dir, install_packages};
+use crate::shell::{Root, output_of};
+
+const SUITES: [Packages; 2] = [
+    // MariaDB Connector/J 2.7, and the pool HikariCP.
+    Packages {
+        suite: "bookworm",
+        with_dependencies: &["libmariadb-java"],
+        without_dependencies: &["libhikaricp-java", "libslf4j-java"],
+    },
+    // MariaDB Connector/J 3, and the current go-sql-driver with a compiler that is new enough for it.
+    Packages {
+        suite: "sid",
+        with_dependencies: &["golang-go", "golang-github-go-sql-driver-mysql-dev"],
+        without_dependencies: &["libmariadb-java"],
+    },
+];
+
+/// Installs what is missing.
+///
+/// # Errors
+/// This is not Debian, or an installation failed.
+pub fn install() -> Result<()> {
+    ensure!(
+        Distribution::of_this_machine()? == Distribution::Debian,
+        "the Java and Go drivers come from Debian's archive; run this on a Debian machine"
+    );
+    install_packages(&["php-cli", "php-mysql"])?;
+    if output_of("javac", &["--version"]).is_none() {
+        install_packages(&["default-jdk-headless"])?;
+    }
+    let cache = std::path::absolute(cache_dir()?)?;
+    for packages in &SUITES {
+        let name = format!("drivers-{}", packages.suite);
+        once(&cache, &name, &format!("{packages:?}"), |place, log| {
+            suite::unpack(&apt::debian_mirror(Root::find(), &cache)?, packages, place, log)
+        })?;
+    }
+    Ok(())
+}
