@@ -78,7 +78,8 @@ async fn run_router(
     let probe = release_probe::run(config.clone(), fleet.clone());
     let levels = DefaultLevels::new(&options)?;
     let query_level = levels.of(options.query_user.as_deref().unwrap_or_default());
-    let front = mysql::Front::bind_with(config, levels, fleet.clone()).await?;
+    let self_signed = options.self_signed_tls.unwrap_or(true);
+    let front = mysql::Front::bind_with(config, levels, self_signed, fleet.clone()).await?;
     let (serving, mut ports) = (stop.child_token(), JoinSet::new());
     if let Some(door) = door {
         let (sessions, exporter) = (front.sessions(), Exporter::install()?);

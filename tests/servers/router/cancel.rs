@@ -167,6 +167,7 @@ async fn by_every_id(cluster: &Cluster, killer: &mut Conn) -> Result<()> {
         };
         // A pool does this between two callers.
         conn.reset().await?;
+        conn.query_drop("SET plimsoll_consistency = 'eventual'").await?;
         let blocked = cluster.block(conn).await?;
         at_replica += u32::from(blocked.server.role == "replica");
         killer.query_drop(format!("KILL QUERY {id}")).await.context(kind)?;
@@ -256,10 +257,15 @@ async fn a_client_leaves(cluster: &Cluster, family: Family) -> Result<()> {
         waiting.kill().await?;
         cluster.ended(statement).await?;
     }
-    let statements =
-        ["CREATE TABLE k.u (id INT KEY)", "INSERT INTO k.u VALUES (7)", "SELECT * FROM k.u"];
+    // The last one needs no new connection, so the router passes it on at once.
+    let statements = [
+        "CREATE TABLE k.u (id INT KEY)",
+        "INSERT INTO k.u VALUES (7)",
+        "SELECT * FROM k.u",
+        "SELECT id + 1 FROM k.u FOR UPDATE",
+    ];
     let said = run(client(&statements)?, b"").await?;
-    ensure!(said.starts_with("None\nNone\n((7,),)\n"), "after a half-close: {said}");
+    ensure!(said.starts_with("None\nNone\n((7,),)\n((8,),)\n"), "after a half-close: {said}");
     Ok(())
 }
 

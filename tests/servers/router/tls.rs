@@ -12,12 +12,24 @@ pub async fn clients_connect_with_their_defaults(play: &Playground, family: Fami
     let conf = play.dir().join("conf");
     std::fs::write(conf.join("router.pem"), own.cert.pem())?;
     std::fs::write(conf.join("router.key"), own.signing_key.serialize_pem())?;
-    let file = conf.join("router-1.toml");
-    let tls = "tls = { cert = \"router.pem\", key = \"router.key\" }\n";
-    std::fs::write(&file, std::fs::read_to_string(&file)? + tls)?;
-    play.signal("router-1", Signal::Kill).await?;
-    play.restart("router-1").await?;
+    restart_with(play, "self_signed_tls = false\n").await?;
+    let router = play.router()?;
+    let mut client = mysql()?;
+    client.args(["--no-defaults", "--ssl-mode=REQUIRED", "-h", &router.host]);
+    client.arg(format!("-P{}", router.port));
+    let output = run(client, b"").await?;
+    ensure!(output.contains("SSL is required"), "with self_signed_tls = false: {output}");
+
+    restart_with(play, "tls = { cert = \"router.pem\", key = \"router.key\" }\n").await?;
     all_connect(play, family).await.context("with a self-signed certificate")
+}
+
+/// Adds a key to `[router]`, the file's last table.
+async fn restart_with(play: &Playground, line: &str) -> Result<()> {
+    let file = play.dir().join("conf/router-1.toml");
+    std::fs::write(&file, std::fs::read_to_string(&file)? + line)?;
+    play.signal("router-1", Signal::Kill).await?;
+    play.restart("router-1").await
 }
 
 async fn all_connect(play: &Playground, family: Family) -> Result<()> {

@@ -339,6 +339,8 @@ pub(super) struct RawRouter {
     pub max_wait: DurationText,
     /// TLS for client connections.
     pub tls: Option<RawRouterTls>,
+    /// Without `tls`, offers TLS with a certificate made at startup. Default: true.
+    pub self_signed_tls: Option<bool>,
     /// TLS for connections to the servers, as `agent.server.tls`. Default: "disabled".
     #[serde(default)]
     pub server_tls: RawTlsMode,

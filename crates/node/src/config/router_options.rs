@@ -10,7 +10,7 @@ use super::load::{Fault, at};
 use super::raw::RawRouter;
 use super::{HttpAccess, address, duration, http};
 
-/// `router.consistency`, `router.users.consistency` and `router.http`.
+/// `router.consistency`, `router.users.consistency`, `router.http` and `router.self_signed_tls`.
 #[derive(Debug, Clone, Default)]
 pub struct RouterOptions {
     /// The default consistency level, as clients write it.
@@ -21,6 +21,8 @@ pub struct RouterOptions {
     pub query_user: Option<String>,
     /// `host:port` for health, status and metrics, and its authentication.
     pub http: Option<(String, HttpAccess)>,
+    /// Whether a router without `tls` offers a self-signed certificate. It does by default.
+    pub self_signed_tls: Option<bool>,
 }
 
 /// A consistency level that can be a default. `token` cannot: every read without a token would fail.
@@ -63,6 +65,7 @@ pub(super) fn validate(
         user_consistency: user_levels.collect(),
         query_user: raw.query.as_ref().and_then(|query| query.user.clone().or_else(first_user)),
         http: raw.http.as_ref().map(listener).transpose()?,
+        self_signed_tls: raw.self_signed_tls,
     })
 }
 

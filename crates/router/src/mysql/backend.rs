@@ -112,12 +112,30 @@ impl Backend {
     /// # Errors
     /// As [`Backend::run`].
     pub async fn reset(&mut self, attributes: bool) -> Result<Outcome, Error> {
-        self.markers = Markers::default();
+        self.reset_and_mark(None, attributes).await
+    }
+
+    /// As [`Backend::reset`], and takes the markers of this router user in the same round trip.
+    ///
+    /// # Errors
+    /// As [`Backend::run`].
+    pub async fn reset_and_mark(
+        &mut self,
+        markers: Option<(&Markers, &str)>,
+        attributes: bool,
+    ) -> Result<Outcome, Error> {
+        self.markers = markers.map(|(markers, _)| markers.clone()).unwrap_or_default();
         self.tracking_unsure = false;
         (self.repeated, self.read_only, self.counts) = (0, false, Counts::default());
         let [track, say_mode] = self.first(attributes);
         let say_charset = query(SAY_CHARSET.as_bytes(), attributes);
-        self.run(&[vec![RESET_CONNECTION], track, say_mode, say_charset]).await
+        let mut commands = vec![vec![RESET_CONNECTION], track, say_mode, say_charset];
+        commands
+            .extend(markers.map(|(all, user)| query(all.statement(user).as_bytes(), attributes)));
+        let outcome = self.run(&commands).await?;
+        // `run` has counted the DO as a SET.
+        self.counts.sets = self.counts.sets.saturating_sub(u64::from(markers.is_some()));
+        Ok(outcome)
     }
 
     fn first(&self, attributes: bool) -> [Vec<u8>; 2] {

@@ -65,7 +65,7 @@ pub struct Guest {
 pub struct Door<'a> {
     pub face: &'a Face,
     pub users: &'a Users,
-    pub tls: &'a Tls,
+    pub tls: Option<&'a Tls>,
     /// Of the session.
     pub id: u32,
     pub from: IpAddr,
@@ -78,12 +78,17 @@ impl Door<'_> {
     /// [`Refused`].
     pub async fn admit(&self, pipe: &mut Pipe) -> Result<Guest, Refused> {
         let nonce = nonce();
-        let offered = self.face.capabilities() | CapabilityFlags::CLIENT_SSL;
+        let mut offered = self.face.capabilities();
+        offered.set(CapabilityFlags::CLIENT_SSL, self.tls.is_some());
         pipe.put_packet(0, &self.greeting(&nonce, offered));
         pipe.flush().await?;
         let (mut sequence, mut packet) = self.packet(pipe).await?;
         if packet.len() == SSL_REQUEST && flags(&packet).contains(CapabilityFlags::CLIENT_SSL) {
-            pipe.secure(&self.tls.acceptor).await?;
+            let Some(tls) = self.tls else {
+                let what = "the client requested TLS, which is not configured on the router";
+                return Err(told(sequence, Error::Handshake { what }));
+            };
+            pipe.secure(&tls.acceptor).await?;
             (sequence, packet) = self.packet(pipe).await?;
         }
         let response = read_login(&packet).map_err(|error| told(sequence, error))?;
@@ -135,7 +140,8 @@ impl Door<'_> {
     fn guest(&self, user: User, manner: Manner, trial: &Trial<'_>) -> Guest {
         let password = user.password.reveal().as_bytes();
         let binds = trial.pipe.is_secure() && trial.plugin == NATIVE && !password.is_empty();
-        let message = if binds { self.tls.proof(password, &trial.nonce) } else { String::new() };
+        let proof = self.tls.filter(|_| binds).map(|tls| tls.proof(password, &trial.nonce));
+        let message = proof.unwrap_or_default();
         Guest { user, manner, sequence: trial.sequence, nonce: trial.nonce, message }
     }
 

@@ -47,16 +47,18 @@ impl Front {
     /// # Errors
     /// The port is taken, or a file cannot be used.
     pub async fn bind(config: RouterConfig, fleet: Fleet) -> anyhow::Result<Front> {
-        Front::bind_with(config, DefaultLevels::default(), fleet).await
+        Front::bind_with(config, DefaultLevels::default(), true, fleet).await
     }
 
-    /// As [`Front::bind`], with configured consistency levels.
+    /// As [`Front::bind`], with configured consistency levels and `router.self_signed_tls`.
     pub(crate) async fn bind_with(
         config: RouterConfig,
         levels: DefaultLevels,
+        self_signed: bool,
         fleet: Fleet,
     ) -> anyhow::Result<Front> {
-        let tls = Tls::new(config.tls.as_ref())?;
+        let offers_tls = self_signed || config.tls.is_some();
+        let tls = offers_tls.then(|| Tls::new(config.tls.as_ref())).transpose()?;
         let listener = TcpListener::bind(&config.listen).await.map_err(|source| {
             let address = config.listen.clone();
             plimsoll_node::wire::Error::Bind { address, source }
@@ -160,7 +162,7 @@ async fn enter(
         }
     };
     let (id, from) = (seat.id, from.ip());
-    let door = Door { face: &face, users: &shared.users, tls: &shared.tls, id, from };
+    let door = Door { face: &face, users: &shared.users, tls: shared.tls.as_ref(), id, from };
     let guest = match door.admit(&mut pipe).await {
         Ok(guest) => guest,
         Err(Refused::Gone(error)) => return Err(error),

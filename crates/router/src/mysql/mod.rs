@@ -85,7 +85,7 @@ struct Shared {
     fleet: Fleet,
     users: Users,
     levels: DefaultLevels,
-    tls: Tls,
+    tls: Option<Tls>,
     sessions: Arc<Sessions>,
     cancels: cancel::Cancels,
     /// As of which server the router shows itself.

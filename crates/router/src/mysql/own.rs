@@ -162,7 +162,9 @@ impl Session {
     pub(super) async fn reset(&mut self, command: &Command) -> Result<(), Stopped> {
         let mut kept = Vec::new();
         for mut backend in std::mem::take(&mut self.backends) {
-            if let Ok(outcome) = backend.reset(self.client.has_attributes()).await {
+            let markers = Some((&self.client.markers, self.client.user.name.as_str()));
+            let reset = backend.reset_and_mark(markers, self.client.has_attributes()).await;
+            if let Ok(outcome) = reset {
                 self.note_variables(&outcome);
                 kept.push(backend);
             }
@@ -172,11 +174,6 @@ impl Session {
         let status = self.shared.face().await?.status;
         self.begin_anew(status);
         self.reads.limit_given(&self.shared.fleet).await;
-        let targets: Vec<_> = self.backends.iter().map(|backend| backend.target.clone()).collect();
-        for target in targets {
-            // A broken connection is replaced when it is needed.
-            drop(self.mark_again(&target, "DO").await);
-        }
         self.say_ok(command);
         Ok(())
     }
@@ -204,7 +201,7 @@ impl Session {
         let door = Door {
             face: &face,
             users: &shared.users,
-            tls: &shared.tls,
+            tls: shared.tls.as_ref(),
             id: self.client.id,
             from: self.client.from,
         };

@@ -38,6 +38,8 @@ pub struct Pipe {
     waiting: BytesMut,
     secure: bool,
     half_closed: bool,
+    /// A read has failed, and not because the other side closed the connection in order.
+    broken: bool,
     /// For the next read: it grows with what comes.
     room: usize,
 }
@@ -45,7 +47,15 @@ pub struct Pipe {
 impl Pipe {
     pub fn new(stream: Box<dyn Stream>) -> Pipe {
         let (received, waiting) = (BytesMut::new(), BytesMut::new());
-        Pipe { stream, received, waiting, secure: false, half_closed: false, room: FIRST_BYTES }
+        Pipe {
+            stream,
+            received,
+            waiting,
+            secure: false,
+            half_closed: false,
+            broken: false,
+            room: FIRST_BYTES,
+        }
     }
 
     /// [`Pipe::secure`] was done.
@@ -83,7 +93,10 @@ impl Pipe {
         // Takes the place of what was used, too.
         self.received.reserve(self.room);
         let free = self.received.capacity() - self.received.len();
-        match self.stream.read_buf(&mut self.received).await? {
+        let read = self.stream.read_buf(&mut self.received).await;
+        self.broken |=
+            read.as_ref().is_err_and(|error| error.kind() != io::ErrorKind::UnexpectedEof);
+        match read? {
             0 => Err(io::ErrorKind::UnexpectedEof.into()),
             read => {
                 if read == free {
@@ -232,6 +245,11 @@ impl Pipe {
         };
         // A broken connection shows at the next read.
         drop(closed);
+    }
+
+    /// The connection was reset or has timed out, as when the network drops it.
+    pub fn is_broken(&self) -> bool {
+        self.broken
     }
 
     /// [`Pipe::half_close`] was done.

@@ -12,6 +12,7 @@ use super::error::Error;
 /// One session.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Entry {
+    pub id: u32,
     pub user: String,
     pub end: CancellationToken,
     pub activity: Arc<Activity>,
@@ -61,7 +62,8 @@ impl Sessions {
                 break id;
             }
         };
-        let Entry { end, activity, .. } = all.entry(id).or_default().clone();
+        let Entry { end, activity, .. } =
+            all.entry(id).or_insert(Entry { id, ..Entry::default() }).clone();
         Some(Seat { sessions: self, id, end, activity })
     }
 

@@ -19,7 +19,7 @@ use crate::mysql::sessions::{Entry, Sessions};
 use crate::statement::{Place, Trace, classify};
 
 /// How long the note stays for the router of a killed session, which looks as soon as the connection closes.
-const NOTE_STAYS: Duration = Duration::from_secs(3);
+const NOTE_STAYS: Duration = Duration::from_secs(10);
 const NOT_OWNER: u16 = 1095;
 
 /// How a KILL ends that has found no fault.
@@ -90,16 +90,12 @@ impl Session {
         }
         let mut lookup = Lookup::run(&shared, &user, id).await;
         let victim = victim(id, &lookup.holders);
-        let thread = source.clone().map(|source| (source, id));
         let has_thread = lookup.holders.iter().any(|holders| holders.has_thread);
-        let here = shared.sessions.find(&user.name, |activity| match (&victim, &thread) {
-            (Victim::AtSource(_), Some(thread)) => activity.has_source_thread(thread),
-            (Victim::Learned(_) | Victim::NoSession, _) => !has_thread && activity.has_learned(id),
-            _ => false,
-        });
-        let done = match (here.as_slice(), victim) {
-            ([entry], _) => self.kill_here(entry, mode).await,
-            ([_, _, ..], _) | (_, Victim::Ambiguous) => Err(ambiguous(id)),
+        let here = self.sessions_with_thread(&mut lookup, id).await;
+        let done = match (here.as_deref(), victim) {
+            (None | Some([_, _, ..]), _) | (_, Victim::Ambiguous) => Err(ambiguous(id)),
+            (Some([_]), Victim::Greeted(_)) => Err(ambiguous(id)),
+            (Some([entry]), _) => self.kill_here(entry, mode).await,
             (_, Victim::NoSession) if greeted.is_some() => Err(Error::NotOwner { id: id.into() }),
             (_, Victim::NoSession) => match lookup.refused.take() {
                 _ if has_thread || !Sessions::is_own(id.into()) => Ok(Done::AskSource),
@@ -119,6 +115,29 @@ impl Session {
         };
         lookup.close().await;
         done
+    }
+
+    /// This user's sessions on this router that are known by a thread id. `None` if the source has meanwhile
+    /// given the id to another client.
+    async fn sessions_with_thread(&self, lookup: &mut Lookup, id: u32) -> Option<Vec<Entry>> {
+        let (sessions, user) = (&self.shared.sessions, &self.client.user.name);
+        let learned = sessions.find(user, |activity| activity.has_learned(id));
+        let index = lookup.holders.iter().position(|holders| holders.has_thread);
+        let Some(source) = index.and_then(|index| lookup.controls.get_mut(index)) else {
+            return Some(learned);
+        };
+        let thread = (source.target().clone(), id);
+        let mut owners = Vec::new();
+        for entry in sessions.find(user, |activity| activity.has_source_thread(&thread)) {
+            // A busy session may not have noticed yet that the source has restarted.
+            let holders = source.holders(&[markers::session(entry.id)]).await;
+            if holders.is_ok_and(|holders| holders == [Some(id)]) {
+                owners.push(entry);
+            }
+        }
+        let is_owner = |entry: &Entry| owners.iter().any(|owner| owner.id == entry.id);
+        let unique = learned.iter().all(is_owner);
+        unique.then_some(owners)
     }
 
     /// A session of the same user on this router.

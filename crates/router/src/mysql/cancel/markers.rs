@@ -64,6 +64,11 @@ impl Markers {
         Markers { id: Some(id), ..Markers::default() }
     }
 
+    /// The statement that takes these locks on a connection that has none.
+    pub fn statement(&self, user: &str) -> String {
+        format!("DO {}", Markers::default().change_to(self, user))
+    }
+
     fn locks(&self, user: &str) -> Vec<String> {
         let names = [
             self.id.map(session),
@@ -118,6 +123,7 @@ impl Session {
         command: &Command,
         errand: &Errand,
     ) -> Result<Option<&'static str>, protocol::Error> {
+        self.forget_ended_thread();
         let at_source = self.home.as_ref().is_some_and(|(source, _)| source == target);
         let thread = self.backend(target).filter(|_| at_source).map(|b| b.greeting.session);
         if let Some(thread) = thread {
@@ -132,6 +138,16 @@ impl Session {
             }
         }
         self.mark_again(target, "DO").await.map(|()| None)
+    }
+
+    /// After a restart the server gives the same thread id to another client.
+    pub(super) fn forget_ended_thread(&mut self) {
+        let markers = &mut self.client.markers;
+        let Some((source, thread)) = &markers.source else { return };
+        if !self.backends.iter().any(|b| b.greeting.session == *thread && b.target == *source) {
+            markers.source = None;
+            self.client.activity.known_as(None, markers.learned);
+        }
     }
 
     fn uses_source_thread(&mut self, target: &Target, thread: u32, learns: bool) {

@@ -31,7 +31,7 @@ use super::error::Error;
 /// must not get as many logins.
 const PROBES: usize = 4;
 /// KILLs whose connections stay open afterwards, for the routers that are to find their note.
-const NOTES: usize = 16;
+const NOTES: usize = 64;
 
 /// What the sessions of a router share for cancelling.
 pub struct Cancels {

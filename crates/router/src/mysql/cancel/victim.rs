@@ -19,7 +19,7 @@ use crate::mysql::places::Errand;
 use crate::mysql::session::Session;
 
 /// A server that has not answered by then counts as failed.
-const PROBE_WITHIN: Duration = Duration::from_secs(3);
+const PROBE_WITHIN: Duration = Duration::from_secs(10);
 /// As often as MariaDB checks, during a lock wait, that the client is still connected.
 const CLIENT_CHECKED_AFTER: Duration = Duration::from_secs(1);
 
@@ -105,12 +105,14 @@ impl Session {
         if backend.pipe.is_half_closed() {
             return Failure::Client;
         }
+        // KILL closes a connection in order.
+        let orderly = !backend.pipe.is_broken();
         let cause =
             if backend.pipe.is_disturbed() { self.cause(&running).await } else { Cause::Failure };
         if cause == Cause::Killed {
             return Failure::Client;
         }
-        let killed = cause == Cause::Closed || self.client.activity.is_cancelled();
+        let killed = cause == Cause::Closed && orderly || self.client.activity.is_cancelled();
         Failure::Lost { next, silent: silent && !killed }
     }
 
@@ -138,6 +140,7 @@ impl Session {
             };
             // The next command finds it gone, and reports what was lost with it.
             let backend = self.backends.remove(at);
+            self.forget_ended_thread();
             let ended = (backend.target, backend.greeting.session);
             if Box::pin(self.cause(&ended)).await == Cause::Killed {
                 return Err(io::ErrorKind::UnexpectedEof.into());

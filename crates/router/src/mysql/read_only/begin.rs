@@ -75,10 +75,12 @@ impl Session {
         wish: &Wish,
     ) -> Result<bool, Stopped> {
         let (fleet, mut deadline) = (self.shared.fleet.clone(), self.deadline(wish));
-        let Some(required) = self.reads.requirement(wish, &fleet, &mut deadline).await? else {
+        let killable = self.interruptible();
+        let required = self.reads.requirement(wish, &fleet, &mut deadline);
+        let Some(required) = killable.wait(required).await?? else {
             return Ok(false);
         };
-        let reading = fleet.route(&required, deadline).await?;
+        let reading = killable.wait(fleet.route(&required, deadline)).await??;
         let Some(reading) = reading.filter(|reading| !reading.source) else { return Ok(false) };
         let replica = reading.target.clone();
         // The session may not have noticed yet that its source has become a replica.
