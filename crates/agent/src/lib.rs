@@ -181,7 +181,8 @@ fn start_log(
 
 /// What a member does whatever its role.
 fn start_upkeep(parts: &Parts, tasks: &TaskTracker, stop: &CancellationToken) {
-    tasks.spawn(parts.committed.clone().follow(parts.log.progress(), stop.clone()));
+    // On the log's thread, or each flush would wake another one. Not in `tasks`: a hanging disk would delay the stop.
+    parts.log.runtime().spawn(parts.committed.clone().follow(parts.log.progress(), stop.clone()));
     storage::recompression::start(&parts.storage(), tasks, stop);
     storage::archive_upload::start(&parts.storage(), tasks, stop);
     tasks.spawn(rejoin::commit_watch::run(parts.rejoin(), stop.clone()));

@@ -17,6 +17,10 @@ use crate::state::Readers;
 const GROUP_FOR: Duration = Duration::from_millis(10);
 /// With fewer records in that time, grouping saves too little to be worth the lag.
 const GROUP_MIN: u64 = 3;
+/// Once grouping has begun, it ends only after this time at less than half that rate. Applying commits one by one
+/// takes CPU and flushes from a source on the same hardware, and can keep its rate just below the threshold.
+const STAY_FOR: Duration = Duration::from_millis(100);
+const STAY_MIN: u64 = 15;
 
 pub(super) struct Relay {
     log: Seen,
@@ -79,13 +83,13 @@ impl Rate {
         Rate { since: now, from: 0, busy: false }
     }
 
-    /// Whether the last complete period had at least [`GROUP_MIN`] records per [`GROUP_FOR`].
+    /// Whether the last complete period had enough records to begin grouping, or to go on with it.
     fn is_busy(&mut self, lsn: u64, now: Instant) -> bool {
         let period = now.duration_since(self.since);
-        if period >= GROUP_FOR {
+        let (least, per) = if self.busy { (STAY_MIN, STAY_FOR) } else { (GROUP_MIN, GROUP_FOR) };
+        if period >= per {
             let records = u128::from(lsn.saturating_sub(self.from));
-            let busy =
-                records * GROUP_FOR.as_micros() >= u128::from(GROUP_MIN) * period.as_micros();
+            let busy = records * per.as_micros() >= u128::from(least) * period.as_micros();
             *self = Rate { since: now, from: lsn, busy };
         }
         self.busy
@@ -115,6 +119,24 @@ mod tests {
         tokio::task::yield_now().await;
         assert_eq!(*applier.visible.borrow(), *log.borrow(), "a reader ends the wait");
         delayed
+    }
+
+    #[test]
+    fn grouping_outlasts_a_dip_in_the_rate_and_ends_with_the_load() {
+        let (mut now, mut lsn) = (Instant::now(), 0);
+        let mut rate = Rate::new(now);
+        // Whether it groups after each of so many periods with so many records.
+        let mut load = |periods: usize, records: u64| -> Vec<bool> {
+            let period = |_| {
+                (now, lsn) = (now + GROUP_FOR, lsn + records);
+                rate.is_busy(lsn, now)
+            };
+            (0..periods).map(period).collect()
+        };
+        assert_eq!(load(30, 2), [false; 30]);
+        assert_eq!(load(1, 3), [true]);
+        assert_eq!(load(30, 2), [true; 30]);
+        assert_eq!(load(30, 1)[9..], [false; 21]);
     }
 
     #[tokio::test(start_paused = true)]

@@ -23,8 +23,11 @@ use super::pieces::Run;
 use super::schedule::{Item, Kind, Mark};
 use super::{Error, Format, early};
 
-/// Items of one frame go on together, but no more than this: what they become may be far larger.
+/// The items of all visible frames go on together, so that they share a server transaction. But no more than this:
+/// what they become may be far larger.
 const PORTION_BYTES: usize = 1 << 20;
+/// With this many items, a portion ends at the end of a frame. Heartbeats have no size.
+const PORTION_ITEMS: usize = 256;
 /// Told apart from a batch's rows: a frame with nothing to do still has a size.
 const CONTROL_BYTES: usize = 0;
 
@@ -104,11 +107,28 @@ pub fn start(
             sight,
             sighted,
         };
-        if let Err(error) = feed.run(&sender, &runtime, &cancel) {
+        let mut unsent = Unsent::default();
+        if let Err(error) = feed.run(&mut unsent, &sender, &runtime, &cancel) {
+            // What came before it is sound, and goes first.
+            unsent.send(&sender);
             sender.fail(error);
         }
     });
     (receiver, comes_early)
+}
+
+/// The portion that is being read.
+#[derive(Default)]
+struct Unsent {
+    items: Vec<Item<Work>>,
+    bytes: usize,
+}
+
+impl Unsent {
+    /// `false` if nobody wants it any more.
+    fn send(&mut self, sender: &Ahead<Item<Work>>) -> bool {
+        self.items.is_empty() || sender.send(take(&mut self.items), take(&mut self.bytes))
+    }
 }
 
 struct Feed {
@@ -130,6 +150,7 @@ struct Feed {
 impl Feed {
     fn run(
         &mut self,
+        unsent: &mut Unsent,
         sender: &Ahead<Item<Work>>,
         runtime: &tokio::runtime::Handle,
         cancel: &CancellationToken,
@@ -146,33 +167,27 @@ impl Feed {
                 None => None,
             };
             let Some(frame) = frame else {
+                if !unsent.send(sender) {
+                    return Ok(());
+                }
                 self.look_ahead();
                 if !runtime.block_on(self.change(sender, cancel)) {
                     return Ok(());
                 }
                 continue;
             };
-            let epoch = frame.header().epoch;
-            let (next, mut done, mut bytes) = (self.next, Vec::new(), 0);
+            let (next, epoch) = (self.next, frame.header().epoch);
             // The first frame may begin before what is needed.
             for record in frame.records()?.into_iter().filter(|record| record.lsn >= next) {
                 self.next = record.lsn.next();
-                match self.item(record, epoch) {
-                    Ok(item) => {
-                        bytes += item.bytes;
-                        done.push(item);
-                    }
-                    Err(error) => {
-                        // What came before it is sound, and goes first.
-                        sender.send(done, bytes);
-                        return Err(error);
-                    }
-                }
-                if bytes >= PORTION_BYTES && !sender.send(take(&mut done), take(&mut bytes)) {
+                let item = self.item(record, epoch)?;
+                unsent.bytes += item.bytes;
+                unsent.items.push(item);
+                if unsent.bytes >= PORTION_BYTES && !unsent.send(sender) {
                     return Ok(());
                 }
             }
-            if !sender.send(done, bytes) {
+            if unsent.items.len() >= PORTION_ITEMS && !unsent.send(sender) {
                 return Ok(());
             }
         }
@@ -396,5 +411,37 @@ impl Format {
     pub fn new(lsn: Lsn, event: Bytes) -> Result<Format, Error> {
         let checksum = FormatDescription::decode(&event)?.checksum;
         Ok(Format { lsn, event, checksum })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use plimsoll_mysql::binlog::Checksum;
+    use wal::{ClusterId, FrameBuilder, Incarnation, Log, LogOptions, Timestamp};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn frames_that_become_visible_together_reach_the_applier_together() {
+        let folder = tempfile::tempdir().unwrap();
+        let (cluster, life) = (ClusterId::from_bytes([1; 16]), Incarnation::from_bytes([2; 16]));
+        let options = LogOptions { segment_bytes: 1 << 20 };
+        let mut log = Log::create(&folder.path().join("log"), cluster, life, options).unwrap();
+        for number in 1..=300 {
+            let (closed, mut frame) = (Timestamp::new(number, 0).unwrap(), FrameBuilder::new());
+            frame.push(closed, &Body::Heartbeat { closed }).unwrap();
+            let frame = frame.seal(Epoch::FIRST, Lsn::new(number).unwrap(), log.chain()).unwrap();
+            log.append(&frame).unwrap();
+        }
+        let (commit, visible) = watch::channel(Lsn::new(5));
+        let seen = Seen { written: visible.clone(), visible };
+        let format = Format { lsn: Lsn::FIRST, event: Bytes::new(), checksum: Checksum::None };
+        let options = FeedOptions { limit: PacketLimit::new(1 << 20), single: false };
+        let (mut fed, _early) =
+            start(log.reader(), Lsn::FIRST, format, options, seen, CancellationToken::new());
+        let mut next = async || fed.recv().await.unwrap().unwrap().items.len();
+        assert_eq!(next().await, 5);
+        commit.send_replace(Lsn::new(300));
+        assert_eq!([next().await, next().await], [PORTION_ITEMS, 295 - PORTION_ITEMS]);
     }
 }
