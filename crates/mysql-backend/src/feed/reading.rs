@@ -1,8 +1,10 @@
 //! One feed: a thread that reads the log and makes lines, and the channel that they come out of.
 
+mod out;
+mod progress;
+
 use std::path::Path;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use plimsoll_mysql::binlog::begins_transaction;
@@ -16,7 +18,8 @@ use wal::{
     Body, ClusterId, Cursor, Epoch, Frame, LogReader, Lsn, Record, Transaction, TransactionClass,
 };
 
-use super::monitor::{Monitor, PROGRESS_EVERY};
+use self::out::{Gone, Out};
+use super::monitor::Monitor;
 use super::past::{Older, Past};
 use super::pieces::monitored_changes;
 use super::sql::Speaker;
@@ -25,12 +28,8 @@ use super::{Definitions, Error, Tables, line};
 
 /// Feeds at a time: each has a thread.
 const FEEDS_MAX: usize = 32;
-/// Lines are handed on in pieces of this size, or when the log has no more for now.
-const CHUNK_BYTES: usize = 64 << 10;
 /// Pieces between the thread and the reader's socket: neither waits for the other.
 const CHUNKS_AHEAD: usize = 4;
-/// Whoever takes nothing for so long is given up: it asks again from its place.
-const TAKEN_WITHIN: Duration = Duration::from_secs(30);
 const STOPPING: Error = Error::Ended("the agent is stopping; use another member's agent");
 
 /// What the changes are told in.
@@ -151,7 +150,7 @@ impl Feeds {
             dialect,
             prepared: Prepared::default(),
             monitor: Monitor::new(self.stop.clone(), sender.clone()),
-            out: Out { lines: Vec::new(), sender, runtime, told: Instant::now(), count: 0 },
+            out: Out::new(sender, runtime),
             passed: None,
             reached: None,
             run: None,
@@ -189,9 +188,6 @@ struct Reading {
     run: Option<Lsn>,
     stop: CancellationToken,
 }
-
-/// Why the thread ends without a word: nobody listens.
-struct Gone;
 
 impl Reading {
     fn run(mut self, _place: OwnedSemaphorePermit) {
@@ -303,46 +299,6 @@ impl Reading {
             }
         }
         Ok(self.progress())
-    }
-
-    /// Waits until there may be more; `false` if nobody wants it any more.
-    fn change(&mut self) -> Result<bool, Error> {
-        let due = self.out.told + PROGRESS_EVERY;
-        let changed = self.out.runtime.clone().block_on(async {
-            tokio::select! {
-                changed = self.visible.changed() => changed.is_ok().then_some(true),
-                () = self.stop.cancelled() => None,
-                () = self.out.sender.closed() => Some(false),
-                () = tokio::time::sleep_until(due.into()), if self.passed.is_some() => Some(true),
-            }
-        });
-        let changed = changed.ok_or(STOPPING)?;
-        Ok(changed && self.progress().is_ok())
-    }
-
-    /// Where nothing was told for a while, how far the log was read.
-    fn progress(&mut self) -> Result<(), Gone> {
-        if self.out.told.elapsed() < PROGRESS_EVERY {
-            return Ok(());
-        }
-        let Some(passed) = self.passed.take() else { return Ok(()) };
-        self.out.line(&line::progress(&passed))?;
-        self.out.flush()
-    }
-
-    /// The position to report again and again within a large transaction, which has none that could be
-    /// acknowledged. Not in SQL: the target refuses a position that it already has.
-    fn repeatable(&self) -> Option<(Token, Lsn)> {
-        self.reached.filter(|_| matches!(self.language, Language::Json))
-    }
-
-    /// Before a transaction that may take long to its first line.
-    fn begin_long_read(&mut self) -> Result<(), Gone> {
-        self.out.flush()?;
-        if let Some(position) = self.repeatable() {
-            self.monitor.repeat(&line::progress(&position), self.out.told + PROGRESS_EVERY);
-        }
-        Ok(())
     }
 
     fn record(&mut self, epoch: Epoch, record: &Record) -> Result<Result<(), Gone>, Error> {
@@ -508,37 +464,4 @@ fn next_frame(
         None => cursor.insert(reader.cursor(next)?),
     };
     cursor.next_frame(visible)
-}
-
-/// Lines on their way out.
-struct Out {
-    lines: Vec<u8>,
-    sender: mpsc::Sender<Result<Bytes, Error>>,
-    runtime: Handle,
-    /// When the last line was made.
-    told: Instant,
-    count: u64,
-}
-
-impl Out {
-    fn line(&mut self, line: &str) -> Result<(), Gone> {
-        self.lines.extend_from_slice(line.as_bytes());
-        self.lines.push(b'\n');
-        self.told = Instant::now();
-        self.count += 1;
-        if self.lines.len() < CHUNK_BYTES { Ok(()) } else { self.flush() }
-    }
-
-    fn flush(&mut self) -> Result<(), Gone> {
-        if self.lines.is_empty() {
-            return Ok(());
-        }
-        let chunk = Bytes::from(std::mem::take(&mut self.lines));
-        self.send(Ok(chunk))
-    }
-
-    fn send(&mut self, chunk: Result<Bytes, Error>) -> Result<(), Gone> {
-        let sending = self.sender.send_timeout(chunk, TAKEN_WITHIN);
-        self.runtime.block_on(sending).map_err(|_| Gone)
-    }
 }
