@@ -5,6 +5,7 @@
 use std::ops::Range;
 
 use plimsoll_mysql::binlog::StatusVars;
+use plimsoll_mysql::changes::statement::changes_rows;
 use plimsoll_mysql::lexer::{Lexer, Token};
 use plimsoll_mysql::server::Family;
 
@@ -45,6 +46,7 @@ pub(super) enum Granted {
 pub struct Statement<'a> {
     pub(super) sql: &'a [u8],
     pub(super) family: Family,
+    /// At the start of the text.
     lexer: Lexer<'a>,
     tokens: Vec<(Token<'a>, Range<usize>)>,
     /// The first keyword, after MariaDB's `SET STATEMENT ... FOR`.
@@ -58,8 +60,9 @@ pub struct Statement<'a> {
 impl<'a> Statement<'a> {
     /// Reads `sql` as the server did in that session.
     pub fn new(sql: &'a [u8], session: &StatusVars<'_>, family: Family) -> Statement<'a> {
-        let mut lexer = Lexer::in_session(sql, session, family);
-        let tokens = std::iter::from_fn(|| lexer.next().map(|token| (token, lexer.span())));
+        let lexer = Lexer::in_session(sql, session, family);
+        let mut rest = lexer.clone();
+        let tokens = std::iter::from_fn(|| rest.next().map(|token| (token, rest.span())));
         let tokens = tokens.filter(|(token, _)| !matches!(token, Token::Comment(_))).collect();
         let mut statement =
             Statement { sql, family, lexer, tokens, verb: 0, definer: None, object: 0 };
@@ -221,12 +224,7 @@ impl<'a> Statement<'a> {
 
     /// Whether the statement changes rows: DML, or CREATE TABLE ... SELECT in statement format.
     pub(super) fn changes_rows(&self) -> bool {
-        const DML: [&str; 10] = [
-            "INSERT", "UPDATE", "DELETE", "REPLACE", "LOAD", "CALL", "DO", "SELECT", "WITH",
-            "EXECUTE",
-        ];
-        let selects = || (self.object..self.len()).any(|at| self.is_reserved(at, &["SELECT"]));
-        self.is(self.verb, &DML) || self.does(&["CREATE"], &["TABLE"]) && selects()
+        changes_rows(self.lexer.clone())
     }
 
     /// The name of the first object, as it is written.

@@ -60,7 +60,9 @@ pub fn is_dml(text: &str, event: &Event) -> bool {
     ))
 }
 
-fn changes_rows(lexer: Lexer<'_>) -> bool {
+/// As [`is_dml`], for the statement that `lexer` is about to read.
+#[doc(hidden)]
+pub fn changes_rows(lexer: Lexer<'_>) -> bool {
     let mut tokens = tokens(lexer);
     match tokens.next() {
         Some(Token::Symbol(b'(')) => true,
