@@ -53,6 +53,7 @@ mod timestamp;
 mod truncate;
 mod verify;
 mod view;
+mod zero_ahead;
 
 pub use beginning::Beginning;
 pub use builder::FrameBuilder;

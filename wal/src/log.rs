@@ -62,6 +62,8 @@ pub(crate) struct Live {
     pub end: u64,
     /// The disk has these, or has begun with them.
     pub begun: u64,
+    /// Zeros were written up to here; see `zero_ahead`.
+    pub zeroed: u64,
     /// Bytes that are allocated.
     pub capacity: u64,
     /// Holds no frame yet?
@@ -287,7 +289,8 @@ impl Log {
         view.segments.push(Segment { header, path, end, sealed: false });
         view.index.clear();
         drop(view);
-        self.live = Some(Live { file, base, takes, end, begun: end, capacity, empty: true });
+        self.live =
+            Some(Live { file, base, takes, end, begun: end, zeroed: end, capacity, empty: true });
         Ok(())
     }
 
@@ -333,6 +336,7 @@ impl Log {
             self.flushed = self.link.last;
             return Ok(());
         };
+        live.zero_ahead();
         live.begun = live.end;
         let (base, end) = (live.base, live.end);
         let synced = live.file.sync_data();
@@ -466,6 +470,7 @@ fn recover_newest(
         takes: newest.header.takes(),
         end: scan.end,
         begun: scan.end,
+        zeroed: scan.end,
         capacity,
         empty: scan.frames.is_empty(),
     };

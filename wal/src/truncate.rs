@@ -134,7 +134,16 @@ impl Log {
         // Where the cut is at a segment's very end, it stays sealed and the next frame begins one.
         if let Some((file, capacity)) = cut {
             let file = disk.publish(file, &path)?;
-            self.live = Some(Live { file, base, takes, end, begun: end, capacity, empty: false });
+            self.live = Some(Live {
+                file,
+                base,
+                takes,
+                end,
+                begun: end,
+                zeroed: end,
+                capacity,
+                empty: false,
+            });
         }
         self.note_flushed(base, end);
         Ok(())
