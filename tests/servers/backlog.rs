@@ -78,6 +78,7 @@ async fn a_backlog_is_prefetched_and_pipelined(family: Family) -> Result<()> {
     sql::run(&play.source()?, SCHEMA).await?;
     compare::caught_up(&play).await?;
     prefetch(&play).await.context("prefetch")?;
+    large_batch(&play).await.context("large batch")?;
     pipeline(&play, family).await.context("pipeline")?;
     play.end().await
 }
@@ -170,6 +171,28 @@ async fn check_lookups(conn: &mut Conn) -> Result<()> {
             "{index}: {found} entries for {keys:#?}"
         );
     }
+    Ok(())
+}
+
+/// A large batch is parsed as latin1. That must affect neither the tables that it opens nor the statements after it.
+async fn large_batch(play: &Playground) -> Result<()> {
+    let tables = [
+        "CREATE TABLE b.`größe` (id INT PRIMARY KEY, pad VARBINARY(7000), \
+         word VARCHAR(20) AS (CONCAT('ß表', id)) VIRTUAL, KEY (word)) \
+         CHARACTER SET utf8mb4",
+        "CREATE TABLE b.`zähler` (n INT) ENGINE=MyISAM",
+    ];
+    sql::run(&play.source()?, &tables).await?;
+    compare::caught_up(play).await?;
+    sql::run(&play.server("s2")?, &["FLUSH LOCAL TABLES"]).await?;
+    let insert = |id| format!("INSERT INTO b.`größe` (id, pad) VALUES ({id}, REPEAT('x', 7000))");
+    let mut inserts: Vec<_> = (0..12).map(insert).collect();
+    // The applier counts this table's rows, by name.
+    inserts.push("INSERT INTO b.`zähler` VALUES (1)".to_owned());
+    backlog(play, &inserts.iter().map(String::as_str).collect::<Vec<_>>()).await?;
+    compare::all_equal(play).await?;
+    let indexed = "SELECT COUNT(*) FROM b.`größe` FORCE INDEX (word) WHERE word LIKE 'ß表%'";
+    ensure!(sql::number(&play.server("s2")?, indexed).await? == 12, "the index has other values");
     Ok(())
 }
 

@@ -20,8 +20,8 @@ const NO_DIR_IN_CREATE: u64 = 1 << 7;
 /// The session in which row events are applied, and our own statements run. `sql_mode` neither
 /// refuses what the source has accepted (a generated column may divide by zero) nor makes numbers of
 /// zeros. Row events bring their own foreign key and unique checks. The client's character set is that
-/// of the servers' parsers, utf8mb3: any other has every BINLOG statement converted, a tenth of what
-/// small transactions cost. Names have no characters beyond it; our texts that have go as X'…'.
+/// of the servers' parsers, utf8mb3, so that nothing is converted. Names have no characters beyond it;
+/// our texts that have go as X'…'.
 pub const ROWS: &str = "SET sql_mode='NO_AUTO_VALUE_ON_ZERO',foreign_key_checks=1,unique_checks=1,\
     sql_auto_is_null=0,time_zone='SYSTEM',timestamp=DEFAULT,auto_increment_increment=1,\
     auto_increment_offset=1,lc_time_names='en_US',NAMES utf8mb4,character_set_client=utf8mb3";

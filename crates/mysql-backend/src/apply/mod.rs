@@ -47,6 +47,7 @@ mod sequences;
 mod service;
 #[doc(hidden)]
 pub mod skip;
+mod single_byte;
 mod slices;
 #[doc(hidden)]
 pub mod statement;

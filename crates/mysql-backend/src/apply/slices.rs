@@ -11,6 +11,7 @@ use super::Error;
 use super::batch::{Envelope, own_statement};
 use super::feed::Apply;
 use super::packet::{self, PacketLimit, Part};
+use super::single_byte;
 use super::worker::Worker;
 
 /// A slice ends at this size. Smaller ones cost more round trips; larger ones leave the server idle for longer at
@@ -23,7 +24,7 @@ struct Slices<'a> {
     rest: &'a [&'a Apply],
     /// Empty once it is in a packet.
     begin: String,
-    end: &'static str,
+    end: &'a str,
     checksum: bool,
     limit: PacketLimit,
     /// Encoded packets, each with the first record of its slice.
@@ -78,11 +79,22 @@ impl Worker<'_> {
     /// Executes and commits `applies`, which is not empty, as one server transaction (I8, I12).
     pub async fn send_in_slices(
         &mut self,
-        Envelope { begin, checkpoint_at, end }: Envelope,
+        Envelope { mut begin, checkpoint_at, end }: Envelope,
         applies: &[&Apply],
     ) -> Result<(), Error> {
+        let mut end = end.to_owned();
+        // An error would leave the character set changed. After a failed batch of several transactions the session is
+        // closed at once, unless it has temporary tables or overrides to revert.
+        let closes_on_error =
+            applies.len() > 1 && !self.temporary.any_open() && self.overriding.is_none();
+        if closes_on_error
+            && single_byte::applies_to(applies.iter().flat_map(|it| &it.changes.parts))
+        {
+            begin.push_str(single_byte::ENTER);
+            end.insert_str(0, single_byte::LEAVE);
+        }
         let (checksum, limit, ready) = (self.checksum(), self.limit, VecDeque::new());
-        let mut slices = Slices { rest: applies, begin, end, checksum, limit, ready };
+        let mut slices = Slices { rest: applies, begin, end: &end, checksum, limit, ready };
         let mut checkpoint_at = Some(checkpoint_at);
         let mut next = slices.next(self.prefetch.slice());
         while let Some((first, packet)) = next {
