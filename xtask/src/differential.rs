@@ -65,5 +65,6 @@ fn compare_router(args: &Args) -> Result<()> {
     }
     let flavor = args.server.map_or("", Family::name);
     let filter = format!("servers::router::server_oracle::replies_agree_on_{flavor}");
-    cargo::run_tests(&variables, &["--workspace", "--test", "main", "--"], &filter)
+    let arguments = ["--workspace", "--test", "main", "--", "--include-ignored"];
+    cargo::run_tests(&variables, &arguments, &filter)
 }

@@ -12,7 +12,7 @@ use crate::servers::router::raw_client::{Account, Packet, Reply, Sent};
 use crate::support::{Context, Family, Result, bail, ensure};
 
 /// A sequence that takes longer hangs.
-const PATIENCE: Duration = Duration::from_secs(120);
+const PATIENCE: Duration = Duration::from_secs(60);
 
 /// What a run has compared.
 #[derive(Debug, Default)]

@@ -41,6 +41,7 @@ fn replies_agree_on_mariadb() {
 }
 
 #[test]
+#[ignore = "run by `cargo xtask differential --router`"]
 fn replies_agree_on_mysql() {
     run_within(WITHIN, Family::Mysql, replies_agree);
 }
@@ -57,7 +58,7 @@ async fn replies_agree(family: Family) -> Result<()> {
     let mut cluster = Cluster::start(family, sessions).await?;
     let mut failures = Vec::new();
     if first == 0 && count > 1 {
-        failures = failed(&mut cluster, &sizes::fixed()).await?;
+        failures = failed(&mut cluster, &sizes::fixed(count > SHORT_RUN)).await?;
         println!("{family}: boundary sizes, {} failed", failures.len());
     }
     let began = Instant::now();
@@ -81,7 +82,8 @@ async fn replies_agree(family: Family) -> Result<()> {
     println!("{family}: {tally:?}");
     let mut kinds = BTreeSet::new();
     failures.retain(|(_, how)| kinds.insert(how.replace(char::is_numeric, "")));
-    failures.truncate(FAILURES_MAX);
+    // Shrinking takes many switchovers, so the default run leaves it to the run that repeats a seed.
+    failures.truncate(if seed.is_some() { FAILURES_MAX } else { 0 });
     for (sequence, how) in shrink(&mut cluster, failures).await? {
         println!("{family}, {}, shrunk:\n{sequence}{how}\n", sequence.name);
     }

@@ -27,6 +27,7 @@ struct Statement {
     /// Of all parameters, as last sent.
     kind: Option<u8>,
     has_long_data: bool,
+    had_cursor: bool,
     columns: Vec<Packet>,
 }
 
@@ -158,9 +159,13 @@ impl Session {
 
     fn execute(&mut self, mut packet: Vec<u8>, execution: &Execution) -> Vec<u8> {
         let attributes = self.has_attributes();
+        // MariaDB clears this flag in its greeting.
+        let mysql = self.client.has(CapabilityFlags::CLIENT_LONG_PASSWORD);
         let statement = &mut self.statements[execution.handle];
+        // After an execution with a cursor, MySQL's reply to one without is malformed.
+        statement.had_cursor = execution.cursor || mysql && statement.had_cursor;
         let (count, long) = (statement.parameters, std::mem::take(&mut statement.has_long_data));
-        packet.extend([u8::from(execution.cursor), 1, 0, 0, 0]);
+        packet.extend([u8::from(statement.had_cursor), 1, 0, 0, 0]);
         if count == 0 {
             return packet;
         }

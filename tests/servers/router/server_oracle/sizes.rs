@@ -52,16 +52,20 @@ pub fn random(choices: &mut Choices) -> Vec<Step> {
     KINDS[choices.pick(0..KINDS.len() as u64) as usize](len)
 }
 
-/// Each large boundary once.
-pub fn fixed() -> Vec<Sequence> {
-    let mut all: Vec<Vec<Step>> = Vec::new();
-    for len in [CLASSIFIED_MAX, CLASSIFIED_MAX + 1, FRAME_MAX] {
-        all.extend(KINDS.map(|kind| kind(len)));
+/// Each large boundary once. A short run has only the cheap ones, and one that needs a second frame.
+pub fn fixed(long_run: bool) -> Vec<Sequence> {
+    // The types that the router adds push this execution into a second frame.
+    let mut all: Vec<Vec<Step>> = vec![execute(FRAME_MAX - 1)];
+    all.extend(KINDS.map(|kind| kind(CLASSIFIED_MAX + 1)));
+    if long_run {
+        for len in [CLASSIFIED_MAX, FRAME_MAX] {
+            all.extend(KINDS.map(|kind| kind(len)));
+        }
+        // This row begins like an EOF packet.
+        all.push(row(FRAME_MAX + 5));
+        let most_parameters = Sql::new(&format!("DO 1 IN (?{})", ",?".repeat(65_534)));
+        all.push(vec![Step::Prepare(0, most_parameters)]);
     }
-    // The types that the router adds push the first one into a second frame. The second row begins like an EOF packet.
-    all.extend([execute(FRAME_MAX - 1), row(FRAME_MAX + 5)]);
-    let most_parameters = Sql::new(&format!("DO 1 IN (?{})", ",?".repeat(65_534)));
-    all.push(vec![Step::Prepare(0, most_parameters)]);
     let login = Login::with(CapabilityFlags::CLIENT_MULTI_RESULTS);
     let sequence = |steps: Vec<Step>| Sequence {
         name: "a boundary size".to_owned(),
