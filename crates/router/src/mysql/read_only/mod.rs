@@ -38,6 +38,8 @@ pub struct ReadOnly {
     avoids_replicas: bool,
     /// The current command, if it succeeds at the source, begins another transaction there.
     replaced: bool,
+    /// Autocommit was off before the current command.
+    was_manual: bool,
     /// The statements that have opened a cursor on a replica.
     cursors: Vec<u32>,
 }
@@ -137,6 +139,7 @@ impl Session {
         wish: &Wish,
     ) -> Result<Option<Outcome>, Stopped> {
         let (usage, savepoint) = self.usage(command, errand);
+        self.read_only.was_manual = !self.facts.autocommit;
         if usage != Usage::Last && self.facts.transaction == Transaction::None {
             self.end_read_only(true).await;
         }
@@ -348,7 +351,10 @@ impl Session {
         let at_source_too = self.read_only.open.as_ref().is_some_and(|open| open.at_source_too);
         let replaced = std::mem::take(&mut self.read_only.replaced) && !self.client.failed;
         if at_source_too && (replaced || self.facts.transaction == Transaction::None) {
-            Box::pin(self.end_read_only(false)).await;
+            // `SET autocommit=1` commits, but a server keeps READ ONLY for one more statement, which may now be routed
+            // elsewhere. A ROLLBACK clears it.
+            let lingers = !replaced && self.read_only.was_manual && self.facts.autocommit;
+            Box::pin(self.end_read_only(lingers)).await;
         }
     }
 }
