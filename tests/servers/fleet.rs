@@ -70,8 +70,13 @@ async fn a_write_is_read_by_its_name(family: Family) -> Result<()> {
         let name = last_write(&mut conn, family).await?;
         let token = fleet.written(name.as_bytes(), &target, soon()).await?;
         let need = Need::After(token.timestamp);
-        let reading = fleet.reader(need, &Seen::default(), soon()).await?;
-        ensure!(!reading.source, "a replica follows within seconds");
+        // The source is chosen while both replicas lag.
+        let reading = wait::until("a replica is chosen", SOON, async || {
+            let reading = fleet.reader(need, &Seen::default(), soon()).await?;
+            ensure!(!reading.source, "the source is chosen");
+            Ok(reading)
+        })
+        .await?;
         let server = play.server(reading.target.name.as_str())?;
         let seen = sql::number(&server, COUNT).await?;
         ensure!(seen == id + 1, "{} shows {seen} rows after {}", server.name, id + 1);

@@ -7,7 +7,8 @@ use sqlx::mysql::{MySqlConnectOptions, MySqlPool, MySqlPoolOptions, MySqlQueryRe
 use sqlx::{Column, Connection, Either, Executor, MySqlConnection, Row, TypeInfo};
 
 use super::start;
-use crate::support::{Context, Family, Result, compare, ensure, on_both_families};
+use crate::support::operator::SOON;
+use crate::support::{Context, Family, Result, compare, ensure, on_both_families, wait};
 
 on_both_families!(sqlx_is_told_the_same);
 
@@ -33,11 +34,15 @@ async fn sqlx_is_told_the_same(family: Family) -> Result<()> {
     // What the library sets when it connects does not keep its reads from the replicas.
     compare::caught_up(&play).await?;
     let mut connection = MySqlConnection::connect_with(&through).await?;
-    sqlx::query("SELECT 1").fetch_one(&mut connection).await?;
-    let status = sqlx::raw_sql("SHOW PLIMSOLL STATUS").fetch_all(&mut connection).await?;
-    let at = status.iter().find(|row| row.get::<&str, _>(0) == "last_statement_at");
-    let at: String = at.context("no last_statement_at")?.get(1);
-    ensure!(at != source.name, "a read ran at the source");
+    wait::until("a read runs on the replica", SOON, async || {
+        sqlx::query("SELECT 1").fetch_one(&mut connection).await?;
+        let status = sqlx::raw_sql("SHOW PLIMSOLL STATUS").fetch_all(&mut connection).await?;
+        let at = status.iter().find(|row| row.get::<&str, _>(0) == "last_statement_at");
+        let at: String = at.context("no last_statement_at")?.get(1);
+        ensure!(at != source.name, "it ran at the source");
+        Ok(())
+    })
+    .await?;
     connection.close().await?;
     compare::all_equal(&play).await?;
     play.end().await

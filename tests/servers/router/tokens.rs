@@ -5,7 +5,8 @@ use mysql_async::prelude::Queryable;
 
 use super::clients::{python, run, script};
 use super::{connect, idle, pools, read_only, start};
-use crate::support::{Context, Family, Playground, Result, ensure, on_both_families};
+use crate::support::operator::SOON;
+use crate::support::{Context, Family, Playground, Result, ensure, on_both_families, wait};
 
 on_both_families!(reads_see_writes_wherever_they_run, sessions_share_one_replica);
 
@@ -18,7 +19,6 @@ async fn reads_see_writes_wherever_they_run(family: Family) -> Result<()> {
     let mut reader = connect(&router).await?;
     writer.query_drop("CREATE DATABASE w").await?;
     writer.query_drop("CREATE TABLE w.t (id INT PRIMARY KEY)").await?;
-    let mut at_replicas = 0;
     for id in 0..WRITES {
         writer.query_drop(format!("INSERT INTO w.t VALUES ({id})")).await?;
         if id % 3 == 0 {
@@ -27,8 +27,6 @@ async fn reads_see_writes_wherever_they_run(family: Family) -> Result<()> {
         }
         let found: Option<u64> = writer.query_first("SELECT COUNT(*) FROM w.t").await?;
         ensure!(found == Some(id + 1), "its own write is missing: {found:?} after {id}");
-        let last = status(&mut writer, "last_statement_at").await?;
-        at_replicas += u64::from(last != play.source()?.name);
 
         let token = token(&mut writer).await?;
         reader.query_drop(format!("SET plimsoll_timestamp = '{token}'")).await?;
@@ -39,14 +37,30 @@ async fn reads_see_writes_wherever_they_run(family: Family) -> Result<()> {
             reader.query_first(format!("SELECT {hint} COUNT(*) FROM w.t")).await?;
         ensure!(found == Some(id + 1), "a strong read is old: {found:?} after {id}");
     }
-    println!("{at_replicas} of {WRITES} reads after a write ran at a replica");
-    ensure!(at_replicas > WRITES / 2, "only {at_replicas} reads ran at a replica");
+    most_own_writes_are_read_at_replicas(&mut writer, &play.source()?.name).await?;
     let refused = reader.query_drop("SET plimsoll_consistency = 'sometimes'").await;
     ensure!(refused.is_err_and(|e| e.to_string().contains("sometimes")), "a wrong level is taken");
     one_transaction_sees_one_state(&mut writer, &mut reader).await?;
     super::own_statements::take_parameters(&router, &mut writer).await?;
     writer.query_drop("DROP DATABASE w").await?;
     play.end().await
+}
+
+/// Reads go to the source while the replicas lag, so a round may have to be repeated.
+async fn most_own_writes_are_read_at_replicas(conn: &mut Conn, source: &str) -> Result<()> {
+    const ROUND: u64 = 10;
+    conn.query_drop("CREATE TABLE w.own (id INT AUTO_INCREMENT PRIMARY KEY)").await?;
+    wait::until("most reads after a write run at a replica", SOON, async || {
+        let mut at_replicas = 0;
+        for _ in 0..ROUND {
+            conn.query_drop("INSERT INTO w.own VALUES ()").await?;
+            conn.query_drop("SELECT COUNT(*) FROM w.own").await?;
+            at_replicas += u64::from(status(conn, "last_statement_at").await? != source);
+        }
+        ensure!(at_replicas > ROUND / 2, "only {at_replicas} of {ROUND}");
+        Ok(())
+    })
+    .await
 }
 
 async fn one_transaction_sees_one_state(writer: &mut Conn, reader: &mut Conn) -> Result<()> {
