@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 use tokio::process::Command;
 
 use super::router::clients::cache;
+use crate::support::operator::SOON;
 use crate::support::playground::Router;
 use crate::support::{
     Context, Family, Playground, Result, compare, ensure, http, on_both_families, sql, wait,
@@ -101,10 +102,17 @@ async fn answers_are_typed_and_never_stale(family: Family) -> Result<()> {
 
     let token = written.token.context("a write without a token")?;
     let after = [("Plimsoll-Timestamp", token.as_str())];
-    // A replica that lags for too long would send the read to the source.
-    compare::caught_up(&play).await?;
-    let read = query(&routers[1], "SELECT * FROM shop.t", json!([]), &after).await?.ok()?;
-    ensure!(read.server.as_deref().is_some_and(|name| name != "s1"), "read at {:?}", read.server);
+    // The read goes to the source while the replicas lag.
+    let read = wait::until("a replica answers", SOON, async || {
+        let read = query(&routers[1], "SELECT * FROM shop.t", json!([]), &after).await?.ok()?;
+        ensure!(
+            read.server.as_deref().is_some_and(|name| name != "s1"),
+            "read at {:?}",
+            read.server
+        );
+        Ok(read)
+    })
+    .await?;
     let row = json!(["1", "it's ?", "1.50", 7, { "base64": "/w==" }, "2026-01-02T03:04:05.6Z"]);
     ensure!(read.body["rows"] == json!([row]), "{}", read.body);
     let types: Vec<&Value> = read.body["columns"]
