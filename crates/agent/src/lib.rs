@@ -26,6 +26,7 @@ mod peers;
 mod rejoin;
 mod replica;
 mod roles;
+mod seed;
 #[cfg(feature = "sim")]
 #[doc(hidden)]
 pub mod simulated;
@@ -68,6 +69,8 @@ pub use inquiry::{Inquiry, Readiness};
 pub use native::request::{Ask as NativeAsk, Done as NativeDone, Place as NativePlace};
 #[doc(hidden)]
 pub use rejoin::{evidence, held_tail, replay};
+#[doc(hidden)]
+pub use seed::request::request_seed;
 
 use coordinator::link;
 use coordinator::timestamp_roster::{self, Timekeeping};

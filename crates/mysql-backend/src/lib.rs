@@ -7,3 +7,5 @@ pub mod doctor;
 pub mod apply;
 pub mod verify;
 pub mod feed;
+#[doc(hidden)]
+pub mod seed;

@@ -1,0 +1,3 @@
+//! Fills a replica's server from a snapshot of another member's.
+
+pub(crate) mod request;
