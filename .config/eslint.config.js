@@ -8,4 +8,5 @@ module.exports = [
   js.configs.recommended,
   { languageOptions: { globals: globals.node }, rules: { 'no-unused-vars': ['error', { varsIgnorePattern: '^_$' }] } },
   { files: ['**/*.js'], languageOptions: { sourceType: 'commonjs' } },
+  { files: ['crates/**/*.js'], languageOptions: { sourceType: 'module', globals: globals.browser } },
 ];

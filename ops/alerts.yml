@@ -3,7 +3,7 @@
 #
 #   scrape_configs:
 #     - job_name: plimsoll
-#       authorization: { credentials_file: /etc/prometheus/plimsoll-http-token }
+#       authorization: { credentials_file: /etc/prometheus/plimsoll-read-token }
 #       static_configs:
 #         - targets: ["db1:7002", "db2:7002", "db3:7002", "db1:7101", "app1:6447"]
 

@@ -20,6 +20,7 @@ mod default_config;
 mod detach;
 mod discovery;
 mod doctor;
+mod events;
 mod explain;
 mod failure;
 mod help;
@@ -76,6 +77,7 @@ enum Command {
     Playground(playground::Args),
     Doctor(doctor::Args),
     Status(status::Args),
+    Events(events::Args),
     Tail(tail::Args),
     Replica(replica::Args),
     Adopt(adopt::Args),
@@ -139,6 +141,7 @@ fn carry_out(command: Command) -> anyhow::Result<ExitCode> {
         Command::Playground(args) => playground::run(args),
         Command::Doctor(args) => printed(doctor::run(args)),
         Command::Status(args) => printed(status::run(args)),
+        Command::Events(args) => printed(events::run(args)),
         Command::Tail(args) => printed(tail::run(args)),
         Command::Accept(args) => printed(accept::run(args)),
         Command::Adopt(args) => printed(adopt::run(args)),

@@ -390,6 +390,7 @@ impl Cluster {
         if !layout.bare {
             let file = layout.conf().join(format!("{}.toml", layout.coordinators[0].process));
             say!("try: PLIMSOLL_CONFIG={} plimsoll status", file.display());
+            say!("dashboard: http://{}/", layout.coordinators[0].http);
         }
         say!("Ctrl-C stops the cluster and, without --keep, deletes its files");
     }

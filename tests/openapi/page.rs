@@ -12,12 +12,12 @@ const INTRODUCTION: &str = "\
 The [router](#router), the [agent](#agent) and the [coordinator](#coordinator) each have their own HTTP port.
 [schemas/openapi.json](../schemas/openapi.json) describes the same routes as OpenAPI 3.1.
 
-Every route except `/healthz` and `/readyz` needs the [credentials](security.md) in `[http]`, usually `Authorization: Bearer TOKEN`,
-and can answer 400 (invalid request), 401 (missing or wrong token) or 408 (the body arrived too slowly) with an
+Every route except `/healthz`, `/readyz` and the dashboard's files needs the [credentials](security.md) in `[http]`, usually `Authorization: Bearer TOKEN`,
+and can answer 400 (invalid request), 401 (missing or wrong token), 403 (read-only token, or a cross-site request) or 408 (the body arrived too slowly) with an
 [Error](#error). A request body can have up to 2 MiB. Later versions may add routes, fields and values.
 ";
 
-/// The introduction covers this description, and the statuses 401 and 408.
+/// The introduction covers this description, and the statuses 401, 403 and 408.
 const INVALID: &str = "Invalid request.";
 
 pub fn render(roles: &[(&str, Value)], merged: &Value) -> String {
@@ -69,8 +69,9 @@ fn route(operation: &Value) -> String {
         [name, kind(&parameter["schema"]), text(&parameter["description"])]
     });
     section += &table(["Parameter", "Type", "Meaning"], parameters);
-    let responses = entries(&operation["responses"])
-        .filter(|(status, one)| !["401", "408"].contains(status) && one["description"] != INVALID);
+    let responses = entries(&operation["responses"]).filter(|(status, one)| {
+        !["401", "403", "408"].contains(status) && one["description"] != INVALID
+    });
     let responses = responses.map(|(status, response)| {
         let headers = entries(&response["headers"])
             .map(|(name, header)| format!(" Header `{name}`: {}", text(&header["description"])));

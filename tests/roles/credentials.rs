@@ -9,23 +9,23 @@ use super::process::{NAMES, Roles, SOON};
 use crate::support::http;
 use crate::support::playground::PLIMSOLL;
 
-const TOKEN: &str = "a-token-of-the-tests";
+pub(super) const TOKEN: &str = "a-token-of-the-tests";
 const NEXT: &str = "the-token-of-tomorrow";
-const RENEWED: &str = "secrets and certificates renewed";
+pub(super) const RENEWED: &str = "secrets and certificates renewed";
 const KEPT: &str = "the previous settings stay active";
 
-fn run(test: impl Future<Output = Result<()>>) {
+pub(super) fn run(test: impl Future<Output = Result<()>>) {
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
     let runtime = runtime.expect("a runtime");
     let outcome = runtime.block_on(async { tokio::time::timeout(SOON * 4, test).await });
     outcome.expect("done in time").unwrap_or_else(|error| panic!("{error:#}"));
 }
 
-async fn healthy(port: &str) -> bool {
+pub(super) async fn healthy(port: &str) -> bool {
     http::get(port, "/healthz").await.is_ok_and(|(status, _)| status == 200)
 }
 
-fn said(output: &Output) -> String {
+pub(super) fn said(output: &Output) -> String {
     let out = [output.stdout.as_slice(), output.stderr.as_slice()].concat();
     String::from_utf8_lossy(&out).into_owned()
 }

@@ -3,3 +3,4 @@
 pub mod authority;
 mod credentials;
 pub mod process;
+mod read_token;

@@ -1,4 +1,4 @@
-//! `ops/alerts.yml`: every metric of it is one that real processes show.
+//! `ops/alerts.yml` and `ops/grafana.json`: every metric in them is one that real processes show.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -7,17 +7,18 @@ use std::time::Duration;
 use crate::roles::authority::Authority;
 use crate::roles::process::Roles;
 use crate::support::ledger::Ledger;
-use crate::support::{Family, Playground, Result, ensure, http, run, wait};
+use crate::support::{Context, Family, Playground, Result, ensure, http, run, wait};
 
 #[test]
-fn every_alert_rests_on_metrics_that_exist() {
+fn alerts_and_grafana_use_metrics_that_exist() {
     run(Family::Mariadb, alerts);
 }
 
 async fn alerts(family: Family) -> Result<()> {
     let rules = Path::new(env!("CARGO_MANIFEST_DIR")).join("ops/alerts.yml");
-    let wanted = metrics_of_rules(&std::fs::read_to_string(rules)?);
+    let mut wanted = metrics_of_rules(&std::fs::read_to_string(rules)?);
     ensure!(wanted.len() > 10 && wanted.contains("plimsoll_protected"), "{wanted:?}");
+    wanted.extend(metrics_of_grafana()?);
 
     let mut found = BTreeSet::new();
     // The playground has no certificates.
@@ -74,9 +75,38 @@ fn metrics_of_rules(rules: &str) -> BTreeSet<String> {
     found
 }
 
-/// What PromQL knows by itself, and Prometheus' own metric of a scrape.
-const OTHERS: [&str; 9] =
-    ["by", "count", "histogram_quantile", "instance", "le", "predict_linear", "rate", "sum", "up"];
+/// Every metric in a panel's queries and in the query for the scrape job.
+fn metrics_of_grafana() -> Result<BTreeSet<String>> {
+    let dashboard: serde_json::Value =
+        serde_json::from_str(include_str!("../../ops/grafana.json"))?;
+    let job = dashboard["templating"]["list"][1]["query"].as_str().context("no job variable")?;
+    let mut found = metrics_of_expression(job);
+    for panel in dashboard["panels"].as_array().context("no panels")? {
+        for target in panel["targets"].as_array().context("a panel without queries")? {
+            let metrics = metrics_of_expression(target["expr"].as_str().unwrap_or_default());
+            ensure!(!metrics.is_empty(), "no metric in {target}");
+            found.extend(metrics);
+        }
+    }
+    Ok(found)
+}
+
+/// Words of PromQL and Grafana, labels, and Prometheus' own metric of a scrape.
+const OTHERS: [&str; 13] = [
+    "by",
+    "count",
+    "histogram_quantile",
+    "instance",
+    "job",
+    "label_values",
+    "le",
+    "max",
+    "member",
+    "predict_linear",
+    "rate",
+    "sum",
+    "up",
+];
 
 /// Identifiers that are neither labels, nor in quotes, nor units of a number, nor known words.
 fn metrics_of_expression(text: &str) -> BTreeSet<String> {

@@ -57,6 +57,7 @@ async fn leads(play: &Playground, before: &str) -> Result<String> {
 async fn finishes(family: Family) -> Result<()> {
     let (play, ledger) = started(family, "3").await?;
     let first = leads(&play, "").await?;
+    let first_at = play.coordinator()?;
     play.signal("etcd-1", Signal::Kill).await?;
     play.signal("s1", Signal::Kill).await?;
     wait::until("a successor is named", SOON, async || {
@@ -71,6 +72,13 @@ async fn finishes(family: Family) -> Result<()> {
     let second = leads(&play, &first).await?;
     println!("{first} named the successor, {second} went on");
     succeeded(&play, "s1").await?;
+    wait::until("the history continues under the next leader", SOON, async || {
+        let history = verb(&play, &["events"]).await?;
+        ensure!(history.contains(&format!("{first_at} is the leader")), "{history}");
+        ensure!(history.matches("failover from s1").count() == 1, "{history}");
+        Ok(())
+    })
+    .await?;
     for name in ["s1", &first, "etcd-1"] {
         play.restart(name).await.with_context(|| format!("restart {name}"))?;
     }

@@ -14,6 +14,7 @@ mod compose;
 mod connections;
 mod coordinators;
 mod coverage;
+mod dashboard;
 mod ddl;
 mod doctor;
 mod doctor_safety;

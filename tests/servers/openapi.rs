@@ -180,6 +180,20 @@ async fn ask_coordinator(client: &mut Client, play: &Playground, token: &str) ->
         wait::until(request, operator::SOON, async || client.expect(&at, request, &none, status))
             .await?;
     }
+    for (request, name, status) in [
+        ("get /", "", 200),
+        ("get /dashboard/{name}", "main.js", 200),
+        ("get /dashboard/{name}", "..%2Fmod.rs", 404),
+        ("get /v1/access", "", 200),
+        ("get /v1/activity", "", 200),
+        ("get /v1/events?limit=2", "", 200),
+        ("get /v1/events?limit=-1", "", 400),
+        ("get /v1/explain/{name}", "PLM401", 200),
+        ("get /v1/explain/{name}", "PLM000", 404),
+    ] {
+        let (found, body) = client.send(&at, request, name, &none)?;
+        ensure!(found == status, "{request} with {name}: {found}: {body}");
+    }
     for request in ["get /v1/promote", "post /v1/quorum/degrade"] {
         client.send(&at, request, "", &none)?;
     }

@@ -13,6 +13,8 @@ use plimsoll_replication::report::{Details, Mark, MemberRole, Report};
 use tokio::time::Instant;
 use wal::{Incarnation, LogPoint, Lsn};
 
+use crate::activity::Activity;
+
 /// A member whose newest report is older is not counted on: five reports are missing.
 pub const FRESH_FOR: Duration = Duration::from_secs(1);
 
@@ -68,6 +70,10 @@ pub struct Board {
     reached: Option<(Instant, bool)>,
     /// What keeps a dead source from being followed.
     trouble: Option<Coded>,
+    /// For the event history: when the last change of source was decided (`Accession::at`), and why.
+    pub(crate) cause: Option<(i64, String)>,
+    /// Recent commit rate and latency.
+    pub(crate) activity: Activity,
 }
 
 /// A member that has not said by then whether it reaches a doubted server will not.

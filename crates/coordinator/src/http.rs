@@ -9,6 +9,7 @@
 //! Of several coordinators one answers; the others refuse, and name it as `leader`.
 //! Bodies are bounded; connections and who may ask are [`plimsoll_node::http`]'s.
 
+mod dashboard;
 pub(crate) mod openapi;
 
 use std::ops::Deref;
@@ -43,6 +44,7 @@ use super::engine::{Finalizing, Member, Replacing, Switching, Wanted};
 use super::failover::choose::{self, Candidate};
 use super::failover::forced::{self, Outlook};
 use super::failover::veto;
+use super::history;
 use super::metrics::Metrics;
 use super::picture::Picture;
 use super::routing;
@@ -64,6 +66,7 @@ pub(super) struct Api {
     turn: AtomicUsize,
     /// Another server takes over by itself.
     automatic: bool,
+    history: watch::Receiver<history::Current>,
 }
 
 impl Api {
@@ -73,9 +76,10 @@ impl Api {
         automatic: bool,
         seats: watch::Receiver<Seat>,
         doors: Doors,
+        history: watch::Receiver<history::Current>,
     ) -> Api {
         let (metrics, turn) = (Metrics::new(), AtomicUsize::new(0));
-        Api { name, seats, doors, metrics, turn, automatic }
+        Api { name, seats, doors, metrics, turn, automatic, history }
     }
 }
 
@@ -135,6 +139,7 @@ pub(super) async fn serve(
     stop: CancellationToken,
 ) -> std::io::Result<()> {
     let router = Router::new()
+        .merge(dashboard::routes())
         .route("/v1/status", get(get_status))
         .route("/v1/replica", get(get_replica))
         .route("/v1/throttle", get(get_throttle))

@@ -8,12 +8,15 @@
 //! commit waits for this part: without a coordinator all goes on but new epochs, promotions and changes of
 //! members. Does not: count votes of a running epoch (the shipper does), or log in to servers.
 
+mod activity;
 mod agents;
 mod board;
 mod core;
+mod dashboard;
 mod delays;
 pub mod engine;
 mod failover;
+mod history;
 mod http;
 mod metrics;
 mod picture;
@@ -34,6 +37,8 @@ mod tests;
 
 pub use failover::choose::{Candidate, lines as successor_lines};
 pub use failover::forced::Outlook;
+#[doc(hidden)]
+pub use history::HistoryEvent;
 #[doc(hidden)]
 pub use http::openapi::describe;
 pub use recover::recover;

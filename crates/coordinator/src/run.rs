@@ -28,7 +28,7 @@ use super::failover::Patience;
 use super::http::{self, Api};
 use super::seat::{Seat, Tenure, Term};
 use super::store::{Configured, DocumentStore, Error, Lease};
-use super::{agents, core};
+use super::{agents, core, history};
 
 /// How long the parts may take to end after the stop.
 const STOP_WITHIN: Duration = Duration::from_secs(5);
@@ -123,7 +123,14 @@ impl Coordinator {
         let (seat, seats) = watch::channel(Seat::Begins);
         let doors = Doors { identity, http: Some(door.clone()) };
         let automatic = config.promote == Promote::Auto;
-        let api = Api::new(config.cluster.name.clone(), automatic, seats.clone(), doors.clone());
+        let (recorded, events) = watch::channel(None);
+        let name = config.cluster.name.clone();
+        let api = Api::new(name, automatic, seats.clone(), doors.clone(), events);
+        let recording = history::record(store.clone(), seats.clone(), recorded, parts.clone());
+        tasks.spawn(async move {
+            recording.await;
+            Ok(())
+        });
         let token = parts.clone();
         tasks.spawn(async move {
             doors.follow(renewals, token).await;

@@ -51,6 +51,9 @@ impl<S: DocumentStore> Core<S> {
                 Act::Promote { to, why, ranking } => {
                     warn!(code = %Code::PROMOTED, %to, why, ranking = ranking.join("; "),
                         "promoting another source");
+                    // Without "the source NAME is considered failed".
+                    let cause = why.split_once(": ").map_or(&*why, |(_, cause)| cause);
+                    self.board.lock().cause = Some((wall, cause.to_owned()));
                     let event = Event::Succeeds { to, now: wall };
                     self.handle(event, Answering::Nobody).await?;
                 }
@@ -62,6 +65,7 @@ impl<S: DocumentStore> Core<S> {
                 }
                 Act::Move { to, why } => {
                     info!(%to, why, "starting a switchover");
+                    self.board.lock().cause = Some((wall, why));
                     let event = Event::AsksSwitchover { asker: Asker(0), to, now: wall };
                     self.handle(event, Answering::Nobody).await?;
                 }
@@ -111,6 +115,7 @@ impl<S: DocumentStore> Core<S> {
             return Ok(());
         };
         let to = wanted.member.clone();
+        self.board.lock().cause = Some((wall, "requested by an operator".to_owned()));
         if dead {
             if let Some(veto) = self.veto() {
                 let _ = answer.send(Switching::Refused(veto));

@@ -37,6 +37,9 @@ pub const ARCHIVE_READ: &str = "plimsoll_archive_read_bytes_total";
 pub const LOG_FSYNC: &str = "plimsoll_log_fsync_seconds";
 /// Histogram, at the source: from shipped to released.
 pub const COMMIT: &str = "plimsoll_commit_seconds";
+/// At the source: transactions that the quorum has confirmed.
+#[doc(hidden)]
+pub const TRANSACTIONS: &str = "plimsoll_transactions_total";
 /// Committed up to here, as this member knows.
 pub const COMMIT_LSN: &str = "plimsoll_commit_lsn";
 /// In this member's server up to here.

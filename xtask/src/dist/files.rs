@@ -10,9 +10,10 @@ use super::{capture, licenses};
 use crate::cargo;
 
 /// Files and directories of the repository, and where they go.
-const COPIED: [(&str, &str); 8] = [
+const COPIED: [(&str, &str); 9] = [
     ("ops/systemd", "lib/systemd/system"),
     ("ops/alerts.yml", "share/plimsoll/alerts.yml"),
+    ("ops/grafana.json", "share/plimsoll/grafana.json"),
     ("README.md", "share/doc/plimsoll/README.md"),
     ("CHANGELOG.md", "share/doc/plimsoll/CHANGELOG.md"),
     ("LICENSE-APACHE", "share/doc/plimsoll/LICENSE-APACHE"),

@@ -46,7 +46,7 @@ pub fn install(cache: &Path) -> Result<()> {
     {
         once(cache, name, &libraries.join("\n"), |place, log| python(place, log, libraries))?;
     }
-    once(cache, "node", &NODE.map(|(_, text)| text).concat(), node)
+    once(cache, "node", &NODE.map(|(_, text)| text).concat(), |place, log| node(place, log, &NODE))
 }
 
 /// Has `make` fill a folder, if it does not hold what is `wanted`.
@@ -76,12 +76,12 @@ pub(super) fn python(place: &Path, log: &Path, libraries: &[&str]) -> Result<()>
     run_quietly(&mut fetch, log).context("cannot fetch Python's libraries")
 }
 
-fn node(place: &Path, log: &Path) -> Result<()> {
+pub(super) fn node(place: &Path, log: &Path, files: &[(&str, &str)]) -> Result<()> {
     if output_of("npm", &["--version"]).is_none() {
         bail!("this machine has node, but no npm beside it; install the npm that belongs to it");
     }
     std::fs::create_dir_all(place)?;
-    for (name, text) in NODE {
+    for (name, text) in files {
         std::fs::write(place.join(name), text)?;
     }
     let mut fetch = Command::new("npm");

@@ -5,6 +5,7 @@
 //! missing, says what it does, and never leaves a system-wide server running that it started.
 
 pub mod apt;
+pub mod browser;
 pub mod examples;
 pub mod drivers;
 mod libraries;
@@ -93,9 +94,14 @@ pub fn install(mysql: Mysql) -> Result<()> {
     }
     wanted.extend(distribution.tools_for_mysql());
     wanted.extend(libraries::node_packages());
+    // Ubuntu has Chromium only as a snap.
+    if distribution == Distribution::Debian && !browser::has_chromium() {
+        wanted.extend(["chromium", "fonts-dejavu-core"]);
+    }
     install_packages(&wanted)?;
     distribution.install_mysql()?;
     examples::install()?;
+    browser::install_driver()?;
     libraries::install(&cache_dir()?)
 }
 

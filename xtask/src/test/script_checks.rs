@@ -1,10 +1,11 @@
-//! Type checks of the Python and JavaScript in `examples/`, and lints of all JavaScript.
+//! Type checks of the Python and JavaScript in `examples/` and of the dashboard, and lints of all JavaScript.
 
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
 
 use crate::cargo;
+use crate::servers::browser;
 use crate::servers::examples::{self, Installed};
 use crate::shell::in_parallel;
 
@@ -21,22 +22,28 @@ pub fn run() -> Result<()> {
         Ok(())
     };
     let python = ["--strict", "examples/python", "examples/two_services.py"];
-    let lint = ["--config=.config/eslint.config.js", ".config", "examples", "tests"];
+    let lint = ["--config=.config/eslint.config.js", ".config", "crates", "examples", "tests"];
     in_parallel(
         || check(python_bin.join("mypy"), &python),
         || {
             check(node_modules.join(".bin/eslint"), &lint)?;
-            let project = write_tsconfig(&node_modules)?;
-            check(node_modules.join(".bin/tsc"), &["--project", &project.to_string_lossy()])
+            let tsc = || node_modules.join(".bin/tsc");
+            check(tsc(), &["--project", ".config/tsconfig.dashboard.json"])?;
+            let project = write_tsconfig(&node_modules, &browser::install_driver()?)?;
+            check(tsc(), &["--project", &project.to_string_lossy()])
         },
     )
 }
 
-/// tsc ignores `NODE_PATH`. This extends the example's configuration with the packages in the cache.
-fn write_tsconfig(node_modules: &Path) -> Result<PathBuf> {
+/// tsc ignores `NODE_PATH`. This extends the example's configuration with the packages in the cache, and
+/// with the dashboard's test.
+fn write_tsconfig(node_modules: &Path, browser_modules: &Path) -> Result<PathBuf> {
+    let modules = ["./node_modules/@types/*", "./node_modules/*"].map(PathBuf::from);
+    let modules = [&modules[..], &[browser_modules.join("*")]].concat();
     let config = serde_json::json!({
         "extends": cargo::workspace().join("examples/node/tsconfig.json"),
-        "compilerOptions": { "paths": { "*": ["./node_modules/@types/*", "./node_modules/*"] } },
+        "compilerOptions": { "paths": { "*": modules } },
+        "files": [cargo::workspace().join("tests/servers/dashboard/browser.js")],
     });
     let path = node_modules.with_file_name("tsconfig.json");
     std::fs::write(&path, config.to_string())

@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use crate::servers::browser;
 use crate::servers::versions::Unavailable;
 use crate::shell::output_of;
 
@@ -50,5 +51,9 @@ pub fn find(unavailable: &[Unavailable], has_compose: bool) -> Vec<Skip> {
         reason: "these need `docker compose`, or micromamba, mamba or conda on PATH to install it"
             .to_owned(),
     });
-    denied.chain(versions).chain(compose).collect()
+    let dashboard = (!browser::has_chromium()).then(|| Skip {
+        tests: "servers::dashboard::".to_owned(),
+        reason: "this needs chromium or google-chrome on PATH".to_owned(),
+    });
+    denied.chain(versions).chain(compose).chain(dashboard).collect()
 }

@@ -56,7 +56,9 @@ fn report(parts: &CoordinatorParts) -> Report {
     let writable = state.role == MemberRole::Source && state.serving;
     let log_stalled =
         writable && parts.shared.let_go().at.is_some_and(|at| at.elapsed() >= FRESH_FOR);
+    let totals = (state.role == MemberRole::Source).then(|| parts.shared.let_go().totals);
     parts.link.details(|details| {
+        details.totals = totals;
         details.findings.clone_from(&state.eligibility.reasons);
         details.locked.clone_from(&state.locked);
         (details.log_stalled, details.dump_lost) =

@@ -29,8 +29,8 @@ const PATIENCE: Duration = Duration::from_secs(1);
 
 /// What the stamping half tells the counting half, in order.
 pub(crate) enum FromStamper {
-    /// A frame goes to the log and the members.
-    Shipped(Shipped),
+    /// A frame goes to the log and the members. It completes so many transactions.
+    Shipped(Shipped, u64),
     /// The tail is connected: acknowledge there from now on, what was released before too.
     Connection(AckSender),
     /// The dump connection is being replaced: close its sending half.
@@ -77,11 +77,12 @@ pub(crate) struct Counter {
     await_release: Vec<(Lsn, oneshot::Sender<()>)>,
     tail: Option<Lsn>,
     repeat: bool,
-    /// Frames by their last record, and when they were handed to the members.
-    shipped_at: VecDeque<(Lsn, Instant)>,
+    /// Frames by their last record, when they were handed to the members, and their transactions.
+    shipped_at: VecDeque<(Lsn, Instant, u64)>,
     /// A verification takes it while nothing may become visible at the source.
     acks: Arc<Mutex<()>>,
     commit_seconds: metrics::Histogram,
+    transactions: metrics::Counter,
 }
 
 impl Counter {
@@ -111,6 +112,7 @@ impl Counter {
             shipped_at: VecDeque::new(),
             acks: parts.acks.clone(),
             commit_seconds: metrics::histogram!(plimsoll_node::metrics::COMMIT),
+            transactions: metrics::counter!(plimsoll_node::metrics::TRANSACTIONS),
         };
         (counter, watched)
     }
@@ -164,9 +166,9 @@ impl Counter {
 
     fn told(&mut self, told: FromStamper) {
         match told {
-            FromStamper::Shipped(shipped) => {
+            FromStamper::Shipped(shipped, transactions) => {
                 self.tail = Some(shipped.last);
-                self.shipped_at.push_back((shipped.last, Instant::now()));
+                self.shipped_at.push_back((shipped.last, Instant::now(), transactions));
                 self.acknowledger.shipped(shipped);
             }
             FromStamper::Connection(ack) => {
@@ -232,8 +234,13 @@ impl Counter {
         let Some(release) = self.tracker.release() else { return Ok(()) };
         let acks = self.acks.clone();
         let _open = acks.lock().await;
-        while let Some((_, since)) = self.shipped_at.pop_front_if(|(lsn, _)| *lsn <= release) {
-            self.commit_seconds.record(since.elapsed());
+        while let Some((_, since, count)) =
+            self.shipped_at.pop_front_if(|(lsn, ..)| *lsn <= release)
+        {
+            let waited = since.elapsed();
+            self.commit_seconds.record(waited);
+            self.transactions.increment(count);
+            self.shared.let_go().totals.add(count, waited);
         }
         let newest = self.acknowledger.release(release);
         if let Some((lsn, timestamp)) = self.acknowledger.released() {

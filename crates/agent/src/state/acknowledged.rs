@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use plimsoll_replication::report::CommitTotals;
 use schemars::JsonSchema;
 use serde::{Serialize, Serializer};
 use tokio::time::Instant;
@@ -30,6 +31,9 @@ pub(crate) struct LetGo {
     /// The server reads no ACKs now, so they would only fill the socket.
     #[serde(skip)]
     pub semi_sync_off: bool,
+    /// For the dashboard's charts.
+    #[serde(skip)]
+    pub totals: CommitTotals,
 }
 
 /// Three heartbeats are missing.

@@ -18,7 +18,8 @@ use crate::routing::{self, Nearest, NoRoute};
 use crate::status::{Extras, MemberExtras, MemberStatus, Mode, Status};
 use crate::throttle::Throttle;
 
-const STANDBY: (u16, &str) = (503, "This coordinator is not the leader, or is stopping.");
+pub(super) const STANDBY: (u16, &str) =
+    (503, "This coordinator is not the leader, or is stopping.");
 const BOOTSTRAP: (u16, &str) = (503, "Or the cluster is still being set up.");
 const MEMBER: &str = "The member's name.";
 const TO: &str = "The member to promote. Default: the best candidate.";
@@ -27,6 +28,7 @@ const TO: &str = "The member to promote. Default: the best candidate.";
 pub fn describe() -> Value {
     let mut api = Api::new("coordinator");
     monitoring(&mut api);
+    super::dashboard::describe(&mut api);
     membership(&mut api);
     quorum(&mut api);
     failover(&mut api);
@@ -36,12 +38,13 @@ pub fn describe() -> Value {
     failover_wording(&mut api);
     api.finish(
         "Cluster status and administration, at `coordinator.http`. A standby coordinator serves only \
-         `/healthz` and `/metrics`; elsewhere it answers 503 and names the `leader`.",
+         `/healthz`, `/metrics`, `/v1/access`, `/v1/explain` and the dashboard's files; \
+         elsewhere it answers 503 and names the `leader`.",
     )
 }
 
 /// Axum rejects a query string that does not parse, in plain text.
-fn parsed(route: Route<'_>) -> Route<'_> {
+pub(super) fn parsed(route: Route<'_>) -> Route<'_> {
     route.text(400, "text/plain", "")
 }
 

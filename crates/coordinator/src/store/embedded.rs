@@ -45,6 +45,11 @@ impl EmbeddedStore {
         Ok(EmbeddedStore { database, path })
     }
 
+    /// Another file in the store's directory.
+    pub(super) fn beside(&self, name: &str) -> PathBuf {
+        self.path.with_file_name(name)
+    }
+
     fn read(&self) -> Result<Option<(Revision, Document)>, Error> {
         let failed = |error: redb::Error| database_error("read", &self.path, error);
         let transaction = self.database.begin_read().map_err(|error| failed(error.into()))?;

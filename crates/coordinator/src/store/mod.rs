@@ -10,6 +10,7 @@
 mod document;
 mod embedded;
 mod etcd;
+mod history;
 
 use std::future::Future;
 use std::path::PathBuf;

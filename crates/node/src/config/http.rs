@@ -32,6 +32,11 @@ pub struct HttpTls {
 }
 
 impl HttpAccess {
+    /// The tokens of `read_token_file` or `read_token_env`.
+    pub(crate) fn read_tokens(&self) -> &[Secret] {
+        self.tokens.first().map_or(&[], |first| &first.read_tokens)
+    }
+
     fn is_open(&self) -> bool {
         let mutual = self.tls.as_ref().is_some_and(|tls| tls.client_ca.is_some());
         self.tokens.is_empty() && !mutual
@@ -47,16 +52,22 @@ pub(super) fn validate(raw: RawHttp, files: &Files) -> Result<HttpAccess, Fault>
         ca: tls.ca.or(tls.client_ca).map(|ca| files.path(ca)),
     });
     let key = if raw.token_env.is_some() { "http.token_env" } else { "http.token_file" };
-    let tokens = match (raw.token_file, raw.token_env) {
-        (None, None) => Vec::new(),
-        (file, env) => at(key, files.secrets(file, env, ("token_file", "token_env")))?,
-    };
-    // A token cannot contain invisible characters, so removing them changes no valid token.
-    let tokens: Vec<Secret> = tokens.iter().map(Secret::cleaned).collect();
-    at(key, tokens.iter().try_for_each(check_length))?;
-    let legal = |token: &Secret| token.reveal().bytes().all(|byte| byte.is_ascii_graphic());
-    if !tokens.iter().all(legal) {
-        return at(key, Err(Problem::TokenLetters));
+    let names = ("token_file", "token_env");
+    let mut tokens = at(key, load_tokens(raw.token_file, raw.token_env, names, files))?;
+    let from_env = raw.read_token_env.is_some();
+    let key = if from_env { "http.read_token_env" } else { "http.read_token_file" };
+    let names = ("read_token_file", "read_token_env");
+    let read_tokens = at(key, load_tokens(raw.read_token_file, raw.read_token_env, names, files))?;
+    if read_tokens.iter().any(|token| tokens.contains(token)) {
+        return at(key, Err(Problem::Twice("the token of token_file or token_env".to_owned())));
+    }
+    match tokens.first_mut() {
+        Some(first) => first.read_tokens = read_tokens.into(),
+        None if read_tokens.is_empty() => {}
+        None => {
+            let fix = "a read-only token needs a full token too: set token_file or token_env";
+            return at("http.token_file", Err(Problem::Empty(fix)));
+        }
     }
     let access = HttpAccess { tokens, tls };
     match (access.is_open(), raw.open) {
@@ -64,6 +75,23 @@ pub(super) fn validate(raw: RawHttp, files: &Files) -> Result<HttpAccess, Fault>
         (false, true) => at("http.open", Err(Problem::OpenWithCredential)),
         _ => Ok(access),
     }
+}
+
+fn load_tokens(
+    file: Option<PathBuf>,
+    env: Option<String>,
+    names: (&'static str, &'static str),
+    files: &Files,
+) -> Result<Vec<Secret>, Problem> {
+    if file.is_none() && env.is_none() {
+        return Ok(Vec::new());
+    }
+    // A token cannot contain invisible characters, so removing them changes no valid token.
+    let tokens: Vec<Secret> =
+        files.secrets(file, env, names)?.iter().map(Secret::cleaned).collect();
+    tokens.iter().try_for_each(check_length)?;
+    let legal = |token: &Secret| token.reveal().bytes().all(|byte| byte.is_ascii_graphic());
+    if tokens.iter().all(legal) { Ok(tokens) } else { Err(Problem::TokenLetters) }
 }
 
 /// A role with an HTTP port needs the table, and an open one a loopback address.

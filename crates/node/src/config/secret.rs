@@ -14,12 +14,15 @@ pub struct Secret {
     /// The Unix socket that this password is for. It belongs in [`super::ServerConfig`], but programs
     /// construct that struct with a literal, so it cannot gain a field.
     pub(super) socket: Option<Box<LocalSocket>>,
+    /// On the first HTTP token: the read-only tokens. They are here for the same reason, and not in
+    /// [`super::HttpAccess::tokens`], where a program would take them for full tokens.
+    pub(super) read_tokens: Box<[Secret]>,
 }
 
 impl Secret {
     /// Wraps the text.
     pub fn new(text: impl Into<String>) -> Secret {
-        Secret { text: text.into(), socket: None }
+        Secret { text: text.into(), socket: None, read_tokens: Box::default() }
     }
 
     /// The text itself, for the one place that needs it.

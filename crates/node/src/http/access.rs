@@ -11,10 +11,24 @@ use ring::rand::SystemRandom;
 use rustls::ServerConfig;
 use rustls::crypto::ring::default_provider;
 use rustls::server::WebPkiClientVerifier;
+use schemars::JsonSchema;
+use serde::Serialize;
 
 use super::Error;
+use super::cross_site::Proof;
 use crate::certificate::{self, Expiry};
 use crate::config::{HttpAccess, HttpTls, Secret};
+
+/// What the request's credentials allow.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+#[doc(hidden)]
+pub enum Access {
+    /// Every route.
+    Full,
+    /// Status and metrics only.
+    ReadOnly,
+}
 
 /// What a request must show, as of now. Clones are one door.
 #[derive(Clone)]
@@ -23,6 +37,7 @@ pub struct Door(Arc<RwLock<Arc<Keys>>>);
 /// One state of the door: what was read at the start, or at a renewal.
 pub struct Keys {
     tokens: Option<Tokens>,
+    read_tokens: Tokens,
     tls: Option<Arc<ServerConfig>>,
     expiries: Vec<Expiry>,
 }
@@ -60,12 +75,19 @@ impl Door {
         self.keys().tls.clone()
     }
 
-    /// Whether a request with these headers may be answered. A client's certificate was already
-    /// demanded by the TLS handshake.
-    pub(super) fn admits(&self, headers: &HeaderMap) -> bool {
-        match &self.keys().tokens {
-            None => true,
-            Some(tokens) => shown(headers).is_some_and(|token| tokens.know(&token)),
+    /// What a request with these headers may do; `None`: nothing. The TLS handshake has already checked
+    /// the client's certificate.
+    pub(super) fn admits(&self, headers: &HeaderMap) -> Option<(Access, Proof)> {
+        let keys = self.keys();
+        let Some(tokens) = &keys.tokens else {
+            let proof = if keys.tls.is_some() { Proof::Ambient } else { Proof::None };
+            return Some((Access::Full, proof));
+        };
+        let (token, proof) = shown(headers)?;
+        match (tokens.know(&token), keys.read_tokens.know(&token)) {
+            (true, _) => Some((Access::Full, proof)),
+            (false, true) => Some((Access::ReadOnly, proof)),
+            (false, false) => None,
         }
     }
 
@@ -78,14 +100,15 @@ impl Keys {
     fn load(access: &HttpAccess) -> Result<Keys, Error> {
         let tokens =
             (!access.tokens.is_empty()).then(|| Tokens::new(&access.tokens)).transpose()?;
+        let read_tokens = Tokens::new(access.read_tokens())?;
         let Some(tls) = &access.tls else {
-            return Ok(Keys { tokens, tls: None, expiries: Vec::new() });
+            return Ok(Keys { tokens, read_tokens, tls: None, expiries: Vec::new() });
         };
         let mut expiries = vec![certificate::expiry("http.tls.cert", &tls.cert)?];
         if let Some(ca) = &tls.client_ca {
             expiries.push(certificate::expiry("http.tls.client_ca", ca)?);
         }
-        Ok(Keys { tokens, tls: Some(Arc::new(server_config(tls)?)), expiries })
+        Ok(Keys { tokens, read_tokens, tls: Some(Arc::new(server_config(tls)?)), expiries })
     }
 }
 
@@ -135,14 +158,14 @@ impl Tokens {
 
 /// The token as bearer (RFC 6750), or as password of any user (RFC 7617): gh-ost and load balancers can
 /// be given a URL with a password, but no header.
-fn shown(headers: &HeaderMap) -> Option<Vec<u8>> {
+fn shown(headers: &HeaderMap) -> Option<(Vec<u8>, Proof)> {
     let value = headers.get(AUTHORIZATION)?.as_bytes();
     let (scheme, rest) = value.split_at(value.iter().position(|byte| *byte == b' ')?);
     let rest = rest.trim_ascii();
     if scheme.eq_ignore_ascii_case(b"bearer") {
-        return Some(rest.to_vec());
+        return Some((rest.to_vec(), Proof::Bearer));
     }
     let pair = scheme.eq_ignore_ascii_case(b"basic").then(|| STANDARD.decode(rest).ok())??;
     let colon = pair.iter().position(|byte| *byte == b':')?;
-    pair.get(colon + 1..).map(<[u8]>::to_vec)
+    Some((pair.get(colon + 1..)?.to_vec(), Proof::Ambient))
 }

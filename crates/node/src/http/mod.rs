@@ -2,23 +2,27 @@
 //!
 //! In: `[http]` of the configuration, a router. Out: a served port; for the verbs, answers.
 //!
-//! Invariants: nothing but `/healthz` and `/readyz` is answered to a request without the credential that the
-//! configuration asks for; tokens are compared in constant time. Connections are bounded in number, and
+//! Invariants: nothing but `/healthz`, `/readyz` and the dashboard's static files is answered to a request
+//! without the credential that the configuration asks for; tokens are compared in constant time. Connections are bounded in number, and
 //! closed when nothing moves on them while no request is under way: a stranger holds no place.
 //! Credentials and certificates can be renewed while connections live on.
 //!
-//! Does not: know any path, or tell one holder of the credential from another.
+//! [`read_only`] limits the read-only token, and [`cross_site`] protects against other sites' pages.
 
 mod access;
 mod client;
+mod cross_site;
 mod error;
 mod listener;
+mod read_only;
 mod serve;
 mod throttle;
 
 #[cfg(test)]
 mod tests;
 
+#[doc(hidden)]
+pub use access::Access;
 pub use access::Door;
 pub use client::{Answer, Client, Credentials, Stream, client_tls};
 pub use error::Error;

@@ -16,11 +16,13 @@ use serde_json::json;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-use super::{BoundedListener, Door};
-use crate::explain::Code;
+use super::{Access, BoundedListener, Door, cross_site, read_only};
+use crate::explain::{Code, Coded};
 
-/// They tell a load balancer whether the process lives and is ready, and nothing else: open to everybody.
-const OPEN: [&str; 2] = ["/healthz", "/readyz"];
+/// Health checks, and the dashboard's static files. They say nothing about the cluster.
+fn is_public(path: &str) -> bool {
+    matches!(path, "/healthz" | "/readyz" | "/") || path.starts_with("/dashboard/")
+}
 
 /// Bytes of a request's body: a few words of JSON, or a key of a table in a verification.
 const BODY_MAX: usize = 2 << 20;
@@ -100,20 +102,32 @@ async fn admit(
     mut request: Request,
     next: Next,
 ) -> Response {
-    if !OPEN.contains(&request.uri().path()) && !door.admits(request.headers()) {
-        let text = "missing or wrong HTTP token: send Authorization: Bearer TOKEN with the token in [http] \
-         token_file; `plimsoll` subcommands take --token-file or PLIMSOLL_HTTP_TOKEN";
-        let challenge = [(header::WWW_AUTHENTICATE, "Bearer realm=\"plimsoll\"")];
-        let body = Json(json!({ "error": text, "code": Code::HTTP_CREDENTIAL }));
-        return (StatusCode::UNAUTHORIZED, challenge, body).into_response();
-    }
+    let access = match authorize(&door, &request) {
+        Ok(access) => access,
+        Err(Coded { code, text }) => {
+            let body = Json(json!({ "error": text, "code": code }));
+            if code != Code::HTTP_CREDENTIAL {
+                return (StatusCode::FORBIDDEN, body).into_response();
+            }
+            // Never Basic: a browser would prompt for it, and then send it with other sites' requests.
+            let challenge = [(header::WWW_AUTHENTICATE, "Bearer realm=\"plimsoll\"")];
+            return (StatusCode::UNAUTHORIZED, challenge, body).into_response();
+        }
+    };
+    request.extensions_mut().insert(access);
     let busy = Arc::new(under_way.one());
     request.extensions_mut().insert(Arc::clone(&busy));
     // Here, so that no handler waits for a body that comes byte by byte, or never.
     let (head, body) = request.into_parts();
     let late = || format!("the request body did not arrive within {} s", patience.as_secs());
     let (status, error) = match timeout(patience, to_bytes(body, BODY_MAX)).await {
-        Ok(Ok(body)) => return next.run(Request::from_parts(head, body.into())).await,
+        Ok(Ok(body)) => {
+            let response = next.run(Request::from_parts(head, body.into())).await;
+            return match access {
+                Access::Full => response,
+                Access::ReadOnly => read_only::redacted(response).await,
+            };
+        }
         Ok(Err(error)) => {
             let limit = BODY_MAX >> 20;
             let error = format!("cannot read the request body (at most {limit} MiB): {error}");
@@ -122,4 +136,25 @@ async fn admit(
         Err(_) => (StatusCode::REQUEST_TIMEOUT, late()),
     };
     (status, Json(json!({ "error": error, "code": Code::HTTP_REQUEST }))).into_response()
+}
+
+fn authorize(door: &Door, request: &Request) -> Result<Access, Coded> {
+    let path = request.uri().path();
+    if is_public(path) {
+        return Ok(Access::ReadOnly);
+    }
+    let Some((access, proof)) = door.admits(request.headers()) else {
+        let text = "missing or wrong HTTP token: send Authorization: Bearer TOKEN with the token in [http] \
+         token_file; `plimsoll` subcommands take --token-file or PLIMSOLL_HTTP_TOKEN";
+        return Err(Coded::new(Code::HTTP_CREDENTIAL, text));
+    };
+    let only_reads = read_only::allows(request.method(), path);
+    if let Some(reason) = cross_site::refusal(request.headers(), proof, only_reads) {
+        return Err(Coded::new(Code::CROSS_SITE, reason));
+    }
+    if access == Access::ReadOnly && !only_reads {
+        let text = "the read-only token allows only status and metrics: use the token in [http] token_file";
+        return Err(Coded::new(Code::READ_ONLY_TOKEN, text));
+    }
+    Ok(access)
 }

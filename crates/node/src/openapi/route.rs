@@ -34,6 +34,7 @@ impl Route<'_> {
         let errors = [
             (400, "Invalid request."),
             (401, "The token is missing or wrong."),
+            (403, "The token is read-only, or a browser sent the request for another site."),
             (408, "The request body did not arrive in time."),
         ];
         let challenge = json!({ "type": "string" });

@@ -36,6 +36,27 @@ pub struct Details {
     pub event_scheduler: Option<bool>,
     /// The address of the doubted source (`View::doubted`), and what a login there has shown.
     pub probe: Option<(String, Probe)>,
+    /// At the source: its commits so far.
+    pub totals: Option<CommitTotals>,
+}
+
+/// Counters from which the coordinator derives commit rate and latency. They restart with the source role.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[doc(hidden)]
+pub struct CommitTotals {
+    /// Transactions that the quorum has confirmed.
+    pub transactions: u64,
+    /// The sum of their times from shipping to confirmation, in microseconds.
+    pub wait_us: u64,
+}
+
+impl CommitTotals {
+    /// Counts `transactions` that each waited so long.
+    pub fn add(&mut self, transactions: u64, waited: std::time::Duration) {
+        let waited = u64::try_from(waited.as_micros()).unwrap_or(u64::MAX);
+        self.transactions = self.transactions.saturating_add(transactions);
+        self.wait_us = self.wait_us.saturating_add(waited.saturating_mul(transactions));
+    }
 }
 
 /// Whether the log has everything that the source's clients heard OK for.

@@ -80,9 +80,12 @@ impl Reign<'_> {
         // Before they can be acknowledged: routers are sent their GTIDs at that moment.
         self.parts.freshness.names.add(timestamps::named(&bodies, &timestamps, self.before));
         let mut last = self.before.map_or(Lsn::FIRST, |point| point.lsn);
+        let commits = |body: &&Body| matches!(body, Body::Transaction(_) | Body::ChunkEnd(_));
+        let mut transactions = bodies.iter().filter(commits).count() as u64;
         for Stamped { frame, shipped } in self.stamp(bodies, timestamps).await? {
             last = shipped.last;
-            self.tell(FromStamper::Shipped(shipped)).await?;
+            // A batch of several frames is counted with its first one.
+            self.tell(FromStamper::Shipped(shipped, std::mem::take(&mut transactions))).await?;
             let before = self.before.replace(frame.last());
             self.window.push(frame.clone());
             let turn = self.own_log.take(before, frame).await?;

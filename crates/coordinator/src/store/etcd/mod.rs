@@ -1,4 +1,4 @@
-//! The store for several coordinators: two keys in etcd.
+//! The store for several coordinators: two keys in etcd, and a third for the event history.
 //!
 //! `leader` lives as long as its lease; `state` is written only under the very `leader` that this coordinator
 //! made. So whoever was away for too long, stopped or cut off, can no longer write, and one that leads
@@ -45,6 +45,7 @@ struct Keys {
     /// For people.
     name: PathBuf,
     leader: String,
+    events: String,
     /// What this coordinator writes to `leader`.
     own: String,
 }
@@ -78,6 +79,7 @@ impl EtcdStore {
             state: BASE64.encode(name("state")),
             name: name("state").into(),
             leader: BASE64.encode(name("leader")),
+            events: BASE64.encode(name("events")),
             own: BASE64.encode(json!(own).to_string()),
         };
         Ok(EtcdStore { gateway: Arc::new(gateway), keys: Arc::new(keys), held: Arc::default() })
@@ -153,6 +155,22 @@ impl EtcdStore {
                 done => return done,
             }
         }
+    }
+
+    pub(super) async fn load_history(&self) -> Result<Option<Vec<u8>>, Error> {
+        let found = self.read("read the event history", &self.keys.events).await?;
+        Ok(found.map(|found| BASE64.decode(found.value).unwrap_or_default()))
+    }
+
+    /// Only while this coordinator is the leader.
+    pub(super) async fn save_history(&self, bytes: &[u8]) -> Result<(), Error> {
+        let (held, keys) = (self.held().clone().ok_or(Error::Deposed)?, &self.keys);
+        let body = json!({
+            "compare": [{"target": "CREATE", "key": keys.leader, "create_revision": held.since}],
+            "success": [{"request_put": {"key": keys.events, "value": BASE64.encode(bytes)}}],
+        });
+        let done = self.write("write the event history", body).await?;
+        if done.succeeded { Ok(()) } else { Err(Error::Deposed) }
     }
 
     /// If that fails, it runs out by itself.

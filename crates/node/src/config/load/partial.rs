@@ -90,6 +90,7 @@ impl ConfigFile {
     pub fn http(&self, with_token: bool) -> Result<HttpAccess, Error> {
         self.validate(|raw, files| {
             let Some(mut raw) = raw.http else { return Ok(HttpAccess::default()) };
+            (raw.read_token_file, raw.read_token_env) = (None, None);
             if !with_token {
                 (raw.token_file, raw.token_env) = (None, None);
                 raw.open = raw.tls.as_ref().is_none_or(|tls| tls.client_ca.is_none());

@@ -1,0 +1,44 @@
+// Who would be promoted, and why.
+
+/** @import {Candidate, Snapshot, Status} from './api.js' */
+import { html, message, note } from './dom.js';
+import { duration, plural } from './format.js';
+
+/** @param {Candidate} candidate */
+export function merits({ why_not, backlog, seconds, doubt, falls, commit_us }) {
+  if (why_not !== null) return `Not eligible: ${why_not}`;
+  return [
+    `${plural(backlog, 'record')} to apply, writable in about ${duration(seconds)}${doubt ? ` (${doubt})` : ''}`,
+    falls >= 0.05 && 'failed recently as the source',
+    commit_us !== null && `commits in about ${duration(commit_us / 1e6)}`,
+  ].filter(Boolean).join('; ');
+}
+
+/** @type {(status: Status, best: Candidate | undefined) => string} */
+function outcome(status, best) {
+  if (!best) return 'No replica could be promoted.';
+  const down = status.members.filter(({ name, standing, live }) => name !== status.source && standing === 'counts' && !live);
+  if (down.length > 0) return `${best.member} is first in line, but only if a quorum remains without ${down.map(({ name }) => name).join(', ')}.`;
+  if (status.automatic_failover) return `${best.member} is first in line for automatic promotion.`;
+  const why = status.mode === 'observe' ? 'off in observe mode' : status.paused ? 'paused' : 'manual';
+  return `Failover is ${why}. A switchover would promote ${best.member}.`;
+}
+
+/** @param {Snapshot} snapshot */
+export function failoverView({ status, candidates, quorum }) {
+  const best = candidates.find(({ why_not }) => why_not === null);
+  /** @type {(candidate: Candidate, index: number) => Element} */
+  const item = (candidate, index) =>
+    html('li', { class: candidate === best ? 'best' : '' },
+      html('span', { class: 'rank' }, candidate.why_not === null ? String(index + 1) : '–'),
+      html('b', {}, candidate.member),
+      html('span', { class: 'muted' }, ...message(merits(candidate))));
+  return [
+    html('p', { class: 'outcome' }, outcome(status, best)),
+    html('ol', { class: 'ranking' }, ...candidates.map(item)),
+    best && note('Ranked by time until writable, then recent failures, commit latency and name.'),
+    status.rule && note(`Quorum policy: ${status.rule}.`),
+    ...(quorum?.warnings ?? []).map((warning) => note(`Warning: ${warning}`)),
+    status.switchover_refused && note(`The last switchover was canceled: ${status.switchover_refused}`),
+  ];
+}

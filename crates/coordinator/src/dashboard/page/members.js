@@ -1,0 +1,57 @@
+// The tables of members and consumers.
+
+/** @import {Consumer, Member, Status} from './api.js' */
+import { html, note, state, table } from './dom.js';
+import { NONE, count, duration } from './format.js';
+
+const LAGGING_SECONDS = 5;
+const VOTER = new Map([['counts', 'yes'], ['joining', 'joining']]);
+
+/** @type {(member: Member, stale: boolean) => [import('./dom.js').Level, string]} */
+export function health(member, stale) {
+  if (stale) return ['unknown', 'unknown'];
+  if (!member.live) return ['bad', member.state === 'gone' ? 'agent disconnected' : member.state];
+  if (member.seeding) return ['warn', 'seeding'];
+  if (member.role !== 'witness' && !member.serving) return [member.alarms.length ? 'bad' : 'warn', member.state];
+  if ((member.lag_seconds ?? 0) > LAGGING_SECONDS) return ['warn', `${member.state}, lagging`];
+  return [member.alarms.length || member.standing !== 'counts' ? 'warn' : 'ok', member.state];
+}
+
+/**
+ * The API counts a server with an unknown position as lacking the whole log.
+ * @param {Member} member
+ */
+export const knowsLag = ({ live, role, applied_lsn }) => live && (role === 'witness' || applied_lsn !== null);
+
+/** @type {(status: Status, stale: boolean) => Element} */
+export function membersView(status, stale) {
+  /** @param {Member} member */
+  const row = (member) => [
+    member.name,
+    member.role,
+    state(...health(member, stale)),
+    VOTER.get(member.standing) ?? 'no',
+    count(member.flushed_lsn),
+    count(member.applied_lsn),
+    knowsLag(member) ? count(member.lag_records) : NONE,
+    knowsLag(member) ? duration(member.lag_seconds) : NONE,
+    duration(member.performance.flush && member.performance.flush.most_us / 1e6),
+    html('span', { class: 'mono' }, member.gtid ?? NONE),
+  ];
+  return table(
+    [
+      ['Name', 'text'], ['Role', 'text'], ['State', 'text'], ['Voter', 'text'], ['Flushed LSN', 'number'],
+      ['Applied LSN', 'number'], ['Lag, records', 'number'], ['Lag, time', 'number'], ['fsync p99', 'number'], ['GTID', 'text'],
+    ],
+    status.members.map(row),
+  );
+}
+
+/** @param {Consumer[]} consumers */
+export function consumersView(consumers) {
+  if (consumers.length === 0) return note('None. `plimsoll tail --consumer NAME --from latest` creates one.');
+  return table(
+    [['Name', 'text'], ['Offset, LSN', 'number'], ['Lag, records', 'number'], ['Lag, time', 'number']],
+    consumers.map((one) => [one.name, count(one.acknowledged_lsn), count(one.lag_records), duration(one.lag_seconds)]),
+  );
+}

@@ -1,0 +1,84 @@
+//! The history of failovers and operator actions, for `/v1/events`.
+//!
+//! Events are derived from changes of the stored state ([`facts`]), by a task that the engine never waits for.
+//! The history is stored apart from that state, together with the facts that it has seen. So older versions
+//! ignore it, and a change that a dying leader did not record is recorded by the next one.
+
+mod facts;
+mod recorder;
+
+use std::collections::VecDeque;
+
+use plimsoll_node::wall_clock::Time;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use self::facts::Facts;
+pub(crate) use self::recorder::{Current, record};
+
+/// With [`TEXT_MAX`], far below etcd's limit of 1.5 MiB for a request.
+const EVENTS_MAX: usize = 500;
+/// Bytes of an event's text.
+const TEXT_MAX: usize = 400;
+
+/// A failover, an operator's action or a change of the leading coordinator.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[doc(hidden)]
+pub struct HistoryEvent {
+    /// RFC 3339 in UTC, by the coordinator's clock.
+    pub time: String,
+    /// `failover`, `switchover`, `forced`, `promoted`, `protection`, `pause`, `member`, `quorum`,
+    /// `timestamps`, `upgrade`, `consumer` or `coordinator`.
+    pub kind: String,
+    /// What happened.
+    pub text: String,
+}
+
+impl HistoryEvent {
+    fn new(time: Time, kind: &str, mut text: String) -> HistoryEvent {
+        text.truncate(text.floor_char_boundary(TEXT_MAX));
+        HistoryEvent { time: time.to_string(), kind: kind.to_owned(), text }
+    }
+}
+
+/// What is stored.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct History {
+    /// The state that `events` lead up to.
+    seen: Facts,
+    /// Oldest first.
+    events: VecDeque<HistoryEvent>,
+}
+
+impl History {
+    /// The last `limit` events, oldest first.
+    pub fn last(&self, limit: usize) -> Vec<HistoryEvent> {
+        self.events.iter().skip(self.events.len().saturating_sub(limit)).cloned().collect()
+    }
+
+    fn push(&mut self, event: HistoryEvent) {
+        // A coordinator that keeps restarting must not push the failovers out.
+        self.events.pop_back_if(|last| last.kind == "coordinator" && last.text == event.text);
+        self.events.push_back(event);
+        self.events.drain(..self.events.len().saturating_sub(EVENTS_MAX));
+    }
+
+    /// Records the changes up to `now`; returns whether there were any. `cause`: see `Board::cause`.
+    fn follow(&mut self, now: Facts, cause: Option<&(i64, String)>, time: Time) -> bool {
+        if self.seen == now {
+            return false;
+        }
+        if self.seen.cluster != now.cluster {
+            *self = History { seen: now.baseline(), events: VecDeque::new() };
+        }
+        for event in self.seen.changes(&now, cause, time) {
+            self.push(event);
+        }
+        self.seen = now;
+        true
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,116 @@
+//! Keeps the history, and the activity samples, while this coordinator leads.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use plimsoll_node::cluster::causes;
+use plimsoll_node::explain::Code;
+use plimsoll_node::wall_clock::Time;
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
+use tracing::warn;
+
+use super::facts::Facts;
+use super::{History, HistoryEvent};
+use crate::activity;
+use crate::engine::Step;
+use crate::seat::{Seat, Term};
+use crate::store::Configured;
+
+const RETRY: Duration = Duration::from_secs(10);
+/// How long a write waits for a change of source to finish, so that it does not compete for the disk.
+const DEFER_MAX: Duration = Duration::from_secs(5);
+
+/// The history; `None` until this leader has read it.
+pub(crate) type Current = Option<History>;
+
+/// Runs until `stop`.
+pub(crate) async fn record(
+    store: Configured,
+    mut seats: watch::Receiver<Seat>,
+    current: watch::Sender<Current>,
+    stop: CancellationToken,
+) {
+    while let Some(Some(term)) = stop.run_until_cancelled(next_term(&mut seats)).await {
+        let history = async {
+            let history = load(&store).await;
+            tokio::join!(
+                follow(&term, history, &current),
+                save(&term, &store, current.subscribe())
+            );
+        };
+        let both = async { tokio::join!(history, activity::sample(&term)) };
+        term.over.run_until_cancelled(both).await;
+        current.send_replace(None);
+    }
+    // Ending first would hide the error of the task that has failed.
+    stop.cancelled().await;
+}
+
+async fn next_term(seats: &mut watch::Receiver<Seat>) -> Option<Arc<Term>> {
+    loop {
+        if let Seat::Leads(term) = &*seats.borrow_and_update()
+            && !term.over.is_cancelled()
+        {
+            return Some(term.clone());
+        }
+        seats.changed().await.ok()?;
+    }
+}
+
+async fn load(store: &Configured) -> History {
+    loop {
+        match store.load_history().await {
+            Ok(None) => return History::default(),
+            Ok(Some(bytes)) => {
+                return serde_json::from_slice(&bytes).unwrap_or_else(|error| {
+                    warn!(code = %Code::EVENT_HISTORY, %error,
+                        "the event history is invalid; starting a new one");
+                    History::default()
+                });
+            }
+            Err(error) => {
+                warn!(code = %Code::EVENT_HISTORY, error = causes(&*error), "cannot read the event history");
+            }
+        }
+        sleep(RETRY).await;
+    }
+}
+
+async fn follow(term: &Term, mut history: History, current: &watch::Sender<Current>) {
+    let mut pictures = term.core.watch();
+    let mut leads = Some(format!("the coordinator at {} is the leader", term.http));
+    loop {
+        let picture = pictures.borrow_and_update().clone();
+        let cause = term.board.lock().cause.clone();
+        let facts = Facts::of(&picture.state, &picture.controls);
+        let mut changed = history.follow(facts, cause.as_ref(), Time::now());
+        if let Some(text) = leads.take() {
+            history.push(HistoryEvent::new(Time::now(), "coordinator", text));
+            changed = true;
+        }
+        if changed {
+            current.send_replace(Some(history.clone()));
+        }
+        if pictures.changed().await.is_err() {
+            return;
+        }
+    }
+}
+
+async fn save(term: &Term, store: &Configured, mut current: watch::Receiver<Current>) {
+    let mut pictures = term.core.watch();
+    while current.changed().await.is_ok() {
+        let settled = pictures.wait_for(|picture| {
+            picture.state.succession.as_ref().is_none_or(|change| change.step == Step::Open)
+        });
+        drop(timeout(DEFER_MAX, settled).await);
+        let Ok(bytes) = serde_json::to_vec(&*current.borrow_and_update()) else { continue };
+        if let Err(error) = store.save_history(bytes).await {
+            warn!(code = %Code::EVENT_HISTORY, error = causes(&*error), "cannot write the event history");
+            sleep(RETRY).await;
+            current.mark_changed();
+        }
+    }
+}

@@ -1,0 +1,50 @@
+//! Where the event history is stored: beside the state, never in its transactions.
+
+use std::fs::{self, File};
+use std::io::{self, ErrorKind, Write};
+use std::path::Path;
+
+use anyhow::{Context, Result};
+use tokio::task::spawn_blocking;
+
+use super::Configured;
+
+/// Not a table of the redb file: that has one writer at a time, so a failover could wait for the history.
+const FILE: &str = "events.json";
+
+impl Configured {
+    /// `None` if none was written yet.
+    pub(crate) async fn load_history(&self) -> Result<Option<Vec<u8>>> {
+        match self {
+            Configured::Etcd(store) => Ok(store.load_history().await?),
+            Configured::Embedded(store) => {
+                let path = store.beside(FILE);
+                spawn_blocking(move || match fs::read(&path) {
+                    Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+                    read => read.map(Some).with_context(|| path.display().to_string()),
+                })
+                .await?
+            }
+        }
+    }
+
+    pub(crate) async fn save_history(&self, bytes: Vec<u8>) -> Result<()> {
+        match self {
+            Configured::Etcd(store) => Ok(store.save_history(&bytes).await?),
+            Configured::Embedded(store) => {
+                let path = store.beside(FILE);
+                let write =
+                    move || replace(&path, &bytes).with_context(|| path.display().to_string());
+                spawn_blocking(write).await?
+            }
+        }
+    }
+}
+
+fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    let new = path.with_extension("new");
+    let mut file = File::create(&new)?;
+    file.write_all(bytes)?;
+    file.sync_all()?;
+    fs::rename(new, path)
+}

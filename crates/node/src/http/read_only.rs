@@ -1,0 +1,110 @@
+//! What the read-only token gets: a fixed list of routes, without messages that can quote rows.
+
+use axum::body::to_bytes;
+use axum::http::{Method, StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use serde_json::Value;
+
+use crate::explain::Code;
+
+/// For all roles. A new route is refused until it is listed here.
+const ROUTES: [&str; 11] = [
+    "/metrics",
+    "/v1/access",
+    "/v1/activity",
+    "/v1/consumers",
+    "/v1/events",
+    "/v1/quorum",
+    "/v1/role",
+    "/v1/status",
+    "/v1/successors",
+    "/v1/throttle",
+    "/v1/timestamps",
+];
+
+/// Alarms that can quote a statement or a value.
+const QUOTING: [Code; 6] = [
+    Code::REPLICA_DIFFERS,
+    Code::STATEMENT_EVENT,
+    Code::NOT_APPLICABLE,
+    Code::XA_UNKNOWN,
+    Code::EXPECTED_ERROR,
+    Code::FORMER_AHEAD,
+];
+
+/// In any message, this precedes the server's error number and its own words, such as `Duplicate entry '…'`.
+const SERVER_ERROR: &str = "the server returned error ";
+
+const HIDDEN: &str = "(details need the full token)";
+
+/// The status of the largest cluster is far smaller.
+const BODY_MAX: usize = 16 << 20;
+
+pub(super) fn allows(method: &Method, path: &str) -> bool {
+    matches!(*method, Method::GET | Method::HEAD)
+        && (ROUTES.contains(&path) || path.starts_with("/v1/explain/"))
+}
+
+/// Removes possible row data from a JSON response.
+pub(super) async fn redacted(response: Response) -> Response {
+    if response.headers().get(header::CONTENT_TYPE).is_none_or(|kind| kind != "application/json") {
+        return response;
+    }
+    let (mut head, body) = response.into_parts();
+    let Ok(body) = to_bytes(body, BODY_MAX).await else {
+        return StatusCode::INTERNAL_SERVER_ERROR.into_response();
+    };
+    // The response to HEAD has no body.
+    let mut json = serde_json::from_slice(&body).unwrap_or(Value::Null);
+    redact(&mut json);
+    head.headers.remove(header::CONTENT_LENGTH);
+    Response::from_parts(head, json.to_string().into())
+}
+
+fn redact(json: &mut Value) {
+    match json {
+        Value::String(text) => {
+            if let Some((before, after)) = text.split_once(SERVER_ERROR) {
+                let number: String = after.chars().take_while(char::is_ascii_digit).collect();
+                *text = format!("{before}{SERVER_ERROR}{number} {HIDDEN}");
+            }
+        }
+        Value::Array(items) => items.iter_mut().for_each(redact),
+        Value::Object(fields) => {
+            let code = fields.get("code").and_then(|code| code.as_str()?.parse().ok());
+            if let (Some(code), Some(Value::String(text))) =
+                (code.filter(|code| QUOTING.contains(code)), fields.get_mut("text"))
+            {
+                // The coordinator puts the member's name first.
+                let member = text.split_inclusive(' ').next().filter(|word| word.ends_with(": "));
+                *text = format!("{}{} {HIDDEN}", member.unwrap_or_default(), Code::title(code));
+            }
+            fields.values_mut().for_each(redact);
+        }
+        _ => {}
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn values_are_removed_and_other_messages_stay() {
+        let mut status = json!({"members": [{
+            "state": "the server returned error 1366 (22007): Incorrect value: 'secret'",
+            "alarms": [
+                {"code": Code::FORMER_AHEAD, "text": "s2: \"INSERT secret\" is not a row change"},
+                {"code": Code::MEMBER_AWAY, "text": "s3: its agent is disconnected"},
+            ],
+        }]});
+        redact(&mut status);
+        let text = status.to_string();
+        assert!(!text.contains("secret"), "{text}");
+        for kept in ["error 1366 (details", "\"s2: ", "s3: its agent is disconnected"] {
+            assert!(text.contains(kept), "{kept} in {text}");
+        }
+    }
+}
