@@ -9,13 +9,14 @@ use crate::packaging::{capture, cargo, files_in};
 use crate::support::playground::PLIMSOLL;
 use crate::support::{Context, Family, Result, ensure, http, sql};
 
-const INSTALLED: [&str; 12] = [
+const INSTALLED: [&str; 13] = [
     "share/man/man1/plimsoll.1.gz",
     "share/man/man1/plimsoll-agent.1.gz",
     "share/bash-completion/completions/plimsoll",
     "share/fish/vendor_completions.d/plimsoll.fish",
     "share/plimsoll/plimsoll.example.toml",
     "share/plimsoll/alerts.yml",
+    "share/plimsoll/grafana.json",
     "share/doc/plimsoll/LICENSE-APACHE",
     "share/doc/plimsoll/LICENSE-MIT",
     "share/doc/plimsoll/THIRD-PARTY-LICENSES",

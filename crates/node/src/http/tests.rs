@@ -149,6 +149,21 @@ async fn the_right_token_alone_comes_in() {
 }
 
 #[tokio::test]
+async fn basic_credentials_do_not_serve_another_site() {
+    let port = open(&tokens(&[TOKEN])).await;
+    let basic = format!("Basic {}", STANDARD.encode(format!("any:{TOKEN}")));
+    for (credentials, origin, status) in [
+        (&basic, "http://x", "200"),
+        (&basic, "http://other", "403"),
+        (&format!("Bearer {TOKEN}"), "http://other", "200"),
+    ] {
+        let headers = format!("authorization: {credentials}\r\norigin: {origin}");
+        let answer = ask(&port.at, "/v1/x", &headers).await;
+        assert!(answer.starts_with(&format!("HTTP/1.1 {status}")), "{headers}: {answer}");
+    }
+}
+
+#[tokio::test]
 async fn tokens_change_while_connections_live() {
     let port = open(&tokens(&[TOKEN])).await;
     let next = "the-token-of-tomorrow";
