@@ -40,8 +40,8 @@ function switchover({ status, candidates }) {
 /** @type {(snapshot: Snapshot) => Action} */
 function pauseOrResume({ status }) {
   const [verb, effect] = status.paused
-    ? ['Resume', 'If the source has failed in the meantime, a replica is promoted at once.']
-    : ['Pause', 'Until you resume, a failed source is not replaced. COMMITs stay protected, and switchover still works.'];
+    ? ['Resume', 'If the source has failed in the meantime, a replica may be promoted at once.']
+    : ['Pause', 'Until you resume, a failed source is not replaced. COMMITs are not affected, and switchover still works.'];
   return {
     title: `${verb} automatic failover?`,
     body: [html('p', {}, effect)],

@@ -22,7 +22,10 @@
  * @typedef {{member: string, why_not: string | null, backlog: number, seconds: number, doubt: string | null,
  *   falls: number, commit_us: number | null}} Candidate
  */
-/** @typedef {{waits_for: string, may_be_lost: number, may_fail: number, warnings: string[]}} Quorum */
+/**
+ * @typedef {{may_be_lost: number, may_fail: number, warnings: string[],
+ *   losses: {lost: string, writes: string, waits_for: string | null}[]}} Quorum
+ */
 /** @typedef {{age_seconds: number, source: string, commits_per_second: number | null, latency_seconds: number | null}} Sample */
 /** @typedef {{time: string, kind: string, text: string}} HistoryEvent */
 /**

@@ -1,6 +1,6 @@
 // Who would be promoted, and why.
 
-/** @import {Candidate, Snapshot, Status} from './api.js' */
+/** @import {Candidate, Snapshot} from './api.js' */
 import { html, message, note } from './dom.js';
 import { duration, plural } from './format.js';
 
@@ -14,9 +14,11 @@ export function merits({ why_not, backlog, seconds, doubt, falls, commit_us }) {
   ].filter(Boolean).join('; ');
 }
 
-/** @type {(status: Status, best: Candidate | undefined) => string} */
-function outcome(status, best) {
+/** @type {(snapshot: Snapshot, best: Candidate | undefined) => string} */
+function outcome({ status, quorum }, best) {
   if (!best) return 'No replica could be promoted.';
+  const loss = quorum?.losses.find(({ lost }) => lost.split(' ')[0] === status.source);
+  if (loss?.writes === 'wait') return `No quorum would remain: writes would wait for ${loss.waits_for}.`;
   const down = status.members.filter(({ name, standing, live }) => name !== status.source && standing === 'counts' && !live);
   if (down.length > 0) return `${best.member} is first in line, but only if a quorum remains without ${down.map(({ name }) => name).join(', ')}.`;
   if (status.automatic_failover) return `${best.member} is first in line for automatic promotion.`;
@@ -25,7 +27,8 @@ function outcome(status, best) {
 }
 
 /** @param {Snapshot} snapshot */
-export function failoverView({ status, candidates, quorum }) {
+export function failoverView(snapshot) {
+  const { status, candidates, quorum } = snapshot;
   const best = candidates.find(({ why_not }) => why_not === null);
   /** @type {(candidate: Candidate, index: number) => Element} */
   const item = (candidate, index) =>
@@ -34,11 +37,11 @@ export function failoverView({ status, candidates, quorum }) {
       html('b', {}, candidate.member),
       html('span', { class: 'muted' }, ...message(merits(candidate))));
   return [
-    html('p', { class: 'outcome' }, outcome(status, best)),
+    html('p', { class: 'outcome' }, outcome(snapshot, best)),
     html('ol', { class: 'ranking' }, ...candidates.map(item)),
     best && note('Ranked by time until writable, then recent failures, commit latency and name.'),
     status.rule && note(`Quorum policy: ${status.rule}.`),
-    ...(quorum?.warnings ?? []).map((warning) => note(`Warning: ${warning}`)),
+    ...(quorum?.warnings ?? []).map((warning) => note(`\`plimsoll quorum explain\` warns: ${warning}`)),
     status.switchover_refused && note(`The last switchover was canceled: ${status.switchover_refused}`),
   ];
 }

@@ -27,7 +27,8 @@ export function judge(snapshot) {
   if (status.mode === 'observe') {
     if (!status.healthy) return because('bad', `${NOT_PROTECTED}, and replication is interrupted`, alarm);
     const detail = 'The cluster is in observe mode: COMMITs do not wait for the quorum, and there is no automatic failover.';
-    return { level: 'warn', title: NOT_PROTECTED, detail, advice: 'When the replicas have caught up, run `plimsoll protect on`.' };
+    const first = status.members.length < 3 ? 'Add members until there are three, then' : 'When the replicas have caught up,';
+    return { level: 'warn', title: NOT_PROTECTED, detail, advice: `${first} run \`plimsoll protect on\`.` };
   }
   if (reason) return because('bad', NOT_PROTECTED, reason);
   if (status.handing_over) {
