@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use super::failure::Usage;
 
 /// Also the path in the systemd units.
-const PATH: &str = "/etc/plimsoll/plimsoll.toml";
+pub(super) const PATH: &str = "/etc/plimsoll/plimsoll.toml";
 
 /// `$PLIMSOLL_CONFIG`, or else the standard path. The file need not exist.
 pub(super) fn path() -> PathBuf {
@@ -41,8 +41,13 @@ mod tests {
     #[test]
     fn the_systemd_units_use_the_default_path() {
         let units = Path::new(env!("CARGO_MANIFEST_DIR")).join("ops/systemd");
-        for role in ["agent", "coordinator", "router"] {
-            let unit = std::fs::read_to_string(units.join(format!("plimsoll-{role}.service")));
+        for (name, role) in [
+            ("plimsoll", "up"),
+            ("plimsoll-agent", "agent"),
+            ("plimsoll-coordinator", "coordinator"),
+            ("plimsoll-router", "router"),
+        ] {
+            let unit = std::fs::read_to_string(units.join(format!("{name}.service")));
             assert!(unit.unwrap().contains(&format!("{role} --config {PATH}\n")), "{role}");
         }
     }

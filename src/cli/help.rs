@@ -10,7 +10,7 @@ pub(super) const EXIT_CODES: [(u8, &str); 3] = [
     (2, "Usage error: an argument is invalid, or is missing and has no default."),
 ];
 
-pub(super) const VARIABLES: [(&str, &str); 5] = [
+pub(super) const VARIABLES: [(&str, &str); 7] = [
     (
         "PLIMSOLL_CONFIG",
         "The configuration file to use without `--config`. Default: /etc/plimsoll/plimsoll.toml.",
@@ -18,8 +18,16 @@ pub(super) const VARIABLES: [(&str, &str); 5] = [
     ("PLIMSOLL_HTTP_TOKEN", "The HTTP token. `--token-file` overrides it."),
     ("PLIMSOLL_HTTP_TOKEN_FILE", "A file with the HTTP token. PLIMSOLL_HTTP_TOKEN overrides it."),
     (
+        "PLIMSOLL_INVITATION",
+        "The invitation for `join`, without `--invitation` or `--invitation-file`.",
+    ),
+    (
         "PLIMSOLL_LOG",
         "The log filter of agent, coordinator and router: a level, or `target=level,...`. Default: info.",
+    ),
+    (
+        "PLIMSOLL_PASSWORD",
+        "The password of the account in the URL of `init` or `join`, without `--password-file`.",
     ),
     (
         "PLIMSOLL_SERVERS",

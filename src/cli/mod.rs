@@ -3,7 +3,7 @@
 //! In: arguments. Out: an exit code (0 done, 1 failed, 2 usage) and, for a failure, one readable text
 //! with its code on standard error. A verb is a module with `Args` and `run(args) -> anyhow::Result<ExitCode>`; a
 //! role is an async function that ends when its token is cancelled (SIGINT, SIGTERM). No password or
-//! secret is ever an argument.
+//! lasting secret is ever an argument.
 //!
 //! Does not: decide anything. What a verb does stands in its part.
 
@@ -40,10 +40,12 @@ mod release;
 mod replica;
 mod rewind;
 mod role;
+pub(crate) mod setup;
 mod status;
 mod switchover;
 mod tail;
 mod timestamp;
+mod up;
 mod upgrade;
 mod verify;
 mod wait;
@@ -69,6 +71,14 @@ pub struct Cli {
 // A variant without a doc comment takes its help from its argument struct.
 #[derive(Debug, Subcommand)]
 enum Command {
+    Init(setup::init::Args),
+    Invite(setup::invite::Args),
+    Join(setup::join::Args),
+    /// Run all roles of the configuration file: agent, coordinator and router.
+    ///
+    /// Each role is a child process, and is restarted if it exits. SIGTERM or Ctrl-C stops the
+    /// router, then the agent, then the coordinator. SIGHUP is passed on to all of them.
+    Up(role::Args),
     /// Run an agent, beside a server or as a witness.
     Agent(role::Args),
     Coordinator(recover::CoordinatorArgs),
@@ -134,6 +144,10 @@ pub fn run(cli: Cli) -> Result<ExitCode, Coded> {
 
 fn carry_out(command: Command) -> anyhow::Result<ExitCode> {
     match command {
+        Command::Init(args) => setup::init::run(args),
+        Command::Invite(args) => printed(setup::invite::run(args)),
+        Command::Join(args) => setup::join::run(args),
+        Command::Up(args) => up::run(args),
         Command::Agent(args) => {
             role::run(args, |file| Config::load(file)?.into_agent(), agent::run)
         }

@@ -1,5 +1,7 @@
 //! `plimsoll protect on|off`, `plimsoll pause` and `plimsoll resume`.
 
+mod limits;
+
 use std::io::Write;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
@@ -7,15 +9,21 @@ use std::time::{Duration, Instant};
 use serde::de::IgnoredAny;
 
 use super::api::{Api, CoordinatorAddress};
+use super::output::note;
+use super::setup::startup;
 use crate::coordinator::Status;
 use crate::explain::{Code, Coded};
+use crate::quorum::explain::Explanation;
 use crate::report::Protection;
 
 const POLL: Duration = Duration::from_millis(50);
+/// How long members that have just joined get to become voters, before the cluster's limits are listed.
+const GROWTH: Duration = Duration::from_secs(10);
 
 /// Make COMMITs wait for the quorum (on), or only observe the source (off).
 ///
-/// Clients keep writing during the switch.
+/// Clients keep writing during the switch. On a host set up with `plimsoll init` or `join`, it also
+/// sets whether the server starts read-only, so run it as root on the source's host.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// Whether to protect commits.
@@ -42,18 +50,31 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     let api = Api::new(args.coordinator)?;
     let on = args.switch == Switch::On;
     api.post_json::<IgnoredAny>(if on { "/v1/protect/on" } else { "/v1/protect/off" })?;
+    let starts_right = startup::follow(api.discovery.file(), &api.get_json("/v1/status")?, on);
     let began = Instant::now();
     loop {
         let Status { source, protection, reasons, members, .. } = api.get_json("/v1/status")?;
         if on && protection == Protection::Protected {
-            return say(&format!(
-                "protection is on: COMMITs at {source} wait for the quorum. Run `plimsoll doctor --fix` there, \
-                 so that the server starts read-only"
-            ));
+            let startup = match starts_right {
+                true => "From now on the server starts read-only, and its agent makes it writable",
+                false => {
+                    "So that the server starts read-only, repeat this as root on its host; if it was \
+                     set up by hand, run `plimsoll doctor --fix` there"
+                }
+            };
+            say(&format!("protection is on: COMMITs at {source} wait for the quorum. {startup}"))?;
+            return warn_of_limits(&api);
         }
         if !on && reasons.iter().any(|reason| reason.code == Code::OBSERVE_MODE) {
+            let startup = match starts_right {
+                true => "From now on the server starts writable",
+                false => {
+                    "So that the server starts writable, repeat this as root on its host; if it was \
+                     set up by hand, remove read_only from its options"
+                }
+            };
             return say(&format!(
-                "protection is off: COMMITs at {source} do not wait, and there is no automatic failover"
+                "protection is off: COMMITs at {source} do not wait, and there is no automatic failover. {startup}"
             ));
         }
         let absent = members.iter().any(|member| member.name == source && member.state == "gone");
@@ -71,6 +92,22 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
         }
         std::thread::sleep(POLL);
     }
+}
+
+fn warn_of_limits(api: &Api) -> anyhow::Result<ExitCode> {
+    let began = Instant::now();
+    let (mut status, mut extras) = super::status::fetch(api)?;
+    while limits::is_growing(&status) && began.elapsed() < GROWTH {
+        std::thread::sleep(POLL);
+        (status, extras) = super::status::fetch(api)?;
+    }
+    let tolerate = api.get_json::<Explanation>("/v1/quorum")?.may_be_lost;
+    for warning in
+        limits::warnings((&status, &extras), tolerate, &api.discovery.coordinator_addresses())
+    {
+        note(format!("warning: {}: {warning}", Code::PROTECTION_LIMITED));
+    }
+    Ok(ExitCode::SUCCESS)
 }
 
 /// Suspends automatic failover.

@@ -3,11 +3,15 @@
 use std::path::Path;
 use std::process::ExitCode;
 
+use tokio_util::sync::CancellationToken;
+
 use super::output::say;
 use super::role;
+use super::setup::service::JoinService;
 use crate::cluster::MemberName;
-use crate::config::{self, Config, CoordinatorConfig};
+use crate::config::{self, Config, ConfigFile, CoordinatorConfig};
 use crate::coordinator;
+use crate::renewal::Renewals;
 
 /// Run the coordinator, or rebuild its store.
 #[derive(Debug, clap::Args)]
@@ -36,16 +40,10 @@ enum Verb {
 pub fn run(args: CoordinatorArgs) -> anyhow::Result<ExitCode> {
     let CoordinatorArgs { verb, role, lost } = args;
     let Some(Verb::Recover) = verb else {
-        return role::run(role, load, |(config, observe), renewals, stop| async move {
-            coordinator::Coordinator::bind(config)
-                .await?
-                .observing(observe)
-                .run(renewals, stop)
-                .await
-        });
+        return role::run(role, load, serve);
     };
     let lost = lost.into_iter().map(MemberName::new).collect::<Result<_, _>>()?;
-    role::run(role, load, |(config, _), _, stop| async move {
+    role::run(role, load, |Loaded { config, .. }, _, stop| async move {
         if let Some(done) = coordinator::recover(config, lost, stop).await? {
             say(done)?;
         }
@@ -53,8 +51,26 @@ pub fn run(args: CoordinatorArgs) -> anyhow::Result<ExitCode> {
     })
 }
 
-/// The coordinator's table, and whether a new cluster starts in observe mode.
-fn load(file: &Path) -> Result<(CoordinatorConfig, bool), config::Error> {
+/// The coordinator's table, with the keys that [`CoordinatorConfig`] has no field for.
+struct Loaded {
+    config: CoordinatorConfig,
+    /// A new cluster starts in observe mode.
+    observe: bool,
+    joins: Option<JoinService>,
+}
+
+fn load(file: &Path) -> Result<Loaded, config::Error> {
     let (config, observe) = Config::load_with_mode(file)?;
-    Ok((config.into_coordinator()?, observe))
+    let joins = JoinService::of(&ConfigFile::read(file)?)?;
+    Ok(Loaded { config: config.into_coordinator()?, observe, joins })
+}
+
+async fn serve(loaded: Loaded, renewals: Renewals, stop: CancellationToken) -> anyhow::Result<()> {
+    let Loaded { config, observe, joins } = loaded;
+    let coordinator = coordinator::Coordinator::bind(config).await?;
+    let coordinator = coordinator.observing(observe).accepting_joins(joins.is_some());
+    if let Some(joins) = joins {
+        joins.start(stop.clone()).await?;
+    }
+    coordinator.run(renewals, stop).await
 }

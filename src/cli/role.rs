@@ -21,10 +21,10 @@ use crate::renewal::{Renewals, Renewer};
 pub struct Args {
     /// The configuration file. Default: $PLIMSOLL_CONFIG, or /etc/plimsoll/plimsoll.toml.
     #[arg(long, value_name = "FILE")]
-    config: Option<PathBuf>,
+    pub(super) config: Option<PathBuf>,
     /// Write the log as JSON lines. PLIMSOLL_LOG filters it (default: info).
     #[arg(long)]
-    log_json: bool,
+    pub(super) log_json: bool,
 }
 
 /// Loads the role's configuration and runs `role` until it ends or a signal cancels
@@ -62,7 +62,7 @@ where
     Ok(ExitCode::SUCCESS)
 }
 
-fn start_log(json: bool) -> anyhow::Result<()> {
+pub(super) fn start_log(json: bool) -> anyhow::Result<()> {
     let filter = match std::env::var("PLIMSOLL_LOG") {
         Ok(text) => EnvFilter::try_new(super::log_filter::translate(&text))
             .map_err(anyhow::Error::new)

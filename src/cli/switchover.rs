@@ -8,7 +8,7 @@ use serde::Deserialize;
 use super::api::{Api, CoordinatorAddress};
 use super::output::say;
 use crate::cluster::MemberName;
-use crate::coordinator::Status;
+use crate::coordinator::{Mode, Status};
 use crate::explain::{Code, Coded};
 
 /// How often it is looked at.
@@ -49,7 +49,17 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     let began = Instant::now();
     let Answer { from, to } = api.post_json(&path)?;
     say(format!("{from} hands over to {to}"))?;
-    opens(&api, &from, &to, began, args.wait)
+    let opened = opens(&api, &from, &to, began, args.wait)?;
+    if let Ok((status, extras)) = super::status::fetch(&api)
+        && extras.mode == Mode::Observe
+    {
+        super::setup::startup::follow(api.discovery.file(), &status, false);
+        say(format!(
+            "the cluster is in observe mode: run `plimsoll protect off` on the hosts of {from} and \
+             {to}, so that only {to} starts writable, if they were set up with init or join"
+        ))?;
+    }
+    Ok(opened)
 }
 
 /// Waits until `to` takes writes; it goes on also if the seconds are over.

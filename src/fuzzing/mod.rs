@@ -15,7 +15,7 @@ mod texts;
 pub use peers::{message, packet};
 pub use plimsoll_mysql::fuzzing::{gtid_set, json, payload, rows, stream};
 pub use router::{answer, command};
-pub use texts::{config, promise, statement, token};
+pub use texts::{config, invitation, promise, server_url, statement, token};
 pub use wal::fuzzing::{beginning, frame, index, parcel, record, segment};
 
 /// One binlog event, for the decoders and for the applier.
@@ -28,7 +28,7 @@ pub fn event(bytes: &[u8]) {
 pub type Target = fn(&[u8]);
 
 /// Every target by its name, which is also that of its program, its corpus and its regressions.
-pub const TARGETS: [(&str, Target); 20] = [
+pub const TARGETS: [(&str, Target); 22] = [
     ("segment", segment),
     ("frame", frame),
     ("record", record),
@@ -49,4 +49,6 @@ pub const TARGETS: [(&str, Target); 20] = [
     ("token", token),
     ("config", config),
     ("statement", statement),
+    ("invitation", invitation),
+    ("server_url", server_url),
 ];

@@ -6,6 +6,8 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use wal::ClusterId;
 
+use crate::cli::setup::invitation::Invitation;
+use crate::cli::setup::url::ServerUrl;
 use crate::cluster::Shipper;
 use crate::config::Config;
 use crate::log::promise::{decode, encode};
@@ -31,6 +33,26 @@ fn read_token(text: &str) {
     match Token::parse(text, CLUSTER) {
         Ok(token) => assert_eq!(token.to_string(), text, "one spelling only"),
         Err(error) => drop((error.code(), error.to_string())),
+    }
+}
+
+/// An invitation's text; and the bytes as its content, with a right checksum.
+pub fn invitation(bytes: &[u8]) {
+    let checked = [bytes, &crc32fast::hash(bytes).to_be_bytes()].concat();
+    let encoded = format!("plm1_{}", URL_SAFE_NO_PAD.encode(checked));
+    for text in [&*String::from_utf8_lossy(bytes), &encoded] {
+        if let Ok(invitation) = Invitation::parse(text) {
+            assert!(Invitation::parse(&invitation.encode()) == Ok(invitation));
+        }
+    }
+}
+
+/// The URL of `plimsoll init` and `join`. No error repeats it, because it may hold a password.
+pub fn server_url(bytes: &[u8]) {
+    let text = String::from_utf8_lossy(bytes);
+    drop(ServerUrl::parse(&text));
+    if let Err(error) = ServerUrl::parse(&format!("mysql://u:hunter2{text}")) {
+        assert!(!error.contains("hunter2"), "{error}");
     }
 }
 

@@ -34,6 +34,8 @@ use anyhow::{Context, Result};
 
 pub use args::Args;
 pub use installation::ServerFamily;
+#[doc(hidden)]
+pub use {installation::Installation, template::copy_to as copy_template};
 
 /// Runs a playground until it is interrupted, or has a running one restart a child.
 ///

@@ -170,11 +170,14 @@ pub(super) struct Parts<S> {
     pub known: Option<Knowledge>,
     /// A new cluster starts in observe mode.
     pub observe: bool,
+    /// Members are added with `plimsoll join`.
+    pub joins: bool,
 }
 
 /// Engine and store together.
 pub(super) struct Core<S> {
     engine: Engine,
+    joins: bool,
     controls: Controls,
     store: S,
     tenure: Tenure,
@@ -193,7 +196,7 @@ impl<S: DocumentStore> Core<S> {
         parts: Parts<S>,
         settings: &Settings,
     ) -> Result<(Core<S>, CoreHandle), Error> {
-        let Parts { store, board, tenure, patience, on_promoted, known, observe } = parts;
+        let Parts { store, board, tenure, patience, on_promoted, known, observe, joins } = parts;
         let (revision, document) = store.load_document().await?.unzip();
         let (stored, controls) = document.map(|found| (found.state, found.controls)).unzip();
         let controls = controls.unwrap_or(Controls {
@@ -209,7 +212,10 @@ impl<S: DocumentStore> Core<S> {
             lacks.map_or(Ok(()), |lacks| Err(Error::Older { lacks }))?;
         }
         let fresh = wal::ClusterId::from_bytes(rand::random());
-        let (engine, commands) = Engine::start(stored, settings, fresh);
+        let (mut engine, commands) = Engine::start(stored, settings, fresh);
+        if joins {
+            engine.outgrow(settings);
+        }
         for difference in engine.differences() {
             warn!(code = %Code::CONFIG_DIFFERS, %difference,
                 "the configuration file differs from the cluster's stored configuration");
@@ -220,6 +226,7 @@ impl<S: DocumentStore> Core<S> {
         let failover = Failover::new(patience, Instant::now());
         let mut core = Core {
             engine,
+            joins,
             controls,
             store,
             tenure,
@@ -254,6 +261,7 @@ impl<S: DocumentStore> Core<S> {
                 }
                 _ = look.tick() => {
                     self.watch().await?;
+                    self.grow().await?;
                     continue;
                 }
                 () = alert.notified() => {
@@ -303,6 +311,17 @@ impl<S: DocumentStore> Core<S> {
                 Some(Wish::Switch { to, answer }) => self.switch(to, answer).await?,
             }
         }
+    }
+
+    /// Makes joined members voters, and strengthens the cluster with them.
+    async fn grow(&mut self) -> Result<(), Error> {
+        if !self.joins {
+            return Ok(());
+        }
+        let applied = self.engine.state().ack == AckWhen::Applied;
+        let ready = self.board.lock().ready(applied, Instant::now());
+        let commands = self.engine.grow(&ready);
+        self.carry_out(commands, Answering::Nobody).await
     }
 
     /// Who is here is not known yet, or somebody still has COMMITs acknowledged.

@@ -60,6 +60,7 @@ pub struct Coordinator {
     identity: Identity,
     store: Configured,
     observe: bool,
+    joins: bool,
 }
 
 impl Coordinator {
@@ -76,13 +77,28 @@ impl Coordinator {
             .await
             .map_err(|source| wire::Error::Bind { address: config.http.clone(), source })
             .context("coordinator.http")?;
-        Ok(Coordinator { config, agents, http, door, identity, store, observe: false })
+        Ok(Coordinator {
+            config,
+            agents,
+            http,
+            door,
+            identity,
+            store,
+            observe: false,
+            joins: false,
+        })
     }
 
     /// Has a new cluster start in observe mode. An existing one keeps its mode.
     #[doc(hidden)]
     pub fn observing(self, observe: bool) -> Coordinator {
         Coordinator { observe, ..self }
+    }
+
+    /// Has new members become voters by themselves, as `coordinator.join` describes.
+    #[doc(hidden)]
+    pub fn accepting_joins(self, joins: bool) -> Coordinator {
+        Coordinator { joins, ..self }
     }
 
     /// Where agents connect.
@@ -116,7 +132,7 @@ impl Coordinator {
     }
 
     async fn serve(self, renewals: Renewals, stop: CancellationToken) -> anyhow::Result<()> {
-        let Coordinator { config, agents, http, door, identity, store, observe } = self;
+        let Coordinator { config, agents, http, door, identity, store, observe, joins } = self;
         info!(agents = %agents.local_addr(), http = ?http.address().ok(), "listening");
         let parts = stop.child_token();
         let mut tasks: JoinSet<anyhow::Result<()>> = JoinSet::new();
@@ -141,7 +157,9 @@ impl Coordinator {
         let token = parts.clone();
         tasks.spawn(async move { Ok(agents::serve(agents, seats, token).await?) });
         let token = parts.clone();
-        tasks.spawn(async move { Ok(Turns { config, store, seat, observe }.take(token).await?) });
+        tasks.spawn(
+            async move { Ok(Turns { config, store, seat, observe, joins }.take(token).await?) },
+        );
         let first = tasks.join_next().await;
         parts.cancel();
         let rest = async { while tasks.join_next().await.is_some() {} };
@@ -161,6 +179,8 @@ pub(super) struct Turns<S> {
     pub seat: watch::Sender<Seat>,
     /// A new cluster starts in observe mode.
     pub observe: bool,
+    /// Members are added with `plimsoll join`.
+    pub joins: bool,
 }
 
 impl<S: DocumentStore> Turns<S> {
@@ -227,6 +247,7 @@ impl<S: DocumentStore> Turns<S> {
             on_promoted: config.on_promoted.clone(),
             known: *known,
             observe: self.observe,
+            joins: self.joins,
         };
         let (core, handle) = Core::start(parts, &settings(config)).await?;
         let over = stop.child_token();

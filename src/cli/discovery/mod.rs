@@ -145,6 +145,22 @@ impl Discovery {
         self.addresses.agent.iter().flat_map(address::on_this_host).collect()
     }
 
+    /// One address of each coordinator that the file names.
+    pub fn coordinator_addresses(&self) -> Vec<String> {
+        let Addresses { coordinators_wire: wire, coordinators_http: http, coordinator, .. } =
+            &self.addresses;
+        match coordinator {
+            Some(own)
+                if wire.len().max(http.len()) <= 1
+                    && address::dialable(&own.listen) == own.listen =>
+            {
+                vec![own.listen.clone()]
+            }
+            _ if wire.len() >= http.len() => wire.clone(),
+            _ => http.clone(),
+        }
+    }
+
     fn configured_coordinators(&self) -> Vec<String> {
         let own = self.addresses.coordinator.iter().flat_map(address::on_this_host);
         self.addresses.coordinators_http.iter().cloned().chain(own).collect()

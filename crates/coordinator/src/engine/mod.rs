@@ -10,6 +10,7 @@ mod consumer;
 mod degrade;
 mod finalize;
 mod grant;
+mod grow;
 mod register;
 mod state;
 mod succession;

@@ -40,7 +40,7 @@ impl Engine {
     }
 
     /// Who would give the time, as far as they have registered.
-    fn hosts(&self) -> Vec<(MemberName, Incarnation)> {
+    pub(super) fn hosts(&self) -> Vec<(MemberName, Incarnation)> {
         let mut members: Vec<&Member> = self.state.members.iter().collect();
         // Whoever was left out may be gone for good.
         let stays = |name: &MemberName| self.state.counts(name) && !self.state.leaves(name);

@@ -73,7 +73,8 @@ pub(super) fn standing(
         return Standing::Excluded { code: Code::CHANGE_REFUSED, reason };
     }
     if !state.counts(name) {
-        let reason = "it is new; `plimsoll member add` makes it a voter once its log has caught up";
+        let reason = "it is new, and becomes a voter once its agent runs and its log has caught up; \
+             unless it was added with `plimsoll join`, run `plimsoll member add` for that";
         let reason = reason.to_owned();
         return Standing::Excluded { code: Code::CHANGE_REFUSED, reason };
     }

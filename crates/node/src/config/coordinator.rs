@@ -113,6 +113,11 @@ pub(super) fn validate(
     access: Option<HttpAccess>,
     files: &Files,
 ) -> Result<CoordinatorConfig, Fault> {
+    at("coordinator.join", check_join(&raw))?;
+    if raw.join.is_some() && raw.data_dir.is_none() {
+        let missing = Problem::Empty("coordinator.join keeps its invitations there");
+        return at("coordinator.data_dir", Err(missing));
+    }
     let store = match raw.etcd {
         Some(raw) => StoreConfig::Etcd(etcd::validate(raw, files)?),
         None => {
@@ -175,6 +180,18 @@ pub(super) fn validate(
         rebalance: raw.rebalance,
         on_promoted: raw.on_promoted,
     })
+}
+
+fn check_join(raw: &RawCoordinator) -> Result<(), Problem> {
+    let Some(join) = &raw.join else { return Ok(()) };
+    address::check(join)?;
+    address::check_reachable(join)?;
+    for (key, other) in [("coordinator.listen", &raw.listen), ("coordinator.http", &raw.http)] {
+        if join == other {
+            return Err(Problem::SameAddress { address: join.clone(), other: key.to_owned() });
+        }
+    }
+    Ok(())
 }
 
 fn check_members(members: &[RawMember]) -> Result<(), Problem> {

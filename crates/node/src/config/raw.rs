@@ -198,6 +198,9 @@ pub(super) struct RawServer {
     /// after the agent has tried to close them. For a hung server, it should SIGKILL the server and restart
     /// it read-only.
     pub on_fenced: Option<String>,
+    /// The server's option file that `plimsoll init` or `join` wrote. `plimsoll protect on|off` sets in it
+    /// whether the server starts read-only.
+    pub option_file: Option<PathBuf>,
 }
 
 /// TLS for connections to a server.
@@ -217,7 +220,7 @@ pub(super) enum RawTlsMode {
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct RawCoordinator {
-    /// Directory of the coordinator's store. Required unless `etcd` is set, and ignored if it is.
+    /// Directory of the coordinator's store, unless `etcd` is set, and of the invitations for `join`.
     pub data_dir: Option<PathBuf>,
     /// Keeps the store in etcd, which several coordinators can share and use to elect a leader.
     pub etcd: Option<RawEtcd>,
@@ -225,6 +228,10 @@ pub(super) struct RawCoordinator {
     pub listen: String,
     /// `host:port` of the coordinator's HTTP API.
     pub http: String,
+    /// `host:port` on which the coordinator accepts `plimsoll join`. Needs `data_dir`. With it, new members
+    /// become voters by themselves, `members`, `tolerate` and `timestamps` need not be kept up to date, and
+    /// a cluster with one timestamp server gets three, and `tolerate` of at least 1, once it has three voters.
+    pub join: Option<String>,
     /// The member whose server is the initial source.
     pub source: MemberName,
     /// How many members can be lost without losing an acknowledged commit. COMMIT returns when `tolerate` +

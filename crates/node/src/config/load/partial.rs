@@ -128,6 +128,20 @@ impl ConfigFile {
         })
     }
 
+    /// `coordinator.join`, and `coordinator.data_dir`.
+    pub fn join(&self) -> Result<Option<(String, PathBuf)>, Error> {
+        self.validate(|raw, files| {
+            Ok(raw.coordinator.and_then(|table| Some((table.join?, files.path(table.data_dir?)))))
+        })
+    }
+
+    /// `agent.server.option_file`.
+    pub fn option_file(&self) -> Result<Option<PathBuf>, Error> {
+        self.validate(|raw, files| {
+            Ok(raw.agent.and_then(|agent| agent.server?.option_file).map(|path| files.path(path)))
+        })
+    }
+
     fn validate<T>(
         &self,
         part: impl FnOnce(RawConfig, &Files) -> Result<T, Fault>,

@@ -1,0 +1,67 @@
+//! What protection does not cover in this cluster, for `plimsoll protect on` to say.
+
+use std::net::ToSocketAddrs;
+
+use crate::coordinator::{Extras, Status};
+
+/// The fewest members that survive the loss of one.
+const FULL: usize = 3;
+
+/// Whether running members are about to strengthen the cluster, as after `plimsoll join`.
+pub(super) fn is_growing(status: &Status) -> bool {
+    let live = || status.members.iter().filter(|member| member.live);
+    let grew = status.generation > Some(1);
+    live().any(|member| member.standing != "counts")
+        || grew && live().count() >= FULL && status.timestamps.servers.len() < FULL
+}
+
+/// One sentence each. `tolerate` is the quorum policy's; `coordinators` are their addresses.
+pub(super) fn warnings(
+    (status, extras): (&Status, &Extras),
+    tolerate: usize,
+    coordinators: &[String],
+) -> Vec<String> {
+    let (source, mut found) = (&status.source, Vec::new());
+    let voters = status.members.iter().filter(|member| member.standing == "counts").count();
+    if tolerate == 0 {
+        let (members, restart) = match voters {
+            1 => ("1 member".to_owned(), "its agent and the coordinator"),
+            _ => (format!("{voters} members"), "every member and the coordinator"),
+        };
+        let fix = match voters < FULL {
+            true => "Add members until there are three; one can be a witness",
+            false => "Run `plimsoll quorum set --tolerate 1`",
+        };
+        found.push(format!(
+            "with {members} and tolerate = 0, a commit waits for one log only. It survives a crash \
+             of the server, but NOT the loss of {source}'s host or disk. Commits wait while its \
+             agent is down, and after a restart the source needs {restart} to take writes. {fix}"
+        ));
+    }
+    if !extras.members.iter().any(|member| member.promotable) {
+        found.push(
+            "no replica can be promoted now, so there is no failover until one is seeded and has \
+             caught up; see `plimsoll status`"
+                .to_owned(),
+        );
+    }
+    let member = status.members.iter().find(|member| member.name == *source);
+    if let Some(member) = member
+        && !coordinators.is_empty()
+        && coordinators.iter().all(|coordinator| same_host(coordinator, &member.listen))
+    {
+        let which = if coordinators.len() == 1 { "the only" } else { "every" };
+        found.push(format!(
+            "{which} coordinator runs on the host of the source {source}. A failed server is \
+             replaced, but no failover can happen when that whole host dies. Move the source to \
+             another host with `plimsoll switchover`, or run several coordinators"
+        ));
+    }
+    found
+}
+
+fn same_host(one: &str, other: &str) -> bool {
+    let host = |address: &str| address.rsplit_once(':').map(|(host, _)| host.to_ascii_lowercase());
+    let ips = |address: &str| address.to_socket_addrs().into_iter().flatten().map(|at| at.ip());
+    host(one) == host(other) || ips(one).any(|ip| ips(other).any(|other| other == ip))
+}

@@ -1,0 +1,127 @@
+//! The agent's accounts on its server, and how it logs in.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+use std::path::Path;
+
+use anyhow::Context;
+use rand::distr::{Alphanumeric, SampleString};
+
+use super::address::{Address, server_listens};
+use super::login::{Admin, TIMEOUT};
+use super::server_refused;
+use crate::config::{Secret, ServerConfig, TlsMode};
+use crate::server::{Family, Session, Variables, quote, text};
+
+/// The account's name in a new cluster.
+pub(super) const USER: &str = "plimsoll";
+
+/// No such database; no such table.
+const MISSING: [u16; 2] = [1049, 1146];
+
+/// 32 characters, the most that native replication accepts. The end satisfies password validation plugins.
+pub(super) fn new_password() -> String {
+    format!("{}aA1-", Alphanumeric.sample_string(&mut rand::rng(), 28))
+}
+
+/// Refuses a server that an agent has used.
+pub(super) async fn check_no_member(session: &mut Session) -> anyhow::Result<()> {
+    let row = match session.row("SELECT role, member FROM plimsoll.checkpoint").await {
+        Err(error) if error.number().is_some_and(|number| MISSING.contains(&number)) => Vec::new(),
+        row => row?,
+    };
+    if row.is_empty() {
+        return Ok(());
+    }
+    Err(server_refused(format!(
+        "this server is already the {} {:?} of a Plimsoll cluster, or a copy of it; name another \
+         server",
+        text(&row, 0),
+        text(&row, 1)
+    ))
+    .into())
+}
+
+/// Refuses a server that was set up for another member, whose agent has not run yet.
+pub(super) async fn check_no_account(session: &mut Session, user: &str) -> anyhow::Result<()> {
+    let sql = format!("SELECT 1 FROM mysql.user WHERE User = {}", quote(user));
+    if session.row(sql).await?.is_empty() {
+        return Ok(());
+    }
+    Err(server_refused(format!(
+        "this server already has an account {user:?}, so it was set up for another member; name \
+         another server, or drop that account if it is not in use"
+    ))
+    .into())
+}
+
+/// How the agent logs in: as the administrator did over TCP, or else at 127.0.0.1 if it can.
+pub(super) fn agent_connection(
+    admin: &ServerConfig,
+    (family, variables): (Family, &Variables),
+    address: &Address,
+) -> ServerConfig {
+    let port = |name| variables.get(name)?.parse().ok().filter(|port: &u16| *port != 0);
+    let loopback = server_listens(variables, IpAddr::from([127, 0, 0, 1]))
+        && !variables.is_on("require_secure_transport");
+    let mut config =
+        ServerConfig { password: Secret::new(""), tls: TlsMode::Disabled, ..admin.clone() };
+    if let Some(socket) = admin.socket() {
+        config.port = port("port").unwrap_or(admin.port);
+        if !loopback {
+            config.host.clone_from(&address.host);
+            config.set_socket(socket.to_owned());
+            return config;
+        }
+    }
+    config.fallback_port = match family {
+        Family::Mariadb => port("extra_port"),
+        Family::Mysql if variables.get("admin_address") == Some(&*config.host) => {
+            port("admin_port")
+        }
+        Family::Mysql => None,
+    };
+    config
+}
+
+/// Creates the accounts outside the binlog, and tests the login. An existing account keeps its password.
+pub(super) async fn create(
+    admin: &mut Admin,
+    agent: &ServerConfig,
+    (user, password): (&str, &str),
+) -> anyhow::Result<()> {
+    let session = &mut admin.session;
+    let seen_as = session.value("SELECT SUBSTRING_INDEX(USER(), '@', -1)").await?;
+    let local =
+        BTreeSet::from(["localhost", "127.0.0.1", seen_as.as_deref().unwrap_or("localhost")]);
+    session.without_binlog().await?;
+    for host in local.iter().chain(&["%"]) {
+        let account = format!("{}@{}", literal(user), literal(host));
+        let mut sql =
+            format!("CREATE USER IF NOT EXISTS {account} IDENTIFIED BY {}", literal(password));
+        if local.contains(host) {
+            sql += &format!("; GRANT ALL PRIVILEGES ON *.* TO {account} WITH GRANT OPTION");
+        }
+        session.execute(sql).await.map_err(|error| {
+            // An error may quote the statement.
+            let reason = crate::cluster::causes(&error).replace(password, "...");
+            server_refused(format!(
+                "cannot create the account {account}: {reason}. The URL's account needs all \
+                 privileges, with GRANT OPTION"
+            ))
+        })?;
+    }
+    let mut login =
+        ServerConfig { user: user.into(), password: Secret::new(password), ..agent.clone() };
+    if let Some(socket) = agent.socket().map(Path::to_owned) {
+        login.set_socket(socket);
+    }
+    let session = Session::connect(&login, TIMEOUT).await;
+    session.context(server_refused("the agent's new account cannot log in"))?.close().await;
+    Ok(())
+}
+
+/// Account statements take only plain string literals. A [`Session`] always has backslash escapes.
+fn literal(text: &str) -> String {
+    format!("'{}'", text.replace('\\', "\\\\").replace('\'', "''"))
+}

@@ -1,0 +1,136 @@
+//! The messages of `plimsoll join`, and its side of the connection.
+//!
+//! A connection carries one request and one reply, each a line of JSON inside TLS. A host asks twice:
+//! first to check everything, then to use the invitation.
+
+use std::io;
+use std::net::IpAddr;
+use std::time::Duration;
+
+use anyhow::Context;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+use tokio_rustls::client::TlsStream;
+
+use super::invitation::Invitation;
+use super::plan::SourceSettings;
+use super::{invitation_refused, tls};
+use crate::cli::status::clean;
+use crate::cluster::{DomainName, MemberName};
+use crate::explain::Coded;
+
+/// Three secrets of 4 KiB at most, and a few names.
+const MESSAGE_BYTES_MAX: u64 = 32 << 10;
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+/// The coordinator may wait for the source's server and for its store.
+const REPLY_TIMEOUT: Duration = Duration::from_secs(60);
+
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct Request {
+    /// The invitation's.
+    pub secret: [u8; 16],
+    /// Random, and kept by the host, so that it can repeat an interrupted join.
+    pub key: String,
+    pub name: MemberName,
+    pub listen: String,
+    pub witness: bool,
+    pub domain: Option<DomainName>,
+    /// Use the invitation: register the member and send the secrets.
+    pub commit: bool,
+}
+
+pub(super) type Reply = Result<Offer, Coded>;
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct Offer {
+    pub cluster: String,
+    /// `agent.coordinators`.
+    pub coordinators: Vec<String>,
+    /// The agents' account and the source's settings; not for a witness.
+    pub server: Option<(String, SourceSettings)>,
+    /// The other members have `agent.archive`, which is not passed on.
+    pub archives: bool,
+    /// Only with `commit`.
+    pub secrets: Option<Secrets>,
+}
+
+/// The contents of the secret files.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Secrets {
+    pub cluster: String,
+    pub http: String,
+    pub password: Option<String>,
+}
+
+pub(super) async fn send(
+    stream: &mut (impl AsyncWrite + Unpin),
+    message: &impl Serialize,
+) -> io::Result<()> {
+    stream.write_all((serde_json::to_string(message)? + "\n").as_bytes()).await?;
+    stream.flush().await
+}
+
+/// An error does not quote the message, which holds secrets.
+pub(super) async fn receive<T: DeserializeOwned>(
+    stream: &mut (impl AsyncRead + Unpin),
+) -> io::Result<T> {
+    let mut line = Vec::new();
+    BufReader::new(stream.take(MESSAGE_BYTES_MAX)).read_until(b'\n', &mut line).await?;
+    serde_json::from_slice(&line).map_err(|_| io::Error::other("incomplete or unknown message"))
+}
+
+/// A connection to the coordinator that issued an invitation.
+pub(super) struct Channel {
+    stream: Box<TlsStream<TcpStream>>,
+    /// This host's address on the way there.
+    pub local_ip: IpAddr,
+}
+
+impl Channel {
+    pub async fn open(invitation: &Invitation) -> anyhow::Result<Channel> {
+        let address = &invitation.address;
+        let stream = connect(address).await?;
+        let local_ip = stream.local_addr()?.ip();
+        let handshake = tls::connector(invitation.pin)?.connect(tls::NAME.try_into()?, stream);
+        let error = match timeout(CONNECT_TIMEOUT, Box::pin(handshake)).await {
+            Ok(Ok(stream)) => return Ok(Channel { stream: Box::new(stream), local_ip }),
+            Ok(Err(error)) => error,
+            Err(late) => late.into(),
+        };
+        let text = match error.kind() {
+            io::ErrorKind::InvalidData => format!(
+                "{address} is not the coordinator that issued this invitation; nothing was sent to it"
+            ),
+            io::ErrorKind::TimedOut => format!("the coordinator at {address} does not answer"),
+            _ => format!(
+                "the coordinator at {address} closed the connection, as it does when all invitations \
+                 have expired; run `plimsoll invite` there again"
+            ),
+        };
+        Err(error).context(invitation_refused(text))
+    }
+
+    pub async fn ask(mut self, request: &Request) -> anyhow::Result<Offer> {
+        let exchange = async {
+            send(&mut self.stream, request).await?;
+            receive::<Reply>(&mut self.stream).await
+        };
+        let reply = timeout(REPLY_TIMEOUT, exchange).await.unwrap_or_else(|late| Err(late.into()));
+        let lost = invitation_refused("no reply from the coordinator; run the command again");
+        Ok(reply.context(lost)?.map_err(|why| Coded::new(why.code, clean(&why.text)))?)
+    }
+}
+
+/// Connects to one of the coordinator's ports.
+pub(super) async fn connect(address: &str) -> anyhow::Result<TcpStream> {
+    let stream = timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await;
+    stream.unwrap_or_else(|late| Err(late.into())).with_context(|| {
+        invitation_refused(format!(
+            "cannot reach the coordinator at {address}; check that Plimsoll runs there and that no \
+             firewall blocks the port"
+        ))
+    })
+}

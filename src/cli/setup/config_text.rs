@@ -1,0 +1,80 @@
+//! The text of the configuration file that `init` and `join` write. [pure]
+
+use std::path::Path;
+
+use super::address::Address;
+use super::files::{PASSWORD, SECRET, TOKEN};
+use crate::cluster::MemberName;
+use crate::config::ServerConfig;
+
+/// A member's host.
+pub(super) struct Host<'a> {
+    pub cluster: &'a str,
+    pub name: &'a MemberName,
+    pub address: &'a Address,
+    pub agent_port: u16,
+}
+
+impl Host<'_> {
+    pub fn listen(&self) -> String {
+        self.address.with_port(self.agent_port)
+    }
+
+    /// `[cluster]`, `[http]` and `[agent]`.
+    pub fn agent(&self, data_dir: &Path, coordinators: &[String]) -> String {
+        let coordinators: Vec<String> = coordinators.iter().map(|one| string(one)).collect();
+        format!(
+            "# Written by plimsoll init or join. `plimsoll config example` shows more keys.\n\n\
+             [cluster]\nname = {cluster}\nsecret_file = \"{SECRET}\"\n\n\
+             [http]\ntoken_file = \"{TOKEN}\"\n\n\
+             [agent]\nname = {name}\ndata_dir = {data_dir}\nlisten = {listen}\nhttp = {http}\n\
+             coordinators = [{coordinators}]\n\
+             keep_age = \"7d\"\nkeep_bytes = \"100GiB\"\nkeep_free = \"1GiB\"\n",
+            cluster = string(self.cluster),
+            name = string(self.name.as_str()),
+            data_dir = path(data_dir),
+            listen = string(&self.listen()),
+            http = string(&self.address.with_port(self.agent_port + 1)),
+            coordinators = coordinators.join(", "),
+        )
+    }
+
+    /// `[coordinator]` of a new cluster whose source is this member. It uses three ports from `port` on.
+    pub fn coordinator(&self, data_dir: &Path, port: u16) -> String {
+        let [listen, http, join] =
+            [0, 1, 2].map(|next| string(&self.address.with_port(port + next)));
+        format!(
+            "\n[coordinator]\ndata_dir = {data_dir}\nlisten = {listen}\nhttp = {http}\njoin = {join}\n\
+             # How the cluster began. `plimsoll status` shows what it is now.\n\
+             source = {name}\ninitial_mode = \"observe\"\ntolerate = 0\n\
+             members = [{{ name = {name}, listen = {agent} }}]\n",
+            data_dir = path(data_dir),
+            name = string(self.name.as_str()),
+            agent = string(&self.listen()),
+        )
+    }
+}
+
+/// `[agent.server]`.
+pub(super) fn server(connection: &ServerConfig, user: &str, option_file: &Path) -> String {
+    let socket = connection.socket().map(|socket| format!("socket = {}\n", path(socket)));
+    let fallback = connection.fallback_port.map(|port| format!("fallback_port = {port}\n"));
+    format!(
+        "\n[agent.server]\nhost = {host}\nport = {port}\n{socket}{fallback}user = {user}\n\
+         password_file = \"{PASSWORD}\"\noption_file = {option_file}\n",
+        host = string(&connection.host),
+        port = connection.port,
+        socket = socket.unwrap_or_default(),
+        fallback = fallback.unwrap_or_default(),
+        user = string(user),
+        option_file = path(option_file),
+    )
+}
+
+fn string(text: &str) -> String {
+    toml::Value::from(text).to_string()
+}
+
+fn path(path: &Path) -> String {
+    string(&path.to_string_lossy())
+}

@@ -1,0 +1,219 @@
+//! Where a host keeps its configuration, secrets and data, and how they are written.
+
+use std::fs::{self, DirBuilder, File, Permissions};
+use std::io::{self, ErrorKind, Write};
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt, fchown, lchown};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::Context;
+
+use super::{HostArgs, host_refused};
+use crate::cli::default_config;
+use crate::config::{Config, Secret};
+
+pub(super) const SECRET: &str = "secret";
+pub(super) const TOKEN: &str = "http-token";
+pub(super) const PASSWORD: &str = "password";
+
+/// As in the systemd units.
+const SERVICE_USER: &str = "plimsoll";
+const SERVICE_DATA: &str = "/var/lib/plimsoll";
+
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Owner {
+    pub user: u32,
+    pub group: u32,
+}
+
+/// The paths of one host.
+pub(super) struct Layout {
+    pub config: PathBuf,
+    data: PathBuf,
+    /// The packaged service's user, if root is setting that service up.
+    service: Option<Owner>,
+}
+
+impl Layout {
+    pub fn of(args: &HostArgs) -> anyhow::Result<Layout> {
+        let config = std::path::absolute(args.config.clone().unwrap_or_else(default_config::path))?;
+        let standard = config.parent() == Path::new(default_config::PATH).parent();
+        let data = match &args.data_dir {
+            Some(data) => std::path::absolute(data)?,
+            None if standard => SERVICE_DATA.into(),
+            None => config.with_file_name("data"),
+        };
+        if config.is_dir() || data.to_str().is_none() {
+            let text = "--config must name a file, and the data directory's path must be UTF-8";
+            return Err(host_refused(text).into());
+        }
+        let service = (standard && rustix::process::geteuid().is_root()).then(service_user);
+        Ok(Layout { config, data, service: service.flatten() })
+    }
+
+    pub fn agent_dir(&self) -> PathBuf {
+        self.data.join("agent")
+    }
+
+    pub fn coordinator_dir(&self) -> PathBuf {
+        self.data.join("coordinator")
+    }
+
+    pub fn beside_config(&self, name: &str) -> PathBuf {
+        self.config.with_file_name(name)
+    }
+
+    pub fn is_configured(&self) -> anyhow::Result<bool> {
+        self.config.try_exists().with_context(|| cannot("read", &self.config))
+    }
+
+    /// Refuses the data of a member whose configuration is gone.
+    pub fn check_unused(&self) -> anyhow::Result<()> {
+        let states =
+            [self.agent_dir().join("log"), self.coordinator_dir().join("coordinator.redb")];
+        let Some(found) = states.iter().find(|state| state.exists()) else { return Ok(()) };
+        Err(host_refused(format!(
+            "{} is left from an earlier member; restore {}, move that data away, or pass --data-dir",
+            found.display(),
+            self.config.display()
+        ))
+        .into())
+    }
+
+    /// Creates the directories. No other `init` or `join` gets further until the result is dropped.
+    pub fn create(&self, with_coordinator: bool) -> anyhow::Result<File> {
+        let directory = self.config.parent().context("the configuration has no directory")?;
+        create_dir(directory, self.service.map(|service| Owner { user: 0, ..service }))?;
+        let lock = File::open(directory).with_context(|| cannot("read", directory))?;
+        if lock.try_lock().is_err() || self.is_configured()? {
+            let text = "another `plimsoll init` or `join` is setting up this host";
+            return Err(host_refused(text).into());
+        }
+        create_dir(&self.data, self.service)?;
+        create_dir(&self.agent_dir(), self.service)?;
+        if with_coordinator {
+            create_dir(&self.coordinator_dir(), self.service)?;
+        }
+        for directory in [directory, &self.agent_dir()] {
+            let probe = directory.join(".plimsoll-probe");
+            replace(&probe, "", 0o600, None).and_then(|()| Ok(fs::remove_file(probe)?))?;
+        }
+        Ok(lock)
+    }
+
+    /// The last step of set-up. An unusable configuration is not written.
+    pub fn write_config(&self, text: &str) -> anyhow::Result<()> {
+        Config::parse(text, &self.config, &|_| None)?;
+        self.write(&self.config, text)
+    }
+
+    /// Writes a file that only its owner and the service can read.
+    fn write(&self, path: &Path, text: &str) -> anyhow::Result<()> {
+        match self.service {
+            Some(service) => replace(path, text, 0o640, Some(Owner { user: 0, ..service })),
+            None => replace(path, text, 0o600, None),
+        }
+    }
+
+    /// The secret in the file `name`, if that exists.
+    pub fn secret(&self, name: &str) -> anyhow::Result<Option<String>> {
+        let path = self.beside_config(name);
+        match Secret::from_password_file(&path) {
+            Ok(secret) => Ok(Some(secret.reveal().to_owned())),
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+            Err(error) => Err(error).with_context(|| cannot("read", &path)),
+        }
+    }
+
+    pub fn write_secret(&self, name: &str, secret: &str) -> anyhow::Result<()> {
+        self.write(&self.beside_config(name), &format!("{secret}\n"))
+    }
+
+    /// Writes a new secret, unless the file has one.
+    pub fn keep_secret(&self, name: &str, new: fn() -> String) -> anyhow::Result<String> {
+        let secret = self.secret(name)?.unwrap_or_else(new);
+        self.write_secret(name, &secret)?;
+        Ok(secret)
+    }
+
+    /// Has the agent seed the server when it first runs.
+    pub fn request_seed(&self, overwrite: bool) -> anyhow::Result<()> {
+        let directory = self.agent_dir();
+        let request = || {
+            crate::agent::request_seed(&directory, overwrite)?;
+            let Some(Owner { user, group }) = self.service else { return Ok(()) };
+            fs::read_dir(&directory)?
+                .try_for_each(|file| lchown(file?.path(), Some(user), Some(group)))
+        };
+        request().with_context(|| cannot("write to", &directory))
+    }
+
+    /// How to start the roles of this configuration.
+    pub fn start_command(&self) -> String {
+        let is_default = self.config == Path::new(default_config::PATH);
+        match self.service {
+            Some(_) if is_default && self.data.starts_with(SERVICE_DATA) => {
+                "`systemctl enable --now plimsoll`, or `plimsoll up`".to_owned()
+            }
+            _ if is_default => "`plimsoll up`".to_owned(),
+            _ => format!("`plimsoll up --config {}`", self.config.display()),
+        }
+    }
+}
+
+fn service_user() -> Option<Owner> {
+    let found = Command::new("getent").args(["passwd", SERVICE_USER]).output().ok()?;
+    let line = String::from_utf8(found.stdout).ok()?;
+    let mut numbers = line.split(':').skip(2).map(str::parse);
+    Some(Owner { user: numbers.next()?.ok()?, group: numbers.next()?.ok()? })
+}
+
+/// An existing directory keeps its owner and mode, unless it is empty: an interrupted run may have left it.
+pub(super) fn create_dir(path: &Path, owner: Option<Owner>) -> anyhow::Result<()> {
+    let create = || {
+        if let Some(parent) = path.parent() {
+            fs::create_dir_all(parent)?;
+        }
+        DirBuilder::new().recursive(true).mode(0o750).create(path)?;
+        if let Some(Owner { user, group }) = owner
+            && fs::read_dir(path)?.next().is_none()
+        {
+            lchown(path, Some(user), Some(group))?;
+            if !path.is_symlink() {
+                fs::set_permissions(path, Permissions::from_mode(0o750))?;
+            }
+        }
+        io::Result::Ok(())
+    };
+    create().with_context(|| cannot("create", path))
+}
+
+/// Replaces `path` atomically and durably. The text is never readable by more than `mode` allows.
+pub(super) fn replace(
+    path: &Path,
+    text: &str,
+    mode: u32,
+    owner: Option<Owner>,
+) -> anyhow::Result<()> {
+    let name = path.file_name().unwrap_or_default().to_string_lossy();
+    let temporary = path.with_file_name(format!(".{name}.tmp"));
+    let write = || {
+        drop(fs::remove_file(&temporary));
+        let mut file = File::options().write(true).create_new(true).mode(0o600).open(&temporary)?;
+        if let Some(Owner { user, group }) = owner {
+            fchown(&file, Some(user), Some(group))?;
+        }
+        file.set_permissions(Permissions::from_mode(mode))?;
+        file.write_all(text.as_bytes())?;
+        file.sync_all()?;
+        fs::rename(&temporary, path)?;
+        let directory = path.parent().filter(|parent| !parent.as_os_str().is_empty());
+        File::open(directory.unwrap_or(Path::new(".")))?.sync_all()
+    };
+    write().with_context(|| cannot("write", path))
+}
+
+pub(super) fn cannot(action: &str, path: &Path) -> crate::explain::Coded {
+    let hint = if rustix::process::geteuid().is_root() { "" } else { " (try again as root)" };
+    host_refused(format!("cannot {action} {}{hint}", path.display()))
+}

@@ -1,0 +1,115 @@
+//! `plimsoll init`: a new cluster, with one existing server as its source.
+
+use std::process::ExitCode;
+
+use super::address::Address;
+use super::config_text::{self, Host};
+use super::files::{Layout, PASSWORD, SECRET, TOKEN};
+use super::login::{Admin, is_same_server};
+use super::prepare::{Member, Preparation};
+use super::url::ServerUrl;
+use super::{HostArgs, accounts, confirm, first_port, host_refused, random_secret, server_refused};
+use crate::cli::failure::Usage;
+use crate::cli::output::say;
+use crate::cluster::MemberName;
+use crate::config::Config;
+use crate::server;
+
+/// Create a cluster, with the server on this host as its source.
+///
+/// Shows the settings and accounts that the server needs, asks, applies them, and writes the
+/// configuration and the secrets. If the server must be restarted, it says so: restart it and run the
+/// command again. The cluster begins in observe mode, in which commits never wait for Plimsoll.
+#[derive(Debug, clap::Args)]
+pub struct Args {
+    /// The server and an administrator's account: `mysql://USER@localhost` for the default socket,
+    /// `mysql://USER@HOST:PORT`, or `mysql://USER@localhost?socket=PATH`. `mariadb://` is the same.
+    #[arg(long, value_name = "URL")]
+    source: String,
+    /// The cluster's name.
+    #[arg(long, value_name = "NAME", default_value = "plimsoll")]
+    cluster: String,
+    /// The coordinator's port for agents. The dashboard and HTTP API get the next port, and
+    /// `plimsoll join` the port after that.
+    #[arg(long, value_name = "PORT", default_value_t = 7100, value_parser = first_port())]
+    coordinator_port: u16,
+    #[command(flatten)]
+    host: HostArgs,
+}
+
+pub fn run(args: Args) -> anyhow::Result<ExitCode> {
+    let url = ServerUrl::parse(&args.source).map_err(|why| Usage(format!("--source: {why}")))?;
+    MemberName::new(args.cluster.as_str()).map_err(|bad| Usage(format!("--cluster: {bad}")))?;
+    if args.coordinator_port.abs_diff(args.host.agent_port) < 3 {
+        return Err(
+            Usage("--agent-port and --coordinator-port must be at least 3 apart".into()).into()
+        );
+    }
+    let layout = Layout::of(&args.host)?;
+    if layout.is_configured()? {
+        super::block_on(check_repeated(&url, &layout))?;
+        say(format!("{} is already set up; nothing was changed.", layout.config.display()))?;
+    } else {
+        super::block_on(init(&args, &url, &layout))?;
+        say(format!("\nWrote {}. The cluster is in observe mode.", layout.config.display()))?;
+    }
+    let start = layout.start_command();
+    say(format!("Start Plimsoll with {start}. Then add hosts with `plimsoll invite`."))?;
+    Ok(ExitCode::SUCCESS)
+}
+
+async fn check_repeated(url: &ServerUrl, layout: &Layout) -> anyhow::Result<()> {
+    let config = Config::load(&layout.config)?;
+    if let Some(server) = config.agent.and_then(|agent| agent.server)
+        && config.coordinator.is_some()
+        && is_same_server(url, &server.connection).await?
+    {
+        return Ok(());
+    }
+    Err(host_refused(format!(
+        "{} already configures another member or server; to set up a second one on this host, pass \
+         --config with a file in another directory",
+        layout.config.display()
+    ))
+    .into())
+}
+
+async fn init(args: &Args, url: &ServerUrl, layout: &Layout) -> anyhow::Result<()> {
+    let (cluster, name) = (args.cluster.as_str(), &args.host.member_name()?);
+    let address =
+        &args.host.address.as_deref().map_or_else(|| Ok(Address::detect()), Address::named)?;
+    let mut admin = Admin::log_in(url, args.host.password_file.as_deref()).await?;
+    accounts::check_no_member(&mut admin.session).await?;
+    if layout.secret(PASSWORD)?.is_none() {
+        accounts::check_no_account(&mut admin.session, accounts::USER).await?;
+    }
+    if server::is_read_only(&mut admin.session).await? {
+        let text = "this server is read-only, and the agent would make it writable: name the server \
+             that takes your writes, or switch read_only off first";
+        return Err(server_refused(text).into());
+    }
+    layout.check_unused()?;
+    address.check_ports(args.host.agent_port, 2, "--agent-port")?;
+    address.check_ports(args.coordinator_port, 3, "--coordinator-port")?;
+    say(format!("Member:  {name}, the source of the new cluster {cluster}"))?;
+    say(format!("Address: {} (other hosts connect here; --address changes it)", address.host))?;
+    let member = Member { cluster, name, address, source: None };
+    let server = Preparation::inspect(&mut admin, &args.host, &member).await?;
+    server.show(accounts::USER)?;
+    confirm(args.host.yes, "\nMake these changes?", "--yes")?;
+
+    let _lock = layout.create(true)?;
+    server.apply(&mut admin).await?;
+    layout.keep_secret(SECRET, random_secret)?;
+    layout.keep_secret(TOKEN, random_secret)?;
+    let password = layout.keep_secret(PASSWORD, accounts::new_password)?;
+    accounts::create(&mut admin, &server.connection, (accounts::USER, &password)).await?;
+    admin.session.close().await;
+    let host = Host { cluster, name, address, agent_port: args.host.agent_port };
+    let text = [
+        host.agent(&layout.agent_dir(), &[address.with_port(args.coordinator_port)]),
+        config_text::server(&server.connection, accounts::USER, &server.option_file.path),
+        host.coordinator(&layout.coordinator_dir(), args.coordinator_port),
+    ];
+    layout.write_config(&text.concat())
+}

@@ -1,0 +1,71 @@
+//! The text of an invitation. [pure]
+//!
+//! `plm1_`, then in URL-safe base64: the certificate's SHA-256, the secret, the coordinator's `host:port`,
+//! and a CRC32 of those three, which detects a copy that was cut short.
+
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+
+use crate::config::check_address;
+
+const PREFIX: &str = "plm1_";
+/// Enough for the longest host name.
+const BYTES_MAX: usize = 512;
+
+/// Not `Debug`: it holds a secret.
+#[derive(Clone, PartialEq, Eq)]
+pub(crate) struct Invitation {
+    /// `coordinator.join`.
+    pub address: String,
+    /// SHA-256 of the certificate presented there.
+    pub pin: [u8; 32],
+    pub secret: [u8; 16],
+}
+
+impl Invitation {
+    pub fn encode(&self) -> String {
+        let mut bytes = [&self.pin[..], &self.secret, self.address.as_bytes()].concat();
+        bytes.extend(crc32fast::hash(&bytes).to_be_bytes());
+        format!("{PREFIX}{}", URL_SAFE_NO_PAD.encode(bytes))
+    }
+
+    /// Ignores other words in `text`, so a file may hold a whole line of `plimsoll invite`.
+    pub fn parse(text: &str) -> Result<Invitation, &'static str> {
+        let words = text.trim_start_matches('\u{feff}').split_whitespace();
+        let mut found = words.filter_map(|word| word.strip_prefix(PREFIX));
+        match (found.next(), found.next()) {
+            (None, _) => Err("this is not an invitation, which starts with plm1_"),
+            (Some(_), Some(_)) => Err("there are several invitations; give this host only one"),
+            (Some(encoded), None) => {
+                decode(encoded).ok_or("the invitation is damaged or incomplete; copy it again")
+            }
+        }
+    }
+}
+
+fn decode(encoded: &str) -> Option<Invitation> {
+    let bytes = (encoded.len() <= BYTES_MAX).then(|| URL_SAFE_NO_PAD.decode(encoded))?.ok()?;
+    let (content, crc) = bytes.split_last_chunk::<4>()?;
+    let (pin, rest) = content.split_first_chunk()?;
+    let (secret, address) = rest.split_first_chunk()?;
+    let address = String::from_utf8(address.to_vec()).ok()?;
+    let whole = crc32fast::hash(content).to_be_bytes() == *crc && check_address(&address).is_ok();
+    whole.then_some(Invitation { address, pin: *pin, secret: *secret })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_whole_invitation_is_read() {
+        let invitation = Invitation { address: "[::1]:7102".into(), pin: [1; 32], secret: [2; 16] };
+        let text = invitation.encode();
+        for saved in [format!("\u{feff}{text}\r\n"), format!("plimsoll join --invitation {text}\n")]
+        {
+            assert!(Invitation::parse(&saved) == Ok(invitation.clone()));
+        }
+        assert!((0..text.len()).all(|end| Invitation::parse(&text[..end]).is_err()));
+        assert!(Invitation::parse(&format!("{text}\n{text}")).is_err());
+    }
+}

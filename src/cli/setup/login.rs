@@ -1,0 +1,112 @@
+//! The administrator's session on the server that a URL names.
+
+use std::io::IsTerminal;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::Context;
+
+use super::address::local_ip;
+use super::files::cannot;
+use super::server_refused;
+use super::url::{Endpoint, ServerUrl};
+use crate::config::{Secret, ServerConfig, TlsMode};
+use crate::server::{self, Session, text};
+
+/// For a login or a statement. Listing the tables of a large server takes time.
+pub(super) const TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Where Debian's and Red Hat's packages put the socket.
+const SOCKETS: [&str; 2] = ["/run/mysqld/mysqld.sock", "/var/lib/mysql/mysql.sock"];
+
+pub(super) struct Admin {
+    pub session: Session,
+    pub config: ServerConfig,
+}
+
+impl Admin {
+    pub async fn log_in(url: &ServerUrl, password_file: Option<&Path>) -> anyhow::Result<Admin> {
+        let mut config = connection(url)?;
+        let given = match password_file {
+            Some(file) => {
+                Some(Secret::from_password_file(file).with_context(|| cannot("read", file))?)
+            }
+            None => std::env::var("PLIMSOLL_PASSWORD").ok().map(Secret::new),
+        };
+        let prompts = given.is_none() && std::io::stdin().is_terminal();
+        set_password(&mut config, given.unwrap_or(Secret::new("")));
+        let mut login = Session::connect(&config, TIMEOUT).await;
+        if prompts && matches!(login, Err(server::Error::Login { .. })) {
+            let typed = rpassword::prompt_password(format!("Password of {}: ", url.user));
+            set_password(&mut config, Secret::new(typed.context("cannot read the password")?));
+            login = Session::connect(&config, TIMEOUT).await;
+        }
+        match login {
+            Ok(session) => Ok(Admin { session, config }),
+            Err(server::Error::Login { message, .. }) => Err(server_refused(format!(
+                "the server refused the login: {message}. Give the password on a terminal, with \
+                 --password-file or in PLIMSOLL_PASSWORD. An account with socket authentication \
+                 needs sudo, and a URL without a port"
+            ))
+            .into()),
+            Err(error @ server::Error::Connect { .. }) => {
+                let text = "check that the server runs, and that the URL names its port or socket";
+                Err(error).context(server_refused(text))
+            }
+            Err(error) => Err(error.into()),
+        }
+    }
+}
+
+/// The socket's path is kept with the password.
+fn set_password(config: &mut ServerConfig, password: Secret) {
+    let socket = config.socket().map(Path::to_owned);
+    config.password = password;
+    if let Some(socket) = socket {
+        config.set_socket(socket);
+    }
+}
+
+/// How to reach the URL's server, which must be on this host. The password is empty.
+fn connection(url: &ServerUrl) -> anyhow::Result<ServerConfig> {
+    let (host, port, socket) = match &url.endpoint {
+        Endpoint::Local => ("127.0.0.1", 3306, default_socket()),
+        Endpoint::Socket(path) => ("127.0.0.1", 3306, Some(std::path::absolute(path)?)),
+        Endpoint::Tcp(host, port) if local_ip(host).is_some() => (host.as_str(), *port, None),
+        Endpoint::Tcp(host, _) => {
+            return Err(server_refused(format!(
+                "{host:?} is not an address of this host: the agent runs beside its server, so run \
+                 the command on the server's host"
+            ))
+            .into());
+        }
+    };
+    let mut config = ServerConfig {
+        host: host.to_owned(),
+        port,
+        fallback_port: None,
+        user: url.user.clone(),
+        password: Secret::new(""),
+        tls: TlsMode::Disabled,
+    };
+    if let Some(socket) = socket {
+        config.set_socket(socket);
+    }
+    Ok(config)
+}
+
+fn default_socket() -> Option<PathBuf> {
+    let named = std::env::var_os("MYSQL_UNIX_PORT").filter(|path| !path.is_empty());
+    named.map(PathBuf::from).or_else(|| SOCKETS.iter().map(PathBuf::from).find(|one| one.exists()))
+}
+
+/// Whether `url` names the server of an existing configuration. Needs no administrator's password.
+pub(super) async fn is_same_server(url: &ServerUrl, agent: &ServerConfig) -> anyhow::Result<bool> {
+    let named = connection(url)?;
+    let Some(socket) = named.socket() else { return Ok(named.port == agent.port) };
+    let mut session = Session::connect(agent, TIMEOUT).await?;
+    let row = session.row("SELECT @@datadir, @@socket").await?;
+    session.close().await;
+    let own = Path::new(&text(&row, 0)).join(text(&row, 1)).canonicalize();
+    Ok(own.is_ok_and(|own| socket.canonicalize().is_ok_and(|named| named == own)))
+}

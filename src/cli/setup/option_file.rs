@@ -1,0 +1,166 @@
+//! The one option file in which Plimsoll keeps a server's settings, and how the server comes to read it.
+
+use std::fs::{self, File};
+use std::io::{ErrorKind, Write};
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use anyhow::Context;
+
+use super::files::{self, Owner, cannot};
+use super::host_refused;
+use crate::doctor::{self, Finding};
+use crate::server::Variables;
+
+/// Sorts after the distributions' files, so that its settings win.
+const NAME: &str = "zz-plimsoll.cnf";
+const HEADER: &str = "# Written by plimsoll init, join and protect.\n[mysqld]\n";
+/// The global option files, in the order in which a server reads them.
+const DEFAULTS: [&str; 2] = ["/etc/my.cnf", "/etc/mysql/my.cnf"];
+
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct OptionFile {
+    pub path: PathBuf,
+    /// The server's own option file, if it still needs an `!include` line.
+    pub include_in: Option<PathBuf>,
+}
+
+impl OptionFile {
+    /// `given` is the value of `--option-file`.
+    pub fn locate(given: Option<&Path>, variables: &Variables) -> anyhow::Result<OptionFile> {
+        let found = match given {
+            Some(path) => OptionFile { path: std::path::absolute(path)?, include_in: None },
+            None => {
+                let main = main_file(variables).map_err(|why| {
+                    host_refused(format!(
+                        "cannot find the server's option file: {why}. Pass --option-file with a \
+                         new file that the server will read, such as /etc/mysql/conf.d/{NAME}"
+                    ))
+                })?;
+                let text = fs::read(&main).with_context(|| cannot("read", &main))?;
+                OptionFile::included_by(main, &String::from_utf8_lossy(&text))
+            }
+        };
+        found.path.to_str().context(host_refused("the option file's path must be UTF-8"))?;
+        Ok(found)
+    }
+
+    /// In the last directory that `main` includes, or else beside it.
+    fn included_by(main: PathBuf, text: &str) -> OptionFile {
+        let argument = |directive: &'static str| {
+            let lines = text.lines().filter_map(|line| line.trim().split_once(char::is_whitespace));
+            lines
+                .filter(move |(word, _)| *word == directive)
+                .map(|(_, path)| Path::new(path.trim()))
+        };
+        if let Some(directory) = argument("!includedir").rfind(|path| path.is_absolute()) {
+            return OptionFile { path: directory.join(NAME), include_in: None };
+        }
+        let stem = main.file_stem().unwrap_or_default().to_string_lossy();
+        let path = main.with_file_name(format!("{stem}-plimsoll.cnf"));
+        let included = argument("!include").any(|included| included == path);
+        OptionFile { path, include_in: (!included).then_some(main) }
+    }
+
+    /// Those of `lines` that the file lacks.
+    pub fn missing<'a>(&self, lines: &'a [String]) -> anyhow::Result<Vec<&'a String>> {
+        let text = read(&self.path)?;
+        Ok(lines.iter().filter(|line| text.lines().all(|old| old.trim() != *line)).collect())
+    }
+
+    /// Sets `lines`. The file exists before the server's own file names it.
+    pub fn write(&self, lines: &[String]) -> anyhow::Result<()> {
+        edit(&self.path, lines, &[])?;
+        let Some(main) = &self.include_in else { return Ok(()) };
+        // Appended in place, which keeps the file's links, owner and security label.
+        let line = format!("\n!include {}\n", self.path.display());
+        let append =
+            |mut file: File| file.write_all(line.as_bytes()).and_then(|()| file.sync_all());
+        File::options()
+            .append(true)
+            .open(main)
+            .and_then(append)
+            .with_context(|| cannot("write", main))
+    }
+}
+
+/// The file that the server's process was started with, or else the last of the global ones.
+fn main_file(variables: &Variables) -> Result<PathBuf, String> {
+    let variable = |name| variables.get(name).unwrap_or_default();
+    let pid_file = Path::new(variable("datadir")).join(variable("pid_file"));
+    let pid = fs::read_to_string(&pid_file).map_err(|error| format!("{pid_file:?}: {error}"))?;
+    let command = pid
+        .trim()
+        .parse::<u32>()
+        .ok()
+        .and_then(|pid| fs::read(format!("/proc/{pid}/cmdline")).ok());
+    let command = String::from_utf8_lossy(&command.unwrap_or_default()).into_owned();
+    let arguments: Vec<&str> = command.split('\0').collect();
+    if !arguments.iter().any(|word| word.contains("mysqld") || word.contains("mariadbd")) {
+        return Err("its process is not visible from here".to_owned());
+    }
+    let option = |name: &str| arguments.iter().find_map(|word| word.strip_prefix(name));
+    if option("--no-defaults").or(option("--defaults-group-suffix")).is_some() {
+        return Err("it runs with --no-defaults or --defaults-group-suffix".to_owned());
+    }
+    match option("--defaults-file=").or(option("--defaults-extra-file=")).map(PathBuf::from) {
+        Some(file) if file.is_absolute() => Ok(file),
+        Some(file) => Err(format!("it was started with the relative path {file:?}")),
+        None => {
+            let last = DEFAULTS.iter().map(PathBuf::from).rfind(|file| file.is_file());
+            last.ok_or_else(|| format!("neither {} exists", DEFAULTS.join(" nor ")))
+        }
+    }
+}
+
+fn read(path: &Path) -> anyhow::Result<String> {
+    match fs::read_to_string(path) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(HEADER.to_owned()),
+        text => text.with_context(|| cannot("read", path)),
+    }
+}
+
+/// Sets the `set` lines and deletes the `unset` ones. All other lines, the owner and the mode stay.
+pub(super) fn edit(path: &Path, set: &[String], unset: &[String]) -> anyhow::Result<()> {
+    let old = read(path)?;
+    let kept = old.split_inclusive('\n').filter(|line| !unset.iter().any(|one| one == line.trim()));
+    let kept: String = kept.collect();
+    let lines = Finding { option: Some(set.join("\n")), ..Finding::good("options", "") };
+    let new = doctor::merged_option_file(&kept, &[lines]).unwrap_or(kept);
+    match fs::metadata(path) {
+        Ok(_) if new == old => Ok(()),
+        Ok(found) => {
+            let owner = Owner { user: found.uid(), group: found.gid() };
+            files::replace(&path.canonicalize()?, &new, found.mode() & 0o777, Some(owner))
+        }
+        Err(_) => files::replace(path, &new, 0o644, None),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_file_goes_where_the_server_reads_last() {
+        let main = || PathBuf::from("/etc/my.cnf");
+        for (text, path, include_in) in [
+            ("!includedir /a/\r\n!includedir  /b/\r\n# !includedir /c", "/b/zz-plimsoll.cnf", None),
+            ("[mysqld]\nport=1", "/etc/my-plimsoll.cnf", Some(main())),
+            ("[mysqld]\n!include /etc/my-plimsoll.cnf\n", "/etc/my-plimsoll.cnf", None),
+        ] {
+            let expected = OptionFile { path: path.into(), include_in };
+            assert_eq!(OptionFile::included_by(main(), text), expected, "{text}");
+        }
+    }
+
+    #[test]
+    fn an_edit_keeps_other_lines() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join(NAME);
+        let lines = |text: &str| text.split_whitespace().map(str::to_owned).collect::<Vec<_>>();
+        edit(&path, &lines("a=1 read_only=ON b=1"), &[]).unwrap();
+        edit(&path, &lines("b=2"), &lines("read_only=ON")).unwrap();
+        assert_eq!(fs::read_to_string(&path).unwrap(), format!("{HEADER}a=1\nb=2\n"));
+    }
+}

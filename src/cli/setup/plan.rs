@@ -1,0 +1,290 @@
+//! What must change on a server before it can be a member: doctor's fixes, and those of a new host. [pure]
+
+use serde::{Deserialize, Serialize};
+
+use crate::doctor::{Facts, Finding, Mend, Role, Verdict};
+use crate::server::version::numbers;
+use crate::server::{Family, Variables};
+
+/// Doctor's topics that are not for the plan: the agent's account does not exist yet, the agent and
+/// `startup` see to the next three, and the rest are planned here.
+const ELSEWHERE: [&str; 7] = [
+    "privileges",
+    "read_only",
+    "event_scheduler",
+    "semi_sync_plugin",
+    "spare_port",
+    "gtid_mode",
+    "server_id",
+];
+/// With one of these, a replica would silently differ from the source.
+const BLOCKING: [&str; 3] = ["native_replication", "binlog_filter", "replication_filter"];
+const GTID_MODES: [&str; 4] = ["OFF", "OFF_PERMISSIVE", "ON_PERMISSIVE", "ON"];
+/// No server accepts a larger packet.
+const PACKET_MAX: u64 = 1 << 30;
+
+/// The source's settings that a replica must match.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(super) struct SourceSettings {
+    pub family: Family,
+    pub version: String,
+    pub gtid_mode: bool,
+    pub lower_case_table_names: String,
+    pub max_allowed_packet: u64,
+}
+
+impl SourceSettings {
+    pub fn of(family: Family, version: &str, variables: &Variables) -> SourceSettings {
+        let get = |name| variables.get(name).unwrap_or_default();
+        SourceSettings {
+            family,
+            version: version.to_owned(),
+            gtid_mode: variables.is_on("gtid_mode"),
+            lower_case_table_names: get("lower_case_table_names").to_owned(),
+            max_allowed_packet: get("max_allowed_packet").parse().unwrap_or(0),
+        }
+    }
+
+    /// Why a server with the settings `own` cannot replicate from this source.
+    pub fn mismatch(&self, own: &SourceSettings) -> Option<String> {
+        let series =
+            |one: &SourceSettings| numbers(&one.version).map(|(major, minor, _)| (major, minor));
+        let both = format!(
+            "this server is {} {}, but the source is {} {}",
+            own.family, own.version, self.family, self.version
+        );
+        if own.family != self.family {
+            Some(format!("{both}: a cluster has one flavor"))
+        } else if series(own) < series(self) {
+            Some(format!("{both}: a replica must not be an older release series"))
+        } else if own.lower_case_table_names != self.lower_case_table_names {
+            Some(format!(
+                "lower_case_table_names is {} here, but {} on the source: initialize this server \
+                 with the source's value",
+                own.lower_case_table_names, self.lower_case_table_names
+            ))
+        } else {
+            None
+        }
+    }
+}
+
+/// What the server cannot tell.
+pub(super) struct Needs<'a> {
+    /// Unique in the cluster. A source keeps its own, unless that is 0.
+    pub server_id: u32,
+    /// For a replica.
+    pub source: Option<&'a SourceSettings>,
+    /// The server accepts connections at the member's address.
+    pub reachable: bool,
+    /// A free port for `extra_port` or `admin_port`.
+    pub spare_port: Option<u16>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Plan {
+    /// Why the server needs each change.
+    pub reasons: Vec<String>,
+    pub statements: Vec<String>,
+    /// Lines of the option file.
+    pub options: Vec<String>,
+    /// The settings that wait for a restart.
+    pub restart: Vec<&'static str>,
+    /// Problems that only the operator can fix, before set-up.
+    pub blockers: Vec<String>,
+    pub warnings: Vec<String>,
+}
+
+impl Plan {
+    pub fn new(facts: &Facts, findings: &[Finding], needs: &Needs) -> Plan {
+        let mut plan = Plan::default();
+        let open =
+            |one: &&Finding| one.verdict <= Verdict::Warning && !ELSEWHERE.contains(&one.topic);
+        findings.iter().filter(open).for_each(|finding| plan.add(facts, finding));
+        plan.server_id(facts, needs.server_id);
+        plan.gtid_mode(facts, needs);
+        if let Some(source) = needs.source {
+            plan.packet_size(facts, source);
+        }
+        plan.network(facts, needs);
+        plan
+    }
+
+    fn add(&mut self, facts: &Facts, finding: &Finding) {
+        if finding.topic == "log_bin" && !facts.variables.is_on("log_bin") {
+            self.reasons.push(finding.what.clone());
+            return self.enable_binlog(facts);
+        }
+        self.options.extend(finding.option.iter().flat_map(|text| text.lines()).map(str::to_owned));
+        let blocks = finding.verdict == Verdict::Impossible
+            || finding.verdict == Verdict::Wrong && BLOCKING.contains(&finding.topic);
+        match &finding.mend {
+            Some(Mend::Run(statements)) => {
+                self.reasons.push(finding.what.clone());
+                self.statements.extend(statements.iter().cloned());
+            }
+            _ if finding.option.is_some() => {}
+            _ if blocks => self.blockers.push(finding.sentence()),
+            _ => self.warnings.push(finding.sentence()),
+        }
+    }
+
+    fn enable_binlog(&mut self, facts: &Facts) {
+        // The default name would change with the host's.
+        self.options.push("log_bin=binlog".to_owned());
+        self.restart.push("log_bin");
+        let expires = ["expire_logs_days", "binlog_expire_logs_seconds"].iter().any(|name| {
+            facts.variables.get(name).and_then(|value| value.parse::<f64>().ok()) > Some(0.0)
+        });
+        if !expires {
+            self.options.push(match facts.family {
+                Family::Mariadb => "expire_logs_days=7".to_owned(),
+                Family::Mysql => "binlog_expire_logs_seconds=604800".to_owned(),
+            });
+        }
+    }
+
+    fn set(&mut self, name: &str, value: u64, reason: &str) {
+        self.reasons.push(format!("{name} {reason}"));
+        self.statements.push(format!("SET GLOBAL {name}={value}"));
+        self.options.push(format!("{name}={value}"));
+    }
+
+    fn server_id(&mut self, facts: &Facts, id: u32) {
+        let now = facts.variables.get("server_id").unwrap_or("0");
+        if now == "0" || facts.role == Role::Replica && now != id.to_string() {
+            self.set("server_id", id.into(), "must be unique in the cluster");
+        }
+    }
+
+    /// Switches GTIDs on without a restart, one mode at a time.
+    fn gtid_mode(&mut self, facts: &Facts, needs: &Needs) {
+        let now = facts.variables.get("gtid_mode");
+        let Some(now) = GTID_MODES[..3].iter().position(|mode| Some(*mode) == now) else { return };
+        match needs.source {
+            Some(source) if !source.gtid_mode => return,
+            None if !facts.readers.is_empty() => {
+                let text =
+                    "gtid_mode stays as it is: a change would stop this server's native replicas";
+                return self.warnings.push(text.to_owned());
+            }
+            _ => {}
+        }
+        self.reasons.push(
+            "gtid_mode is not ON: GTIDs identify transactions across servers. Statements that are \
+             unsafe with GTIDs will be refused"
+                .to_owned(),
+        );
+        self.statements.push("SET GLOBAL enforce_gtid_consistency=ON".to_owned());
+        let steps = GTID_MODES[now + 1..].iter();
+        self.statements.extend(steps.map(|mode| format!("SET GLOBAL gtid_mode={mode}")));
+        self.options.extend(["enforce_gtid_consistency=ON", "gtid_mode=ON"].map(str::to_owned));
+    }
+
+    fn packet_size(&mut self, facts: &Facts, source: &SourceSettings) {
+        let name = "max_allowed_packet";
+        let least = (source.max_allowed_packet.min(PACKET_MAX) * 14 / 10).next_multiple_of(1024);
+        let least = least.min(PACKET_MAX);
+        if facts.variables.get(name).and_then(|value| value.parse().ok()) < Some(least) {
+            self.set(name, least, "must be 1.4 times the source's, for its largest rows");
+        }
+    }
+
+    fn network(&mut self, facts: &Facts, needs: &Needs) {
+        let variables = &facts.variables;
+        if !needs.reachable {
+            self.reasons.push(
+                "other hosts cannot reach the server. It will listen on ALL network interfaces, so \
+                 check your firewall"
+                    .to_owned(),
+            );
+            // A fixed address would stop the server from starting before the network is up.
+            self.options.push("bind_address=*".to_owned());
+            self.restart.push("bind_address");
+            if variables.is_on("skip_networking") {
+                self.options.push("skip_networking=OFF".to_owned());
+            }
+        }
+        if variables.is_on("require_secure_transport") {
+            let text = "require_secure_transport is ON: set tls and tls_ca in [agent.server] on every \
+                 member, or the other members cannot log in to check this server before a failover";
+            self.warnings.push(text.to_owned());
+        }
+        // A spare port is not worth a restart of its own.
+        let Some(port) = needs.spare_port.filter(|_| !self.restart.is_empty()) else { return };
+        match facts.family {
+            Family::Mariadb if variables.get("extra_port") == Some("0") => {
+                self.options
+                    .extend([format!("extra_port={port}"), "extra_max_connections=5".into()]);
+            }
+            Family::Mysql if variables.get("admin_address").is_none_or(str::is_empty) => {
+                self.options
+                    .extend([format!("admin_port={port}"), "admin_address=127.0.0.1".into()]);
+            }
+            _ => {}
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::doctor::{self, Reader};
+
+    fn facts(role: Role, family: Family, variables: &[(&str, &str)]) -> Facts {
+        Facts {
+            role,
+            family,
+            version: String::new(),
+            variables: variables.iter().copied().collect(),
+            status: Variables::default(),
+            after_restart: Default::default(),
+            readers: Vec::new(),
+            own_clients: 0,
+        }
+    }
+
+    fn plan(facts: &Facts) -> Plan {
+        let needs = Needs { server_id: 7, source: None, reachable: true, spare_port: Some(7003) };
+        Plan::new(facts, &doctor::quick(facts), &needs)
+    }
+
+    #[test]
+    fn a_new_binlog_expires_and_needs_a_restart() {
+        let variables = [("log_bin", "OFF"), ("server_id", "1"), ("expire_logs_days", "0.000000")];
+        let plan = plan(&facts(Role::Source, Family::Mariadb, &variables));
+        assert_eq!(plan.options, ["log_bin=binlog", "expire_logs_days=7"]);
+        assert_eq!(plan.restart, ["log_bin"]);
+    }
+
+    #[test]
+    fn gtids_are_switched_on_without_a_restart_unless_replicas_would_stop() {
+        let variables = [("gtid_mode", "OFF_PERMISSIVE"), ("server_id", "1")];
+        let mut facts = facts(Role::Source, Family::Mysql, &variables);
+        let alone = plan(&facts);
+        let steps = ["SET GLOBAL gtid_mode=ON_PERMISSIVE", "SET GLOBAL gtid_mode=ON"];
+        assert!(alone.statements[1..] == steps && alone.restart.is_empty(), "{alone:?}");
+        facts.readers.push(Reader { user: "repl".into(), host: "db9".into(), ours: false });
+        assert!(plan(&facts).statements.is_empty());
+    }
+
+    #[test]
+    fn a_replica_must_match_the_source() {
+        let settings = |family, version, case| {
+            let variables = Variables::from_iter([("lower_case_table_names", case)]);
+            SourceSettings::of(family, version, &variables)
+        };
+        let source = settings(Family::Mysql, "8.4.5", "0");
+        for (own, expected) in [
+            (
+                settings(Family::Mariadb, "10.11.1", "0"),
+                "is MariaDB 10.11.1, but the source is MySQL",
+            ),
+            (settings(Family::Mysql, "8.0.40", "0"), "older release series"),
+            (settings(Family::Mysql, "8.4.5", "1"), "lower_case_table_names"),
+        ] {
+            assert!(source.mismatch(&own).unwrap().contains(expected), "{expected}");
+        }
+        assert_eq!(source.mismatch(&settings(Family::Mysql, "8.4.2", "0")), None);
+    }
+}

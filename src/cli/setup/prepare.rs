@@ -1,0 +1,142 @@
+//! Inspects a server, shows what must change, and changes it.
+
+use std::net::TcpListener;
+use std::time::Duration;
+
+use anyhow::Context;
+
+use super::accounts::agent_connection;
+use super::address::{Address, server_listens};
+use super::login::Admin;
+use super::option_file::OptionFile;
+use super::plan::{Needs, Plan, SourceSettings};
+use super::{HostArgs, server_refused};
+use crate::cli::output::say;
+use crate::cli::status::clean;
+use crate::cluster::MemberName;
+use crate::config::ServerConfig;
+use crate::doctor::{self, Role, Verdict};
+use crate::explain::{Code, Coded};
+
+/// `gtid_mode=ON` is refused until the transactions without a GTID have ended.
+const GTID_ATTEMPTS: u32 = 60;
+const GTID_PAUSE: Duration = Duration::from_millis(500);
+
+/// The member that a server is prepared for.
+pub(super) struct Member<'a> {
+    pub cluster: &'a str,
+    pub name: &'a MemberName,
+    pub address: &'a Address,
+    /// `None` for the source itself.
+    pub source: Option<&'a SourceSettings>,
+}
+
+/// A server that can become a member, and what that takes.
+pub(super) struct Preparation {
+    plan: Plan,
+    pub option_file: OptionFile,
+    /// Without the agent's user and password.
+    pub connection: ServerConfig,
+}
+
+impl Preparation {
+    /// Changes nothing.
+    pub async fn inspect(
+        admin: &mut Admin,
+        args: &HostArgs,
+        member: &Member<'_>,
+    ) -> anyhow::Result<Preparation> {
+        let role = if member.source.is_some() { Role::Replica } else { Role::Source };
+        let examined = doctor::examine(&mut admin.session, &admin.config, role, None);
+        let (facts, findings) = Box::pin(examined).await?;
+        if let Some(lack) =
+            findings.iter().find(|one| one.topic == "privileges" && one.verdict <= Verdict::Wrong)
+        {
+            let text = format!(
+                "the URL's account must have all privileges, with GRANT OPTION: {}",
+                lack.what
+            );
+            return Err(server_refused(clean(&text)).into());
+        }
+        let own = SourceSettings::of(facts.family, &facts.version, &facts.variables);
+        if let Some(mismatch) = member.source.and_then(|source| source.mismatch(&own)) {
+            return Err(server_refused(clean(&mismatch)).into());
+        }
+        let spare_port = args.agent_port + 2;
+        let seed = format!("server {} {}", member.cluster, member.name);
+        let needs = Needs {
+            // Derived from the names, so that a repeated run chooses the same.
+            server_id: crc32fast::hash(seed.as_bytes()) / 2 + 2,
+            source: member.source,
+            reachable: server_listens(&facts.variables, member.address.ip),
+            spare_port: TcpListener::bind(("0.0.0.0", spare_port)).is_ok().then_some(spare_port),
+        };
+        let plan = Plan::new(&facts, &findings, &needs);
+        if !plan.blockers.is_empty() {
+            return Err(server_refused(clean(&plan.blockers.join(". "))).into());
+        }
+        say(format!("Server:  {} {}", facts.family, clean(&facts.version)))?;
+        Ok(Preparation {
+            plan,
+            option_file: OptionFile::locate(args.option_file.as_deref(), &facts.variables)?,
+            connection: agent_connection(
+                &admin.config,
+                (facts.family, &facts.variables),
+                member.address,
+            ),
+        })
+    }
+
+    /// Prints the changes. `user` is the agent's account.
+    pub fn show(&self, user: &str) -> anyhow::Result<()> {
+        let Preparation { plan, option_file, .. } = self;
+        list("Warnings", &plan.warnings)?;
+        list("Findings", &plan.reasons)?;
+        list("Statements to run", &plan.statements)?;
+        let path = option_file.path.display();
+        list(&format!("Lines to write to {path}"), &option_file.missing(&plan.options)?)?;
+        if let Some(main) = &option_file.include_in {
+            list(&format!("Line to append to {}", main.display()), &[format!("!include {path}")])?;
+        }
+        let accounts = [
+            format!("{user}, from this host, with all privileges"),
+            format!("{user}, from any host, with no privileges"),
+        ];
+        let when =
+            if plan.restart.is_empty() { "" } else { " after you have restarted the server" };
+        Ok(list(&format!("Accounts to create{when}"), &accounts)?)
+    }
+
+    /// Fails with PLM142 if a restart is needed.
+    pub async fn apply(&self, admin: &mut Admin) -> anyhow::Result<()> {
+        // First: once a statement has run, a repeated run no longer sees that its line is needed.
+        self.option_file.write(&self.plan.options)?;
+        for statement in &self.plan.statements {
+            let mut attempts = if statement.ends_with("gtid_mode=ON") { GTID_ATTEMPTS } else { 1 };
+            while let Err(error) = doctor::run(&mut admin.session, &[statement.as_str()]).await {
+                attempts -= 1;
+                if attempts == 0 {
+                    return Err(error).context(server_refused("cannot change a setting"));
+                }
+                tokio::time::sleep(GTID_PAUSE).await;
+            }
+        }
+        if self.plan.restart.is_empty() {
+            return Ok(());
+        }
+        let text = format!(
+            "restart the server, then run this command again: {} can change only at startup. The \
+             new settings are in {}",
+            self.plan.restart.join(" and "),
+            self.option_file.path.display()
+        );
+        Err(Coded::new(Code::SETUP_RESTART, text).into())
+    }
+}
+
+fn list(heading: &str, lines: &[impl AsRef<str>]) -> std::io::Result<()> {
+    if !lines.is_empty() {
+        say(format!("\n{heading}:"))?;
+    }
+    lines.iter().try_for_each(|line| say(format!("  {}", clean(line.as_ref()))))
+}

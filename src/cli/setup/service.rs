@@ -1,0 +1,251 @@
+//! The coordinator's side of `plimsoll join`.
+//!
+//! While no invitation is open, a connection is closed before anything is read from it. Otherwise a peer
+//! costs one of a few places, a few seconds and one bounded message until it has shown an invitation.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::Context;
+use serde::de::IgnoredAny;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::runtime::Handle;
+use tokio::sync::Semaphore;
+use tokio::task::spawn_blocking;
+use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
+use tracing::{debug, info};
+
+use super::channel::{self, Offer, Reply, Request, Secrets};
+use super::invitation_store::{InvitationStore, Joiner, Record};
+use super::plan::SourceSettings;
+use super::{invitation_refused, sha256, tls};
+use crate::cli::api::Api;
+use crate::cli::discovery::{Discovery, of_member};
+use crate::cli::failure::coded;
+use crate::cluster::causes;
+use crate::config::{self, Config, ConfigFile, Secret, ServerConfig, TlsMode, check_address};
+use crate::coordinator::Status;
+use crate::explain::{Code, Coded};
+use crate::http::Credentials;
+use crate::server::{Session, Variables};
+use crate::wire;
+
+/// Connections at a time. More wait in the kernel's queue.
+const CONNECTIONS: usize = 16;
+/// For the handshake with the request, for the reply, and for the source's server.
+const TIMEOUT: Duration = Duration::from_secs(5);
+/// After a failed `accept`, as with too many open files.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+
+pub(in crate::cli) struct JoinService {
+    listen: String,
+    store: InvitationStore,
+    /// Read for each request, so that a new host gets the secrets of that moment.
+    config: PathBuf,
+}
+
+impl JoinService {
+    /// `None` without `coordinator.join`.
+    pub fn of(file: &ConfigFile) -> Result<Option<JoinService>, config::Error> {
+        Ok(file.join()?.map(|(listen, data_dir)| JoinService {
+            listen,
+            store: InvitationStore::new(&data_dir),
+            config: file.path().to_owned(),
+        }))
+    }
+
+    /// Binds the port, and serves in the background until `stop`.
+    pub async fn start(self, stop: CancellationToken) -> anyhow::Result<()> {
+        let listener = TcpListener::bind(&self.listen).await;
+        let unusable = |source| wire::Error::Bind { address: self.listen.clone(), source };
+        let listener = listener.map_err(unusable).context("coordinator.join")?;
+        tokio::spawn(stop.run_until_cancelled_owned(Arc::new(self).accept(listener)));
+        Ok(())
+    }
+
+    async fn accept(self: Arc<Self>, listener: TcpListener) {
+        let places = Arc::new(Semaphore::new(CONNECTIONS));
+        while let Ok(place) = places.clone().acquire_owned().await {
+            let Ok((stream, peer)) = listener.accept().await else {
+                sleep(ACCEPT_PAUSE).await;
+                continue;
+            };
+            let service = self.clone();
+            tokio::spawn(async move {
+                if let Err(error) = Box::pin(service.serve(stream)).await {
+                    debug!(%peer, error = causes(error.as_ref()), "a join connection failed");
+                }
+                drop(place);
+            });
+        }
+    }
+
+    async fn serve(self: Arc<Self>, stream: TcpStream) -> anyhow::Result<()> {
+        let (peer, store) = (stream.peer_addr()?, self.store.clone());
+        let certificate = spawn_blocking(move || (store.count() > 0).then(|| store.certificate()));
+        let acceptor = tls::acceptor(&certificate.await?.context("no invitation is open")??)?;
+        let arrival = async {
+            let mut stream = acceptor.accept(stream).await?;
+            channel::receive::<Request>(&mut stream).await.map(|request| (stream, request))
+        };
+        let (mut stream, request) = timeout(TIMEOUT, arrival).await??;
+        let (member, commit) = (request.name.clone(), request.commit);
+        let reply = spawn_blocking(move || self.answer(&request)).await?;
+        let reply: Reply = reply.map_err(|error| coded(&error, Code::INVITATION));
+        match &reply {
+            Ok(_) if commit => info!(%peer, %member, "a host has joined with an invitation"),
+            Ok(_) => {}
+            Err(why) => info!(%peer, %member, reason = why.text, "a join was refused"),
+        }
+        Ok(timeout(TIMEOUT, channel::send(&mut stream, &reply)).await??)
+    }
+
+    fn answer(&self, request: &Request) -> anyhow::Result<Offer> {
+        let joiner = Joiner {
+            name: request.name.clone(),
+            key_hash: hex::encode(sha256(request.key.as_bytes())),
+        };
+        admit(self.store.find(&request.secret), &joiner, request.witness)?;
+        // Again under the lock, which decides between two hosts with one invitation.
+        let _lock = self.store.lock()?;
+        let record = admit(self.store.find(&request.secret), &joiner, request.witness)?;
+        check_address(&request.listen)?;
+        let config = Config::load(&self.config)?;
+        let server = check_joinable(&config, request.witness)?;
+        let credentials = Credentials::of(&self.config);
+        let api =
+            Api::with(Discovery::with_file(&credentials, ConfigFile::read(&self.config)?)?, None)?;
+        let status: Status = api.get_json("/v1/status")?;
+        check_unique(&status, request)?;
+        let mut offer = Offer {
+            cluster: config.cluster.name.clone(),
+            coordinators: coordinators(&config, &self.listen),
+            server: None,
+            archives: config.agent.as_ref().is_some_and(|agent| agent.archive.is_some()),
+            secrets: None,
+        };
+        if let Some(server) = server {
+            let settings =
+                Handle::current().block_on(Box::pin(source_settings(&config, server, &status)));
+            offer.server = Some((server.user.clone(), settings?));
+        }
+        if request.commit {
+            let Request { name, listen, witness, domain, .. } = request;
+            let domain =
+                domain.as_ref().map(|domain| format!("&domain={domain}")).unwrap_or_default();
+            let path = format!("/v1/members/{name}/add?listen={listen}&witness={witness}{domain}");
+            api.post_json::<IgnoredAny>(&path)?;
+            self.store.save(&request.secret, &Record { used_by: Some(joiner), ..record })?;
+            offer.secrets = Some(Secrets {
+                cluster: lines(&config.cluster.secrets),
+                http: config.http.as_ref().map(|http| lines(&http.tokens)).unwrap_or_default(),
+                password: server.map(|server| server.password.reveal().to_owned()),
+            });
+        }
+        Ok(offer)
+    }
+}
+
+fn admit(record: Option<Record>, joiner: &Joiner, witness: bool) -> Result<Record, Coded> {
+    let again = "run `plimsoll invite` on the coordinator's host for a new one";
+    let why = match &record {
+        None => format!("the invitation is unknown or has expired; {again}"),
+        Some(Record { used_by: Some(first), .. }) if first != joiner => {
+            format!("the invitation was already used by {}; {again}", first.name)
+        }
+        Some(record) if record.witness != witness => {
+            let flag = if record.witness { "--witness" } else { "--server" };
+            format!("the invitation is for `plimsoll join {flag}`; use that, or {again}")
+        }
+        Some(record) => return Ok(record.clone()),
+    };
+    Err(invitation_refused(why))
+}
+
+/// Whether `join` can give a new host all that it needs. Returns the agents' login, unless for a `witness`.
+pub(super) fn check_joinable(
+    config: &Config,
+    witness: bool,
+) -> Result<Option<&ServerConfig>, Coded> {
+    let server = config.agent.as_ref().and_then(|agent| agent.server.as_ref());
+    let server = server.map(|server| &server.connection).filter(|_| !witness);
+    let why = if config.cluster.tls.is_some()
+        || config.http.as_ref().is_some_and(|http| http.tls.is_some())
+        || server.is_some_and(|server| server.tls != TlsMode::Disabled)
+    {
+        "this cluster uses TLS certificates, which `plimsoll join` cannot issue"
+    } else if config.http.as_ref().is_none_or(|http| http.tokens.is_empty()) {
+        "this cluster has no HTTP token"
+    } else if !witness && server.is_none() {
+        "the coordinator's configuration has no [agent.server], so it lacks the agents' password"
+    } else {
+        return Ok(server);
+    };
+    Err(invitation_refused(format!("{why}; add the member by hand (docs/manual-setup.md)")))
+}
+
+/// A name or address may be taken only by an earlier attempt to add the same member, whose agent never ran.
+fn check_unique(status: &Status, request: &Request) -> Result<(), Coded> {
+    for member in &status.members {
+        let same = (member.name == request.name.as_str(), member.listen == request.listen);
+        let never_ran = member.standing == "excluded" && member.http.is_none();
+        let why = match same {
+            (false, false) => continue,
+            (true, true) if never_ran && (member.role == "witness") == request.witness => continue,
+            (true, _) => format!("{} is already a member; pass another --name", member.name),
+            (false, true) => {
+                format!(
+                    "the member {} already uses {}; pass --agent-port",
+                    member.name, member.listen
+                )
+            }
+        };
+        let remove = format!("or first run `plimsoll member remove {}`", member.name);
+        return Err(invitation_refused(format!("{why}, {remove}")));
+    }
+    Ok(())
+}
+
+/// The coordinators' addresses for another host. `join` is this one's, and never a wildcard.
+fn coordinators(config: &Config, join: &str) -> Vec<String> {
+    match (&config.agent, &config.coordinator) {
+        (Some(agent), _) if agent.coordinators.len() > 1 => agent.coordinators.clone(),
+        (_, own) => own.iter().map(|own| of_member(&own.listen, join)).collect(),
+    }
+}
+
+async fn source_settings(
+    config: &Config,
+    local: &ServerConfig,
+    status: &Status,
+) -> anyhow::Result<SourceSettings> {
+    let is_local = config.agent.as_ref().is_some_and(|agent| agent.name.as_str() == status.source);
+    let source = status.members.iter().find(|member| member.name == status.source);
+    let login = match source.and_then(|source| source.server.as_ref()) {
+        _ if is_local => local.clone(),
+        Some(at) => ServerConfig {
+            host: at.host.clone(),
+            port: at.port,
+            fallback_port: None,
+            ..local.clone()
+        },
+        None => {
+            return Err(invitation_refused("the source's agent is not running: start it").into());
+        }
+    };
+    let ask = async {
+        let mut session = Session::connect(&login, TIMEOUT).await?;
+        let variables = Variables::global(&mut session).await?;
+        let settings = SourceSettings::of(session.family(), session.version(), &variables);
+        session.close().await;
+        anyhow::Ok(settings)
+    };
+    ask.await
+        .with_context(|| format!("the coordinator cannot read the settings of {}", status.source))
+}
+
+fn lines(secrets: &[Secret]) -> String {
+    secrets.iter().map(Secret::reveal).collect::<Vec<_>>().join("\n")
+}

@@ -1,0 +1,207 @@
+//! `plimsoll up`: runs each role of a configuration file as a child process.
+//!
+//! Separate processes keep one role's failure away from the others: COMMITs wait while the source's agent
+//! is down, but not for a coordinator or router. A child never outlives `up` for longer than it takes to stop.
+
+use std::net::TcpListener;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::process::{ExitCode, Stdio};
+use std::time::Duration;
+
+use anyhow::Context;
+use rustix::process::{Pid, Signal, kill_process};
+use tokio::process::{Child, Command};
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::time::{Instant, sleep_until, timeout};
+use tracing::{error, info, warn};
+
+use super::discovery::of_member;
+use super::output::say;
+use super::{default_config, role};
+use crate::config::{Config, StoreConfig};
+use crate::explain::{Code, Coded};
+
+/// As `RestartSec` in the systemd units.
+const RESTART_PAUSE: Duration = Duration::from_secs(1);
+/// The source's agent may hand over, and then ship until its server has shut down. With the other two, this
+/// fits into `TimeoutStopSec` of the systemd unit.
+const AGENT_STOP: Duration = Duration::from_secs(85);
+const OTHER_STOP: Duration = Duration::from_secs(15);
+
+struct Role {
+    name: &'static str,
+    listen: String,
+    stop_timeout: Duration,
+    process: Process,
+}
+
+enum Process {
+    Running(Child),
+    StartsAt(Instant),
+}
+
+/// How each role is started.
+struct Launcher {
+    /// Looked up once: after an upgrade, /proc names the deleted file.
+    program: PathBuf,
+    config: PathBuf,
+    log_json: bool,
+    /// User and group.
+    run_as: Option<(u32, u32)>,
+}
+
+pub(super) fn run(args: role::Args) -> anyhow::Result<ExitCode> {
+    let file = default_config::or(args.config)?;
+    let config = Config::load(&file)?;
+    let roles = roles(&config);
+    check_not_running(&roles, &file)?;
+    role::start_log(args.log_json)?;
+    if let Some(coordinator) = &config.coordinator {
+        let scheme = if coordinator.access.tls.is_some() { "https" } else { "http" };
+        say(format!(
+            "Dashboard: {scheme}://{}/",
+            of_member(&coordinator.http, &coordinator.listen)
+        ))?;
+    }
+    let launcher = Launcher {
+        program: std::env::current_exe().context("cannot find the plimsoll binary")?,
+        config: std::path::absolute(file)?,
+        log_json: args.log_json,
+        run_as: data_owner(&config),
+    };
+    // One thread: the children are signaled when the thread that started them ends.
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    runtime.context("cannot start the runtime")?.block_on(supervise(roles, &launcher))?;
+    Ok(ExitCode::SUCCESS)
+}
+
+/// In the order of stopping. The router's COMMITs need the agent, whose last report needs the coordinator.
+fn roles(config: &Config) -> Vec<Role> {
+    let roles = [
+        ("router", config.router.as_ref().map(|role| &role.listen), OTHER_STOP),
+        ("agent", config.agent.as_ref().map(|role| &role.listen), AGENT_STOP),
+        ("coordinator", config.coordinator.as_ref().map(|role| &role.listen), OTHER_STOP),
+    ];
+    let role = |(name, listen, stop_timeout): (_, Option<&String>, _)| {
+        let process = Process::StartsAt(Instant::now());
+        Some(Role { name, listen: listen?.clone(), stop_timeout, process })
+    };
+    roles.into_iter().filter_map(role).collect()
+}
+
+/// Fails only if no role could start: a taken port must not keep the agent from running.
+fn check_not_running(roles: &[Role], file: &Path) -> Result<(), Coded> {
+    let Some(first) = roles.first() else {
+        let text = format!("{} has no [agent], [coordinator] or [router]", file.display());
+        return Err(Coded::new(Code::CONFIG_NO_TABLE, text));
+    };
+    let in_use = |role: &Role| {
+        TcpListener::bind(&role.listen)
+            .is_err_and(|error| error.kind() == std::io::ErrorKind::AddrInUse)
+    };
+    if roles.iter().all(in_use) {
+        let text = format!("{} is in use: Plimsoll is probably running here already", first.listen);
+        return Err(Coded::new(Code::SETUP_HOST, text));
+    }
+    Ok(())
+}
+
+/// Started by root, the roles run as the data directory's owner. Root's files there would lock the service out.
+fn data_owner(config: &Config) -> Option<(u32, u32)> {
+    let store = config.coordinator.as_ref().and_then(|role| match &role.store {
+        StoreConfig::Folder(directory) => Some(directory),
+        StoreConfig::Etcd(_) => None,
+    });
+    let found = config.agent.as_ref().map(|agent| &agent.data_dir).or(store)?.metadata().ok()?;
+    (rustix::process::geteuid().is_root() && found.uid() != 0).then(|| (found.uid(), found.gid()))
+}
+
+async fn supervise(mut roles: Vec<Role>, launcher: &Launcher) -> anyhow::Result<()> {
+    let listen = |kind| signal(kind).context("cannot listen for signals");
+    let (mut interrupt, mut terminate) =
+        (listen(SignalKind::interrupt())?, listen(SignalKind::terminate())?);
+    let (mut hangup, mut child_exited) =
+        (listen(SignalKind::hangup())?, listen(SignalKind::child())?);
+    loop {
+        let next_start =
+            roles.iter_mut().rev().filter_map(|role| role.keep_running(launcher)).min();
+        tokio::select! {
+            _ = interrupt.recv() => break,
+            _ = terminate.recv() => break,
+            _ = hangup.recv() => roles.iter().for_each(|role| role.send(Signal::HUP)),
+            _ = child_exited.recv() => {}
+            () = sleep_until(next_start.unwrap_or_else(Instant::now)), if next_start.is_some() => {}
+        }
+    }
+    for role in &mut roles {
+        role.stop().await;
+    }
+    Ok(())
+}
+
+impl Role {
+    /// Starts the process if that is due. Returns when to try again, if it is not running.
+    fn keep_running(&mut self, launcher: &Launcher) -> Option<Instant> {
+        let reason = match &mut self.process {
+            Process::Running(child) => child.try_wait().ok()??.to_string(),
+            Process::StartsAt(at) if *at > Instant::now() => return Some(*at),
+            Process::StartsAt(_) => match launcher.start(self.name) {
+                Ok(child) => {
+                    info!(role = self.name, pid = child.id(), "started");
+                    self.process = Process::Running(child);
+                    return None;
+                }
+                Err(error) => format!("cannot run {}: {error}", launcher.program.display()),
+            },
+        };
+        warn!(code = %Code::ROLE_EXITED, role = self.name, reason, "a role has exited and is restarted");
+        let at = Instant::now() + RESTART_PAUSE;
+        self.process = Process::StartsAt(at);
+        Some(at)
+    }
+
+    fn send(&self, signal: Signal) {
+        if let Process::Running(child) = &self.process
+            && let Some(pid) = child.id().and_then(|id| Pid::from_raw(id.try_into().ok()?))
+        {
+            // It may have exited just now.
+            let _ = kill_process(pid, signal);
+        }
+    }
+
+    async fn stop(&mut self) {
+        self.send(Signal::TERM);
+        let Process::Running(child) = &mut self.process else { return };
+        if timeout(self.stop_timeout, child.wait()).await.is_err() {
+            error!(code = %Code::ROLE_EXITED, role = self.name, "a role did not stop in time and is killed");
+            drop(child.kill().await);
+        }
+        info!(role = self.name, "stopped");
+    }
+}
+
+impl Launcher {
+    #[allow(unsafe_code)]
+    fn start(&self, role: &str) -> std::io::Result<Child> {
+        let mut command = Command::new(&self.program);
+        command
+            .arg(role)
+            .arg("--config")
+            .arg(&self.config)
+            .args(self.log_json.then_some("--log-json"));
+        // In a group of its own, Ctrl-C reaches it only through `up`, in order.
+        command.stdin(Stdio::null()).process_group(0);
+        if let Some((user, group)) = self.run_as {
+            command.uid(user).gid(group);
+        }
+        let prepare = || {
+            // SAFETY: takes plain numbers. A SIGHUP must not end the role before it has its handler.
+            unsafe { libc::signal(libc::SIGHUP, libc::SIG_IGN) };
+            Ok(rustix::process::set_parent_process_death_signal(Some(Signal::TERM))?)
+        };
+        // SAFETY: between fork and exec, `prepare` makes two system calls; it neither allocates nor locks.
+        unsafe { command.pre_exec(prepare) };
+        command.spawn()
+    }
+}
