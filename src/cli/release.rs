@@ -73,6 +73,7 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
         runtime.block_on(check_is_source(&agent, &mut session))?;
     }
     runtime.block_on(release(server, session))?;
+    super::setup::startup::set_on_this_host(&file, false);
     say(format!(
         "{name} is writable, and its COMMITs do not wait. When the cluster is back, it keeps this source and \
          catches up in observe mode; keep the binlogs until then.\n\

@@ -50,6 +50,7 @@ mod resume;
 mod retention;
 mod rotation;
 mod router;
+mod setup;
 mod shutdown;
 mod skip;
 mod socket;

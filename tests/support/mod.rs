@@ -2,7 +2,7 @@
 //! acknowledged writes, and the comparison of servers.
 
 pub mod compare;
-mod footprint;
+pub mod footprint;
 pub mod http;
 pub mod ledger;
 pub mod network;

@@ -109,6 +109,26 @@ impl Network {
         hosts.collect()
     }
 
+    /// Makes the hosts look ordinary: each gets 127.0.0.1, and `10.77.0.1` and so on, which only they can reach.
+    pub async fn add_private_addresses(&self) -> Result<()> {
+        for (host, index) in self.hosts.iter().zip(1..) {
+            let device = device_name(self.number, index);
+            let own = format!("ip addr add 10.77.0.{index}/24 dev {device}");
+            host.run(&format!("ip addr add 127.0.0.1/32 dev lo && {own}")).await?;
+        }
+        Ok(())
+    }
+
+    /// A command that runs its arguments on a host, under that host's name.
+    pub fn command(&self, name: &str) -> Result<Command> {
+        let host = self.hosts.iter().find(|host| host.name == name).context("no such host")?;
+        let mut command = Command::new("nsenter");
+        command.arg(format!("--net=/proc/{}/ns/net", host.holder.id()));
+        command.args(["unshare", "--uts", "sh", "-c", "hostname $0 && exec \"$@\"", name]);
+        end_with_this_thread(&mut command);
+        Ok(command)
+    }
+
     /// Changes the cables between these hosts and all others but the tests.
     pub fn between(&self, inside: &[&str], way: Way, cable: Cable) {
         let is_inside =

@@ -21,19 +21,20 @@ pub(super) fn set_read_only(option_file: &Path, read_only: bool) -> anyhow::Resu
     }
 }
 
-/// Makes this host's server start as its role and the mode require, if `init` or `join` set it up.
-/// Returns whether that was done for the source. A failure is printed: the mode has changed regardless.
+/// Makes this host's server start as its role and the mode require. Returns whether that was done for the source.
 pub(in crate::cli) fn follow(file: Option<&ConfigFile>, status: &Status, protected: bool) -> bool {
-    let local = file.and_then(|file| Some((file.agent(&[]).ok()?, file.option_file().ok()??)));
-    let Some((agent, option_file)) = local.filter(|(agent, _)| agent.cluster.name == status.name)
-    else {
-        return false;
-    };
+    let Some((file, Ok(agent))) = file.map(|file| (file, file.agent(&[]))) else { return false };
     let is_source = agent.name.as_str() == status.source;
-    let done = set_read_only(&option_file, protected || !is_source);
-    if let Err(error) = &done {
-        let cause = causes(error.as_ref());
-        note(format!("warning: read_only at startup is unchanged on {}: {cause}", agent.name));
-    }
-    is_source && done.is_ok()
+    agent.cluster.name == status.name
+        && set_on_this_host(file, protected || !is_source)
+        && is_source
+}
+
+/// Does nothing unless `init` or `join` set the host up. A failure is only printed: the mode has changed regardless.
+pub(in crate::cli) fn set_on_this_host(file: &ConfigFile, read_only: bool) -> bool {
+    let Ok(Some(option_file)) = file.option_file() else { return false };
+    let warn = |error: &anyhow::Error| {
+        note(format!("warning: read_only at startup is unchanged: {}", causes(error.as_ref())));
+    };
+    set_read_only(&option_file, read_only).inspect_err(warn).is_ok()
 }

@@ -30,7 +30,7 @@ const PRIVILEGES: [(&str, &[&str], &str); 2] = [
     (
         "make network namespaces",
         &["--net", "test", "-w", "/dev/net/tun"],
-        "servers::chaos::nothing_is_lost",
+        "servers::(chaos::nothing_is_lost|setup::)",
     ),
 ];
 

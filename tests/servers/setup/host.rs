@@ -1,0 +1,210 @@
+//! A host as a new user has it: its own network and name, and perhaps a server with a package's settings.
+
+use std::fs::{self, File};
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+use std::time::Duration;
+
+use mysql_async::prelude::Queryable;
+use mysql_async::{Conn, OptsBuilder};
+use plimsoll::playground::{Installation, ServerFamily, copy_template};
+use plimsoll_driver::{Signal, send};
+
+use crate::support::network::Network;
+use crate::support::playground::PLIMSOLL;
+use crate::support::{Context, Family, Result, ensure, footprint, sql, wait};
+
+pub const PATIENCE: Duration = Duration::from_secs(120);
+
+/// MySQL's root has a password. MariaDB's logs in through the socket without one.
+const ROOT_PASSWORD: &str = "it's \\ a pässword";
+
+pub struct Host<'a> {
+    pub name: &'static str,
+    network: &'a Network,
+    pub home: PathBuf,
+    installation: Option<Installation>,
+    server: Option<Child>,
+    service: Option<Child>,
+}
+
+/// How a command ended.
+#[derive(Debug)]
+pub struct Outcome {
+    pub code: Option<i32>,
+    pub out: String,
+    pub err: String,
+}
+
+impl Outcome {
+    pub fn succeeded(self) -> Result<Outcome> {
+        ensure!(self.code == Some(0), "{}{}", self.out, self.err);
+        Ok(self)
+    }
+
+    pub fn failed_with(self, expected: &str) -> Result<Outcome> {
+        let refused = matches!(self.code, Some(1 | 2)) && self.err.contains(expected);
+        ensure!(refused, "expected {expected:?}: {}{}", self.out, self.err);
+        Ok(self)
+    }
+}
+
+impl<'a> Host<'a> {
+    pub fn new(name: &'static str, network: &'a Network, root: &Path) -> Result<Host<'a>> {
+        let home = root.join(name);
+        fs::create_dir_all(home.join("mysql/conf.d"))?;
+        Ok(Host { name, network, home, installation: None, server: None, service: None })
+    }
+
+    /// Installs and starts a server. `includes`: its option file includes a directory, as Debian's does.
+    pub async fn install(&mut self, family: Family, includes: bool) -> Result<()> {
+        let flavor =
+            if family == Family::Mysql { ServerFamily::Mysql } else { ServerFamily::Mariadb };
+        let version = std::env::var("PLIMSOLL_TEST_VERSION").ok();
+        let installation = Installation::find(flavor, version.as_deref())?;
+        let directory = self.home.join("mysql");
+        copy_template(&installation, &directory.join("data"))?;
+        let small = footprint::arguments(family, &["segment ="]);
+        let small = small.into_iter().filter(|word| *word != "--server-option");
+        let lines: Vec<&str> = installation.needs.iter().map(String::as_str).chain(small).collect();
+        let (at, lines) = (directory.display(), lines.join("\n"));
+        let mut options = format!(
+            "[mysqld]\n{lines}\ndatadir={at}/data\ntmpdir={at}\nsocket={at}/socket\npid-file={at}/pid\n\
+             bind-address=127.0.0.1\nskip-name-resolve\nperformance_schema=OFF\ninnodb_buffer_pool_size=64M"
+        );
+        if family == Family::Mariadb {
+            options += "\ninnodb_log_file_size=64M";
+        }
+        if includes {
+            options += &format!("\n!includedir {at}/conf.d/\n");
+        }
+        fs::write(directory.join("my.cnf"), options)?;
+        self.installation = Some(installation);
+        self.spawn_server()?;
+        let no_password = OptsBuilder::default().socket(self.socket().to_str()).user(Some("root"));
+        let mut root = wait::until("the server starts", PATIENCE, async || {
+            sql::open(no_password.clone()).await
+        })
+        .await?;
+        if family == Family::Mysql {
+            root.query_drop("ALTER USER root@localhost IDENTIFIED BY 'it''s \\\\ a pässword'")
+                .await?;
+        }
+        Ok(root.disconnect().await?)
+    }
+
+    fn spawn_server(&mut self) -> Result<()> {
+        let server = self.installation.as_ref().context("no server")?.server();
+        let mut command = self.network.command(self.name)?;
+        command.arg(server.get_program()).args(server.get_args());
+        command.arg(format!("--defaults-file={}", self.home.join("mysql/my.cnf").display()));
+        self.server = Some(self.spawn(command, "server.log")?);
+        Ok(())
+    }
+
+    fn spawn(&self, mut command: Command, log: &str) -> Result<Child> {
+        let log = File::options().create(true).append(true).open(self.home.join(log))?;
+        Ok(command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log).spawn()?)
+    }
+
+    pub async fn stop_server(&mut self, signal: Signal) -> Result<()> {
+        stop(self.server.take(), signal).await.map(drop)
+    }
+
+    pub async fn start_server(&mut self) -> Result<()> {
+        self.spawn_server()?;
+        wait::until("the server starts", PATIENCE, async || self.value("SELECT 1").await)
+            .await
+            .map(drop)
+    }
+
+    pub fn socket(&self) -> PathBuf {
+        self.home.join("mysql/socket")
+    }
+
+    fn root_password(&self) -> Option<&'static str> {
+        let is_mysql =
+            self.installation.as_ref().is_some_and(|one| one.family == ServerFamily::Mysql);
+        is_mysql.then_some(ROOT_PASSWORD)
+    }
+
+    pub async fn root(&self) -> Result<Conn> {
+        let options = OptsBuilder::default().socket(self.socket().to_str()).user(Some("root"));
+        sql::open(options.pass(self.root_password())).await
+    }
+
+    /// Runs statements as root, and returns the first value of the first one's result.
+    pub async fn value(&self, statements: &str) -> Result<String> {
+        let mut root = self.root().await?;
+        let value: Option<String> =
+            root.query_first(statements).await.context(statements.to_owned())?;
+        root.disconnect().await?;
+        Ok(value.unwrap_or_default())
+    }
+
+    pub fn config(&self) -> PathBuf {
+        self.home.join("etc/plimsoll.toml")
+    }
+
+    /// `line` starts with `plimsoll`. The environment stands in for the standard paths.
+    pub fn command(&self, line: &str) -> Result<Command> {
+        let arguments = line.strip_prefix("plimsoll ").context(line.to_owned())?.split_whitespace();
+        let mut command = self.network.command(self.name)?;
+        command.arg(PLIMSOLL).args(arguments).current_dir(&self.home);
+        command.env("PLIMSOLL_CONFIG", self.config()).env("MYSQL_UNIX_PORT", self.socket());
+        command.envs(self.root_password().map(|password| ("PLIMSOLL_PASSWORD", password)));
+        Ok(command)
+    }
+
+    pub async fn run(&self, line: &str) -> Result<Outcome> {
+        outcome(self.command(line)?).await
+    }
+
+    /// What `systemctl start plimsoll` runs.
+    pub fn start_service(&mut self) -> Result<()> {
+        let unit = include_str!("../../../ops/systemd/plimsoll.service");
+        let start = unit.lines().find_map(|line| line.strip_prefix("ExecStart=/usr/local/bin/"));
+        let line = start.context("no ExecStart")?.replace("/etc/plimsoll/", "etc/");
+        self.service = Some(self.spawn(self.command(&line)?, "plimsoll.log")?);
+        Ok(())
+    }
+
+    pub fn signal_service(&self, signal: Signal) -> Result<()> {
+        send(self.service.as_ref().context("not started")?.id(), signal)
+    }
+
+    pub async fn stop_service(&mut self) -> Result<()> {
+        ensure!(stop(self.service.take(), Signal::Terminate).await?, "up failed to stop");
+        Ok(())
+    }
+
+    pub fn log(&self) -> String {
+        fs::read_to_string(self.home.join("plimsoll.log")).unwrap_or_default()
+    }
+}
+
+pub async fn outcome(mut command: Command) -> Result<Outcome> {
+    command.stdin(Stdio::null());
+    let done = tokio::process::Command::from(command).kill_on_drop(true).output().await?;
+    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+    Ok(Outcome { code: done.status.code(), out: text(&done.stdout), err: text(&done.stderr) })
+}
+
+/// Whether the process exited with 0.
+async fn stop(child: Option<Child>, signal: Signal) -> Result<bool> {
+    let mut child = child.context("not running")?;
+    send(child.id(), signal)?;
+    let exited =
+        wait::until("the process exits", PATIENCE, async || child.try_wait()?.context("it runs"));
+    Ok(exited.await?.success())
+}
+
+impl Drop for Host<'_> {
+    fn drop(&mut self) {
+        // The roles stop by themselves when `up` is gone.
+        for mut child in [self.server.take(), self.service.take()].into_iter().flatten() {
+            drop(child.kill());
+            drop(child.wait());
+        }
+    }
+}
