@@ -63,7 +63,10 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
                 }
             };
             say(&format!("protection is on: COMMITs at {source} wait for the quorum. {startup}"))?;
-            return warn_of_limits(&api);
+            if let Err(error) = warn_of_limits(&api) {
+                note(format!("warning: cannot check what protection covers: {error:#}"));
+            }
+            return Ok(ExitCode::SUCCESS);
         }
         if !on && reasons.iter().any(|reason| reason.code == Code::OBSERVE_MODE) {
             let startup = match starts_right {
@@ -94,7 +97,7 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     }
 }
 
-fn warn_of_limits(api: &Api) -> anyhow::Result<ExitCode> {
+fn warn_of_limits(api: &Api) -> anyhow::Result<()> {
     let began = Instant::now();
     let (mut status, mut extras) = super::status::fetch(api)?;
     while limits::is_growing(&status) && began.elapsed() < GROWTH {
@@ -107,7 +110,7 @@ fn warn_of_limits(api: &Api) -> anyhow::Result<ExitCode> {
     {
         note(format!("warning: {}: {warning}", Code::PROTECTION_LIMITED));
     }
-    Ok(ExitCode::SUCCESS)
+    Ok(())
 }
 
 /// Suspends automatic failover.

@@ -16,6 +16,9 @@ use crate::server::{Family, Session, Variables, quote, text};
 /// The account's name in a new cluster.
 pub(super) const USER: &str = "plimsoll";
 
+pub(super) const NEEDS_PRIVILEGES: &str =
+    "the URL's account needs all privileges, with GRANT OPTION";
+
 /// No such database; no such table.
 const MISSING: [u16; 2] = [1049, 1146];
 
@@ -28,7 +31,7 @@ pub(super) fn new_password() -> String {
 pub(super) async fn check_no_member(session: &mut Session) -> anyhow::Result<()> {
     let row = match session.row("SELECT role, member FROM plimsoll.checkpoint").await {
         Err(error) if error.number().is_some_and(|number| MISSING.contains(&number)) => Vec::new(),
-        row => row?,
+        row => row.context(server_refused(NEEDS_PRIVILEGES))?,
     };
     if row.is_empty() {
         return Ok(());
@@ -106,8 +109,7 @@ pub(super) async fn create(
             // An error may quote the statement.
             let reason = crate::cluster::causes(&error).replace(password, "...");
             server_refused(format!(
-                "cannot create the account {account}: {reason}. The URL's account needs all \
-                 privileges, with GRANT OPTION"
+                "cannot create the account {account}: {reason}; {NEEDS_PRIVILEGES}"
             ))
         })?;
     }

@@ -15,6 +15,8 @@ use crate::config::{Config, Secret};
 pub(super) const SECRET: &str = "secret";
 pub(super) const TOKEN: &str = "http-token";
 pub(super) const PASSWORD: &str = "password";
+/// Holds the hash of an invitation's secret, and the key that lets this host present it again.
+pub(super) const JOIN_KEY: &str = "join-key";
 
 /// As in the systemd units.
 const SERVICE_USER: &str = "plimsoll";
@@ -47,6 +49,13 @@ impl Layout {
             let text = "--config must name a file, and the data directory's path must be UTF-8";
             return Err(host_refused(text).into());
         }
+        let own = config.with_file_name(PASSWORD).canonicalize().ok();
+        if own.is_some()
+            && args.password_file.as_ref().and_then(|file| file.canonicalize().ok()) == own
+        {
+            let text = "--password-file names the file for the agent's own password; move it";
+            return Err(host_refused(text).into());
+        }
         let service = (standard && rustix::process::geteuid().is_root()).then(service_user);
         Ok(Layout { config, data, service: service.flatten() })
     }
@@ -67,13 +76,19 @@ impl Layout {
         self.config.try_exists().with_context(|| cannot("read", &self.config))
     }
 
-    /// Refuses the data of a member whose configuration is gone.
-    pub fn check_unused(&self) -> anyhow::Result<()> {
-        let states =
-            [self.agent_dir().join("log"), self.coordinator_dir().join("coordinator.redb")];
-        let Some(found) = states.iter().find(|state| state.exists()) else { return Ok(()) };
+    /// Refuses the data of a member whose configuration is gone, and secrets that this command did not write.
+    pub fn check_unused(&self, joining: bool) -> anyhow::Result<()> {
+        let mut foreign =
+            vec![self.agent_dir().join("log"), self.coordinator_dir().join("coordinator.redb")];
+        let key = self.beside_config(JOIN_KEY);
+        if !joining {
+            foreign.push(key);
+        } else if !key.exists() {
+            foreign.extend([SECRET, TOKEN, PASSWORD].map(|name| self.beside_config(name)));
+        }
+        let Some(found) = foreign.iter().find(|path| path.exists()) else { return Ok(()) };
         Err(host_refused(format!(
-            "{} is left from an earlier member; restore {}, move that data away, or pass --data-dir",
+            "{} is left from an earlier set-up: move it away, or restore {}",
             found.display(),
             self.config.display()
         ))
@@ -119,7 +134,7 @@ impl Layout {
     pub fn secret(&self, name: &str) -> anyhow::Result<Option<String>> {
         let path = self.beside_config(name);
         match Secret::from_password_file(&path) {
-            Ok(secret) => Ok(Some(secret.reveal().to_owned())),
+            Ok(secret) => Ok(Some(secret.reveal().to_owned()).filter(|text| !text.is_empty())),
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
             Err(error) => Err(error).with_context(|| cannot("read", &path)),
         }

@@ -88,7 +88,7 @@ async fn init(args: &Args, url: &ServerUrl, layout: &Layout) -> anyhow::Result<(
              that takes your writes, or switch read_only off first";
         return Err(server_refused(text).into());
     }
-    layout.check_unused()?;
+    layout.check_unused(false)?;
     address.check_ports(args.host.agent_port, 2, "--agent-port")?;
     address.check_ports(args.coordinator_port, 3, "--coordinator-port")?;
     say(format!("Member:  {name}, the source of the new cluster {cluster}"))?;

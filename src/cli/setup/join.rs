@@ -8,7 +8,7 @@ use anyhow::Context;
 use super::address::Address;
 use super::channel::{self, Channel, Offer, Request};
 use super::config_text::{self, Host};
-use super::files::{Layout, PASSWORD, SECRET, TOKEN, cannot};
+use super::files::{JOIN_KEY, Layout, PASSWORD, SECRET, TOKEN, cannot};
 use super::invitation::Invitation;
 use super::login::{Admin, is_same_server};
 use super::prepare::{Member, Preparation};
@@ -21,9 +21,6 @@ use crate::cli::output::{note, say};
 use crate::cli::status::clean;
 use crate::cluster::DomainName;
 use crate::config::{Config, Secret};
-
-/// Holds the hash of the invitation's secret, and the key that lets this host present it again.
-const JOIN_KEY: &str = "join-key";
 
 /// Add this host to a cluster, as a replica or a witness.
 ///
@@ -143,7 +140,7 @@ impl Join {
         let named = args.host.address.as_deref().map(Address::named).transpose()?;
         let domain = args.domain.clone().map(DomainName::new).transpose()?;
         let admin = self.log_in().await?;
-        layout.check_unused()?;
+        layout.check_unused(true)?;
         let channel = Channel::open(invitation).await?;
         if named.as_ref().is_some_and(|named| named.ip.is_loopback())
             && !channel.local_ip.is_loopback()

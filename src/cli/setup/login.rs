@@ -49,10 +49,6 @@ impl Admin {
                  needs sudo, and a URL without a port"
             ))
             .into()),
-            Err(error @ server::Error::Connect { .. }) => {
-                let text = "check that the server runs, and that the URL names its port or socket";
-                Err(error).context(server_refused(text))
-            }
             Err(error) => Err(error.into()),
         }
     }

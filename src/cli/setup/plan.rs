@@ -7,16 +7,9 @@ use crate::server::version::numbers;
 use crate::server::{Family, Variables};
 
 /// Doctor's topics that are not for the plan: the agent's account does not exist yet, the agent and
-/// `startup` see to the next three, and the rest are planned here.
-const ELSEWHERE: [&str; 7] = [
-    "privileges",
-    "read_only",
-    "event_scheduler",
-    "semi_sync_plugin",
-    "spare_port",
-    "gtid_mode",
-    "server_id",
-];
+/// `startup` see to the next two, and the rest are planned here.
+const ELSEWHERE: [&str; 6] =
+    ["privileges", "read_only", "event_scheduler", "spare_port", "gtid_mode", "server_id"];
 /// With one of these, a replica would silently differ from the source.
 const BLOCKING: [&str; 3] = ["native_replication", "binlog_filter", "replication_filter"];
 const GTID_MODES: [&str; 4] = ["OFF", "OFF_PERMISSIVE", "ON_PERMISSIVE", "ON"];

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 
-use super::accounts::agent_connection;
+use super::accounts::{NEEDS_PRIVILEGES, agent_connection};
 use super::address::{Address, server_listens};
 use super::login::Admin;
 use super::option_file::OptionFile;
@@ -52,10 +52,7 @@ impl Preparation {
         if let Some(lack) =
             findings.iter().find(|one| one.topic == "privileges" && one.verdict <= Verdict::Wrong)
         {
-            let text = format!(
-                "the URL's account must have all privileges, with GRANT OPTION: {}",
-                lack.what
-            );
+            let text = format!("{NEEDS_PRIVILEGES}: {}", lack.what);
             return Err(server_refused(clean(&text)).into());
         }
         let own = SourceSettings::of(facts.family, &facts.version, &facts.variables);

@@ -59,7 +59,7 @@ async fn follow_the_page(family: Family, [db1, db2, db3]: &mut [Host<'_>; 3]) ->
     db3.run(&format!("{join} --config other/p.toml")).await?.failed_with("already used by db3")?;
     page.start_service(db3)?;
     until_status(db3, "the replica is seeded", |status| {
-        status["members"][1]["promotable"] == true && status["members"][2]["live"] == true
+        status["members"][1]["promotable"] == true && status["timestamps"]["needed"] == 2
     })
     .await?;
 
@@ -67,6 +67,7 @@ async fn follow_the_page(family: Family, [db1, db2, db3]: &mut [Host<'_>; 3]) ->
     for _ in 0..2 {
         let warnings = db1.run(protect).await?.succeeded()?.err;
         ensure!(warnings.contains("the only coordinator runs on the host of the source db1"));
+        ensure!(warnings.matches("PLM782").count() == 1, "{warnings}");
     }
     until_status(db2, "the cluster has its full strength", is_at_full_strength).await?;
     let status = db1.run(page.next(db1)?).await?.succeeded()?.out;
@@ -249,7 +250,7 @@ async fn the_replica_takes_over(db1: &mut Host<'_>, db2: &Host<'_>, writer: Writ
     let mut app = sql::open(writer::login(&db2.socket())).await?;
     app.query_drop("INSERT INTO shop.orders VALUES (0)").await?;
     let warnings = db2.run("plimsoll protect on").await?.succeeded()?.err;
-    ensure!(!warnings.contains("coordinator"), "{warnings}");
+    ensure!(!warnings.contains("only coordinator"), "{warnings}");
 
     db1.stop_service().await?;
     let log = db1.log();

@@ -9,6 +9,7 @@ use super::*;
 
 mod consumer;
 mod finalize;
+mod grow;
 mod logs;
 mod members;
 mod older;
