@@ -7,9 +7,9 @@ use crate::cluster::{DomainName, MemberName};
 use crate::config::check_address;
 use crate::explain::{Code, Coded};
 
-/// Add, remove or replace cluster members.
+/// Add, remove, replace or rebuild cluster members.
 ///
-/// Waits until the change is committed under both the old and the new quorum policy.
+/// A change of membership waits until it is committed under both the old and the new quorum policy.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     #[command(subcommand)]
@@ -50,6 +50,11 @@ enum What {
         #[command(flatten)]
         patience: Patience,
     },
+    /// Replace a replica's data and accounts with a snapshot of the source or of another replica.
+    ///
+    /// For a replica that is empty or has diverged, and for a former source that cannot rejoin. The
+    /// donor keeps taking writes. The agent goes on if this command is interrupted.
+    Rebuild(super::rebuild::Args),
 }
 
 /// Runs the verb.
@@ -67,6 +72,7 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
             }
             (name, path, patience)
         }
+        What::Rebuild(args) => return super::rebuild::run(args),
         What::Remove { name, patience } => (name, "remove".to_owned(), patience),
         What::Replace { name, patience } => (name, "replace".to_owned(), patience),
     };

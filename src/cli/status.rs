@@ -179,7 +179,12 @@ fn positions(status: &Status, extras: &Extras) -> String {
     let row = |(member, more): (&MemberStatus, &MemberExtras)| {
         let promotable = match (&more.not_promotable, &more.blocked) {
             _ if member.name == status.source || member.role == "witness" => "-".to_owned(),
-            (Some(why), _) => format!("no: {why}"),
+            (Some(why), _) => match &more.seeding {
+                Some(seeding) => {
+                    format!("no: seeding, {}", super::seed_progress::describe(seeding))
+                }
+                None => format!("no: {why}"),
+            },
             (None, Some(lock)) => format!("last choice: {lock}"),
             (None, None) => "yes".to_owned(),
         };

@@ -79,6 +79,7 @@ fn at_once<T>(future: impl Future<Output = T>) -> Option<T> {
 }
 
 fn read_message(message: &Message) {
+    use plimsoll_mysql_backend::seed;
     use ship::message::kind;
 
     let Message { kind: which, body } = message;
@@ -92,6 +93,9 @@ fn read_message(message: &Message) {
             json::<agent::Inventory>(message);
             json::<agent::Readiness>(message);
         }
+        kind::SEED => json::<seed::message::Ask>(message),
+        kind::SEED_NOTE => json::<seed::message::Note>(message),
+        kind::SEED_ROWS => seed::fuzz(body),
         kind::FRAME => super::frame(body),
         kind::APPEND => append(body),
         kind::REPORT => {

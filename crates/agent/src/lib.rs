@@ -7,7 +7,7 @@
 //! Transactions flow from the server (`mysql`) through `source` into the log, over the member port
 //! (`peers`) to the other logs, and through `replica` into the other servers. `storage` looks after the
 //! log's files. `rejoin` and `native` bring a server into or out of the cluster, and `eligibility` and
-//! `verify` check its data. All of them write to `state`, which `http` and `coordinator` report.
+//! `verify` check its data. `seed` fills it from another member's `snapshot`. All of them write to `state`, which `http` and `coordinator` report.
 //!
 //! Decides nothing about data: who may append is `log`'s, what is committed `quorum`'s, what is
 //! acknowledged `ack`'s.
@@ -27,6 +27,7 @@ mod rejoin;
 mod replica;
 mod roles;
 mod seed;
+mod snapshot;
 #[cfg(feature = "sim")]
 #[doc(hidden)]
 pub mod simulated;
@@ -70,7 +71,7 @@ pub use native::request::{Ask as NativeAsk, Done as NativeDone, Place as NativeP
 #[doc(hidden)]
 pub use rejoin::{evidence, held_tail, replay};
 #[doc(hidden)]
-pub use seed::request::request_seed;
+pub use seed::request::{SeedOptions, request_seed};
 
 use coordinator::link;
 use coordinator::timestamp_roster::{self, Timekeeping};

@@ -29,6 +29,8 @@ use crate::rejoin::RejoinParts;
 use crate::rejoin::held_tail::Slot;
 use crate::replica::ReplicaParts;
 use crate::replica::pause::Hold;
+use crate::seed::SeedParts;
+use crate::seed::request::Requests;
 use crate::source::SourceParts;
 use crate::state::{AppliedWatch, CatchUp, Committed, Custody, Measured, Shared};
 use crate::storage::StorageParts;
@@ -58,6 +60,7 @@ pub(crate) struct Parts {
     /// Somebody has declared where the replica stands: a stopped applier begins anew.
     pub adopted: Arc<Notify>,
     pub held_tail: Slot,
+    pub seed_requests: Requests,
     /// Whether the server is ours, or its own replication's.
     pub custody: Custody,
     /// Who holds it, holds the ACKs back: for milliseconds only.
@@ -86,6 +89,7 @@ impl Parts {
         let shared = Shared::new(&config);
         Parts {
             catch_up: CatchUp::new(shared.clone()),
+            seed_requests: Requests::load(&config.data_dir, shared.clone()),
             shared,
             custody: Custody::new(&config),
             feeds: Feeds::new(&config.data_dir.join("feeds"), stop.clone()),
@@ -165,6 +169,22 @@ impl Parts {
             freshness: self.freshness.clone(),
             measured: self.measured.clone(),
             rejoin: self.rejoin(),
+            seed: self.seed(),
+        }
+    }
+
+    pub fn seed(&self) -> SeedParts {
+        SeedParts {
+            config: self.config.clone(),
+            identity: self.identity.clone(),
+            log: self.log.clone(),
+            view: self.view.clone(),
+            shared: self.shared.clone(),
+            applied: self.applied.clone(),
+            eligibility: self.eligibility.clone(),
+            freshness: self.freshness.clone(),
+            requests: self.seed_requests.clone(),
+            rejoin: self.rejoin(),
         }
     }
 
@@ -228,6 +248,7 @@ impl Parts {
 
     pub fn peers(&self) -> PeerParts {
         PeerParts {
+            snapshots: self.verify(),
             config: self.config.clone(),
             identity: self.identity.clone(),
             view: self.view.clone(),

@@ -22,6 +22,8 @@ pub(crate) async fn play_role(parts: Parts, stop: CancellationToken) -> Result<(
         let source = view.borrow_and_update().as_ref().map(|view| view.source.clone());
         if source.as_ref().is_some_and(|source| *source != parts.config.name) {
             parts.custody.forget()?;
+        } else if source.is_some() {
+            parts.seed_requests.drop_unstarted().map_err(Error::Tenure)?;
         }
         let grip = *held.borrow_and_update();
         let term = stop.child_token();

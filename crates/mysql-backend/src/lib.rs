@@ -9,3 +9,5 @@ pub mod verify;
 pub mod feed;
 #[doc(hidden)]
 pub mod seed;
+#[doc(hidden)]
+pub mod snapshot;

@@ -61,6 +61,7 @@ fn report(parts: &CoordinatorParts) -> Report {
         details.totals = totals;
         details.findings.clone_from(&state.eligibility.reasons);
         details.locked.clone_from(&state.locked);
+        details.seeding.clone_from(&state.seeding);
         (details.log_stalled, details.dump_lost) =
             (log_stalled, writable && !state.shield.attached);
         details.commits = if state.bypassed { Some(Commits::Asynchronous) } else { state.commits };

@@ -146,6 +146,10 @@ impl Checker {
         match event {
             Event::Check => {}
             Event::Adopted => self.now.findings.restored(),
+            Event::Seeded => {
+                self.now = Stored { findings: Findings::none(), binlog: None };
+                (self.inventory, self.verifying) = (None, None);
+            }
             Event::Accepted => {
                 self.now.findings.accept();
                 self.clear_skips("accept").await?;

@@ -116,7 +116,7 @@ impl Findings {
     }
 
     pub fn decide(&self) -> Decision {
-        const RESTORE: &str = "restore a backup of the source and run `plimsoll adopt`";
+        const RESTORE: &str = "run `plimsoll member rebuild`";
         const REPAIR: &str = "repair it with sql_log_bin=0 and run `plimsoll verify`";
         let missing =
             |accounts| self.missing.iter().filter(move |one| one.is_account() == accounts);

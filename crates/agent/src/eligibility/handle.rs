@@ -18,6 +18,8 @@ pub(crate) enum Event {
     Check,
     /// The operator restored the data and declared its position.
     Adopted,
+    /// The data and accounts were replaced with a snapshot, and the binlog was reset.
+    Seeded,
     /// The run of `plimsoll verify` with this id is about to open a snapshot.
     Verifying(String),
     Verified(Verified),

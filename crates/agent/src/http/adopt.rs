@@ -46,6 +46,10 @@ pub(super) async fn adopt(
     if parts.shared.now().role != MemberRole::Replica {
         return refuse(StatusCode::CONFLICT, Code::WRONG_MEMBER, "only a replica can be adopted");
     }
+    if parts.seed_requests.pending().is_some() {
+        let why = "the server is being seeded: run `plimsoll member rebuild NAME --cancel` first";
+        return refuse(StatusCode::CONFLICT, Code::SEED_REFUSED, why);
+    }
     let at: At = match adopt.at.parse() {
         Ok(at) => at,
         Err(error) => return refuse(StatusCode::BAD_REQUEST, error.code(), causes(&error)),

@@ -11,6 +11,7 @@ pub(crate) mod openapi;
 mod rejoin;
 mod response;
 pub(crate) mod rewind;
+mod seed;
 pub(crate) mod server;
 mod status;
 mod throttle;

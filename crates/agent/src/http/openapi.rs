@@ -175,6 +175,14 @@ fn migration(api: &mut Api) {
             (409, "This member is not a replica, or the position cannot be used."),
             (503, "The agent is stopping."),
         ]);
+    api.post("/v1/seed", "seed", "Fill this member's server from a snapshot")
+        .details("Used by `plimsoll member rebuild`. `seeding` in the status shows the progress.")
+        .body::<crate::SeedOptions>(true)
+        .json::<()>(200, "The request is stored.")
+        .errors(&[(409, "This member is not a replica, or the donor is unsuitable."), LOG_FAILED]);
+    api.post("/v1/seed/cancel", "cancelSeed", "Stop seeding this member's server")
+        .json::<()>(200, "The request is deleted.")
+        .errors(&[(409, "This member is not being seeded."), LOG_FAILED]);
     api.post("/v1/native", "native", "Run one step of a move to or from native replication")
         .details("Used by `plimsoll detach` and `plimsoll attach`.")
         .body::<NativeAsk>(true)

@@ -13,8 +13,8 @@ use tokio_util::sync::CancellationToken;
 
 use super::response::refuse;
 use super::{
-    adopt, applier, eligibility, feed, metrics, native, rejoin, rewind, status, throttle, token,
-    verify,
+    adopt, applier, eligibility, feed, metrics, native, rejoin, rewind, seed, status, throttle,
+    token, verify,
 };
 use crate::parts::Parts;
 
@@ -47,6 +47,8 @@ pub(crate) async fn serve(
         .route("/v1/rewind", get(rewind::rewind))
         .route("/v1/rejoin", post(rejoin::answer))
         .route("/v1/adopt", post(adopt::adopt))
+        .route("/v1/seed", post(seed::start))
+        .route("/v1/seed/cancel", post(seed::cancel))
         .route("/v1/applier", get(applier::show))
         .route("/v1/applier/retry", post(applier::retry))
         .route("/v1/applier/skip", post(applier::skip))

@@ -15,6 +15,7 @@ use tokio_util::task::TaskTracker;
 
 use super::read_index::ReadIndex;
 use super::{PeerParts, inquiries, routers};
+use crate::snapshot::donor;
 
 /// Connections of members that have proved the secret, at once: each costs a task and its buffers.
 const CONNECTIONS: usize = 256;
@@ -125,6 +126,12 @@ async fn answer(
         if let Some(Err(error)) = stop.run_until_cancelled(serving).await {
             ended(error);
         }
+        return;
+    }
+    if first.kind == kind::SEED {
+        // Away from the log's thread.
+        let serving = Box::pin(donor::serve(halves, first, parts.snapshots));
+        let _ = common.spawn(stop.run_until_cancelled_owned(serving)).await;
         return;
     }
     let applied = parts.applied.watch();

@@ -21,6 +21,7 @@ use tokio::sync::watch;
 use crate::coordinator::timestamp_roster::Timekeeping;
 use crate::eligibility::handle::Eligibility;
 use crate::state::{AppliedWatch, CatchUp, Shared};
+use crate::verify::VerifyParts;
 
 /// The handles that this folder uses.
 #[derive(Clone)]
@@ -35,4 +36,5 @@ pub(crate) struct PeerParts {
     pub eligibility: Eligibility,
     pub freshness: Freshness,
     pub timekeeping: Timekeeping,
+    pub snapshots: VerifyParts,
 }

@@ -113,7 +113,7 @@ pub(crate) async fn or_still_open(
 }
 
 /// The server is read-only, and no COMMIT of a privileged account waits there.
-async fn closed(session: &mut Session) -> Result<(), Error> {
+pub(crate) async fn closed(session: &mut Session) -> Result<(), Error> {
     let waiting = server::semi_sync(session).await?.map_or(0, |now| now.waiting);
     // FLUSH STATUS while sessions wait makes the counter run below zero.
     let idle = waiting == 0 || i32::try_from(waiting).is_err();

@@ -17,6 +17,7 @@ use tokio::sync::{Notify, watch};
 use self::pause::Hold;
 use crate::eligibility::handle::Eligibility;
 use crate::rejoin::RejoinParts;
+use crate::seed::SeedParts;
 use crate::state::{AppliedWatch, Custody, Measured, Shared};
 
 /// The handles that this folder uses.
@@ -35,4 +36,5 @@ pub(crate) struct ReplicaParts {
     pub freshness: Freshness,
     pub measured: Measured,
     pub rejoin: RejoinParts,
+    pub seed: SeedParts,
 }

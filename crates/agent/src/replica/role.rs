@@ -26,6 +26,7 @@ use crate::mysql::session::CONNECT;
 use crate::rejoin::demote::{or_still_open, rejoin};
 use crate::rejoin::fence::fence;
 use crate::rejoin::source_marker::Tenure;
+use crate::seed::supervise;
 use crate::state::Topic;
 
 /// Pauses between attempts to let a former source follow.
@@ -56,13 +57,28 @@ pub(crate) async fn run(
     // Ends with this role's thread.
     tokio::spawn(source_probe::check_login(parts.link.clone(), server.connection.clone()));
     tokio::spawn(blocked::watch(parts.clone(), server.connection.clone()));
+    while stop.run_until_cancelled(Box::pin(supervise::run(&parts.seed, &server))).await.is_some() {
+        let term = stop.child_token();
+        let until_seed_request = async {
+            term.run_until_cancelled(parts.seed.requests.other_than(None)).await;
+            term.cancel();
+        };
+        tokio::join!(Box::pin(follow(&parts, &server, &seen, &term)), until_seed_request);
+    }
+    feeding.abort();
+    looking.abort();
+    Ok(())
+}
+
+/// Runs one applier after another until `stop`.
+async fn follow(parts: &ReplicaParts, server: &AgentServer, seen: &Seen, stop: &CancellationToken) {
     while !stop.is_cancelled() {
-        let follows = stop.run_until_cancelled(follows_again(&parts, &server)).await;
+        let follows = stop.run_until_cancelled(follows_again(parts, server)).await;
         let mut stopped = parts.shared.now().alarms.remove(&Topic::Applier).map(Stop::from);
         if follows == Some(true) {
             // From here on a local write is errant, and one made while the agent was down is known.
             stop.run_until_cancelled(parts.eligibility.notify(Event::Check)).await;
-            let exit = apply_until_stopped(&parts, &server, &seen, &stop).await;
+            let exit = apply_until_stopped(parts, server, seen, stop).await;
             if matches!(exit, Exit::Failed(apply::Error::FormerSource { .. })) {
                 // It was away when it was asked.
                 continue;
@@ -82,9 +98,6 @@ pub(crate) async fn run(
         }
         parts.shared.change(|state| state.applier_stop = None);
     }
-    feeding.abort();
-    looking.abort();
-    Ok(())
 }
 
 /// Waits until the server may be applied to, if it was the source before; `false` where it may not. One

@@ -1,26 +1,157 @@
 //! The durable request to seed this member's server: a file in the agent's data directory.
 
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
+use plimsoll_node::cluster::MemberName;
+use plimsoll_replication::report::Seeding;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use tokio::sync::watch;
 use wal::Disk;
+
+use crate::state::Shared;
 
 const FILE: &str = "seed.json";
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-struct Request {
-    overwrite: bool,
+/// How to seed a member's server.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+#[doc(hidden)]
+pub struct SeedOptions {
+    /// Destroy the data that the server holds. Without this, only an empty server is seeded.
+    pub overwrite: bool,
+    /// The member whose server is copied. Default: the source.
+    pub from: Option<MemberName>,
+    /// Bytes of rows per second, before compression. Default: no limit.
+    pub max_rate: Option<u64>,
+    /// Sessions that load rows, from 1 to 32. Default: 4.
+    pub parallel: Option<usize>,
 }
 
-/// Has the agent seed its server when it next runs as a replica. Without `overwrite` it refuses a server that holds data.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Request {
+    /// Tells it from the request that replaces it.
+    pub id: u32,
+    pub options: SeedOptions,
+    /// The server's checkpoint has been marked. If it is valid again, the copy is complete.
+    pub started: bool,
+}
+
+impl Request {
+    fn new(options: SeedOptions) -> Request {
+        Request { id: rand::random(), options, started: false }
+    }
+}
+
+/// Has the agent seed its server when it next starts as a replica. Without `overwrite` it refuses a server that holds
+/// data, and leaves a replica of the cluster as it is.
 ///
 /// # Errors
 /// `data_dir` cannot be created or written.
 #[doc(hidden)]
 pub fn request_seed(data_dir: &Path, overwrite: bool) -> io::Result<()> {
-    let (disk, text) = (Disk::system(), serde_json::to_vec(&Request { overwrite })?);
-    disk.create_folders(data_dir).map_err(io::Error::other)?;
-    disk.replace(&data_dir.join(FILE), &text).map_err(io::Error::other)
+    Disk::system().create_folders(data_dir).map_err(io::Error::other)?;
+    store(data_dir, Some(&Request::new(SeedOptions { overwrite, ..SeedOptions::default() })))
+}
+
+fn store(data_dir: &Path, request: Option<&Request>) -> io::Result<()> {
+    let path = data_dir.join(FILE);
+    if let Some(request) = request {
+        return Disk::system()
+            .replace(&path, &serde_json::to_vec(request)?)
+            .map_err(io::Error::other);
+    }
+    match std::fs::remove_file(path) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
+        _ => std::fs::File::open(data_dir)?.sync_all(),
+    }
+}
+
+/// The pending request, if any. Each change is durable before it takes effect.
+#[derive(Clone)]
+pub(crate) struct Requests {
+    data_dir: PathBuf,
+    pending: watch::Sender<Option<Request>>,
+    shared: Shared,
+}
+
+impl Requests {
+    /// A corrupt file counts as a request that overwrites nothing.
+    pub fn load(data_dir: &Path, shared: Shared) -> Requests {
+        let text = std::fs::read(data_dir.join(FILE)).ok();
+        let pending = text.map(|text| serde_json::from_slice(&text).unwrap_or_default());
+        let requests =
+            Requests { data_dir: data_dir.to_owned(), pending: watch::Sender::new(None), shared };
+        requests.announce(pending.as_ref());
+        requests.pending.send_replace(pending);
+        requests
+    }
+
+    pub fn pending(&self) -> Option<Request> {
+        self.pending.borrow().clone()
+    }
+
+    /// Returns when the pending request is not the one with this id. `None` stands for no request.
+    pub async fn other_than(&self, id: Option<u32>) {
+        let differs = |now: &Option<Request>| now.as_ref().map(|request| request.id) != id;
+        // `self` holds the sender, so the channel cannot close.
+        let _ = self.pending.subscribe().wait_for(differs).await;
+    }
+
+    /// Replaces the pending request, or with `None` cancels it.
+    pub fn set(&self, options: Option<SeedOptions>) -> io::Result<()> {
+        self.replace_if(|_| true, options.map(Request::new))
+    }
+
+    pub(super) fn start(&self, request: &Request) -> io::Result<()> {
+        let started = Request { started: true, ..request.clone() };
+        self.replace_if(|now| now.is_some_and(|now| now.id == request.id), Some(started))
+    }
+
+    pub(super) fn complete(&self, request: &Request) -> io::Result<()> {
+        self.replace_if(|now| now.is_some_and(|now| now.id == request.id), None)
+    }
+
+    /// This member is the source. What was confirmed for a replica must not destroy what a source has written.
+    pub fn drop_unstarted(&self) -> io::Result<()> {
+        self.replace_if(|now| now.is_some_and(|now| !now.started), None)
+    }
+
+    /// Shows the progress of the request `id`, unless that was replaced.
+    pub(super) fn show(&self, id: u32, seeding: Seeding) {
+        let pending = self.pending.borrow();
+        if pending.as_ref().is_some_and(|request| request.id == id) {
+            self.shared.change(|state| state.seeding = Some(seeding));
+        }
+    }
+
+    fn replace_if(
+        &self,
+        applies: impl FnOnce(Option<&Request>) -> bool,
+        new: Option<Request>,
+    ) -> io::Result<()> {
+        let mut stored = Ok(());
+        self.pending.send_if_modified(|now| {
+            if !applies(now.as_ref()) {
+                return false;
+            }
+            stored = store(&self.data_dir, new.as_ref());
+            if stored.is_ok() {
+                if !new.as_ref().is_some_and(|request| request.started) {
+                    self.announce(new.as_ref());
+                }
+                *now = new;
+            }
+            stored.is_ok()
+        });
+        stored
+    }
+
+    fn announce(&self, pending: Option<&Request>) {
+        let waiting =
+            pending.map(|_| Seeding { phase: "waiting".to_owned(), ..Seeding::default() });
+        self.shared.change(|state| state.seeding = waiting);
+    }
 }

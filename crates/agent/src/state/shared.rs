@@ -55,6 +55,7 @@ impl Shared {
             gone: false,
             stuck: false,
             unfit: None,
+            seeding: None,
             eligibility: Decision::default(),
             applier_stop: None,
             locked: None,

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use plimsoll_mysql_backend::apply::skip::Stop;
 use plimsoll_node::cluster::MemberName;
 use plimsoll_node::explain::{Code, Coded};
-use plimsoll_replication::report::{Commits, MemberRole, Protection};
+use plimsoll_replication::report::{Commits, MemberRole, Protection, Seeding};
 use schemars::JsonSchema;
 use serde::Serialize;
 use tokio::time::Instant;
@@ -34,6 +34,9 @@ pub(crate) struct AgentState {
     pub stuck: bool,
     /// At a replica: why its server could not be the source.
     pub unfit: Option<Coded>,
+    /// Present while the server is being seeded.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub seeding: Option<Seeding>,
     /// At a replica: the findings against its data.
     #[serde(skip)]
     pub eligibility: Decision,
@@ -106,7 +109,7 @@ impl AgentState {
 
     /// Whether reads may be sent to the server.
     pub fn serves_reads(&self) -> bool {
-        self.serving && self.in_doubt().is_none()
+        self.serving && self.in_doubt().is_none() && self.seeding.is_none()
     }
 
     /// Whether COMMITs at this member's server depend on the quorum alone, and why not; `None` where

@@ -54,13 +54,7 @@ pub(crate) async fn source_snapshot(
     for attempt in (0..).take_while(|_| Instant::now() < deadline) {
         parts.verifications.renew(id, parts.config.name.as_str())?;
         let written = parts.log.reader().written().map(|written| written.lsn);
-        let found = match session.family() {
-            Family::Mariadb => mariadb(parts, &mut session).await?,
-            Family::Mysql if attempt < HELD_TRIES && holds_commits(parts) => {
-                mysql(parts, &mut session).await?
-            }
-            Family::Mysql => mysql_unheld(parts, &mut session).await?,
-        };
+        let found = try_source_snapshot(parts, &mut session, attempt).await?;
         match found {
             None => why = "the server never paused between commits",
             Some(found) => {
@@ -78,13 +72,28 @@ pub(crate) async fn source_snapshot(
     Err(Error::NoMoment { why })
 }
 
+/// One attempt to open a snapshot at a known record. `attempt` counts from 0.
+pub(crate) async fn try_source_snapshot(
+    parts: &VerifyParts,
+    session: &mut Session,
+    attempt: u32,
+) -> Result<Option<Place>, Error> {
+    match session.family() {
+        Family::Mariadb => mariadb(parts, session).await,
+        Family::Mysql if attempt < HELD_TRIES && holds_commits(parts) => {
+            mysql(parts, session).await
+        }
+        Family::Mysql => mysql_unheld(parts, session).await,
+    }
+}
+
 /// Whether nothing becomes visible at the server without this agent's ACK.
 fn holds_commits(parts: &VerifyParts) -> bool {
     parts.shared.now().protection().is_some_and(|(now, _)| now == Protection::Protected)
 }
 
 /// Waits until this member's log has all that the server has committed. In observe mode the server is ahead.
-async fn logged(parts: &VerifyParts) -> Result<Lsn, Error> {
+pub(crate) async fn logged(parts: &VerifyParts) -> Result<Lsn, Error> {
     let logged = async {
         // Without a quorum, asking MariaDB for its position would hang.
         parts.shared.let_go().is_fresh().then_some(())?;
@@ -139,7 +148,11 @@ async fn mysql(parts: &VerifyParts, session: &mut Session) -> Result<Option<Plac
     tokio::time::timeout(NO_ACKS_MAX, resting).await.unwrap_or(Err(late))
 }
 
-async fn find(parts: &VerifyParts, up_to: UpTo, hint: Option<Lsn>) -> Result<Option<Place>, Error> {
+pub(crate) async fn find(
+    parts: &VerifyParts,
+    up_to: UpTo,
+    hint: Option<Lsn>,
+) -> Result<Option<Place>, Error> {
     let reader = parts.log.reader().clone();
     let found = tokio::task::spawn_blocking(move || place(&reader, &up_to, hint)).await;
     found.map_err(|_| Error::Answer("reading the log"))?
@@ -203,7 +216,7 @@ async fn shows(parts: &VerifyParts, at: Lsn) -> Result<(), Error> {
     }
 }
 
-async fn reading_session(server: &ServerConfig) -> Result<Session, Error> {
+pub(crate) async fn reading_session(server: &ServerConfig) -> Result<Session, Error> {
     let mut session = Session::connect(server, STATEMENT_MAX).await?;
     settle(&mut session).await?;
     Ok(session)

@@ -57,6 +57,9 @@ pub struct MemberExtras {
     pub findings: Vec<Coded>,
     /// The lock that keeps its server from taking writes, and the session that holds it.
     pub blocked: Option<String>,
+    /// Present while its server is being seeded.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub seeding: Option<plimsoll_replication::report::Seeding>,
 }
 
 impl Extras {
@@ -75,6 +78,7 @@ impl Extras {
                 not_promotable: candidate.and_then(|candidate| candidate.why_not.clone()),
                 findings: details.findings,
                 blocked: details.locked,
+                seeding: details.seeding,
             }
         };
         let controls = &picture.controls;
@@ -117,6 +121,7 @@ pub(super) fn schema() -> String {
     let mut schema = schemars::schema_for!(Status).to_value();
     merge(&mut schema["properties"], cluster["properties"].clone());
     merge(&mut schema["$defs"], cluster["$defs"].clone());
+    merge(&mut schema["$defs"], member["$defs"].clone());
     merge(&mut schema["$defs"]["MemberStatus"]["properties"], member["properties"].clone());
     serde_json::to_string_pretty(&schemars::Schema::try_from(schema).unwrap()).unwrap() + "\n"
 }

@@ -8,6 +8,9 @@ use super::Error;
 use super::ddl::overrides;
 use super::schedule::Mark;
 
+/// In place of the cluster's id while the server is seeded, so that no release applies to it or promotes it (I21).
+pub(crate) const UNFINISHED_SEED: &str = "unfinished seed";
+
 /// What the server is.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Role {
@@ -41,6 +44,10 @@ impl Checkpoint {
     pub(super) fn replica_of(self, cluster: ClusterId) -> Result<Option<(Lsn, Timestamp)>, Error> {
         match self.role {
             Role::Source { epoch, position } => Err(Error::former_source(epoch, &position)),
+            Role::Replica if self.cluster == UNFINISHED_SEED => {
+                let example = "an incomplete copy, from seeding that was canceled";
+                Err(Error::Unplaced { example: example.to_owned() })
+            }
             Role::Replica if self.cluster != cluster.to_string() => {
                 let expected = cluster.to_string();
                 Err(Error::OtherCluster { found: self.cluster, expected })

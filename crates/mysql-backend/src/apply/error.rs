@@ -108,9 +108,8 @@ pub enum Error {
     /// This server was a source, and its checkpoint says so (I8).
     #[error(
         "this server was the source of epoch {epoch} from {position} and may have transactions \
-         that the log lacks; the log no longer shows where that epoch ended. Rebuild it from a \
-         backup of another server, then set its position with `plimsoll adopt --replica NAME --at \
-         GTID|FILE:POS`"
+         that the log lacks; the log no longer shows where that epoch ended. Rebuild it with \
+         `plimsoll member rebuild NAME`"
     )]
     FormerSource {
         /// Of which epoch.
@@ -121,8 +120,7 @@ pub enum Error {
     /// The server belongs to another cluster.
     #[error(
         "this server's checkpoint belongs to cluster {found}, but the log belongs to {expected}: \
-         rebuild it from a backup of a server of this cluster, then run `plimsoll adopt --replica \
-         NAME --at GTID|FILE:POS`"
+         rebuild it with `plimsoll member rebuild NAME`"
     )]
     OtherCluster {
         /// In the server.
@@ -133,7 +131,7 @@ pub enum Error {
     /// The server has data and no checkpoint: nobody knows where it stands.
     #[error(
         "this server has data ({example}) but no checkpoint: set its position with `plimsoll \
-         adopt --replica NAME --at GTID|FILE:POS`, or empty it"
+         adopt --replica NAME --at GTID|FILE:POS`, or replace it with `plimsoll member rebuild NAME`"
     )]
     Unplaced {
         /// One of its tables.
@@ -151,8 +149,7 @@ pub enum Error {
     /// The server has what is in no log any more.
     #[error(
         "this server has diverged from the cluster: it has {has}, but the log has {logged} at \
-         that position. Rebuild it from a backup of another server, then run `plimsoll adopt \
-         --replica NAME --at GTID|FILE:POS`"
+         that position. Rebuild it with `plimsoll member rebuild NAME`"
     )]
     GivenUp {
         /// Here.
@@ -163,8 +160,7 @@ pub enum Error {
     /// The log begins after what is needed next.
     #[error(
         "this server needs LSN {needed} next, but the local log starts at LSN {first}: rebuild it \
-         from a backup that is not older than that, then run `plimsoll adopt --replica NAME --at \
-         GTID|FILE:POS`"
+         with `plimsoll member rebuild NAME`"
     )]
     LogGone {
         /// Next record.

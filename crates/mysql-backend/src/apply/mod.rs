@@ -59,6 +59,7 @@ use bytes::Bytes;
 use wal::Lsn;
 
 pub use adopt::{At, adopt};
+pub(crate) use checkpoint::UNFINISHED_SEED;
 pub use checkpoint::{Checkpoint, Role, mark_source, place, read as read_checkpoint};
 #[doc(hidden)]
 pub use ddl::fuzz_statement;

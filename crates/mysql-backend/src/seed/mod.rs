@@ -1,22 +1,27 @@
-//! Replaces the contents of a replica's server with a snapshot.
+//! Replaces the contents of a replica's server with a [snapshot](crate::snapshot) of another server (I21).
+//!
+//! `message` is what the two agents exchange, with the rows in the format of LOAD DATA (`rows`). [`Target`] marks the
+//! server, empties it, creates the objects (`definition`, `objects`, `accounts`), and finally writes the checkpoint.
+//! [`Loaders`] insert the rows and build the indexes, in several sessions.
 
-use plimsoll_mysql::server::{self, Session, text};
+mod accounts;
+mod definition;
+mod loaders;
+pub mod message;
+mod objects;
+mod rows;
+mod target;
 
-/// The databases whose contents seeding would destroy: those with a table, view, routine or event.
-///
-/// # Errors
-/// As [`Session::rows`].
-pub async fn user_data(session: &mut Session) -> Result<Vec<String>, server::Error> {
-    let used = [("TABLE", "TABLES"), ("ROUTINE", "ROUTINES"), ("EVENT", "EVENTS")];
-    let mut names = Vec::new();
-    for (prefix, view) in used {
-        let sql = format!(
-            "SELECT DISTINCT BINARY {prefix}_SCHEMA FROM information_schema.{view} WHERE {prefix}_SCHEMA \
-             NOT IN ('mysql','sys','information_schema','performance_schema','plimsoll')"
-        );
-        names.extend(session.rows(sql).await?.iter().map(|row| text(row, 0)));
+pub use loaders::{Loaders, SESSIONS_MAX};
+pub use rows::Rows;
+pub use target::{Found, Target, user_data};
+
+/// For the fuzzer: reads any bytes as a message of rows, and as a table's definition.
+pub fn fuzz(bytes: &[u8]) {
+    let _ = Rows::decode(bytes);
+    if let Some(mut definition) = definition::Definition::parse(bytes) {
+        definition.inherit_collation();
+        definition.take_plain_indexes();
+        assert!(!definition.sql().is_empty());
     }
-    names.sort();
-    names.dedup();
-    Ok(names)
 }

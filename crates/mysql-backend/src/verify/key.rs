@@ -47,7 +47,7 @@ pub struct Range {
 
 impl KeyKind {
     /// Of a column; `None` where its values do not survive the way to text and back in order.
-    pub(super) fn of(data_type: &str, charset: Option<&str>) -> Option<KeyKind> {
+    pub(crate) fn of(data_type: &str, charset: Option<&str>) -> Option<KeyKind> {
         Some(match data_type {
             "tinyint" | "smallint" | "mediumint" | "int" | "bigint" | "decimal" => KeyKind::Number,
             "date" | "datetime" | "timestamp" | "time" | "uuid" | "inet4" | "inet6" => {
@@ -95,12 +95,12 @@ pub(super) fn selected(key: &[KeyColumn]) -> String {
 }
 
 /// The columns, for ORDER BY.
-pub(super) fn order(key: &[KeyColumn]) -> String {
+pub(crate) fn order(key: &[KeyColumn]) -> String {
     key.iter().map(|column| quoted(&column.name)).collect::<Vec<_>>().join(",")
 }
 
 /// The WHERE clause of a range, with its leading blank; empty for all rows.
-pub(super) fn condition(key: &[KeyColumn], range: &Range) -> Result<String, Error> {
+pub(crate) fn condition(key: &[KeyColumn], range: &Range) -> Result<String, Error> {
     let after = range.after.as_ref().map(|bound| bounded(key, bound, ('>', ">")));
     let through = range.through.as_ref().map(|bound| bounded(key, bound, ('<', "<=")));
     let both: Vec<String> = after.into_iter().chain(through).collect::<Result<_, _>>()?;

@@ -21,7 +21,7 @@ mod catalog;
 mod column;
 mod compare;
 mod error;
-mod key;
+pub(crate) mod key;
 mod locate;
 mod message;
 mod place;

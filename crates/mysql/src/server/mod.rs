@@ -24,6 +24,7 @@ mod native;
 #[doc(hidden)]
 pub mod own_gtid;
 mod release;
+mod row_stream;
 #[doc(hidden)]
 pub mod scheduled_events;
 mod schema;
@@ -52,6 +53,8 @@ pub use native::{Native, Upstream, native, replicate, resume, stop_replicating, 
 pub use release::{
     clear_release_mark, is_released, release_mark, signal_release, write_release_mark,
 };
+#[doc(hidden)]
+pub use row_stream::RowStream;
 pub use schema::create_schema;
 #[doc(hidden)]
 pub use schema::is_own_table;

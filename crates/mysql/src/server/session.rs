@@ -9,7 +9,7 @@ use plimsoll_node::certificate::read_pem;
 use plimsoll_node::config::{ServerConfig, TlsMode};
 
 use super::error::address;
-use super::{Error, Family, Variables, session_state};
+use super::{Error, Family, RowStream, Variables, session_state};
 use crate::protocol::login::refusal_notes;
 
 /// A row as the server's text protocol gives it: bytes, or NULL.
@@ -181,6 +181,15 @@ impl Session {
             names.into_iter().zip(values).collect()
         };
         Ok(self.query(sql.as_ref()).await?.into_iter().map(named).collect())
+    }
+
+    /// Runs statements and gives their rows one at a time, without a deadline.
+    ///
+    /// # Errors
+    /// As [`Session::execute_unbounded`].
+    #[doc(hidden)]
+    pub async fn stream<'a>(&'a mut self, sql: &'a [u8]) -> Result<RowStream<'a>, Error> {
+        self.conn.query_iter(sql).await.map(RowStream).map_err(Error::from_driver)
     }
 
     async fn query(&mut self, sql: &[u8]) -> Result<Vec<mysql_async::Row>, Error> {

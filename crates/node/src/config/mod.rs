@@ -54,6 +54,8 @@ pub use router_options::RouterOptions;
 pub use secret::Secret;
 pub use server::{ServerConfig, TlsMode};
 pub use start::StartAt;
+#[doc(hidden)]
+pub use units::size;
 pub use units::{duration, duration_text};
 
 /// The commented example: what `plimsoll config example` prints and docs/configuration.md shows.

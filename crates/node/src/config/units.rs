@@ -119,6 +119,15 @@ pub fn duration(text: &str) -> Result<Duration, String> {
     Ok(Duration::from_micros(micros))
 }
 
+/// A number of bytes as it is written in the configuration, for the command line.
+///
+/// # Errors
+/// What the text should look like.
+#[doc(hidden)]
+pub fn size(text: &str) -> Result<u64, String> {
+    parse_bytes(text).map_err(|why| format!("invalid size {text:?}: {why}"))
+}
+
 /// The shortest text that [`duration`] reads as the same, to the microsecond.
 pub fn duration_text(duration: Duration) -> String {
     // Without days, which older versions cannot read.

@@ -38,6 +38,31 @@ pub struct Details {
     pub probe: Option<(String, Probe)>,
     /// At the source: its commits so far.
     pub totals: Option<CommitTotals>,
+    /// At a replica whose server is being seeded.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub seeding: Option<Seeding>,
+}
+
+/// The progress of seeding a member's server.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
+#[serde(default)]
+#[doc(hidden)]
+pub struct Seeding {
+    /// `waiting`, `preparing`, `copying`, `indexing`, `finishing`, or `stopped` until an operator acts.
+    pub phase: String,
+    /// The member whose server is copied. Empty until it is chosen.
+    pub from: String,
+    /// Bytes of rows received, before compression.
+    pub bytes: u64,
+    /// An estimate, which is corrected as tables complete.
+    pub bytes_total: u64,
+    /// Tables received completely.
+    pub tables: u64,
+    pub tables_total: u64,
+    /// Estimated time until all rows are received. Indexes are built after that.
+    pub eta_seconds: Option<u64>,
+    /// Why the last attempt failed.
+    pub error: Option<Coded>,
 }
 
 /// Counters from which the coordinator derives commit rate and latency. They restart with the source role.

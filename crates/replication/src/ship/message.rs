@@ -47,6 +47,15 @@ pub mod kind {
     /// JSON: the answer.
     #[doc(hidden)]
     pub const ANSWER: u8 = 45;
+    /// JSON: a request for a snapshot of the agent's server. Such a connection carries nothing else.
+    #[doc(hidden)]
+    pub const SEED: u8 = 46;
+    /// JSON: the snapshot's catalog, its end, a failure, or a sign of life.
+    #[doc(hidden)]
+    pub const SEED_NOTE: u8 = 47;
+    /// Compressed rows of one table.
+    #[doc(hidden)]
+    pub const SEED_ROWS: u8 = 48;
 }
 
 /// A request in the name of a shipper.

@@ -1,0 +1,84 @@
+//! `POST /v1/seed` and `POST /v1/seed/cancel`, for `plimsoll member rebuild`.
+
+use axum::Json;
+use axum::extract::State;
+use axum::extract::rejection::JsonRejection;
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, Response};
+use plimsoll_mysql_backend::seed::SESSIONS_MAX;
+use plimsoll_node::cluster::AckWhen;
+use plimsoll_node::explain::Code;
+
+use super::response::refuse;
+use crate::parts::Parts;
+use crate::seed::request::SeedOptions;
+
+/// Bytes per second.
+const RATE_MIN: u64 = 1024;
+
+pub(super) async fn start(
+    State(parts): State<Parts>,
+    asked: Result<Json<SeedOptions>, JsonRejection>,
+) -> Response {
+    let bad = |why: String| refuse(StatusCode::BAD_REQUEST, Code::HTTP_REQUEST, why);
+    let options = match asked {
+        Ok(Json(options)) => options,
+        Err(error) => {
+            return bad(format!(
+                r#"send JSON such as {{"overwrite": true}}: {}"#,
+                error.body_text()
+            ));
+        }
+    };
+    if options.parallel.is_some_and(|count| !(1..=SESSIONS_MAX).contains(&count)) {
+        return bad(format!("parallel must be from 1 to {SESSIONS_MAX}"));
+    }
+    if options.max_rate.is_some_and(|rate| rate < RATE_MIN) {
+        return bad(format!("max_rate must be at least {RATE_MIN} bytes per second"));
+    }
+    match obstacle(&parts, &options) {
+        Some(why) => refuse(StatusCode::CONFLICT, Code::SEED_REFUSED, why),
+        None => store(parts, Some(options)).await,
+    }
+}
+
+pub(super) async fn cancel(State(parts): State<Parts>) -> Response {
+    if parts.seed_requests.pending().is_none() {
+        return refuse(StatusCode::CONFLICT, Code::SEED_REFUSED, "this member is not being seeded");
+    }
+    store(parts, None).await
+}
+
+fn obstacle(parts: &Parts, options: &SeedOptions) -> Option<String> {
+    let (me, serving, view) = (&parts.config.name, parts.shared.now().serving, parts.view.borrow());
+    let Some(view) = view.as_ref() else {
+        return Some("the coordinator has not answered yet".to_owned());
+    };
+    let is_donor = |name| name != me && view.member(name).is_some_and(|member| member.has_server);
+    let servers = view.members.iter().filter(|member| member.has_server).count();
+    Some(match &options.from {
+        _ if parts.config.server.is_none() => format!("{me} is a witness: it has no server"),
+        _ if view.source == *me => {
+            format!("{me} is the source: switch over to another server first")
+        }
+        Some(from) if !is_donor(from) => format!("{from} is not another member with a server"),
+        _ if view.ack == AckWhen::Applied && servers < 3 && serving => {
+            format!(
+                "COMMITs wait until {me} has applied them, so they would wait for the whole copy"
+            )
+        }
+        _ => return None,
+    })
+}
+
+async fn store(parts: Parts, options: Option<SeedOptions>) -> Response {
+    let stored = tokio::task::spawn_blocking(move || parts.seed_requests.set(options)).await;
+    match stored.map_err(std::io::Error::other).and_then(|stored| stored) {
+        Ok(()) => Json(()).into_response(),
+        Err(error) => refuse(
+            StatusCode::INTERNAL_SERVER_ERROR,
+            Code::LOG_IO,
+            format!("cannot write to agent.data_dir: {error}"),
+        ),
+    }
+}

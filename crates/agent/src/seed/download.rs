@@ -1,0 +1,99 @@
+//! The connection to the donor's agent.
+
+use std::time::Duration;
+
+use plimsoll_mysql_backend::seed::Rows;
+use plimsoll_mysql_backend::seed::message::{Ask, Note, Start};
+use plimsoll_node::cluster::{MemberName, causes};
+use plimsoll_node::explain::{Code, Coded};
+use plimsoll_node::wire::{self, Identity, PeerRole, Receiver, Sender};
+use plimsoll_replication::ship::message::{LIMIT, kind};
+use tokio::time::timeout;
+
+const CONNECT: Duration = Duration::from_secs(5);
+/// A donor that has sent no byte for so long is frozen or cut off.
+const SILENCE_MAX: Duration = Duration::from_secs(60);
+
+pub(super) struct Download {
+    donor: MemberName,
+    /// The donor stops when this is dropped.
+    _to: Sender,
+    from: Receiver,
+}
+
+enum Received {
+    Start(Box<Start>),
+    Rows(Rows),
+    Done,
+}
+
+fn interrupted(donor: &MemberName, why: &str) -> Coded {
+    Coded::new(Code::SEED_INTERRUPTED, format!("no snapshot from {donor}: {why}"))
+}
+
+impl Download {
+    /// Asks for a snapshot, and waits until it is open.
+    pub async fn start(
+        identity: &Identity,
+        donor: &MemberName,
+        address: &str,
+        ask: &Ask,
+    ) -> Result<(Download, Box<Start>), Coded> {
+        let lost = |error: wire::Error| interrupted(donor, &causes(&error));
+        let (mut to, from) = wire::connect(address, identity, PeerRole::Member, CONNECT)
+            .await
+            .map_err(lost)?
+            .split();
+        to.send_json(kind::SEED, ask).await.map_err(lost)?;
+        let mut download = Download { donor: donor.clone(), _to: to, from: from.with_limit(LIMIT) };
+        match download.receive().await? {
+            Received::Start(start) => Ok((download, start)),
+            _ => Err(download.unexpected()),
+        }
+    }
+
+    /// `None` when the donor has confirmed that the snapshot is complete and valid.
+    pub async fn next(&mut self) -> Result<Option<Rows>, Coded> {
+        match self.receive().await? {
+            Received::Rows(rows) => Ok(Some(rows)),
+            Received::Done => Ok(None),
+            Received::Start(_) => Err(self.unexpected()),
+        }
+    }
+
+    pub fn unexpected(&self) -> Coded {
+        Coded::new(Code::SEED_FAILED, format!("{} has sent an unexpected message", self.donor))
+    }
+
+    async fn receive(&mut self) -> Result<Received, Coded> {
+        loop {
+            let (before, donor) = (self.from.received(), &self.donor);
+            let lost = |error: wire::Error| interrupted(donor, &causes(&error));
+            let message = match timeout(SILENCE_MAX, self.from.next()).await {
+                Ok(message) => message.map_err(lost)?,
+                Err(_) if self.from.received() > before => continue,
+                Err(_) => return Err(interrupted(donor, "its agent does not answer")),
+            };
+            let closed =
+                "its agent closed the connection, because it is stopping or is an older release";
+            let message = message.ok_or_else(|| interrupted(donor, closed))?;
+            match message.kind {
+                kind::SEED_ROWS => {
+                    let rows = Rows::decode(&message.body);
+                    return rows
+                        .map(Received::Rows)
+                        .map_err(|error| Coded::new(error.code(), causes(&error)));
+                }
+                kind::SEED_NOTE => match message.json().map_err(lost)? {
+                    Note::Working => {}
+                    Note::Start(start) => return Ok(Received::Start(start)),
+                    Note::Done => return Ok(Received::Done),
+                    Note::Failed(Coded { code, text }) => {
+                        return Err(Coded::new(code, format!("at {donor}: {text}")));
+                    }
+                },
+                _ => return Err(self.unexpected()),
+            }
+        }
+    }
+}

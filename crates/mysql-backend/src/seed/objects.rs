@@ -1,0 +1,173 @@
+//! Drops and creates databases, tables, views and stored programs.
+
+use plimsoll_mysql::server::{self, Family, Session, is_own_table, quote, text};
+
+use super::definition::{Definition, find};
+use crate::apply::ddl::overrides::Override;
+use crate::snapshot::{
+    Catalog, Error, Program, ProgramKind, SYSTEM_DATABASES, Storage, Table, quoted,
+};
+
+/// Accepts whatever the donor has stored.
+pub(super) const SQL_MODE: &str =
+    "sql_mode='NO_ENGINE_SUBSTITUTION,ALLOW_INVALID_DATES,NO_AUTO_VALUE_ON_ZERO'";
+/// A smaller table gains less from building its indexes by sorting than the ALTER TABLE costs.
+const LATE_INDEXES_FROM: u64 = 1 << 20;
+/// A function is not declared safe for statement-format logging.
+const UNSAFE_ROUTINE: u16 = 1418;
+
+/// Runs a statement that may take long. `action` names it in the error.
+pub(super) async fn run(
+    session: &mut Session,
+    sql: impl AsRef<[u8]>,
+    action: &str,
+) -> Result<(), Error> {
+    let done = session.execute_unbounded(sql).await;
+    done.map(drop).map_err(|source| Error::Statement { action: action.to_owned(), source })
+}
+
+/// Drops all that a snapshot brings, except accounts.
+pub(super) async fn drop_all(session: &mut Session) -> Result<(), Error> {
+    let databases = format!(
+        "SELECT SCHEMA_NAME FROM information_schema.SCHEMATA WHERE SCHEMA_NAME NOT IN {SYSTEM_DATABASES} \
+         AND SCHEMA_NAME<>'plimsoll' AND SCHEMA_NAME NOT LIKE '#mysql50#%'"
+    );
+    for row in session.rows(databases).await? {
+        let name = quoted(&text(&row, 0));
+        run(session, format!("DROP DATABASE {name}"), &format!("drop database {name}")).await?;
+    }
+    let tables = "SELECT TABLE_NAME FROM information_schema.TABLES WHERE TABLE_SCHEMA='plimsoll'";
+    for name in session.rows(tables).await?.iter().map(|row| text(row, 0)) {
+        if name == "requests" || !is_own_table(name.as_bytes()) {
+            let name = format!("plimsoll.{}", quoted(&name));
+            run(session, format!("DROP TABLE {name}"), &format!("drop table {name}")).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Creates the databases and tables. Returns the indexes that were left out: a table's name and its ALTER TABLE.
+pub(super) async fn create_tables(
+    session: &mut Session,
+    catalog: &Catalog,
+) -> Result<Vec<(String, Vec<u8>)>, Error> {
+    for database in &catalog.databases {
+        run(
+            session,
+            &database.definition.0,
+            &format!("create database {}", quoted(&database.name)),
+        )
+        .await?;
+    }
+    let refers = |table: &&Table| find(&table.definition.0, b" REFERENCES ").is_some();
+    let children: Vec<&Table> = catalog.tables.iter().filter(refers).collect();
+    let is_parent = |table: &Table| {
+        let name = format!("{} (`", quoted(&table.name));
+        let names_it = |child: &&Table| {
+            let sql = &child.definition.0;
+            find(sql, b" REFERENCES ").is_some_and(|at| find(&sql[at..], name.as_bytes()).is_some())
+        };
+        children.iter().any(names_it)
+    };
+    // A column's default may name a sequence. The largest table's indexes take longest, so they start first.
+    let mut tables: Vec<&Table> = catalog.tables.iter().collect();
+    tables
+        .sort_by_key(|table| (table.storage != Storage::Sequence, std::cmp::Reverse(table.bytes)));
+    let mut indexes = Vec::new();
+    for table in tables {
+        let (name, mut sql) = (table.quoted(), table.definition.0.clone());
+        if let Some(mut definition) = Definition::parse(&table.definition.0) {
+            if session.family() == Family::Mysql {
+                definition.inherit_collation();
+            }
+            let plain =
+                table.storage == Storage::Transactional && !table.versioned && !table.generated;
+            if plain
+                && table.bytes >= LATE_INDEXES_FROM
+                && !is_parent(table)
+                && let Some(clauses) = definition.take_plain_indexes()
+            {
+                indexes.push((
+                    name.clone(),
+                    [format!("ALTER TABLE {name} ").as_bytes(), &clauses].concat(),
+                ));
+            }
+            sql = definition.sql();
+        }
+        let using = format!("USE {};", quoted(&table.database));
+        run(session, [using.as_bytes(), &sql].concat(), &format!("create table {name}")).await?;
+    }
+    Ok(indexes)
+}
+
+/// Creates the programs of one kind. A view that fails is tried again after the others, which it may depend on.
+pub(super) async fn create_programs(
+    session: &mut Session,
+    catalog: &Catalog,
+    kind: ProgramKind,
+) -> Result<(), Error> {
+    let mut left: Vec<&Program> =
+        catalog.programs.iter().filter(|program| program.kind == kind).collect();
+    while !left.is_empty() {
+        let (before, mut first_error) = (left.len(), None);
+        for program in std::mem::take(&mut left) {
+            let Err(source) = Box::pin(create(session, catalog, program)).await else { continue };
+            let again = kind == ProgramKind::View && source.number().is_some();
+            let error = Error::Statement { action: format!("create {}", program.label), source };
+            if !again {
+                return Err(error);
+            }
+            left.push(program);
+            first_error.get_or_insert(error);
+        }
+        if let Some(error) = first_error.filter(|_| left.len() == before) {
+            return Err(error);
+        }
+    }
+    Ok(())
+}
+
+/// A program stores the settings of the session, and the default collation of its database.
+async fn create(
+    session: &mut Session,
+    catalog: &Catalog,
+    program: &Program,
+) -> Result<(), server::Error> {
+    let database = quoted(&program.database);
+    let current =
+        catalog.databases.iter().find(|one| one.name == program.database).map(|one| &one.collation);
+    let other = program.database_collation.as_ref().zip(current).filter(|(then, now)| then != now);
+    let alter =
+        |collation: &str| format!("ALTER DATABASE {database} COLLATE {}", quoted(collation));
+    session.execute(format!("USE {database}")).await?;
+    if let Some((then, _)) = other {
+        session.execute(alter(then)).await?;
+    }
+    let context = format!(
+        "SET sql_mode={}, character_set_client={}, collation_connection={}, time_zone={}",
+        quote(&program.sql_mode),
+        quote(&program.charset),
+        quote(&program.collation),
+        quote(program.time_zone.as_deref().unwrap_or("+00:00"))
+    );
+    let mut trusting = false;
+    let created = loop {
+        session.execute(&context).await?;
+        let created = session.execute(&program.definition.0).await;
+        session.execute(format!("SET NAMES utf8mb4, time_zone='+00:00', {SQL_MODE}")).await?;
+        if trusting
+            || created.as_ref().err().and_then(server::Error::number) != Some(UNSAFE_ROUTINE)
+        {
+            break created;
+        }
+        Override::FunctionCreators.enable(session, "").await?;
+        trusting = true;
+    };
+    if trusting {
+        Override::FunctionCreators.revert(session).await?;
+    }
+    if let Some((_, now)) = other {
+        session.execute(alter(now)).await?;
+    }
+    created.map(drop)
+}

@@ -1,0 +1,234 @@
+//! The server that is seeded, from the first check to its checkpoint (I21).
+
+use plimsoll_mysql::server::{self, Session, quote_bytes, text};
+use plimsoll_node::cluster::MemberName;
+use plimsoll_node::config::ServerConfig;
+use wal::ClusterId;
+
+use super::message::Start;
+use super::objects::{self, run};
+use super::{accounts, loaders};
+use crate::apply::ddl::overrides::{self, Override};
+use crate::apply::{self, Role, UNFINISHED_SEED, prepared_xids};
+use crate::snapshot::{Catalog, Error, ProgramKind, SYSTEM_DATABASES, Storage};
+
+/// The databases whose contents seeding would destroy: those with a table, view, routine or event.
+///
+/// # Errors
+/// As [`Session::rows`].
+pub async fn user_data(session: &mut Session) -> Result<Vec<String>, server::Error> {
+    let mut names = Vec::new();
+    for (prefix, view) in [("TABLE", "TABLES"), ("ROUTINE", "ROUTINES"), ("EVENT", "EVENTS")] {
+        let sql = format!(
+            "SELECT DISTINCT CAST({prefix}_SCHEMA AS BINARY) FROM information_schema.{view} \
+             WHERE {prefix}_SCHEMA NOT IN {SYSTEM_DATABASES} AND {prefix}_SCHEMA<>'plimsoll'"
+        );
+        names.extend(session.rows(sql).await?.iter().map(|row| text(row, 0)));
+    }
+    names.sort();
+    names.dedup();
+    Ok(names)
+}
+
+/// What the server's checkpoint says.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Found {
+    /// Seeding has begun and not finished.
+    Unfinished,
+    /// It is a replica of this cluster.
+    Replica,
+    /// Anything else.
+    Other,
+}
+
+/// The session that controls the seeding. It holds the applier's lock, so a restart of the server ends the attempt.
+#[derive(Debug)]
+pub struct Target {
+    session: Session,
+}
+
+impl Target {
+    /// Logs in and keeps appliers away. Changes no data.
+    ///
+    /// # Errors
+    /// The server's; [`Error::Unavailable`] while an applier runs.
+    pub async fn connect(config: &ServerConfig) -> Result<Target, Error> {
+        let mut session = loaders::session(config).await?;
+        server::create_schema(&mut session).await?;
+        if session.value("SELECT GET_LOCK('plimsoll.applier', 20)").await?.as_deref() != Some("1") {
+            let why = "an applier or an earlier attempt still runs a statement on the server";
+            return Err(Error::Unavailable(why.to_owned()));
+        }
+        Ok(Target { session })
+    }
+
+    /// Its session, for other checks.
+    pub fn session(&mut self) -> &mut Session {
+        &mut self.session
+    }
+
+    /// Reads the checkpoint.
+    ///
+    /// # Errors
+    /// The server's.
+    pub async fn found(&mut self, cluster: ClusterId) -> Result<Found, Error> {
+        let checkpoint = match apply::read_checkpoint(&mut self.session).await {
+            Err(apply::Error::BadRow { .. }) => None,
+            read => read?.filter(|checkpoint| checkpoint.role == Role::Replica),
+        };
+        Ok(match checkpoint.map(|checkpoint| checkpoint.cluster) {
+            Some(name) if name == UNFINISHED_SEED => Found::Unfinished,
+            Some(name) if name == cluster.to_string() => Found::Replica,
+            _ => Found::Other,
+        })
+    }
+
+    /// # Errors
+    /// [`Error::HasData`]; the server's.
+    pub async fn check_empty(&mut self) -> Result<(), Error> {
+        let names = user_data(&mut self.session).await?;
+        let more = if names.len() > 5 { " and more" } else { "" };
+        match &names[..names.len().min(5)] {
+            [] => Ok(()),
+            first => Err(Error::HasData(format!("{}{more}", first.join(", ")))),
+        }
+    }
+
+    /// Whether the server can take this snapshot. `source` is the identity of the source's server.
+    ///
+    /// # Errors
+    /// [`Error::Refused`]; the server's.
+    pub async fn check(&mut self, start: &Start, source: &str) -> Result<(), Error> {
+        let session = &mut self.session;
+        // The roles are replaced, so the agent must not depend on one.
+        let direct = "SELECT 1 FROM information_schema.USER_PRIVILEGES WHERE PRIVILEGE_TYPE='RELOAD' \
+                      AND CAST(REPLACE(GRANTEE,'''','') AS BINARY)=CAST(CURRENT_USER() AS BINARY)";
+        let lower_case =
+            session.value("SELECT @@lower_case_table_names").await?.unwrap_or_default();
+        let why = if session.family() != start.family {
+            format!("this server is {}, and the donor is {}", session.family(), start.family)
+        } else if server::identity(session).await?.uuid == source {
+            "this server is the source, or a copy with its identity: check agent.server, and give a copy its own \
+             server_id and auto.cnf"
+                .to_owned()
+        } else if lower_case != start.lower_case_table_names {
+            format!(
+                "lower_case_table_names is {lower_case} here and {} at the donor",
+                start.lower_case_table_names
+            )
+        } else if session.value(direct).await?.is_none() {
+            "the agent's account needs ALL PRIVILEGES on *.*, granted directly and not through a role".to_owned()
+        } else if let Some(native) = server::native(session).await?.first() {
+            format!(
+                "this server replicates natively from {}: run STOP REPLICA; RESET REPLICA ALL",
+                native.source
+            )
+        } else {
+            return Ok(());
+        };
+        Err(Error::Refused(why))
+    }
+
+    /// Makes the server read-only, and durably replaces its checkpoint with one that no applier accepts.
+    ///
+    /// # Errors
+    /// The server's.
+    pub async fn mark(&mut self, member: &MemberName) -> Result<(), Error> {
+        let session = &mut self.session;
+        server::disable_semi_sync(session).await?;
+        server::make_replica(session).await?;
+        let sql = format!(
+            "REPLACE INTO plimsoll.checkpoint (id, role, cluster, member) \
+             VALUES (1, 'replica', '{UNFINISHED_SEED}', '{member}');FLUSH NO_WRITE_TO_BINLOG ENGINE LOGS"
+        );
+        session.execute(sql).await?;
+        Ok(())
+    }
+
+    /// Empties the server, and creates all that does not have to wait for the rows. With `exact`, accounts that the
+    /// donor lacks are dropped. Returns the indexes to build afterwards.
+    ///
+    /// # Errors
+    /// [`Error::Statement`] names the object.
+    pub async fn prepare(
+        &mut self,
+        catalog: &Catalog,
+        exact: bool,
+    ) -> Result<Vec<(String, Vec<u8>)>, Error> {
+        // Changing an event's status resets a session's settings.
+        loaders::configure(&mut self.session).await?;
+        let session = &mut self.session;
+        loaders::end_leftovers(session).await?;
+        overrides::revert(session).await?;
+        for xid in prepared_xids(&session.rows("XA RECOVER").await?) {
+            run(
+                session,
+                format!("XA ROLLBACK {xid}"),
+                &format!("roll back the XA transaction {xid}"),
+            )
+            .await?;
+        }
+        objects::drop_all(session).await?;
+        let indexes = objects::create_tables(session, catalog).await?;
+        accounts::replace(session, &catalog.accounts, exact).await?;
+        // Before the rows, so that a view that cannot be created fails early.
+        objects::create_programs(session, catalog, ProgramKind::Routine).await?;
+        objects::create_programs(session, catalog, ProgramKind::View).await?;
+        if session.value("SELECT @@GLOBAL.local_infile").await?.as_deref() == Some("0") {
+            Override::LocalInfile.enable(session, "").await?;
+        }
+        Ok(indexes)
+    }
+
+    /// After the rows: creates triggers and events, sets the GTID state, and durably writes the checkpoint.
+    ///
+    /// # Errors
+    /// [`Error::Statement`] names the object; the server's.
+    pub async fn finish(
+        &mut self,
+        start: &Start,
+        cluster: ClusterId,
+        member: &MemberName,
+    ) -> Result<(), Error> {
+        let session = &mut self.session;
+        objects::create_programs(session, &start.catalog, ProgramKind::Trigger).await?;
+        objects::create_programs(session, &start.catalog, ProgramKind::Event).await?;
+        server::make_replica(session).await?;
+        for table in
+            start.catalog.tables.iter().filter(|table| table.storage == Storage::NonTransactional)
+        {
+            let name = table.quoted();
+            run(
+                session,
+                format!("FLUSH NO_WRITE_TO_BINLOG TABLES {name}"),
+                &format!("flush table {name}"),
+            )
+            .await?;
+        }
+        server::reset_binlog(session, &start.gtids).await?;
+        let sql = "DELETE FROM plimsoll.xa_parked;DELETE FROM plimsoll.temporary_tables;DELETE FROM plimsoll.released;\
+                   UPDATE plimsoll.skipped SET cleared_at=UTC_TIMESTAMP(), cleared_by='rebuild' WHERE cleared_by IS NULL";
+        session.execute(sql).await?;
+        for (xid, lsn) in &start.prepared {
+            let xid = quote_bytes(xid.as_bytes());
+            session
+                .execute(format!("INSERT INTO plimsoll.xa_parked (xid, lsn) VALUES ({xid}, {lsn})"))
+                .await?;
+        }
+        apply::place(session, cluster, member, Some((start.lsn, start.timestamp))).await?;
+        session.execute("FLUSH NO_WRITE_TO_BINLOG ENGINE LOGS").await?;
+        Ok(())
+    }
+
+    /// Reverts the settings that an interrupted attempt has changed, and lets an applier in.
+    ///
+    /// # Errors
+    /// The server's.
+    pub async fn close(mut self) -> Result<(), Error> {
+        loaders::end_leftovers(&mut self.session).await?;
+        overrides::revert(&mut self.session).await?;
+        self.session.execute("DO RELEASE_LOCK('plimsoll.applier')").await?;
+        self.session.close().await;
+        Ok(())
+    }
+}

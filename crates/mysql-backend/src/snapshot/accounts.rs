@@ -1,0 +1,66 @@
+//! Accounts, roles and grants, as the rows of the grant tables.
+//!
+//! Unlike SHOW GRANTS, the rows can be loaded whatever password policy is in force, and whether or not the objects
+//! that they name exist.
+
+use plimsoll_mysql::server::{Family, Session, text};
+use serde::{Deserialize, Serialize};
+
+use super::catalog::Blob;
+use super::{Error, quoted};
+
+/// The rows of one table of the database `mysql`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GrantTable {
+    /// Its name.
+    pub name: String,
+    /// Its columns, which differ between versions.
+    pub columns: Vec<String>,
+    /// All rows.
+    pub rows: Vec<Vec<Option<Blob>>>,
+}
+
+/// The grant tables of a flavor. The first has one row for each account and role.
+pub fn grant_tables(family: Family) -> Vec<&'static str> {
+    let own: &[&str] = match family {
+        Family::Mariadb => &["global_priv", "roles_mapping"],
+        Family::Mysql => {
+            &["user", "global_grants", "role_edges", "default_roles", "password_history"]
+        }
+    };
+    [own, &["db", "tables_priv", "columns_priv", "procs_priv", "proxies_priv"]].concat()
+}
+
+impl GrantTable {
+    /// The columns that the session's server has in this table.
+    pub(crate) async fn columns_of(
+        session: &mut Session,
+        table: &str,
+    ) -> Result<Vec<String>, Error> {
+        let rows = session.rows(format!("SHOW COLUMNS FROM mysql.{}", quoted(table))).await?;
+        Ok(rows.iter().map(|row| text(row, 0)).collect())
+    }
+}
+
+/// `session` is outside the snapshot, so that each statement sees the overrides that are in force while it runs.
+pub(super) async fn read(session: &mut Session) -> Result<Vec<GrantTable>, Error> {
+    let mut tables = Vec::new();
+    for name in grant_tables(session.family()) {
+        let columns = GrantTable::columns_of(session, name).await?;
+        let list: Vec<String> = columns.iter().map(|column| quoted(column)).collect();
+        let sql = format!(
+            "SELECT {},(SELECT COUNT(*) FROM plimsoll.intent WHERE id>1) FROM mysql.{name}",
+            list.join(",")
+        );
+        let mut rows = Vec::new();
+        for mut row in session.rows(sql).await? {
+            if row.pop().flatten().as_deref() != Some(b"0") {
+                let why = "the applier had changed an account for one of its statements";
+                return Err(Error::Changed(why.to_owned()));
+            }
+            rows.push(row.into_iter().map(|value| value.map(Blob)).collect());
+        }
+        tables.push(GrantTable { name: name.to_owned(), columns, rows });
+    }
+    Ok(tables)
+}

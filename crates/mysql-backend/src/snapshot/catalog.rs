@@ -1,0 +1,120 @@
+//! What a server holds, apart from the rows of its tables.
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use plimsoll_mysql::server::{Row, Session, text};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+use super::accounts::GrantTable;
+use super::programs::Program;
+use super::table::Table;
+use super::{Error, SYSTEM_DATABASES, quoted};
+
+/// Releases the metadata locks that the snapshot's transaction has taken.
+pub(super) const RELEASE: &str = "ROLLBACK TO SAVEPOINT plimsoll_snapshot";
+
+/// How much of the catalog is read.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Contents {
+    /// Databases and tables.
+    Tables,
+    /// Also views, stored programs and accounts.
+    Everything,
+}
+
+/// The definitions of a server's objects.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Catalog {
+    /// Without the system's and `plimsoll`.
+    pub databases: Vec<Database>,
+    /// Also the replicated tables of the database `plimsoll`.
+    pub tables: Vec<Table>,
+    /// Routines, views, triggers and events, each kind in the order in which it must be created.
+    pub programs: Vec<Program>,
+    /// Accounts, roles and grants.
+    pub accounts: Vec<GrantTable>,
+}
+
+/// A database.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Database {
+    /// Its name.
+    pub name: String,
+    /// Its default collation.
+    pub collation: String,
+    /// `CREATE DATABASE`.
+    pub definition: Blob,
+}
+
+/// Bytes in any character set. Base64 in JSON.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Blob(pub Vec<u8>);
+
+impl Serialize for Blob {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_str(&STANDARD.encode(&self.0))
+    }
+}
+
+impl<'de> Deserialize<'de> for Blob {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Blob, D::Error> {
+        let text = String::deserialize(deserializer)?;
+        STANDARD.decode(text).map(Blob).map_err(serde::de::Error::custom)
+    }
+}
+
+pub(super) async fn databases(session: &mut Session) -> Result<Vec<Database>, Error> {
+    // MariaDB lists foreign directories, such as lost+found, with this prefix.
+    let sql = format!(
+        "SELECT SCHEMA_NAME,DEFAULT_COLLATION_NAME FROM information_schema.SCHEMATA WHERE SCHEMA_NAME \
+         NOT IN {SYSTEM_DATABASES} AND SCHEMA_NAME<>'plimsoll' AND SCHEMA_NAME NOT LIKE '#mysql50#%'"
+    );
+    let mut databases = Vec::new();
+    for row in session.rows(sql).await? {
+        let name = text(&row, 0);
+        let (_, definition) = show_create(session, "DATABASE", &quoted(&name), 1).await?;
+        databases.push(Database { name, collation: text(&row, 1), definition });
+    }
+    Ok(databases)
+}
+
+/// The row of `SHOW CREATE kind name`, and the statement in its `column`.
+pub(super) async fn show_create(
+    session: &mut Session,
+    kind: &str,
+    name: &str,
+    column: usize,
+) -> Result<(Row, Blob), Error> {
+    let what = format!("{} {name}", kind.to_lowercase());
+    let row = session.row(format!("SHOW CREATE {kind} {name};{RELEASE}")).await;
+    let mut row = row.map_err(|error| Error::reading(&what, error))?;
+    let definition = row.get_mut(column).and_then(Option::take).ok_or_else(|| {
+        Error::Refused(format!("the agent's account may not see the definition of {what}"))
+    })?;
+    Ok((row, Blob(definition)))
+}
+
+/// Without these privileges a server omits objects from `information_schema`, and reports no error.
+pub(super) async fn check_privileges(
+    session: &mut Session,
+    contents: Contents,
+) -> Result<(), Error> {
+    let needed: &[&str] = match contents {
+        Contents::Tables => &["SELECT", "PROCESS"],
+        Contents::Everything => &["SELECT", "PROCESS", "SHOW VIEW", "TRIGGER", "EVENT"],
+    };
+    let grants: Vec<String> =
+        session.rows("SHOW GRANTS").await?.iter().map(|row| text(row, 0)).collect();
+    let global =
+        grants.iter().filter_map(|line| line.strip_prefix("GRANT ")?.split_once(" ON *.* TO "));
+    let held: Vec<&str> = global.flat_map(|(list, _)| list.split(',')).map(str::trim).collect();
+    let partly_revoked = grants.iter().any(|line| line.starts_with("REVOKE "));
+    let has = |name: &&str| held.contains(name) || held.contains(&"ALL PRIVILEGES");
+    if partly_revoked || !needed.iter().all(has) {
+        return Err(Error::Refused(format!(
+            "to read a snapshot, the agent's account needs {} on *.*, without partial revokes",
+            needed.join(", ")
+        )));
+    }
+    Ok(())
+}

@@ -1,0 +1,282 @@
+//! What the log shows to have happened since a snapshot, as far as it can invalidate what is read.
+//!
+//! DDL is split into words, not parsed: taking it for a change of too many tables only repeats the copy.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use plimsoll_mysql::binlog::{
+    self, Checksum, EventKind, MariadbGtidEvent, MysqlGtidSet, QueryEvent, QueryRole, TableMap,
+    events, expand_compressed, expand_payload,
+};
+use plimsoll_mysql::changes::Dialect;
+use plimsoll_mysql::lexer::{Lexer, Token};
+use plimsoll_mysql::server::Family;
+use wal::{Body, Gtid, LogReader, Lsn, Record, TransactionClass};
+
+use super::table::{Storage, Table};
+use super::{Error, grant_tables};
+
+/// The largest event that a server sends.
+const EXPANDED_MAX: u64 = 1 << 30;
+
+/// A range of the log's records.
+#[derive(Debug, Default)]
+pub struct Later {
+    ddl: Vec<Ddl>,
+    /// Database and name of the tables with row events.
+    written: BTreeSet<(Vec<u8>, Vec<u8>)>,
+    /// A change in statement format to some non-transactional table.
+    statement: Option<String>,
+    /// While a transaction is read: whether it is known to be transactional, and its first statement.
+    current: (bool, Option<String>),
+    /// The GTIDs, on MySQL.
+    pub gtids: MysqlGtidSet,
+    /// The domains of the GTIDs, on MariaDB.
+    pub domains: BTreeSet<u32>,
+}
+
+#[derive(Debug)]
+struct Ddl {
+    /// The first words in capitals, which hold no password.
+    head: String,
+    /// Its words, and those of its default database.
+    words: BTreeSet<String>,
+}
+
+/// ASCII words in lower case, which are the same in every client character set.
+fn words(text: &[u8]) -> impl Iterator<Item = String> {
+    let words = text.split(|byte| !byte.is_ascii_alphanumeric() && *byte != b'_');
+    words.filter(|word| !word.is_empty()).map(|word| String::from_utf8_lossy(word).to_lowercase())
+}
+
+fn head(sql: &[u8]) -> String {
+    let word = |token| match token {
+        Token::Word(word) => Some(String::from_utf8_lossy(word).to_uppercase()),
+        _ => None,
+    };
+    let tokens = Lexer::logged(sql).filter(|token| !matches!(token, Token::Comment(_)));
+    tokens.map_while(word).take(2).collect::<Vec<_>>().join(" ")
+}
+
+impl Ddl {
+    fn new(sql: &[u8], database: &[u8]) -> Ddl {
+        Ddl { head: head(sql), words: words(sql).chain(words(database)).collect() }
+    }
+
+    fn starts(&self, heads: &[&str]) -> bool {
+        heads.iter().any(|head| self.head.starts_with(head))
+    }
+
+    fn changes_nothing(&self) -> bool {
+        self.starts(&["ANALYZE", "FLUSH", "OPTIMIZE", "CREATE TEMPORARY", "DROP TEMPORARY"])
+    }
+
+    fn changes_catalog(&self) -> bool {
+        !self.changes_nothing() && !self.starts(&["TRUNCATE"])
+    }
+
+    /// Whether it may change the table's rows or columns, or put another table in its place.
+    fn changes_table(&self, database: &str, table: &str) -> bool {
+        let creates = self.starts(&["CREATE"]) && !self.starts(&["CREATE OR"]);
+        let named = |name: &str| words(name.as_bytes()).all(|word| self.words.contains(&word));
+        let drops_database =
+            (named("database") || named("schema")) && (named("drop") || named("replace"));
+        !(self.changes_nothing() || creates || self.starts(&["GRANT", "REVOKE"]))
+            && named(database)
+            && (named(table) || drops_database)
+    }
+}
+
+impl Later {
+    /// Reads the records after `after`. Only with `writes` does it look into ordinary transactions.
+    ///
+    /// # Errors
+    /// The log cannot be read.
+    pub fn read(log: &LogReader, after: Lsn, writes: bool) -> Result<Later, Error> {
+        let mut later = Later::default();
+        let Some(last) = log.written().map(|written| written.lsn).filter(|last| *last > after)
+        else {
+            return Ok(later);
+        };
+        let unreadable = |lsn, error: &dyn std::error::Error| {
+            Error::Failed(format!("cannot read LSN {lsn}: {error}"))
+        };
+        let checksum_at = |lsn| match Dialect::of(&log.format_at(lsn)?.1) {
+            Ok(dialect) => Ok(dialect.checksum),
+            Err(error) => Err(unreadable(lsn, &error)),
+        };
+        let (mut checksum, mut cursor) = (checksum_at(after.next())?, log.cursor(after.next())?);
+        while let Some(frame) = cursor.next_frame(last)? {
+            for record in frame.records()?.iter().filter(|record| record.lsn > after) {
+                if matches!(record.body, Body::EpochStart(_) | Body::FormatDescription { .. }) {
+                    checksum = checksum_at(record.lsn)?;
+                }
+                later
+                    .record(record, checksum, writes)
+                    .map_err(|error| unreadable(record.lsn, &error))?;
+            }
+        }
+        later.end_transaction();
+        Ok(later)
+    }
+
+    fn record(
+        &mut self,
+        record: &Record,
+        checksum: Checksum,
+        writes: bool,
+    ) -> Result<(), binlog::Error> {
+        match &record.body {
+            Body::Transaction(transaction) | Body::ChunkEnd(transaction) => {
+                match &transaction.gtid {
+                    Some(Gtid::Mariadb { domain, .. }) => drop(self.domains.insert(*domain)),
+                    Some(gtid) => drop(self.gtids.add(gtid)),
+                    None => {}
+                }
+                let is_ddl = matches!(
+                    transaction.class,
+                    TransactionClass::Ddl | TransactionClass::CreateSelect
+                );
+                if is_ddl || writes {
+                    self.events(&transaction.events, checksum, is_ddl)?;
+                }
+                self.end_transaction();
+            }
+            // It may begin with the CREATE TABLE of a CREATE TABLE ... SELECT.
+            Body::Chunk(events) => self.events(events, checksum, false)?,
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn end_transaction(&mut self) {
+        if let (false, Some(statement)) = std::mem::take(&mut self.current) {
+            self.statement = Some(statement);
+        }
+    }
+
+    fn events(
+        &mut self,
+        raw: &Bytes,
+        checksum: Checksum,
+        is_ddl: bool,
+    ) -> Result<(), binlog::Error> {
+        for event in events(raw) {
+            let event = event?;
+            match event.header.kind {
+                EventKind::TRANSACTION_PAYLOAD => {
+                    self.events(
+                        &expand_payload(&event, checksum, EXPANDED_MAX)?,
+                        checksum,
+                        is_ddl,
+                    )?;
+                }
+                EventKind::TABLE_MAP => {
+                    let map = TableMap::decode(event.body(checksum)?)?;
+                    self.written.insert((map.database, map.table));
+                }
+                EventKind::MARIADB_GTID => {
+                    let gtid = MariadbGtidEvent::decode(&event.header, event.body(checksum)?)?;
+                    self.current.0 = gtid.has(MariadbGtidEvent::TRANSACTIONAL);
+                }
+                // MySQL logs non-transactional changes apart from those that an engine commits.
+                kind if kind.begins_transaction() => {
+                    self.current.0 = events(raw).flatten().last().is_some_and(|last| {
+                        matches!(last.header.kind, EventKind::XID | EventKind::XA_PREPARE)
+                    });
+                }
+                EventKind::EXECUTE_LOAD_QUERY => self.current.1 = Some("LOAD DATA".to_owned()),
+                EventKind::QUERY | EventKind::QUERY_COMPRESSED => {
+                    let event = expand_compressed(&event, checksum, EXPANDED_MAX)?;
+                    let query = QueryEvent::decode(event.body(checksum)?)?;
+                    match query.role() {
+                        QueryRole::Other if !is_ddl => self.current.1 = Some(head(query.text)),
+                        QueryRole::Other | QueryRole::CreateTable | QueryRole::CreateTableStart => {
+                            self.ddl.push(Ddl::new(query.text, query.database));
+                        }
+                        _ => {}
+                    }
+                }
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// # Errors
+    /// [`Error::Changed`]: a definition or an account may have changed.
+    pub fn check_catalog(&self, family: Family) -> Result<(), Error> {
+        let is_written =
+            |name: &&str| self.written.contains(&(b"mysql".to_vec(), name.as_bytes().to_vec()));
+        let ddl = self.ddl.iter().find(|ddl| ddl.changes_catalog()).map(|ddl| ddl.head.clone());
+        let grants = || grant_tables(family).into_iter().find(is_written);
+        match ddl.or_else(|| Some(format!("a write to mysql.{}", grants()?))) {
+            Some(what) => {
+                Err(Error::Changed(format!("{what} ran while the definitions were read")))
+            }
+            None => Ok(()),
+        }
+    }
+
+    /// # Errors
+    /// [`Error::Changed`]: the rows that are read from this table may not be the snapshot's.
+    pub fn check_table(&self, table: &Table) -> Result<(), Error> {
+        let Table { database, name, storage, .. } = table;
+        if let Some(ddl) = self.ddl.iter().find(|ddl| ddl.changes_table(database, name)) {
+            let why = format!("{} ran on table {} before it was copied", ddl.head, table.quoted());
+            return Err(Error::Changed(why));
+        }
+        if *storage != Storage::NonTransactional {
+            return Ok(());
+        }
+        let is_it = |(one, other): &(Vec<u8>, Vec<u8>)| {
+            one.eq_ignore_ascii_case(database.as_bytes())
+                && other.eq_ignore_ascii_case(name.as_bytes())
+        };
+        let how = match &self.statement {
+            _ if self.written.iter().any(is_it) => "was written".to_owned(),
+            Some(statement) => format!("may have been written by {statement} in statement format"),
+            None => return Ok(()),
+        };
+        Err(Error::Changed(format!(
+            "the non-transactional table {} {how} before it was copied: stop writing to it, or convert it to InnoDB",
+            table.quoted()
+        )))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_ddl_that_may_change_a_table_counts() {
+        for (sql, default, catalog, table) in [
+            ("ALTER TABLE orders ADD c INT", "shop", true, true),
+            ("/* job */ truncate `shop`.`Orders`", "", false, true),
+            ("RENAME TABLE new TO shop.orders", "other", true, true),
+            ("CREATE OR REPLACE TABLE orders (a INT)", "shop", true, true),
+            ("DROP DATABASE shop", "shop", true, true),
+            ("SET STATEMENT lock_wait_timeout=1 FOR DROP TABLE orders", "shop", true, true),
+            ("ALTER TABLE orders ADD c INT", "other", true, false),
+            ("ALTER TABLE items ADD c INT", "shop", true, false),
+            ("CREATE TABLE copy LIKE orders", "shop", true, false),
+            ("GRANT SELECT ON shop.orders TO app", "", true, false),
+            ("ANALYZE TABLE orders", "shop", false, false),
+        ] {
+            let ddl = Ddl::new(sql.as_bytes(), default.as_bytes());
+            assert_eq!(
+                (ddl.changes_catalog(), ddl.changes_table("shop", "orders")),
+                (catalog, table),
+                "{sql}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_message_shows_no_password() {
+        assert_eq!(head(b"SET PASSWORD='secret'"), "SET PASSWORD");
+        assert_eq!(head(b"CREATE USER a IDENTIFIED BY 'secret'"), "CREATE USER");
+    }
+}

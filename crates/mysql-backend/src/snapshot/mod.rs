@@ -1,0 +1,37 @@
+//! Reads a consistent snapshot of a server that keeps taking writes.
+//!
+//! [`Snapshot`] gives the [`Catalog`], and each table's rows in [`Batch`]es. It holds a table's metadata lock for one
+//! statement, and ends that statement if another session waits (`watchdog`).
+//!
+//! Only InnoDB rows are versioned. Definitions, accounts and non-transactional tables are read as they are now, so
+//! they belong to the snapshot only if the log shows no change to them since: that is [`Later`]. The agent opens the
+//! snapshot at a known LSN and makes these checks.
+
+mod accounts;
+mod catalog;
+mod error;
+mod later;
+pub mod locked;
+mod prepared;
+mod programs;
+mod reader;
+mod table;
+mod watchdog;
+
+pub use accounts::{GrantTable, grant_tables};
+pub use catalog::{Blob, Catalog, Contents, Database};
+pub use error::Error;
+pub use later::Later;
+pub use prepared::prepared_at;
+pub use programs::{Program, ProgramKind};
+pub use reader::{Batch, Scan, Snapshot};
+pub use table::{Column, Storage, Table};
+
+/// Each server has its own, as a list for `NOT IN`.
+pub(crate) const SYSTEM_DATABASES: &str =
+    "('mysql','sys','information_schema','performance_schema')";
+
+/// An identifier in backquotes.
+pub(crate) fn quoted(name: &str) -> String {
+    format!("`{}`", name.replace('`', "``"))
+}

@@ -1,0 +1,284 @@
+//! The open snapshot, and the scan of one table.
+
+use std::mem::take;
+use std::time::Duration;
+
+use plimsoll_mysql::server::{self, Row, Session, text};
+use plimsoll_node::config::ServerConfig;
+use tokio::sync::mpsc;
+use tokio_util::sync::CancellationToken;
+
+use super::catalog::{self, Catalog, Contents, RELEASE};
+use super::table::{self, Storage, Table};
+use super::{Error, accounts, programs, watchdog};
+use crate::apply::prepared_xids;
+use crate::verify::{Key, KeyKind, Range, key};
+
+/// For each statement of the second session.
+const DEADLINE: Duration = Duration::from_secs(30);
+/// Rows of the first range, before their size is known.
+const FIRST_ROWS: usize = 500;
+/// What a value costs in memory besides its bytes.
+const VALUE_OVERHEAD: usize = 32;
+/// The statement was killed, or did not get its lock. The transaction goes on.
+const INTERRUPTED: [u16; 2] = [1317, 1205];
+
+/// Values come as they are stored. An abandoned snapshot ends, because it keeps the server from purging undo logs.
+const SETTINGS: &str = "SET character_set_results=binary, sql_mode='ALLOW_INVALID_DATES', sql_buffer_result=0, \
+                        wait_timeout=900 /*!80000 , information_schema_stats_expiry=0 */";
+
+/// Consecutive rows of one table.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Batch {
+    /// The number that its [`Scan`] was given.
+    pub table: usize,
+    /// One value for each of the table's columns, as the text protocol has it.
+    pub rows: Vec<Row>,
+    /// The table has no more rows. Such a batch may be empty.
+    pub last: bool,
+}
+
+/// How far a table has been read.
+#[derive(Debug)]
+pub struct Scan<'a> {
+    table: &'a Table,
+    number: usize,
+    batch_bytes: usize,
+    /// The key of the last row.
+    after: Option<Key>,
+    rows: u64,
+    /// Rows of the next range.
+    limit: usize,
+    pending: Vec<Row>,
+    pending_bytes: usize,
+}
+
+impl<'a> Scan<'a> {
+    /// At the first row. A batch takes about `batch_bytes` of memory, and at most twice that plus one row.
+    pub fn new(table: &'a Table, number: usize, batch_bytes: usize) -> Scan<'a> {
+        let (after, pending) = (None, Vec::new());
+        Scan {
+            table,
+            number,
+            batch_bytes,
+            after,
+            rows: 0,
+            limit: FIRST_ROWS,
+            pending,
+            pending_bytes: 0,
+        }
+    }
+
+    /// The number that it was given.
+    pub fn number(&self) -> usize {
+        self.number
+    }
+
+    fn select(&self) -> Result<String, Error> {
+        let Table { columns, key, versioned, .. } = self.table;
+        let list: Vec<&str> = columns.iter().map(|column| column.expression.as_str()).collect();
+        // All columns may be generated.
+        let list = if list.is_empty() { "0".to_owned() } else { list.join(",") };
+        let history = if *versioned { " FOR SYSTEM_TIME ALL" } else { "" };
+        let rest = if key.is_empty() {
+            // A table scan returns the rows of one snapshot in the same order each time.
+            format!("USE INDEX () LIMIT {},{}", self.rows, i64::MAX)
+        } else {
+            let range = key::condition(key, &Range { after: self.after.clone(), through: None })?;
+            format!(
+                "FORCE INDEX (PRIMARY){range} ORDER BY {} LIMIT {}",
+                key::order(key),
+                self.limit
+            )
+        };
+        Ok(format!(
+            "SELECT /*M! SQL_NO_CACHE */ {list} FROM {}{history} {rest};{RELEASE}",
+            self.table.quoted()
+        ))
+    }
+
+    /// Returns the size of the row.
+    fn push(&mut self, row: Row) -> usize {
+        let bytes =
+            row.iter().map(|value| value.as_ref().map_or(0, Vec::len) + VALUE_OVERHEAD).sum();
+        self.pending_bytes += bytes;
+        self.pending.push(row);
+        bytes
+    }
+
+    /// Takes the pending rows, and moves the position behind them.
+    fn batch(&mut self, last: bool) -> Batch {
+        if let Some(row) = self.pending.last() {
+            let value = |part: &crate::verify::KeyColumn| {
+                let at = self.table.columns.iter().position(|column| column.name == part.name)?;
+                Some(match part.kind {
+                    KeyKind::Number | KeyKind::Word => text(row, at),
+                    KeyKind::Text(_) | KeyKind::Binary => hex::encode(row.get(at)?.as_ref()?),
+                })
+            };
+            // A key that is too short fails the next statement.
+            self.after = Some(self.table.key.iter().filter_map(value).collect());
+        }
+        self.rows += self.pending.len() as u64;
+        self.pending_bytes = 0;
+        Batch { table: self.number, rows: take(&mut self.pending), last }
+    }
+
+    /// Runs one statement, and returns whether it has reached the table's end. Stops keeping rows when `interrupted`.
+    async fn run(
+        &mut self,
+        session: &mut Session,
+        sql: &str,
+        to: &mpsc::Sender<Batch>,
+        interrupted: &CancellationToken,
+    ) -> Result<bool, Error> {
+        let table = self.table;
+        let failed = |error: server::Error| match error.number() {
+            Some(number) if INTERRUPTED.contains(&number) => Ok(false),
+            _ => Err(Error::reading(&format!("table {}", table.quoted()), error)),
+        };
+        let mut stream = match session.stream(sql.as_bytes()).await {
+            Ok(stream) => stream,
+            Err(error) => return failed(error),
+        };
+        let (mut rows, mut bytes, mut keeping) = (0, 0, true);
+        loop {
+            match stream.next().await {
+                Ok(Some(row)) if keeping => (rows, bytes) = (rows + 1, bytes + self.push(row)),
+                // The server notices the KILL only when it is not blocked on its socket.
+                Ok(Some(_)) => {}
+                Ok(None) => break,
+                Err(error) => return failed(error),
+            }
+            if keeping && self.pending_bytes >= 2 * self.batch_bytes {
+                match interrupted.run_until_cancelled(to.reserve()).await {
+                    Some(room) => room.map_err(|_| receiver_gone())?.send(self.batch(false)),
+                    None => keeping = false,
+                }
+            }
+        }
+        let complete = keeping && (table.key.is_empty() || rows < self.limit);
+        self.limit = (self.batch_bytes.saturating_mul(rows) / bytes.max(1)).max(1);
+        Ok(complete)
+    }
+}
+
+fn receiver_gone() -> Error {
+    Error::Unavailable("the receiver of the snapshot has gone".to_owned())
+}
+
+/// An open snapshot. After an error it is of no more use.
+#[derive(Debug)]
+pub struct Snapshot {
+    session: Session,
+    /// Outside the snapshot: it watches the first session. Present until the drop.
+    second: Option<Session>,
+    /// A statement may still be running in `session`.
+    reading: bool,
+}
+
+impl Snapshot {
+    /// Takes over a session that is [settled](crate::verify::settle) and has a snapshot open.
+    ///
+    /// # Errors
+    /// The server's.
+    pub async fn begin(mut session: Session, server: &ServerConfig) -> Result<Snapshot, Error> {
+        session.execute(format!("{SETTINGS};SAVEPOINT plimsoll_snapshot")).await?;
+        let second = Some(Session::connect(server, DEADLINE).await?);
+        Ok(Snapshot { session, second, reading: false })
+    }
+
+    fn sessions(&mut self) -> (&mut Session, &mut Session) {
+        (&mut self.session, self.second.as_mut().expect("only the drop takes it"))
+    }
+
+    /// A session at the same server, outside the snapshot.
+    pub fn outside(&mut self) -> &mut Session {
+        self.sessions().1
+    }
+
+    /// The current definitions. They are the snapshot's if [`super::Later::check_catalog`] succeeds afterwards.
+    ///
+    /// # Errors
+    /// [`Error::Changed`]; [`Error::Refused`] for missing privileges; the server's.
+    pub async fn catalog(&mut self, contents: Contents) -> Result<Catalog, Error> {
+        let (session, second) = self.sessions();
+        catalog::check_privileges(session, contents).await?;
+        let databases = catalog::databases(session).await?;
+        let mut catalog =
+            Catalog { databases, tables: table::read(session).await?, ..Catalog::default() };
+        if contents == Contents::Everything {
+            catalog.tables.iter().try_for_each(Table::check_supported)?;
+            catalog.programs = programs::read(session).await?;
+            catalog.accounts = accounts::read(second).await?;
+        }
+        session.execute(RELEASE).await?;
+        Ok(catalog)
+    }
+
+    /// The XA transactions that the server has prepared now, or that its applier had parked at the snapshot.
+    ///
+    /// # Errors
+    /// The server's.
+    pub async fn listed_xids(&mut self) -> Result<Vec<String>, Error> {
+        let parked =
+            self.session.rows(format!("SELECT xid FROM plimsoll.xa_parked;{RELEASE}")).await?;
+        let mut xids = prepared_xids(&self.session.rows("XA RECOVER").await?);
+        xids.extend(parked.iter().map(|row| text(row, 0)));
+        Ok(xids)
+    }
+
+    /// Sends the next range of the table, or all of a table without a key. Returns whether the table is complete.
+    ///
+    /// # Errors
+    /// [`Error::Changed`]; [`Error::Refused`]; [`Error::Unavailable`] if `to` is closed; the server's.
+    pub async fn read(
+        &mut self,
+        scan: &mut Scan<'_>,
+        to: &mpsc::Sender<Batch>,
+    ) -> Result<bool, Error> {
+        scan.table.check_supported()?;
+        let complete = scan.table.storage == Storage::Elsewhere || self.select(scan, to).await?;
+        if complete || !scan.pending.is_empty() {
+            to.send(scan.batch(complete)).await.map_err(|_| receiver_gone())?;
+        }
+        Ok(complete)
+    }
+
+    async fn select(
+        &mut self,
+        scan: &mut Scan<'_>,
+        to: &mpsc::Sender<Batch>,
+    ) -> Result<bool, Error> {
+        let sql = scan.select()?;
+        let (finished, interrupted) = (CancellationToken::new(), CancellationToken::new());
+        self.reading = true;
+        let (session, second) = self.sessions();
+        let id = session.id();
+        let reading = async {
+            let _finished = finished.clone().drop_guard();
+            Box::pin(scan.run(session, &sql, to, &interrupted)).await
+        };
+        let watching = async { Ok(watchdog::watch(second, id, &finished, &interrupted).await?) };
+        let (complete, ()) = tokio::try_join!(reading, Box::pin(watching))?;
+        // A KILL that came too late for the SELECT may end the next statement.
+        if interrupted.is_cancelled() && self.session.execute(RELEASE).await.is_err() {
+            self.session.execute(RELEASE).await?;
+        }
+        self.reading = false;
+        Ok(complete)
+    }
+}
+
+impl Drop for Snapshot {
+    /// The driver would read an abandoned result to its end, and so keep the table's lock.
+    fn drop(&mut self) {
+        if self.reading
+            && let Some(mut second) = self.second.take()
+            && let Ok(runtime) = tokio::runtime::Handle::try_current()
+        {
+            let id = self.session.id();
+            runtime.spawn(async move { watchdog::kill_query(&mut second, id).await });
+        }
+    }
+}

@@ -1,0 +1,201 @@
+//! Tables, their columns, and how to select each value without loss.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use plimsoll_mysql::server::{Row, Session, text};
+use serde::{Deserialize, Serialize};
+
+use super::catalog::{Blob, show_create};
+use super::{Error, SYSTEM_DATABASES, quoted};
+use crate::apply::ddl::own_schema;
+use crate::verify::{KeyColumn, KeyKind};
+
+/// Where a table keeps its rows.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Storage {
+    /// InnoDB: the snapshot shows the rows as of its LSN.
+    Transactional,
+    /// MyISAM, Aria, MEMORY, CSV or ARCHIVE: the current rows are read.
+    NonTransactional,
+    /// A MariaDB sequence. Its current state is read; each later change in the log overwrites it whole.
+    Sequence,
+    /// MERGE, FEDERATED or BLACKHOLE: it has no rows of its own.
+    Elsewhere,
+    /// It cannot be read, for this reason.
+    Unsupported(String),
+}
+
+/// A column whose values are read. Generated columns are not.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Column {
+    /// Its name.
+    pub name: String,
+    /// Such as `int`.
+    pub data_type: String,
+    /// Such as `int(10) unsigned`.
+    pub column_type: String,
+    /// The character set of its values, which are not converted.
+    pub charset: Option<String>,
+    /// What is selected. ENUM and SET are read as numbers, FLOAT as DOUBLE, TIMESTAMP in UTC, and BIT and spatial
+    /// values as the server's bytes. A reader may replace it, except for a column of the key.
+    pub expression: String,
+}
+
+/// A table or sequence.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Table {
+    /// Its database.
+    pub database: String,
+    /// Its name.
+    pub name: String,
+    /// `CREATE TABLE` or `CREATE SEQUENCE`.
+    pub definition: Blob,
+    /// Where its rows are.
+    pub storage: Storage,
+    /// In the order of a row's values.
+    pub columns: Vec<Column>,
+    /// The primary key, if the table can be read in ranges of it.
+    pub key: Vec<KeyColumn>,
+    /// The history of a system-versioned table is read too, with the period's columns.
+    pub versioned: bool,
+    /// It has generated columns.
+    pub generated: bool,
+    /// The server's estimate of its size, without secondary indexes.
+    pub bytes: u64,
+}
+
+impl Table {
+    /// `database`.`name`, for statements and messages.
+    pub fn quoted(&self) -> String {
+        format!("{}.{}", quoted(&self.database), quoted(&self.name))
+    }
+
+    /// # Errors
+    /// Its rows cannot be read.
+    pub fn check_supported(&self) -> Result<(), Error> {
+        match &self.storage {
+            Storage::Unsupported(why) => {
+                Err(Error::Refused(format!("table {} cannot be copied: {why}", self.quoted())))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// `row` is of the query in [`read`].
+    fn add_column(&mut self, row: &Row) {
+        let [name, data_type, column_type, charset, extra, generation] =
+            std::array::from_fn(|at| text(row, at + 2));
+        let period = matches!(generation.as_str(), "ROW START" | "ROW END");
+        if period && data_type != "timestamp" {
+            self.storage = Storage::Unsupported("its history is kept by transaction id".to_owned());
+        }
+        if !period && (extra.contains("VIRTUAL GENERATED") || extra.contains("STORED GENERATED")) {
+            self.generated = true;
+            return;
+        }
+        let expression = match data_type.as_str() {
+            // As text, the server rounds FLOAT to six digits and DOUBLE(M,D) to D decimals.
+            "float" | "double" => format!("CAST({} AS DOUBLE)", quoted(&name)),
+            // The label '' can be a member, or the mark of an invalid value.
+            "enum" | "set" => format!("CAST({} AS UNSIGNED)", quoted(&name)),
+            _ => quoted(&name),
+        };
+        let charset = Some(charset).filter(|name| !name.is_empty());
+        self.columns.push(Column { name, data_type, column_type, charset, expression });
+    }
+
+    /// `information_schema` omits the period's columns unless they were declared.
+    fn add_implicit_period(&mut self) {
+        self.columns.extend(["row_start", "row_end"].map(|name| Column {
+            name: name.to_owned(),
+            data_type: "timestamp".to_owned(),
+            column_type: "timestamp(6)".to_owned(),
+            charset: None,
+            expression: name.to_owned(),
+        }));
+    }
+
+    /// `parts`: the primary key's columns; `None` for a prefix, a descending or a hashed one.
+    fn set_key(&mut self, parts: &[Option<String>]) {
+        let part = |name: &Option<String>| {
+            let column = self.columns.iter().find(|column| Some(&column.name) == name.as_ref())?;
+            let kind = KeyKind::of(&column.data_type, column.charset.as_deref())?;
+            Some(KeyColumn { name: column.name.clone(), kind })
+        };
+        let key: Option<Vec<KeyColumn>> = parts.iter().map(part).collect();
+        self.key = key.filter(|_| !self.versioned).unwrap_or_default();
+    }
+}
+
+fn storage(table_type: &str, engine: &str) -> Storage {
+    match engine.to_ascii_lowercase().as_str() {
+        _ if table_type == "SEQUENCE" => Storage::Sequence,
+        "innodb" => Storage::Transactional,
+        "myisam" | "aria" | "memory" | "csv" | "archive" => Storage::NonTransactional,
+        "mrg_myisam" | "federated" | "blackhole" => Storage::Elsewhere,
+        "" => Storage::Unsupported("the server cannot open it".to_owned()),
+        _ => Storage::Unsupported(format!("the {engine} engine is not supported")),
+    }
+}
+
+/// All tables, by name.
+pub(super) async fn read(session: &mut Session) -> Result<Vec<Table>, Error> {
+    let theirs =
+        format!("TABLE_SCHEMA NOT IN {SYSTEM_DATABASES} AND TABLE_SCHEMA NOT LIKE '#mysql50#%'");
+    let name_of = |row: &Row| (text(row, 0), text(row, 1));
+    let mut tables = BTreeMap::new();
+    let list = format!(
+        "SELECT TABLE_SCHEMA,TABLE_NAME,TABLE_TYPE,ENGINE,DATA_LENGTH FROM information_schema.TABLES \
+         WHERE TABLE_TYPE IN ('BASE TABLE','SEQUENCE','SYSTEM VERSIONED') AND {theirs} \
+         AND TABLE_NAME NOT LIKE '#mysql50#%'"
+    );
+    for row in session.rows(list).await? {
+        let (database, name) = name_of(&row);
+        if own_schema::is_local(database.as_bytes(), name.as_bytes()) {
+            continue;
+        }
+        let mut table = Table {
+            database,
+            name,
+            definition: Blob::default(),
+            storage: storage(&text(&row, 2), &text(&row, 3)),
+            columns: Vec::new(),
+            key: Vec::new(),
+            versioned: text(&row, 2) == "SYSTEM VERSIONED",
+            generated: false,
+            bytes: text(&row, 4).parse().unwrap_or(0),
+        };
+        if !matches!(table.storage, Storage::Unsupported(_)) {
+            let kind = if table.storage == Storage::Sequence { "SEQUENCE" } else { "TABLE" };
+            table.definition = show_create(session, kind, &table.quoted(), 1).await?.1;
+        }
+        tables.insert(name_of(&row), table);
+    }
+    let columns = format!(
+        "SELECT TABLE_SCHEMA,TABLE_NAME,COLUMN_NAME,LOWER(DATA_TYPE),COLUMN_TYPE,CHARACTER_SET_NAME,EXTRA,\
+         GENERATION_EXPRESSION FROM information_schema.COLUMNS WHERE {theirs} ORDER BY ORDINAL_POSITION"
+    );
+    let mut declared_period = BTreeSet::new();
+    for row in session.rows(columns).await? {
+        tables.entry(name_of(&row)).and_modify(|table| table.add_column(&row));
+        if text(&row, 7) == "ROW START" {
+            declared_period.insert(name_of(&row));
+        }
+    }
+    let keys = format!(
+        "SELECT TABLE_SCHEMA,TABLE_NAME,COLUMN_NAME,SUB_PART IS NULL AND COLLATION='A' AND INDEX_TYPE='BTREE' \
+         FROM information_schema.STATISTICS WHERE INDEX_NAME='PRIMARY' AND {theirs} ORDER BY SEQ_IN_INDEX"
+    );
+    let mut parts: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for row in session.rows(keys).await? {
+        parts.entry(name_of(&row)).or_default().push((text(&row, 3) == "1").then(|| text(&row, 2)));
+    }
+    for (name, table) in &mut tables {
+        table.set_key(parts.get(name).map_or(&[], Vec::as_slice));
+        if table.versioned && !declared_period.contains(name) {
+            table.add_implicit_period();
+        }
+    }
+    Ok(tables.into_values().collect())
+}

@@ -1,0 +1,101 @@
+//! `plimsoll member rebuild`: replaces a replica's data with a snapshot of another member's.
+
+use std::io::Write;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use anyhow::Context;
+use serde_json::Value;
+
+use super::agents::Agents;
+use super::api::CoordinatorAddress;
+use super::confirm::confirmed;
+use super::output::note;
+use super::seed_progress;
+use crate::agent::SeedOptions;
+use crate::cluster::MemberName;
+use crate::explain::{Code, Coded};
+
+const WITHIN: Duration = Duration::from_secs(30);
+
+#[derive(Debug, clap::Args)]
+pub struct Args {
+    /// The member's `agent.name`.
+    name: String,
+    /// Copy this member's server. Default: the source.
+    #[arg(long, value_name = "MEMBER")]
+    from: Option<String>,
+    /// Copy at most this much data per second, such as 20M. Default: no limit.
+    #[arg(long, value_name = "SIZE", value_parser = crate::config::size)]
+    max_rate: Option<u64>,
+    /// Number of sessions that load rows, from 1 to 32. Default: 4.
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=32))]
+    parallel: Option<u8>,
+    /// Do not ask for confirmation.
+    #[arg(long)]
+    yes: bool,
+    /// Return as soon as the agent has accepted the request.
+    #[arg(long)]
+    no_wait: bool,
+    /// Stop a rebuild. A server that was already emptied stays out of service.
+    #[arg(long, conflicts_with_all = ["from", "max_rate", "parallel", "yes", "no_wait"])]
+    cancel: bool,
+    #[command(flatten)]
+    coordinator: CoordinatorAddress,
+}
+
+/// # Errors
+/// The coordinator or the agent does not answer or refuses, or seeding has stopped.
+pub fn run(args: Args) -> anyhow::Result<ExitCode> {
+    let agents = Agents::of(args.coordinator.clone(), WITHIN)?;
+    let (member, name) = (agents.with_server(&args.name)?, &args.name);
+    if args.cancel {
+        let () = agents.post(member, "/v1/seed/cancel", &())?;
+        writeln!(std::io::stdout(), "the rebuild of {name} is canceled")?;
+        return Ok(ExitCode::SUCCESS);
+    }
+    if *name == agents.status.source {
+        let text = format!("{name} is the source: switch over to another server first");
+        return Err(Coded::new(Code::SEED_REFUSED, text).into());
+    }
+    let donor = &agents.with_server(args.from.as_ref().unwrap_or(&agents.status.source))?.name;
+    if !args.yes {
+        let tail: Value =
+            agents.post(member, "/v1/rejoin", &serde_json::json!({ "do": "show" }))?;
+        if !tail.is_null() {
+            note(format!(
+                "{name} was the source, and has transactions that no other server has. \
+                 `plimsoll rejoin --replica {name}` shows them."
+            ));
+        }
+        let question = format!(
+            "Delete all databases, accounts and binlogs of {name}, and copy those of {donor}?"
+        );
+        if !confirmed(&question)? {
+            return Err(Coded::new(
+                Code::SEED_HAS_DATA,
+                "not confirmed, so nothing was changed; pass --yes",
+            )
+            .into());
+        }
+    }
+    let options = SeedOptions {
+        overwrite: true,
+        from: args.from.map(MemberName::new).transpose()?,
+        max_rate: args.max_rate,
+        parallel: args.parallel.map(usize::from),
+    };
+    let () = agents
+        .post(member, "/v1/seed", &options)
+        .with_context(|| format!("cannot rebuild {name}"))?;
+    if args.no_wait {
+        writeln!(
+            std::io::stdout(),
+            "{name} is being rebuilt from {donor}; `plimsoll status` shows the progress"
+        )?;
+    } else {
+        seed_progress::follow(&args.coordinator, name)?;
+        writeln!(std::io::stdout(), "{name} is replicating")?;
+    }
+    Ok(ExitCode::SUCCESS)
+}
