@@ -50,6 +50,7 @@ mod resume;
 mod retention;
 mod rotation;
 mod router;
+mod seed;
 mod setup;
 mod shutdown;
 mod skip;

@@ -218,6 +218,8 @@ async fn shows(parts: &VerifyParts, at: Lsn) -> Result<(), Error> {
 
 pub(crate) async fn reading_session(server: &ServerConfig) -> Result<Session, Error> {
     let mut session = Session::connect(server, STATEMENT_MAX).await?;
+    // Otherwise MariaDB keeps metadata locks at ROLLBACK TO SAVEPOINT, and DDL waits for the whole snapshot.
+    session.without_binlog().await?;
     settle(&mut session).await?;
     Ok(session)
 }

@@ -134,5 +134,9 @@ pub(super) async fn replace(
             .await?;
         }
     }
+    reload(session).await
+}
+
+pub(super) async fn reload(session: &mut Session) -> Result<(), Error> {
     run(session, "FLUSH NO_WRITE_TO_BINLOG PRIVILEGES", "reload the grant tables").await
 }

@@ -12,7 +12,7 @@ use tokio_util::io::ReaderStream;
 
 use super::objects::{SQL_MODE, run};
 use super::rows::Rows;
-use crate::snapshot::{Error, Storage, Table, quoted};
+use crate::snapshot::{Column, Error, Storage, Table, quoted};
 
 /// The most sessions that load at once. Each holds one batch in memory (I14).
 pub const SESSIONS_MAX: usize = 32;
@@ -67,6 +67,15 @@ pub(super) async fn end_leftovers(session: &mut Session) -> Result<(), Error> {
     Ok(())
 }
 
+/// For the types that read a binary string as something else than their text: the value of the variable `at`.
+fn conversion(column: &Column, at: usize) -> Option<String> {
+    match column.data_type.as_str() {
+        "enum" | "set" => Some(format!("CAST(@v{at} AS UNSIGNED)")),
+        "json" | "uuid" | "inet4" | "inet6" => Some(format!("CONVERT(@v{at} USING utf8mb4)")),
+        _ => None,
+    }
+}
+
 /// The LOAD DATA statement of a table, and what to expect of it.
 struct Load {
     name: String,
@@ -79,15 +88,11 @@ struct Load {
 impl Load {
     fn of(table: &Table) -> Load {
         let (mut fields, mut assignments) = (Vec::new(), Vec::new());
+        let has_set_clause = table.columns.iter().any(|column| conversion(column, 0).is_some());
         for (at, column) in table.columns.iter().enumerate() {
-            // These types read a binary string as something else than their text.
-            let converted = match column.data_type.as_str() {
-                "enum" | "set" => Some(format!("CAST(@v{at} AS UNSIGNED)")),
-                "json" | "uuid" | "inet4" | "inet6" => {
-                    Some(format!("CONVERT(@v{at} USING utf8mb4)"))
-                }
-                _ => None,
-            };
+            // With a SET clause, a 0 is kept only if that clause assigns it.
+            let assigned = (column.auto_increment && has_set_clause).then(|| format!("@v{at}"));
+            let converted = conversion(column, at).or(assigned);
             fields.push(
                 converted.as_ref().map_or_else(|| quoted(&column.name), |_| format!("@v{at}")),
             );

@@ -173,6 +173,8 @@ impl Target {
         accounts::replace(session, &catalog.accounts, exact).await?;
         // Before the rows, so that a view that cannot be created fails early.
         objects::create_programs(session, catalog, ProgramKind::Routine).await?;
+        // Until a second reload, MySQL denies an account with an active role its grants on these routines.
+        accounts::reload(session).await?;
         objects::create_programs(session, catalog, ProgramKind::View).await?;
         if session.value("SELECT @@GLOBAL.local_infile").await?.as_deref() == Some("0") {
             Override::LocalInfile.enable(session, "").await?;

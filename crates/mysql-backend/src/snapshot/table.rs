@@ -37,6 +37,8 @@ pub struct Column {
     pub column_type: String,
     /// The character set of its values, which are not converted.
     pub charset: Option<String>,
+    /// It is the AUTO_INCREMENT column.
+    pub auto_increment: bool,
     /// What is selected. ENUM and SET are read as numbers, FLOAT as DOUBLE, TIMESTAMP in UTC, and BIT and spatial
     /// values as the server's bytes. A reader may replace it, except for a column of the key.
     pub expression: String,
@@ -102,7 +104,15 @@ impl Table {
             _ => quoted(&name),
         };
         let charset = Some(charset).filter(|name| !name.is_empty());
-        self.columns.push(Column { name, data_type, column_type, charset, expression });
+        let auto_increment = extra.contains("auto_increment");
+        self.columns.push(Column {
+            name,
+            data_type,
+            column_type,
+            charset,
+            auto_increment,
+            expression,
+        });
     }
 
     /// `information_schema` omits the period's columns unless they were declared.
@@ -112,6 +122,7 @@ impl Table {
             data_type: "timestamp".to_owned(),
             column_type: "timestamp(6)".to_owned(),
             charset: None,
+            auto_increment: false,
             expression: name.to_owned(),
         }));
     }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use plimsoll_mysql::lexer::{Lexer, Token};
 use serde::Serialize;
 
 use super::message::{Catalog, ObjectKind};
@@ -43,6 +44,9 @@ pub fn compare(source: &Catalog, replica: &Catalog) -> Vec<ObjectDifference> {
     for &(kind, name) in all {
         let presence = match (source.get(&(kind, name)), replica.get(&(kind, name))) {
             (Some(here), Some(there)) if here == there => continue,
+            (Some(here), Some(there)) if kind == ObjectKind::View && same_view(here, there) => {
+                continue;
+            }
             (Some(here), Some(there)) => first_line(here, there),
             (Some(_), None) => Presence::Missing,
             (None, _) => Presence::Extra,
@@ -51,6 +55,36 @@ pub fn compare(source: &Catalog, replica: &Catalog) -> Vec<ObjectDifference> {
     }
     found.sort();
     found
+}
+
+/// A view that is created from another's SHOW CREATE VIEW shows `from a join b join c` as `from ((a join b) join c)`.
+fn same_view(source: &str, replica: &str) -> bool {
+    without_join_parentheses(source) == without_join_parentheses(replica)
+}
+
+/// The tokens, without the parentheses that open a FROM clause and are not a subquery's. They change no meaning.
+fn without_join_parentheses(definition: &str) -> Vec<&[u8]> {
+    let sql = definition.as_bytes();
+    let mut lexer = Lexer::logged(sql);
+    let tokens: Vec<_> = std::iter::from_fn(|| Some((lexer.next()?, lexer.span()))).collect();
+    let (mut kept, mut omitted, mut after_from) = (Vec::new(), Vec::new(), false);
+    for (at, (token, span)) in tokens.iter().enumerate() {
+        let omit = match token {
+            Token::Unclear(_) => return vec![sql],
+            Token::Symbol(b'(') => {
+                let subquery = tokens
+                    .get(at + 1)
+                    .is_some_and(|(next, _)| next.is_any(&["SELECT", "WITH", "VALUES"]));
+                omitted.push(after_from && !subquery);
+                after_from && !subquery
+            }
+            Token::Symbol(b')') => omitted.pop().unwrap_or(false),
+            _ => false,
+        };
+        after_from = token.is("FROM") || after_from && omit;
+        kept.extend((!omit).then(|| &sql[span.clone()]));
+    }
+    kept
 }
 
 fn named(catalog: &Catalog) -> BTreeMap<(ObjectKind, &str), &str> {
@@ -72,6 +106,24 @@ fn first_line(source: &str, replica: &str) -> Presence {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn views_may_differ_in_redundant_parentheses_around_joins_only() {
+        assert!(same_view(
+            "select 1 from `a` join `b` join `c`",
+            "select 1 from ((`a` join `b`) join `c`)"
+        ));
+        for (one, other) in [
+            ("select (1 + 2) * 3 from `a`", "select 1 + 2 * 3 from `a`"),
+            (
+                "select 1 from `a` left join (`b` join `c`)",
+                "select 1 from (`a` left join `b`) join `c`",
+            ),
+            ("select 'from (a)'", "select 'from a'"),
+        ] {
+            assert!(!same_view(one, other), "{one}");
+        }
+    }
 
     fn catalog(objects: &[(ObjectKind, &str, &str)]) -> Catalog {
         let one = |&(kind, name, definition): &(ObjectKind, &str, &str)| crate::verify::Object {

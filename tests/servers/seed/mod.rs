@@ -1,0 +1,280 @@
+//! Seeding and `plimsoll member rebuild`, while the source takes writes.
+
+mod data;
+
+use std::time::Duration;
+
+use mysql_async::prelude::Queryable;
+use serde_json::Value;
+
+use crate::support::ledger::Ledger;
+use crate::support::operator::{self, SOON, order};
+use crate::support::{
+    Context, Family, Playground, Result, Signal, compare, ensure, http, on_both_families, sql,
+    verify, wait,
+};
+
+on_both_families!(
+    existing_data_reaches_empty_replicas_and_a_former_source,
+    an_interrupted_copy_starts_over_and_never_serves;
+    mysql: a_source_without_gtids_is_locked_briefly
+);
+
+async fn rebuild(play: &Playground, name: &str, options: &[&str]) -> Result<String> {
+    order(play, &[&["member", "rebuild", name, "--yes"], options].concat()).await
+}
+
+/// Waits until `s2`'s seeding, as the coordinator shows it, `fits`.
+async fn seeding(play: &Playground, what: &str, fits: impl Fn(&Value) -> bool) -> Result<Value> {
+    let s2 = |status: &Value| status["members"][1].clone();
+    Ok(s2(&operator::status(play, what, |status| fits(&s2(status)["seeding"])).await?))
+}
+
+/// Waits until `s2`'s agent has logged this.
+async fn logs(play: &Playground, words: &str) -> Result<()> {
+    wait::until(words, SOON, async || {
+        ensure!(play.words("s2-agent").contains(words), "not logged");
+        Ok(())
+    })
+    .await
+}
+
+/// As `plimsoll join` does.
+async fn restart_with_seed_request(play: &Playground, name: &str) -> Result<()> {
+    let (agent, log) = (format!("{name}-agent"), play.server(name)?.agent.log);
+    play.signal(&agent, Signal::Kill).await?;
+    plimsoll::agent::request_seed(log.parent().context("no data_dir")?, false)?;
+    play.restart(&agent).await
+}
+
+async fn existing_data_reaches_empty_replicas_and_a_former_source(family: Family) -> Result<()> {
+    let play = Playground::start_with(family, &["--observe"]).await?;
+    let (s1, s2, s3) = (play.server("s1")?, play.server("s2")?, play.server("s3")?);
+    play.signal("s2-agent", Signal::Stop).await?;
+    data::create(&s1, family).await?;
+    let prepare =
+        "XA START 'open'; INSERT INTO shop.audit VALUES ('xa'); XA END 'open'; XA PREPARE 'open'";
+    sql::run(&s1, &[prepare]).await?;
+    sql::run(&s2, &["SET sql_log_bin=0", "CREATE USER only_here"]).await?;
+    let ledger = Ledger::start(&s1, 4).await?;
+
+    // An empty server seeds itself, from a busy source in observe mode.
+    ledger
+        .during(async {
+            restart_with_seed_request(&play, "s2").await?;
+            logs(&play, "the server is seeded").await
+        })
+        .await?;
+    seeding(&play, "the request is complete", Value::is_null).await?;
+    let only_here = "SELECT COUNT(*) FROM mysql.user WHERE User='only_here'";
+    ensure!(sql::number(&s2, only_here).await? == 1, "an account was dropped without confirmation");
+    operator::promotable(&play, "s2").await?;
+
+    // A replica is the donor.
+    let refused =
+        order(&play, &["member", "rebuild", "s3"]).await.err().context("no confirmation")?;
+    ensure!(refused.to_string().contains("PLM541"), "{refused}");
+    for (name, from, why) in [("s1", "s2", "is the source"), ("s3", "s3", "not another member")] {
+        let refused = rebuild(&play, name, &["--from", from]).await.err().context(why)?;
+        ensure!(refused.to_string().contains(why), "{refused}");
+    }
+    ledger.during(rebuild(&play, "s3", &["--from", "s2", "--parallel", "2"])).await?;
+    sql::run(&s1, &["XA COMMIT 'open'", "INSERT INTO shop.a_child VALUES (3, 1)"]).await?;
+    let book = ledger.stop().await?;
+    compare::caught_up(&play).await?;
+    verify::equal(&play).await?;
+    for replica in [&s2, &s3] {
+        book.check(replica).await?;
+        data::check_rest(&s1, replica, family).await?;
+    }
+
+    // The seeded replica takes over, with the source's GTIDs. The old source has a transaction that cannot be undone.
+    sql::run(&s1, &["DROP TABLE shop.huge_row"]).await?;
+    order(&play, &["protect", "on"]).await?;
+    operator::protected(&play, "").await?;
+    operator::promotable(&play, "s3").await?;
+    let gtids = sql::gtids(&s1, family).await?;
+    order(&play, &["switchover", "--to", "s3"]).await?;
+    operator::protected(&play, "s1").await?;
+    ensure!(
+        sql::gtids(&s3, family).await? == gtids,
+        "{gtids} became {}",
+        sql::gtids(&s3, family).await?
+    );
+    rebuild_a_former_source(&play, family).await?;
+    play.end().await
+}
+
+/// `s3` is the source, and runs DDL that never reaches the log.
+async fn rebuild_a_former_source(play: &Playground, family: Family) -> Result<()> {
+    let s3 = play.server("s3")?;
+    operator::promotable(play, "s2").await?;
+    play.signal("s3-agent", Signal::Kill).await?;
+    let mut client = sql::connect(&s3).await?;
+    let lost =
+        tokio::spawn(async move { client.query_drop("CREATE TABLE shop.lost (a INT)").await });
+    let waits = "SELECT id FROM information_schema.processlist WHERE state LIKE '%semi-sync ACK%'";
+    wait::until("the DDL waits", SOON, async || sql::number(&s3, waits).await).await?;
+    play.signal("s3", Signal::Kill).await?;
+    ensure!(lost.await?.is_err(), "it was acknowledged");
+    wait::until("s2 is promoted", SOON, async || order(play, &["promote", "--to", "s2"]).await)
+        .await?;
+    operator::start(play, &["s3", "s3-agent"]).await?;
+    operator::alarm(play, "PLM744", "s3").await?;
+    rebuild(play, "s3", &[]).await?;
+    sql::run(&play.server("s2")?, &["INSERT INTO shop.a_child VALUES (4, 1)"]).await?;
+    operator::promotable(play, "s3").await?;
+    let found = verify::verify(play, &["--replica", "s3"]).await?;
+    ensure!(found.code == Some(0), "{found:#?}");
+    let errant = sql::gtids(&s3, family).await?;
+    let own = match family {
+        Family::Mariadb => "-3-".to_owned(),
+        Family::Mysql => sql::rows::<String>(&s3, "SELECT @@server_uuid").await?.concat(),
+    };
+    ensure!(!errant.contains(&own), "it still has the lost transaction's GTID: {errant}");
+    Ok(())
+}
+
+const SLOW: [&str; 5] = ["--max-rate", "20K", "--parallel", "1", "--no-wait"];
+
+/// Waits until an attempt after the first `attempts_before` is copying, and checks that `s2` is out of service.
+async fn copying(play: &Playground, attempts_before: usize) -> Result<usize> {
+    let attempts = wait::until("another attempt", SOON, async || {
+        let attempts = play.words("s2-agent").matches("replacing the server's data").count();
+        let status = http::json(&play.server("s2")?.agent.http, "/v1/status").await?;
+        ensure!(
+            attempts > attempts_before && status["seeding"]["bytes"].as_u64() > Some(0),
+            "{status}"
+        );
+        ensure!(status["seeding"]["phase"] == "copying", "{status}");
+        Ok(attempts)
+    })
+    .await?;
+    let member =
+        seeding(play, "the coordinator shows it", |now| now["eta_seconds"].is_u64()).await?;
+    ensure!(member["serving"] == false && member["promotable"] == false, "{member}");
+    ensure!(
+        member["seeding"]["from"] == "s1" && member["seeding"]["tables_total"].as_u64() > Some(2),
+        "{member}"
+    );
+    let (code, _) = http::get(&play.server("s2")?.agent.http, "/v1/role?is=replica").await?;
+    ensure!(code == 503, "a load balancer would read there");
+    Ok(attempts)
+}
+
+async fn an_interrupted_copy_starts_over_and_never_serves(family: Family) -> Result<()> {
+    let play = Playground::start_with_witness(family, &[]).await?;
+    let (s1, s2) = (play.server("s1")?, play.server("s2")?);
+    let fill = "INSERT INTO d.keyless SELECT n, filler FROM d.keyless";
+    let mut setup = vec![
+        "CREATE DATABASE d",
+        "CREATE TABLE d.other (id INT PRIMARY KEY)",
+        "CREATE TABLE d.keyless (n INT, filler TEXT)",
+        "INSERT INTO d.keyless VALUES (1, REPEAT('a', 1000)), (2, REPEAT('b', 999)), (3, REPEAT('c', 998))",
+    ];
+    // 12 MB: more than the sockets hold, so that the scan keeps its metadata lock.
+    setup.extend([fill; 12]);
+    setup.extend(["SET @n=0", "UPDATE d.keyless SET n=(@n:=@n+1)", "ANALYZE TABLE d.keyless"]);
+    sql::run(&s1, &setup).await?;
+    compare::caught_up(&play).await?;
+    sql::run(&s2, &["INSERT INTO d.other VALUES (1)", "CREATE USER stale"]).await?;
+    sql::run(&s1, &["INSERT INTO d.other VALUES (1)"]).await?;
+    operator::alarm(&play, "PLM501", "").await?;
+    let ledger = Ledger::start(&s1, 2).await?;
+
+    rebuild(&play, "s2", &SLOW).await?;
+    let mut attempts = copying(&play, 0).await?;
+    order(&play, &["accept", "--replica", "s2"]).await?;
+    ensure!(
+        order(&play, &["switchover", "--to", "s2"]).await.is_err(),
+        "a half-seeded server was promoted"
+    );
+    for process in ["s2-agent", "s2", "s1-agent"] {
+        play.signal(process, Signal::Kill).await?;
+        play.restart(process).await?;
+        attempts = copying(&play, attempts).await?;
+    }
+    // An instant ALTER gives the reader no error, and waits for its lock unless the reader gives way.
+    scanning(&play).await?;
+    sql::run(&s1, &["SET lock_wait_timeout=20", "ALTER TABLE d.keyless ADD added INT DEFAULT 5"])
+        .await?;
+    logs(&play, "ALTER TABLE ran on table `d`.`keyless`").await?;
+    copying(&play, attempts).await?;
+
+    // Without the request, the server's own checkpoint keeps the applier away.
+    order(&play, &["member", "rebuild", "s2", "--cancel"]).await?;
+    operator::alarm(&play, "PLM508", "incomplete copy").await?;
+
+    // A table that is written all the time is refused by name.
+    sql::run(&s1, &["CREATE TABLE d.hot (n INT, filler TEXT) ENGINE=MyISAM"]).await?;
+    sql::run(&s1, &["INSERT INTO d.hot SELECT n, filler FROM d.keyless LIMIT 300"]).await?;
+    let mut writer = sql::connect(&s1).await?;
+    let writing = async {
+        while writer.query_drop("UPDATE d.hot SET n=n+1 LIMIT 1").await.is_ok() {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+    };
+    let refused = tokio::select! {
+        done = rebuild(&play, "s2", &["--max-rate", "100K"]) => done.err().context("it was copied")?.to_string(),
+        () = writing => "the writer has failed".to_owned(),
+    };
+    ensure!(
+        refused.contains("PLM543") && refused.contains("stopped") && refused.contains("`d`.`hot`"),
+        "{refused}"
+    );
+
+    // The scan is interrupted and goes on where it was. DDL on a table that is already copied does no harm.
+    let before = play.words("s2-agent").matches("replacing the server's data").count();
+    rebuild(&play, "s2", &["--max-rate", "3M", "--parallel", "1", "--no-wait"]).await?;
+    seeding(&play, "all but one table", |now| now["bytes"].as_u64() > Some(1 << 20))
+        .await
+        .map(drop)?;
+    sql::run(
+        &s1,
+        &[
+            "SET lock_wait_timeout=20",
+            "LOCK TABLES d.keyless WRITE",
+            "UNLOCK TABLES",
+            "TRUNCATE d.hot",
+        ],
+    )
+    .await?;
+    operator::promotable(&play, "s2").await?;
+    let attempts = play.words("s2-agent").matches("replacing the server's data").count();
+    ensure!(attempts == before + 1, "it started over");
+    let book = ledger.stop().await?;
+    compare::caught_up(&play).await?;
+    verify::equal(&play).await?;
+    book.check(&s2).await?;
+    ensure!(
+        sql::number(&s2, "SELECT COUNT(*) FROM mysql.user WHERE User='stale'").await? == 0,
+        "an account stayed"
+    );
+
+    // A request without confirmation leaves a server with data alone.
+    sql::run(&s2, &["SET sql_log_bin=0", "DELETE FROM plimsoll.checkpoint"]).await?;
+    restart_with_seed_request(&play, "s2").await?;
+    operator::alarm(&play, "PLM541", "d, ledger").await?;
+    book.check(&s2).await?;
+    play.end().await
+}
+
+/// Waits until the source's agent is in the middle of reading `d.keyless`.
+async fn scanning(play: &Playground) -> Result<()> {
+    let query = "SELECT id FROM information_schema.processlist WHERE info LIKE 'SELECT%`d`.`keyless`%' \
+                 AND id <> CONNECTION_ID()";
+    let s1 = play.server("s1")?;
+    wait::until("the scan runs", SOON, async || sql::number(&s1, query).await).await.map(drop)
+}
+
+async fn a_source_without_gtids_is_locked_briefly(family: Family) -> Result<()> {
+    let play =
+        Playground::start_pair(family, &["--observe", "--server-option", "gtid_mode=OFF"]).await?;
+    let ledger = Ledger::start(&play.source()?, 4).await?;
+    ledger.during(rebuild(&play, "s2", &[])).await?;
+    ledger.grows(20, SOON).await?;
+    let book = ledger.stop().await?;
+    compare::all_equal(&play).await?;
+    book.check(&play.server("s2")?).await?;
+    play.end().await
+}
