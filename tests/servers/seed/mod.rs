@@ -48,7 +48,7 @@ async fn restart_with_seed_request(play: &Playground, name: &str) -> Result<()> 
 }
 
 async fn existing_data_reaches_empty_replicas_and_a_former_source(family: Family) -> Result<()> {
-    let play = Playground::start_with(family, &["--observe"]).await?;
+    let play = Playground::start_with(family, &["--observe", "--promote", "auto"]).await?;
     let (s1, s2, s3) = (play.server("s1")?, play.server("s2")?, play.server("s3")?);
     play.signal("s2-agent", Signal::Stop).await?;
     data::create(&s1, family).await?;
@@ -109,20 +109,20 @@ async fn existing_data_reaches_empty_replicas_and_a_former_source(family: Family
 async fn rebuild_a_former_source(play: &Playground, family: Family) -> Result<()> {
     let s3 = play.server("s3")?;
     operator::promotable(play, "s2").await?;
-    play.signal("s3-agent", Signal::Kill).await?;
     let mut client = sql::connect(&s3).await?;
+    play.signal("s3-agent", Signal::Kill).await?;
     let lost =
         tokio::spawn(async move { client.query_drop("CREATE TABLE shop.lost (a INT)").await });
     let waits = "SELECT id FROM information_schema.processlist WHERE state LIKE '%semi-sync ACK%'";
     wait::until("the DDL waits", SOON, async || sql::number(&s3, waits).await).await?;
     play.signal("s3", Signal::Kill).await?;
     ensure!(lost.await?.is_err(), "it was acknowledged");
-    wait::until("s2 is promoted", SOON, async || order(play, &["promote", "--to", "s2"]).await)
-        .await?;
+    operator::status(play, "a failover", |now| now["source"] != "s3").await?;
     operator::start(play, &["s3", "s3-agent"]).await?;
     operator::alarm(play, "PLM744", "s3").await?;
     rebuild(play, "s3", &[]).await?;
-    sql::run(&play.server("s2")?, &["INSERT INTO shop.a_child VALUES (4, 1)"]).await?;
+    let source = play.server(&operator::protected(play, "s3").await?)?;
+    sql::run(&source, &["INSERT INTO shop.a_child VALUES (4, 1)"]).await?;
     operator::promotable(play, "s3").await?;
     let found = verify::verify(play, &["--replica", "s3"]).await?;
     ensure!(found.code == Some(0), "{found:#?}");

@@ -105,6 +105,7 @@ async fn under_lock(
     let position = locked::open(session, &mut second).await?;
     second.close().await;
     let Some(position) = position else { return Ok(None) };
+    tracing::info!(%position, "held a global read lock for a moment, to find the snapshot's position");
     logged(parts).await?;
     Ok(find(parts, UpTo::Position(position), None).await?)
 }

@@ -27,6 +27,7 @@ mod ranking;
 mod reads;
 mod report;
 mod router;
+mod seed;
 mod side;
 mod slow_member;
 mod slowed;
@@ -75,6 +76,8 @@ enum What {
     CoordinatorDown,
     /// Whom the ranking names where one replica is slow; beside chance and the most advanced.
     Ranking,
+    /// Seeding a replica under write load; beside mariadb-dump, and mydumper with myloader.
+    Seed,
 }
 
 /// Options of `cargo xtask bench`.
@@ -100,6 +103,9 @@ pub struct Args {
     /// `reads` and `router`: measure only the figures that have a target, in about two minutes.
     #[arg(long)]
     targets: bool,
+    /// `seed`: megabytes of rows. Default: 2000, or 20 with --quick.
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=1_000_000))]
+    megabytes: Option<u64>,
     #[command(flatten)]
     apply: apply::Options,
 }
@@ -153,6 +159,7 @@ pub fn run(args: &Args) -> Result<()> {
         !args.targets || matches!(args.what, What::Reads | What::Router),
         "--targets is for `bench reads` and `bench router`"
     );
+    ensure!(args.megabytes.is_none() || args.what == What::Seed, "--megabytes is for `bench seed`");
     let family = match (args.what, args.server) {
         (What::Router, Some(Family::Mariadb)) if args.targets => {
             bail!("MySQL Router needs MySQL: leave --server away")
@@ -199,6 +206,7 @@ async fn measure(args: &Args, bench: Bench) -> Result<Report> {
         What::SlowMember => "slow-member",
         What::CoordinatorDown => "coordinator-down",
         What::Ranking => "ranking",
+        What::Seed => "seed",
     };
     let mut report = Report::new(name, bench, machine);
     match what {
@@ -214,6 +222,10 @@ async fn measure(args: &Args, bench: Bench) -> Result<Report> {
         What::Failover => Box::pin(failover::run(bench, &mut report)).await?,
         What::Switchover => Box::pin(switchover::run(bench, &mut report)).await?,
         What::Ranking => Box::pin(ranking::run(bench, &mut report)).await?,
+        What::Seed => {
+            let megabytes = args.megabytes.unwrap_or(bench.size(2000, 20));
+            Box::pin(seed::run(bench, megabytes, &mut report)).await?;
+        }
         What::SlowMember => Box::pin(slow_member::run(bench, &mut report)).await?,
         What::CoordinatorDown => Box::pin(coordinator_down::run(bench, &mut report)).await?,
     }
