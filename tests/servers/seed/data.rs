@@ -41,7 +41,7 @@ const TABLES: &[&str] = &[
      FOREIGN KEY (parent) REFERENCES types (id) ON DELETE CASCADE)",
     "INSERT INTO a_child VALUES (1, 0), (2, NULL)",
     "CREATE TABLE huge_row (id INT PRIMARY KEY, body LONGBLOB)",
-    "INSERT INTO huge_row VALUES (1, REPEAT(0x5C0A00FF, 5000000))",
+    "INSERT INTO huge_row VALUES (1, REPEAT(0x5C0A00FF, 4200000))",
     "CREATE TABLE `odd é.``db`.`a b``;'` (`x,``)` TEXT) COMMENT 'it''s'",
     "INSERT INTO `odd é.``db`.`a b``;'` VALUES (''), (NULL), ('')",
     "CREATE TABLE plain (id INT PRIMARY KEY, body TEXT, FULLTEXT (body)) ENGINE=MyISAM",

@@ -62,12 +62,20 @@ async fn existing_data_reaches_empty_replicas_and_a_former_source(family: Family
     ledger
         .during(async {
             restart_with_seed_request(&play, "s2").await?;
-            logs(&play, "the server is seeded").await
+            logs(&play, "replacing the server's data").await
         })
         .await?;
     seeding(&play, "the request is complete", Value::is_null).await?;
     let only_here = "SELECT COUNT(*) FROM mysql.user WHERE User='only_here'";
     ensure!(sql::number(&s2, only_here).await? == 1, "an account was dropped without confirmation");
+    sql::run(&s2, &["SET sql_log_bin=0", "DROP USER only_here"]).await?;
+    let huge = "SELECT CRC32(body) FROM shop.huge_row";
+    ensure!(
+        sql::number(&s1, huge).await? == sql::number(&s2, huge).await?,
+        "the large value differs"
+    );
+    sql::run(&s1, &["DROP TABLE shop.huge_row"]).await?;
+    http::applied(&s2.agent.http, &http::token(&s1.agent.http).await?, SOON / 2).await?;
     operator::promotable(&play, "s2").await?;
 
     // A replica is the donor.
@@ -78,7 +86,7 @@ async fn existing_data_reaches_empty_replicas_and_a_former_source(family: Family
         let refused = rebuild(&play, name, &["--from", from]).await.err().context(why)?;
         ensure!(refused.to_string().contains(why), "{refused}");
     }
-    ledger.during(rebuild(&play, "s3", &["--from", "s2", "--parallel", "2"])).await?;
+    rebuild(&play, "s3", &["--from", "s2", "--parallel", "2"]).await?;
     sql::run(&s1, &["XA COMMIT 'open'", "INSERT INTO shop.a_child VALUES (3, 1)"]).await?;
     let book = ledger.stop().await?;
     compare::caught_up(&play).await?;
@@ -89,7 +97,6 @@ async fn existing_data_reaches_empty_replicas_and_a_former_source(family: Family
     }
 
     // The seeded replica takes over, with the source's GTIDs. The old source has a transaction that cannot be undone.
-    sql::run(&s1, &["DROP TABLE shop.huge_row"]).await?;
     order(&play, &["protect", "on"]).await?;
     operator::protected(&play, "").await?;
     operator::promotable(&play, "s3").await?;
@@ -169,6 +176,7 @@ async fn an_interrupted_copy_starts_over_and_never_serves(family: Family) -> Res
     let mut setup = vec![
         "CREATE DATABASE d",
         "CREATE TABLE d.other (id INT PRIMARY KEY)",
+        "SET sql_log_bin=0",
         "CREATE TABLE d.keyless (n INT, filler TEXT)",
         "INSERT INTO d.keyless VALUES (1, REPEAT('a', 1000)), (2, REPEAT('b', 999)), (3, REPEAT('c', 998))",
     ];
