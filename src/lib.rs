@@ -23,6 +23,8 @@ pub use plimsoll_agent as agent;
 pub use plimsoll_coordinator as coordinator;
 pub use plimsoll_router as router;
 
+mod backup;
+
 pub mod playground;
 
 pub mod cli;

@@ -4,6 +4,7 @@ use std::error::Error;
 use std::io;
 use std::process::ExitCode;
 
+use plimsoll_mysql_backend::restore;
 use tokio::task::JoinError;
 
 use crate::cluster::{BadName, causes};
@@ -51,6 +52,7 @@ fn code(error: &(dyn Error + 'static)) -> Option<Code> {
         http::Error => http::Error::code,
         log::Error => log::Error::code,
         report::Error => report::Error::code,
+        restore::Error => restore::Error::code,
         server::Error => server::Error::code,
         ship::Error => ship::Error::code,
         stamp::Error => stamp::Error::code,

@@ -5,9 +5,10 @@
 //! Exit codes: 0, what was asked for is there and sound; 1, it is not; 2, the question is none.
 //! Does not follow a growing log.
 
-mod archive;
+pub(super) mod archive;
 mod line;
 mod progress;
+mod statements;
 mod survey;
 mod repair;
 mod rows;
@@ -95,7 +96,7 @@ enum Verb {
     Archive(archive::Upload),
     /// Restore a log directory from object storage, for inspection or for a new member.
     Fetch(archive::Fetch),
-    /// Find a record by LSN, timestamp, GTID, binlog position or time.
+    /// Find a record by LSN, timestamp, GTID, binlog position, time or statement.
     Find {
         /// An agent's log directory: `log` under its data_dir.
         dir: PathBuf,
@@ -126,6 +127,9 @@ struct What {
     /// 2026-11-21T13:00:00+01:00, or Unix seconds.
     #[arg(long, value_name = "TIME")]
     time: Option<Time>,
+    /// Every DDL or account statement that contains these words, in any case: 'drop table'.
+    #[arg(long, value_name = "TEXT")]
+    statement: Option<String>,
 }
 
 /// Runs a verb. Damage, and a record that is not found, are failures.
@@ -159,7 +163,7 @@ pub fn run(args: LogArgs) -> anyhow::Result<ExitCode> {
     done.and_then(|code| flushed.map(|()| code))
 }
 
-fn open(dir: &Path) -> anyhow::Result<LogReader> {
+pub(super) fn open(dir: &Path) -> anyhow::Result<LogReader> {
     LogReader::open(dir).with_context(|| format!("cannot open the log at {}", dir.display()))
 }
 
@@ -229,6 +233,9 @@ fn verify(out: &mut impl Write, dir: &Path, json: bool) -> anyhow::Result<ExitCo
 
 fn find(out: &mut impl Write, dir: &Path, what: &What, json: bool) -> anyhow::Result<ExitCode> {
     let reader = open(dir)?;
+    if let Some(words) = &what.statement {
+        return statements::find(out, &reader, words, json);
+    }
     let Some(lsn) = reader.find(&what.find()?)? else {
         let text = format!("no such record in the log at {}", dir.display());
         return Err(Coded::new(Code::RECORD_NOT_FOUND, text).into());

@@ -12,6 +12,7 @@ mod adopt;
 mod agents;
 mod api;
 mod attach;
+mod backup_position;
 mod changing;
 mod completions;
 mod config;
@@ -39,6 +40,7 @@ mod reference;
 mod rejoin;
 mod release;
 mod replica;
+mod restore;
 mod rewind;
 mod role;
 mod seed_progress;
@@ -93,6 +95,7 @@ enum Command {
     Tail(tail::Args),
     Replica(replica::Args),
     Adopt(adopt::Args),
+    Restore(restore::Args),
     Attach(attach::Args),
     Detach(detach::Args),
     Verify(verify::Args),
@@ -161,6 +164,7 @@ fn carry_out(command: Command) -> anyhow::Result<ExitCode> {
         Command::Tail(args) => printed(tail::run(args)),
         Command::Accept(args) => printed(accept::run(args)),
         Command::Adopt(args) => printed(adopt::run(args)),
+        Command::Restore(args) => printed(restore::run(args)),
         Command::Attach(args) => printed(attach::run(args)),
         Command::Detach(args) => printed(detach::run(args)),
         Command::Switchover(args) => printed(switchover::run(args)),

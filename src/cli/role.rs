@@ -102,7 +102,9 @@ fn renew_on_hangup(file: PathBuf, renewer: Renewer) -> anyhow::Result<tokio::tas
 }
 
 /// The first SIGINT or SIGTERM cancels; a role that does not end then can still be killed.
-fn cancel_on_signal(stop: CancellationToken) -> anyhow::Result<tokio::task::JoinHandle<()>> {
+pub(super) fn cancel_on_signal(
+    stop: CancellationToken,
+) -> anyhow::Result<tokio::task::JoinHandle<()>> {
     let mut interrupt = signal(SignalKind::interrupt()).context("cannot listen for SIGINT")?;
     let mut terminate = signal(SignalKind::terminate()).context("cannot listen for SIGTERM")?;
     Ok(tokio::spawn(async move {

@@ -38,6 +38,8 @@ use crate::verify::TableName;
 /// on a table without transactions, is over by then.
 const ROUNDS: usize = 4;
 const BETWEEN: Duration = Duration::from_secs(1);
+const CHUNK_ROWS: u64 = 20_000;
+const WAIT_SECONDS: u64 = 60;
 
 /// Compare the replicas' data with the source's.
 ///
@@ -56,7 +58,7 @@ pub struct Args {
     #[arg(long = "table", value_name = "DB.TABLE", value_parser = table_name)]
     tables: Vec<TableName>,
     /// Rows to read per statement.
-    #[arg(long, value_name = "ROWS", default_value_t = 20_000,
+    #[arg(long, value_name = "ROWS", default_value_t = CHUNK_ROWS,
           value_parser = clap::value_parser!(u64).range(1..))]
     chunk: u64,
     /// How long to sleep after each chunk to reduce the load, in milliseconds or as a duration
@@ -65,11 +67,26 @@ pub struct Args {
     pause: u64,
     /// How long a replica may take to catch up with the snapshot, in seconds or as a duration such
     /// as 5m.
-    #[arg(long, value_name = "SECONDS", default_value_t = 60, value_parser = super::wait::seconds)]
+    #[arg(long, value_name = "SECONDS", default_value_t = WAIT_SECONDS, value_parser = super::wait::seconds)]
     wait: u64,
     /// Print one JSON object at the end.
     #[arg(long)]
     json: bool,
+}
+
+impl Args {
+    /// A full run for one replica.
+    pub(super) fn of_replica(coordinator: CoordinatorAddress, name: String) -> Args {
+        Args {
+            coordinator,
+            replicas: vec![name],
+            tables: Vec::new(),
+            chunk: CHUNK_ROWS,
+            pause: 0,
+            wait: WAIT_SECONDS,
+            json: false,
+        }
+    }
 }
 
 pub(super) fn table_name(text: &str) -> Result<TableName, String> {

@@ -12,6 +12,7 @@ mod peers;
 mod router;
 mod texts;
 
+pub use crate::backup::fuzz as backup;
 pub use peers::{message, packet};
 pub use plimsoll_mysql::fuzzing::{gtid_set, json, payload, rows, stream};
 pub use router::{answer, command};
@@ -28,7 +29,7 @@ pub fn event(bytes: &[u8]) {
 pub type Target = fn(&[u8]);
 
 /// Every target by its name, which is also that of its program, its corpus and its regressions.
-pub const TARGETS: [(&str, Target); 22] = [
+pub const TARGETS: [(&str, Target); 23] = [
     ("segment", segment),
     ("frame", frame),
     ("record", record),
@@ -48,6 +49,7 @@ pub const TARGETS: [(&str, Target); 22] = [
     ("answer", answer),
     ("token", token),
     ("config", config),
+    ("backup", backup),
     ("statement", statement),
     ("invitation", invitation),
     ("server_url", server_url),

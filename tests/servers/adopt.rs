@@ -1,14 +1,17 @@
-//! A replica restored from a backup is told where it stands, and goes on from there.
+//! A replica restored from a backup gets its position, continues from there, and is verified.
 
-use std::process::Output;
-use std::time::Duration;
+use std::path::Path;
 
+use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
-use mysql_async::{Conn, Params, Row};
+use serde_json::json;
+use tokio::process::Command;
 
-use crate::support::playground::{PLIMSOLL, Server};
+use crate::support::operator::{SOON, alarm, order, promotable, start, stop};
+use crate::support::playground::Server;
 use crate::support::{
-    Context, Family, Playground, Result, Signal, compare, ensure, http, on_both_families, sql, wait,
+    Context, Family, Playground, Result, Signal, compare, ensure, http, on_both_families, programs,
+    sql, wait,
 };
 
 on_both_families!(a_restored_replica_is_adopted);
@@ -19,54 +22,6 @@ const SCHEMA: &[&str] = &[
      at DATETIME(6), bytes BLOB) ENGINE=InnoDB",
     "CREATE TABLE a.keyless (n INT, word VARCHAR(40)) ENGINE=InnoDB",
 ];
-const SOON: Duration = Duration::from_secs(30);
-
-/// What a backup tool would bring: definitions, rows, and their place at the source.
-struct Backup {
-    tables: Vec<(String, Vec<Row>)>,
-    gtids: String,
-    position: String,
-}
-
-impl Backup {
-    /// Nobody writes meanwhile.
-    async fn take(source: &Server, family: Family) -> Result<Backup> {
-        let mut conn = sql::connect(source).await?;
-        let mut tables = Vec::new();
-        for table in ["a.keyed", "a.keyless"] {
-            let create: Option<(String, String)> =
-                conn.query_first(format!("SHOW CREATE TABLE {table}")).await?;
-            let (_, create) = create.context("no table")?;
-            // Unqualified there.
-            let create = create.replacen("TABLE `", "TABLE `a`.`", 1);
-            let rows = conn.exec(format!("SELECT * FROM {table}"), ()).await?;
-            let marks = if table == "a.keyed" { "?, ?, ?, ?, ?" } else { "?, ?" };
-            tables.push((format!("{create};INSERT INTO {table} VALUES ({marks})"), rows));
-        }
-        let gtids = sql::gtids(source, family).await?;
-        Ok(Backup { tables, gtids, position: sql::binlog_end(source, family).await? })
-    }
-
-    /// In place of what the server has, which forgets where it stood.
-    async fn restore(&self, server: &Server) -> Result<()> {
-        let mut conn = sql::connect(server).await?;
-        for statement in [
-            "SET sql_log_bin = 0",
-            "DROP DATABASE a",
-            "DELETE FROM plimsoll.checkpoint",
-            "CREATE DATABASE a",
-        ] {
-            conn.query_drop(statement).await.context(statement)?;
-        }
-        for (statements, rows) in &self.tables {
-            let (create, insert) = statements.rsplit_once(';').context("two statements")?;
-            conn.query_drop(create).await.context("make a table")?;
-            let rows = rows.iter().map(|row| Params::Positional(row.clone().unwrap()));
-            conn.exec_batch(insert, rows).await.context("load rows")?;
-        }
-        Ok(conn.disconnect().await?)
-    }
-}
 
 /// Rows that are added, changed and removed: what is applied twice, or not at all, shows.
 async fn work(source: &Server, round: u32) -> Result<()> {
@@ -90,44 +45,128 @@ async fn work(source: &Server, round: u32) -> Result<()> {
     Ok(conn.disconnect().await?)
 }
 
-async fn adopt(play: &Playground, replica: &str, at: &str) -> Result<Output> {
-    let mut command = tokio::process::Command::new(PLIMSOLL);
-    command.args(["adopt", "--replica", replica, "--at", at, "--coordinator"]);
-    command.arg(play.coordinator()?);
-    let done = tokio::time::timeout(SOON, command.output()).await;
-    done.context("plimsoll adopt does not end")?.context("start plimsoll adopt")
+async fn adopt(play: &Playground, arguments: &[&str]) -> Result<String> {
+    order(play, &[&["adopt", "--replica", "s2"], arguments].concat()).await
+}
+
+async fn refused(play: &Playground, arguments: &[&str], words: &str) -> Result<()> {
+    let said = adopt(play, arguments).await.err().context("adopt succeeded")?.to_string();
+    ensure!(said.contains(words), "{words:?} is not in: {said}");
+    Ok(())
+}
+
+/// Replaces the replica's data with a dump that has no `plimsoll` schema.
+async fn load(play: &Playground, dump: &Path) -> Result<()> {
+    let s2 = play.server("s2")?;
+    stop(play, &["s2-agent"], Signal::Kill).await?;
+    programs::load(&s2, dump).await?;
+    sql::run(&s2, &["SET sql_log_bin = 0", "DELETE FROM plimsoll.checkpoint"]).await?;
+    play.restart("s2-agent").await?;
+    stops_and_says_what_to_do(play, "s2").await
 }
 
 async fn a_restored_replica_is_adopted(family: Family) -> Result<()> {
-    let play = Playground::start(family).await?;
+    let clone = [
+        "--server-option",
+        "plugin-load-add=mysql_clone.so",
+        "--server-option",
+        "performance_schema=ON",
+    ];
+    let options: &[&str] = if family == Family::Mysql { &clone } else { &[] };
+    let play = Playground::start_with_witness(family, options).await?;
     let source = play.source()?;
     sql::run(&source, SCHEMA).await?;
     work(&source, 1).await?;
-    let backup = Backup::take(&source, family).await?;
-    work(&source, 2).await?;
-    compare::all_equal(&play).await?;
-    for (name, at) in [("s2", &backup.gtids), ("s3", &backup.position)] {
-        let agent = format!("{name}-agent");
-        play.signal(&agent, Signal::Kill).await?;
-        backup.restore(&play.server(name)?).await?;
-        work(&source, 3).await?;
-        play.restart(&agent).await?;
-        stops_and_says_what_to_do(&play, name).await?;
-        if name == "s2" {
-            refuses_what_is_not_in_the_log(&play, family).await?;
-        }
-        let done = adopt(&play, name, at).await?;
-        let said = String::from_utf8_lossy(&done.stderr);
-        ensure!(done.status.success(), "adopt {name} at {at}: {}: {said}", done.status);
-        work(&source, 4).await?;
-        compare::all_equal(&play).await.with_context(|| format!("{name} was adopted at {at}"))?;
-    }
-    // It runs: nobody else may say where it stands.
-    let done = adopt(&play, "s3", &backup.position).await?;
-    let said = String::from_utf8_lossy(&done.stderr);
-    ensure!(done.status.code() == Some(1), "adopted while it applies: {} {said}", done.status);
+    let (dump, _) =
+        tokio::try_join!(programs::dump(&play, family, &source, &["a"]), work(&source, 2))?;
+    work(&source, 3).await?;
+    load(&play, &dump).await?;
+    refuses_what_is_not_in_the_log(&play, family).await?;
+    programs::run(Command::new("gzip").arg("--keep").arg(&dump)).await?;
+    let packed = format!("{}.gz", dump.display());
+    let said = adopt(&play, &["--backup", &packed]).await?;
+    ensure!(said.contains("s2 is verified"), "{said}");
+    promotable(&play, "s2").await?;
+    refused(&play, &["--backup", &packed], "already replicating").await?;
+
+    a_wrong_position_is_never_promotable(&play, family).await?;
+    a_dump_of_a_replica_has_its_checkpoint(&play, family).await?;
+    a_physical_backup_of_the_source(&play, family).await?;
     compare::all_equal(&play).await?;
     play.end().await
+}
+
+async fn a_wrong_position_is_never_promotable(play: &Playground, family: Family) -> Result<()> {
+    let source = play.source()?;
+    let dump = programs::dump(play, family, &source, &["a", "--flush-logs"]).await?;
+    let right = sql::binlog_end(&source, family).await?;
+    sql::run(&source, &["INSERT INTO a.keyless VALUES (77, 'missed')"]).await?;
+    let late = sql::gtids(&source, family).await?;
+    load(play, &dump).await?;
+    refused(play, &["--at", &late], "the position or the backup was wrong").await?;
+    alarm(play, "PLM532", "a.keyless").await?;
+
+    load(play, &dump).await?;
+    let agent = play.server("s2")?.agent.http;
+    let answer = http::post(&agent, "/v1/adopt", json!({ "at": right })).await?;
+    ensure!(answer.0 == 200, "{answer:?}");
+    play.restart("s2-agent").await?;
+    alarm(play, "PLM550", "not been verified").await?;
+    compare::all_equal(play).await?;
+    let said = order(play, &["switchover", "--to", "s2"]).await.err().context("promoted")?;
+    ensure!(said.to_string().contains("not been verified"), "{said}");
+    order(play, &["verify"]).await?;
+    promotable(play, "s2").await
+}
+
+/// Its binlog position and GTIDs are the replica's own.
+async fn a_dump_of_a_replica_has_its_checkpoint(play: &Playground, family: Family) -> Result<()> {
+    let s2 = play.server("s2")?;
+    let dump = programs::dump(play, family, &s2, &["a", "plimsoll"]).await?;
+    work(&play.source()?, 4).await?;
+    stop(play, &["s2-agent"], Signal::Kill).await?;
+    programs::load(&s2, &dump).await?;
+    play.restart("s2-agent").await?;
+    wait::until("the agent runs", SOON, async || http::json(&s2.agent.http, "/v1/applier").await)
+        .await?;
+    let said = adopt(play, &["--backup", &dump.to_string_lossy()]).await?;
+    ensure!(said.contains("plimsoll.checkpoint") && said.contains("s2 is verified"), "{said}");
+    Ok(())
+}
+
+/// It brings the source's checkpoint along.
+async fn a_physical_backup_of_the_source(play: &Playground, family: Family) -> Result<()> {
+    let (source, copy) = (play.source()?, play.dir().join("copy"));
+    let data = async |server: &Server| {
+        sql::rows::<String>(server, "SELECT @@datadir").await?.pop().context("no datadir")
+    };
+    let (theirs, own) = (data(&source).await?, data(&play.server("s2")?).await?);
+    let target = format!("--target-dir={}", copy.display());
+    let position = match family {
+        Family::Mariadb => {
+            let mut backup = programs::tool(&source, "", "mariadb-backup")?;
+            backup.arg(format!("--password={}", source.password));
+            programs::run(backup.args(["--backup", &format!("--datadir={theirs}"), &target]))
+                .await?;
+            let prepare = ["--no-defaults", "--prepare", &target];
+            programs::run(Command::new("mariadb-backup").args(prepare)).await?;
+            format!("--backup={}", copy.display())
+        }
+        Family::Mysql => {
+            sql::run(&source, &[&format!("CLONE LOCAL DATA DIRECTORY '{}'", copy.display())])
+                .await?;
+            "--clone".to_owned()
+        }
+    };
+    work(&source, 5).await?;
+    stop(play, &["s2-agent", "s2"], Signal::Kill).await?;
+    std::fs::remove_dir_all(&own)?;
+    programs::run(Command::new("cp").arg("-r").arg(&copy).arg(&own)).await?;
+    start(play, &["s2", "s2-agent"]).await?;
+    stops_and_says_what_to_do(play, "s2").await?;
+    let said = adopt(play, &[&position]).await?;
+    ensure!(said.contains("s2 is verified"), "{said}");
+    promotable(play, "s2").await
 }
 
 async fn stops_and_says_what_to_do(play: &Playground, name: &str) -> Result<()> {
@@ -151,11 +190,8 @@ async fn refuses_what_is_not_in_the_log(play: &Playground, family: Family) -> Re
         }
     };
     for nonsense in [foreign, &ahead, "binlog.000777:4"] {
-        let done = adopt(play, "s2", nonsense).await?;
-        let said = String::from_utf8_lossy(&done.stderr);
-        ensure!(done.status.code() == Some(1), "{nonsense}: {}: {said}", done.status);
-        ensure!(said.contains("no log record matches the position"), "{nonsense}: {said}");
-        println!("{nonsense}: {said}");
+        refused(play, &["--at", nonsense], "no log record matches the position").await?;
     }
+    refused(play, &["--backup", &play.dir().to_string_lossy()], "PLM551").await?;
     stops_and_says_what_to_do(play, "s2").await
 }

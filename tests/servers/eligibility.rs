@@ -92,7 +92,9 @@ async fn unseeded_replicas_are_not_promoted(family: Family) -> Result<()> {
     // A dump without the accounts is loaded into s2, with its binlog on.
     sql::run(&s2, &DATA).await?;
     let position = sql::binlog_end(&source, family).await?;
-    verb(&play, &["adopt", "--replica", "s2", "--at", &position]).await?;
+    verb(&play, &["adopt", "--replica", "s2", "--at", &position, "--no-verify"]).await?;
+    has_findings(&play, "s2", &["PLM534", "PLM550"]).await?;
+    verb(&play, &["verify", "--replica", "s2"]).await?;
     has_findings(&play, "s2", &["PLM534"]).await?;
     follows(&play, "s2").await?;
 

@@ -46,6 +46,7 @@ mod refusals;
 mod rejoin;
 mod repair;
 mod replica_binlog;
+mod restore;
 mod resume;
 mod retention;
 mod rotation;

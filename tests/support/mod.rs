@@ -10,6 +10,7 @@ pub mod operator;
 pub mod pace;
 pub mod playground;
 pub mod privileges;
+pub mod programs;
 pub mod random;
 pub mod schema;
 pub mod sql;

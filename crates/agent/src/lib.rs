@@ -190,6 +190,7 @@ fn start_upkeep(parts: &Parts, tasks: &TaskTracker, stop: &CancellationToken) {
     storage::recompression::start(&parts.storage(), tasks, stop);
     storage::archive_upload::start(&parts.storage(), tasks, stop);
     tasks.spawn(rejoin::commit_watch::run(parts.rejoin(), stop.clone()));
+    tasks.spawn(storage::commit_point::publish(parts.log.clone(), stop.clone()));
     tasks.spawn(storage::repair::run(parts.storage(), stop.clone()));
     tasks.spawn(coordinator::report::tell_coordinator(parts.coordinator(), stop.clone()));
     tasks.spawn(health::filters::watch(parts.health(), stop.clone()));

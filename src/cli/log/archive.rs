@@ -158,14 +158,17 @@ pub(super) fn fetch(args: &Fetch) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn runtime() -> anyhow::Result<Runtime> {
+pub(in crate::cli) fn runtime() -> anyhow::Result<Runtime> {
     let runtime =
         tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
     runtime.context("cannot start the runtime")
 }
 
 /// The place that was named, or else the configured one.
-fn place(named: Option<&str>, configured: Option<&ArchiveConfig>) -> anyhow::Result<ArchiveConfig> {
+pub(in crate::cli) fn place(
+    named: Option<&str>,
+    configured: Option<&ArchiveConfig>,
+) -> anyhow::Result<ArchiveConfig> {
     let refused = |text: &str| Coded::new(Code::ARCHIVE_CONFIG, text);
     let Some(url) = named else {
         let none =
@@ -182,7 +185,10 @@ fn place(named: Option<&str>, configured: Option<&ArchiveConfig>) -> anyhow::Res
     Ok(ArchiveConfig { options, ..named })
 }
 
-fn only_one(runtime: &Runtime, config: &ArchiveConfig) -> anyhow::Result<ClusterId> {
+pub(in crate::cli) fn only_one(
+    runtime: &Runtime,
+    config: &ArchiveConfig,
+) -> anyhow::Result<ClusterId> {
     let clusters = runtime.block_on(Archive::clusters(config))?;
     if let [cluster] = clusters[..] {
         return Ok(cluster);

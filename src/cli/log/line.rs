@@ -56,7 +56,7 @@ fn class(class: TransactionClass) -> &'static str {
     }
 }
 
-fn to_json(epoch: Epoch, record: &Record) -> Value {
+pub(super) fn to_json(epoch: Epoch, record: &Record) -> Value {
     let (kind, body) = match &record.body {
         Body::Transaction(one) => ("transaction", transaction_json(one)),
         Body::ChunkEnd(one) => ("chunk_end", transaction_json(one)),

@@ -19,14 +19,21 @@ pub(super) const TIMEOUT: Duration = Duration::from_secs(60);
 /// Where Debian's and Red Hat's packages put the socket.
 const SOCKETS: [&str; 2] = ["/run/mysqld/mysqld.sock", "/var/lib/mysql/mysql.sock"];
 
-pub(super) struct Admin {
+pub(in crate::cli) struct Admin {
     pub session: Session,
     pub config: ServerConfig,
 }
 
 impl Admin {
     pub async fn log_in(url: &ServerUrl, password_file: Option<&Path>) -> anyhow::Result<Admin> {
-        let mut config = connection(url)?;
+        Admin::log_in_at(connection(url)?, password_file).await
+    }
+
+    /// `config` has no password yet.
+    pub async fn log_in_at(
+        mut config: ServerConfig,
+        password_file: Option<&Path>,
+    ) -> anyhow::Result<Admin> {
         let given = match password_file {
             Some(file) => {
                 Some(Secret::from_password_file(file).with_context(|| cannot("read", file))?)
@@ -37,7 +44,7 @@ impl Admin {
         set_password(&mut config, given.unwrap_or(Secret::new("")));
         let mut login = Session::connect(&config, TIMEOUT).await;
         if prompts && matches!(login, Err(server::Error::Login { .. })) {
-            let typed = rpassword::prompt_password(format!("Password of {}: ", url.user));
+            let typed = rpassword::prompt_password(format!("Password of {}: ", config.user));
             set_password(&mut config, Secret::new(typed.context("cannot read the password")?));
             login = Session::connect(&config, TIMEOUT).await;
         }
@@ -65,17 +72,22 @@ fn set_password(config: &mut ServerConfig, password: Secret) {
 
 /// How to reach the URL's server, which must be on this host. The password is empty.
 fn connection(url: &ServerUrl) -> anyhow::Result<ServerConfig> {
+    match &url.endpoint {
+        Endpoint::Tcp(host, _) if local_ip(host).is_none() => Err(server_refused(format!(
+            "{host:?} is not an address of this host: the agent runs beside its server, so run the \
+             command on the server's host"
+        ))
+        .into()),
+        _ => any_host(url),
+    }
+}
+
+/// The same for a server on any host.
+pub(in crate::cli) fn any_host(url: &ServerUrl) -> anyhow::Result<ServerConfig> {
     let (host, port, socket) = match &url.endpoint {
         Endpoint::Local => ("127.0.0.1", 3306, default_socket()),
         Endpoint::Socket(path) => ("127.0.0.1", 3306, Some(std::path::absolute(path)?)),
-        Endpoint::Tcp(host, port) if local_ip(host).is_some() => (host.as_str(), *port, None),
-        Endpoint::Tcp(host, _) => {
-            return Err(server_refused(format!(
-                "{host:?} is not an address of this host: the agent runs beside its server, so run \
-                 the command on the server's host"
-            ))
-            .into());
-        }
+        Endpoint::Tcp(host, port) => (host.as_str(), *port, None),
     };
     let mut config = ServerConfig {
         host: host.to_owned(),

@@ -17,7 +17,7 @@ pub(crate) mod invitation;
 mod invitation_store;
 pub(super) mod invite;
 pub(super) mod join;
-mod login;
+pub(super) mod login;
 mod option_file;
 mod plan;
 mod prepare;

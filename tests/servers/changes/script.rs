@@ -2,7 +2,7 @@
 //! becomes the same.
 
 use std::fs::File;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::Stdio;
 use std::time::Duration;
 
@@ -14,6 +14,7 @@ use super::{NOT_ON_THE_WIRE, PARTIAL_JSON};
 use crate::coverage::{Case, changes, switches, tables, types, xa};
 use crate::servers::coverage::run;
 use crate::support::playground::{PLIMSOLL, Server};
+use crate::support::programs::{client, tool};
 use crate::support::random::Choices;
 use crate::support::{
     Context, Family, Playground, Result, compare, ensure, http, on_both_families, sql, wait,
@@ -79,34 +80,6 @@ impl Pipe {
         self.client.kill().await?;
         self.tail.kill().await.context("end the tail")
     }
-}
-
-/// The family's own client, with what the documentation says.
-fn client(target: &Server) -> Result<Command> {
-    let mut command = tool(target, "usr/bin/mysql", "mariadb")?;
-    command.args(["--binary-mode", "--comments", "--max-allowed-packet=1G"]);
-    Ok(command)
-}
-
-/// One of the server's client programs, with the options to log in.
-fn tool(target: &Server, mysql: &str, mariadb: &str) -> Result<Command> {
-    let running = std::fs::read_to_string(format!("/proc/{}/cmdline", target.pid))?;
-    let words: Vec<&str> = running.split('\0').collect();
-    // MySQL runs through the loader of its own root.
-    let server = words.iter().position(|word| word.ends_with("/usr/sbin/mysqld"));
-    let mut command = match server {
-        Some(server) if server > 0 => {
-            let root = Path::new(words[server]).ancestors().nth(3).context("a root")?;
-            let mut command = Command::new(words[0]);
-            command.args(&words[1..server]).arg(root.join(mysql));
-            command
-        }
-        _ => Command::new(mariadb),
-    };
-    command.arg("--no-defaults");
-    command.args(["--protocol=tcp", "--host", &target.host, "--port", &target.port.to_string()]);
-    command.args(["--user", &target.user]).env("MYSQL_PWD", &target.password);
-    Ok(command)
 }
 
 /// What the target has noted; nothing before the first run.

@@ -99,7 +99,7 @@ async fn stops(play: &Playground, family: Family, case: &Case) -> Result<()> {
 
 async fn adopt(play: &Playground, replica: &Server, at: &str) -> Result<()> {
     let mut command = tokio::process::Command::new(PLIMSOLL);
-    command.args(["adopt", "--replica", &replica.name, "--at", at]);
+    command.args(["adopt", "--replica", &replica.name, "--at", at, "--no-verify"]);
     let done = command.args(["--coordinator", &play.coordinator()?]).output().await?;
     ensure!(done.status.success(), "adopt: {}", String::from_utf8_lossy(&done.stderr));
     Ok(())

@@ -8,6 +8,7 @@ use anyhow::Context;
 use plimsoll_mysql::server::{self, Session};
 use plimsoll_mysql_backend::apply::skip::history::{self, SkippedTransaction};
 use plimsoll_mysql_backend::apply::{self, Role};
+use plimsoll_mysql_backend::restore;
 use plimsoll_node::cluster::causes;
 use plimsoll_node::config::AgentServer;
 use plimsoll_replication::report::MemberRole;
@@ -145,6 +146,7 @@ impl Checker {
     async fn handle(&mut self, event: Event) -> Result<(), Error> {
         match event {
             Event::Check => {}
+            Event::Adopting => (self.now.findings.unverified, self.verifying) = (true, None),
             Event::Adopted => self.now.findings.restored(),
             Event::Seeded => {
                 self.now = Stored { findings: Findings::none(), binlog: None };
@@ -237,7 +239,11 @@ impl Checker {
         }
         let mut session = match kept {
             Some(session) => session,
-            None => locks::yielding_session(&self.server.connection).await?,
+            None => {
+                let mut session = locks::yielding_session(&self.server.connection).await?;
+                session.execute(restore::MARK_AS_MEMBER).await?;
+                session
+            }
         };
         match history::uncleared(&mut session).await {
             Ok(skips) => self.set_skips(skips),

@@ -56,6 +56,8 @@ pub(super) struct Findings {
     pub errant: Option<String>,
     /// A copy of the latest uncleared rows of the server's `plimsoll.skipped`, newest first.
     pub skipped: Vec<SkippedTransaction>,
+    /// An operator has set the position, and no run of verify has confirmed it.
+    pub unverified: bool,
     different: BTreeSet<String>,
     missing: Objects,
     /// Missing objects that the operator has accepted.
@@ -98,14 +100,15 @@ impl Findings {
         if run.complete && self.different.is_empty() {
             self.unseeded.clear();
             self.errant.take_if(|_| undisturbed);
+            self.unverified &= !undisturbed;
         }
     }
 
     /// The data was replaced. Objects that are still missing stay on record, and so do the skips
-    /// that the server still lists.
+    /// that the server still lists and the need to verify.
     pub fn restored(&mut self) {
-        let Findings { missing, skipped, .. } = std::mem::take(self);
-        *self = Findings { missing, skipped, ..Findings::none() };
+        let Findings { missing, skipped, unverified, .. } = std::mem::take(self);
+        *self = Findings { missing, skipped, unverified, ..Findings::none() };
     }
 
     /// Skips stay until they are cleared in the server.
@@ -151,6 +154,11 @@ impl Findings {
         });
         let pending = (self.start != Start::Settled)
             .then(|| "the replica is new and has not been compared with the source yet".to_owned());
+        let unverified = self.unverified.then(|| {
+            "the replica was adopted and has not been verified since: run `plimsoll verify`, or \
+             `plimsoll accept` to trust its position"
+                .to_owned()
+        });
         let reasons = [
             (Code::NOT_SEEDED, unseeded),
             (Code::ERRANT_TRANSACTIONS, errant),
@@ -158,6 +166,7 @@ impl Findings {
             (Code::TRANSACTION_SKIPPED, skipped),
             (Code::SCHEMAS_MISSING, schemas),
             (Code::ACCOUNTS_MISSING, accounts),
+            (Code::NOT_VERIFIED, unverified),
             (Code::NOT_COMPARED, pending),
         ];
         let reasons = reasons.into_iter().filter_map(|(code, text)| Some(Coded::new(code, text?)));
@@ -234,6 +243,17 @@ mod tests {
         findings.compared(&accounts, accounts.clone());
         assert_eq!(findings.decide().unreadable(), None);
         assert!(findings.decide().alarm().unwrap().text.contains("'u4'@'%' and 2 more"));
+    }
+
+    #[test]
+    fn an_adopted_replica_serves_reads_and_needs_a_full_verify_for_promotion() {
+        let mut findings = Findings { unverified: true, ..Findings::none() };
+        assert_eq!(findings.decide().unreadable(), None);
+        findings.verified(Verified::default(), true);
+        findings.verified(all_equal(), false);
+        assert_eq!(codes(&findings), [Code::NOT_VERIFIED]);
+        findings.verified(all_equal(), true);
+        assert_eq!(codes(&findings), []);
     }
 
     #[test]

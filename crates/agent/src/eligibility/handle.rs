@@ -16,6 +16,8 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 pub(crate) enum Event {
     /// Nothing changed, but the caller needs a current decision.
     Check,
+    /// The operator is about to declare the position, which then needs a run of verify.
+    Adopting,
     /// The operator restored the data and declared its position.
     Adopted,
     /// The data and accounts were replaced with a snapshot, and the binlog was reset.

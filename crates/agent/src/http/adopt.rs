@@ -7,28 +7,40 @@ use axum::extract::State;
 use axum::extract::rejection::JsonRejection;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
-use plimsoll_mysql_backend::apply::{self, At};
+use plimsoll_mysql::server::Session;
+use plimsoll_mysql_backend::apply::backup::{Backup, Owner};
+use plimsoll_mysql_backend::apply::{self, Adoption, At};
 use plimsoll_node::cluster::causes;
 use plimsoll_node::config::AgentServer;
-use plimsoll_node::explain::Code;
+use plimsoll_node::explain::{Code, Coded};
 use plimsoll_replication::report::MemberRole;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::json;
+use tokio::time::timeout;
+use wal::Lsn;
 
+use super::applier::restart;
 use super::response::refuse;
 use crate::eligibility::handle::Event;
-use crate::mysql::session::CONNECT;
 use crate::parts::Parts;
 
 /// How long an adoption waits to hear from the epoch's shipper what is committed.
 const KNOWN_SOON: Duration = Duration::from_secs(10);
+/// For each statement.
+const DEADLINE: Duration = Duration::from_secs(30);
 
+/// Exactly one of the fields gives the position.
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Adopt {
     /// GTID set, or `FILE:POS`.
-    at: String,
+    at: Option<String>,
+    /// What the backup's metadata records.
+    backup: Option<Backup>,
+    /// Read the position from the server's `performance_schema.clone_status`.
+    #[serde(default)]
+    clone: bool,
 }
 
 /// Declares where a restored replica stands (`plimsoll adopt`).
@@ -36,8 +48,10 @@ pub(super) async fn adopt(
     State(parts): State<Parts>,
     asked: Result<Json<Adopt>, JsonRejection>,
 ) -> Response {
-    let Ok(Json(adopt)) = asked else {
-        let why = r#"send {"at": "GTID set or FILE:POS"} as JSON"#;
+    let one = |it: &Adopt| [it.at.is_some(), it.backup.is_some(), it.clone].map(u8::from);
+    let Some(Json(adopt)) = asked.ok().filter(|asked| one(asked).iter().sum::<u8>() == 1) else {
+        let why =
+            r#"send {"at": "GTID set or FILE:POS"}, {"backup": {...}} or {"clone": true} as JSON"#;
         return refuse(StatusCode::BAD_REQUEST, Code::HTTP_REQUEST, why);
     };
     let Some(server) = &parts.config.server else {
@@ -50,14 +64,14 @@ pub(super) async fn adopt(
         let why = "the server is being seeded: run `plimsoll member rebuild NAME --cancel` first";
         return refuse(StatusCode::CONFLICT, Code::SEED_REFUSED, why);
     }
-    let at: At = match adopt.at.parse() {
-        Ok(at) => at,
+    let backup = match adopt.at.as_deref().map(str::parse::<At>).transpose() {
+        Ok(at) => at.as_ref().map(Backup::at).or(adopt.backup),
         Err(error) => return refuse(StatusCode::BAD_REQUEST, error.code(), causes(&error)),
     };
     // A member that has just started learns with the shipper's first word what is committed.
     let mut progress = parts.log.progress();
     let known = progress.wait_for(|progress| progress.visible.is_some());
-    let visible = match tokio::time::timeout(KNOWN_SOON, known).await {
+    let visible = match timeout(KNOWN_SOON, known).await {
         Ok(Ok(progress)) => progress.visible,
         Ok(Err(_)) => {
             return refuse(StatusCode::SERVICE_UNAVAILABLE, Code::STOPPING, "the log has stopped");
@@ -65,27 +79,62 @@ pub(super) async fn adopt(
         // The refusal that follows says that nothing is committed here yet.
         Err(_) => None,
     };
-    // A running applier refuses adoption, but a replica with findings is expected to be restored under it.
-    let restored = parts.shared.now().in_doubt().is_some();
-    let _applier_off = restored.then(|| parts.custody.keep_off());
-    if restored && let Err(error) = applier_ended(server).await {
-        return refuse(StatusCode::CONFLICT, error.code(), causes(&error));
-    }
-    let (reader, me) = (parts.log.reader(), &parts.config.name);
-    match Box::pin(apply::adopt(reader, &server.connection, me, visible, at)).await {
-        Ok(lsn) => {
-            parts.eligibility.notify(Event::Adopted).await;
-            parts.adopted.notify_one();
-            Json(json!({ "lsn": lsn })).into_response()
+    match Box::pin(set_position(&parts, server, visible, backup)).await {
+        Ok((lsn, from_checkpoint)) => {
+            match parts.shared.now().applier_stop {
+                Some(stop) => restart(&parts, &stop).await,
+                None => parts.adopted.notify_one(),
+            }
+            Json(json!({ "lsn": lsn, "from_checkpoint": from_checkpoint })).into_response()
         }
-        Err(error) => refuse(StatusCode::CONFLICT, error.code(), causes(&error)),
+        Err(Coded { code, text }) => refuse(StatusCode::CONFLICT, code, text),
     }
 }
 
-/// Gives the applier's session a moment to end at the server.
-async fn applier_ended(server: &AgentServer) -> Result<(), plimsoll_mysql::server::Error> {
-    let mut session = plimsoll_mysql::server::Session::connect(&server.connection, CONNECT).await?;
-    session.execute("DO GET_LOCK('plimsoll.applier', 3), RELEASE_LOCK('plimsoll.applier')").await?;
-    session.close().await;
-    Ok(())
+/// Without `backup`, the server is a clone. Returns the position, and whether the checkpoint already had it.
+async fn set_position(
+    parts: &Parts,
+    server: &AgentServer,
+    visible: Option<Lsn>,
+    backup: Option<Backup>,
+) -> Result<(Lsn, bool), Coded> {
+    let reader = parts.log.reader();
+    let mut session = Session::connect(&server.connection, DEADLINE).await.map_err(coded)?;
+    let backup = match backup {
+        Some(backup) => backup,
+        None => Backup::of_clone(&mut session).await.map_err(coded)?,
+    };
+    let owner = Owner::read(&mut session).await.map_err(coded)?.filter(|_| backup.has_checkpoint);
+    if let Some(lsn) = owner.and_then(|owner| owner.applied_in(reader.cluster())) {
+        if let Some(first) = reader.first_lsn().filter(|first| *first > lsn.next()) {
+            return Err(coded(apply::Error::LogGone { needed: lsn.next(), first }));
+        }
+        require_verification(parts).await?;
+        return Ok((lsn, true));
+    }
+    // A running applier refuses adoption, but a replica with findings is expected to be restored under it.
+    let restored = parts.shared.now().in_doubt().is_some();
+    let _applier_off = restored.then(|| parts.custody.keep_off());
+    if restored {
+        let ended = "DO GET_LOCK('plimsoll.applier', 3), RELEASE_LOCK('plimsoll.applier')";
+        session.execute(ended).await.map_err(coded)?;
+    }
+    let adoption = Adoption::prepare(session, reader, visible, backup).await.map_err(coded)?;
+    require_verification(parts).await?;
+    parts.applied.set(None);
+    let lsn = adoption.commit(&parts.config.name).await.map_err(coded)?;
+    parts.eligibility.notify(Event::Adopted).await;
+    Ok((lsn, false))
+}
+
+/// Stored before the position is, so that no crash leaves an unverified replica promotable.
+async fn require_verification(parts: &Parts) -> Result<(), Coded> {
+    parts.eligibility.record(Event::Adopting).await.map_err(|why| {
+        Coded::new(Code::LOG_IO, format!("cannot record that the replica is unverified: {why}"))
+    })
+}
+
+fn coded(error: impl Into<apply::Error>) -> Coded {
+    let error = error.into();
+    Coded::new(error.code(), causes(&error))
 }

@@ -78,7 +78,7 @@ async fn skip_stopped(parts: &Parts, request: &SkipRequest) -> Result<ApplierSta
 }
 
 /// Restarts the applier if it is still at `stop`, and waits for the outcome.
-async fn restart(parts: &Parts, stop: &Arc<Stop>) {
+pub(super) async fn restart(parts: &Parts, stop: &Arc<Stop>) {
     let backlog_end = *parts.log.visible().borrow();
     parts.shared.change(|state| {
         if state.applier_stop.take_if(|now| Arc::ptr_eq(now, stop)).is_some() {

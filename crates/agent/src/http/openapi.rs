@@ -168,7 +168,10 @@ fn recovery(api: &mut Api) {
 
 fn migration(api: &mut Api) {
     api.post("/v1/adopt", "adopt", "Set the position of a restored replica")
-        .details("Used by `plimsoll adopt`.")
+        .details(
+            "Used by `plimsoll adopt`. The replica is excluded from promotion until it is verified \
+             or accepted.",
+        )
         .body::<Adopt>(true)
         .json::<Adopted>(200, "The replica applies from there.")
         .errors(&[
@@ -478,6 +481,8 @@ struct Consumers {
 struct Adopted {
     /// The last record that the backup contains.
     lsn: Lsn,
+    /// The backup is of a replica, and the position is that of its `plimsoll.checkpoint`.
+    from_checkpoint: bool,
 }
 
 /// The findings that exclude a replica from promotion, before and after the request.

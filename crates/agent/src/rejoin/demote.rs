@@ -7,6 +7,7 @@
 
 use plimsoll_mysql::server::{self, Session};
 use plimsoll_mysql::tail::StartAt;
+use plimsoll_mysql_backend::apply::backup::Owner;
 use plimsoll_mysql_backend::apply::{self, Role};
 use plimsoll_node::config::AgentServer;
 use plimsoll_node::explain::Code;
@@ -51,6 +52,13 @@ pub(crate) async fn rejoin(
         // It may have been rebuilt since it was the source, or never been opened.
         return Tenure::end(&parts.config).map(|()| false).map_err(Error::Tenure);
     };
+    if let Some(owner) = Owner::read(&mut session).await?
+        && owner.member != parts.config.name.as_str()
+    {
+        // A restored backup of the source brings that server's checkpoint along.
+        let example = format!("a copy of {}", owner.member);
+        return Err(Error::Apply(apply::Error::Unplaced { example }));
+    }
     closed(&mut session).await?;
     let identity = server::identity(&mut session).await?;
     let unknown = || Error::Apply(apply::Error::former_source(epoch, &position));

@@ -10,9 +10,10 @@ pub(crate) struct Decision {
 }
 
 impl Decision {
-    /// Why it must not serve reads. Missing accounts put no data in doubt.
+    /// Why it must not serve reads. Missing accounts and a pending verification do not prevent them.
     pub fn unreadable(&self) -> Option<&Coded> {
-        self.reasons.iter().find(|reason| reason.code != Code::ACCOUNTS_MISSING)
+        let readable = [Code::ACCOUNTS_MISSING, Code::NOT_VERIFIED];
+        self.reasons.iter().find(|reason| !readable.contains(&reason.code))
     }
 
     /// The reasons that need an operator, as one alarm.

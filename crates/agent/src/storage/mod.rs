@@ -5,6 +5,7 @@
 mod archive_restore;
 pub(crate) mod archive_upload;
 pub(crate) mod archived;
+pub(crate) mod commit_point;
 pub(crate) mod held;
 pub(crate) mod maintenance;
 pub(crate) mod open;

@@ -131,7 +131,7 @@ pub enum Error {
     /// The server has data and no checkpoint: nobody knows where it stands.
     #[error(
         "this server has data ({example}) but no checkpoint: set its position with `plimsoll \
-         adopt --replica NAME --at GTID|FILE:POS`, or replace it with `plimsoll member rebuild NAME`"
+         adopt --replica NAME --backup PATH`, or replace it with `plimsoll member rebuild NAME`"
     )]
     Unplaced {
         /// One of its tables.

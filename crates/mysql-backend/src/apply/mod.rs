@@ -17,6 +17,8 @@
 
 mod adopt;
 mod ahead;
+#[doc(hidden)]
+pub mod backup;
 mod barrier;
 mod batch;
 mod changes;
@@ -32,6 +34,7 @@ mod history;
 mod intent;
 mod join;
 mod large;
+pub(crate) mod locate;
 mod names;
 mod nontransactional;
 mod packet;
@@ -58,6 +61,8 @@ mod worker;
 use bytes::Bytes;
 use wal::Lsn;
 
+#[doc(hidden)]
+pub use adopt::Adoption;
 pub use adopt::{At, adopt};
 pub(crate) use checkpoint::UNFINISHED_SEED;
 pub use checkpoint::{Checkpoint, Role, mark_source, place, read as read_checkpoint};

@@ -12,6 +12,8 @@
 mod append;
 #[doc(hidden)]
 pub mod commit_mark;
+#[doc(hidden)]
+pub mod commit_point;
 mod error;
 mod gate;
 mod handle;

@@ -1,0 +1,28 @@
+//! Keeps the commit point in the log directory, for `plimsoll restore`.
+
+use std::time::Duration;
+
+use plimsoll_replication::log::{LogHandle, commit_point};
+use tokio_util::sync::CancellationToken;
+
+/// After a crash, the records of this long are in the log without being known as committed.
+const PERIOD: Duration = Duration::from_millis(200);
+
+/// Runs until `stop`, and then writes once more.
+pub(crate) async fn publish(log: LogHandle, stop: CancellationToken) {
+    let mut stored = None;
+    loop {
+        let running = stop.run_until_cancelled(tokio::time::sleep(PERIOD)).await.is_some();
+        let visible = *log.visible().borrow();
+        if let Some(lsn) = visible.filter(|_| visible > stored) {
+            let reader = log.reader().clone();
+            match tokio::task::spawn_blocking(move || commit_point::store(&reader, lsn)).await {
+                Ok(Ok(())) => stored = visible,
+                error => tracing::debug!(?error, "the commit point was not stored"),
+            }
+        }
+        if !running {
+            return;
+        }
+    }
+}

@@ -1,0 +1,138 @@
+//! The position of a restored backup: from the backup's metadata, or from the checkpoint that it contains.
+
+use std::fmt;
+
+use plimsoll_mysql::server::{self, Session, text};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use wal::{ClusterId, LogReader, Lsn};
+
+use super::locate::{self, Position};
+use super::{At, Checkpoint, Error, Role, checkpoint};
+
+/// No such database; no such table.
+const MISSING: [u16; 2] = [1049, 1146];
+/// The width of `clone_status.GTID_EXECUTED`, which cuts a longer set short.
+const CLONE_GTIDS_MAX: usize = 4096;
+
+/// What a backup records about the server that it was taken from.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct Backup {
+    /// The GTID set. It is preferred, because binlog file names repeat across servers.
+    pub gtids: Option<String>,
+    /// The binlog position, as `FILE:POS`.
+    pub position: Option<String>,
+    /// The backup contains `plimsoll.checkpoint`. If that is a replica's, it gives the position.
+    pub has_checkpoint: bool,
+}
+
+impl fmt::Display for Backup {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match (&self.gtids, &self.position) {
+            (Some(gtids), Some(position)) => write!(f, "{gtids} ({position})"),
+            (Some(one), None) | (None, Some(one)) => f.write_str(one),
+            (None, None) => f.write_str("its checkpoint"),
+        }
+    }
+}
+
+impl Backup {
+    /// A position that an operator has given.
+    pub fn at(at: &At) -> Backup {
+        match at {
+            At::Gtids(_) => Backup { gtids: Some(at.to_string()), ..Backup::default() },
+            At::Position(_) => Backup { position: Some(at.to_string()), ..Backup::default() },
+        }
+    }
+
+    /// The donor's position, at a server that MySQL's clone plugin has filled.
+    pub async fn of_clone(session: &mut Session) -> Result<Backup, Error> {
+        let sql = "SELECT BINLOG_FILE, BINLOG_POSITION, GTID_EXECUTED \
+                   FROM performance_schema.clone_status WHERE STATE = 'Completed'";
+        let row = unless_missing(session.row(sql).await)?;
+        if row.is_empty() {
+            return Err(Error::NoSuchPlace {
+                wanted: "of the clone".to_owned(),
+                why: "performance_schema.clone_status shows no completed clone on this server"
+                    .to_owned(),
+            });
+        }
+        let (path, set) = (text(&row, 0), text(&row, 2));
+        let file = path.rsplit('/').next().filter(|file| !file.is_empty());
+        let whole = !set.is_empty() && set.len() < CLONE_GTIDS_MAX;
+        Ok(Backup {
+            gtids: whole.then(|| set.split_whitespace().collect()),
+            position: file.map(|file| format!("{file}:{}", text(&row, 1))),
+            has_checkpoint: true,
+        })
+    }
+
+    /// Finds the recorded position in the committed log. `owner` is the restored server's checkpoint.
+    pub(crate) fn find(
+        &self,
+        reader: &LogReader,
+        visible: Option<Lsn>,
+        owner: Option<&Owner>,
+    ) -> Result<Position, Error> {
+        let source = owner.filter(|owner| self.has_checkpoint && owner.is_source());
+        let binlog_of = source.map(|owner| owner.member.as_str());
+        let find = |text: &String| locate::find(reader, visible, &text.parse()?, binlog_of);
+        let Some(first) = self.gtids.as_ref().or(self.position.as_ref()) else {
+            return Err(Error::NoSuchPlace {
+                wanted: "of the backup".to_owned(),
+                why: "it records no binlog position, and has no replica's checkpoint of this \
+                      cluster. Make a dump with --master-data=2 or --source-data=2"
+                    .to_owned(),
+            });
+        };
+        match find(first) {
+            Err(Error::NoSuchPlace { why, .. }) => {
+                // A log may not know which GTIDs precede its first record.
+                let second = self.gtids.as_ref().and(self.position.as_ref());
+                let found = second.and_then(|at| find(at).ok());
+                let found = found.filter(|found| Some(found.lsn) <= reader.first_lsn());
+                found.ok_or(Error::NoSuchPlace { wanted: self.to_string(), why })
+            }
+            found => found,
+        }
+    }
+}
+
+/// A server's checkpoint, and the member that wrote it. In a restored backup that may be another member.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Owner {
+    pub member: String,
+    pub checkpoint: Checkpoint,
+}
+
+impl Owner {
+    /// `None` if the server has no checkpoint, or no `plimsoll` schema.
+    pub async fn read(session: &mut Session) -> Result<Option<Owner>, Error> {
+        let member = session.value("SELECT member FROM plimsoll.checkpoint WHERE id = 1").await;
+        let Some(member) = unless_missing(member)? else { return Ok(None) };
+        Ok(checkpoint::read(session).await?.map(|checkpoint| Owner { member, checkpoint }))
+    }
+
+    pub fn is_source(&self) -> bool {
+        self.checkpoint.role != Role::Replica
+    }
+
+    /// The last applied record, if this is the checkpoint of a replica of `cluster`.
+    pub fn applied_in(&self, cluster: ClusterId) -> Option<Lsn> {
+        let applied = self.checkpoint.clone().replica_of(cluster).ok()??;
+        Some(applied.0)
+    }
+}
+
+/// An empty result, where the table does not exist.
+pub(crate) fn unless_missing<T: Default>(
+    result: Result<T, server::Error>,
+) -> Result<T, server::Error> {
+    match result {
+        Err(error) if error.number().is_some_and(|number| MISSING.contains(&number)) => {
+            Ok(T::default())
+        }
+        result => result,
+    }
+}

@@ -1,0 +1,342 @@
+//! Finds the log record that a GTID set or a binlog position names.
+
+use std::collections::BTreeMap;
+
+use plimsoll_mysql::binlog::GtidSet;
+use plimsoll_mysql::server::{Session, quote_bytes};
+use plimsoll_node::cluster::MemberName;
+use wal::{
+    BinlogPosition, Body, ClusterId, Epoch, Gtid, LogReader, Lsn, Record, SourceContext, Timestamp,
+    TransactionClass,
+};
+
+use super::packet::PacketLimit;
+use super::{At, Error, Format, changes, checkpoint, history};
+
+/// A server's position in the log: the last record that it has, and the XA transactions prepared by then.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Position {
+    pub lsn: Lsn,
+    timestamp: Timestamp,
+    parked: BTreeMap<String, Lsn>,
+}
+
+impl Position {
+    fn of(record: &Record) -> Position {
+        Position { lsn: record.lsn, timestamp: record.timestamp, parked: BTreeMap::new() }
+    }
+
+    /// Makes this the server's checkpoint. The checkpoint row is written last.
+    pub async fn write(
+        &self,
+        session: &mut Session,
+        cluster: ClusterId,
+        member: &MemberName,
+    ) -> Result<(), Error> {
+        session.without_binlog().await?;
+        session.execute("DELETE FROM plimsoll.xa_parked").await?;
+        for (xid, lsn) in &self.parked {
+            let xid = quote_bytes(xid.as_bytes());
+            let sql = format!("INSERT INTO plimsoll.xa_parked (xid, lsn) VALUES ({xid}, {lsn})");
+            session.execute(sql).await?;
+        }
+        checkpoint::place(session, cluster, member, Some((self.lsn, self.timestamp))).await
+    }
+}
+
+/// Reads the committed log once. With `binlog_of`, a binlog position counts only while that member was the source.
+pub(super) fn find(
+    reader: &LogReader,
+    visible: Option<Lsn>,
+    at: &At,
+    binlog_of: Option<&str>,
+) -> Result<Position, Error> {
+    let mut search = Search { binlog_of, ..Search::new(at) };
+    let (Some(visible), Some(first)) = (visible, reader.first_lsn()) else {
+        return Err(search.none(
+            "this member's log has no record that is known to be committed yet: check that the \
+             source's agent is running",
+        ));
+    };
+    search.format = match reader.format_at(first) {
+        Ok((lsn, event)) => Some(Format::new(lsn, event)?),
+        Err(wal::Error::NoFormat(_)) => None,
+        Err(error) => return Err(error.into()),
+    };
+    let timestamp = reader.segments().first().and_then(|segment| segment.timestamp_before);
+    if let (Some(lsn), Some(timestamp), Some(context)) =
+        (first.previous(), timestamp, reader.context_before(Epoch::FIRST))
+    {
+        let SourceContext { member, position, last_gtid, .. } = context;
+        search.source = member;
+        let deleted = Position { lsn, timestamp, parked: BTreeMap::new() };
+        search.log_start(deleted, &position, last_gtid.as_ref())?;
+    }
+    let mut cursor = reader.cursor(first)?;
+    while let Some(frame) = cursor.next_frame(visible)? {
+        for record in frame.records()? {
+            if record.lsn > visible {
+                break;
+            }
+            search.record(&record)?;
+        }
+    }
+    search.finish()
+}
+
+struct Search<'a> {
+    at: &'a At,
+    binlog_of: Option<&'a str>,
+    /// The member that was the source at the current record.
+    source: String,
+    format: Option<Format>,
+    /// XA prepared and not yet ended, at the record looked at.
+    parked: BTreeMap<String, Lsn>,
+    found: Option<Position>,
+    /// The first transaction that the set lacks.
+    lacking: Option<String>,
+    /// Of each origin (server and tag, or domain) the last transaction that the set has.
+    last: BTreeMap<String, Gtid>,
+    /// Where the log starts in the source's binlog, and the same for messages.
+    start: Option<(BinlogPosition, String)>,
+    /// The log's first record, where it does not name the transaction before it.
+    beginning: Option<Position>,
+    /// The latest record that ends a transaction or starts an epoch.
+    boundary: Option<(Lsn, Timestamp)>,
+    /// The first chunk of the latest chunked transaction.
+    first_chunk: Option<Lsn>,
+}
+
+impl<'a> Search<'a> {
+    fn new(at: &'a At) -> Search<'a> {
+        Search {
+            at,
+            binlog_of: None,
+            source: String::new(),
+            format: None,
+            parked: BTreeMap::new(),
+            found: None,
+            lacking: None,
+            last: BTreeMap::new(),
+            start: None,
+            beginning: None,
+            boundary: None,
+            first_chunk: None,
+        }
+    }
+
+    fn none(&self, why: &str) -> Error {
+        Error::NoSuchPlace { wanted: self.at.to_string(), why: why.to_owned() }
+    }
+
+    fn too_old(&self) -> Error {
+        let start = self.start.as_ref().map_or("", |(_, text)| text);
+        self.none(&format!(
+            "the backup is older than the log, which starts at {start}, or it comes from another \
+             server. Use a newer backup of the source, or replay the missing part from the archive \
+             with `plimsoll restore --archive URL`"
+        ))
+    }
+
+    fn record(&mut self, record: &Record) -> Result<(), Error> {
+        match &record.body {
+            Body::Transaction(transaction) | Body::ChunkEnd(transaction) => {
+                // After FLUSH LOGS a backup names the start of the next transaction, in a new file.
+                if let Some(boundary) = self.boundary.filter(|_| self.wants(&transaction.start))
+                    && self.found.is_none()
+                {
+                    self.place(boundary);
+                }
+                let chunked = matches!(record.body, Body::ChunkEnd(_));
+                let first = self.first_chunk.take().filter(|_| chunked);
+                self.xa(first.unwrap_or(record.lsn), transaction)?;
+                self.boundary = Some((record.lsn, record.timestamp));
+                self.transaction(record, transaction)?;
+            }
+            Body::EpochStart(start) => {
+                self.format = Some(Format::new(record.lsn, start.format_description.clone())?);
+                self.source.clone_from(&start.member);
+                self.boundary = Some((record.lsn, record.timestamp));
+                if self.start.is_none() {
+                    self.log_start(
+                        Position::of(record),
+                        &start.position,
+                        start.last_gtid.as_ref(),
+                    )?;
+                } else if self.wants(&start.position) && self.found.is_none() {
+                    self.place((record.lsn, record.timestamp));
+                }
+            }
+            Body::FormatDescription { event, .. } => {
+                self.format = Some(Format::new(record.lsn, event.clone())?);
+            }
+            Body::Chunk(events) if plimsoll_mysql::binlog::begins_transaction(events)? => {
+                self.first_chunk = Some(record.lsn);
+            }
+            Body::Chunk(_) | Body::Heartbeat { .. } | Body::Membership(_) => {}
+        }
+        Ok(())
+    }
+
+    /// `before` is the log's first EpochStart, or else the last deleted record.
+    fn log_start(
+        &mut self,
+        before: Position,
+        position: &BinlogPosition,
+        last: Option<&Gtid>,
+    ) -> Result<(), Error> {
+        let gtid = last.map(|last| format!(", after GTID {last}")).unwrap_or_default();
+        self.start = Some((position.clone(), format!("{position} (LSN {}{gtid})", before.lsn)));
+        self.boundary = Some((before.lsn, before.timestamp));
+        match (self.at, last) {
+            (At::Position(_), _) => self.found = self.wants(position).then_some(before),
+            (At::Gtids(set), Some(last)) if !set.contains(last) => return Err(self.too_old()),
+            (At::Gtids(set), Some(last)) => {
+                history::is_same(set, last)?;
+                self.last.insert(origin_of(last), last.clone());
+                self.found = Some(before);
+            }
+            (At::Gtids(_), None) => self.beginning = Some(before),
+        }
+        Ok(())
+    }
+
+    fn wants(&self, position: &BinlogPosition) -> bool {
+        matches!(self.at, At::Position(wanted) if wanted == position)
+            && self.binlog_of.is_none_or(|member| member == self.source)
+    }
+
+    fn transaction(
+        &mut self,
+        record: &Record,
+        transaction: &wal::Transaction,
+    ) -> Result<(), Error> {
+        let (set, name) = match (self.at, &transaction.gtid) {
+            (At::Position(_), _) if self.wants(&transaction.end) => return self.hit(record),
+            // MariaDB gives an INCIDENT no GTID.
+            (At::Position(_), _) | (At::Gtids(GtidSet::Mariadb(_)), None) => return Ok(()),
+            (At::Gtids(_), None) => return Err(self.none("the source has no GTIDs")),
+            (At::Gtids(set), Some(name)) => (set, name),
+        };
+        history::is_same(set, name)?;
+        match (set.contains(name), &self.lacking) {
+            (true, None) => {
+                self.last.insert(origin_of(name), name.clone());
+                self.place((record.lsn, record.timestamp));
+            }
+            (true, Some(lacking)) => {
+                return Err(self.none(&format!(
+                    "the server has {name} (LSN {}) but lacks the earlier transaction {lacking}",
+                    record.lsn
+                )));
+            }
+            (false, None) => {
+                self.lacking = Some(name.to_string());
+                self.at_the_beginning(name, set);
+            }
+            (false, Some(_)) => {}
+        }
+        Ok(())
+    }
+
+    /// A position is in one place of the log, unless two sources used the same file names.
+    fn hit(&mut self, record: &Record) -> Result<(), Error> {
+        if let Some(found) = &self.found {
+            return Err(self.none(&format!(
+                "LSNs {} and {} both end at that position, because binlog file names repeat across \
+                 servers; use the backup's GTID set",
+                found.lsn, record.lsn
+            )));
+        }
+        self.place((record.lsn, record.timestamp));
+        Ok(())
+    }
+
+    fn place(&mut self, (lsn, timestamp): (Lsn, Timestamp)) {
+        self.found = Some(Position { lsn, timestamp, parked: self.parked.clone() });
+    }
+
+    /// A backup taken exactly where the log begins has none of its transactions. That nothing is
+    /// missing between the two shows in the log's first one: the set has the one before it.
+    fn at_the_beginning(&mut self, first: &Gtid, set: &GtidSet) {
+        if self.found.is_none() && before(first).is_some_and(|before| set.contains(&before)) {
+            self.found = self.beginning.take();
+        }
+    }
+
+    fn xa(&mut self, lsn: Lsn, transaction: &wal::Transaction) -> Result<(), Error> {
+        use TransactionClass as Class;
+        if !matches!(transaction.class, Class::XaPrepare | Class::XaCommit | Class::XaRollback) {
+            return Ok(());
+        }
+        let format = self.format.as_ref();
+        let format = format
+            .ok_or(Error::Malformed { what: "row events before any format description event" })?;
+        let limit = PacketLimit::new(usize::MAX / 2);
+        let xid = changes::changes(transaction, format, limit)?.xid.unwrap_or_default();
+        match transaction.class {
+            Class::XaPrepare => drop(self.parked.insert(xid, lsn)),
+            _ => drop(self.parked.remove(&xid)),
+        }
+        Ok(())
+    }
+
+    fn finish(self) -> Result<Position, Error> {
+        if let At::Gtids(set) = self.at {
+            // What is in the backup and not (committed) in the log would come twice.
+            if let Some(beyond) = self.last.values().map(after).find(|next| set.contains(next)) {
+                return Err(
+                    self.none(&format!("the server has {beyond}, which is not (yet) in the log"))
+                );
+            }
+        }
+        if let Some(found) = self.found {
+            return Ok(found);
+        }
+        let start = self.start.as_ref().map(|(position, _)| position);
+        Err(match self.at {
+            At::Gtids(_) if self.lacking.is_some() => self.too_old(),
+            At::Position(wanted) if start > Some(wanted) => self.too_old(),
+            At::Gtids(_) => self.none(
+                "none of these GTIDs is in the log, or they are not committed yet; if the backup \
+                 was taken at the position where the log starts, pass FILE:POS or wait for the \
+                 first transaction",
+            ),
+            At::Position(_) => self.none(
+                "no transaction in the log ends at that position, or it is not committed yet. A \
+                 backup of a replica records the replica's own binlog position, which is of no use",
+            ),
+        })
+    }
+}
+
+fn origin_of(gtid: &Gtid) -> String {
+    match gtid {
+        Gtid::Mysql { uuid, tag, .. } => format!("{uuid:02x?}:{tag}"),
+        Gtid::Mariadb { domain, .. } => domain.to_string(),
+    }
+}
+
+/// The name that the origin's transaction before it has; `None` before the first.
+fn before(gtid: &Gtid) -> Option<Gtid> {
+    let less = |number: u64| number.checked_sub(1).filter(|&number| number > 0);
+    Some(match gtid.clone() {
+        Gtid::Mysql { uuid, tag, number } => Gtid::Mysql { uuid, tag, number: less(number)? },
+        Gtid::Mariadb { domain, server, sequence } => {
+            Gtid::Mariadb { domain, server, sequence: less(sequence)? }
+        }
+    })
+}
+
+/// The name that the origin's next transaction has.
+fn after(gtid: &Gtid) -> Gtid {
+    match gtid.clone() {
+        Gtid::Mysql { uuid, tag, number } => Gtid::Mysql { uuid, tag, number: number + 1 },
+        Gtid::Mariadb { domain, server, sequence } => {
+            Gtid::Mariadb { domain, server, sequence: sequence + 1 }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;
