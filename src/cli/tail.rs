@@ -7,6 +7,7 @@
 //! process.
 
 mod script;
+mod snapshot;
 
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::process::ExitCode;
@@ -26,6 +27,7 @@ use crate::feed::Tables;
 use crate::http::{Answer, Client, Credentials};
 use crate::verify::TableName;
 use script::{Place, Script};
+use snapshot::Snapshot;
 
 /// An acknowledgement, and how long a feed may take to begin: its place may have to be sought.
 const WITHIN: Duration = Duration::from_secs(60);
@@ -52,8 +54,12 @@ pub struct Args {
     #[arg(long, value_name = "NAME", value_parser = consumer)]
     consumer: Option<ConsumerName>,
     /// Where a new consumer starts: after a token, at the oldest record, or at the next change.
-    #[arg(long, value_name = "TOKEN|earliest|latest", required_unless_present = "consumer")]
+    #[arg(long, value_name = "TOKEN|earliest|latest", required_unless_present_any = ["consumer", "snapshot"])]
     from: Option<String>,
+    /// Start with the existing rows, from a consistent snapshot. A consumer that has finished its
+    /// snapshot resumes instead.
+    #[arg(long, conflicts_with = "from")]
+    snapshot: bool,
     /// Only these tables: `db.table` or `db.*`, separated by commas. DDL statements are always
     /// included. Default: all.
     #[arg(long, value_name = "TABLES", value_parser = tables)]
@@ -157,6 +163,7 @@ pub fn run(mut args: Args) -> anyhow::Result<ExitCode> {
     let mut tail = Tail {
         client,
         script,
+        snapshot: Snapshot::None,
         new: false,
         printed: None,
         whole: None,
@@ -170,6 +177,9 @@ pub fn run(mut args: Args) -> anyhow::Result<ExitCode> {
         tail.owed = tail.args.from.clone().filter(|from| is_token(from));
         let mut out = io::stdout().lock();
         script.begin(&mut out)?;
+        if tail.args.snapshot {
+            script.require_new_target(&mut out)?;
+        }
         out.flush()?;
     }
     for attempt in 0_usize.. {
@@ -178,8 +188,14 @@ pub fn run(mut args: Args) -> anyhow::Result<ExitCode> {
             break;
         };
         match tail.follow(&agent)? {
-            End::Refused(why) => return Err(why.into()),
-            End::Lost(why) => tail.complain(&format!("{agent}: {why}; trying again")),
+            End::Refused(why) => {
+                tail.snapshot.interrupted(&why.text)?;
+                return Err(why.into());
+            }
+            End::Lost(why) => {
+                tail.snapshot.interrupted(&why)?;
+                tail.complain(&format!("{agent}: {why}; trying again"));
+            }
         }
         std::thread::sleep(PAUSE);
     }
@@ -224,6 +240,7 @@ struct Tail {
     args: Args,
     /// Of a feed in SQL.
     script: Option<Script>,
+    snapshot: Snapshot,
     /// The coordinator does not know the consumer yet.
     new: bool,
     /// The last line printed: LSN, index.
@@ -295,11 +312,15 @@ impl Tail {
         let from = self.whole.as_ref().or(self.args.from.as_ref());
         // A target's place is in the target: what the coordinator has noted may be behind it.
         let placed = self.script.is_some() && from.is_some_and(|from| is_token(from)) && !self.new;
+        // With --no-ack, the consumer may still be marked as within its snapshot.
+        let placed = placed || self.snapshot == Snapshot::Complete;
         if let Some(consumer) = self.args.consumer.as_ref().filter(|_| !placed) {
             add("consumer", consumer.as_str());
         }
         if let Some(from) = from {
             add("from", from);
+        } else if self.args.snapshot {
+            add("snapshot", "true");
         }
         if self.script.is_some() {
             add("format", "sql");
@@ -326,10 +347,11 @@ impl Tail {
         if !progress && place <= self.printed {
             return Ok(());
         }
+        let Some(first) = self.snapshot.take(head.op.as_deref(), line) else { return Ok(()) };
         match &mut self.script {
             Some(script) => script.write(line, out)?,
             None if progress => {}
-            None => out.write_all(line)?,
+            None => [&first, line].into_iter().try_for_each(|line| out.write_all(line))?,
         }
         if !progress {
             self.printed = place;

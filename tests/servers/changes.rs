@@ -7,6 +7,7 @@ mod model;
 mod random_columns;
 mod random_tables;
 mod script;
+mod snapshot;
 mod transactions;
 
 use tokio::process::Command;
@@ -82,7 +83,7 @@ async fn values_are_those_of_the_server(family: Family) -> Result<()> {
     compare::caught_up(&play).await?;
     let mut model = Model::default();
     for line in dumped(&play).await?.lines() {
-        let taken = model.take(serde_json::from_str(line)?);
+        let taken = model.take(feed::parse(line)?);
         taken.with_context(|| line.chars().take(2000).collect::<String>())?;
     }
     ensure!(model.created >= cases.len(), "{} CREATE TABLE", model.created);
@@ -92,6 +93,7 @@ async fn values_are_those_of_the_server(family: Family) -> Result<()> {
         let values = compared.with_context(|| format!("case {:?}", case.name))?;
         ensure!(values > 0, "case {:?}: nothing was compared", case.name);
     }
+    snapshot::has_rows_of(&model, &source, &[]).await?;
     random_tables::compare(&source, family).await?;
     play.end().await
 }

@@ -114,6 +114,13 @@ impl Script {
         Ok(())
     }
 
+    /// Stops the client if the target has a position already: a snapshot would insert its rows again.
+    pub fn require_new_target(&self, out: &mut impl Write) -> io::Result<()> {
+        self.place.iter().try_for_each(|Place { table, consumer }| {
+            writeln!(out, "UPDATE {table} SET passed_over=0-lsn WHERE consumer='{consumer}';")
+        })
+    }
+
     /// The statements of a line.
     pub fn write(&mut self, line: &[u8], out: &mut impl Write) -> io::Result<()> {
         let line: Line = serde_json::from_slice(line)?;

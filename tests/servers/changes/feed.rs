@@ -19,10 +19,10 @@ const MARK: &str = "CREATE DATABASE IF NOT EXISTS feed_mark";
 const FILLER: &str = "CREATE DATABASE IF NOT EXISTS `feed_mark`";
 
 /// Parses a line. Floating-point values are parsed again, because serde_json may miss their last bit.
-fn parse(text: &str) -> Result<Value> {
+pub fn parse(text: &str) -> Result<Value> {
     let mut line: Value = serde_json::from_str(text)?;
     let fields: HashMap<String, &RawValue> = serde_json::from_str(text)?;
-    for image in ["before", "after"] {
+    for image in ["before", "after"].into_iter().filter(|image| fields.contains_key(*image)) {
         let row: Option<HashMap<String, &RawValue>> = serde_json::from_str(fields[image].get())?;
         for (column, raw) in row.into_iter().flatten() {
             if line[image][&column].is_f64() {
@@ -48,8 +48,17 @@ impl Feed {
 
     /// Starts after a token.
     pub fn after(source: &Server, token: &str, flags: &[&str]) -> Result<Feed> {
+        Feed::start(source, source, &format!("--from={token}"), flags)
+    }
+
+    /// Starts with the rows of `server`.
+    pub fn with_snapshot(source: &Server, server: &Server, flags: &[&str]) -> Result<Feed> {
+        Feed::start(source, server, "--snapshot", flags)
+    }
+
+    fn start(source: &Server, server: &Server, start: &str, flags: &[&str]) -> Result<Feed> {
         let mut command = Command::new(PLIMSOLL);
-        command.args(["tail", "--agent", &source.agent.http, &format!("--from={token}")]);
+        command.args(["tail", "--agent", &server.agent.http, start]);
         command.args(flags).stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true);
         let mut child = command.spawn()?;
         let lines = BufReader::new(child.stdout.take().context("no output")?).lines();
@@ -69,7 +78,21 @@ impl Feed {
         bail!("the feed ended after {:?}: {}", all.last(), self.error().await?)
     }
 
-    async fn next(&mut self) -> Result<Option<Value>> {
+    /// The rest of the snapshot's lines.
+    pub async fn snapshot(&mut self) -> Result<Vec<Value>> {
+        let mut all = Vec::new();
+        while let Some(line) = self.next().await? {
+            let last = line["op"] == "snapshot_end";
+            ensure!(line["snapshot"] == true && line["last"] == last, "{line}");
+            all.push(line);
+            if last {
+                return Ok(all);
+            }
+        }
+        bail!("the feed ended within the snapshot: {}", self.error().await?)
+    }
+
+    pub async fn next(&mut self) -> Result<Option<Value>> {
         while let Some(line) = tokio::time::timeout(SOON, self.lines.next_line()).await?? {
             let line = parse(&line)?;
             if line["statement"] != FILLER {

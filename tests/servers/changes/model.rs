@@ -21,6 +21,7 @@ type Row = Map<String, Value>;
 #[derive(Debug, Default)]
 pub struct Model {
     tables: HashMap<String, Vec<Row>>,
+    keys: HashMap<String, Value>,
     pub created: usize,
     converts_charsets: bool,
 }
@@ -43,13 +44,18 @@ impl Model {
         }
         check_schema(&line)?;
         ensure!(line["metadata"].is_null(), "not all metadata");
+        if line["op"] == "snapshot_start" || line["op"] == "snapshot_end" {
+            return Ok(());
+        }
         if line["op"] == "ddl" {
             let statement = line["statement"].as_str().context("a statement")?;
             self.created += usize::from(statement.starts_with("CREATE TABLE"));
             return Ok(());
         }
         let name = |part: &str| line["table"][part].as_str().unwrap_or_default().to_owned();
-        let rows = self.tables.entry(format!("{}.{}", name("database"), name("name"))).or_default();
+        let table = format!("{}.{}", name("database"), name("name"));
+        self.keys.insert(table.clone(), line["key"].clone());
+        let rows = self.tables.entry(table).or_default();
         let image = |which: &str| line[which].as_object().cloned();
         let known = |rows: &[Row], before: &Row| rows.iter().position(|row| row == before);
         match (line["op"].as_str(), image("before"), image("after")) {
@@ -63,6 +69,35 @@ impl Model {
                 rows.remove(at);
             }
             other => bail!("{other:?}"),
+        }
+        Ok(())
+    }
+
+    /// Both have the same tables, with the same keys and exactly the same JSON values.
+    pub fn equals(&self, other: &Model) -> Result<()> {
+        ensure!(!self.tables.is_empty(), "no rows");
+        for name in self.tables.keys().chain(other.tables.keys()) {
+            let [ours, theirs] =
+                [self, other].map(|model| model.tables.get(name).map_or(&[][..], Vec::as_slice));
+            ensure!(ours.len() == theirs.len(), "{name}: {} rows, {}", ours.len(), theirs.len());
+            ensure!(
+                ours.is_empty() || self.keys[name] == other.keys[name],
+                "{name}: key {}",
+                self.keys[name]
+            );
+            for row in ours.iter().filter(|row| !theirs.contains(row)) {
+                let same = |one: &&Row| {
+                    one.iter().filter(|(name, value)| row.get(*name) == Some(value)).count()
+                };
+                let nearest = theirs.iter().max_by_key(same).context("no row")?;
+                let column = row
+                    .keys()
+                    .chain(nearest.keys())
+                    .find(|name| row.get(*name) != nearest.get(*name));
+                let [ours, theirs] =
+                    [row, nearest].map(|row| format!("{:?}", column.and_then(|it| row.get(it))));
+                ensure!(column.is_none(), "{name}.{column:?}: {ours:.300}, but {theirs:.300}");
+            }
         }
         Ok(())
     }

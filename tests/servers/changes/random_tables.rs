@@ -9,9 +9,10 @@ use mysql_async::prelude::Queryable;
 use super::feed::Feed;
 use super::model::Model;
 use super::random_columns::{Charset, Column, Kind, kinds, one_of};
+use super::snapshot;
 use crate::support::playground::Server;
 use crate::support::random::Choices;
-use crate::support::{Context, Family, Result, ensure, sql};
+use crate::support::{Context, Family, Result, ensure, http, sql};
 
 const TABLES: usize = 12;
 const ROWS: u64 = 6;
@@ -27,6 +28,7 @@ struct Table {
 pub async fn compare(source: &Server, family: Family) -> Result<()> {
     let choices = &mut Choices::new("random tables");
     let mut feed = Feed::open(source, &["--convert-charsets"]).await?;
+    let start = http::token(&source.agent.http).await?;
     let mut conn = sql::connect(source).await?;
     conn.query_drop("CREATE DATABASE random; USE random; SET sql_mode = ''").await?;
     let (kinds, charsets) =
@@ -48,6 +50,12 @@ pub async fn compare(source: &Server, family: Family) -> Result<()> {
         let values = model.compare(source, "random").await?;
         ensure!(values > TABLES * kinds.len() / 2, "only {values} values were compared");
     }
+    snapshot::has_rows_of(&model, source, &["--tables=random.*", "--convert-charsets"]).await?;
+    let (mut feed, mut model) = (Feed::after(source, &start, &[])?, Model::default());
+    for _step in 0..3 {
+        feed.read().await?.into_iter().try_for_each(|line| model.take(line))?;
+    }
+    snapshot::has_rows_of(&model, source, &["--tables=random.*"]).await?;
     Ok(conn.disconnect().await?)
 }
 

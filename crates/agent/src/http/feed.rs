@@ -15,14 +15,13 @@ use axum::extract::{Extension, Path, Query, State};
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
-use plimsoll_mysql_backend::feed::sql::Speaker;
-use plimsoll_mysql_backend::feed::{Feed, Language, Tables};
+use plimsoll_mysql_backend::feed::{Feed, Tables};
 use plimsoll_node::cluster::{ConsumerName, causes};
 use plimsoll_node::explain::Code;
 use plimsoll_node::http::Busy;
 use plimsoll_node::token::Token;
 use plimsoll_replication::archive;
-use plimsoll_replication::report::{self, Consumer, ConsumerAsk};
+use plimsoll_replication::report::{Consumer, ConsumerAsk};
 use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::json;
@@ -30,32 +29,14 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 use tokio_util::io::ReaderStream;
 use wal::{Find, Lsn};
 
-use super::feed_catalog::{catalog, definitions};
-use super::response::refuse;
+use super::feed_request::{Refused, Request, UNFINISHED, broken_off, no_answer};
+use super::feed_snapshot;
 use crate::parts::Parts;
-use crate::storage::archived::Archived;
 
 /// Between the feed and the socket.
 const BUFFER: usize = 64 << 10;
 /// A piece of that size that is not taken within so long ends the feed.
 const TAKEN_WITHIN: Duration = Duration::from_secs(30);
-
-/// Why not.
-struct Refused {
-    status: StatusCode,
-    code: Code,
-    text: String,
-}
-
-impl Refused {
-    fn new(status: StatusCode, code: Code, text: impl ToString) -> Refused {
-        Refused { status, code, text: text.to_string() }
-    }
-
-    fn into_response(self) -> Response {
-        refuse(self.status, self.code, self.text)
-    }
-}
 
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -74,6 +55,9 @@ pub(super) struct Asked {
     /// Report DML in statement format and continue, instead of ending there.
     #[serde(default)]
     report_statements: bool,
+    /// Start with the existing rows.
+    #[serde(default)]
+    snapshot: bool,
 }
 
 #[derive(Deserialize, Default, JsonSchema)]
@@ -106,47 +90,41 @@ async fn begin(
     asked: Result<Query<Asked>, QueryRejection>,
 ) -> Result<Feed, Refused> {
     let Query(asked) = asked.map_err(|error| bad(error.body_text()))?;
-    let Asked { consumer, from, tables, format, without_triggers, .. } = asked;
-    let language = match format {
-        Format::Json => Language::Json,
-        Format::Sql => Language::Sql(Speaker::new(catalog(parts), without_triggers)),
-    };
-    let tables: Option<Result<Tables, _>> = tables.as_deref().map(str::parse);
+    let Asked { consumer, from, without_triggers, convert_charsets, report_statements, .. } = asked;
+    let tables: Option<Result<Tables, _>> = asked.tables.as_deref().map(str::parse);
     let tables = tables.transpose().map_err(bad)?.unwrap_or_default();
-    let consumer = consumer.map(name).transpose()?;
-    let behind = match &consumer {
-        None => {
-            let from = from.ok_or_else(|| bad("pass from=TOKEN, earliest or latest"))?;
-            behind(parts, &from).await?
+    let sql = matches!(asked.format, Format::Sql);
+    let request = Request { tables, sql, without_triggers, convert_charsets, report_statements };
+    if asked.snapshot && from.is_some() {
+        return Err(bad("pass either snapshot=true or from"));
+    }
+    let Some(name) = consumer.map(name).transpose()? else {
+        if asked.snapshot {
+            return Box::pin(feed_snapshot::begin(parts, request, None)).await;
         }
-        Some(name) => place(parts, name, from.as_deref()).await?.acknowledged,
+        let from =
+            from.ok_or_else(|| bad("pass from=TOKEN, earliest or latest, or snapshot=true"))?;
+        return request.open(parts, behind(parts, &from).await?).await;
     };
-    let feeds =
-        parts.feeds.convert_charsets(asked.convert_charsets).definitions(definitions(parts));
-    let (log, feeds) = (parts.log.clone(), feeds.report_statements(asked.report_statements));
-    let archive = parts.archived.as_ref().and_then(Archived::proven);
-    let opening = tokio::task::spawn_blocking(move || {
-        feeds.open(log.reader().clone(), archive, log.visible(), behind, tables, language)
-    });
-    let opened = opening.await.map_err(|_| broken_off())?;
-    opened.map_err(|error| {
-        let status = match error.code() {
-            Code::LOG_GONE => StatusCode::GONE,
-            _ => StatusCode::SERVICE_UNAVAILABLE,
-        };
-        Refused::new(status, error.code(), causes(&error))
-    })
+    let known = parts.link.consumer(ConsumerAsk::Find { name: name.clone() }).await;
+    let known = known.map_err(no_answer)?.into_iter().next();
+    let token = known.as_ref().and_then(|known| known.token.as_deref());
+    // Only the target of a SQL feed knows what it has.
+    if asked.snapshot && (sql || token.is_none_or(|token| token == UNFINISHED)) {
+        return Box::pin(feed_snapshot::begin(parts, request, Some((name, known)))).await;
+    }
+    request.open(parts, place(parts, &name, known, from.as_deref()).await?.acknowledged).await
 }
 
 /// Where a consumer goes on; a new one is made where `from` says.
 async fn place(
     parts: &Parts,
     name: &ConsumerName,
+    known: Option<Consumer>,
     from: Option<&str>,
 ) -> Result<Consumer, Refused> {
     let ask = async |ask| parts.link.consumer(ask).await.map_err(no_answer);
-    let known = ask(ConsumerAsk::Find { name: name.clone() }).await?;
-    if let Some(known) = known.into_iter().next() {
+    if let Some(known) = known {
         return goes_on(parts, known).await;
     }
     let Some(from) = from else {
@@ -194,6 +172,14 @@ fn not_archived(error: archive::Error) -> Refused {
 /// that was acknowledged says whether that is so.
 async fn goes_on(parts: &Parts, known: Consumer) -> Result<Consumer, Refused> {
     let Some(text) = &known.token else { return Ok(known) };
+    if text == UNFINISHED {
+        let text = format!(
+            "consumer {} has not acknowledged the end of its snapshot: pass --snapshot \
+             (snapshot=true) for a new one",
+            known.name
+        );
+        return Err(Refused::new(StatusCode::CONFLICT, Code::FEED_SNAPSHOT, text));
+    }
     parts.token(text).map_err(|error| Refused::new(StatusCode::GONE, error.code(), error))?;
     Ok(known)
 }
@@ -311,20 +297,4 @@ fn name(text: String) -> Result<ConsumerName, Refused> {
 
 fn bad(why: impl ToString) -> Refused {
     Refused::new(StatusCode::BAD_REQUEST, Code::HTTP_REQUEST, why)
-}
-
-fn no_answer(error: report::Error) -> Refused {
-    let status = match error {
-        report::Error::Refused { .. } => StatusCode::CONFLICT,
-        _ => StatusCode::SERVICE_UNAVAILABLE,
-    };
-    Refused::new(status, error.code(), causes(&error))
-}
-
-fn broken_off() -> Refused {
-    Refused::new(
-        StatusCode::INTERNAL_SERVER_ERROR,
-        Code::DEFECT,
-        "the request was aborted by an internal error",
-    )
 }

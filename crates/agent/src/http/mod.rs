@@ -5,6 +5,8 @@ mod applier;
 mod eligibility;
 mod feed;
 mod feed_catalog;
+mod feed_request;
+mod feed_snapshot;
 mod metrics;
 mod native;
 pub(crate) mod openapi;

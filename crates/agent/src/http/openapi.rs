@@ -90,7 +90,8 @@ fn change_feed(api: &mut Api) {
     api.get("/v1/changes", "changes", "Stream the change feed")
         .query::<Asked>(&[
             ("consumer", "Resume at this consumer's offset. A new one is created at `from`."),
-            ("from", "A token, `earliest` or `latest`. Required except for a known consumer."),
+            ("from", "A token, `earliest` or `latest`. Required except with `snapshot` or a known consumer."),
+            ("snapshot", "Start with the existing rows, in place of `from`. A consumer that has acknowledged a token resumes instead."),
             ("tables", "Only these tables, such as `shop.orders,crm.*`."),
             ("format", "Default: `json`."),
             ("without_triggers", "With `format=sql`: leave out DDL for triggers and events."),
@@ -106,6 +107,7 @@ fn change_feed(api: &mut Api) {
         .errors(&[
             (404, "The consumer is new and `from` is missing."),
             COORDINATOR_REFUSED,
+            (409, "Or no snapshot is possible, or the consumer's snapshot is incomplete."),
             (410, "That position is no longer in the log."),
             LOG_FAILED,
             NO_COORDINATOR,

@@ -3,7 +3,7 @@
 //! `open` finds the LSN and reads the catalog. `copy` reads the rows, and checks in the log that no DDL or
 //! non-transactional write came between. `donor` sends both to a member that is being seeded.
 
-mod copy;
+pub(crate) mod copy;
 pub(crate) mod donor;
 pub(crate) mod open;
 mod position;

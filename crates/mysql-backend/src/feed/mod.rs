@@ -26,6 +26,8 @@ mod past;
 mod pieces;
 mod reading;
 mod select;
+#[doc(hidden)]
+pub mod snapshot;
 pub mod sql;
 mod xa;
 

@@ -43,10 +43,19 @@ impl FromStr for Tables {
 impl Tables {
     /// Names are compared letter by letter.
     pub fn wants(&self, table: &Table) -> bool {
-        let named = |(database, name): &(String, Option<String>)| {
-            *database == table.database && name.as_ref().is_none_or(|name| *name == table.name)
+        self.wants_name(&table.database, &table.name)
+    }
+
+    pub(super) fn wants_name(&self, database: &str, table: &str) -> bool {
+        let named = |(own, name): &(String, Option<String>)| {
+            own == database && name.as_ref().is_none_or(|name| name == table)
         };
         self.0.is_empty() || self.0.iter().any(named)
+    }
+
+    /// Whether any table of the database may be wanted.
+    pub(super) fn wants_database(&self, database: &str) -> bool {
+        self.0.is_empty() || self.0.iter().any(|(own, _)| own == database)
     }
 }
 

@@ -27,6 +27,8 @@ mod outline;
 mod row_hash;
 mod savepoint;
 #[doc(hidden)]
+pub mod selected;
+#[doc(hidden)]
 pub mod statement;
 mod statement_text;
 mod table;

@@ -73,7 +73,7 @@ pub struct Column {
     /// Its values are wanted as they are stored: see [`Table::verbatim`].
     pub(super) verbatim: bool,
     /// Legacy character sets such as sjis are converted too.
-    convert_charsets: bool,
+    pub(super) convert_charsets: bool,
 }
 
 impl Column {
@@ -85,7 +85,7 @@ impl Column {
     }
 
     /// A label of an ENUM or SET. One in the binary character set converts if it is UTF-8.
-    fn label(&self, bytes: &[u8]) -> Option<String> {
+    pub(super) fn label(&self, bytes: &[u8]) -> Option<String> {
         match self.convert_charsets && self.charset?.is_binary() {
             true => String::from_utf8(bytes.to_vec()).ok(),
             false => self.text(bytes),

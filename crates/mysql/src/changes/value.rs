@@ -78,11 +78,7 @@ impl Value {
             246 => Value::Text(number::decimal(kind, bytes)?),
             247 => enumerated(column, number::unsigned(bytes)?)?,
             248 => set(column, number::unsigned(bytes)?)?,
-            255 => {
-                let (srid, wkb) = bytes.split_at_checked(4)?;
-                let srid = u32::from_le_bytes(srid.try_into().ok()?);
-                Value::Geometry { srid, wkb: wkb.to_vec() }
-            }
+            255 => geometry(bytes)?,
             140 | 141 => text(column, compressed::expand(bytes)?),
             254 if column.charset.is_some_and(Charset::is_binary) => {
                 text(column, padded(kind.meta, bytes))
@@ -95,7 +91,7 @@ impl Value {
 
 /// Whose character set is not told is text where all its letters are printed ASCII, which is the same
 /// in nearly all of them, and bytes otherwise.
-fn text(column: &Column, bytes: Vec<u8>) -> Value {
+pub(super) fn text(column: &Column, bytes: Vec<u8>) -> Value {
     let charset = column.charset;
     let is_binary = charset.is_some_and(Charset::is_binary);
     let text = match charset {
@@ -127,7 +123,12 @@ fn bits(meta: u16, bytes: &[u8]) -> Option<String> {
     (width <= 64).then(|| format!("{value:0width$b}"))
 }
 
-fn vector(bytes: &[u8]) -> Option<Value> {
+pub(super) fn geometry(bytes: &[u8]) -> Option<Value> {
+    let (srid, wkb) = bytes.split_first_chunk()?;
+    Some(Value::Geometry { srid: u32::from_le_bytes(*srid), wkb: wkb.to_vec() })
+}
+
+pub(super) fn vector(bytes: &[u8]) -> Option<Value> {
     let (numbers, rest) = bytes.as_chunks::<4>();
     let numbers = numbers.iter().map(|&number| f32::from_le_bytes(number));
     rest.is_empty().then(|| Value::Vector(numbers.collect()))

@@ -1,0 +1,124 @@
+//! The columns and keys of tables as their table maps would list them.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+
+use plimsoll_mysql::changes::selected::{Declared, Forms, Selected};
+use plimsoll_mysql::server::{Row, Session, text};
+
+use crate::feed::sql::Catalog;
+use crate::snapshot::{Column, Error, SYSTEM_DATABASES, Table};
+
+type ByTable<T> = HashMap<(String, String), T>;
+
+/// The rows of a query that starts with a table's database and name.
+async fn by_table(session: &mut Session, sql: String) -> Result<ByTable<Vec<Row>>, Error> {
+    let mut tables: ByTable<Vec<Row>> = HashMap::new();
+    for row in session.rows(sql).await? {
+        tables.entry((text(&row, 0), text(&row, 1))).or_default().push(row);
+    }
+    Ok(tables)
+}
+
+/// Makes each table select what its [`Selected`] converts. Also returns the columns that SQL writes differently.
+pub(super) async fn select(
+    session: &mut Session,
+    tables: &mut [Table],
+    forms: Forms,
+) -> Result<(Vec<Selected>, Catalog), Error> {
+    let columns = format!(
+        "SELECT TABLE_SCHEMA,TABLE_NAME,COLUMN_NAME,LOWER(DATA_TYPE),COLUMN_TYPE,CHARACTER_SET_NAME,COLUMN_KEY,\
+         GENERATION_EXPRESSION FROM information_schema.COLUMNS WHERE TABLE_SCHEMA NOT IN {SYSTEM_DATABASES} \
+         ORDER BY ORDINAL_POSITION"
+    );
+    let keys = format!(
+        "SELECT TABLE_SCHEMA,TABLE_NAME,INDEX_NAME,COLUMN_NAME FROM information_schema.STATISTICS \
+         WHERE NON_UNIQUE=0 AND TABLE_SCHEMA NOT IN {SYSTEM_DATABASES} ORDER BY SEQ_IN_INDEX"
+    );
+    let (columns, keys) = (by_table(session, columns).await?, by_table(session, keys).await?);
+    let (mut selected, mut special) = (Vec::new(), ByTable::new());
+    for table in tables {
+        table.check_supported()?;
+        let (name, quoted) = ((table.database.clone(), table.name.clone()), table.quoted());
+        let refused = |why: &str| {
+            Error::Refused(format!("table {quoted} cannot be part of a snapshot: {why}"))
+        };
+        if table.versioned && forms.verbatim {
+            return Err(refused("SQL cannot write the history of a system-versioned table"));
+        }
+        let gone = || Error::Changed(format!("table {quoted} was dropped"));
+        let rows = columns.get(&name).ok_or_else(gone)?;
+        let declared = declared(table, rows);
+        let key = key(&declared, rows, keys.get(&name).map_or(&[], Vec::as_slice));
+        let reader =
+            Selected::new(name.clone(), &declared, key, forms).map_err(|why| refused(&why))?;
+        replace_columns(table, reader.expressions());
+        special.insert(name, rows.iter().filter_map(special_kind).collect::<Vec<_>>());
+        selected.push(reader);
+    }
+    let catalog: Catalog = Arc::new(move |table| {
+        special.get(&(table.database.clone(), table.name.clone())).cloned().unwrap_or_default()
+    });
+    Ok((selected, catalog))
+}
+
+/// With generated columns, which the binlog has too.
+fn declared(table: &Table, rows: &[Row]) -> Vec<Declared> {
+    let listed = rows.iter().map(|row| {
+        let [name, data_type, column_type, charset] = std::array::from_fn(|at| text(row, at + 2));
+        Declared {
+            name,
+            data_type,
+            column_type,
+            charset: Some(charset).filter(|name| !name.is_empty()),
+        }
+    });
+    let mut declared: Vec<Declared> = listed.collect();
+    // The undeclared period of a system-versioned table.
+    for Column { name, data_type, column_type, charset, .. } in table.columns.iter().cloned() {
+        if declared.iter().all(|column| column.name != name) {
+            declared.push(Declared { name, data_type, column_type, charset });
+        }
+    }
+    declared
+}
+
+/// The primary key, or the unique key that the server uses in its place, in the key's order.
+fn key(declared: &[Declared], columns: &[Row], unique: &[Row]) -> Vec<usize> {
+    let mut indexes: BTreeMap<_, Vec<usize>> = BTreeMap::new();
+    for row in unique {
+        let (index, column) = (text(row, 2), text(row, 3));
+        let position = declared.iter().position(|declared| declared.name == column);
+        indexes.entry((index != "PRIMARY", index)).or_default().extend(position);
+    }
+    let marked: Vec<usize> =
+        (0..columns.len()).filter(|&at| text(&columns[at], 6) == "PRI").collect();
+    let is_it = |parts: &Vec<usize>| {
+        parts.len() == marked.len() && parts.iter().all(|at| marked.contains(at))
+    };
+    let mut key = indexes.into_values().find(is_it).unwrap_or(marked);
+    if !key.is_empty() && declared.len() > columns.len() {
+        // The undeclared `row_end`.
+        key.push(declared.len() - 1);
+    }
+    key
+}
+
+/// The columns by which the reader finds its next range stay, after the others.
+fn replace_columns(table: &mut Table, expressions: &[String]) {
+    let unnamed = expressions.iter().map(|expression| Column {
+        name: String::new(),
+        data_type: String::new(),
+        column_type: String::new(),
+        charset: None,
+        expression: expression.clone(),
+    });
+    table.columns.retain(|column| table.key.iter().any(|part| part.name == column.name));
+    table.columns.splice(..0, unnamed);
+}
+
+/// As a row of [`crate::feed::sql::LIST`].
+fn special_kind(row: &Row) -> Option<(String, String)> {
+    let kind = if text(row, 7).is_empty() { text(row, 3) } else { "generated".to_owned() };
+    ["generated", "uuid", "inet4", "inet6"].contains(&kind.as_str()).then(|| (text(row, 2), kind))
+}
