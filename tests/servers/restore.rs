@@ -6,6 +6,7 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use mysql_async::prelude::Queryable;
+use plimsoll::explain::Code;
 use serde_json::Value;
 use tokio::process::Command;
 
@@ -245,7 +246,7 @@ async fn gaps_and_uncommitted_records_are_refused(
     };
     let lost: Vec<PathBuf> = storage.objects(".parcel")?.into_iter().filter(holds).collect();
     lost.iter().try_for_each(|object| fs::rename(object, object.with_extension("lost")))?;
-    restore.refuses(&["--archive", &url, "--until", "end"], "PLM").await?;
+    restore.refuses(&["--archive", &url, "--until", "end"], &Code::ARCHIVE_GAP.to_string()).await?;
     lost.iter().try_for_each(|object| fs::rename(object.with_extension("lost"), object))?;
 
     let (dir, note) = (&onto.server.agent.log, onto.server.agent.log.join("commit_point"));

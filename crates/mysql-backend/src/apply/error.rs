@@ -174,8 +174,9 @@ pub enum Error {
     /// An adoption of a replica that is applying.
     #[error(
         "this replica is already replicating, at LSN {lsn}, timestamp {timestamp}, and does not \
-         need `plimsoll adopt`. To change its position, stop its server, restore the backup, and \
-         run the command again"
+         need `plimsoll adopt`. If a dump was loaded under its old checkpoint, its data is wrong. \
+         To change its position, stop its agent, restore the backup, run `SET sql_log_bin=0; DELETE \
+         FROM plimsoll.checkpoint;` after a dump, start the agent, and run the command again"
     )]
     Follows {
         /// The last applied record.

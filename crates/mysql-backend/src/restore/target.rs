@@ -156,6 +156,15 @@ impl Target {
         if after_bound <= start && reader.first_lsn() > Some(after_bound) {
             return Err(too_new(format!("everything up to LSN {start}")));
         }
+        if let (Point::Time(time), Some(first)) = (&self.point, reader.first_lsn())
+            && let Some(oldest) = entries(reader, first)?.next().transpose()?
+            && oldest.lsn > start
+            && oldest.time.micros() > time.micros()
+        {
+            return Err(refused(format!(
+                "the target may be before the backup: the log's oldest transaction is at {oldest}"
+            )));
+        }
         for entry in entries(reader, after_bound.min(start.next()))? {
             let entry = entry?;
             if entry.lsn <= start {

@@ -111,6 +111,7 @@ fn replace_columns(table: &mut Table, expressions: &[String]) {
         data_type: String::new(),
         column_type: String::new(),
         charset: None,
+        auto_increment: false,
         expression: expression.clone(),
     });
     table.columns.retain(|column| table.key.iter().any(|part| part.name == column.name));
