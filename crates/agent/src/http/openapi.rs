@@ -25,6 +25,7 @@ use crate::eligibility::findings::Verified;
 use crate::native::request::{Ask as NativeAsk, Done as NativeDone, Place as NativePlace};
 use crate::rejoin::evidence::Evidence;
 use crate::rejoin::{held_tail, replay};
+use crate::seed::request::SeedOptions;
 use crate::state::Released;
 use crate::storage::retention::{Holder, Kind};
 
@@ -182,7 +183,7 @@ fn migration(api: &mut Api) {
         ]);
     api.post("/v1/seed", "seed", "Fill this member's server from a snapshot")
         .details("Used by `plimsoll member rebuild`. `seeding` in the status shows the progress.")
-        .body::<crate::SeedOptions>(true)
+        .body::<SeedOptions>(true)
         .json::<()>(200, "The request is stored.")
         .errors(&[(409, "This member is not a replica, or the donor is unsuitable."), LOG_FAILED]);
     api.post("/v1/seed/cancel", "cancelSeed", "Stop seeding this member's server")
