@@ -276,8 +276,7 @@ async fn scanning(play: &Playground) -> Result<()> {
 }
 
 async fn a_source_without_gtids_is_locked_briefly(family: Family) -> Result<()> {
-    let play =
-        Playground::start_pair(family, &["--observe", "--server-option", "gtid_mode=OFF"]).await?;
+    let play = Playground::start_pair(family, &["--server-option", "gtid_mode=OFF"]).await?;
     let ledger = Ledger::start(&play.source()?, 4).await?;
     ledger.during(rebuild(&play, "s2", &[])).await?;
     ledger.grows(20, SOON).await?;

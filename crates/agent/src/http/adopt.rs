@@ -20,7 +20,7 @@ use serde_json::json;
 use tokio::time::timeout;
 use wal::Lsn;
 
-use super::applier::restart;
+use super::applier::{outcome, restart};
 use super::response::refuse;
 use crate::eligibility::handle::Event;
 use crate::parts::Parts;
@@ -83,7 +83,10 @@ pub(super) async fn adopt(
         Ok((lsn, from_checkpoint)) => {
             match parts.shared.now().applier_stop {
                 Some(stop) => restart(&parts, &stop).await,
-                None => parts.adopted.notify_one(),
+                None => {
+                    parts.adopted.notify_one();
+                    outcome(&parts).await;
+                }
             }
             Json(json!({ "lsn": lsn, "from_checkpoint": from_checkpoint })).into_response()
         }

@@ -79,12 +79,17 @@ async fn skip_stopped(parts: &Parts, request: &SkipRequest) -> Result<ApplierSta
 
 /// Restarts the applier if it is still at `stop`, and waits for the outcome.
 pub(super) async fn restart(parts: &Parts, stop: &Arc<Stop>) {
-    let backlog_end = *parts.log.visible().borrow();
     parts.shared.change(|state| {
         if state.applier_stop.take_if(|now| Arc::ptr_eq(now, stop)).is_some() {
             parts.adopted.notify_one();
         }
     });
+    outcome(parts).await;
+}
+
+/// Waits a while for the applier to apply its backlog or to stop.
+pub(super) async fn outcome(parts: &Parts) {
+    let backlog_end = *parts.log.visible().borrow();
     let deadline = Instant::now() + OUTCOME_WAIT;
     while Instant::now() < deadline {
         let (state, applied) = (parts.shared.now(), parts.applied.now().map(|(lsn, _)| lsn));

@@ -18,9 +18,10 @@ const APART: Duration = Duration::from_millis(200);
 /// The statement was killed, or did not get its lock.
 const NOT_LOCKED: [u16; 2] = [1317, 1205];
 
-/// Statements that may have a table open.
+/// Statements that may have a table open. In protect mode, one of the agent's always waits for a user-level lock.
 const RUNNING: &str = "SELECT ID,TIME>0,CRC32(INFO) FROM information_schema.PROCESSLIST \
-                       WHERE INFO IS NOT NULL AND ID<>CONNECTION_ID() AND INFO<>'COMMIT'";
+                       WHERE INFO IS NOT NULL AND ID<>CONNECTION_ID() AND INFO<>'COMMIT' \
+                       AND INFO NOT LIKE 'DO GET_LOCK(_plimsoll.watch.%'";
 
 /// One attempt. Returns the snapshot's binlog position, or `None` if a running statement is in the way.
 ///
