@@ -9,7 +9,7 @@ use crate::coordinator::HistoryEvent;
 
 /// List failovers and operator actions, oldest first.
 ///
-/// The coordinator keeps the last 500 events. Times are in UTC.
+/// The coordinator keeps 500 events, and drops routine ones first. Times are in UTC.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// Show only the newest N events.

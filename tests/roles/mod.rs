@@ -4,3 +4,4 @@ pub mod authority;
 mod credentials;
 pub mod process;
 mod read_token;
+mod trusted_origins;

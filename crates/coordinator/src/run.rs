@@ -72,7 +72,7 @@ impl Coordinator {
         let identity = Identity::new(&config.cluster, PeerRole::Coordinator, "coordinator")?;
         let store = Configured::open(&config)?;
         let agents = Listener::bind(&config.listen, identity.clone()).await?;
-        let door = Door::new(&config.access)?;
+        let door = Door::with_origins(&config.access, &config.cluster)?;
         let http = BoundedListener::bind(&config.http, door.clone())
             .await
             .map_err(|source| wire::Error::Bind { address: config.http.clone(), source })

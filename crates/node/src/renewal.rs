@@ -82,7 +82,7 @@ impl Doors {
     fn renew(&self, config: &Config) -> Result<(), Error> {
         let keys = self.identity.prepare(&config.cluster)?;
         if let (Some(door), Some(access)) = (&self.http, &config.http) {
-            door.put(door.prepare(access)?);
+            door.put(door.prepare(access)?.with_origins(&config.cluster));
         }
         self.identity.put(keys);
         Ok(())

@@ -72,7 +72,8 @@ async fn run_router(
     let query = config.query.clone();
     // Both ports have the credentials of `[http]`.
     let access = options.http.as_ref().map(|(_, access)| access);
-    let door = access.or(query.as_ref().map(|query| &query.access)).map(Door::new).transpose()?;
+    let access = access.or(query.as_ref().map(|query| &query.access));
+    let door = access.map(|access| Door::with_origins(access, &config.cluster)).transpose()?;
     let doors = Doors { identity, http: door.clone() };
     let limit = config.connections;
     let probe = release_probe::run(config.clone(), fleet.clone());

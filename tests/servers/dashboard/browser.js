@@ -116,6 +116,38 @@ const steps = {
     await shows('#history', /was resumed.*was paused/);
   },
 
+  async openSwitchover() {
+    await button('Switch over…').click();
+    await shows('#confirm-body', /^s1 becomes read-only/);
+  },
+
+  async protectionWentOff() {
+    await shows('#failover', 'could leave acknowledged writes behind');
+    await button('Switch over').click();
+    await shows('#confirm-error', /Nothing was sent.*has changed/);
+    await button('Cancel').click();
+    await button('Switch over…').click();
+    await shows('#confirm-body', /^The cluster is not .*promoted at once.*may be missing/);
+    await button('Cancel').click();
+  },
+
+  // States that take long to bring about: the real status, with some fields replaced.
+  async editedStatus(markup) {
+    const status = await page.evaluate('fetch("v1/status").then((response) => response.json())');
+    await page.route('**/v1/status', (route) => route.fulfill({ json: status }));
+    Object.assign(status, { protection: 'unprotected', reasons: [{ code: 'PLM222', text: 'bypassed' }] });
+    await shows('#failover', 'If COMMITs bypass the quorum, no replica is promoted automatically');
+    const error = { code: 'PLM544', text: markup };
+    status.members[1].seeding = { phase: 'stopped', from: '', bytes: 0, bytes_total: 0, tables: 0, tables_total: 0, eta_seconds: null, error };
+    await shows('#topology .seeding', `PLM544: ${markup}`);
+    Object.assign(status, { healthy: false, alarms: [{ code: 'PLM760', text: 'the log lacks transactions' }] });
+    await shows('#failover', /^No replica is promoted automatically/);
+    await button('Switch over…').click();
+    await shows('#confirm-body', /not healthy.*promoted at once.*PLM760: the log lacks transactions/);
+    await button('Cancel').click();
+    await page.unrouteAll({ behavior: 'wait' });
+  },
+
   async switchover(to) {
     await shows('#failover .ranking', /writable in.*writable in/);
     await button('Switch over…').click();

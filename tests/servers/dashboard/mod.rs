@@ -68,6 +68,7 @@ fn it_follows_a_cluster_through_failures_on_mariadb() {
         browser.step("open", &[&at]).await?;
         browser.step("healthy", &["s1"]).await?;
         other_sites_cannot_act(&play, &mut browser).await?;
+        risks_are_shown(&play, &mut browser).await?;
 
         std::fs::write(play.dir().join("conf/token"), TOKEN)?;
         std::fs::write(play.dir().join("conf/read-token"), READ_TOKEN)?;
@@ -112,6 +113,16 @@ async fn other_sites_cannot_act(play: &Playground, browser: &mut Browser) -> Res
     let path = "/v1/changes?consumer=reader&from=latest";
     ensure!(http::client().get(format!("http://{agent}{path}")).call()?.status() == 200);
     browser.step("shows", &["#consumers", "reader"]).await
+}
+
+async fn risks_are_shown(play: &Playground, browser: &mut Browser) -> Result<()> {
+    browser.step("editedStatus", &[MARKUP]).await?;
+    browser.step("healthy", &["s1"]).await?;
+    browser.step("openSwitchover", &[]).await?;
+    operator::order(play, &["protect", "off"]).await?;
+    browser.step("protectionWentOff", &[]).await?;
+    operator::order(play, &["protect", "on"]).await?;
+    browser.step("healthy", &["s1"]).await
 }
 
 /// A duplicate key stops the last replica, and the server's error quotes the key.

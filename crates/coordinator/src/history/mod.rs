@@ -20,6 +20,8 @@ pub(crate) use self::recorder::{Current, record};
 const EVENTS_MAX: usize = 500;
 /// Bytes of an event's text.
 const TEXT_MAX: usize = 400;
+/// Kinds of events that a full history drops first.
+const ROUTINE: [&str; 2] = ["consumer", "coordinator"];
 
 /// A failover, an operator's action or a change of the leading coordinator.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -58,10 +60,13 @@ impl History {
     }
 
     fn push(&mut self, event: HistoryEvent) {
-        // A coordinator that keeps restarting must not push the failovers out.
+        // A coordinator that keeps restarting is listed once.
         self.events.pop_back_if(|last| last.kind == "coordinator" && last.text == event.text);
+        while self.events.len() >= EVENTS_MAX {
+            let routine = self.events.iter().position(|old| ROUTINE.contains(&old.kind.as_str()));
+            self.events.remove(routine.unwrap_or(0));
+        }
         self.events.push_back(event);
-        self.events.drain(..self.events.len().saturating_sub(EVENTS_MAX));
     }
 
     /// Records the changes up to `now`; returns whether there were any. `cause`: see `Board::cause`.

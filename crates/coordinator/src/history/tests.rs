@@ -79,3 +79,15 @@ fn the_history_is_bounded() {
     assert_eq!(kinds, ["member", "coordinator"]);
     assert!(serde_json::to_vec(&history).unwrap().len() < 256 << 10);
 }
+
+#[test]
+fn routine_events_do_not_push_out_a_failover() {
+    let mut history = History::default();
+    history.push(HistoryEvent::new(Time::now(), "failover", String::new()));
+    for number in 0..2 * EVENTS_MAX {
+        history.push(HistoryEvent::new(Time::now(), ROUTINE[number % 2], number.to_string()));
+    }
+    assert_eq!(history.events.len(), EVENTS_MAX);
+    assert_eq!(history.events[0].kind, "failover");
+    assert_eq!(history.events[1].text, (EVENTS_MAX + 1).to_string());
+}

@@ -98,7 +98,8 @@ impl ClusterConfig {
     pub(crate) fn handshake_secrets(&self) -> Vec<Secret> {
         let mut all = self.secrets.clone();
         for cleaned in self.secrets.iter().map(Secret::cleaned) {
-            if check_length(&cleaned).is_ok() && !all.contains(&cleaned) {
+            let known = all.iter().any(|secret| secret.reveal() == cleaned.reveal());
+            if check_length(&cleaned).is_ok() && !known {
                 all.push(cleaned);
             }
         }
@@ -208,7 +209,10 @@ fn parse_raw(text: &str, path: &Path) -> Result<RawConfig, Error> {
 }
 
 fn validate(raw: RawConfig, path: &Path, files: &Files) -> Result<(Config, RouterOptions), Fault> {
-    let cluster = validate_cluster(raw.cluster, files)?;
+    let mut cluster = validate_cluster(raw.cluster, files)?;
+    if let (Some(first), Some(http)) = (cluster.secrets.first_mut(), &raw.http) {
+        first.trusted_origins = http.trusted_origins.clone().into();
+    }
     let http = raw.http.map(|raw| http::validate(raw, files)).transpose()?;
     let agent = raw
         .agent

@@ -19,6 +19,7 @@ mod error;
 mod etcd;
 mod http;
 mod load;
+mod origin;
 mod query;
 mod raw;
 mod reference;
@@ -44,6 +45,7 @@ pub use etcd::EtcdConfig;
 pub use http::{HttpAccess, HttpTls};
 #[doc(hidden)]
 pub use load::partial::{Addresses, AgentPart, ConfigFile, Listeners};
+pub(crate) use origin::Origin;
 pub use query::QueryConfig;
 pub use raw::schema;
 #[doc(hidden)]

@@ -84,6 +84,10 @@ pub(super) struct RawHttp {
     /// users. Default: false.
     #[serde(default)]
     pub open: bool,
+    /// Origins, such as `https://app.example.com`, whose pages may use the API without a bearer token. List
+    /// the address at which browsers reach a reverse proxy. Other credentials are still required.
+    #[serde(default)]
+    pub trusted_origins: Vec<super::Origin>,
     /// HTTP address (`host:port`) of each coordinator, for the subcommands. If unset, they use
     /// `coordinator.http`, or ask at `agent.coordinators` or `router.coordinators`, which needs the cluster
     /// secret.

@@ -4,6 +4,7 @@ use std::fmt;
 use std::io;
 use std::path::Path;
 
+use super::Origin;
 use super::server::LocalSocket;
 use crate::text_file::{self, BOM};
 
@@ -17,12 +18,19 @@ pub struct Secret {
     /// On the first HTTP token: the read-only tokens. They are here for the same reason, and not in
     /// [`super::HttpAccess::tokens`], where a program would take them for full tokens.
     pub(super) read_tokens: Box<[Secret]>,
+    /// On the first cluster secret: `[http] trusted_origins`. An open port has no token to carry them.
+    pub(super) trusted_origins: Box<[Origin]>,
 }
 
 impl Secret {
     /// Wraps the text.
     pub fn new(text: impl Into<String>) -> Secret {
-        Secret { text: text.into(), socket: None, read_tokens: Box::default() }
+        Secret {
+            text: text.into(),
+            socket: None,
+            read_tokens: Box::default(),
+            trusted_origins: Box::default(),
+        }
     }
 
     /// The text itself, for the one place that needs it.

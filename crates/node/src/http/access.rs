@@ -17,7 +17,7 @@ use serde::Serialize;
 use super::Error;
 use super::cross_site::Proof;
 use crate::certificate::{self, Expiry};
-use crate::config::{HttpAccess, HttpTls, Secret};
+use crate::config::{ClusterConfig, HttpAccess, HttpTls, Origin, Secret};
 
 /// What the request's credentials allow.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, JsonSchema)]
@@ -38,6 +38,7 @@ pub struct Door(Arc<RwLock<Arc<Keys>>>);
 pub struct Keys {
     tokens: Option<Tokens>,
     read_tokens: Tokens,
+    origins: Arc<[Origin]>,
     tls: Option<Arc<ServerConfig>>,
     expiries: Vec<Expiry>,
 }
@@ -49,6 +50,12 @@ impl Door {
     /// A file that cannot be used is named; so are certificate and key that do not fit.
     pub fn new(access: &HttpAccess) -> Result<Door, Error> {
         Ok(Door(Arc::new(RwLock::new(Arc::new(Keys::load(access)?)))))
+    }
+
+    /// As [`Door::new`], with the `trusted_origins` of the file that `cluster` was read from.
+    #[doc(hidden)]
+    pub fn with_origins(access: &HttpAccess, cluster: &ClusterConfig) -> Result<Door, Error> {
+        Ok(Door(Arc::new(RwLock::new(Arc::new(Keys::load(access)?.with_origins(cluster))))))
     }
 
     /// Reads new tokens and certificates, for [`Door::put`].
@@ -75,6 +82,10 @@ impl Door {
         self.keys().tls.clone()
     }
 
+    pub(super) fn trusted_origins(&self) -> Arc<[Origin]> {
+        self.keys().origins.clone()
+    }
+
     /// What a request with these headers may do; `None`: nothing. The TLS handshake has already checked
     /// the client's certificate.
     pub(super) fn admits(&self, headers: &HeaderMap) -> Option<(Access, Proof)> {
@@ -97,18 +108,29 @@ impl Door {
 }
 
 impl Keys {
+    pub(crate) fn with_origins(self, cluster: &ClusterConfig) -> Keys {
+        Keys { origins: cluster.trusted_origins().into(), ..self }
+    }
+
     fn load(access: &HttpAccess) -> Result<Keys, Error> {
         let tokens =
             (!access.tokens.is_empty()).then(|| Tokens::new(&access.tokens)).transpose()?;
         let read_tokens = Tokens::new(access.read_tokens())?;
+        let origins = Arc::default();
         let Some(tls) = &access.tls else {
-            return Ok(Keys { tokens, read_tokens, tls: None, expiries: Vec::new() });
+            return Ok(Keys { tokens, read_tokens, origins, tls: None, expiries: Vec::new() });
         };
         let mut expiries = vec![certificate::expiry("http.tls.cert", &tls.cert)?];
         if let Some(ca) = &tls.client_ca {
             expiries.push(certificate::expiry("http.tls.client_ca", ca)?);
         }
-        Ok(Keys { tokens, read_tokens, tls: Some(Arc::new(server_config(tls)?)), expiries })
+        Ok(Keys {
+            tokens,
+            read_tokens,
+            origins,
+            tls: Some(Arc::new(server_config(tls)?)),
+            expiries,
+        })
     }
 }
 

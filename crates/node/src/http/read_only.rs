@@ -35,6 +35,9 @@ const QUOTING: [Code; 6] = [
 /// In any message, this precedes the server's error number and its own words, such as `Duplicate entry '…'`.
 const SERVER_ERROR: &str = "the server returned error ";
 
+/// In a message about seeding, this precedes the table's name and the server's warning about a value.
+const LOAD_ERROR: &str = "cannot load table ";
+
 const HIDDEN: &str = "(details need the full token)";
 
 /// The status of the largest cluster is far smaller.
@@ -68,6 +71,9 @@ fn redact(json: &mut Value) {
                 let number: String = after.chars().take_while(char::is_ascii_digit).collect();
                 *text = format!("{before}{SERVER_ERROR}{number} {HIDDEN}");
             }
+            if let Some((before, _)) = text.split_once(LOAD_ERROR) {
+                *text = format!("{before}cannot load a table {HIDDEN}");
+            }
         }
         Value::Array(items) => items.iter_mut().for_each(redact),
         Value::Object(fields) => {
@@ -95,6 +101,7 @@ mod tests {
     fn values_are_removed_and_other_messages_stay() {
         let mut status = json!({"members": [{
             "state": "the server returned error 1366 (22007): Incorrect value: 'secret'",
+            "seeding": {"error": {"text": "cannot load table `d`.`t`: Duplicate entry 'secret'"}},
             "alarms": [
                 {"code": Code::FORMER_AHEAD, "text": "s2: \"INSERT secret\" is not a row change"},
                 {"code": Code::MEMBER_AWAY, "text": "s3: its agent is disconnected"},

@@ -149,7 +149,8 @@ fn authorize(door: &Door, request: &Request) -> Result<Access, Coded> {
         return Err(Coded::new(Code::HTTP_CREDENTIAL, text));
     };
     let only_reads = read_only::allows(request.method(), path);
-    if let Some(reason) = cross_site::refusal(request.headers(), proof, only_reads) {
+    let trusted = door.trusted_origins();
+    if let Some(reason) = cross_site::refusal(request.headers(), proof, only_reads, &trusted) {
         return Err(Coded::new(Code::CROSS_SITE, reason));
     }
     if access == Access::ReadOnly && !only_reads {

@@ -1,12 +1,16 @@
 // Switchover, pause and resume, each after a confirmation.
 
-/** @import {ApiError, Candidate, Snapshot} from './api.js' */
+/** @import {ApiError, Candidate, Snapshot, Status} from './api.js' */
 /** @import {Child} from './dom.js' */
-import { post } from './api.js';
+import { get, post } from './api.js';
 import { byId, html, message, update } from './dom.js';
-import { merits } from './failover.js';
+import { isProtected, merits, veto } from './failover.js';
 
-/** @typedef {{title: string, body: Child[], button: string, path: (form: FormData) => string}} Action */
+/**
+ * `stillHolds`: whether the dialog's text is still true for a later status.
+ * @typedef {{title: string, body: Child[], button: string, path: (form: FormData) => string,
+ *   stillHolds?: (now: Status) => boolean}} Action
+ */
 
 const button = (/** @type {string} */ id) => /** @type {HTMLButtonElement} */ (byId(id));
 const dialog = /** @type {HTMLDialogElement} */ (byId('confirm'));
@@ -16,6 +20,28 @@ const form = /** @type {HTMLFormElement} */ (byId('confirm-form'));
 let current = null;
 /** The action in the dialog, and the source when it was opened. @type {{action: Action, source: string} | null} */
 let pending = null;
+
+/**
+ * The coordinator does not ask a failed source to hand over: it promotes the replica at once.
+ * @type {(status: Status) => Child[]}
+ */
+function switchoverEffect(status) {
+  const { source, healthy } = status;
+  const handover = 'becomes read-only, finishes its transactions and becomes a replica. Writes pause until the new source is ready.';
+  if (healthy && isProtected(status)) return [html('p', {}, `${source} ${handover}`)];
+  const alarm = veto(status);
+  return [
+    html('p', { class: 'error' },
+      html('strong', {}, `The cluster is not ${healthy ? 'protected' : 'healthy'}. `),
+      `If ${source} has failed, the replica is promoted at once, without a handover. `,
+      `Writes that ${source} acknowledged without the quorum may be missing on the new source.`),
+    alarm && html('p', { class: 'error' }, ...message(`${alarm.code}: ${alarm.text}`)),
+    html('p', {}, `If ${source} still works, it ${handover}`),
+  ];
+}
+
+/** @param {Status} status */
+const condition = (status) => [status.healthy, isProtected(status), veto(status) !== undefined].join();
 
 /** @type {(snapshot: Snapshot) => Action} */
 function switchover({ status, candidates }) {
@@ -27,13 +53,12 @@ function switchover({ status, candidates }) {
       html('b', {}, candidate.member),
       html('span', { class: 'muted' }, merits(candidate)));
   };
-  const effect = `${status.source} becomes read-only, finishes its transactions and becomes a replica. ` +
-    'Writes pause until the new source is ready.';
   return {
     title: `Switch over from ${status.source}?`,
-    body: [html('p', {}, effect), html('fieldset', {}, html('legend', {}, 'New source'), ...candidates.map(choice))],
+    body: [...switchoverEffect(status), html('fieldset', {}, html('legend', {}, 'New source'), ...candidates.map(choice))],
     button: 'Switch over',
     path: (data) => `v1/switchover?to=${encodeURIComponent(String(data.get('to')))}`,
+    stillHolds: (now) => condition(now) === condition(status),
   };
 }
 
@@ -66,10 +91,19 @@ function confirmFirst(prepare) {
 
 /** @returns {Promise<string | null>} what went wrong */
 async function carryOut() {
-  if (!current || !pending) return 'Nothing was sent: the state of the cluster is unknown.';
-  if (current.status.source !== pending.source) return `Nothing was sent: the source is now ${current.status.source}.`;
+  const unknown = 'Nothing was sent: the state of the cluster is unknown.';
+  if (!current || !pending) return unknown;
+  const { action, source } = pending;
+  const path = action.path(new FormData(form));
+  /** The last poll may be seconds old. @type {Status | null} */
+  const now = await get('v1/status').catch(() => null);
+  if (!now) return unknown;
+  if (now.source !== source) return `Nothing was sent: the source is now ${now.source}.`;
+  if (action.stillHolds?.(now) === false) {
+    return 'Nothing was sent: the health or protection of the cluster has changed. Cancel, and review its state.';
+  }
   try {
-    await post(pending.action.path(new FormData(form)));
+    await post(path);
     return null;
   } catch (caught) {
     const { status, code, message: text } = /** @type {ApiError} */ (caught);

@@ -3,7 +3,7 @@
 /** @typedef {{code: string, text: string}} Coded */
 /**
  * @typedef {{phase: string, from: string | null, bytes: number, bytes_total: number, tables: number,
- *   tables_total: number, eta_seconds: number | null}} Seeding
+ *   tables_total: number, eta_seconds: number | null, error?: Coded | null}} Seeding
  */
 /**
  * @typedef {{name: string, role: string, standing: string, live: boolean, serving: boolean, state: string,

@@ -1,8 +1,19 @@
 // Who would be promoted, and why.
 
-/** @import {Candidate, Snapshot} from './api.js' */
+/** @import {Candidate, Snapshot, Status} from './api.js' */
 import { html, message, note } from './dom.js';
 import { duration, plural } from './format.js';
+
+const SOURCE_MAY_COMMIT = 'PLM760';
+
+/**
+ * The alarm that says why a failed source is not replaced automatically.
+ * @param {Status} status
+ */
+export const veto = (status) => status.alarms.find(({ code }) => code === SOURCE_MAY_COMMIT);
+
+/** @param {Status} status */
+export const isProtected = (status) => status.mode !== 'observe' && status.protection === 'protected' && !veto(status);
 
 /** @param {Candidate} candidate */
 export function merits({ why_not, backlog, seconds, doubt, falls, commit_us }) {
@@ -17,13 +28,18 @@ export function merits({ why_not, backlog, seconds, doubt, falls, commit_us }) {
 /** @type {(snapshot: Snapshot, best: Candidate | undefined) => string} */
 function outcome({ status, quorum }, best) {
   if (!best) return 'No replica could be promoted.';
+  const risk = `A switchover would promote ${best.member}, and could leave acknowledged writes behind.`;
+  if (veto(status)) return `No replica is promoted automatically (${SOURCE_MAY_COMMIT}). ${risk}`;
+  if (status.automatic_failover && !isProtected(status)) {
+    return `Protection is not confirmed. If COMMITs bypass the quorum, no replica is promoted automatically (${SOURCE_MAY_COMMIT}). ${risk}`;
+  }
   const loss = quorum?.losses.find(({ lost }) => lost.split(' ')[0] === status.source);
   if (loss?.writes === 'wait') return `No quorum would remain: writes would wait for ${loss.waits_for}.`;
   const down = status.members.filter(({ name, standing, live }) => name !== status.source && standing === 'counts' && !live);
   if (down.length > 0) return `${best.member} is first in line, but only if a quorum remains without ${down.map(({ name }) => name).join(', ')}.`;
   if (status.automatic_failover) return `${best.member} is first in line for automatic promotion.`;
   const why = status.mode === 'observe' ? 'off in observe mode' : status.paused ? 'paused' : 'manual';
-  return `Failover is ${why}. A switchover would promote ${best.member}.`;
+  return `Failover is ${why}. ${isProtected(status) ? `A switchover would promote ${best.member}.` : risk}`;
 }
 
 /** @param {Snapshot} snapshot */

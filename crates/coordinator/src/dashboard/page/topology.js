@@ -1,7 +1,7 @@
 // The source, and the members that it ships its log to.
 
 /** @import {Member, Seeding, Status} from './api.js' */
-import { html, state } from './dom.js';
+import { html, message, state } from './dom.js';
 import { bytes, count, duration } from './format.js';
 import { health, knowsLag } from './members.js';
 
@@ -13,7 +13,8 @@ function seedingView(name, seeding) {
   const tables = `${count(seeding.tables)} of ${count(seeding.tables_total)} tables`;
   return html('div', { class: 'seeding' },
     html('progress', { max: Math.max(seeding.bytes_total, 1), value: seeding.bytes, 'aria-label': `Seeding of ${name}` }),
-    `${seeding.phase}${from}: ${amount}, ${tables}${left}`);
+    `${seeding.phase}${from}: ${amount}, ${tables}${left}`,
+    seeding.error && html('p', { class: 'error' }, ...message(`${seeding.error.code}: ${seeding.error.text}`)));
 }
 
 /** @type {(member: Member, status: Status, stale: boolean) => Element} */

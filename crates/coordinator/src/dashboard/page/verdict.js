@@ -3,6 +3,7 @@
 /** @import {ApiError, Coded, Snapshot, Status} from './api.js' */
 /** @import {Level} from './dom.js' */
 import { html, icon, message } from './dom.js';
+import { isProtected } from './failover.js';
 import { NONE, count, plural } from './format.js';
 
 /** @typedef {{level: Level, title: string, detail: string, advice?: string, problem?: Coded, leader?: string}} Verdict */
@@ -100,8 +101,9 @@ export function verdictView({ level, title, detail, advice, leader }) {
 }
 
 /** @param {Status} status */
-function failoverMode({ automatic_failover, mode, paused }) {
-  if (automatic_failover) return 'Automatic';
+function failoverMode(status) {
+  const { automatic_failover, mode, paused } = status;
+  if (automatic_failover) return isProtected(status) ? 'Automatic' : 'Not assured';
   if (mode === 'observe') return 'Off';
   return paused ? 'Paused' : 'Manual';
 }
