@@ -170,7 +170,9 @@ async fn copying(play: &Playground, attempts_before: usize) -> Result<usize> {
 }
 
 async fn an_interrupted_copy_starts_over_and_never_serves(family: Family) -> Result<()> {
-    let play = Playground::start_with_witness(family, &[]).await?;
+    let short_logs =
+        ["--agent-option", "segment = \"64KiB\"", "--agent-option", "keep_bytes = \"256KiB\""];
+    let play = Playground::start_with_witness(family, &short_logs).await?;
     let (s1, s2) = (play.server("s1")?, play.server("s2")?);
     let fill = "INSERT INTO d.keyless SELECT n, filler FROM d.keyless";
     let mut setup = vec![
@@ -192,6 +194,7 @@ async fn an_interrupted_copy_starts_over_and_never_serves(family: Family) -> Res
 
     rebuild(&play, "s2", &SLOW).await?;
     let mut attempts = copying(&play, 0).await?;
+    logs_are_kept(&play).await?;
     order(&play, &["accept", "--replica", "s2"]).await?;
     ensure!(
         order(&play, &["switchover", "--to", "s2"]).await.is_err(),
@@ -265,6 +268,30 @@ async fn an_interrupted_copy_starts_over_and_never_serves(family: Family) -> Res
     operator::alarm(&play, "PLM541", "d, ledger").await?;
     book.check(&s2).await?;
     play.end().await
+}
+
+/// While `s2` is seeded, its own log and the source's outgrow their limit.
+async fn logs_are_kept(play: &Playground) -> Result<()> {
+    let s1 = play.server("s1")?;
+    let insert =
+        format!("INSERT INTO d.bulk VALUES (CONCAT({}))", ["RANDOM_BYTES(1024)"; 50].join(","));
+    sql::run(
+        &s1,
+        &[&["CREATE TABLE d.bulk (v BLOB)"], &[&*insert; 10][..], &["DROP TABLE d.bulk"]].concat(),
+    )
+    .await?;
+    for server in [s1, play.server("s2")?] {
+        wait::until("s2 holds the log", SOON, async || {
+            let log = super::retention::log(&server).await?;
+            ensure!(
+                log["held_by"][0]["name"] == "s2" && log["held_bytes"].as_u64() > Some(0),
+                "{log}"
+            );
+            Ok(())
+        })
+        .await?;
+    }
+    Ok(())
 }
 
 /// Waits until the source's agent is in the middle of reading `d.keyless`.
