@@ -216,6 +216,13 @@ async fn an_interrupted_copy_starts_over_and_never_serves(family: Family) -> Res
     order(&play, &["member", "rebuild", "s2", "--cancel"]).await?;
     operator::alarm(&play, "PLM508", "incomplete copy").await?;
 
+    finish_despite_locks(&play, ledger).await?;
+    play.end().await
+}
+
+/// `s2` is half seeded.
+async fn finish_despite_locks(play: &Playground, ledger: Ledger) -> Result<()> {
+    let (s1, s2) = (play.server("s1")?, play.server("s2")?);
     // A table that is written all the time is refused by name.
     sql::run(&s1, &["CREATE TABLE d.hot (n INT, filler TEXT) ENGINE=MyISAM"]).await?;
     sql::run(&s1, &["INSERT INTO d.hot SELECT n, filler FROM d.keyless LIMIT 300"]).await?;
@@ -226,7 +233,7 @@ async fn an_interrupted_copy_starts_over_and_never_serves(family: Family) -> Res
         }
     };
     let refused = tokio::select! {
-        done = rebuild(&play, "s2", &["--max-rate", "100K"]) => done.err().context("it was copied")?.to_string(),
+        done = rebuild(play, "s2", &["--max-rate", "100K"]) => done.err().context("it was copied")?.to_string(),
         () = writing => "the writer has failed".to_owned(),
     };
     ensure!(
@@ -236,8 +243,8 @@ async fn an_interrupted_copy_starts_over_and_never_serves(family: Family) -> Res
 
     // The scan is interrupted and goes on where it was. DDL on a table that is already copied does no harm.
     let before = play.words("s2-agent").matches("replacing the server's data").count();
-    rebuild(&play, "s2", &["--max-rate", "3M", "--parallel", "1", "--no-wait"]).await?;
-    seeding(&play, "all but one table", |now| now["bytes"].as_u64() > Some(1 << 20))
+    rebuild(play, "s2", &["--max-rate", "3M", "--parallel", "1", "--no-wait"]).await?;
+    seeding(play, "all but one table", |now| now["bytes"].as_u64() > Some(1 << 20))
         .await
         .map(drop)?;
     sql::run(
@@ -250,12 +257,12 @@ async fn an_interrupted_copy_starts_over_and_never_serves(family: Family) -> Res
         ],
     )
     .await?;
-    operator::promotable(&play, "s2").await?;
+    operator::promotable(play, "s2").await?;
     let attempts = play.words("s2-agent").matches("replacing the server's data").count();
     ensure!(attempts == before + 1, "it started over");
     let book = ledger.stop().await?;
-    compare::caught_up(&play).await?;
-    verify::equal(&play).await?;
+    compare::caught_up(play).await?;
+    verify::equal(play).await?;
     book.check(&s2).await?;
     ensure!(
         sql::number(&s2, "SELECT COUNT(*) FROM mysql.user WHERE User='stale'").await? == 0,
@@ -264,10 +271,10 @@ async fn an_interrupted_copy_starts_over_and_never_serves(family: Family) -> Res
 
     // A request without confirmation leaves a server with data alone.
     sql::run(&s2, &["SET sql_log_bin=0", "DELETE FROM plimsoll.checkpoint"]).await?;
-    restart_with_seed_request(&play, "s2").await?;
-    operator::alarm(&play, "PLM541", "d, ledger").await?;
+    restart_with_seed_request(play, "s2").await?;
+    operator::alarm(play, "PLM541", "d, ledger").await?;
     book.check(&s2).await?;
-    play.end().await
+    Ok(())
 }
 
 /// While `s2` is seeded, its own log and the source's outgrow their limit.

@@ -55,16 +55,16 @@ fn obstacle(parts: &Parts, options: &SeedOptions) -> Option<String> {
         return Some("the coordinator has not answered yet".to_owned());
     };
     let is_donor = |name| name != me && view.member(name).is_some_and(|member| member.has_server);
-    let servers = view.members.iter().filter(|member| member.has_server).count();
     Some(match &options.from {
         _ if parts.config.server.is_none() => format!("{me} is a witness: it has no server"),
         _ if view.source == *me => {
             format!("{me} is the source: switch over to another server first")
         }
         Some(from) if !is_donor(from) => format!("{from} is not another member with a server"),
-        _ if view.ack == AckWhen::Applied && servers < 3 && serving => {
+        _ if view.ack == AckWhen::Applied && serving => {
             format!(
-                "COMMITs wait until {me} has applied them, so they would wait for the whole copy"
+                "with ack = \"applied\", COMMITs may need {me} and would wait for the whole copy. Stop its server, \
+                 check that COMMITs go on, request the rebuild, and start the server again"
             )
         }
         _ => return None,

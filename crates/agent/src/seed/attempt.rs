@@ -25,6 +25,8 @@ const PARALLEL: usize = 4;
 const NOTICE: Duration = Duration::from_secs(1);
 /// A new member's log may have far to go. The donor keeps its snapshot open meanwhile.
 const LOG_WAIT: Duration = Duration::from_secs(120);
+/// The donor gives its snapshot up after so long, and would do so in every attempt.
+const PREPARE_MAX: Duration = Duration::from_secs(600);
 const CLOSE_MAX: Duration = Duration::from_secs(10);
 
 fn coded(error: Error) -> Coded {
@@ -98,9 +100,14 @@ impl Attempt<'_, '_> {
         let tables = &start.catalog.tables;
         tracing::info!(%donor, lsn = %start.lsn, tables = tables.len(), "replacing the server's data with a snapshot");
         self.progress.begin(tables);
+        let preparing = Instant::now();
         let indexes =
             Box::pin(target.prepare(&start.catalog, options.overwrite)).await.map_err(coded)?;
 
+        if preparing.elapsed() > PREPARE_MAX {
+            let text = "dropping and creating the tables took more than 10 minutes";
+            return Err(Coded::new(Code::SEED_FAILED, text));
+        }
         let mut loaders =
             Box::pin(Loaders::connect(&self.server.connection, parallel)).await.map_err(coded)?;
         self.progress.phase("copying");

@@ -16,6 +16,9 @@ const PAUSE_MAX: Duration = Duration::from_secs(15);
 /// Each of these attempts may have copied nearly everything. An unreachable server or donor does not count.
 const ATTEMPTS: u32 = 3;
 
+/// Time for the command that follows the progress to see why a request is dropped.
+const SHOW_FAILURE: Duration = Duration::from_secs(5);
+
 /// Returns when no request is pending. The applier must not run.
 pub(crate) async fn run(parts: &SeedParts, server: &AgentServer) {
     while let Some(request) = parts.requests.pending() {
@@ -35,7 +38,7 @@ pub(crate) async fn run(parts: &SeedParts, server: &AgentServer) {
     }
 }
 
-/// Returns when the request is complete. After a failure that needs an operator it never returns.
+/// Returns when the request is complete. After a failure that leaves the server unusable it never returns.
 async fn attempts(parts: &SeedParts, server: &AgentServer, id: u32) {
     let (mut progress, mut hook) = (Progress::new(parts, id), server.on_fenced.clone());
     let (mut pause, mut failures) = (Backoff::new(PAUSE_MIN, PAUSE_MAX), 0);
@@ -52,6 +55,14 @@ async fn attempts(parts: &SeedParts, server: &AgentServer, id: u32) {
         parts.shared.alarm(Topic::Applier, Some(error.clone()));
         progress.failed(error, stopped);
         if stopped {
+            // An unchanged server goes back into service, and a later restart must not act on an old confirmation.
+            let unstarted = parts.requests.pending().is_some_and(|now| !now.started);
+            if unstarted && request.options.overwrite {
+                tokio::time::sleep(SHOW_FAILURE).await;
+                if parts.requests.complete(&request).is_ok() {
+                    return;
+                }
+            }
             std::future::pending::<()>().await;
         }
         pause.wait().await;

@@ -73,7 +73,12 @@ impl Copy {
                 false if unversioned(&scan.number()) => turns.push_front(scan),
                 false => turns.push_back(scan),
             }
-            let urgent = complete.len() == unproven.len() || complete.iter().any(unversioned);
+            // A table without a key is read in one step, which may be long.
+            turns.extend(waiting.by_ref().take(interleave.max(1).saturating_sub(turns.len())));
+            let long_step = turns.front().is_some_and(|next| tables[next.number()].key.is_empty());
+            let urgent = long_step && !complete.is_empty()
+                || complete.len() == unproven.len()
+                || complete.iter().any(unversioned);
             if urgent || last_check.elapsed() >= CHECK_EVERY {
                 if !complete.is_empty() {
                     position::catch_up(&self.parts, self.role).await?;

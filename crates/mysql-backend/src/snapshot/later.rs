@@ -180,7 +180,8 @@ impl Later {
                     let gtid = MariadbGtidEvent::decode(&event.header, event.body(checksum)?)?;
                     self.current.0 = gtid.has(MariadbGtidEvent::TRANSACTIONAL);
                 }
-                // MySQL logs non-transactional changes apart from those that an engine commits.
+                EventKind::ANONYMOUS_GTID => self.current.0 = false,
+                // With GTIDs, MySQL logs non-transactional changes apart from those that an engine commits.
                 kind if kind.begins_transaction() => {
                     self.current.0 = events(raw).flatten().last().is_some_and(|last| {
                         matches!(last.header.kind, EventKind::XID | EventKind::XA_PREPARE)

@@ -18,6 +18,8 @@ use crate::verify::{Key, KeyKind, Range, key};
 const DEADLINE: Duration = Duration::from_secs(30);
 /// Rows of the first range, before their size is known.
 const FIRST_ROWS: usize = 500;
+/// A table without a key is given up after so many interruptions in a row that came before its next row.
+const STALLS_MAX: u32 = 300;
 /// What a value costs in memory besides its bytes.
 const VALUE_OVERHEAD: usize = 32;
 /// The statement was killed, or did not get its lock. The transaction goes on.
@@ -51,6 +53,7 @@ pub struct Scan<'a> {
     limit: usize,
     pending: Vec<Row>,
     pending_bytes: usize,
+    stalls: u32,
 }
 
 impl<'a> Scan<'a> {
@@ -66,6 +69,7 @@ impl<'a> Scan<'a> {
             limit: FIRST_ROWS,
             pending,
             pending_bytes: 0,
+            stalls: 0,
         }
     }
 
@@ -209,6 +213,7 @@ impl Snapshot {
             Catalog { databases, tables: table::read(session).await?, ..Catalog::default() };
         if contents == Contents::Everything {
             catalog.tables.iter().try_for_each(Table::check_supported)?;
+            table::check_time_zone(session, &catalog.tables).await?;
             catalog.programs = programs::read(session).await?;
             catalog.accounts = accounts::read(second).await?;
         }
@@ -238,9 +243,18 @@ impl Snapshot {
         to: &mpsc::Sender<Batch>,
     ) -> Result<bool, Error> {
         scan.table.check_supported()?;
+        let before = scan.rows;
         let complete = scan.table.storage == Storage::Elsewhere || self.select(scan, to).await?;
         if complete || !scan.pending.is_empty() {
             to.send(scan.batch(complete)).await.map_err(|_| receiver_gone())?;
+        }
+        scan.stalls = if complete || scan.rows > before { 0 } else { scan.stalls + 1 };
+        if scan.stalls >= STALLS_MAX && scan.table.key.is_empty() {
+            return Err(Error::Failed(format!(
+                "table {} cannot be read in ranges of a primary key, and sessions that wait for table locks keep \
+                 interrupting its scan: copy a replica instead",
+                scan.table.quoted()
+            )));
         }
         Ok(complete)
     }

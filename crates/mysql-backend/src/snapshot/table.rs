@@ -150,6 +150,33 @@ fn storage(table_type: &str, engine: &str) -> Storage {
     }
 }
 
+/// The target computes stored generated columns again, in UTC. From a TIMESTAMP, another time zone gave other values.
+pub(super) async fn check_time_zone(session: &mut Session, tables: &[Table]) -> Result<(), Error> {
+    let depends = |table: &&Table| {
+        let definition = String::from_utf8_lossy(&table.definition.0);
+        let mut stored = definition.lines().filter_map(|line| {
+            line.split_once(" GENERATED ALWAYS AS (")?.1.rsplit_once(") STORED")
+        });
+        let timestamps = || table.columns.iter().filter(|column| column.data_type == "timestamp");
+        stored.any(|(expression, _)| {
+            timestamps().any(|column| expression.contains(&quoted(&column.name)))
+        })
+    };
+    let Some(table) = tables.iter().filter(|table| table.generated).find(depends) else {
+        return Ok(());
+    };
+    let row = session.row("SELECT @@GLOBAL.time_zone, @@GLOBAL.system_time_zone").await?;
+    let zone = text(&row, usize::from(text(&row, 0) == "SYSTEM"));
+    if ["+00:00", "UTC", "Etc/UTC"].contains(&zone.as_str()) {
+        return Ok(());
+    }
+    Err(Error::Refused(format!(
+        "table {} has a stored column that is generated from a TIMESTAMP, and the time zone is {zone}: a copy would \
+         compute other values. Restore a physical backup instead",
+        table.quoted()
+    )))
+}
+
 /// All tables, by name.
 pub(super) async fn read(session: &mut Session) -> Result<Vec<Table>, Error> {
     let theirs =
