@@ -12,7 +12,7 @@ pub enum Gtid {
     Mysql {
         /// The server that committed it first.
         uuid: [u8; 16],
-        /// Empty, or up to 32 of `[a-z0-9_]`.
+        /// Empty, or up to 32 of `[a-z0-9_]`, not starting with a digit.
         tag: String,
         /// From 1.
         number: u64,
@@ -67,7 +67,9 @@ fn parse_mysql(text: &str) -> Option<Gtid> {
         (tag, Some(number)) => (tag, number),
     };
     let legal = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'_';
-    if parts.next().is_some() || tag.len() > 32 || !tag.bytes().all(legal) {
+    // `uuid:5:7` is a set of two transactions.
+    let is_tag = !tag.starts_with(|first: char| first.is_ascii_digit()) && tag.bytes().all(legal);
+    if parts.next().is_some() || tag.len() > 32 || !is_tag {
         return None;
     }
     let number = number.parse().ok().filter(|&number| number > 0)?;

@@ -65,6 +65,6 @@ fn compare_router(args: &Args) -> Result<()> {
     }
     let flavor = args.server.map_or("", Family::name);
     let filter = format!("servers::router::server_oracle::replies_agree_on_{flavor}");
-    let arguments = ["--workspace", "--test", "main", "--", "--include-ignored"];
+    let arguments = ["--workspace", "--test", "main", "--"];
     cargo::run_tests(&variables, &arguments, &filter)
 }

@@ -29,7 +29,7 @@ use self::fleet::Fleet;
 use self::level::DefaultLevels;
 use self::status::Watched;
 
-/// Runs a router until `stop`. Only `plimsoll router` reads the `consistency` keys and `router.http`.
+/// Runs a router until `stop`. Keys that [`RouterConfig`] has no field for keep their defaults.
 ///
 /// # Errors
 /// A port is taken, or a certificate cannot be used.
@@ -79,8 +79,7 @@ async fn run_router(
     let probe = release_probe::run(config.clone(), fleet.clone());
     let levels = DefaultLevels::new(&options)?;
     let query_level = levels.of(options.query_user.as_deref().unwrap_or_default());
-    let self_signed = options.self_signed_tls.unwrap_or(true);
-    let front = mysql::Front::bind_with(config, levels, self_signed, fleet.clone()).await?;
+    let front = mysql::Front::bind_with(config, levels, &options, fleet.clone()).await?;
     let (serving, mut ports) = (stop.child_token(), JoinSet::new());
     if let Some(door) = door {
         let (sessions, exporter) = (front.sessions(), Exporter::install()?);

@@ -7,7 +7,9 @@ use mysql_async::{Conn, Error};
 use tokio::task::JoinHandle;
 
 use super::clients::{python, run, script};
+use super::tokens::status;
 use super::{connect, options};
+use crate::support::operator::order;
 use crate::support::playground::{Router, Server};
 use crate::support::{
     Context, Family, Playground, Result, Signal, compare, ensure, http, on_both_families, sql, wait,
@@ -57,6 +59,7 @@ async fn kill_ends_what_is_meant(family: Family) -> Result<()> {
         bystander.task.await?.1.context("a bystander")?;
     }
     while_it_waits_in_the_router(&cluster).await?;
+    after_a_restart_of_the_source(&cluster).await?;
     cluster.play.end().await
 }
 
@@ -297,6 +300,55 @@ async fn while_it_waits_in_the_router(cluster: &Cluster) -> Result<()> {
         cluster.play.signal(agent, Signal::Continue).await?;
     }
     readiness(&cluster.routers[0], 200).await
+}
+
+/// A restarted source gives out the thread ids that sessions which still read on the replica have had.
+async fn after_a_restart_of_the_source(cluster: &Cluster) -> Result<()> {
+    const THREAD: &str =
+        "SELECT MAX(id) FROM information_schema.processlist WHERE info LIKE '%myself%'";
+    let (play, source) = (&cluster.play, cluster.play.source()?);
+    order(play, &["pause"]).await?;
+    let mut lock = sql::connect(&play.server("s2")?).await?;
+    lock.query_drop("LOCK TABLES k.t WRITE").await?;
+    let mut bystanders = Vec::new();
+    // Several, because other clients take some of the ids.
+    for _ in 0..10 {
+        let mut conn = cluster.victim().await?;
+        let thread: u32 = conn.query_first(THREAD).await?.context("no thread")?;
+        conn.query_drop("SET plimsoll_consistency = 'eventual'").await?;
+        wait::until("a read runs on the replica", SOON, async || {
+            conn.query_drop("SELECT * FROM k.u").await?;
+            ensure!(status(&mut conn, "last_statement_at").await? == "s2", "at the source");
+            Ok(())
+        })
+        .await?;
+        bystanders.push((thread, cluster.block(conn).await?));
+    }
+    play.signal("s1", Signal::Kill).await?;
+    play.restart("s1").await?;
+    let mut killer = wait::until("the source is back", SOON, async || {
+        let mut conn = connect(&cluster.routers[1]).await?;
+        conn.query_drop("REPLACE INTO k.u VALUES (8)").await?;
+        cluster.victim().await?.query_drop("REPLACE INTO k.u VALUES (9)").await?;
+        Ok(conn)
+    })
+    .await?;
+    while sql::connect(&source).await?.id() + 1 < bystanders[0].0 {}
+    let (victim, thread) = loop {
+        let mut conn = cluster.victim().await?;
+        let thread: u32 = conn.query_first(THREAD).await?.context("no thread")?;
+        if bystanders.iter().any(|(had, _)| *had == thread) {
+            break (conn, thread);
+        }
+        ensure!(thread < bystanders[9].0, "no session has got one of the old ids");
+    };
+    killer.query_drop(format!("KILL {thread}")).await?;
+    is_closed(victim).await?;
+    drop(lock);
+    for (_, bystander) in bystanders {
+        bystander.task.await?.1.context("a bystander")?;
+    }
+    Ok(())
 }
 
 async fn readiness(router: &Router, expected: u16) -> Result<()> {

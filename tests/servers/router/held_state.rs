@@ -54,9 +54,9 @@ const FREE: &[Script] = &[
 
 /// The same, but only the old source can say that nothing is left: its connection must not be killed.
 const FREE_IF_ASKED: &[Script] = &[
-    "CREATE TEMPORARY TABLE s (a INT)|DROP TABLE s|CALL h.nothing()",
-    "CALL makes()|SELECT * FROM made|DROP TEMPORARY TABLE made",
-    "SET @a='SELECT 1'|PREPARE s FROM @a|EXECUTE s|DEALLOCATE PREPARE s",
+    "SET @a=1, @b=2|CREATE TEMPORARY TABLE s (a INT)|DROP TABLE s|CALL h.nothing()",
+    "SET @a=1, @b=2|CALL makes()|SELECT * FROM made|DROP TEMPORARY TABLE made",
+    "SET @a='SELECT 1', @b=2|PREPARE s FROM @a|EXECUTE s|DEALLOCATE PREPARE s",
     "SET @a='name'|DO GET_LOCK(@a, 0)|DO RELEASE_LOCK(@a)",
 ];
 

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use mysql_async::prelude::Queryable;
 
-use super::connect;
 use super::read_only::begin_on_replica;
+use super::{connect, options};
 use crate::support::{Playground, Result, compare, ensure, sql, wait};
 
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -56,5 +56,21 @@ pub async fn sessions_give_their_connections_back(play: &Playground) -> Result<(
     warned.query_drop("DELETE FROM i.t").await?;
     let found = report.query_first("SELECT COUNT(*) FROM i.t").await?;
     ensure!(found == Some(SESSIONS), "the transaction has lost its snapshot: {found:?}");
+    Ok(())
+}
+
+/// The session opens its source connection only after its default database was dropped.
+pub async fn a_session_outlives_its_database(play: &Playground) -> Result<()> {
+    let (router, source) = (play.router()?, play.source()?);
+    let log_in = async || sql::open(options(&router).db_name(Some("gone"))).await;
+    sql::run(&source, &["CREATE DATABASE gone"]).await?;
+    compare::caught_up(play).await?;
+    let mut conn = log_in().await?;
+    sql::run(&source, &["DROP DATABASE gone"]).await?;
+    conn.query_drop("CREATE DATABASE gone").await?;
+    conn.query_drop("CREATE TABLE back (id INT PRIMARY KEY)").await?;
+    sql::run(&source, &["DROP TABLE gone.back", "DROP DATABASE gone"]).await?;
+    compare::caught_up(play).await?;
+    ensure!(log_in().await.is_err(), "a login with an unknown database has succeeded");
     Ok(())
 }

@@ -16,8 +16,8 @@ pub const FRAME_MAX: usize = 0xff_ffff;
 pub const IN_TRANSACTION: u16 = 0x0001;
 const MORE_RESULTS: u16 = 0x0008;
 const CURSOR_EXISTS: u16 = 0x0040;
-/// Depends on timing, so the client drops it.
-const QUERY_WAS_SLOW: u16 = 0x0800;
+/// The flags for a slow query and for unused indexes depend on timing and statistics, so the client drops them.
+const INCIDENTAL: u16 = 0x0830;
 pub const STATE_CHANGED: u16 = 0x4000;
 /// What the client sends for `LOAD DATA LOCAL`.
 const FILE: &[u8] = b"7\tseven\t7\n8\teight\t8\n";
@@ -362,11 +362,11 @@ impl RawClient {
                 Ok(Packet::Error { number, state, message: Text(rest.0.to_vec()) })
             }
             0xfe if packet.len() == 5 => {
-                Ok(Packet::Eof { warnings: rest.short()?, status: rest.short()? & !QUERY_WAS_SLOW })
+                Ok(Packet::Eof { warnings: rest.short()?, status: rest.short()? & !INCIDENTAL })
             }
             0 | 0xfe => {
                 let (rows, insert_id) = (rest.length()?, rest.length()?);
-                let (status, warnings) = (rest.short()? & !QUERY_WAS_SLOW, rest.short()?);
+                let (status, warnings) = (rest.short()? & !INCIDENTAL, rest.short()?);
                 let info = Text(if rest.0.is_empty() { &[] } else { rest.text()? }.to_vec());
                 let tracks = self.has(Flags::CLIENT_SESSION_TRACK) && status & STATE_CHANGED != 0;
                 let mut entries = Cursor(if tracks { rest.text()? } else { &[] });

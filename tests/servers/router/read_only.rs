@@ -35,6 +35,22 @@ pub async fn transactions_run_on_the_replica(play: &Playground, family: Family) 
     a_lost_snapshot_is_reported(play).await.context("lost replica")
 }
 
+/// Restarts the router.
+pub async fn transactions_can_be_kept_on_the_source(play: &Playground) -> Result<()> {
+    super::tls::restart_with(play, "transactions_on_replicas = false\n").await?;
+    let mut conn = connect(&play.router()?).await?;
+    for (begin, expected) in [("DO 0", "s2"), (START, "s1")] {
+        wait::until("the read runs where it belongs", PATIENCE, async || {
+            conn.query_drop(begin).await?;
+            conn.query_drop(COUNT).await?;
+            ensure!(status(&mut conn, "last_statement_at").await? == expected, "{begin}");
+            Ok(())
+        })
+        .await?;
+    }
+    Ok(())
+}
+
 /// Begins a transaction that has read `table` on s2. One may begin on the source while s2 is behind.
 pub async fn begin_on_replica(conn: &mut Conn, begin: &[&str], table: &str) -> Result<u64> {
     wait::until("a transaction runs on the replica", PATIENCE, async || {

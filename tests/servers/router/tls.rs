@@ -25,7 +25,7 @@ pub async fn clients_connect_with_their_defaults(play: &Playground, family: Fami
 }
 
 /// Adds a key to `[router]`, the file's last table.
-async fn restart_with(play: &Playground, line: &str) -> Result<()> {
+pub async fn restart_with(play: &Playground, line: &str) -> Result<()> {
     let file = play.dir().join("conf/router-1.toml");
     std::fs::write(&file, std::fs::read_to_string(&file)? + line)?;
     play.signal("router-1", Signal::Kill).await?;

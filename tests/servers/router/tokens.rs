@@ -94,6 +94,8 @@ async fn sessions_share_one_replica(family: Family) -> Result<()> {
     a_client_is_told_what_it_asked_for(&play, family).await?;
     read_only::transactions_run_on_the_replica(&play, family).await?;
     idle::sessions_give_their_connections_back(&play).await?;
+    idle::a_session_outlives_its_database(&play).await?;
+    read_only::transactions_can_be_kept_on_the_source(&play).await?;
     pools::every_connection_sees_every_acknowledged_write(&play).await?;
     play.end().await
 }

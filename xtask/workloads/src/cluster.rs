@@ -222,7 +222,9 @@ pub fn processor_of(pid: u32) -> Result<Duration> {
     let ticks = ticks.sum::<Result<u64, _>>()?;
     let mut used = Duration::from_millis(ticks * 1000 / TICKS_A_SECOND);
     for task in std::fs::read_dir(tasks)? {
-        let children = std::fs::read_to_string(task?.path().join("children"))?;
+        // A thread may end meanwhile.
+        let children = task.and_then(|task| std::fs::read_to_string(task.path().join("children")));
+        let children = children.unwrap_or_default();
         for child in children.split_whitespace() {
             // One that has just ended no longer counts.
             used += processor_of(child.parse()?).unwrap_or_default();

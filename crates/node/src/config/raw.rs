@@ -353,6 +353,9 @@ pub(super) struct RawRouter {
     /// has caught up. At most 1h. Default: "10s".
     #[serde(default = "max_wait")]
     pub max_wait: DurationText,
+    /// Runs read-only transactions on replicas. With false, every transaction runs on the source.
+    /// Default: true.
+    pub transactions_on_replicas: Option<bool>,
     /// TLS for client connections.
     pub tls: Option<RawRouterTls>,
     /// Without `tls`, offers TLS with a certificate made at startup. Default: true.

@@ -10,7 +10,7 @@ use super::load::{Fault, at};
 use super::raw::RawRouter;
 use super::{HttpAccess, address, duration, http};
 
-/// `router.consistency`, `router.users.consistency`, `router.http` and `router.self_signed_tls`.
+/// The keys, with `None` for their defaults.
 #[derive(Debug, Clone, Default)]
 pub struct RouterOptions {
     /// The default consistency level, as clients write it.
@@ -23,6 +23,8 @@ pub struct RouterOptions {
     pub http: Option<(String, HttpAccess)>,
     /// Whether a router without `tls` offers a self-signed certificate. It does by default.
     pub self_signed_tls: Option<bool>,
+    /// Whether read-only transactions run on replicas. They do by default.
+    pub transactions_on_replicas: Option<bool>,
 }
 
 /// A consistency level that can be a default. `token` cannot: every read without a token would fail.
@@ -66,6 +68,7 @@ pub(super) fn validate(
         query_user: raw.query.as_ref().and_then(|query| query.user.clone().or_else(first_user)),
         http: raw.http.as_ref().map(listener).transpose()?,
         self_signed_tls: raw.self_signed_tls,
+        transactions_on_replicas: raw.transactions_on_replicas,
     })
 }
 

@@ -4,17 +4,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::oneshot;
-use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use super::Shared;
 use super::agents::Ask;
+use super::{Shared, Wanted};
 
-/// Questions are so far apart for each read that shared the last one: each may cost the cluster a record that every
-/// member flushes. Who comes meanwhile shares the next one.
-const PACE: Duration = Duration::from_millis(1);
-/// And no farther than so many times that.
-const SHARED_MAX: u32 = 4;
+/// A question costs the cluster as much CPU as several reads. So it waits up to this long until about as many reads
+/// share it as were under way during the last one. A single client never waits.
+const GATHER_FOR: Duration = Duration::from_millis(1);
 /// An agent that does not answer within this is asked anew: there may be another source.
 const ANSWER_WITHIN: Duration = Duration::from_millis(500);
 /// In observe mode the agent first waits for the log to catch up with the server.
@@ -28,15 +26,16 @@ pub(super) async fn run(shared: Arc<Shared>, stop: CancellationToken) {
 }
 
 async fn close(shared: Arc<Shared>) {
-    let (mut wanted, mut before) = (shared.wanted.subscribe(), 0);
+    let (mut wanted, mut before, mut expected) = (shared.wanted.subscribe(), 0, 0);
     loop {
         let newest = shared.state().closed.newest();
-        let Ok(reads) = wanted.wait_for(|wanted| wanted.from > newest).await.map(|now| now.reads)
-        else {
+        if wanted.wait_for(|wanted| wanted.from > newest).await.is_err() {
             return;
-        };
-        let shared_by = reads.wrapping_sub(before).clamp(1, SHARED_MAX);
-        before = reads;
+        }
+        // `reads` misses a read that another one overtakes.
+        let enough = |wanted: &Wanted| wanted.reads.wrapping_sub(before) >= expected - expected / 8;
+        drop(timeout(GATHER_FOR, wanted.wait_for(enough)).await);
+        let first = std::mem::replace(&mut before, wanted.borrow().reads);
         let asked = Instant::now();
         let source = shared.shipper(asked);
         let Some(source) = source else {
@@ -46,7 +45,10 @@ async fn close(shared: Arc<Shared>) {
         let (answer, answered) = oneshot::channel();
         let sent = source.asks.try_send(Ask::Close(answer)).is_ok();
         let observed = shared.state().picture.observed.source().is_some();
-        match timeout(if observed { CAUGHT_UP_WITHIN } else { ANSWER_WITHIN }, answered).await {
+        let answer =
+            timeout(if observed { CAUGHT_UP_WITHIN } else { ANSWER_WITHIN }, answered).await;
+        let late = wanted.borrow().reads;
+        match answer {
             Ok(Ok(Some(timestamp))) if sent => {
                 shared.change(|state, _| {
                     state.closed.note(asked, timestamp);
@@ -55,7 +57,7 @@ async fn close(shared: Arc<Shared>) {
             }
             _ => sleep(PAUSE).await,
         }
-        sleep_until(asked + PACE * shared_by).await;
+        expected = late.wrapping_sub(first);
     }
 }
 

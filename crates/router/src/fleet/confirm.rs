@@ -163,3 +163,18 @@ impl Fleet {
         newest
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn two_commits_with_a_gap_are_not_one_tagged_gtid() {
+        let uuid = "1bb82d83-0117-11f2-9694-02fc00000001";
+        let last = format!("{uuid}:795").parse().unwrap();
+        assert_eq!(
+            Commit::reported(format!("{uuid}:791:795").as_bytes()),
+            Commit::UpTo(vec![last])
+        );
+    }
+}

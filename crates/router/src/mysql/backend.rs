@@ -11,7 +11,7 @@ use tokio::time::timeout;
 
 use super::answer::{Answer, Expected, Seen};
 use super::cancel::Markers;
-use super::command::{Command, PING, QUERY, RESET_CONNECTION, STMT_CLOSE};
+use super::command::{Command, PING, QUERY, RESET_CONNECTION, SET_OPTION, STMT_CLOSE};
 use super::exchange::Outcome;
 use super::literal::Rows;
 use super::ok::OkPacket;
@@ -38,6 +38,8 @@ pub struct Backend {
     pub repeated: u64,
     /// Its session can only read, whatever its user may: a read may call what writes after all.
     pub read_only: bool,
+    /// It has no default database, because another session has dropped the session's.
+    pub lacks_database: bool,
     /// The statements that the router knows its session has run. The server counts them, too.
     pub counts: Counts,
     /// The server has been seen to report changes of this session, so it reports its GTIDs too.
@@ -90,6 +92,7 @@ impl Backend {
                 number,
                 repeated: 0,
                 read_only: false,
+                lacks_database: false,
                 counts: Counts::default(),
                 tracks: false,
                 tracking_unsure: false,
@@ -121,13 +124,13 @@ impl Backend {
     /// As [`Backend::run`].
     pub async fn reset_and_mark(
         &mut self,
-        markers: Option<(&Markers, &str)>,
+        markers: Option<(Markers, &str)>,
         attributes: bool,
     ) -> Result<Outcome, Error> {
-        self.markers = markers.map(|(markers, _)| markers.clone()).unwrap_or_default();
+        self.markers = markers.map(|(markers, _)| markers).unwrap_or_default();
         self.tracking_unsure = false;
         (self.repeated, self.read_only, self.counts) = (0, false, Counts::default());
-        let [track, say_mode] = self.first(attributes);
+        let [track, say_mode] = self.first(false, attributes);
         let say_charset = query(SAY_CHARSET.as_bytes(), attributes);
         let mut commands = vec![vec![RESET_CONNECTION], track, say_mode, say_charset];
         commands
@@ -138,8 +141,8 @@ impl Backend {
         Ok(outcome)
     }
 
-    fn first(&self, attributes: bool) -> [Vec<u8>; 2] {
-        let track = tracking::first(self.greeting.is_mariadb());
+    fn first(&self, in_transaction: bool, attributes: bool) -> [Vec<u8>; 2] {
+        let track = tracking::first(self.greeting.is_mariadb(), in_transaction);
         [track.as_str(), SAY_MODE].map(|sql| query(sql.as_bytes(), attributes))
     }
 
@@ -148,7 +151,7 @@ impl Backend {
     /// # Errors
     /// As [`Backend::run`].
     pub async fn track(&mut self, attributes: bool) -> Result<Outcome, Error> {
-        let commands = self.first(attributes);
+        let commands = self.first(false, attributes);
         self.run(&commands).await
     }
 
@@ -160,10 +163,11 @@ impl Backend {
     pub async fn track_with(
         &mut self,
         sets: Vec<Vec<u8>>,
+        in_transaction: bool,
         attributes: bool,
     ) -> Result<Outcome, Error> {
-        self.tracking_unsure = false;
-        let [track, say_mode] = self.first(attributes);
+        self.tracking_unsure = in_transaction && !self.greeting.is_mariadb();
+        let [track, say_mode] = self.first(in_transaction, attributes);
         let say_charset = query(SAY_CHARSET.as_bytes(), attributes);
         self.run(&[vec![track], sets, vec![say_mode, say_charset]].concat()).await
     }
@@ -187,11 +191,13 @@ impl Backend {
         failed.map_or(Ok(outcome), Err)
     }
 
-    /// Every statement given to [`Backend::run`] is a SET. MySQL counts `SET ROLE` separately.
+    /// Every statement given to [`Backend::run`] is a SET. MySQL counts `SET ROLE` separately. Both flavors count
+    /// `COM_SET_OPTION` as one.
     fn counts_as_set(&self, command: &[u8]) -> bool {
         let role =
             [false, true].iter().any(|&with| command.starts_with(&query(b"SET ROLE ", with)));
-        command.first() == Some(&QUERY) && (!role || self.greeting.is_mariadb())
+        matches!(command.first(), Some(&(QUERY | SET_OPTION)))
+            && (!role || self.greeting.is_mariadb())
     }
 
     /// Has it say what has changed in the session since its last OK. Runs no statement, so that `SHOW WARNINGS` tells

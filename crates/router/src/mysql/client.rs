@@ -7,7 +7,7 @@ use mysql_common::constants::CapabilityFlags;
 use plimsoll_mysql::protocol::login::Manner;
 use tokio::time::Instant;
 
-use super::cancel::{Activity, Markers};
+use super::cancel::{Activity, SessionIds};
 use super::door::{Guest, NONCE};
 use super::exchange::Outcome;
 use super::ok::Wants;
@@ -33,7 +33,7 @@ pub struct Client {
     pub failed: bool,
     pub activity: Arc<Activity>,
     /// The ids by which it can be killed.
-    pub markers: Markers,
+    pub ids: SessionIds,
 }
 
 /// A write is done when its token is looked for: who asked for one does not wait for ever.
@@ -43,7 +43,7 @@ impl Client {
     pub fn new(pipe: Pipe, seat: &Seat<'_>, from: IpAddr, guest: Guest, fleet: Fleet) -> Client {
         let Guest { user, manner, nonce, .. } = guest;
         let (id, wants) = (seat.id, Wants::default());
-        let (activity, markers) = (seat.activity.clone(), Markers::new(id));
+        let (activity, ids) = (seat.activity.clone(), SessionIds::new(id));
         let mut client = Client {
             pipe,
             id,
@@ -55,7 +55,7 @@ impl Client {
             fleet,
             failed: false,
             activity,
-            markers,
+            ids,
         };
         client.reset_wants();
         client
@@ -70,7 +70,7 @@ impl Client {
     /// As at the beginning: nothing but what servers tell by themselves.
     pub fn reset_wants(&mut self) {
         let changes = self.manner.capabilities.contains(CapabilityFlags::CLIENT_SESSION_TRACK);
-        self.wants = Wants { changes, charset: true, ..Wants::default() };
+        self.wants = Wants { changes, charset: true, database: true, ..Wants::default() };
     }
 
     /// An OK takes the place of EOFs.

@@ -253,6 +253,8 @@ impl Outcome {
                     let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
                     self.variables.push((text(name), text(value)));
                 }
+                // Within a procedure that is its own database. No server reports the return to none.
+                Change::Database(_) if ok.ends_rows() => {}
                 Change::Database(name) => self.database = Some(name.to_vec()),
                 Change::State => self.leaves_state = true,
                 Change::Gtids(_) | Change::Other => {}

@@ -18,7 +18,7 @@ use super::session::Session;
 use crate::fleet::Target;
 use crate::level::Wish;
 use crate::statement::changes::Resource;
-use crate::statement::{Place, Setting, Verdict, plain_name};
+use crate::statement::{Place, Setting, Verdict, plain_name, reads_unknown_variable};
 
 /// A former source that has not answered by then counts as lost.
 const FORMER_SOURCE_WITHIN: Duration = Duration::from_secs(5);
@@ -46,6 +46,12 @@ impl Session {
 
     /// What becomes of some SQL. If only open questions keep it from a replica, they are asked first.
     pub(super) async fn judge_free(&mut self, sql: &[u8], said: Wish) -> Result<Verdict, Error> {
+        if let Some(server) = self.held.left_variables_at()
+            && reads_unknown_variable(sql, &self.facts, |name| self.held.knows_variable(name))
+        {
+            let what = "user variables, if stored code has set any";
+            return Err(Error::StateLost { server: server.to_owned(), what });
+        }
         if self.held.questions().next().is_none() || self.held.certainly_pins_reads() {
             return self.judge(sql, said);
         }
@@ -89,14 +95,16 @@ impl Session {
     /// releases named locks, which exclude nobody there any more.
     pub(super) async fn inspect_former_source(&mut self) {
         let hidden = self.held.ran_stored_code();
-        if (hidden || self.held.has_named_locks()) && self.release_locks().await.is_err() {
+        let may_have_locks = hidden || self.held.has_named_locks();
+        let lost = may_have_locks && self.release_locks().await.is_err();
+        let listed = hidden && !lost && self.list_variables().await;
+        if let Some((home, _)) = self.home.as_ref().filter(|_| hidden && !listed) {
+            self.held.leave_variables(home.name.to_string());
+        }
+        if lost {
             return;
         }
-        if hidden && self.list_variables().await {
-            self.inspect(|_| true).await;
-        } else {
-            self.inspect(|question| *question != Question::StoredCode).await;
-        }
+        self.inspect(|_| true).await;
         self.held.forget_stored_code();
         self.facts.pinned = self.held.pins_reads();
     }
@@ -227,6 +235,12 @@ impl Session {
         };
         let limit = VARIABLES_MAX + 1;
         let sql = format!("SELECT CAST(variable_name AS BINARY) FROM {table} LIMIT {limit}");
+        // Without the Performance Schema the table is empty.
+        if self.facts.family == Family::Mysql
+            && !matches!(self.select_number("@@performance_schema").await, Ok(Ok(Some(1))))
+        {
+            return false;
+        }
         let Ok(Ok(names)) = self.select(&sql).await else { return false };
         for row in names.rows {
             match row.first().and_then(|name| plain_name(name.as_deref()?)) {

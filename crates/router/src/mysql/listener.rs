@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use plimsoll_node::config::RouterConfig;
+use plimsoll_node::config::{RouterConfig, RouterOptions};
 use plimsoll_node::explain::Code;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Mutex, Semaphore};
@@ -47,17 +47,17 @@ impl Front {
     /// # Errors
     /// The port is taken, or a file cannot be used.
     pub async fn bind(config: RouterConfig, fleet: Fleet) -> anyhow::Result<Front> {
-        Front::bind_with(config, DefaultLevels::default(), true, fleet).await
+        Front::bind_with(config, DefaultLevels::default(), &RouterOptions::default(), fleet).await
     }
 
-    /// As [`Front::bind`], with configured consistency levels and `router.self_signed_tls`.
+    /// As [`Front::bind`], with configured consistency levels and options.
     pub(crate) async fn bind_with(
         config: RouterConfig,
         levels: DefaultLevels,
-        self_signed: bool,
+        options: &RouterOptions,
         fleet: Fleet,
     ) -> anyhow::Result<Front> {
-        let offers_tls = self_signed || config.tls.is_some();
+        let offers_tls = options.self_signed_tls.unwrap_or(true) || config.tls.is_some();
         let tls = offers_tls.then(|| Tls::new(config.tls.as_ref())).transpose()?;
         let listener = TcpListener::bind(&config.listen).await.map_err(|source| {
             let address = config.listen.clone();
@@ -67,6 +67,7 @@ impl Front {
         let (sessions, face) = (Arc::default(), Mutex::default());
         let shared = Arc::new(Shared {
             cancels: Cancels::default(),
+            transactions_on_replicas: options.transactions_on_replicas.unwrap_or(true),
             config,
             fleet,
             users,

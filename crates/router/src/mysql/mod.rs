@@ -85,6 +85,7 @@ struct Shared {
     fleet: Fleet,
     users: Users,
     levels: DefaultLevels,
+    transactions_on_replicas: bool,
     tls: Option<Tls>,
     sessions: Arc<Sessions>,
     cancels: cancel::Cancels,

@@ -116,6 +116,8 @@ pub struct Wants {
     pub charset: bool,
     /// `sql_mode` there.
     pub sql_mode: bool,
+    /// `session_track_schema`
+    pub database: bool,
     /// `session_track_state_change`
     pub state: bool,
     /// `plimsoll_timestamp` there: the token of what the session has written.
@@ -130,6 +132,7 @@ impl Wants {
         last_gtid: true,
         charset: true,
         sql_mode: true,
+        database: true,
         state: true,
         timestamp: true,
     };
@@ -141,7 +144,8 @@ impl Wants {
             Change::Variable(SQL_MODE, _) => self.sql_mode,
             Change::Variable(CHARSET, _) => self.charset,
             Change::State => self.state,
-            Change::Variable(..) | Change::Database(_) | Change::Other => true,
+            Change::Database(_) => self.database,
+            Change::Variable(..) | Change::Other => true,
         }
     }
 }
@@ -178,6 +182,11 @@ impl<'a> OkPacket<'a> {
     /// What `LAST_INSERT_ID()` gives from now on, if the statement made one.
     pub fn last_insert_id(&self) -> Option<u64> {
         (self.last_insert_id != 0).then_some(self.last_insert_id)
+    }
+
+    /// Whether it takes the place of an EOF packet.
+    pub(super) fn ends_rows(&self) -> bool {
+        self.header == 0xfe
     }
 
     /// Whether `SHOW WARNINGS` or `ROW_COUNT()` have anything to report after it.
@@ -295,7 +304,7 @@ mod tests {
             ok.write(&mut to, wants, more);
             to
         };
-        let told = Wants { changes: true, ..Wants::default() };
+        let told = Wants { changes: true, database: true, ..Wants::default() };
         let all = Wants { gtids: true, last_gtid: true, ..told };
         assert_eq!(again(all, &[]), packet);
         let plain = again(Wants::default(), &[("plimsoll_timestamp", "a")]);

@@ -162,7 +162,8 @@ impl Session {
     pub(super) async fn reset(&mut self, command: &Command) -> Result<(), Stopped> {
         let mut kept = Vec::new();
         for mut backend in std::mem::take(&mut self.backends) {
-            let markers = Some((&self.client.markers, self.client.user.name.as_str()));
+            let markers =
+                Some((self.client.ids.markers_for(&backend), self.client.user.name.as_str()));
             let reset = backend.reset_and_mark(markers, self.client.has_attributes()).await;
             if let Ok(outcome) = reset {
                 self.note_variables(&outcome);

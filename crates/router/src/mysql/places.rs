@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::answer::Expected;
 use super::backend::{Backend, LOGIN_WITHIN};
-use super::command::Command;
+use super::command::{Command, INIT_DB};
 use super::commits::Effect;
 use super::error::Error;
 use super::exchange::{Exchange, Failure, Outcome};
@@ -29,6 +29,8 @@ use crate::statement::{Place, Trace, Transaction, is_refused_whole, stays_in_tra
 
 /// Between two tries to reach a server that should be there.
 const PAUSE: Duration = Duration::from_millis(20);
+
+const UNKNOWN_DATABASE: u16 = 1049;
 
 /// What a command is for.
 #[derive(Debug, Clone, Copy)]
@@ -415,8 +417,18 @@ impl Session {
             manner.database = self.state.login_database().map(<[u8]>::to_vec);
             let (user, tls) = (&self.client.user, &self.shared.config.server_tls);
             let number = ConnectionNumber(self.opened);
-            let (mut backend, mut outcome) =
-                Backend::open(target, user, &manner, tls, number).await?;
+            let mut opened = Backend::open(target, user, &manner, tls, number).await;
+            // A replica may only be behind. At a server a session outlives its default database.
+            let dropped = !to_read
+                && self.state.database_existed()
+                && matches!(opened, Err(protocol::Error::Server { code: UNKNOWN_DATABASE, .. }));
+            if dropped {
+                manner.database = None;
+                opened = Box::pin(Backend::open(target, user, &manner, tls, number)).await;
+            }
+            let (mut backend, mut outcome) = opened?;
+            backend.lacks_database = dropped;
+            self.state.saw_database();
             if self.state.was_reset() {
                 let reset = timeout(LOGIN_WITHIN, backend.reset(self.client.has_attributes()));
                 outcome =
@@ -446,6 +458,14 @@ impl Session {
             backend.repeated = 0;
         }
         commands.extend(self.state.since(backend.repeated, attributes));
+        if backend.lacks_database
+            && let Some(name) = self.state.database()
+        {
+            // It may have been created again. Any other failure recurs with the next command.
+            let select = [[&[INIT_DB], name].concat()];
+            backend.lacks_database = Box::pin(backend.run(&select)).await.is_err();
+            commands.retain(|command| *command != select[0]);
+        }
         if to_read && !(backend.read_only && commands.is_empty()) {
             commands.push(query(b"SET SESSION TRANSACTION READ ONLY", attributes));
         }

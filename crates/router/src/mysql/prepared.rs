@@ -19,6 +19,8 @@ use crate::fleet::Target;
 use crate::level::Wish;
 use crate::statement::{Place, Trace, Why, is_local};
 
+const WRONG_ARGUMENTS: u16 = 1210;
+
 impl Session {
     /// `COM_STMT_PREPARE`: where it would run, too.
     pub(super) async fn prepare(&mut self, command: &mut Command) -> Result<(), Stopped> {
@@ -52,6 +54,17 @@ impl Session {
 
     /// `COM_STMT_EXECUTE`.
     pub(super) async fn execute(&mut self, command: &mut Command) -> Result<(), Stopped> {
+        let id = id_of(command.payload()).unwrap_or_default();
+        let executed = self.run_statement(command).await;
+        if executed.is_err()
+            && let Ok(statement) = self.statements.get(id, "")
+        {
+            statement.has_cursor = false;
+        }
+        executed
+    }
+
+    async fn run_statement(&mut self, command: &mut Command) -> Result<(), Stopped> {
         let attributes = self.client.has_attributes();
         let execution = self.statements.execution(command.payload(), attributes)?;
         let id = id_of(command.payload())
@@ -86,6 +99,10 @@ impl Session {
                 self.fresh_at_home(&errand, &verdict.wish).await?;
                 let outcome = self.at_home(command, &errand).await?;
                 self.record(changes, &outcome).await;
+                if sent_ahead && outcome.failed == Some(WRONG_ARGUMENTS) {
+                    // The server repeats its refusal of long data until the statement is reset.
+                    self.statements.get(id, "")?.has_long_data = true;
+                }
             }
         }
         Ok(())
@@ -212,7 +229,7 @@ impl Session {
             _ => return,
         }
         if let Ok(statement) = self.statements.get(id, "") {
-            statement.has_long_data = false;
+            (statement.has_long_data, statement.has_cursor) = (false, false);
         }
     }
 

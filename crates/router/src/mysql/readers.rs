@@ -42,6 +42,10 @@ impl Session {
                 return self.at_home(command, errand).await;
             };
             let target = reading.target.clone();
+            // The session may not have noticed yet that its source has become a replica.
+            if !reading.source && self.home.as_ref().is_some_and(|(home, _)| *home == target) {
+                Box::pin(self.leave_source()).await?;
+            }
             // Also at the source, until the session writes: then what is lost can be read again.
             let to_read = !reading.source || self.home.is_none();
             if let Err(error) = self.connect(&target, to_read).await {

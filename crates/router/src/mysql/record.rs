@@ -185,11 +185,13 @@ impl Session {
     /// The statement may have stopped the server from reporting what the router needs.
     async fn restore_tracking(&mut self) {
         let attributes = self.client.has_attributes();
+        let in_transaction = self.facts.transaction != Transaction::None;
         let own = self.state.settings().filter(|one| one.name.starts_with("session_track"));
+        let own = own.filter(|one| !(in_transaction && one.name == "session_track_gtids"));
         let sets = own.map(|one| query(&[b"SET ", &one.sql[..]].concat(), attributes)).collect();
         let Some(backend) = self.last_backend() else { return };
         let target = backend.target.clone();
-        match backend.track_with(sets, attributes).await {
+        match backend.track_with(sets, in_transaction, attributes).await {
             Ok(outcome) => self.note_variables(&outcome),
             // The next command finds it gone, and says what is lost.
             Err(_) => self.forget(&target),

@@ -337,6 +337,9 @@ impl Session {
         let option: [u8; 2] = option.ok_or(Error::Malformed { what: "COM_SET_OPTION" })?;
         if self.anywhere(command, &Errand::new(Expected::One)).await?.failed.is_none() {
             self.state.set_option(option);
+            if let Some(backend) = self.last_backend() {
+                backend.counts.sets += 1;
+            }
             self.repeated_at_last();
         }
         Ok(())

@@ -10,6 +10,8 @@ pub struct State {
     version: u64,
     settings: Vec<(u64, Setting)>,
     database: (u64, Option<Vec<u8>>),
+    /// A server has accepted the database.
+    database_existed: bool,
     /// `COM_SET_OPTION`: whether several statements may come in one packet.
     option: (u64, Option<[u8; 2]>),
     /// The text after SET of the last `SET ROLE`.
@@ -47,7 +49,8 @@ impl State {
         let (sql_mode, charset) = (self.sql_mode.take(), self.charset.take());
         let role = (version, self.role.1.take());
         let fresh = State { was_reset: true, option: (version, self.option.1), ..State::default() };
-        *self = State { version, database, role, sql_mode, charset, ..fresh };
+        let database_existed = self.database_existed;
+        *self = State { version, database, database_existed, role, sql_mode, charset, ..fresh };
     }
 
     /// `COM_CHANGE_USER`: only the `COM_SET_OPTION` stays, which belongs to the connection.
@@ -66,6 +69,16 @@ impl State {
     /// The default database.
     pub fn database(&self) -> Option<&[u8]> {
         self.database.1.as_deref()
+    }
+
+    /// Whether a server has accepted the default database. That of a login may not exist at all.
+    pub fn database_existed(&self) -> bool {
+        self.database_existed
+    }
+
+    /// A connection has logged in.
+    pub fn saw_database(&mut self) {
+        self.database_existed = true;
     }
 
     /// The database to log in with. Access to it may depend on the role, which is set after the login.

@@ -6,12 +6,10 @@
 use std::fmt::Write;
 use std::sync::Arc;
 
-use anyhow::anyhow;
+use anyhow::Context;
 use plimsoll_node::certificate;
 use plimsoll_node::config::RouterTls;
 use ring::digest::{Digest, SHA1_FOR_LEGACY_USE_ONLY, SHA256, digest};
-use ring::rand::SystemRandom;
-use ring::signature::{ECDSA_P256_SHA256_ASN1_SIGNING, EcdsaKeyPair, KeyPair};
 use rustls::ServerConfig;
 use rustls::crypto::ring::default_provider;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -30,8 +28,7 @@ impl Tls {
     pub fn new(files: Option<&RouterTls>) -> anyhow::Result<Tls> {
         let (chain, key) = match files {
             Some(files) => (certificate::chain(&files.cert)?, certificate::key(&files.key)?),
-            None => self_signed()
-                .ok_or_else(|| anyhow!("cannot generate a TLS certificate; set router.tls"))?,
+            None => self_signed().context("cannot generate a TLS certificate; set router.tls")?,
         };
         let fingerprint = digest(&SHA256, chain.first().map_or(&[][..], |own| own));
         let config = ServerConfig::builder_with_provider(Arc::new(default_provider()))
@@ -54,53 +51,11 @@ impl Tls {
     }
 }
 
-const INTEGER: u8 = 0x02;
-const BIT_STRING: u8 = 0x03;
-const OID: u8 = 0x06;
-const UTF8_STRING: u8 = 0x0c;
-const UTC_TIME: u8 = 0x17;
-const GENERALIZED_TIME: u8 = 0x18;
-const SEQUENCE: u8 = 0x30;
-const SET: u8 = 0x31;
-const VERSION: u8 = 0xa0;
-
-const COMMON_NAME: &[u8] = b"\x55\x04\x03";
-const EC_PUBLIC_KEY: &[u8] = b"\x2a\x86\x48\xce\x3d\x02\x01";
-const P256: &[u8] = b"\x2a\x86\x48\xce\x3d\x03\x01\x07";
-const ECDSA_WITH_SHA256: &[u8] = b"\x2a\x86\x48\xce\x3d\x04\x03\x02";
-
-/// An X.509 v3 certificate (RFC 5280) that never expires, and its key, which stays in memory.
-fn self_signed() -> Option<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>)> {
-    let (random, algorithm) = (SystemRandom::new(), &ECDSA_P256_SHA256_ASN1_SIGNING);
-    let pkcs8 = EcdsaKeyPair::generate_pkcs8(algorithm, &random).ok()?;
-    let key = EcdsaKeyPair::from_pkcs8(algorithm, pkcs8.as_ref(), &random).ok()?;
-
-    let oid = |id| der(OID, &[id]);
-    let bits = |bytes: &[u8]| der(BIT_STRING, &[&[0], bytes]);
-    let signed_with = der(SEQUENCE, &[&oid(ECDSA_WITH_SHA256)]);
-    let common_name = der(SEQUENCE, &[&oid(COMMON_NAME), &der(UTF8_STRING, &[b"Plimsoll router"])]);
-    let name = der(SEQUENCE, &[&der(SET, &[&common_name])]);
-    let from = der(UTC_TIME, &[b"200101000000Z"]);
-    let validity = der(SEQUENCE, &[&from, &der(GENERALIZED_TIME, &[b"99991231235959Z"])]);
-    let key_type = der(SEQUENCE, &[&oid(EC_PUBLIC_KEY), &oid(P256)]);
-    let public_key = der(SEQUENCE, &[&key_type, &bits(key.public_key().as_ref())]);
-    let version = der(VERSION, &[&der(INTEGER, &[&[2]])]);
-    let serial = der(INTEGER, &[&[1], &rand::random::<[u8; 8]>()]);
-    let body =
-        der(SEQUENCE, &[&version, &serial, &signed_with, &name, &validity, &name, &public_key]);
-
-    let signature = key.sign(&random, &body).ok()?;
-    let certificate = der(SEQUENCE, &[&body, &signed_with, &bits(signature.as_ref())]);
-    Some((vec![certificate.into()], PrivateKeyDer::Pkcs8(pkcs8.as_ref().to_vec().into())))
-}
-
-/// One DER value of less than 64 KiB.
-fn der(tag: u8, parts: &[&[u8]]) -> Vec<u8> {
-    let content = parts.concat();
-    let header = match (content.len() as u16).to_be_bytes() {
-        [0, len @ ..0x80] => vec![tag, len],
-        [0, len] => vec![tag, 0x81, len],
-        [high, low] => vec![tag, 0x82, high, low],
-    };
-    [header, content].concat()
+/// A certificate that does not expire, and its key, which stays in memory.
+fn self_signed() -> Result<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>), rcgen::Error> {
+    let key = rcgen::KeyPair::generate()?;
+    let mut parameters = rcgen::CertificateParams::default();
+    parameters.distinguished_name.push(rcgen::DnType::CommonName, "Plimsoll router");
+    let certificate = parameters.self_signed(&key)?;
+    Ok((vec![certificate.into()], PrivateKeyDer::Pkcs8(key.serialize_der().into())))
 }

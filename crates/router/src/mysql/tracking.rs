@@ -17,8 +17,9 @@ fn needed(mariadb: bool) -> impl Iterator<Item = &'static str> {
 }
 
 /// What a session's connection is told first: to say what the router needs, beside what it says by itself.
-pub fn first(mariadb: bool) -> String {
-    let gtids = if mariadb { "" } else { "session_track_gtids='OWN_GTID', " };
+/// MySQL refuses to set `session_track_gtids` within a transaction.
+pub fn first(mariadb: bool, in_transaction: bool) -> String {
+    let gtids = if mariadb || in_transaction { "" } else { "session_track_gtids='OWN_GTID', " };
     format!(
         "SET SESSION {gtids}session_track_state_change=ON, session_track_schema=ON, {}",
         with_needed("SESSION", mariadb)
@@ -55,6 +56,10 @@ pub fn adjust(settings: &mut [Setting], wants: &mut Wants, mariadb: bool) -> boo
             "session_track_state_change" => {
                 wants.state = !is_off(value);
                 "session_track_state_change=ON".to_owned()
+            }
+            "session_track_schema" => {
+                wants.database = !is_off(value) || value.eq_ignore_ascii_case("default");
+                "session_track_schema=ON".to_owned()
             }
             "session_track_system_variables" => variables(value, wants, mariadb),
             _ => continue,

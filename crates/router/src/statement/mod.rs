@@ -24,6 +24,7 @@ mod set;
 #[cfg(test)]
 mod tests;
 mod tokens;
+mod user_variables;
 mod version_comments;
 mod words;
 
@@ -33,6 +34,7 @@ pub(crate) use expressions::hex_literal;
 pub use facts::{Charset, Facts, SqlMode, Transaction, is_local};
 pub use judge::{calls_nothing, cannot_write, is_one_set, is_refused_whole, stays_in_transaction};
 pub(crate) use set::plain_name;
+pub(crate) use user_variables::reads_unknown_variable;
 pub use words::harmless;
 
 use super::level::{BadWish, Wish};

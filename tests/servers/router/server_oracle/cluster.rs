@@ -29,7 +29,7 @@ const OBJECTS: [&str; 9] = [
     "CREATE DATABASE b CHARACTER SET latin1",
     "CREATE PROCEDURE a.two_results(x INT) BEGIN SELECT x; SELECT 'second', 1 / 0; END",
     "CREATE PROCEDURE a.sets_zone() SET time_zone = '+09:00'",
-    "CREATE PROCEDURE a.makes_scratch() CREATE TEMPORARY TABLE scratch ENGINE = MEMORY SELECT 7 AS id",
+    "CREATE PROCEDURE a.makes_scratch() CREATE TEMPORARY TABLE scratch SELECT 7 AS id",
     "CREATE PROCEDURE a.fails_late() BEGIN SET @x = 3; SELECT 1; SIGNAL SQLSTATE '45000'; END",
     "CREATE PROCEDURE a.returns(OUT x INT) SET x = 42",
     "CREATE FUNCTION a.twice(x INT) RETURNS INT DETERMINISTIC RETURN 2 * x",

@@ -8,6 +8,9 @@ use crate::support::Family;
 
 /// Errors whose message contains a statement id.
 const WITH_STATEMENT_ID: [u16; 2] = [1243, 1421];
+/// The type of a session tracking entry.
+const DATABASE_CHANGE: u8 = 1;
+const BINARY_FLAG: u8 = 0x80;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Difference {
@@ -38,10 +41,14 @@ struct Exposure {
 #[derive(Default)]
 pub struct History {
     mariadb: bool,
+    switched: bool,
+    /// `session_track_…` was set in a way that the router had to read back, together with its own additions.
+    tracks_more: bool,
     locked_tables: bool,
     /// The session may have begun a read-only transaction.
     read_only: bool,
     prepared: [Sql; HANDLES],
+    executed: [bool; HANDLES],
     /// How the rows of each statement's last execution may differ.
     fetched: [Option<Difference>; HANDLES],
     /// Its `transaction` is that of `SET TRANSACTION`. An open one is known from the status flags.
@@ -63,15 +70,21 @@ impl History {
 
     /// `status` is that of the session at the server.
     pub fn switchover(&mut self, status: u16) {
-        self.at_switchover = self.now;
+        (self.at_switchover, self.switched) = (self.now, true);
         self.at_switchover.transaction |= status & IN_TRANSACTION != 0;
         self.defined.clear();
     }
 
     /// The loss that the router reports in place of a reply, if the session has given cause for it.
     pub fn loss(&mut self, step: &Step, reply: &[Packet]) -> Option<Difference> {
-        let [Packet::Error { number, message, .. }] = reply else { return None };
         let exposed = &mut self.at_switchover;
+        // The packet has ended the transaction at the former source, and gone on there.
+        if matches!(reply, [_, .., Packet::Error { number: 1290 | 1105, .. }])
+            && exposed.transaction
+        {
+            return Some(Difference::StateLost);
+        }
+        let [Packet::Error { number, message, .. }] = reply else { return None };
         let loss = match number {
             1053 if message.0.ends_with(b"(PLM847)") && exposed.state => Difference::StateLost,
             1213 if message.0.starts_with(b"this statement needs the source") && self.read_only => {
@@ -106,9 +119,17 @@ impl History {
         };
         let rows = match step {
             Step::Fetch(handle, _) => self.fetched[*handle],
+            Step::Execute(execution)
+                if !self.mariadb
+                    && self.executed[execution.handle]
+                    && self.prepared[execution.handle].is("untyped") =>
+            {
+                Some(Difference::Metadata)
+            }
             _ => sql.as_ref().and_then(|sql| self.rows_may_differ(sql)),
         };
         if let Step::Execute(execution) = step {
+            self.executed[execution.handle] = true;
             self.fetched[execution.handle] = rows;
         }
         let verdict = match router == server {
@@ -116,7 +137,7 @@ impl History {
             false => {
                 let text = step.handle().map(|at| &self.prepared[at]).or(sql.as_ref());
                 let text = if let Step::Prepare(_, sql) = step { Some(sql) } else { text };
-                let masked = self.masked_difference(text, router, server);
+                let masked = self.masked_difference(step, text, router, server);
                 masked.or_else(|| difference(router, server, rows)).map(Some).ok_or(())
             }
         };
@@ -131,24 +152,46 @@ impl History {
     /// Blanks the fields that may differ, one kind after another, until the replies are equal.
     fn masked_difference(
         &self,
+        step: &Step,
         sql: Option<&Sql>,
         router: &[Packet],
         server: &[Packet],
     ) -> Option<Difference> {
         let changes_tracking = sql.is_some_and(|sql| sql.text.contains("session_track"));
-        let reads_variables = self.at_switchover.state
+        let reads_variables = self.switched
             && sql.is_some_and(|sql| ["@x", "@y"].iter().any(|name| sql.text.contains(name)));
         let mut replies = [router.to_vec(), server.to_vec()];
-        [Difference::Ids, Difference::Tracking, Difference::Metadata].into_iter().find(|kind| {
+        let selects_database =
+            matches!(step, Step::InitDb(_)) || sql.is_some_and(|sql| sql.text.contains("USE "));
+        let is_statement = matches!(step, Step::Query(_) | Step::Execute(_) | Step::Bulk { .. });
+        let calls = sql.is_some_and(|sql| sql.text.contains("CALL "));
+        if changes_tracking && sql.is_some_and(|sql| sql.text.ends_with("/* nothing */")) {
+            // The router rewrites the SET, without the empty statement after it.
+            let all_ok = replies.iter().flatten().all(|packet| matches!(packet, Packet::Ok { .. }));
+            if all_ok {
+                return Some(Difference::Tracking);
+            }
+        }
+        let kinds =
+            [Difference::Ids, Difference::Tracking, Difference::Diagnostics, Difference::Metadata];
+        kinds.into_iter().find(|kind| {
             for packet in replies.iter_mut().flatten() {
                 match (kind, packet) {
                     (Difference::Ids, Packet::Prepared { id, .. }) => *id = 0,
                     (Difference::Tracking, Packet::Eof { status, .. }) => *status &= !STATE_CHANGED,
-                    (Difference::Tracking, Packet::Ok { status, changes, .. })
-                        if changes_tracking =>
-                    {
-                        (*status, *changes) = (*status & !STATE_CHANGED, Vec::new());
+                    (Difference::Tracking, Packet::Ok { status, changes, .. }) => {
+                        changes.retain(|change| selects_database || change.0[0] != DATABASE_CHANGE);
+                        if changes_tracking || self.tracks_more || changes.is_empty() {
+                            (*status, *changes) = (*status & !STATE_CHANGED, Vec::new());
+                        }
                     }
+                    (
+                        Difference::Diagnostics,
+                        Packet::Ok { warnings, .. }
+                        | Packet::Eof { warnings, .. }
+                        | Packet::Prepared { warnings, .. },
+                    ) if !is_statement && !self.mariadb => *warnings = 0,
+                    (Difference::Diagnostics, Packet::Ok { rows, .. }) if calls => *rows = 0,
                     (Difference::Metadata, Packet::Column(column)) => {
                         mask_column(column, reads_variables)
                     }
@@ -188,7 +231,7 @@ impl History {
         match step {
             Step::Reset | Step::ChangeUser { .. } => (*now, *exposed) = Default::default(),
             Step::Prepare(handle, sql) => {
-                self.prepared[*handle] = sql.clone();
+                (self.prepared[*handle], self.executed[*handle]) = (sql.clone(), false);
                 (now.cursors[*handle], exposed.cursors[*handle]) = (false, false);
             }
             Step::Execute(execution) => now.cursors[execution.handle] |= execution.cursor,
@@ -201,6 +244,7 @@ impl History {
             now.state |=
                 sql.is("state") || (sql.is("setting") || sql.is("next")) && !alone || unread;
             now.transaction |= sql.is("next");
+            self.tracks_more |= !alone && sql.text.contains("session_track");
             self.read_only |=
                 ["READ ONLY", "read_only = 1"].iter().any(|text| sql.text.contains(text));
             self.locked_tables |= sql.is("blocks");
@@ -248,7 +292,9 @@ fn mask_column(Text(column): &mut Text, reads_variables: bool) {
     match column.last_chunk_mut::<12>() {
         Some(fields) if is_variable => fields.fill(0),
         // utf8mb4_bin becomes the character set's default, which is utf8mb4_0900_ai_ci on MySQL.
-        Some([collation @ (46 | 255), 0, ..]) => *collation = 45,
+        Some([collation @ (45 | 46 | 255), 0, .., flags, _, _, _, _]) => {
+            (*collation, *flags) = (45, *flags & !BINARY_FLAG);
+        }
         _ => {}
     }
 }

@@ -8,7 +8,7 @@ use tokio::time::timeout;
 use super::differences::{Difference, History};
 use super::session::{Names, Session};
 use super::step::{Sequence, Step};
-use crate::servers::router::raw_client::{Account, Packet, Reply, Sent};
+use crate::servers::router::raw_client::{Account, Packet, Reply, Sent, Text};
 use crate::support::{Context, Family, Result, bail, ensure};
 
 /// A sequence that takes longer hangs.
@@ -154,6 +154,9 @@ impl<'a> Lockstep<'a> {
                     if !matches!(theirs.last(), Some(Packet::Error { .. })) {
                         *self.tally.accepted.entry(step.kind()).or_default() += 1;
                     }
+                    if matches!(step, Step::Reset) {
+                        self.select_database_again().await?;
+                    }
                     match self.history.compare(step, &ours, &theirs) {
                         Ok(difference) => difference,
                         Err(()) => bail!("step {at}: {}", first_difference(&ours, &theirs)),
@@ -162,6 +165,19 @@ impl<'a> Lockstep<'a> {
             };
             if let Some(difference) = difference {
                 *self.tally.differences.entry(difference).or_default() += 1;
+            }
+        }
+        Ok(())
+    }
+
+    /// MariaDB's reset keeps the default database but forgets its character set. The router selects it again.
+    async fn select_database_again(&mut self) -> Result<()> {
+        let reply = self.server.client.query("SELECT DATABASE()").await?;
+        for packet in reply {
+            if let Packet::Row(Text(row)) = packet
+                && let [..0xfb, name @ ..] = &row[..]
+            {
+                self.server.client.ask(&[&[2], name].concat(), Reply::OnePacket).await?;
             }
         }
         Ok(())

@@ -41,7 +41,6 @@ fn replies_agree_on_mariadb() {
 }
 
 #[test]
-#[ignore = "run by `cargo xtask differential --router`"]
 fn replies_agree_on_mysql() {
     run_within(WITHIN, Family::Mysql, replies_agree);
 }
@@ -81,7 +80,8 @@ async fn replies_agree(family: Family) -> Result<()> {
     let (tally, used_replica, total) = (cluster.tally(), cluster.used_replica(), failures.len());
     println!("{family}: {tally:?}");
     let mut kinds = BTreeSet::new();
-    failures.retain(|(_, how)| kinds.insert(how.replace(char::is_numeric, "")));
+    let kind = |how: &str| how.replace(char::is_numeric, "").chars().take(150).collect::<String>();
+    failures.retain(|(_, how)| kinds.insert(kind(how)));
     // Shrinking takes many switchovers, so the default run leaves it to the run that repeats a seed.
     failures.truncate(if seed.is_some() { FAILURES_MAX } else { 0 });
     for (sequence, how) in shrink(&mut cluster, failures).await? {

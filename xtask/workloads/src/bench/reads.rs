@@ -132,6 +132,7 @@ async fn levels(
         let (asked, used) = (selects(&source).await?, cluster.processor()?);
         let reads = points(during, report, &way, CLIENTS).await? as f64;
         let used = cluster.processor()?.saturating_sub(used);
+        ensure!(!used.is_zero(), "the cluster's CPU time could not be read");
         report.add(level, CPU, "us", used.as_secs_f64() * 1e6 / reads);
         report.add(level, ASKED, "", (selects(&source).await? - asked) as f64 / reads);
     }

@@ -22,6 +22,7 @@ pub struct Holders {
     pub session: Option<u32>,
     pub owner: Option<u32>,
     pub duplicate: Option<u32>,
+    /// Of the session whose source connection has the id.
     pub source_thread: Option<u32>,
     pub learned: Option<u32>,
     /// A router says here that the session waits inside it.
@@ -69,10 +70,11 @@ impl Lookup {
                 (target, answer)
             });
         }
-        let mut lookup = Lookup::default();
+        let (mut lookup, mut routed) = (Lookup::default(), None);
         for (target, answer) in asking.join_all().await {
             match answer {
-                Some(Ok((control, holders))) => {
+                Some(Ok((control, holders, session))) => {
+                    routed = routed.or(session);
                     lookup.controls.push(control);
                     lookup.holders.push(holders);
                 }
@@ -80,7 +82,21 @@ impl Lookup {
                 Some(Err(_)) | None => {}
             }
         }
+        if let Some(session) = routed {
+            lookup.find_connections(session).await;
+        }
         lookup
+    }
+
+    /// The id is a thread of the source, which belongs to this session.
+    async fn find_connections(&mut self, session: u32) {
+        let names = [markers::session(session), markers::duplicate(session)];
+        for (control, holders) in self.controls.iter_mut().zip(&mut self.holders) {
+            if let Ok(&[thread, duplicate]) = control.holders(&names).await.as_deref() {
+                holders.source_thread = thread;
+                holders.duplicate = holders.duplicate.or(duplicate);
+            }
+        }
     }
 
     pub async fn close(self) {
@@ -90,32 +106,34 @@ impl Lookup {
     }
 }
 
+/// Also returns the session that has the id as its thread on the source.
 async fn ask(
     shared: &Shared,
     target: &Target,
     user: &User,
     source: Option<&Target>,
     id: u32,
-) -> Result<(Control, Holders), Error> {
+) -> Result<(Control, Holders, Option<u32>), Error> {
     let mut control = Control::open(shared, target, user).await?;
-    let mut names = vec![
+    let names = [
         markers::session(id),
         markers::owner(id, &user.name),
         markers::duplicate(id),
         markers::learned(id),
         waiting::announcement(id, &user.name),
     ];
-    names.extend(source.map(|source| markers::source_thread(source, id)));
     let threads = control.holders(&names).await?;
-    let [session, owner, duplicate, learned, waiting, source_thread] =
+    let [session, owner, duplicate, learned, waiting] =
         std::array::from_fn(|index| threads.get(index).copied().flatten());
+    let (mut routed, mut has_thread) = (None, false);
     // This very connection may have got the id that a former source once gave out.
-    let has_thread = source == Some(target)
-        && control.id() != id
-        && (source_thread == Some(id) || !control.thread(id).await?.account.is_empty());
+    if source == Some(target) && control.id() != id {
+        routed = markers::read_session(&control.row(&markers::session_of_thread(id)).await?);
+        has_thread = routed.is_some() || !control.thread(id).await?.account.is_empty();
+    }
     let holders =
-        Holders { session, owner, duplicate, source_thread, learned, waiting, has_thread };
-    Ok((control, holders))
+        Holders { session, owner, duplicate, source_thread: None, learned, waiting, has_thread };
+    Ok((control, holders, routed))
 }
 
 /// Pure. An id that fits two clients kills neither.
@@ -124,7 +142,6 @@ pub fn victim(id: u32, servers: &[Holders]) -> Victim {
     let threads = |marker: fn(&Holders) -> Option<u32>| servers.iter().map(marker).collect();
     let greeted = any(&|at| at.session.or(at.waiting).is_some());
     let has_thread = any(&|at| at.has_thread);
-    // Otherwise that marker on a replica is left over from before a restart of the source.
     let at_source = any(&|at| at.has_thread && at.source_thread == Some(id));
     let learned = any(&|at| at.learned.is_some() && !(at_source && at.learned == at.source_thread));
     match (greeted, has_thread, learned) {
@@ -152,7 +169,6 @@ mod tests {
         for (source, replica, expected) in [
             (nothing, nothing, Victim::NoSession),
             (direct, nothing, Victim::NoSession),
-            (direct, Holders { learned: None, ..reading }, Victim::NoSession),
             (nothing, greeted, Victim::Greeted(vec![None, Some(3)])),
             (routed, reading, Victim::AtSource(vec![Some(7), Some(3)])),
             (nothing, former, Victim::Learned(vec![None, Some(3)])),

@@ -5,7 +5,9 @@ use ring::digest::{SHA256, digest};
 
 use super::activity::Running;
 use crate::fleet::Target;
+use crate::mysql::backend::Backend;
 use crate::mysql::command::Command;
+use crate::mysql::literal::number;
 use crate::mysql::places::Errand;
 use crate::mysql::session::Session;
 use crate::statement::Facts;
@@ -28,9 +30,27 @@ pub fn owner(id: u32, user: &str) -> String {
     format!("plimsoll.owner.{id}.{:x}", tag(user.as_bytes()))
 }
 
-/// Held by every connection of the session that has this thread on the source.
-pub fn source_thread(source: &Target, thread: u32) -> String {
-    format!("plimsoll.thread.{thread}.{:x}", tag(source.name.as_str().as_bytes()))
+/// Held by a session's source connection, once for each byte of the greeting id. Servers cannot list the locks of a
+/// thread, so this is how a thread id leads to its session. The locks end with the thread, and so never outlive a
+/// restart.
+fn id_byte(thread: u32, index: usize, value: u8) -> String {
+    format!("plimsoll.{thread}.{index}.{value}")
+}
+
+/// The query for the [`id_byte`] locks of a thread. Each column is one more than the byte, or 0 without a lock.
+pub fn session_of_thread(thread: u32) -> String {
+    let byte = |index| {
+        let holder = |value| format!(",IS_USED_LOCK('{}')", id_byte(thread, index, value));
+        format!("FIELD({thread}{})", (0..=u8::MAX).map(holder).collect::<String>())
+    };
+    format!("SELECT {} LIMIT 1", [0, 1, 2, 3].map(byte).join(","))
+}
+
+/// The greeting id in the row of [`session_of_thread`].
+pub fn read_session(row: &[Option<Vec<u8>>]) -> Option<u32> {
+    let byte = |value: &Option<Vec<u8>>| number(value.as_deref()?)?.checked_sub(1)?.try_into().ok();
+    let bytes: Vec<u8> = row.iter().map(byte).collect::<Option<_>>()?;
+    bytes.try_into().ok().map(u32::from_be_bytes)
 }
 
 /// Held by every connection of the session to which `CONNECTION_ID()` has returned this. The client may keep
@@ -49,34 +69,54 @@ pub fn tag(text: &[u8]) -> u64 {
     digest(&SHA256, text).as_ref().first_chunk().copied().map_or(0, u64::from_be_bytes)
 }
 
-/// The ids that a session is known by, or that one of its connections holds the locks for.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Markers {
+/// The ids that a session is known by.
+#[derive(Debug)]
+pub struct SessionIds {
     /// The greeting's.
-    id: Option<u32>,
+    id: u32,
     source: Option<Running>,
     learned: Option<u32>,
 }
 
-impl Markers {
+impl SessionIds {
     /// Of a session that has no connection yet.
-    pub fn new(id: u32) -> Markers {
-        Markers { id: Some(id), ..Markers::default() }
+    pub fn new(id: u32) -> SessionIds {
+        SessionIds { id, source: None, learned: None }
     }
 
+    /// The locks that one of the session's connections is to hold.
+    pub fn markers_for(&self, backend: &Backend) -> Markers {
+        let thread = backend.greeting.session;
+        let is_source = |(at, id): &Running| *id == thread && *at == backend.target;
+        let source_thread = self.source.as_ref().is_some_and(is_source).then_some(thread);
+        Markers { id: Some(self.id), source_thread, learned: self.learned }
+    }
+}
+
+/// The ids that one connection holds the locks for.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Markers {
+    id: Option<u32>,
+    /// Its own thread id, if it is the source connection.
+    source_thread: Option<u32>,
+    learned: Option<u32>,
+}
+
+impl Markers {
     /// The statement that takes these locks on a connection that has none.
     pub fn statement(&self, user: &str) -> String {
         format!("DO {}", Markers::default().change_to(self, user))
     }
 
     fn locks(&self, user: &str) -> Vec<String> {
-        let names = [
-            self.id.map(session),
-            self.id.map(|id| owner(id, user)),
-            self.source.as_ref().map(|(source, thread)| source_thread(source, *thread)),
-            self.learned.map(learned),
-        ];
-        names.into_iter().flatten().collect()
+        let Some(id) = self.id else { return Vec::new() };
+        let mut names = vec![session(id), owner(id, user)];
+        names.extend(self.learned.map(learned));
+        if let Some(thread) = self.source_thread {
+            let bytes = id.to_be_bytes().into_iter().enumerate();
+            names.extend(bytes.map(|(index, value)| id_byte(thread, index, value)));
+        }
+        names
     }
 
     /// One expression that leads from these locks to the `wanted` ones.
@@ -142,23 +182,23 @@ impl Session {
 
     /// After a restart the server gives the same thread id to another client.
     pub(super) fn forget_ended_thread(&mut self) {
-        let markers = &mut self.client.markers;
-        let Some((source, thread)) = &markers.source else { return };
+        let ids = &mut self.client.ids;
+        let Some((source, thread)) = &ids.source else { return };
         if !self.backends.iter().any(|b| b.greeting.session == *thread && b.target == *source) {
-            markers.source = None;
-            self.client.activity.known_as(None, markers.learned);
+            ids.source = None;
+            self.client.activity.known_as(None, ids.learned);
         }
     }
 
     fn uses_source_thread(&mut self, target: &Target, thread: u32, learns: bool) {
-        let markers = &mut self.client.markers;
-        let known = markers.source.as_ref().is_some_and(|(at, id)| *id == thread && at == target);
+        let ids = &mut self.client.ids;
+        let known = ids.source.as_ref().is_some_and(|(at, id)| *id == thread && at == target);
         if known && !learns {
             return;
         }
-        markers.source = Some((target.clone(), thread));
-        markers.learned = learns.then_some(thread).or(markers.learned);
-        self.client.activity.known_as(markers.source.clone(), markers.learned);
+        ids.source = Some((target.clone(), thread));
+        ids.learned = learns.then_some(thread).or(ids.learned);
+        self.client.activity.known_as(ids.source.clone(), ids.learned);
         self.shared.sessions.saw_source_thread(thread);
     }
 
@@ -168,9 +208,12 @@ impl Session {
         target: &Target,
         verb: &str,
     ) -> Result<(), protocol::Error> {
-        let wanted = &self.client.markers;
-        if self.backends.iter().any(|b| b.target == *target && b.markers != *wanted) {
-            return Box::pin(self.change_markers(target, wanted.clone(), verb)).await;
+        let Some(backend) = self.backends.iter().find(|b| b.target == *target) else {
+            return Ok(());
+        };
+        let wanted = self.client.ids.markers_for(backend);
+        if backend.markers != wanted {
+            return Box::pin(self.change_markers(target, wanted, verb)).await;
         }
         Ok(())
     }

@@ -17,7 +17,7 @@ mod victim;
 mod waiting;
 
 pub use activity::{Activity, Running};
-pub use markers::Markers;
+pub use markers::{Markers, SessionIds};
 pub use victim::next_bytes;
 pub use waiting::announce;
 

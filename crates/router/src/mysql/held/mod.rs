@@ -15,8 +15,9 @@ use crate::statement::changes::{Change, Changes, Resource, StoredCode, Table};
 const ENTRIES_MAX: usize = 1024;
 /// More user variables are not replayed.
 pub const VARIABLES_MAX: usize = 64;
+const SYNTAX_ERROR: u16 = 1064;
 /// Errors before stored code has begun: syntax, packet size, an unknown procedure.
-const EARLY: [u16; 3] = [1064, 1153, 1305];
+const EARLY: [u16; 3] = [SYNTAX_ERROR, 1153, 1305];
 
 /// What the router has to ask the server.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -63,6 +64,8 @@ pub struct Held {
     plain: BTreeSet<String>,
     /// Stored code may have taken named locks or assigned user variables, which no server reports.
     ran_stored_code: bool,
+    /// The former source, if user variables that stored code may have set there could not be listed.
+    unlisted_at: Option<String>,
 }
 
 impl Held {
@@ -89,6 +92,21 @@ impl Held {
     /// The session goes on without its source connection.
     pub fn forget_stored_code(&mut self) {
         self.ran_stored_code = false;
+    }
+
+    /// The session leaves this server without knowing which user variables stored code has set.
+    pub fn leave_variables(&mut self, server: String) {
+        self.unlisted_at = Some(server);
+    }
+
+    /// The server of [`Held::leave_variables`].
+    pub fn left_variables_at(&self) -> Option<&str> {
+        self.unlisted_at.as_deref()
+    }
+
+    /// Whether the router replays this user variable.
+    pub fn knows_variable(&self, name: &str) -> bool {
+        self.variables.contains(name)
     }
 
     /// Whether plain reads must run on the source connection, whatever the answers to the questions are.
@@ -202,6 +220,9 @@ impl Held {
     /// Takes in what a packet has done.
     pub fn apply(&mut self, changes: Changes, ended: Ended) -> Applied {
         let mut applied = Applied::default();
+        if changes.parsed_once && ended.failed == Some(SYNTAX_ERROR) {
+            return applied;
+        }
         let succeeded = ended.failed.is_none();
         // After an error nobody knows how many of several statements have run.
         let may_have_run = succeeded || changes.statements > 1;

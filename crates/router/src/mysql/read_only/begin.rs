@@ -39,7 +39,8 @@ impl Session {
         let all = own.or(next).or(self.session_characteristics());
         // SERIALIZABLE takes row locks, which would block the applier.
         let suits = all.read_only == Some(true) && all.isolation != Some(Isolation::Serializable);
-        if !suits || self.read_only.avoids_replicas || self.is_pinned().await {
+        let allowed = self.shared.transactions_on_replicas && !self.read_only.avoids_replicas;
+        if !suits || !allowed || self.is_pinned().await {
             return Ok(None);
         }
         if !self.open_at_replica(next.isolation, all.isolation, wish).await? {

@@ -157,6 +157,8 @@ pub struct Changes {
     pub tracking: bool,
     /// The last statement returns rows.
     pub ends_with_rows: bool,
+    /// It is one statement that parses no further SQL while it runs, so after a syntax error nothing has run.
+    pub parsed_once: bool,
 }
 
 impl Changes {
@@ -209,6 +211,9 @@ pub fn changes(sql: &[u8], context: &Context<'_>) -> Changes {
     let mentions =
         |word: &[u8]| sql.windows(word.len()).any(|part| part.eq_ignore_ascii_case(word));
     changes.tracking = changes.list.iter().any(sets) && mentions(b"session_track");
+    changes.parsed_once = changes.statements == 1
+        && changes.list.iter().any(|change| matches!(change, Change::Runs(_)))
+        && ![&b"CALL"[..], b"EXECUTE", b"PREPARE"].into_iter().any(mentions);
     if changes.list.contains(&Change::Runs(StoredCode::Unreadable)) && mentions(b"GET_LOCK") {
         changes.list.push(Change::MayHold(Resource::UnknownLocks));
     }

@@ -97,8 +97,6 @@ fn session(name: String, value: Value<'_>, sql: &[u8]) -> Change {
             return change(Resource::SourceSetting(name));
         }
         "sql_auto_is_null" => value.is_some_and(is_off) || is("DEFAULT"),
-        // Without it the router would miss a USE among other statements.
-        "session_track_schema" => on || is("DEFAULT"),
         // USE overwrites them.
         "character_set_database" | "collation_database" => false,
         // Its value does not say whether the clock is running.
