@@ -12,6 +12,10 @@ use super::state::query;
 pub const CHARSET_SETTINGS: [&str; 4] =
     ["names", "character_set_client", "character_set_connection", "collation_connection"];
 
+/// The settings that MySQL builds into a statement's expressions when it prepares it.
+pub const EXPRESSION_SETTINGS: [&str; 3] =
+    ["div_precision_increment", "group_concat_max_len", "lc_time_names"];
+
 const SAVED: [&str; 4] =
     ["sql_mode", "character_set_client", "character_set_results", "collation_connection"];
 
@@ -25,6 +29,8 @@ pub struct ParseContext {
     pub charset: Option<String>,
     /// The session's [`CHARSET_SETTINGS`] in order, each preceded by a comma.
     pub charset_settings: Vec<u8>,
+    /// The same for [`EXPRESSION_SETTINGS`].
+    pub expression_settings: Vec<u8>,
 }
 
 /// Commands around a `COM_STMT_PREPARE`.
@@ -38,7 +44,8 @@ impl ParseContext {
     /// Its memory.
     pub fn bytes(&self) -> usize {
         let mode = self.sql_mode.as_ref().map_or(0, String::len);
-        self.database.as_ref().map_or(0, Vec::len) + mode + self.charset_settings.len()
+        let settings = self.charset_settings.len() + self.expression_settings.len();
+        self.database.as_ref().map_or(0, Vec::len) + mode + settings
     }
 
     /// Switches a connection from `now` to this context and back. `collation` is the one that the session began
@@ -56,10 +63,17 @@ impl ParseContext {
         if self.charset != now.charset || self.charset_settings != now.charset_settings {
             settings.push([initial_names(collation).as_bytes(), &self.charset_settings].concat());
         }
+        let mut saved = SAVED.to_vec();
+        if self.expression_settings != now.expression_settings {
+            let defaults = EXPRESSION_SETTINGS.map(|name| format!("{name}=DEFAULT")).join(",");
+            settings.push([defaults.as_bytes(), &self.expression_settings].concat());
+            saved.extend(EXPRESSION_SETTINGS);
+        }
         if !settings.is_empty() {
             let set = |list: &[u8]| query(&[b"SET ", list].concat(), attributes);
-            let save = SAVED.map(|name| format!("@plimsoll_{name}=@@SESSION.{name}"));
-            let restore = SAVED.map(|name| format!("{name}=@plimsoll_{name}"));
+            let each = |one: fn(&&str) -> String| saved.iter().map(one).collect::<Vec<_>>();
+            let save = each(|name| format!("@plimsoll_{name}=@@SESSION.{name}"));
+            let restore = each(|name| format!("{name}=@plimsoll_{name}"));
             switch.before = vec![set(save.join(",").as_bytes()), set(&settings.join(&b','))];
             switch.after = vec![set(restore.join(",").as_bytes())];
         }

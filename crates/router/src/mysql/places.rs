@@ -154,8 +154,11 @@ impl Session {
         errand: &Errand,
         mut outcome: Outcome,
     ) -> Outcome {
-        // A deadlock ends the transaction, a duplicate key does not. A CALL may have begun one.
-        let open = errand.trace >= Trace::Unknown || self.facts.transaction != Transaction::None;
+        // A deadlock ends the transaction, a duplicate key does not. A CALL may have begun one, and so has any
+        // statement without autocommit.
+        let open = errand.trace >= Trace::Unknown
+            || self.facts.transaction != Transaction::None
+            || !self.facts.autocommit;
         if outcome.failed.is_some() && open {
             self.ask_what_changed(target, &mut outcome).await;
         }

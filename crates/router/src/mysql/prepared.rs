@@ -91,8 +91,9 @@ impl Session {
             Place::Read if !bound && !local => {
                 self.at_reader(command, &errand, &verdict.wish).await?;
             }
-            Place::Last if !bound => {
-                self.at_last(command, &errand).await?;
+            Place::Last if !sent_ahead && command.held => {
+                let outcome = self.at_last(command, &errand).await?;
+                self.note_cursor(&errand, &outcome);
             }
             place => {
                 let changes = self.changes_of_execution(command, &errand, &place)?;

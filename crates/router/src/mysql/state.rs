@@ -1,6 +1,6 @@
 //! What a session has set, to be repeated on each connection before the session uses it. [pure]
 
-use super::parse_context::{CHARSET_SETTINGS, ParseContext};
+use super::parse_context::{CHARSET_SETTINGS, EXPRESSION_SETTINGS, ParseContext};
 use crate::statement::Setting;
 
 /// Settings in the order in which they were last said, and the default database.
@@ -109,13 +109,16 @@ impl State {
 
     /// How a statement that is prepared now is parsed.
     pub fn parse_context(&self) -> ParseContext {
-        let settings = self.settings.iter().map(|(_, setting)| setting);
-        let charsets = settings.filter(|setting| CHARSET_SETTINGS.contains(&setting.name.as_str()));
+        let list = |names: &[&str]| {
+            let chosen = self.settings().filter(|setting| names.contains(&setting.name.as_str()));
+            chosen.flat_map(|one| [b",", &one.sql[..]].concat()).collect()
+        };
         ParseContext {
             database: self.database.1.clone(),
             sql_mode: self.sql_mode.clone(),
             charset: self.charset.clone(),
-            charset_settings: charsets.flat_map(|one| [b",", &one.sql[..]].concat()).collect(),
+            charset_settings: list(&CHARSET_SETTINGS),
+            expression_settings: list(&EXPRESSION_SETTINGS),
         }
     }
 

@@ -10,6 +10,8 @@ use crate::support::Family;
 const WITH_STATEMENT_ID: [u16; 2] = [1243, 1421];
 /// The type of a session tracking entry.
 const DATABASE_CHANGE: u8 = 1;
+/// No sequence asks for it, but MySQL reports it once after `WITH CONSISTENT SNAPSHOT`.
+const TRANSACTION_STATE: u8 = 5;
 const BINARY_FLAG: u8 = 0x80;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -79,9 +81,9 @@ impl History {
     pub fn loss(&mut self, step: &Step, reply: &[Packet]) -> Option<Difference> {
         let exposed = &mut self.at_switchover;
         // The packet has ended the transaction at the former source, and gone on there.
-        if matches!(reply, [_, .., Packet::Error { number: 1290 | 1105, .. }])
-            && exposed.transaction
-        {
+        let refused = matches!(reply, [_, .., Packet::Error { number: 1290, .. }]);
+        let unconfirmed = matches!(reply.last(), Some(Packet::Error { number: 1105, .. }));
+        if (refused || unconfirmed) && exposed.transaction {
             return Some(Difference::StateLost);
         }
         let [Packet::Error { number, message, .. }] = reply else { return None };
@@ -181,6 +183,7 @@ impl History {
                     (Difference::Tracking, Packet::Eof { status, .. }) => *status &= !STATE_CHANGED,
                     (Difference::Tracking, Packet::Ok { status, changes, .. }) => {
                         changes.retain(|change| selects_database || change.0[0] != DATABASE_CHANGE);
+                        changes.retain(|change| change.0[0] != TRANSACTION_STATE);
                         if changes_tracking || self.tracks_more || changes.is_empty() {
                             (*status, *changes) = (*status & !STATE_CHANGED, Vec::new());
                         }
@@ -241,8 +244,9 @@ impl History {
         if let Some(sql) = sql {
             let alone = matches!(step, Step::Query(_)) && !sql.is("several");
             let unread = sql.packet_len.is_some_and(|len| len > CLASSIFIED_MAX);
-            now.state |=
-                sql.is("state") || (sql.is("setting") || sql.is("next")) && !alone || unread;
+            now.state |= sql.is("state")
+                || ["setting", "next", "unparsed"].iter().any(|tag| sql.is(tag)) && !alone
+                || unread;
             now.transaction |= sql.is("next");
             self.tracks_more |= !alone && sql.text.contains("session_track");
             self.read_only |=

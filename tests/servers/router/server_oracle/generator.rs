@@ -66,6 +66,7 @@ impl Generator {
             topics: vec![&self.topics[0]],
             steps: Vec::new(),
             prepared: 0,
+            handles: Default::default(),
             switched: false,
             bulk: false,
         };
@@ -97,6 +98,15 @@ impl Generator {
     }
 }
 
+/// What a prepared statement has been given, as far as that can trigger bugs of the server.
+#[derive(Default, Clone, Copy)]
+struct Handle {
+    fragile: bool,
+    /// MariaDB reads a pointer as the value if a parameter gets both.
+    integers: bool,
+    long_data: bool,
+}
+
 struct Draft<'a> {
     choices: Choices,
     family: Family,
@@ -104,6 +114,7 @@ struct Draft<'a> {
     steps: Vec<Step>,
     /// How many prepares there were.
     prepared: usize,
+    handles: [Handle; HANDLES],
     switched: bool,
     /// The client may send `COM_STMT_BULK_EXECUTE`.
     bulk: bool,
@@ -195,6 +206,7 @@ impl Draft<'_> {
     fn prepare(&mut self) {
         let (handle, sql) = (self.prepared % HANDLES, self.statement(true));
         self.prepared += 1;
+        self.handles[handle] = Handle { fragile: sql.is("fragile"), ..Handle::default() };
         if self.family == Family::Mariadb && self.chance(25) {
             let execution = Execution { as_latest: true, ..self.execution(handle) };
             self.steps.extend([Step::Pipeline(2), Step::Prepare(handle, sql)]);
@@ -208,6 +220,7 @@ impl Draft<'_> {
 
     fn execution(&mut self, handle: usize) -> Execution {
         let (value, resend_types) = (self.choices.pick(0..7) as u8, self.chance(40));
+        self.handles[handle].integers |= value % 2 == 1;
         Execution { handle, value, resend_types, ..Execution::default() }
     }
 
@@ -218,18 +231,23 @@ impl Draft<'_> {
 
     fn use_handle(&mut self, handle: usize) {
         let execution = self.execution(handle);
+        let (given, mariadb) = (self.handles[handle], self.family == Family::Mariadb);
         let (long_data, fetch) = (Step::LongData(handle, 1), Step::Fetch(handle, 2));
         let steps = match self.choices.pick(0..20) {
             0..10 => vec![Step::Execute(execution)],
+            10..16 if given.fragile => vec![Step::Execute(execution)],
+            14 | 15 if mariadb && given.integers => vec![Step::Execute(execution)],
             10..13 => vec![Step::Execute(Execution { cursor: true, ..execution }), fetch],
             13 => vec![fetch],
             14 => vec![long_data],
             15 => vec![long_data.clone(), long_data, Step::Execute(execution)],
             16 => vec![Step::ResetStatement(handle)],
             17 => vec![Step::CloseStatement(handle)],
-            _ if !self.bulk => vec![Step::Execute(execution)],
+            _ if !self.bulk || given.long_data => vec![Step::Execute(execution)],
             _ => vec![Step::Bulk { handle, resend_types: execution.resend_types }],
         };
+        self.handles[handle].long_data |= matches!(steps[0], Step::LongData(..));
+        self.handles[handle].integers |= matches!(steps[0], Step::Bulk { .. });
         self.steps.extend(steps);
     }
 }

@@ -7,7 +7,7 @@ use tokio::time::timeout;
 
 use super::differences::{Difference, History};
 use super::session::{Names, Session};
-use super::step::{Sequence, Step};
+use super::step::{Sequence, Sql, Step};
 use crate::servers::router::raw_client::{Account, Packet, Reply, Sent, Text};
 use crate::support::{Context, Family, Result, bail, ensure};
 
@@ -115,7 +115,7 @@ impl<'a> Lockstep<'a> {
             }
             self.pending.push_back((at, sent.with_context(|| format!("step {at}, router"))?));
             pipelined = pipelined.saturating_sub(1);
-            if pipelined == 0 || is_a_dialogue(step) {
+            if pipelined == 0 || self.is_a_dialogue(step) {
                 self.drain().await?;
             }
         }
@@ -133,7 +133,22 @@ impl<'a> Lockstep<'a> {
             earlier @ (Step::Execute(_) | Step::Bulk { .. }) => earlier.handle() == handle,
             _ => false,
         };
-        matches!(step, Step::Switchover) || is_a_dialogue(step) || self.pending.iter().any(uses_it)
+        matches!(step, Step::Switchover)
+            || self.is_a_dialogue(step)
+            || self.pending.iter().any(uses_it)
+    }
+
+    /// Whether the client may have to send more packets for it, or so many bytes that unread replies could block it.
+    fn is_a_dialogue(&self, step: &Step) -> bool {
+        let is_long =
+            |sql: &Sql| ["LOAD DATA", "REPEAT"].iter().any(|word| sql.text.contains(word));
+        match step {
+            Step::ChangeUser { .. } => true,
+            Step::Query(sql) | Step::Prepare(_, sql) => is_long(sql),
+            _ => self.steps.iter().any(|other| {
+                matches!(other, Step::Prepare(at, sql) if Some(*at) == step.handle() && is_long(sql))
+            }),
+        }
     }
 
     /// Reads the router's pending replies, and compares each with the server's.
@@ -219,17 +234,6 @@ pub fn status_value<'a>(reply: &'a [Packet], name: &str) -> Option<&'a [u8]> {
         }
         _ => None,
     })
-}
-
-/// Whether the client may have to send more packets for it, or so many bytes that unread replies could block it.
-fn is_a_dialogue(step: &Step) -> bool {
-    match step {
-        Step::ChangeUser { .. } => true,
-        Step::Query(sql) | Step::Prepare(_, sql) => {
-            ["LOAD DATA", "REPEAT"].iter().any(|word| sql.text.contains(word))
-        }
-        _ => false,
-    }
 }
 
 pub fn first_difference(router: &[Packet], server: &[Packet]) -> String {

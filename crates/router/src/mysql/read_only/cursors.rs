@@ -12,7 +12,7 @@ const LAST_ROW_SENT: u16 = 0x0080;
 
 impl Session {
     /// After a statement has run on a replica.
-    pub(super) fn note_cursor(&mut self, errand: &Errand, outcome: &Outcome) {
+    pub(in crate::mysql) fn note_cursor(&mut self, errand: &Errand, outcome: &Outcome) {
         let (Some(id), Some(execution)) = (errand.statement, errand.execution) else { return };
         let (id, statements) = (self.statements.meant(id), &mut self.statements);
         self.read_only.cursors.retain(|known| *known != id && statements.get(*known, "").is_ok());

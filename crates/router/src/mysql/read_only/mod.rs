@@ -205,7 +205,13 @@ impl Session {
         };
         match usage(sql, &facts) {
             // Its long data is at the source.
-            Usage::Read { .. } | Usage::Portable { .. } if errand.only_at.is_some() => {
+            Usage::Read { .. }
+            | Usage::Portable { .. }
+            | Usage::Begin(_)
+            | Usage::End
+            | Usage::Savepoint
+                if errand.only_at.is_some() =>
+            {
                 (Usage::SourceOnly, Vec::new())
             }
             Usage::Savepoint => (Usage::Savepoint, sql.to_vec()),
