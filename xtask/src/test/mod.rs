@@ -28,7 +28,8 @@ pub struct Args {
     /// Leave out the tests on real servers.
     #[arg(long)]
     quick: bool,
-    /// Leave out the other flavor's tests on real servers.
+    /// Run all server tests on this flavor, and none on the other. By default, tests that do not depend
+    /// on the flavor run on MariaDB only.
     #[arg(long, value_enum, conflicts_with = "quick")]
     server: Option<Family>,
     /// Also run the event coverage, failover, detach and attach tests on every supported server version.
@@ -90,7 +91,11 @@ fn run_stages(args: &Args, stages: &mut Stages) -> Result<()> {
     if let Some(skip) = skips.first().filter(|_| strict) {
         bail!("{skip}; with CI set or --all-versions, no test may be skipped");
     }
-    let wanted = format!("{} & not {UPGRADE} & not {ALL_DRIVERS}", selection.filter(&skips));
+    let mut wanted = format!("{} & not {UPGRADE} & not {ALL_DRIVERS}", selection.filter(&skips));
+    if args.areas.is_empty() && args.server.is_none() && !args.all_versions && !args.quick {
+        println!("Tests that do not depend on the flavor run on MariaDB only; see --server mysql");
+        wanted += &format!(" & not {}", selection::repeated_on_mysql());
+    }
     let without_servers = format!("({wanted}) & not {REAL_SERVERS}");
     if args.quick {
         return stages.run("tests without servers", || run_tests(&nextest, &without_servers, &[]));

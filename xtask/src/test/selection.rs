@@ -14,6 +14,38 @@ pub const UPGRADE: &str = "test(/^servers::upgrade::/)";
 /// The tests that need PHP, Java and Go.
 pub const ALL_DRIVERS: &str = "test(/^servers::router::drivers::.*::all_drivers_/)";
 
+/// Modules and tests whose subject is the same on both flavors: the log, the quorum, the coordinator, HTTP.
+const SAME_ON_BOTH_FLAVORS: [&str; 23] = [
+    "changes::consumers::mysql::",
+    "changes::script::mysql::a_killed_client",
+    "failover::mysql::the_coordinator",
+    "fleet::mysql::(sessions_never|without_a_quorum)",
+    "hostile::mysql::",
+    "kill_loop::mysql::",
+    "kills::mysql::(a_lost_timestamp|a_replicas_agent|a_wiped_log|the_coordinator)",
+    "large::mysql::verified",
+    "levels::planted::mysql::",
+    "members::mysql::",
+    "playground::mysql::(a_killed|restart)",
+    "query::mysql::(the_description|tokens_of|transactions_hold)",
+    "recompression::mysql::",
+    "refusals::mysql::(a_config|an_unreachable)",
+    "retention::mysql::(a_source_s_new_log|segments_go|who_is_given_up)",
+    "rotation::mysql::",
+    "router::header::mysql::",
+    "router::hostile::mysql::",
+    "throttle::mysql::",
+    "tokens::mysql::bad_tokens",
+    "verify::mysql::nobody_stays_held",
+    "waits::mysql::(a_commit_waits_for_its_timestamp|a_timestamp_server|a_witness)",
+    "waits::mysql::(an_idle_source|one_of_three)",
+];
+
+/// The MySQL runs of the tests that do not depend on the flavor.
+pub fn repeated_on_mysql() -> String {
+    format!("test(/^servers::({})/)", SAME_ON_BOTH_FLAVORS.join("|"))
+}
+
 /// The tests that were asked for.
 pub struct Selection(String);
 
