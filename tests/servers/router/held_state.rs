@@ -70,6 +70,8 @@ const BOUND: &[Script] = &[
     "CALL makes()|CREATE TEMPORARY TABLE s (a INT)|DROP TEMPORARY TABLE s|SELECT * FROM made",
     "PREPARE s FROM 'SELECT 1'",
     "HANDLER t OPEN",
+    "SET session_track_schema=OFF; USE mysql",
+    "!SET NAMES utf8mb4; CREATE TEMPORARY TABLE s (a INT COMMENT '\u{e9}'); SELEKT",
     "SET @a=REPEAT('a', 5000)",
     "SET timestamp=UNIX_TIMESTAMP()",
 ];
@@ -145,10 +147,6 @@ pub async fn before_switchover(play: &Playground, family: Family) -> Result<Sess
         // One session stays idle, and one reads and then loses its source connection.
         let mut idle = connect(&router).await?;
         run(&mut idle, script, family).await?;
-        // Only MariaDB always lists the user variables that stored code has assigned.
-        if family == Family::Mysql && FREE_IF_ASKED.contains(script) {
-            idle.query_drop("SELECT 1").await?;
-        }
         let (mut reader, id) = session(&router, script, family).await?;
         let read =
             read_at_replica(&mut reader, &source, AT_REPLICA, family).await.context(*script)?;

@@ -46,6 +46,8 @@ pub struct Backend {
     pub tracks: bool,
     /// Stored code may have switched that off, so a missing GTID proves nothing.
     pub tracking_unsure: bool,
+    /// The client may have switched it off just before a transaction, in which MySQL does not let it be switched on.
+    pub gtids_unsure: bool,
     /// The locks that it holds, by which KILL finds it.
     pub markers: Markers,
     deprecates_eof: bool,
@@ -96,6 +98,7 @@ impl Backend {
                 counts: Counts::default(),
                 tracks: false,
                 tracking_unsure: false,
+                gtids_unsure: false,
                 markers: Markers::default(),
                 deprecates_eof: capabilities.contains(CapabilityFlags::CLIENT_DEPRECATE_EOF),
             };
@@ -128,7 +131,7 @@ impl Backend {
         attributes: bool,
     ) -> Result<Outcome, Error> {
         self.markers = markers.map(|(markers, _)| markers).unwrap_or_default();
-        self.tracking_unsure = false;
+        (self.tracking_unsure, self.gtids_unsure) = (false, false);
         (self.repeated, self.read_only, self.counts) = (0, false, Counts::default());
         let [track, say_mode] = self.first(false, attributes);
         let say_charset = query(SAY_CHARSET.as_bytes(), attributes);
@@ -166,7 +169,8 @@ impl Backend {
         in_transaction: bool,
         attributes: bool,
     ) -> Result<Outcome, Error> {
-        self.tracking_unsure = in_transaction && !self.greeting.is_mariadb();
+        self.tracking_unsure = false;
+        self.gtids_unsure = in_transaction && !self.greeting.is_mariadb();
         let [track, say_mode] = self.first(in_transaction, attributes);
         let say_charset = query(SAY_CHARSET.as_bytes(), attributes);
         self.run(&[vec![track], sets, vec![say_mode, say_charset]].concat()).await

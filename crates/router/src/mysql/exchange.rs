@@ -166,7 +166,8 @@ impl Exchange<'_> {
                 let ok = OkPacket::read(&packet).map_err(broken)?;
                 let earlier = outcome.gtid.take();
                 outcome.note(&ok);
-                let tracked = self.server.tracks && !self.server.tracking_unsure;
+                let tracked =
+                    self.server.tracks && !self.server.tracking_unsure && !self.server.gtids_unsure;
                 self.confirm(outcome.gtid.as_deref(), tracked, ok.status, sequence).await?;
                 outcome.gtid = outcome.gtid.take().or(earlier);
                 let mut told = BytesMut::new();

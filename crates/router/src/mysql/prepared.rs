@@ -294,8 +294,9 @@ async fn prepare_again(
 ) -> Result<u32, Failure> {
     let keeps_login = !state.was_reset() || server.greeting.is_mariadb();
     let collation = keeps_login.then_some(client.manner.collation);
-    let switch =
-        statement.context.switch(&state.parse_context(), collation, client.has_attributes());
+    let mut now = state.parse_context();
+    now.database.take_if(|_| server.lacks_database);
+    let switch = statement.context.switch(&now, collation, client.has_attributes());
     let switch = switch.ok_or_else(|| Failure::Unprepared(unknown_statement()))?;
     let prepared = match server.run(&switch.before).await {
         Ok(_) => server.prepare(&[&[STMT_PREPARE], &statement.sql[..]].concat()).await,

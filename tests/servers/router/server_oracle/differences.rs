@@ -22,6 +22,7 @@ pub enum Difference {
     Tracking,
     Metadata,
     InsertId,
+    NoDatabase,
     TransactionLost,
     ReadOnlyTransaction,
     StateLost,
@@ -44,6 +45,8 @@ struct Exposure {
 pub struct History {
     mariadb: bool,
     switched: bool,
+    /// A statement may have been prepared without a default database.
+    had_no_database: bool,
     /// `session_track_…` was set in a way that the router had to read back, together with its own additions.
     tracks_more: bool,
     locked_tables: bool,
@@ -61,8 +64,8 @@ pub struct History {
 }
 
 impl History {
-    pub fn new(family: Family) -> History {
-        History { mariadb: family == Family::Mariadb, ..History::default() }
+    pub fn new(family: Family, had_no_database: bool) -> History {
+        History { mariadb: family == Family::Mariadb, had_no_database, ..History::default() }
     }
 
     /// A table lock keeps the source from becoming read-only, or raises an alarm once it is a replica.
@@ -127,6 +130,12 @@ impl History {
                     && self.prepared[execution.handle].is("untyped") =>
             {
                 Some(Difference::Metadata)
+            }
+            Step::Execute(execution)
+                if self.had_no_database
+                    && self.prepared[execution.handle].text == "SELECT DATABASE()" =>
+            {
+                Some(Difference::NoDatabase)
             }
             _ => sql.as_ref().and_then(|sql| self.rows_may_differ(sql)),
         };
@@ -230,6 +239,7 @@ impl History {
     }
 
     fn note_exposure(&mut self, step: &Step, sql: Option<&Sql>, reply: &[Packet]) {
+        self.had_no_database |= matches!(step, Step::ChangeUser { database: None, .. });
         let (now, exposed) = (&mut self.now, &mut self.at_switchover);
         match step {
             Step::Reset | Step::ChangeUser { .. } => (*now, *exposed) = Default::default(),

@@ -83,18 +83,29 @@ impl Lookup {
             }
         }
         if let Some(session) = routed {
-            lookup.find_connections(session).await;
+            lookup.find_connections(id, session).await;
         }
         lookup
     }
 
     /// The id is a thread of the source, which belongs to this session.
-    async fn find_connections(&mut self, session: u32) {
+    async fn find_connections(&mut self, id: u32, session: u32) {
         let names = [markers::session(session), markers::duplicate(session)];
-        for (control, holders) in self.controls.iter_mut().zip(&mut self.holders) {
-            if let Ok(&[thread, duplicate]) = control.holders(&names).await.as_deref() {
-                holders.source_thread = thread;
-                holders.duplicate = holders.duplicate.or(duplicate);
+        let mut found = Vec::new();
+        for control in &mut self.controls {
+            found.push(control.holders(&names).await.unwrap_or_default());
+        }
+        // Otherwise another session may have the same greeting id, and only the source's thread is certain.
+        let mut all = self.holders.iter().zip(&found);
+        let unique = all.any(|(at, threads)| at.has_thread && threads.first() == Some(&Some(id)));
+        for (holders, threads) in self.holders.iter_mut().zip(&found) {
+            match threads[..] {
+                _ if holders.has_thread => holders.source_thread = Some(id),
+                [thread, duplicate] if unique => {
+                    holders.source_thread = thread;
+                    holders.duplicate = holders.duplicate.or(duplicate);
+                }
+                _ => {}
             }
         }
     }

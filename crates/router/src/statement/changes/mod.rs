@@ -187,6 +187,7 @@ pub fn changes(sql: &[u8], context: &Context<'_>) -> Changes {
     let mut reader = Reader {
         context,
         database: context.database.map(<[u8]>::to_vec),
+        selects_database: false,
         parameters: 0,
         changes: Changes::default(),
     };
@@ -211,9 +212,15 @@ pub fn changes(sql: &[u8], context: &Context<'_>) -> Changes {
     let mentions =
         |word: &[u8]| sql.windows(word.len()).any(|part| part.eq_ignore_ascii_case(word));
     changes.tracking = changes.list.iter().any(sets) && mentions(b"session_track");
-    changes.parsed_once = changes.statements == 1
-        && changes.list.iter().any(|change| matches!(change, Change::Runs(_)))
-        && ![&b"CALL"[..], b"EXECUTE", b"PREPARE"].into_iter().any(mentions);
+    if reader.selects_database && mentions(b"session_track_schema") {
+        // The server may not report the new database.
+        changes.list.push(Change::MayHold(Resource::Unknown));
+    }
+    // The count of statements ends where the text is not understood.
+    changes.parsed_once =
+        !sql.trim_ascii_end().split_last().is_some_and(|(_, rest)| rest.contains(&b';'))
+            && changes.list.iter().any(|change| matches!(change, Change::Runs(_)))
+            && ![&b"CALL"[..], b"EXECUTE", b"PREPARE"].into_iter().any(mentions);
     if changes.list.contains(&Change::Runs(StoredCode::Unreadable)) && mentions(b"GET_LOCK") {
         changes.list.push(Change::MayHold(Resource::UnknownLocks));
     }
@@ -224,6 +231,7 @@ struct Reader<'a> {
     context: &'a Context<'a>,
     /// The default database after the statements so far. `None` if there is none, or it is not known.
     database: Option<Vec<u8>>,
+    selects_database: bool,
     parameters: usize,
     changes: Changes,
 }
@@ -299,6 +307,7 @@ impl Reader<'_> {
         let change = match first {
             _ if matches!(place, Place::Begin { .. }) => Change::Release(Resource::TableLocks),
             _ if first.is("USE") => {
+                self.selects_database = true;
                 self.database =
                     if let Place::Use(name) = place { Some(name.clone()) } else { None };
                 return;
