@@ -136,6 +136,11 @@ async fn diverged_replicas_are_excluded_until_verified(family: Family) -> Result
             &["FLUSH PRIVILEGES", "ANALYZE TABLE d.t", "FLUSH LOGS", "OPTIMIZE TABLE d.t"],
         )
         .await?;
+        if family == Family::Mariadb {
+            // The temporary table makes the server log it, as when a switchover interrupts such a transaction.
+            let temporary = "CREATE TEMPORARY TABLE d.s ENGINE = MEMORY SELECT 1";
+            sql::run(replica, &["BEGIN", "UPDATE d.t SET v = 9", temporary, "ROLLBACK"]).await?;
+        }
     }
     verify::equal(&play).await.context("at an idle source that was just promoted")?;
     for name in ["s1-agent", "s3-agent"] {

@@ -90,8 +90,10 @@ impl History {
             return Some(Difference::StateLost);
         }
         let [Packet::Error { number, message, .. }] = reply else { return None };
+        // A stored function in a read-only transaction may have run on the replica.
+        let may_lose_state = exposed.state || self.read_only && self.now.state;
         let loss = match number {
-            1053 if message.0.ends_with(b"(PLM847)") && exposed.state => Difference::StateLost,
+            1053 if message.0.ends_with(b"(PLM847)") && may_lose_state => Difference::StateLost,
             1213 if message.0.starts_with(b"this statement needs the source") && self.read_only => {
                 exposed.transaction = false;
                 Difference::ReadOnlyTransaction

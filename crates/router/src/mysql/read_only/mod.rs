@@ -323,6 +323,9 @@ impl Session {
                     matches!(usage, Usage::Begin(_)) && self.facts.family == Family::Mariadb;
             }
         }
+        if errand.trace >= Trace::Unknown && errand.expected != Expected::Prepared {
+            self.held.leave_variables(replica.name.to_string());
+        }
         self.note_cursor(errand, &outcome);
         self.absorb(&replica, errand, &outcome);
         Ok(Ok(outcome))
