@@ -108,7 +108,8 @@ impl Session {
                         }
                         continue;
                     }
-                    if bound && stop.is_closed() && errand.trace != Trace::Unknown {
+                    // Unlike a procedure, a bulk execution commits nothing within a transaction.
+                    if bound && stop.is_closed() && (errand.trace != Trace::Unknown || !once) {
                         // What it has written can never be committed there: it ends with the connection.
                         Box::pin(self.inspect_former_source()).await;
                         self.forget(&target);

@@ -102,6 +102,8 @@ impl Session {
         }
         self.note_next_transaction(&changes, succeeded);
         let Changes { tracking, ends_with_rows, .. } = changes;
+        let runs_code = changes.list.iter().any(|change| matches!(change, Change::Runs(_)));
+        let tracking = tracking && (succeeded || changes.statements > 1 || runs_code);
         let settles = |change: &Change| matches!(change, Change::Set(_) | Change::ReleaseLock(_));
         let settles = changes.list.iter().any(settles);
         let ended = Ended { failed: outcome.failed, leaves_state: outcome.leaves_state };

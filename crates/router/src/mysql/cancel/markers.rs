@@ -10,7 +10,7 @@ use crate::mysql::command::Command;
 use crate::mysql::literal::number;
 use crate::mysql::places::Errand;
 use crate::mysql::session::Session;
-use crate::statement::Facts;
+use crate::statement::{Facts, Place, classify};
 
 /// Only so much of a statement is searched for function names.
 const SEARCHED: usize = 4096;
@@ -154,6 +154,10 @@ fn releases(sql: &[u8], _: &Facts) -> bool {
     mentions(sql, b"RELEASE_ALL_LOCKS")
 }
 
+fn reads_diagnostics(sql: &[u8], facts: &Facts) -> bool {
+    classify(sql, facts).is_ok_and(|verdict| verdict.place == Place::Last)
+}
+
 impl Session {
     /// Brings a connection's markers up to date before it runs a command. For `RELEASE_ALL_LOCKS()`, which would
     /// count them, they are released instead, and the result is the verb for [`Session::mark_again`].
@@ -176,6 +180,10 @@ impl Session {
                 let selects = self.sql(command, errand, |sql, _| mentions(sql, b"SELECT"));
                 return Ok(Some(if selects == Some(true) { "SELECT" } else { "DO" }));
             }
+        }
+        if self.client.failed && self.sql(command, errand, reads_diagnostics) == Some(true) {
+            // A statement of the router's would clear the error.
+            return Ok(None);
         }
         self.mark_again(target, "DO").await.map(|()| None)
     }
