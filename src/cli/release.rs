@@ -9,7 +9,7 @@ use tokio::time::timeout;
 
 use super::confirm::confirmed;
 use super::default_config;
-use super::output::say;
+use super::output::{note, say};
 use crate::apply::{self, Role};
 use crate::config::{AgentConfig, AgentPart, ConfigFile, ServerConfig};
 use crate::explain::{Code, Coded};
@@ -135,6 +135,19 @@ async fn release(server: &ServerConfig, mut session: Session) -> anyhow::Result<
             Coded::new(Code::RELEASE, text)
         })?;
     }
+    warn_of_stopped_events(&mut session).await;
     session.close().await;
     Ok(())
+}
+
+/// A protected source starts with its scheduler off. Only the cluster knows whether it ran before.
+async fn warn_of_stopped_events(session: &mut Session) {
+    let sql = "SELECT 1 FROM information_schema.EVENTS \
+         WHERE STATUS = 'ENABLED' AND @@GLOBAL.event_scheduler = 'OFF' LIMIT 1";
+    if matches!(session.value(sql).await, Ok(Some(_))) {
+        note(
+            "warning: the server has enabled events, but its event scheduler is off, and the agent will \
+             not start it. If they should run: SET GLOBAL event_scheduler=ON",
+        );
+    }
 }

@@ -22,7 +22,9 @@ pub(super) fn warnings(
     coordinators: &[String],
 ) -> Vec<String> {
     let (source, mut found) = (&status.source, Vec::new());
-    let voters = status.members.iter().filter(|member| member.standing == "counts").count();
+    let voting = status.members.iter().filter(|member| member.standing == "counts");
+    let addresses: Vec<&str> = voting.map(|member| &*member.listen).collect();
+    let voters = addresses.len();
     if tolerate == 0 {
         let (members, restart) = match voters {
             1 => ("1 member".to_owned(), "its agent and the coordinator"),
@@ -36,6 +38,11 @@ pub(super) fn warnings(
             "with {members} and tolerate = 0, a commit waits for one log only. It survives a crash \
              of the server, but NOT the loss of {source}'s host or disk. Commits wait while its \
              agent is down, and after a restart the source needs {restart} to take writes. {fix}"
+        ));
+    } else if let Some((address, count)) = crowded_host(&addresses, tolerate) {
+        found.push(format!(
+            "{count} voters run on the host of {address}, but tolerate = {tolerate}. The loss of that \
+             host can lose commits and stop writes. Move members to other hosts"
         ));
     }
     if !extras.members.iter().any(|member| member.promotable) {
@@ -60,8 +67,27 @@ pub(super) fn warnings(
     found
 }
 
+/// An address on a host that has more than `tolerate` of the voters, and how many it has.
+fn crowded_host<'a>(voters: &[&'a str], tolerate: usize) -> Option<(&'a str, usize)> {
+    let beside = |one: &str| voters.iter().filter(|other| same_host(one, other)).count();
+    voters.iter().map(|&one| (one, beside(one))).find(|&(_, count)| count > tolerate)
+}
+
 fn same_host(one: &str, other: &str) -> bool {
     let host = |address: &str| address.rsplit_once(':').map(|(host, _)| host.to_ascii_lowercase());
     let ips = |address: &str| address.to_socket_addrs().into_iter().flatten().map(|at| at.ip());
     host(one) == host(other) || ips(one).any(|ip| ips(other).any(|other| other == ip))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_host_may_have_as_many_voters_as_can_be_lost() {
+        let voters = ["10.0.0.2:7001", "10.0.0.1:7001", "10.0.0.1:7011"];
+        assert_eq!(crowded_host(&voters, 1), Some(("10.0.0.1:7001", 2)));
+        assert_eq!(crowded_host(&voters, 2), None);
+        assert_eq!(crowded_host(&voters[..2], 1), None);
+    }
 }

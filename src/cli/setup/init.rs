@@ -99,7 +99,7 @@ async fn init(args: &Args, url: &ServerUrl, layout: &Layout) -> anyhow::Result<(
     confirm(args.host.yes, "\nMake these changes?", "--yes")?;
 
     let _lock = layout.create(true)?;
-    server.apply(&mut admin).await?;
+    server.apply(&mut admin, &layout.config).await?;
     layout.keep_secret(SECRET, random_secret)?;
     layout.keep_secret(TOKEN, random_secret)?;
     let password = layout.keep_secret(PASSWORD, accounts::new_password)?;

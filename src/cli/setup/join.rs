@@ -14,7 +14,8 @@ use super::login::{Admin, is_same_server};
 use super::prepare::{Member, Preparation};
 use super::url::ServerUrl;
 use super::{
-    HostArgs, accounts, confirm, host_refused, invitation_refused, random_secret, sha256, startup,
+    HostArgs, accounts, confirm, host_refused, invitation_refused, random_secret, server_refused,
+    sha256, startup,
 };
 use crate::cli::failure::Usage;
 use crate::cli::output::{note, say};
@@ -102,7 +103,8 @@ struct Replica {
     admin: Admin,
     preparation: Preparation,
     user: String,
-    overwrite: bool,
+    /// The databases that the user agreed to delete.
+    confirmed: Vec<String>,
 }
 
 impl Join {
@@ -177,7 +179,7 @@ impl Join {
 
         let _lock = layout.create(false)?;
         if let Some(Replica { admin, preparation, .. }) = &mut replica {
-            preparation.apply(admin).await?;
+            preparation.apply(admin, &layout.config).await?;
         }
         layout.write_secret(JOIN_KEY, &format!("{} {}", self.invitation_hash(), request.key))?;
         request.commit = true;
@@ -211,8 +213,7 @@ impl Join {
             confirm(self.args.overwrite, "\nDelete these databases?", "--overwrite")?;
         }
         confirm(self.args.host.yes, "\nMake these changes?", "--yes")?;
-        let overwrite = self.args.overwrite || !data.is_empty();
-        Ok(Replica { admin, preparation, user: user.to_owned(), overwrite })
+        Ok(Replica { admin, preparation, user: user.to_owned(), confirmed: data })
     }
 
     /// With the invitation used: writes what the agent needs.
@@ -227,13 +228,25 @@ impl Join {
         layout.write_secret(SECRET, &secrets.cluster)?;
         layout.write_secret(TOKEN, &secrets.http)?;
         let mut text = host.agent(&layout.agent_dir(), &offer.coordinators);
-        if let Some(Replica { mut admin, preparation, user, overwrite }) = replica {
+        if let Some(Replica { mut admin, preparation, user, confirmed }) = replica {
             let password = secrets.password.context("the reply lacks the agents' password")?;
             layout.write_secret(PASSWORD, &password)?;
             accounts::create(&mut admin, &preparation.connection, (&user, &password)).await?;
+            crate::server::set_read_only(&mut admin.session, true).await?;
+            let data = plimsoll_mysql_backend::seed::user_data(&mut admin.session).await?;
             admin.session.close().await;
+            if let Some(new) = data.iter().find(|name| !confirmed.contains(name))
+                && !self.args.overwrite
+            {
+                return Err(server_refused(format!(
+                    "the database {} appeared after the confirmation, and seeding would delete it. The \
+                     server is now read-only; run this command again to confirm",
+                    clean(new)
+                ))
+                .into());
+            }
             startup::set_read_only(&preparation.option_file.path, true)?;
-            layout.request_seed(overwrite)?;
+            layout.request_seed(self.args.overwrite || !data.is_empty())?;
             text +=
                 &config_text::server(&preparation.connection, &user, &preparation.option_file.path);
         }

@@ -9,14 +9,13 @@ use anyhow::Context;
 
 use super::files::{self, Owner, cannot};
 use super::host_refused;
+use super::other_servers::{self, DEFAULTS, argument};
 use crate::doctor::{self, Finding};
 use crate::server::Variables;
 
 /// Sorts after the distributions' files, so that its settings win.
 const NAME: &str = "zz-plimsoll.cnf";
 const HEADER: &str = "# Written by plimsoll init, join and protect.\n[mysqld]\n";
-/// The global option files, in the order in which a server reads them.
-const DEFAULTS: [&str; 2] = ["/etc/my.cnf", "/etc/mysql/my.cnf"];
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct OptionFile {
@@ -31,34 +30,42 @@ impl OptionFile {
         let found = match given {
             Some(path) => OptionFile { path: std::path::absolute(path)?, include_in: None },
             None => {
-                let main = main_file(variables).map_err(|why| {
+                let (main, pid) = main_file(variables).map_err(|why| {
                     host_refused(format!(
                         "cannot find the server's option file: {why}. Pass --option-file with a \
                          new file that the server will read, such as /etc/mysql/conf.d/{NAME}"
                     ))
                 })?;
                 let text = fs::read(&main).with_context(|| cannot("read", &main))?;
-                OptionFile::included_by(main, &String::from_utf8_lossy(&text))
+                let text = String::from_utf8_lossy(&text);
+                if let Some(why) = other_servers::sharing(&main, &text, pid) {
+                    return Err(host_refused(format!(
+                        "the settings in {} would also reach another server: {why}. Pass \
+                         --option-file with a new file that only this server will read",
+                        main.display()
+                    ))
+                    .into());
+                }
+                OptionFile::included_by(main, &text)
             }
         };
         found.path.to_str().context(host_refused("the option file's path must be UTF-8"))?;
         Ok(found)
     }
 
-    /// In the last directory that `main` includes, or else beside it.
+    /// In the directory that `main` ends by including, or else beside it: a later option would win.
     fn included_by(main: PathBuf, text: &str) -> OptionFile {
-        let argument = |directive: &'static str| {
-            let lines = text.lines().filter_map(|line| line.trim().split_once(char::is_whitespace));
-            lines
-                .filter(move |(word, _)| *word == directive)
-                .map(|(_, path)| Path::new(path.trim()))
-        };
-        if let Some(directory) = argument("!includedir").rfind(|path| path.is_absolute()) {
+        let last = text
+            .lines()
+            .map(str::trim)
+            .rfind(|line| !line.is_empty() && !line.starts_with(['#', ';', '[']))
+            .unwrap_or_default();
+        if let Some(directory) = argument(last, "!includedir").filter(|path| path.is_absolute()) {
             return OptionFile { path: directory.join(NAME), include_in: None };
         }
         let stem = main.file_stem().unwrap_or_default().to_string_lossy();
         let path = main.with_file_name(format!("{stem}-plimsoll.cnf"));
-        let included = argument("!include").any(|included| included == path);
+        let included = argument(last, "!include") == Some(path.as_path());
         OptionFile { path, include_in: (!included).then_some(main) }
     }
 
@@ -84,17 +91,13 @@ impl OptionFile {
     }
 }
 
-/// The file that the server's process was started with, or else the last of the global ones.
-fn main_file(variables: &Variables) -> Result<PathBuf, String> {
+/// The file that the server's process was started with, or else the last of the global ones; and the process id.
+fn main_file(variables: &Variables) -> Result<(PathBuf, u32), String> {
     let variable = |name| variables.get(name).unwrap_or_default();
     let pid_file = Path::new(variable("datadir")).join(variable("pid_file"));
     let pid = fs::read_to_string(&pid_file).map_err(|error| format!("{pid_file:?}: {error}"))?;
-    let command = pid
-        .trim()
-        .parse::<u32>()
-        .ok()
-        .and_then(|pid| fs::read(format!("/proc/{pid}/cmdline")).ok());
-    let command = String::from_utf8_lossy(&command.unwrap_or_default()).into_owned();
+    let pid: u32 = pid.trim().parse().map_err(|error| format!("{pid_file:?}: {error}"))?;
+    let command = other_servers::command_line(pid);
     let arguments: Vec<&str> = command.split('\0').collect();
     if !arguments.iter().any(|word| word.contains("mysqld") || word.contains("mariadbd")) {
         return Err("its process is not visible from here".to_owned());
@@ -104,11 +107,12 @@ fn main_file(variables: &Variables) -> Result<PathBuf, String> {
         return Err("it runs with --no-defaults or --defaults-group-suffix".to_owned());
     }
     match option("--defaults-file=").or(option("--defaults-extra-file=")).map(PathBuf::from) {
-        Some(file) if file.is_absolute() => Ok(file),
+        Some(file) if file.is_absolute() => Ok((file, pid)),
         Some(file) => Err(format!("it was started with the relative path {file:?}")),
         None => {
             let last = DEFAULTS.iter().map(PathBuf::from).rfind(|file| file.is_file());
-            last.ok_or_else(|| format!("neither {} exists", DEFAULTS.join(" nor ")))
+            last.map(|file| (file, pid))
+                .ok_or_else(|| format!("neither {} exists", DEFAULTS.join(" nor ")))
         }
     }
 }
@@ -146,6 +150,10 @@ mod tests {
         let main = || PathBuf::from("/etc/my.cnf");
         for (text, path, include_in) in [
             ("!includedir /a/\r\n!includedir  /b/\r\n# !includedir /c", "/b/zz-plimsoll.cnf", None),
+            ("!includedir /a\n[mysqld]\nsync_binlog=0", "/etc/my-plimsoll.cnf", Some(main())),
+            ("!includedir /a\n!include /b.cnf", "/etc/my-plimsoll.cnf", Some(main())),
+            ("!includedir /a\nb=1\n!include /etc/my-plimsoll.cnf", "/etc/my-plimsoll.cnf", None),
+            ("!include /etc/my-plimsoll.cnf\nb=1", "/etc/my-plimsoll.cnf", Some(main())),
             ("[mysqld]\nport=1", "/etc/my-plimsoll.cnf", Some(main())),
             ("[mysqld]\n!include /etc/my-plimsoll.cnf\n", "/etc/my-plimsoll.cnf", None),
         ] {

@@ -12,6 +12,7 @@ const ELSEWHERE: [&str; 6] =
     ["privileges", "read_only", "event_scheduler", "spare_port", "gtid_mode", "server_id"];
 /// With one of these, a replica would silently differ from the source.
 const BLOCKING: [&str; 3] = ["native_replication", "binlog_filter", "replication_filter"];
+pub(super) const ENFORCE: &str = "SET PERSIST enforce_gtid_consistency=ON";
 const GTID_MODES: [&str; 4] = ["OFF", "OFF_PERMISSIVE", "ON_PERMISSIVE", "ON"];
 /// No server accepts a larger packet.
 const PACKET_MAX: u64 = 1 << 30;
@@ -79,6 +80,12 @@ pub(super) struct Plan {
     /// Why the server needs each change.
     pub reasons: Vec<String>,
     pub statements: Vec<String>,
+    /// Switch GTIDs on, after `statements`.
+    pub gtid_statements: Vec<String>,
+    /// They run only if the application's writes allow it.
+    pub gtid_trial: bool,
+    /// Lines of the option file, once the server has accepted `gtid_statements`.
+    pub gtid_options: Vec<String>,
     /// Lines of the option file.
     pub options: Vec<String>,
     /// The settings that wait for a restart.
@@ -137,16 +144,18 @@ impl Plan {
         }
     }
 
-    fn set(&mut self, name: &str, value: u64, reason: &str) {
+    fn set(&mut self, family: Family, name: &str, value: u64, reason: &str) {
         self.reasons.push(format!("{name} {reason}"));
-        self.statements.push(format!("SET GLOBAL {name}={value}"));
+        // A value that MySQL persisted earlier would override the option file.
+        let scope = if family == Family::Mysql { "PERSIST" } else { "GLOBAL" };
+        self.statements.push(format!("SET {scope} {name}={value}"));
         self.options.push(format!("{name}={value}"));
     }
 
     fn server_id(&mut self, facts: &Facts, id: u32) {
         let now = facts.variables.get("server_id").unwrap_or("0");
         if now == "0" || facts.role == Role::Replica && now != id.to_string() {
-            self.set("server_id", id.into(), "must be unique in the cluster");
+            self.set(facts.family, "server_id", id.into(), "must be unique in the cluster");
         }
     }
 
@@ -163,15 +172,26 @@ impl Plan {
             }
             _ => {}
         }
-        self.reasons.push(
+        self.gtid_trial =
+            needs.source.is_none() && !facts.variables.is_on("enforce_gtid_consistency");
+        let condition = match self.gtid_trial {
+            true => {
+                ". It stays as it is if a table is not transactional, or if a few seconds with \
+                enforce_gtid_consistency=WARN show such a statement"
+            }
+            false => "",
+        };
+        self.reasons.push(format!(
             "gtid_mode is not ON: GTIDs identify transactions across servers. Statements that are \
-             unsafe with GTIDs will be refused"
-                .to_owned(),
-        );
-        self.statements.push("SET GLOBAL enforce_gtid_consistency=ON".to_owned());
-        let steps = GTID_MODES[now + 1..].iter();
-        self.statements.extend(steps.map(|mode| format!("SET GLOBAL gtid_mode={mode}")));
-        self.options.extend(["enforce_gtid_consistency=ON", "gtid_mode=ON"].map(str::to_owned));
+             unsafe with GTIDs will be refused{condition}"
+        ));
+        // Persisted first: MySQL does not start with gtid_mode=ON alone.
+        self.gtid_statements.push(ENFORCE.to_owned());
+        let steps = GTID_MODES[now + 1..3].iter();
+        self.gtid_statements.extend(steps.map(|mode| format!("SET GLOBAL gtid_mode={mode}")));
+        self.gtid_statements.push("SET PERSIST gtid_mode=ON".to_owned());
+        self.gtid_options
+            .extend(["enforce_gtid_consistency=ON", "gtid_mode=ON"].map(str::to_owned));
     }
 
     fn packet_size(&mut self, facts: &Facts, source: &SourceSettings) {
@@ -179,7 +199,12 @@ impl Plan {
         let least = (source.max_allowed_packet.min(PACKET_MAX) * 14 / 10).next_multiple_of(1024);
         let least = least.min(PACKET_MAX);
         if facts.variables.get(name).and_then(|value| value.parse().ok()) < Some(least) {
-            self.set(name, least, "must be 1.4 times the source's, for its largest rows");
+            self.set(
+                facts.family,
+                name,
+                least,
+                "must be 1.4 times the source's, for its largest rows",
+            );
         }
     }
 
@@ -255,10 +280,22 @@ mod tests {
         let variables = [("gtid_mode", "OFF_PERMISSIVE"), ("server_id", "1")];
         let mut facts = facts(Role::Source, Family::Mysql, &variables);
         let alone = plan(&facts);
-        let steps = ["SET GLOBAL gtid_mode=ON_PERMISSIVE", "SET GLOBAL gtid_mode=ON"];
-        assert!(alone.statements[1..] == steps && alone.restart.is_empty(), "{alone:?}");
+        let steps = [ENFORCE, "SET GLOBAL gtid_mode=ON_PERMISSIVE", "SET PERSIST gtid_mode=ON"];
+        assert!(alone.gtid_statements == steps && alone.restart.is_empty(), "{alone:?}");
+        assert!(alone.gtid_trial && !alone.options.iter().any(|line| line.contains("gtid")));
         facts.readers.push(Reader { user: "repl".into(), host: "db9".into(), ours: false });
-        assert!(plan(&facts).statements.is_empty());
+        assert!(plan(&facts).gtid_statements.is_empty());
+    }
+
+    #[test]
+    fn mysql_persists_a_new_server_id() {
+        for (family, expected) in [
+            (Family::Mysql, "SET PERSIST server_id=7"),
+            (Family::Mariadb, "SET GLOBAL server_id=7"),
+        ] {
+            let plan = plan(&facts(Role::Source, family, &[("server_id", "0")]));
+            assert!(plan.statements.iter().any(|one| one == expected), "{plan:?}");
+        }
     }
 
     #[test]

@@ -1,22 +1,24 @@
 //! Inspects a server, shows what must change, and changes it.
 
 use std::net::TcpListener;
+use std::path::Path;
 use std::time::Duration;
 
 use anyhow::Context;
 
 use super::accounts::{NEEDS_PRIVILEGES, agent_connection};
 use super::address::{Address, server_listens};
-use super::login::Admin;
-use super::option_file::OptionFile;
+use super::login::{Admin, TIMEOUT};
+use super::option_file::{self, OptionFile};
 use super::plan::{Needs, Plan, SourceSettings};
-use super::{HostArgs, server_refused};
-use crate::cli::output::say;
+use super::{HostArgs, files, gtid_trial, server_refused};
+use crate::cli::output::{note, say};
 use crate::cli::status::clean;
 use crate::cluster::MemberName;
 use crate::config::ServerConfig;
-use crate::doctor::{self, Role, Verdict};
+use crate::doctor::{self, FormatChange, Role, Verdict};
 use crate::explain::{Code, Coded};
+use crate::server::Session;
 
 /// `gtid_mode=ON` is refused until the transactions without a GTID have ended.
 const GTID_ATTEMPTS: u32 = 60;
@@ -34,6 +36,7 @@ pub(super) struct Member<'a> {
 /// A server that can become a member, and what that takes.
 pub(super) struct Preparation {
     plan: Plan,
+    name: String,
     pub option_file: OptionFile,
     /// Without the agent's user and password.
     pub connection: ServerConfig,
@@ -75,6 +78,7 @@ impl Preparation {
         say(format!("Server:  {} {}", facts.family, clean(&facts.version)))?;
         Ok(Preparation {
             plan,
+            name: member.name.as_str().to_owned(),
             option_file: OptionFile::locate(args.option_file.as_deref(), &facts.variables)?,
             connection: agent_connection(
                 &admin.config,
@@ -89,9 +93,13 @@ impl Preparation {
         let Preparation { plan, option_file, .. } = self;
         list("Warnings", &plan.warnings)?;
         list("Findings", &plan.reasons)?;
-        list("Statements to run", &plan.statements)?;
+        list(
+            "Statements to run",
+            &[plan.statements.as_slice(), plan.gtid_statements.as_slice()].concat(),
+        )?;
+        let options = [plan.options.as_slice(), plan.gtid_options.as_slice()].concat();
         let path = option_file.path.display();
-        list(&format!("Lines to write to {path}"), &option_file.missing(&plan.options)?)?;
+        list(&format!("Lines to write to {path}"), &option_file.missing(&options)?)?;
         if let Some(main) = &option_file.include_in {
             list(&format!("Line to append to {}", main.display()), &[format!("!include {path}")])?;
         }
@@ -104,20 +112,24 @@ impl Preparation {
         Ok(list(&format!("Accounts to create{when}"), &accounts)?)
     }
 
-    /// Fails with PLM142 if a restart is needed.
-    pub async fn apply(&self, admin: &mut Admin) -> anyhow::Result<()> {
+    /// Fails with PLM142 if a restart is needed. `config` is the member's configuration file.
+    pub async fn apply(&self, admin: &mut Admin, config: &Path) -> anyhow::Result<()> {
         // First: once a statement has run, a repeated run no longer sees that its line is needed.
         self.option_file.write(&self.plan.options)?;
         for statement in &self.plan.statements {
-            let mut attempts = if statement.ends_with("gtid_mode=ON") { GTID_ATTEMPTS } else { 1 };
-            while let Err(error) = doctor::run(&mut admin.session, &[statement.as_str()]).await {
-                attempts -= 1;
-                if attempts == 0 {
-                    return Err(error).context(server_refused("cannot change a setting"));
-                }
-                tokio::time::sleep(GTID_PAUSE).await;
+            run(&mut admin.session, statement).await?;
+            // A restart ends the old connections anyway.
+            if statement.ends_with(" binlog_format=ROW")
+                && !statement.contains("PERSIST_ONLY")
+                && self.plan.restart.is_empty()
+            {
+                note(
+                    "warning: reconnect your clients: open connections keep the old binlog_format",
+                );
+                Box::pin(self.record_format_change(admin, config)).await?;
             }
         }
+        Box::pin(self.enable_gtids(&mut admin.session)).await?;
         if self.plan.restart.is_empty() {
             return Ok(());
         }
@@ -129,6 +141,47 @@ impl Preparation {
         );
         Err(Coded::new(Code::SETUP_RESTART, text).into())
     }
+
+    /// In the file of `plimsoll doctor --fix`, so that doctor lists the connections from before the change.
+    async fn record_format_change(&self, admin: &Admin, config: &Path) -> anyhow::Result<()> {
+        let mut session = Session::connect(&admin.config, TIMEOUT).await?;
+        let change = FormatChange::before(&mut session).await?;
+        session.close().await;
+        let file = config.with_file_name(format!("plimsoll-{}.json", self.name));
+        files::replace(&file, &serde_json::to_string(&change)?, 0o644, None)
+    }
+
+    async fn enable_gtids(&self, session: &mut Session) -> anyhow::Result<()> {
+        if self.plan.gtid_statements.is_empty() {
+            return Ok(());
+        }
+        if self.plan.gtid_trial
+            && let Some(obstacle) = Box::pin(gtid_trial::enforce(session)).await?
+        {
+            note(format!(
+                "warning: gtid_mode stays as it is, because GTIDs could make writes fail: {}. \
+                 `plimsoll verify` needs them; `plimsoll explain PLM914` lists the steps",
+                clean(&obstacle)
+            ));
+            return Ok(());
+        }
+        for statement in &self.plan.gtid_statements {
+            run(session, statement).await?;
+        }
+        option_file::edit(&self.option_file.path, &self.plan.gtid_options, &[])
+    }
+}
+
+async fn run(session: &mut Session, statement: &str) -> anyhow::Result<()> {
+    let mut attempts = if statement.ends_with("gtid_mode=ON") { GTID_ATTEMPTS } else { 1 };
+    while let Err(error) = doctor::run(session, &[statement]).await {
+        attempts -= 1;
+        if attempts == 0 {
+            return Err(error).context(server_refused("cannot change a setting"));
+        }
+        tokio::time::sleep(GTID_PAUSE).await;
+    }
+    Ok(())
 }
 
 fn list(heading: &str, lines: &[impl AsRef<str>]) -> std::io::Result<()> {
