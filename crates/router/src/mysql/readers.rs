@@ -9,7 +9,7 @@ use super::error::Error;
 use super::exchange::{Failure, Outcome};
 use super::places::{Errand, is_refusal};
 use super::session::{Session, Stopped};
-use crate::fleet::{Need, Target};
+use crate::fleet::{Need, Reading, Target};
 use crate::level::Wish;
 use crate::statement::cannot_write;
 
@@ -42,10 +42,7 @@ impl Session {
                 return self.at_home(command, errand).await;
             };
             let target = reading.target.clone();
-            // The session may not have noticed yet that its source has become a replica.
-            if !reading.source && self.home.as_ref().is_some_and(|(home, _)| *home == target) {
-                Box::pin(self.leave_source()).await?;
-            }
+            self.leave_former_source(&reading).await?;
             // Also at the source, until the session writes: then what is lost can be read again.
             let to_read = !reading.source || self.home.is_none();
             if let Err(error) = self.connect(&target, to_read).await {
@@ -99,6 +96,12 @@ impl Session {
                 }
             }
         }
+    }
+
+    /// The session may not have noticed yet that its source has become the replica that it is about to read.
+    async fn leave_former_source(&mut self, reading: &Reading) -> Result<(), Error> {
+        let is_home = self.home.as_ref().is_some_and(|(home, _)| *home == reading.target);
+        if is_home && !reading.source { Box::pin(self.leave_source()).await } else { Ok(()) }
     }
 
     /// Whether a read that was lost there has certainly changed nothing.
