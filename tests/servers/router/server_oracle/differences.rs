@@ -1,9 +1,11 @@
 //! What may differ between the router's reply and the server's. Each [`Difference`] is a row of the table
 //! "Differences from a server" in `docs/router.md`. Everything else must be equal, packet by packet.
 
+use mysql_common::constants::MariadbCapabilities;
+
 use super::sizes::CLASSIFIED_MAX;
 use super::step::{HANDLES, Sql, Step};
-use crate::servers::router::raw_client::{IN_TRANSACTION, Packet, STATE_CHANGED, Text};
+use crate::servers::router::raw_client::{IN_TRANSACTION, Login, Packet, STATE_CHANGED, Text};
 use crate::support::Family;
 
 /// Errors whose message contains a statement id.
@@ -47,6 +49,9 @@ pub struct History {
     switched: bool,
     /// A statement may have been prepared without a default database.
     had_no_database: bool,
+    caches_metadata: bool,
+    /// The character set of results may have changed, for which MariaDB does not always send metadata again.
+    stale_metadata: bool,
     /// `session_track_…` was set in a way that the router had to read back, together with its own additions.
     tracks_more: bool,
     locked_tables: bool,
@@ -64,8 +69,15 @@ pub struct History {
 }
 
 impl History {
-    pub fn new(family: Family, had_no_database: bool) -> History {
-        History { mariadb: family == Family::Mariadb, had_no_database, ..History::default() }
+    pub fn new(family: Family, login: Login) -> History {
+        let mariadb = family == Family::Mariadb;
+        let caches = login.mariadb.contains(MariadbCapabilities::MARIADB_CLIENT_CACHE_METADATA);
+        History {
+            mariadb,
+            had_no_database: login.database.is_none(),
+            caches_metadata: mariadb && caches,
+            ..History::default()
+        }
     }
 
     /// A table lock keeps the source from becoming read-only, or raises an alarm once it is a replica.
@@ -207,7 +219,8 @@ impl History {
                     ) if !is_statement && !self.mariadb => *warnings = 0,
                     (Difference::Diagnostics, Packet::Ok { rows, .. }) if calls => *rows = 0,
                     (Difference::Metadata, Packet::Column(column)) => {
-                        mask_column(column, reads_variables)
+                        let stale = self.stale_metadata && matches!(step, Step::Execute(_));
+                        mask_column(column, reads_variables, stale)
                     }
                     _ => {}
                 }
@@ -232,10 +245,11 @@ impl History {
         let raised = end.is_none_or(|(_, warnings)| warnings > 0);
         let opened =
             has_rows && ["FROM {t}", "FROM {a}"].iter().any(|from| sql.text.contains(from));
+        let retracked = sql.is("several") && sql.text.contains("session_track");
         let defined = [
             ("count", end.is_some()),
             ("found", has_rows && sql.text.starts_with("SELECT")),
-            ("warnings", !sql.is("warnings") && (!self.mariadb || raised || opened)),
+            ("warnings", !sql.is("warnings") && !retracked && (!self.mariadb || raised || opened)),
         ];
         self.defined.extend(defined.iter().filter(|(_, is)| *is).map(|(tag, _)| tag));
     }
@@ -260,6 +274,8 @@ impl History {
                 || ["setting", "next", "unparsed"].iter().any(|tag| sql.is(tag)) && !alone
                 || unread;
             now.transaction |= sql.is("next");
+            self.stale_metadata |=
+                self.caches_metadata && sql.text.contains("character_set_results");
             self.tracks_more |= !alone && sql.text.contains("session_track");
             self.read_only |=
                 ["READ ONLY", "read_only = 1"].iter().any(|text| sql.text.contains(text));
@@ -303,10 +319,11 @@ fn is_from_router(message: &[u8]) -> bool {
 }
 
 /// A column definition ends with collation, length, type, flags, decimals and two filler bytes.
-fn mask_column(Text(column): &mut Text, reads_variables: bool) {
+fn mask_column(Text(column): &mut Text, reads_variables: bool, stale: bool) {
     let is_variable = reads_variables && column.starts_with(b"\x03def\0\0\0\x02@");
     match column.last_chunk_mut::<12>() {
         Some(fields) if is_variable => fields.fill(0),
+        Some(fields) if stale => fields[..6].fill(0),
         // utf8mb4_bin becomes the character set's default, which is utf8mb4_0900_ai_ci on MySQL.
         Some([collation @ (45 | 46 | 255), 0, .., flags, _, _, _, _]) => {
             (*collation, *flags) = (45, *flags & !BINARY_FLAG);

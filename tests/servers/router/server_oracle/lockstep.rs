@@ -65,7 +65,7 @@ impl<'a> Lockstep<'a> {
             pending: VecDeque::new(),
             router,
             server,
-            history: History::new(family, sequence.login.database.is_none()),
+            history: History::new(family, sequence.login),
             ended: false,
             tally: Tally::default(),
         })
