@@ -86,6 +86,11 @@ impl Generator {
             }
             draft.action();
         }
+        // Without a default database, MariaDB's reply to this command is malformed after a failed WITH.
+        let has_with = |step: &Step| matches!(step, Step::Query(sql) | Step::Prepare(_, sql) if sql.text.contains("WITH c"));
+        if draft.steps.iter().any(has_with) {
+            draft.steps.retain(|step| !matches!(step, Step::FieldList));
+        }
         let isolation = match self.family {
             Family::Mariadb => "@@tx_isolation, @@tx_read_only",
             Family::Mysql => "@@transaction_isolation, @@transaction_read_only",
