@@ -181,8 +181,12 @@ impl Session {
                 return Ok(Some(if selects == Some(true) { "SELECT" } else { "DO" }));
             }
         }
-        if self.client.failed && self.sql(command, errand, reads_diagnostics) == Some(true) {
-            // A statement of the router's would clear the error.
+        let ids = &self.client.ids;
+        let marked = |b: &Backend| b.target == *target && b.markers == ids.markers_for(b);
+        // A statement of the router's would replace the diagnostics that the client asks for.
+        if self.backends.iter().any(marked)
+            || self.sql(command, errand, reads_diagnostics) == Some(true)
+        {
             return Ok(None);
         }
         self.mark_again(target, "DO").await.map(|()| None)
