@@ -5,6 +5,7 @@ use std::time::Duration;
 use mysql_async::prelude::Queryable;
 
 use super::read_only::begin_on_replica;
+use super::tokens::status;
 use super::{connect, options};
 use crate::support::{Playground, Result, compare, ensure, sql, wait};
 
@@ -62,10 +63,18 @@ pub async fn sessions_give_their_connections_back(play: &Playground) -> Result<(
 /// The session opens its source connection only after its default database was dropped.
 pub async fn a_session_outlives_its_database(play: &Playground) -> Result<()> {
     let (router, source) = (play.router()?, play.source()?);
-    let log_in = async || sql::open(options(&router).db_name(Some("gone"))).await;
+    // Otherwise the driver reads wait_timeout, which opens the source connection.
+    let login = options(&router).db_name(Some("gone")).wait_timeout(Some(28_800));
+    let log_in = async || sql::open(login.clone()).await;
     sql::run(&source, &["CREATE DATABASE gone"]).await?;
     compare::caught_up(play).await?;
-    let mut conn = log_in().await?;
+    let mut conn = wait::until("a session logs in at the replica only", PATIENCE, async || {
+        let mut conn = log_in().await?;
+        let connected = status(&mut conn, "connected_to").await?;
+        ensure!(connected == "s2", "connected to {connected}");
+        Ok(conn)
+    })
+    .await?;
     sql::run(&source, &["DROP DATABASE gone"]).await?;
     conn.query_drop("CREATE DATABASE gone").await?;
     conn.query_drop("CREATE TABLE back (id INT PRIMARY KEY)").await?;
