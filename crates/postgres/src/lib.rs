@@ -1,0 +1,1 @@
+//! Applies the log of a MySQL or MariaDB source to PostgreSQL.
