@@ -1,1 +1,4 @@
-//! Applies the log of a MySQL or MariaDB source to PostgreSQL.
+//! Applies the log of a MySQL or MariaDB source to PostgreSQL. Not part of the public API.
+#![doc(hidden)]
+
+pub mod schema;

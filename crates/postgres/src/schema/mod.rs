@@ -1,0 +1,69 @@
+//! Follows the source's DDL, to know each table's definition as of any log record. Pure.
+//!
+//! Table maps lack defaults, renames and foreign keys, and a server shows only today's definitions. Whatever is not
+//! understood here with certainty makes a table [stale](Table::stale), so that it is copied again.
+
+mod model;
+
+pub use model::*;
+use plimsoll_mysql::binlog::StatusVars;
+use plimsoll_mysql::changes::Value;
+
+/// A statement of the log: DDL, account management, or DML in statement format.
+#[derive(Debug, Clone)]
+pub struct Statement<'a> {
+    /// Converted to Unicode.
+    pub text: &'a str,
+    /// The default database. Empty for none.
+    pub database: &'a str,
+    /// As logged. Its character set is that of the original text.
+    pub session: StatusVars<'a>,
+    /// When it started, in seconds since 1970. The fraction is in `session`.
+    pub seconds: u32,
+    /// The error that it ended with at the source, or 0.
+    pub error: u16,
+}
+
+/// What a statement has done to one table. The changes of a statement take effect together, as in a swap by RENAME.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Change {
+    /// `None`: the table is new, and empty.
+    pub before: Option<Table>,
+    /// `None`: the table is dropped.
+    pub after: Option<Table>,
+    /// If both exist and `after` is not stale: for each of its columns, where the values come from.
+    pub origins: Vec<Origin>,
+    /// All rows are deleted, as by TRUNCATE.
+    pub emptied: bool,
+}
+
+/// The values of a column in the rows that a table had before a statement.
+#[derive(Debug, Clone, PartialEq)]
+pub enum Origin {
+    /// Exactly the values of this column of the old definition, though the type may be wider.
+    Column(usize),
+    /// This value in every row, in the form that a row event would give it.
+    Filled(Value),
+}
+
+/// The result of [`follow`].
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct Outcome {
+    /// Each table whose definition, rows or staleness has changed, once.
+    pub changes: Vec<Change>,
+    /// Why tables may exist that the schema lacks, or the reverse. The definitions must be read from the source again.
+    pub incomplete: Option<String>,
+}
+
+/// Updates `schema` for a statement that the source has run.
+pub fn follow(_schema: &mut Schema, _statement: &Statement<'_>) -> Outcome {
+    Outcome::default()
+}
+
+/// Reads the result of `SHOW CREATE TABLE` or `SHOW CREATE SEQUENCE`.
+///
+/// # Errors
+/// The part that is not understood.
+pub fn read_definition(_context: &Context, _name: TableName, _sql: &[u8]) -> Result<Table, String> {
+    Err(String::new())
+}

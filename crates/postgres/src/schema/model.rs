@@ -1,0 +1,184 @@
+//! The source's table definitions. They are stored in the replica as JSON, so a new field needs a default.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+/// A table's name at the source. In lower case if [`Context::lower_case_names`].
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct TableName {
+    pub database: String,
+    pub name: String,
+}
+
+impl fmt::Display for TableName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}.{}", self.database, self.name)
+    }
+}
+
+/// All tables of the source's user databases as of one log record, whether they are replicated or not.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Schema {
+    pub context: Context,
+    pub tables: BTreeMap<TableName, Table>,
+}
+
+/// What the meaning of a statement depends on, besides the tables.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Context {
+    pub mariadb: bool,
+    /// `lower_case_table_names` is not 0.
+    pub lower_case_names: bool,
+    /// Each database's default character set.
+    pub databases: BTreeMap<String, String>,
+    /// The names of stored functions, in lower case and without their database.
+    pub functions: BTreeSet<String>,
+    /// Some trigger or stored routine contains the word SAVEPOINT.
+    pub programs_set_savepoints: bool,
+}
+
+impl Context {
+    /// The name under which the schema has this table.
+    pub fn table_name(&self, database: &str, name: &str) -> TableName {
+        let fold = |name: &str| if self.lower_case_names { name.to_lowercase() } else { name.to_owned() };
+        TableName { database: fold(database), name: fold(name) }
+    }
+}
+
+/// Whether a database belongs to the server or to Plimsoll. Its tables are not part of a [`Schema`].
+pub fn is_system_database(name: &str) -> bool {
+    ["mysql", "sys", "information_schema", "performance_schema", "plimsoll"].contains(&name)
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Table {
+    pub name: TableName,
+    /// In the source's order, with invisible and generated columns and a system-versioned table's period.
+    pub columns: Vec<Column>,
+    /// With those that the server creates for foreign keys.
+    pub indexes: Vec<Index>,
+    /// Those that the engine enforces.
+    pub foreign_keys: Vec<ForeignKey>,
+    /// The default character set of new columns.
+    pub charset: String,
+    /// System-versioned: the rows include the history, and each unique index ends with the period's end.
+    pub versioned: bool,
+    /// It may have triggers.
+    pub has_triggers: bool,
+    /// What it is, if it has no rows to replicate: `SEQUENCE`, `BLACKHOLE`, `FEDERATED`, `MERGE`, ...
+    pub without_rows: Option<String>,
+    /// Why its rows must be copied again. Until then the definition may be wrong too.
+    pub stale: Option<String>,
+}
+
+impl Table {
+    /// The position of a column. Column names ignore case.
+    pub fn position(&self, column: &str) -> Option<usize> {
+        let same = |name: &str| name == column || name.to_lowercase() == column.to_lowercase();
+        self.columns.iter().position(|one| same(&one.name))
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Column {
+    pub name: String,
+    pub kind: Kind,
+    pub nullable: bool,
+    pub auto_increment: bool,
+    pub generated: Option<Generated>,
+    pub default: Option<ColumnDefault>,
+    /// `ON UPDATE CURRENT_TIMESTAMP`.
+    pub on_update_now: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Generated {
+    Virtual,
+    Stored,
+}
+
+/// A default other than NULL.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ColumnDefault {
+    /// A number or string, without quotes.
+    Literal(String),
+    /// `CURRENT_TIMESTAMP`.
+    Now,
+    /// Anything else, as SQL.
+    Expression(String),
+}
+
+/// A column's type.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Kind {
+    Integer { bytes: u8, unsigned: bool },
+    Decimal { precision: u8, scale: u8 },
+    Float,
+    Double,
+    Bit(u8),
+    Year,
+    Date,
+    /// With the digits of the fraction, as the next two.
+    Time(u8),
+    Datetime(u8),
+    Timestamp(u8),
+    /// CHAR (`fixed`), VARCHAR, the TEXT types, and MariaDB's JSON. `length` is an upper bound in characters.
+    Text { length: u64, fixed: bool, charset: String },
+    /// BINARY (`fixed`), VARBINARY and the BLOB types.
+    Binary { length: u64, fixed: bool },
+    Enum(Vec<String>),
+    Set(Vec<String>),
+    /// MySQL's JSON.
+    Json,
+    Geometry,
+    Vector,
+    Uuid,
+    Inet4,
+    Inet6,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Index {
+    /// As the server names it. The primary key is `PRIMARY`.
+    pub name: String,
+    pub kind: IndexKind,
+    /// Column names as they are declared, without prefix lengths.
+    pub columns: Vec<String>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum IndexKind {
+    Primary,
+    Unique,
+    Plain,
+    /// FULLTEXT, SPATIAL, VECTOR, on an expression, or WITHOUT OVERLAPS.
+    Other,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ForeignKey {
+    /// As the server names it.
+    pub name: String,
+    pub columns: Vec<String>,
+    pub parent: TableName,
+    pub parent_columns: Vec<String>,
+    pub on_delete: Action,
+    pub on_update: Action,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Action {
+    /// RESTRICT, NO ACTION or SET DEFAULT: child rows never change.
+    Restrict,
+    Cascade,
+    SetNull,
+}
