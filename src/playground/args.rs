@@ -33,6 +33,14 @@ pub(super) struct Start {
     /// Number of replicas.
     #[arg(long, default_value_t = 2, value_name = "N")]
     pub replicas: usize,
+    /// Number of PostgreSQL replicas, named pg1, pg2 and so on. Like witnesses, they store the log
+    /// and vote. Needs PostgreSQL 15 or later.
+    #[arg(long, default_value_t = 0, value_name = "N")]
+    pub postgres_replicas: usize,
+    /// PostgreSQL version, such as 18. Also searches the installations in
+    /// $PLIMSOLL_SERVERS/postgresql-VERSION. Default: the installed server.
+    #[arg(long, value_name = "VERSION")]
+    pub postgres_version: Option<String>,
     /// Number of witnesses: members that store the log and have no server.
     #[arg(long, default_value_t = 0, value_name = "N")]
     pub witnesses: usize,
@@ -74,6 +82,13 @@ pub(super) struct Start {
     /// Add a line to every agent's [agent] table. Can be repeated.
     #[arg(long, value_name = "KEY=VALUE")]
     pub agent_option: Vec<String>,
+    /// Append a line to every PostgreSQL server's postgresql.conf. Can be repeated.
+    #[arg(long, value_name = "NAME=VALUE")]
+    pub postgres_option: Vec<String>,
+    /// Add a line to the [agent.postgres] table of every PostgreSQL replica's agent. Can be
+    /// repeated.
+    #[arg(long, value_name = "KEY=VALUE")]
+    pub postgres_agent_option: Vec<String>,
     /// Run a member, coordinator, router or etcd node at ADDRESS in the network namespace of
     /// process PID. You must create that namespace and connect it to this one.
     #[arg(long, value_name = "NAME=ADDRESS@PID", value_parser = Host::parse)]
@@ -92,8 +107,8 @@ pub(super) struct Restart {
     /// The playground's directory.
     #[arg(long)]
     pub dir: PathBuf,
-    /// The process: a server (s1), its agent (s1-agent), coordinator-1, etcd-1, witness-1 or
-    /// router-1.
+    /// The process: a server (s1, pg1), its agent (s1-agent, pg1-agent), coordinator-1, etcd-1,
+    /// witness-1 or router-1.
     pub name: String,
 }
 
@@ -110,7 +125,8 @@ impl Start {
 
     /// Refuses what cannot be had, in one line with the way out.
     pub fn check(&self) -> Result<(), String> {
-        let members = 1 + self.replicas + self.witnesses;
+        let counts = [self.replicas, self.postgres_replicas, self.witnesses];
+        let members = counts.into_iter().fold(1, usize::saturating_add);
         if self.routers > ROUTERS_MAX {
             return Err(format!("--routers {}: at most {ROUTERS_MAX}", self.routers));
         }
@@ -118,11 +134,15 @@ impl Start {
             let given = self.coordinators;
             return Err(format!("--coordinators {given}: must be from 1 to {COORDINATORS_MAX}"));
         }
-        if let Some(line) = self.agent_option.iter().find(|line| line.contains(['\n', '\r'])) {
-            return Err(format!("--agent-option {line:?}: must be a single line"));
-        }
-        if let Some(line) = self.server_option.iter().find(|line| line.contains(['\n', '\r'])) {
-            return Err(format!("--server-option {line:?}: must be a single line"));
+        for (option, lines) in [
+            ("agent-option", &self.agent_option),
+            ("server-option", &self.server_option),
+            ("postgres-option", &self.postgres_option),
+            ("postgres-agent-option", &self.postgres_agent_option),
+        ] {
+            if let Some(line) = lines.iter().find(|line| line.contains(['\n', '\r'])) {
+                return Err(format!("--{option} {line:?}: must be a single line"));
+            }
         }
         if members < 2 && !self.bare {
             return Err(
@@ -192,6 +212,7 @@ mod tests {
             ("--coordinators 0", "from 1"),
             ("--replicas 0", "two members"),
             ("--replicas 20", "at most"),
+            ("--postgres-replicas 7", "at most"),
             ("--timestamps 2", "odd"),
             ("--timestamps 0", "odd"),
             ("--timestamps 5", "3 members"),

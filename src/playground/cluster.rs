@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use futures_util::future::join_all;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
@@ -19,6 +19,7 @@ use super::folder::Folder;
 use super::installation::{Installation, find_program};
 use super::layout::{Etcd, Layout, Server};
 use super::ports::Reserved;
+use super::postgres::{self, Instance};
 use super::process::Process;
 use super::ready::Ready;
 use super::view::Roles;
@@ -68,6 +69,8 @@ pub async fn run(start: Start) -> Result<ExitCode> {
 struct Cluster {
     layout: Layout,
     installation: Installation,
+    /// By name.
+    postgres: BTreeMap<String, Instance>,
     /// Our own program, which is every role's.
     program: PathBuf,
     /// The store's program, if several coordinators need one.
@@ -90,18 +93,38 @@ impl Cluster {
         let leader = layout.coordinators[0].process.clone();
         let roles = Roles { source, timestamps: Vec::new(), leader };
         let etcd = if layout.etcd.is_empty() { None } else { Some(find_program("etcd")?) };
+        let mut postgres = BTreeMap::new();
+        if !layout.postgres.is_empty() {
+            let found = postgres::Installation::find(start.postgres_version.as_deref())?;
+            say!("postgresql {}", found.version);
+            for name in layout.postgres.iter().map(|replica| &replica.name) {
+                postgres.insert(name.clone(), Instance::new(&found, &layout.home(name)));
+            }
+        }
         let children = BTreeMap::new();
-        Ok(Cluster { layout, installation, program, etcd, ready_file, reserved, children, roles })
+        Ok(Cluster {
+            layout,
+            installation,
+            postgres,
+            program,
+            etcd,
+            ready_file,
+            reserved,
+            children,
+            roles,
+        })
     }
 
     async fn live(&mut self, folder: &Folder) -> Result<()> {
         let began = Instant::now();
         say!("{} {}", self.installation.family.name(), self.installation.version);
-        tokio::task::block_in_place(|| files::write(&self.layout, &self.installation))?;
+        tokio::task::block_in_place(|| {
+            files::write(&self.layout, &self.installation, &self.postgres)
+        })?;
         let mut requests = control::listen(folder)?;
         for (index, name) in self.layout.names().into_iter().enumerate() {
             // An agent finds its server up; none of them would mind otherwise.
-            if index == self.layout.servers.len() {
+            if index == self.layout.servers.len() + self.postgres.len() {
                 self.servers_are_up().await?;
                 if self.layout.bare {
                     break;
@@ -142,6 +165,9 @@ impl Cluster {
                 command.arg(format!("--init-file={}", accounts.display()));
             }
             return Some(command);
+        }
+        if let Some(instance) = self.postgres.get(name) {
+            return Some(instance.server());
         }
         if let Some(node) = layout.etcd.iter().find(|node| node.process == name) {
             return Some(self.etcd_node(node));
@@ -196,7 +222,8 @@ impl Cluster {
         let coordinator = coordinator.map(|one| vec![one.listen.port(), one.http.port()]);
         let etcd = layout.etcd.iter().find(|node| node.process == name);
         let etcd = etcd.map(|node| vec![node.http.port(), node.peers.port()]);
-        server.or(agent).or(router).or(coordinator).or(etcd).unwrap_or_default()
+        let postgres = layout.postgres(name).map(|replica| vec![replica.listen.port()]);
+        server.or(postgres).or(agent).or(router).or(coordinator).or(etcd).unwrap_or_default()
     }
 
     fn unknown(&self, name: &str) -> String {
@@ -204,8 +231,9 @@ impl Cluster {
     }
 
     async fn servers_are_up(&self) -> Result<()> {
-        for server in &self.layout.servers {
-            self.is_up(&server.name, Instant::now() + START_MAX).await?;
+        let servers = self.layout.servers.iter().map(|server| &server.name);
+        for name in servers.chain(self.postgres.keys()) {
+            self.is_up(name, Instant::now() + START_MAX).await?;
         }
         Ok(())
     }
@@ -231,6 +259,11 @@ impl Cluster {
         let layout = &self.layout;
         if let Some(server) = self.server(name) {
             return Ok(view::log_in(layout, server.listen).await?.disconnect().await?);
+        }
+        if let (Some(instance), Some(process)) = (self.postgres.get(name), self.children.get(name))
+        {
+            ensure!(instance.is_ready(process.pid()), "it does not accept connections yet");
+            return Ok(());
         }
         if let Some((agent, _)) = layout.agent(name) {
             let mut started =
@@ -293,6 +326,9 @@ impl Cluster {
 
     /// Stops the child if it runs, starts it, and returns when it is up and the file says so.
     async fn restart(&mut self, name: &str) -> Result<()> {
+        if self.postgres.contains_key(name) {
+            return self.restart_postgres(name).await;
+        }
         let former = self.is_former(name).await;
         if let Some(process) = self.children.get(name) {
             // COMMITs may wait there that nobody acknowledges: asked to end, MySQL tells them OK.
@@ -307,6 +343,28 @@ impl Cluster {
         // Whoever reads the file while this waits sees the pid that is there.
         self.write_ready()?;
         self.is_up(name, Instant::now() + RESTART_MAX).await
+    }
+
+    async fn restart_postgres(&mut self, name: &str) -> Result<()> {
+        if let Some(process) = self.children.get(name) {
+            // A fast shutdown. After SIGTERM it would wait for its clients to leave.
+            process.stop_by(libc::SIGINT, STOP_PATIENCE).await;
+        }
+        let until = Instant::now() + RESTART_MAX;
+        loop {
+            self.start(name)?;
+            self.write_ready()?;
+            let up = self.is_up(name, until).await;
+            // It refuses to start until the backends of a killed server have exited.
+            let words = self.children[name].last_words();
+            let mut errors = words.lines().filter(|line| line.contains("FATAL:"));
+            let busy = errors.next_back().is_some_and(|line| line.contains("is still in use"));
+            if up.is_ok() || !busy || Instant::now() > until {
+                say!("{name} restarted");
+                return up;
+            }
+            tokio::time::sleep(ROLE_INTERVAL).await;
+        }
     }
 
     /// A server that was the source before another one, and does not follow yet.
@@ -370,6 +428,11 @@ impl Cluster {
             let (server_at, agent_at) = (server.listen, server.agent.http);
             say!("  {:<10} {role}  {server_at}  agent http://{agent_at}", server.name);
         }
+        for replica in &layout.postgres {
+            let (server_at, agent_at) = (replica.listen, replica.agent.http);
+            let about = format!("PostgreSQL, database {}", postgres::DATABASE);
+            say!("  {:<10} replica  {server_at}  agent http://{agent_at}  {about}", replica.name);
+        }
         for witness in &layout.witnesses {
             say!("  {:<10} witness  agent http://{}", witness.process, witness.http);
         }
@@ -401,14 +464,18 @@ impl Cluster {
         let is_server = |name: &str| self.server(name).is_some();
         let roles = self.children.iter().filter(|(name, _)| !is_server(name));
         let mut stopping = Vec::new();
-        for (_, process) in roles {
-            stopping.push(process.stop(END_PATIENCE));
+        for (name, process) in roles {
+            // PostgreSQL's immediate shutdown also ends its backends.
+            let signal =
+                if self.postgres.contains_key(name) { libc::SIGQUIT } else { libc::SIGTERM };
+            stopping.push(process.stop_by(signal, END_PATIENCE));
         }
         join_all(stopping).await;
         for process in self.children.values() {
             process.kill();
             process.wait().await;
         }
+        self.postgres.values().for_each(Instance::remove_shared_memory);
         if let Some(file) = &self.ready_file {
             // Not there yet if the start failed.
             drop(std::fs::remove_file(file));

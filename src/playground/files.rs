@@ -1,5 +1,6 @@
 //! Everything that children find when they start: data folders, options, configurations, secrets.
 
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::Write;
 use std::os::unix::fs::OpenOptionsExt;
@@ -9,6 +10,7 @@ use anyhow::{Context, Result};
 
 use super::installation::Installation;
 use super::layout::Layout;
+use super::postgres::{Instance, Passwords};
 use super::{roles, settings, template};
 
 /// Statements of a server's first start, in the folder of configurations.
@@ -18,7 +20,11 @@ pub const ACCOUNTS: &str = "accounts.sql";
 ///
 /// # Errors
 /// A file cannot be written, or a data folder not be made.
-pub fn write(layout: &Layout, installation: &Installation) -> Result<()> {
+pub fn write(
+    layout: &Layout,
+    installation: &Installation,
+    postgres: &BTreeMap<String, Instance>,
+) -> Result<()> {
     for dir in [layout.conf(), layout.dir.join("output")] {
         std::fs::create_dir(&dir).with_context(|| format!("cannot create {}", dir.display()))?;
     }
@@ -42,6 +48,17 @@ pub fn write(layout: &Layout, installation: &Installation) -> Result<()> {
             .with_context(|| format!("cannot create {}", temporary.display()))?;
         let options = settings::options(layout, server, installation);
         write_in_conf(&format!("{}.cnf", server.name), &options)?;
+    }
+    if !layout.postgres.is_empty() {
+        write_in_conf(roles::POSTGRES_FILE, &layout.postgres_password)?;
+    }
+    let passwords = Passwords {
+        reader: &layout.password,
+        owner: &layout.agent_password,
+        superuser: &layout.postgres_password,
+    };
+    for replica in &layout.postgres {
+        postgres[&replica.name].create(replica.listen, passwords, &layout.postgres_options)?;
     }
     for (agent, server) in layout.agents() {
         write_in_conf(&format!("{}.toml", agent.process), &roles::agent(layout, agent, server))?;

@@ -203,7 +203,7 @@ fn prefixes(family: ServerFamily, cache: &Path) -> Vec<PathBuf> {
 }
 
 /// Whether `version` starts with the whole numbers of `wanted`. `9.x` means `9`.
-fn is_version(version: &str, wanted: &str) -> bool {
+pub fn is_version(version: &str, wanted: &str) -> bool {
     let rest = version.strip_prefix(wanted.strip_suffix(".x").unwrap_or(wanted));
     rest.is_some_and(|rest| rest.is_empty() || rest.starts_with(['.', '-']))
 }
@@ -224,7 +224,7 @@ pub fn find_program(name: &str) -> Result<PathBuf> {
     })
 }
 
-fn cache_dir() -> Result<PathBuf> {
+pub fn cache_dir() -> Result<PathBuf> {
     if let Some(dir) = std::env::var_os("PLIMSOLL_SERVERS") {
         return std::path::absolute(PathBuf::from(dir)).context("PLIMSOLL_SERVERS");
     }

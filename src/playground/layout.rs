@@ -39,7 +39,12 @@ pub struct Layout {
     pub server_options: Vec<String>,
     /// Lines for every agent's `[agent]` table.
     pub agent_options: Vec<String>,
+    /// Lines for every postgresql.conf.
+    pub postgres_options: Vec<String>,
+    /// Lines for every `[agent.postgres]` table.
+    pub postgres_agent_options: Vec<String>,
     pub servers: Vec<Server>,
+    pub postgres: Vec<Postgres>,
     pub witnesses: Vec<Agent>,
     pub coordinators: Vec<Coordinator>,
     /// The coordinators' store, where there are several.
@@ -50,6 +55,8 @@ pub struct Layout {
     pub hosts: Hosts,
     pub password: String,
     pub agent_password: String,
+    /// Of PostgreSQL's superuser.
+    pub postgres_password: String,
     pub secret: String,
 }
 
@@ -61,6 +68,14 @@ pub struct Server {
     pub number: usize,
     pub listen: SocketAddrV4,
     pub fallback_port: u16,
+    pub agent: Agent,
+}
+
+/// A PostgreSQL replica and its agent.
+#[derive(Debug)]
+pub struct Postgres {
+    pub name: String,
+    pub listen: SocketAddrV4,
     pub agent: Agent,
 }
 
@@ -117,6 +132,12 @@ impl Layout {
             let (listen, fallback_port) = (take(&name)?, take(&name)?.port());
             servers.push(Server { name, number, listen, fallback_port, agent });
         }
+        let mut postgres = Vec::new();
+        for number in 1..=start.postgres_replicas {
+            let name = format!("pg{number}");
+            let agent = Agent::plan(&format!("{name}-agent"), &name, &mut take)?;
+            postgres.push(Postgres { listen: take(&name)?, name, agent });
+        }
         let mut witnesses = Vec::new();
         for number in 1..=start.witnesses {
             let name = format!("witness-{number}");
@@ -150,7 +171,10 @@ impl Layout {
             observe: start.observe,
             server_options: start.server_option.clone(),
             agent_options: start.agent_option.clone(),
+            postgres_options: start.postgres_option.clone(),
+            postgres_agent_options: start.postgres_agent_option.clone(),
             servers,
+            postgres,
             witnesses,
             coordinators,
             etcd,
@@ -159,6 +183,7 @@ impl Layout {
             hosts,
             password: random_word(),
             agent_password: random_word(),
+            postgres_password: random_word(),
             secret: random_word() + &random_word(),
         };
         layout.hosts.belong_to(&layout.names())?;
@@ -186,10 +211,16 @@ impl Layout {
         self.dir.join("conf")
     }
 
-    /// All agents: of servers, then witnesses.
+    /// All agents, each with its MySQL or MariaDB server if it has one.
     pub fn agents(&self) -> impl Iterator<Item = (&Agent, Option<&Server>)> {
         let of_servers = self.servers.iter().map(|server| (&server.agent, Some(server)));
-        of_servers.chain(self.witnesses.iter().map(|witness| (witness, None)))
+        let others = self.postgres.iter().map(|replica| &replica.agent).chain(&self.witnesses);
+        of_servers.chain(others.map(|agent| (agent, None)))
+    }
+
+    /// The PostgreSQL replica of this name.
+    pub fn postgres(&self, name: &str) -> Option<&Postgres> {
+        self.postgres.iter().find(|replica| replica.name == name)
     }
 
     /// The agent whose process has this name.
@@ -200,6 +231,7 @@ impl Layout {
     /// Names of all processes, servers first, in the order in which they are started.
     pub fn names(&self) -> Vec<String> {
         let servers = self.servers.iter().map(|server| server.name.clone());
+        let servers = servers.chain(self.postgres.iter().map(|replica| replica.name.clone()));
         let etcd = self.etcd.iter().map(|node| node.process.clone());
         let coordinators = self.coordinators.iter().map(|one| one.process.clone());
         let agents = self.agents().map(|(agent, _)| agent.process.clone());

@@ -21,6 +21,8 @@ mod hosts;
 mod installation;
 mod layout;
 mod ports;
+#[doc(hidden)]
+pub mod postgres;
 mod process;
 mod ready;
 mod roles;
@@ -35,7 +37,10 @@ use anyhow::{Context, Result};
 pub use args::Args;
 pub use installation::ServerFamily;
 #[doc(hidden)]
-pub use {installation::Installation, template::copy_to as copy_template};
+pub use {
+    installation::Installation, ports::Reserved as ReservedPorts,
+    template::copy_to as copy_template,
+};
 
 /// Runs a playground until it is interrupted, or has a running one restart a child.
 ///

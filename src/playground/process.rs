@@ -76,7 +76,12 @@ impl Process {
 
     /// Asks it to end; after `patience` it is killed. Returns when it is gone.
     pub async fn stop(&self, patience: Duration) {
-        self.signal(libc::SIGTERM);
+        self.stop_by(libc::SIGTERM, patience).await;
+    }
+
+    /// As [`Process::stop`], asking with this signal.
+    pub async fn stop_by(&self, signal: libc::c_int, patience: Duration) {
+        self.signal(signal);
         // One that was stopped with SIGSTOP could not hear.
         self.signal(libc::SIGCONT);
         if tokio::time::timeout(patience, self.wait()).await.is_err() {

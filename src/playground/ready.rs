@@ -1,12 +1,14 @@
 //! The ready file: where everything is, as JSON, replaced whole.
 
 use std::io::Write;
+use std::net::SocketAddrV4;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
 use serde::Serialize;
 
 use super::layout::{Agent, CLUSTER, Layout, USER};
+use super::postgres::DATABASE;
 use super::view::Roles;
 
 /// The file's shape. Addresses are `host:port`; a pid is that of the child's latest process.
@@ -14,6 +16,7 @@ use super::view::Roles;
 pub struct Ready {
     cluster: &'static str,
     servers: Vec<ReadyServer>,
+    postgres: Vec<ReadyPostgres>,
     witnesses: Vec<ReadyWitness>,
     coordinators: Vec<ReadyCoordinator>,
     /// Where there are several coordinators.
@@ -33,6 +36,14 @@ struct ReadyServer {
     password: String,
     pid: u32,
     agent: ReadyAgent,
+}
+
+/// Its user can read, but not write.
+#[derive(Debug, Serialize, PartialEq, Eq)]
+struct ReadyPostgres {
+    #[serde(flatten)]
+    server: ReadyServer,
+    database: &'static str,
 }
 
 #[derive(Debug, Clone, Serialize, PartialEq, Eq)]
@@ -99,16 +110,18 @@ impl Ready {
             pid: pid(&agent.process),
             log: agent.log_dir(layout),
         };
-        let servers = layout.servers.iter().map(|server| ReadyServer {
-            name: server.name.clone(),
-            role: if server.agent.member == roles.source { "source" } else { "replica" },
-            host: server.listen.ip().to_string(),
-            port: server.listen.port(),
+        let server = |listen: SocketAddrV4, its: &Agent| ReadyServer {
+            name: its.member.clone(),
+            role: if its.member == roles.source { "source" } else { "replica" },
+            host: listen.ip().to_string(),
+            port: listen.port(),
             user: USER,
             password: layout.password.clone(),
-            pid: pid(&server.name),
-            agent: agent(&server.agent),
-        });
+            pid: pid(&its.member),
+            agent: agent(its),
+        };
+        let servers = layout.servers.iter().map(|one| server(one.listen, &one.agent));
+        let postgres = layout.postgres.iter().map(|one| server(one.listen, &one.agent));
         let witnesses = layout.witnesses.iter().map(|witness| ReadyWitness {
             name: witness.process.clone(),
             flat: agent(witness),
@@ -145,6 +158,7 @@ impl Ready {
         Ready {
             cluster: CLUSTER,
             servers: servers.collect(),
+            postgres: postgres.map(|server| ReadyPostgres { server, database: DATABASE }).collect(),
             witnesses: witnesses.collect(),
             coordinators: coordinators.collect(),
             etcd: etcd.collect(),
@@ -189,7 +203,7 @@ mod tests {
     fn the_shape_is_the_promised_one() {
         let line =
             ["x", "--server", "mysql", "--replicas", "1", "--witnesses", "1", "--routers", "1"];
-        let start = Line::parse_from(line).start;
+        let start = Line::parse_from(line.into_iter().chain(["--postgres-replicas", "1"])).start;
         let layout =
             Layout::plan(&start, Path::new("/d"), &mut Reserved::default()).expect("ports");
         let dir = tempfile::tempdir().expect("a folder");
@@ -210,6 +224,13 @@ mod tests {
             "agent": { "http": second.agent.http.to_string(), "pid": 8, "log": "/d/s2-agent/log" },
         });
         assert_eq!(value["servers"][1], expected);
+        let postgres = &layout.postgres[0];
+        let expected = json!([{
+            "name": "pg1", "role": "replica", "host": "127.0.0.1", "port": postgres.listen.port(),
+            "user": USER, "password": layout.password, "pid": 3, "database": "app",
+            "agent": { "http": postgres.agent.http.to_string(), "pid": 9, "log": "/d/pg1-agent/log" },
+        }]);
+        assert_eq!(value["postgres"], expected);
         assert_eq!(value["witnesses"][0]["name"], "witness-1");
         assert_eq!(value["witnesses"][0]["log"], "/d/witness-1/log");
         assert_eq!(value["witnesses"][0]["agent"]["pid"], 9);

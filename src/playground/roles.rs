@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use super::layout::{AGENT_USER, Agent, CLUSTER, Coordinator, Layout, Server, USER};
+use super::postgres::DATABASE;
 use crate::cluster::AckWhen;
 
 /// Files with secrets, beside the configurations.
@@ -11,11 +12,13 @@ pub const SECRET_FILE: &str = "secret";
 pub const PLAYER_FILE: &str = "player-password";
 /// The agents' password.
 pub const PASSWORD_FILE: &str = "password";
+/// The password of PostgreSQL's superuser.
+pub const POSTGRES_FILE: &str = "postgres-password";
 
 /// A playground is for one machine and one person: its ports are on loopback and ask for nothing.
 const OPEN: &str = "[http]\nopen = true\n\n";
 
-/// Configuration of an agent; without a server, of a witness.
+/// Configuration of an agent. `server` is its MySQL or MariaDB server.
 pub fn agent(layout: &Layout, agent: &Agent, server: Option<&Server>) -> String {
     let mut text = cluster() + OPEN;
     text += &format!(
@@ -40,6 +43,17 @@ pub fn agent(layout: &Layout, agent: &Agent, server: Option<&Server>) -> String 
             user = quoted(AGENT_USER),
         );
         text += &format!("on_fenced = {}\n", quoted(&restart(layout, server)));
+    }
+    if let Some(replica) = layout.postgres(&agent.member) {
+        text += &format!(
+            "\n[agent.postgres]\nhost = \"{host}\"\nport = {port}\nuser = \"{AGENT_USER}\"\n\
+             password_file = \"{PASSWORD_FILE}\"\ndatabase = \"{DATABASE}\"\n",
+            host = replica.listen.ip(),
+            port = replica.listen.port(),
+        );
+        for line in &layout.postgres_agent_options {
+            text += &format!("{line}\n");
+        }
     }
     text
 }

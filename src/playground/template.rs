@@ -17,18 +17,29 @@ const FORM: u32 = 2;
 /// # Errors
 /// The template cannot be made, or not be copied.
 pub fn copy_to(installation: &Installation, target: &Path) -> Result<()> {
-    let template = find_or_make(installation)?;
-    let mut copy = Command::new("cp");
-    copy.args(["-a", "--reflink=auto"]).arg(&template).arg(target);
-    run(&mut copy)
+    let name = format!("{}-{}-{FORM}", installation.family.name(), installation.version);
+    let template = cached(&installation.cache, &name, |building| {
+        let options = building.with_extension("cnf");
+        fs::write(&options, settings::initial_options(installation))
+            .context("cannot write the template's option file")?;
+        run(&mut initialise(installation, &options, building)?)?;
+        fs::remove_file(&options).context("cannot remove the template's option file")?;
+        tidy(building)
+    })?;
+    copy(&template, target)
 }
 
-fn find_or_make(installation: &Installation) -> Result<PathBuf> {
-    let templates = installation.cache.join("templates");
+/// Copies a template with its owners and holes.
+pub fn copy(template: &Path, target: &Path) -> Result<()> {
+    run(Command::new("cp").args(["-a", "--reflink=auto"]).arg(template).arg(target))
+}
+
+/// The template of this name. If it is missing, `make` creates it at the path that it is given.
+pub fn cached(cache: &Path, name: &str, make: impl FnOnce(&Path) -> Result<()>) -> Result<PathBuf> {
+    let templates = cache.join("templates");
     fs::create_dir_all(&templates)
         .with_context(|| format!("cannot create {}", templates.display()))?;
-    let name = format!("{}-{}-{FORM}", installation.family.name(), installation.version);
-    let place = templates.join(&name);
+    let place = templates.join(name);
     // Several playgrounds may start at once; one makes it, the others wait.
     let lock =
         File::create(templates.join("lock")).context("cannot open the template lock file")?;
@@ -40,14 +51,9 @@ fn find_or_make(installation: &Installation) -> Result<PathBuf> {
     if building.exists() {
         fs::remove_dir_all(&building).context("cannot remove an incomplete template")?;
     }
-    let options = templates.join(format!("{name}.cnf"));
-    fs::write(&options, settings::initial_options(installation))
-        .context("cannot write the template's option file")?;
-    run(&mut initialise(installation, &options, &building)?)?;
-    tidy(&building)?;
+    make(&building)?;
     make_sparse(&building)?;
     fs::rename(&building, &place).context("cannot rename the finished template")?;
-    fs::remove_file(&options).context("cannot remove the template's option file")?;
     Ok(place)
 }
 
@@ -92,7 +98,8 @@ fn tidy(data: &Path) -> Result<()> {
     Ok(())
 }
 
-fn run(command: &mut Command) -> Result<()> {
+/// Runs a program to its end. The error has the last lines of its output.
+pub fn run(command: &mut Command) -> Result<()> {
     let program = command.get_program().display().to_string();
     let done = command.output().with_context(|| format!("cannot start {program}"))?;
     if !done.status.success() {

@@ -101,11 +101,13 @@ pub async fn usable(layout: &Layout) -> Result<Roles> {
 async fn replicas_follow(layout: &Layout, source: &Server) -> Result<()> {
     let token = get(source.agent.http, "/v1/token").await?;
     let token = token["token"].as_str().context("the source's agent returned no token")?;
-    for replica in layout.servers.iter().filter(|server| server.name != source.name) {
+    let others = layout.servers.iter().filter(|server| server.name != source.name);
+    let postgres = layout.postgres.iter().map(|replica| &replica.agent);
+    for agent in others.map(|server| &server.agent).chain(postgres) {
         let wait = format!("/v1/wait?after={token}&timeout=1000ms");
-        get(replica.agent.http, &wait)
+        get(agent.http, &wait)
             .await
-            .with_context(|| format!("{} has not caught up", replica.name))?;
+            .with_context(|| format!("{} has not caught up", agent.member))?;
     }
     Ok(())
 }

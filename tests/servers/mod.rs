@@ -38,6 +38,7 @@ mod packages;
 mod path;
 mod playground;
 mod port_probes;
+mod postgres;
 mod protection;
 mod purge;
 mod query;

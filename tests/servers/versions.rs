@@ -39,6 +39,11 @@ fn mysql_9() {
     run(Family::Mysql, |family| types_failover_verify(family, "9"));
 }
 
+#[test]
+fn postgresql_18() {
+    run(Family::Mariadb, |family| super::postgres::playground::follows(family, Some("18")));
+}
+
 async fn types_failover_verify(family: Family, series: &str) -> Result<()> {
     let arguments =
         ["--server-version", series, "--promote", "auto", "--replicas", "1", "--witnesses", "1"];

@@ -21,6 +21,7 @@ const MYSQL: [&str; 5] = [
     "innodb_write_io_threads=1",
     "innodb_parallel_read_threads=1",
 ];
+pub const POSTGRES: [&str; 2] = ["shared_buffers=16MB", "jit=off"];
 /// Every member allocates a whole segment in each epoch.
 const SEGMENT: &str = "segment = \"4MiB\"";
 
@@ -32,6 +33,9 @@ pub fn arguments(family: Family, own: &[&str]) -> Vec<&'static str> {
     };
     let options = BOTH.iter().chain(flavor);
     let mut all: Vec<&str> = options.flat_map(|option| ["--server-option", option]).collect();
+    if own.contains(&"--postgres-replicas") {
+        all.extend(POSTGRES.iter().flat_map(|option| ["--postgres-option", option]));
+    }
     if !own.iter().any(|argument| argument.starts_with("segment =")) {
         all.extend(["--agent-option", SEGMENT]);
     }

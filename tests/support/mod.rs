@@ -9,6 +9,7 @@ pub mod network;
 pub mod operator;
 pub mod pace;
 pub mod playground;
+pub mod postgres;
 pub mod privileges;
 pub mod programs;
 pub mod random;

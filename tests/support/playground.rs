@@ -40,6 +40,15 @@ impl Playground {
         Playground::start_pair(family, &[&["--witnesses", "1"], arguments].concat()).await
     }
 
+    /// A source and the PostgreSQL replica `pg1`, both of which a COMMIT needs. Add `--witnesses 1` to write
+    /// while `pg1-agent` is down, or `--replicas 1` for that and a failover.
+    pub async fn start_with_postgres(family: Family, arguments: &[&str]) -> Result<Playground> {
+        let replicas: &[&str] =
+            if arguments.contains(&"--replicas") { &[] } else { &["--replicas", "0"] };
+        let all = [&["--postgres-replicas", "1"], replicas, arguments].concat();
+        Playground::start_with(family, &all).await
+    }
+
     /// With more arguments. Returns when the cluster is usable.
     pub async fn start_with(family: Family, arguments: &[&str]) -> Result<Playground> {
         Playground::start_by(Command::new(PLIMSOLL), family, arguments).await
@@ -91,6 +100,12 @@ impl Playground {
             && !arguments.contains(&"--server-version")
         {
             command.args(["--server-version", &version]);
+        }
+        if let Ok(version) = std::env::var(super::postgres::VERSION)
+            && arguments.contains(&"--postgres-replicas")
+            && !arguments.contains(&"--postgres-version")
+        {
+            command.args(["--postgres-version", &version]);
         }
         command
     }

@@ -6,4 +6,4 @@ pub mod ready;
 pub mod wait;
 
 pub use playground::Playground;
-pub use process::{Signal, end_with_this_thread, exists, send};
+pub use process::{Signal, children, end_with_this_thread, exists, send, send_to_postgres};

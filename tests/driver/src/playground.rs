@@ -8,8 +8,10 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail, ensure};
 use tempfile::TempDir;
 
-use crate::process::{Signal, end_with_this_thread, exists, has_stopped, in_own_session, send};
-use crate::ready::{Ready, Router, Server};
+use crate::process::{
+    Signal, end_with_this_thread, exists, has_stopped, in_own_session, send, send_to_postgres,
+};
+use crate::ready::{Postgres, Ready, Router, Server};
 use crate::wait;
 
 /// The environment variable that says where clusters keep their files, if not with other temporary files.
@@ -115,6 +117,12 @@ impl Playground {
         servers.into_iter().find(|server| server.name == name).with_context(|| format!("no {name}"))
     }
 
+    /// The PostgreSQL replica of this name: `pg1`.
+    pub fn postgres(&self, name: &str) -> Result<Postgres> {
+        let all = self.ready()?.postgres;
+        all.into_iter().find(|replica| replica.name == name).with_context(|| format!("no {name}"))
+    }
+
     /// The first router.
     pub fn router(&self) -> Result<Router> {
         self.ready()?.routers.into_iter().next().context("no router")
@@ -139,6 +147,9 @@ impl Playground {
             Some(server) => Some(server.agent.pid),
             None => None,
         };
+        let postgres = ready.postgres.iter().find(|replica| name.starts_with(&replica.name));
+        let pid =
+            pid.or(postgres.map(|one| if one.name == name { one.pid } else { one.agent.pid }));
         let coordinator =
             || number("coordinator-").and_then(|i| Some(ready.coordinators.get(i)?.pid));
         let witness = || number("witness-").and_then(|i| Some(ready.witnesses.get(i)?.agent.pid));
@@ -151,7 +162,11 @@ impl Playground {
     /// Sends a signal to a process; after a kill or a stop, returns when that has taken effect.
     pub async fn signal(&self, name: &str, signal: Signal) -> Result<()> {
         let pid = self.pid_of(name)?;
-        send(pid, signal)?;
+        if self.postgres(name).is_ok() {
+            send_to_postgres(pid, signal)?;
+        } else {
+            send(pid, signal)?;
+        }
         if signal == Signal::Kill {
             wait::until("a killed process is gone", Duration::from_secs(10), async || {
                 ensure!(!exists(pid), "{name} ({pid}) still runs");
@@ -213,6 +228,7 @@ impl Playground {
     pub fn pids(&self) -> Result<Vec<u32>> {
         let ready = self.ready()?;
         let servers = ready.servers.iter().flat_map(|server| [server.pid, server.agent.pid]);
+        let servers = servers.chain(ready.postgres.iter().flat_map(|one| [one.pid, one.agent.pid]));
         let witnesses = ready.witnesses.iter().map(|witness| witness.agent.pid);
         let coordinators = ready.coordinators.iter().map(|coordinator| coordinator.pid);
         let routers = ready.routers.iter().map(|router| router.pid);

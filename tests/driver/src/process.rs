@@ -15,6 +15,8 @@ pub enum Signal {
     Continue,
     Terminate,
     Hangup,
+    Interrupt,
+    Quit,
 }
 
 /// Has the playground end in order when the test's thread is gone: a run of tests that was killed
@@ -61,6 +63,36 @@ pub(crate) fn has_stopped(pid: u32) -> bool {
         || states.iter().all(|stat| stat.contains(") Z "))
 }
 
+/// The processes whose parent is `pid`.
+pub fn children(pid: u32) -> Vec<u32> {
+    let all = std::fs::read_dir("/proc").into_iter().flatten().flatten();
+    let child = |entry: std::fs::DirEntry| {
+        let own = entry.file_name().to_str()?.parse().ok()?;
+        let stat = std::fs::read_to_string(entry.path().join("stat")).ok()?;
+        let parent: u32 = stat.rsplit_once(") ")?.1.split(' ').nth(1)?.parse().ok()?;
+        (parent == pid).then_some(own)
+    };
+    all.filter_map(child).collect()
+}
+
+/// Sends a signal to a PostgreSQL server. A kill, stop or continue reaches all its processes, and
+/// [`Signal::Terminate`] asks for a fast shutdown, which does not wait for clients.
+pub fn send_to_postgres(pid: u32, signal: Signal) -> Result<()> {
+    match signal {
+        Signal::Terminate => send(pid, Signal::Interrupt),
+        Signal::Kill | Signal::Stop | Signal::Continue => {
+            // Stopped, it neither starts nor reaps a backend.
+            send(pid, Signal::Stop)?;
+            for child in children(pid) {
+                // It may have just exited.
+                drop(send(child, signal));
+            }
+            send(pid, signal)
+        }
+        _ => send(pid, signal),
+    }
+}
+
 /// Sends a signal by pid.
 #[allow(unsafe_code)]
 pub fn send(pid: u32, signal: Signal) -> Result<()> {
@@ -70,6 +102,8 @@ pub fn send(pid: u32, signal: Signal) -> Result<()> {
         Signal::Continue => libc::SIGCONT,
         Signal::Terminate => libc::SIGTERM,
         Signal::Hangup => libc::SIGHUP,
+        Signal::Interrupt => libc::SIGINT,
+        Signal::Quit => libc::SIGQUIT,
     };
     let pid = libc::pid_t::try_from(pid)?;
     ensure!(pid > 1, "{pid} is no child of the playground");

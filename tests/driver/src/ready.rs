@@ -9,6 +9,8 @@ use serde::Deserialize;
 #[derive(Debug, Clone, Deserialize)]
 pub struct Ready {
     pub servers: Vec<Server>,
+    #[serde(default)]
+    pub postgres: Vec<Postgres>,
     pub witnesses: Vec<Witness>,
     pub coordinators: Vec<Coordinator>,
     #[serde(default)]
@@ -25,6 +27,19 @@ pub struct Server {
     pub port: u16,
     pub user: String,
     pub password: String,
+    pub pid: u32,
+    pub agent: Agent,
+}
+
+/// A PostgreSQL replica. Its user can read, but not write.
+#[derive(Debug, Clone, Deserialize)]
+pub struct Postgres {
+    pub name: String,
+    pub host: String,
+    pub port: u16,
+    pub user: String,
+    pub password: String,
+    pub database: String,
     pub pid: u32,
     pub agent: Agent,
 }

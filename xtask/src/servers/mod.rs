@@ -53,11 +53,15 @@ const BUILD_PACKAGES: [&str; 2] = ["gcc", "libc6-dev"];
 /// What the tests' build needs besides: OpenSSL for the test oracle mysql_cdc.
 const TEST_BUILD_PACKAGES: [&str; 2] = ["pkg-config", "libssl-dev"];
 
+/// The distribution's version: 15 on Debian 12.
+pub const POSTGRESQL: &str = "postgresql";
+
 /// Everything on every supported machine, whatever its family of distributions.
 const PACKAGES: &[&str] = &[
     "mariadb-server",
     "mariadb-client",
     "mariadb-backup",
+    POSTGRESQL,
     "sysbench",
     "percona-toolkit",
     // The store of several coordinators.
@@ -201,7 +205,7 @@ impl Distribution {
             Some(distribution) => Ok(distribution),
             None => bail!(
                 "this is neither Debian 12 or later nor Ubuntu; install MariaDB (mariadbd, \
-                 mariadb-install-db), sysbench, pkg-config and OpenSSL's headers by hand, or use docker-compose.yml"
+                 mariadb-install-db), PostgreSQL, sysbench, pkg-config and OpenSSL's headers by hand, or use docker-compose.yml"
             ),
         }
     }

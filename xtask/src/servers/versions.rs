@@ -38,6 +38,10 @@ pub const VERSIONS: [Version; 5] = [
     Version { flavor: "mysql", series: "9", origin: Origin::CondaForge("mysql-server=9") },
 ];
 
+/// The newest supported PostgreSQL, for `--postgres-version`. The distribution's package is the default.
+const POSTGRESQL: Version =
+    Version { flavor: "postgresql", series: "18", origin: Origin::CondaForge("postgresql=18") };
+
 /// A version that this machine has no means to install.
 #[derive(Debug)]
 pub struct Unavailable {
@@ -60,7 +64,9 @@ impl fmt::Display for Unavailable {
 pub fn install() -> Result<Vec<Unavailable>> {
     let cache = cache_dir()?;
     let mut unavailable = Vec::new();
-    for version in VERSIONS.into_iter().filter(|version| !version.is_default(&cache)) {
+    for version in
+        VERSIONS.into_iter().chain([POSTGRESQL]).filter(|version| !version.is_default(&cache))
+    {
         if let Some(needs) = version.install(&cache)? {
             let missing = Unavailable { version, needs };
             eprintln!("warning: {missing}");
@@ -75,6 +81,10 @@ impl Version {
     pub fn is_default(self, cache: &Path) -> bool {
         let said = match self.flavor {
             "mariadb" => output_of("/usr/sbin/mariadbd", &["--no-defaults", "--version"]),
+            "postgresql" => output_of(
+                &format!("/usr/lib/postgresql/{}/bin/postgres", self.series),
+                &["--version"],
+            ),
             _ => mysql::version(&mysql::place(cache)).ok(),
         };
         said.is_some_and(|said| said.contains(&format!(" {}.", self.series)))

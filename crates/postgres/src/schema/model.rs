@@ -43,7 +43,8 @@ pub struct Context {
 impl Context {
     /// The name under which the schema has this table.
     pub fn table_name(&self, database: &str, name: &str) -> TableName {
-        let fold = |name: &str| if self.lower_case_names { name.to_lowercase() } else { name.to_owned() };
+        let fold =
+            |name: &str| if self.lower_case_names { name.to_lowercase() } else { name.to_owned() };
         TableName { database: fold(database), name: fold(name) }
     }
 }
@@ -118,8 +119,14 @@ pub enum ColumnDefault {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Kind {
-    Integer { bytes: u8, unsigned: bool },
-    Decimal { precision: u8, scale: u8 },
+    Integer {
+        bytes: u8,
+        unsigned: bool,
+    },
+    Decimal {
+        precision: u8,
+        scale: u8,
+    },
     Float,
     Double,
     Bit(u8),
@@ -130,9 +137,16 @@ pub enum Kind {
     Datetime(u8),
     Timestamp(u8),
     /// CHAR (`fixed`), VARCHAR, the TEXT types, and MariaDB's JSON. `length` is an upper bound in characters.
-    Text { length: u64, fixed: bool, charset: String },
+    Text {
+        length: u64,
+        fixed: bool,
+        charset: String,
+    },
     /// BINARY (`fixed`), VARBINARY and the BLOB types.
-    Binary { length: u64, fixed: bool },
+    Binary {
+        length: u64,
+        fixed: bool,
+    },
     Enum(Vec<String>),
     Set(Vec<String>),
     /// MySQL's JSON.
