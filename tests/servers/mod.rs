@@ -16,6 +16,7 @@ mod coordinators;
 mod coverage;
 mod dashboard;
 mod ddl;
+mod dead_mans_switch;
 mod doctor;
 mod doctor_safety;
 mod eligibility;

@@ -3,9 +3,8 @@
 //! A crash erases the server's own counters, so the record must be on the agent's disk beforehand. It is
 //! written only when the answer changes.
 //!
-//! An agent cannot record its own death. For that the server has a dead man's switch: one session holds a
-//! user lock, and a second waits for that lock and then writes a row. If the row is missing after a crash,
-//! server and agent died together.
+//! An agent cannot record its own death. For that the server has a `dead_mans_switch`. If its row is missing
+//! after a crash, server and agent died together.
 
 use std::time::Duration;
 
@@ -19,16 +18,14 @@ use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
 use super::RejoinParts;
+use super::dead_mans_switch::Switch;
 use super::evidence::Evidence;
 use crate::error::Error;
-use crate::mysql::session::CONNECT;
 use crate::state::AgentState;
 
 pub(crate) const PERIOD: Duration = Duration::from_millis(200);
 /// After this long without a sample the watch has lapsed. It is the smallest `wait_timeout`.
 const LAPSE: Duration = Duration::from_secs(1);
-/// A server that dies within this time of its agent has died with it.
-const TOGETHER: Duration = Duration::from_millis(500);
 /// A COMMIT that waits through this many periods is stalled. Stalled COMMITs get cancelled or freed by
 /// hand, which could happen between the last sample and a crash.
 const STALLED: u32 = 2;
@@ -58,12 +55,6 @@ pub(crate) async fn run(parts: RejoinParts, stop: CancellationToken) {
     }
 }
 
-/// The last watch that the server outlived.
-pub(crate) async fn outlived(session: &mut Session) -> Result<Option<u64>, server::Error> {
-    let id = session.value("SELECT writes FROM plimsoll.canary WHERE id = 2").await?;
-    Ok(id.and_then(|id| id.parse().ok()))
-}
-
 /// One watch, until a session is lost or the server no longer takes writes as the source.
 async fn watch(
     parts: &RejoinParts,
@@ -78,21 +69,16 @@ async fn watch(
     if !sampler.as_ref().is_err_and(is_down) {
         Evidence::Missing(UNWATCHED.into()).store(parts).await?;
     }
-    let (mut sampler, mut switch) = (sampler?, Session::connect(server, CONNECT).await?);
-    let id = u64::from(rand::random::<u32>());
-    let (lock, year) = (format!("'plimsoll.watch.{id}'"), 365 * 24 * 3600);
-    let (lapse, together) = (LAPSE.as_secs(), TOGETHER.as_secs_f32());
-    switch.execute(format!("SET SESSION sql_log_bin=0, long_query_time={year}")).await?;
-    sampler.execute(format!("SET SESSION wait_timeout={lapse}; DO GET_LOCK({lock}, 0)")).await?;
-    let tripped = switch.execute_unbounded(format!(
-        "DO GET_LOCK({lock}, {year}), SLEEP({together}); REPLACE INTO plimsoll.canary VALUES (2, {id})"
-    ));
+    let mut sampler = sampler?;
+    let (switch, waiting) = Box::pin(Switch::arm(&mut sampler, server)).await?;
+    sampler.execute(format!("SET SESSION wait_timeout={}", LAPSE.as_secs())).await?;
+    let tripped = switch.wait(waiting);
     let (mut state, mut sampled) = (parts.shared.watch(), Instant::now());
     // A server that still answers, if only with an error, has not crashed.
     let may_have_crashed = tokio::select! {
         biased;
         ended = tripped => ended.is_err_and(|error| is_down(&error)),
-        ended = sample(parts, &mut sampler, id, &mut sampled) => {
+        ended = sample(parts, &mut sampler, &switch, &mut sampled) => {
             matches!(ended, Err(Error::Server(error)) if is_down(&error))
         }
         () = async { drop(state.wait_for(|now| !takes_writes(now) || now.observing).await) } => true,
@@ -122,7 +108,7 @@ fn is_down(error: &server::Error) -> bool {
 async fn sample(
     parts: &RejoinParts,
     session: &mut Session,
-    id: u64,
+    switch: &Switch,
     sampled: &mut Instant,
 ) -> Result<(), Error> {
     let (mut history, mut stored) = (History::default(), Some(UNWATCHED));
@@ -133,12 +119,15 @@ async fn sample(
         if doubt != stored {
             let evidence = match doubt {
                 Some(why) => Evidence::Missing(why.into()),
-                None => Evidence::Watching { baseline: Committed::read(session).await?, id },
+                None => {
+                    Evidence::Watching { baseline: Committed::read(session).await?, id: switch.id }
+                }
             };
             evidence.store(parts).await?;
             stored = doubt;
         }
         *sampled = asked;
+        switch.advance(session).await?;
         sleep(PERIOD).await;
     }
 }

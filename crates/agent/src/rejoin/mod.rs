@@ -6,6 +6,7 @@
 
 mod binlog_backup;
 pub(crate) mod commit_watch;
+mod dead_mans_switch;
 pub(crate) mod demote;
 pub mod evidence;
 pub(crate) mod fence;

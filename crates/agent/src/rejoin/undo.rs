@@ -19,7 +19,7 @@ use wal::{BinlogPosition, Epoch, Gtid, LogReader};
 use super::evidence::{Evidence, Findings};
 use super::held_tail::{HeldTail, PAGE, Summary};
 use super::tail_export::{self, Special};
-use super::{RejoinParts, binlog_backup, commit_watch, replay};
+use super::{RejoinParts, binlog_backup, dead_mans_switch, replay};
 use crate::error::Error;
 use crate::mysql::capture::reader::Rest;
 use crate::mysql::session::{listed, prepared};
@@ -99,7 +99,7 @@ impl FormerTail<'_> {
             end: self.end,
             tail: &tail,
             crashed: crashed_after(&mut self.session, &up_to).await?,
-            outlived: commit_watch::outlived(&mut self.session).await?,
+            outlived: dead_mans_switch::outlived(&mut self.session).await?,
             released: server::release_mark(&mut self.session).await?.is_some(),
         };
         Ok(Evidence::of_epoch(self.parts, self.epoch).objection(&found).map(str::to_owned))

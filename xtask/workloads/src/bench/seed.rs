@@ -226,8 +226,6 @@ async fn mydumper(cluster: &Cluster, source: &Server, target: &Server) -> Result
         "--threads",
         THREADS,
         "--trx-consistency-only",
-        // A protected source's agent has one statement that waits for as long as the agent runs.
-        "--long-query-guard=86400",
         "--outputdir",
     ])
     .arg(&files);
