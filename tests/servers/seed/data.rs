@@ -47,6 +47,10 @@ const TABLES: &[&str] = &[
     "CREATE TABLE plain (id INT PRIMARY KEY, body TEXT, FULLTEXT (body)) ENGINE=MyISAM",
     "INSERT INTO plain SELECT n, MD5_OF(n) FROM numbers WHERE n < 5000",
     "CREATE TABLE merged (id INT PRIMARY KEY) ENGINE=MERGE",
+    // SHOW CREATE TABLE prints these with question marks.
+    "CREATE TABLE moods (one ENUM('😀','why?','it''s 😁') COLLATE utf8mb4_bin, many SET('a','😀'), \
+     wide ENUM('😀') CHARACTER SET utf16, word VARCHAR(9) DEFAULT 'x😀', asked CHAR(4) DEFAULT 'why?')",
+    "INSERT INTO moods (one, many, wide) VALUES (1, 3, 1), (2, 0, 1), (3, 2, NULL)",
     "CREATE TABLE audit (what VARCHAR(20))",
     "ANALYZE TABLE large, keyless, huge_row",
     "INSERT INTO plimsoll.requests (id, digest, answer) VALUES ('key', '', 'answer')",
@@ -95,6 +99,15 @@ const MYSQL: &[&str] = &[
     "GRANT BACKUP_ADMIN ON *.* TO shopper@'%'",
     "CREATE TABLE mapped (id INT, place POINT NOT NULL SRID 4326, SPATIAL KEY (place), KEY ((id + 1)))",
     "INSERT INTO mapped VALUES (1, ST_GeomFromText('POINT(10 20)', 4326))",
+    // Their text parses to other types or values.
+    "CREATE TABLE documents (id INT PRIMARY KEY, v JSON, n JSON, price CHAR(9) AS (v->>'$.price') STORED)",
+    "INSERT INTO documents (id, v, n) SELECT 0, JSON_OBJECT('price', 1.10, 'it''s \"é\"\\t', JSON_ARRAY(JSON_ARRAY(day, \
+     CAST(5 AS DECIMAL)), JSON_OBJECT('', stamp), CAST('2024-01-02 03:04:05.6' AS DATETIME(1)), TIME'-01:02:03'), \
+     'raw', JSON_ARRAY(bytes, bits, flag, CAST(latin AS BINARY)), 'ms', 1700000000000, 'small', CAST(1 AS UNSIGNED)), \
+     CAST(1.50 AS JSON) FROM types WHERE id = 0",
+    "INSERT INTO documents (id, v, n) SELECT 1, JSON_ARRAY(LEFT(body, 99), body < ''), NULL FROM huge_row",
+    "INSERT INTO documents (id, v, n) SELECT n + 2, IF(n % 3, JSON_OBJECT('price', n / 4), '{\"a\": [1]}'), \
+     JSON_ARRAY(RAND(n)) FROM numbers WHERE n < 700",
     "/*!80030 SET sql_generate_invisible_primary_key=1 */",
     "CREATE TABLE generated_key (v INT)",
     "INSERT INTO generated_key VALUES (5), (5); DELETE FROM generated_key LIMIT 1",
@@ -124,10 +137,16 @@ pub async fn check_rest(source: &Server, replica: &Server, family: Family) -> Re
         "SELECT CONCAT_WS(' ', STARTS, TIME_ZONE) FROM information_schema.EVENTS",
         "SELECT CONCAT(choice + 0) FROM shop.types ORDER BY id",
         "SELECT word FROM shop.a_outer",
+        "SELECT CONCAT_WS(' ', HEX(one), HEX(many), HEX(wide), HEX(DEFAULT(word)), DEFAULT(asked)) FROM shop.moods",
         "SELECT CONCAT(@@local_infile, @@log_bin_trust_function_creators)",
     ];
     if family == Family::Mariadb {
         queries.push("SELECT CONCAT_WS(' ', id, v, row_start, row_end) FROM shop.versioned FOR SYSTEM_TIME ALL ORDER BY 1");
+    } else {
+        queries.push(
+            "SELECT CONCAT_WS(' ', id, JSON_TYPE(node), node) FROM shop.documents, JSON_TABLE(JSON_EXTRACT(\
+             JSON_ARRAY(v, n), '$**.*', '$**[*]'), '$[*]' COLUMNS (node JSON PATH '$')) nodes ORDER BY 1",
+        );
     }
     for query in queries {
         let (ours, theirs) =

@@ -1,6 +1,8 @@
 //! Seeding and `plimsoll member rebuild`, while the source takes writes.
 
 mod data;
+mod exact;
+mod failover;
 
 use std::time::Duration;
 
@@ -16,8 +18,7 @@ use crate::support::{
 
 on_both_families!(
     existing_data_reaches_empty_replicas_and_a_former_source,
-    an_interrupted_copy_starts_over_and_never_serves;
-    mysql: a_source_without_gtids_is_locked_briefly
+    an_interrupted_copy_starts_over_and_never_serves
 );
 
 async fn rebuild(play: &Playground, name: &str, options: &[&str]) -> Result<String> {
@@ -307,15 +308,4 @@ async fn scanning(play: &Playground) -> Result<()> {
                  AND id <> CONNECTION_ID()";
     let s1 = play.server("s1")?;
     wait::until("the scan runs", SOON, async || sql::number(&s1, query).await).await.map(drop)
-}
-
-async fn a_source_without_gtids_is_locked_briefly(family: Family) -> Result<()> {
-    let play = Playground::start_pair(family, &["--server-option", "gtid_mode=OFF"]).await?;
-    let ledger = Ledger::start(&play.source()?, 4).await?;
-    ledger.during(rebuild(&play, "s2", &[])).await?;
-    ledger.grows(20, SOON).await?;
-    let book = ledger.stop().await?;
-    compare::all_equal(&play).await?;
-    book.check(&play.server("s2")?).await?;
-    play.end().await
 }

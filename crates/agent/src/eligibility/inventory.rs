@@ -5,23 +5,13 @@ use std::fmt;
 use std::time::Duration;
 
 use plimsoll_mysql::server::{Error, Session, text};
+use plimsoll_mysql_backend::seed::is_installation_account;
 use serde::{Deserialize, Serialize};
 use wal::{LogPoint, Lsn};
 
 /// Objects of each kind that are listed (I14). A kind with more is left out of the comparison.
 const KIND_MAX: usize = 100_000;
 const SYSTEM_SCHEMAS: &str = "('mysql','sys','information_schema','performance_schema','plimsoll')";
-/// Made by the server, its package or its container image.
-const SYSTEM_USERS: [&str; 8] = [
-    "",
-    "PUBLIC",
-    "debian-sys-maint",
-    "healthcheck",
-    "mariadb.sys",
-    "mysql.infoschema",
-    "mysql.session",
-    "mysql.sys",
-];
 /// SELECT command denied.
 const DENIED: u16 = 1142;
 
@@ -53,11 +43,8 @@ impl Object {
             Object::Schema(name) => name == "test" || name.starts_with("#mysql50#"),
             Object::Table(schema, name) => schema.starts_with("#mysql50#") || name.contains("#sql"),
             Object::Account(user, host) => {
-                let hosts = ["localhost", "127.0.0.1", "::1", hostname];
-                let here = hosts.iter().any(|local| local.eq_ignore_ascii_case(host));
-                user == agent
-                    || SYSTEM_USERS.contains(&user.as_str())
-                    || here && matches!(user.as_str(), "root" | "mysql")
+                ["", "PUBLIC", agent].contains(&user.as_str())
+                    || is_installation_account(user, host, hostname)
             }
         }
     }

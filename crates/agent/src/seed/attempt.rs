@@ -78,6 +78,7 @@ impl Attempt<'_, '_> {
 
     async fn replace(&mut self, target: &mut Target, may_overwrite: bool) -> Result<(), Coded> {
         let (parts, options, began) = (self.parts, &self.request.options, Instant::now());
+        target.check_privileges().await.map_err(coded)?;
         Box::pin(self.fence_former_source(target)).await?;
         let (donor, address) = self.donor()?;
         self.progress.donor(donor.as_str());

@@ -11,6 +11,7 @@ use tokio::time::Instant;
 use wal::{LogReader, Lsn};
 
 use super::position;
+use super::unlogged::Unlogged;
 use crate::verify::VerifyParts;
 
 /// Between two checks of the log, so that a copy that DDL has invalidated does not go on.
@@ -65,9 +66,13 @@ impl Copy {
         let mut unproven: BTreeSet<usize> = (0..tables.len()).collect();
         let (mut turns, mut complete) = (VecDeque::new(), Vec::new());
         let mut last_check = Instant::now();
+        // A replica's server has only changes that are in the log.
+        let exposed =
+            (0..tables.len()).find(unversioned).filter(|_| self.role == MemberRole::Source);
+        let mut unlogged = Unlogged::new(exposed.map(|at| &tables[at]));
         loop {
             turns.extend(waiting.by_ref().take(interleave.max(1).saturating_sub(turns.len())));
-            let Some(mut scan) = turns.pop_front() else { return Ok(()) };
+            let Some(mut scan) = turns.pop_front() else { return self.outlast(unlogged).await };
             match Box::pin(self.snapshot.read(&mut scan, &to)).await? {
                 true => complete.push(scan.number()),
                 false if unversioned(&scan.number()) => turns.push_front(scan),
@@ -80,17 +85,33 @@ impl Copy {
                 || complete.len() == unproven.len()
                 || complete.iter().any(unversioned);
             if urgent || last_check.elapsed() >= CHECK_EVERY {
-                if !complete.is_empty() {
+                let left = unproven.iter().any(|at| unversioned(at) && !complete.contains(at));
+                let watched = if left { None } else { unlogged.look(&mut self.snapshot).await? };
+                if !complete.is_empty() || watched.is_some() {
                     position::catch_up(&self.parts, self.role).await?;
                 }
-                let later = self.later(unproven.iter().any(unversioned)).await?;
+                let later =
+                    self.later(watched.is_some() || unproven.iter().any(unversioned)).await?;
                 unproven.iter().try_for_each(|at| later.check_table(&tables[*at]))?;
+                watched.map_or(Ok(()), |table| later.check_statements(table))?;
                 for at in complete.drain(..) {
                     unproven.remove(&at);
                 }
                 last_check = Instant::now();
             }
         }
+    }
+
+    /// After the last row, waits for the transactions that may still log a write that the copy has.
+    async fn outlast(&mut self, mut unlogged: Unlogged<'_>) -> Result<(), Error> {
+        let since = Instant::now();
+        while unlogged.wait(self.snapshot.outside(), since).await?
+            && let Some(table) = unlogged.look(&mut self.snapshot).await?
+        {
+            position::catch_up(&self.parts, self.role).await?;
+            self.later(true).await?.check_statements(table)?;
+        }
+        Ok(())
     }
 
     /// The records since the last check. Those that are not committed may be replaced, and are read again.

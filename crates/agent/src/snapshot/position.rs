@@ -7,19 +7,19 @@ use plimsoll_mysql_backend::apply::{self, Role};
 use plimsoll_mysql_backend::snapshot::{Error, locked};
 use plimsoll_mysql_backend::verify::{self, UpTo};
 use plimsoll_node::config::ServerConfig;
+use plimsoll_node::explain::{Code, Coded};
 use plimsoll_replication::report::MemberRole;
 use tokio::time::{Instant, sleep};
 use wal::{Lsn, Timestamp};
 
-use crate::mysql::session::CONNECT;
 use crate::verify::VerifyParts;
 use crate::verify::snapshot::{find, logged, try_source_snapshot};
 
 const SEARCH_MAX: Duration = Duration::from_secs(60);
 const PAUSE: Duration = Duration::from_millis(20);
-/// MySQL is locked only if it has not paused between two commits for so long.
+/// MySQL is made to pause only if it has not done so between two commits for so long.
 const LOCK_AFTER: Duration = Duration::from_secs(10);
-/// Between two attempts with the lock, each of which can hold writers up.
+/// Between two such attempts, each of which can hold writers up.
 const LOCK_PAUSE: Duration = Duration::from_secs(2);
 
 /// This member's role, if its server's data can be trusted.
@@ -30,6 +30,14 @@ pub(super) fn healthy_role(parts: &VerifyParts) -> Result<MemberRole, Error> {
         None if state.serving => return Ok(state.role),
         None => &state.phase,
     };
+    let denied =
+        |alarm: &&Coded| [Code::SERVER_LOGIN, Code::SERVER_PRIVILEGE].contains(&alarm.code);
+    if let Some(alarm) = state.alarms.values().find(denied) {
+        return Err(Error::Refused(format!(
+            "{} cannot give a snapshot: {}",
+            state.name, alarm.text
+        )));
+    }
     Err(Error::Unavailable(format!("{} cannot give a snapshot now: {why}", state.name)))
 }
 
@@ -80,7 +88,7 @@ pub(super) async fn open(
         }
         sleep(if locks { LOCK_PAUSE } else { PAUSE }).await;
     }
-    let why = "the source never paused between commits, or always had a long statement running";
+    let why = "the source never paused between commits";
     Err(Error::Unavailable(format!("cannot match a snapshot to a log position: {why}")))
 }
 
@@ -99,13 +107,9 @@ async fn under_lock(
     server: &ServerConfig,
     session: &mut Session,
 ) -> Result<Option<verify::Place>, Error> {
-    // Without a quorum, COMMITs that wait for their ACK would keep the lock waiting.
+    // Without a quorum, COMMITs that wait for their ACK would outlast the pause.
     logged(parts).await?;
-    let mut second = Session::connect(server, CONNECT).await?;
-    let position = locked::open(session, &mut second).await?;
-    second.close().await;
-    let Some(position) = position else { return Ok(None) };
-    tracing::info!(%position, "held a global read lock for a moment, to find the snapshot's position");
+    let Some(position) = Box::pin(locked::open(session, server)).await? else { return Ok(None) };
     logged(parts).await?;
     Ok(find(parts, UpTo::Position(position), None).await?)
 }

@@ -24,6 +24,13 @@ const ROWS: usize = 100;
 /// User and host.
 type Account = (String, String);
 
+/// Whether the account belongs to the server's installation on `hostname`, so that each server has its own.
+pub fn is_installation_account(user: &str, host: &str, hostname: &str) -> bool {
+    let here =
+        ["localhost", "127.0.0.1", "::1", hostname].iter().any(|it| it.eq_ignore_ascii_case(host));
+    SYSTEM_USERS.contains(&user) || here && matches!(user, "root" | "mysql")
+}
+
 /// Whose account it is.
 struct Owners {
     agent: String,
@@ -82,12 +89,7 @@ pub(super) async fn replace(
     let me = session.row("SELECT CURRENT_USER(), @@hostname").await?;
     let (current, hostname) = (text(&me, 0), text(&me, 1));
     let mut local = accounts_in(session, names[0]).await?;
-    local.retain(|(user, host)| {
-        let here = ["localhost", "127.0.0.1", "::1", &hostname]
-            .iter()
-            .any(|it| it.eq_ignore_ascii_case(host));
-        SYSTEM_USERS.contains(&user.as_str()) || here && matches!(user.as_str(), "root" | "mysql")
-    });
+    local.retain(|(user, host)| is_installation_account(user, host, &hostname));
     let owners =
         Owners { agent: current.rsplit_once('@').map_or("", |(user, _)| user).to_owned(), local };
     let incoming: BTreeSet<Account> =

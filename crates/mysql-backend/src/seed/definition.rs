@@ -16,12 +16,12 @@ struct Item {
     outline: Vec<u8>,
 }
 
-pub(super) fn find(text: &[u8], wanted: &[u8]) -> Option<usize> {
+pub(crate) fn find(text: &[u8], wanted: &[u8]) -> Option<usize> {
     text.windows(wanted.len()).position(|window| window == wanted)
 }
 
 /// Replaces what is quoted, and what is nested within the outermost parentheses, with `_`.
-fn outline(sql: &[u8]) -> Vec<u8> {
+pub(crate) fn outline(sql: &[u8]) -> Vec<u8> {
     let (mut quote, mut escaped, mut depth) = (None, false, 0_usize);
     let mask = |&byte: &u8| {
         let was_hidden = quote.is_some() || depth > 1;

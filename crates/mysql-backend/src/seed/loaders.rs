@@ -1,6 +1,8 @@
 //! The sessions that load rows and build indexes in parallel.
 
+use std::collections::BTreeMap;
 use std::io::Cursor;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -10,9 +12,10 @@ use plimsoll_node::config::ServerConfig;
 use tokio::task::JoinSet;
 use tokio_util::io::ReaderStream;
 
+use super::load::{self, Load, Statement};
 use super::objects::{SQL_MODE, run};
 use super::rows::Rows;
-use crate::snapshot::{Column, Error, Storage, Table, quoted};
+use crate::snapshot::{Error, Table};
 
 /// The most sessions that load at once. Each holds one batch in memory (I14).
 pub const SESSIONS_MAX: usize = 32;
@@ -67,92 +70,60 @@ pub(super) async fn end_leftovers(session: &mut Session) -> Result<(), Error> {
     Ok(())
 }
 
-/// For the types that read a binary string as something else than their text: the value of the variable `at`.
-fn conversion(column: &Column, at: usize) -> Option<String> {
-    match column.data_type.as_str() {
-        "enum" | "set" => Some(format!("CAST(@v{at} AS UNSIGNED)")),
-        "json" | "uuid" | "inet4" | "inet6" => Some(format!("CONVERT(@v{at} USING utf8mb4)")),
-        _ => None,
-    }
-}
-
-/// The LOAD DATA statement of a table, and what to expect of it.
-struct Load {
-    name: String,
-    sql: String,
-    has_enum: bool,
-    generated: bool,
-    transactional: bool,
-}
-
-impl Load {
-    fn of(table: &Table) -> Load {
-        let (mut fields, mut assignments) = (Vec::new(), Vec::new());
-        let has_set_clause = table.columns.iter().any(|column| conversion(column, 0).is_some());
-        for (at, column) in table.columns.iter().enumerate() {
-            // With a SET clause, a 0 is kept only if that clause assigns it.
-            let assigned = (column.auto_increment && has_set_clause).then(|| format!("@v{at}"));
-            let converted = conversion(column, at).or(assigned);
-            fields.push(
-                converted.as_ref().map_or_else(|| quoted(&column.name), |_| format!("@v{at}")),
-            );
-            assignments.extend(converted.map(|value| format!("{}={value}", quoted(&column.name))));
-        }
-        let fields = if fields.is_empty() { "@nothing".to_owned() } else { fields.join(",") };
-        let set = if assignments.is_empty() { "" } else { " SET " };
-        let name = table.quoted();
-        Load {
-            sql: format!(
-                "LOAD DATA LOCAL INFILE 'rows' INTO TABLE {name} CHARACTER SET binary ({fields}){set}{}",
-                assignments.join(",")
-            ),
-            name,
-            has_enum: table.columns.iter().any(|column| column.data_type == "enum"),
-            generated: table.generated,
-            transactional: table.storage == Storage::Transactional,
-        }
-    }
-
-    async fn run(&self, session: &mut Session, rows: Rows) -> Result<(), Error> {
-        let (data, mut retries) = (Bytes::from(rows.text), 0);
-        loop {
-            let file = Cursor::new(data.clone());
-            let file = move || -> server::InfileData {
-                Box::pin(ReaderStream::with_capacity(file, PACKET_BYTES))
-            };
-            match session.load_local(self.sql.as_bytes(), file).await {
-                Ok(()) => break,
-                Err(error)
-                    if error.class() == ErrorClass::Retry
-                        && self.transactional
-                        && retries < DEADLOCK_RETRIES =>
-                {
-                    retries += 1;
-                }
-                Err(source) => {
-                    return Err(Error::Statement {
-                        action: format!("load table {}", self.name),
-                        source,
-                    });
-                }
+async fn insert(session: &mut Session, load: &Load, statement: Statement) -> Result<(), Error> {
+    let Statement { sql, text: data, rows } = statement;
+    let (data, mut retries) = (Bytes::from(data), 0);
+    loop {
+        let file = Cursor::new(data.clone());
+        let file = move || -> server::InfileData {
+            Box::pin(ReaderStream::with_capacity(file, PACKET_BYTES))
+        };
+        match session.load_local(sql.as_bytes(), file).await {
+            Ok(()) => break,
+            Err(error)
+                if error.class() == ErrorClass::Retry
+                    && load.transactional
+                    && retries < DEADLOCK_RETRIES =>
+            {
+                retries += 1;
+            }
+            Err(source) => {
+                return Err(Error::Statement {
+                    action: format!("load table {}", load.name),
+                    source,
+                });
             }
         }
-        // With LOCAL, the server turns errors into warnings.
-        let result = session.row("SELECT ROW_COUNT(), @@warning_count").await?;
-        let complete = text(&result, 0) == rows.count.to_string();
-        if complete && text(&result, 1) == "0" {
-            return Ok(());
-        }
-        let warnings = session.rows("SHOW WARNINGS").await?;
-        // The expression of a generated column warns as it did at the donor.
-        let expected = |code: String| self.generated || self.has_enum && code == TRUNCATED;
-        let why = match warnings.iter().find(|row| !complete || !expected(text(row, 1))) {
-            Some(warning) => text(warning, 2),
-            None if complete => return Ok(()),
-            None => format!("the server took {} of {} rows", text(&result, 0), rows.count),
-        };
-        Err(Error::Failed(format!("cannot load table {}: {why}", self.name)))
     }
+    // With LOCAL, the server turns errors into warnings.
+    let result = session.row("SELECT ROW_COUNT(), @@warning_count").await?;
+    let complete = text(&result, 0) == rows.to_string();
+    // A generated column warns as it did at the donor. The checksum shows whether a value has changed.
+    if complete && (text(&result, 1) == "0" || load.checksum.is_some()) {
+        return Ok(());
+    }
+    let warnings = session.rows("SHOW WARNINGS").await?;
+    let expected = |code: String| load.has_enum && code == TRUNCATED;
+    let why = match warnings.iter().find(|row| !complete || !expected(text(row, 1))) {
+        Some(warning) => text(warning, 2),
+        None if complete => return Ok(()),
+        None => format!("the server took {} of {rows} rows", text(&result, 0)),
+    };
+    Err(Error::Failed(format!("cannot load table {}: {why}", load.name)))
+}
+
+/// Compares the loaded table with the sum of the donor's checksums.
+async fn compare(session: &mut Session, load: &Load, expected: u128) -> Result<(), Error> {
+    let Some(sql) = &load.checksum else { return Ok(()) };
+    let action = format!("check table {}", load.name);
+    run(session, format!("SET @sum=({sql})"), &action).await?;
+    if session.value("SELECT CAST(@sum AS DECIMAL(65))").await? == Some(expected.to_string()) {
+        return Ok(());
+    }
+    Err(load.refusal(
+        "its generated columns or JSON values differ from the donor's when they are computed again, for example \
+         because they were written in another time zone than UTC",
+    ))
 }
 
 /// Sessions that each run one job at a time. Dropping it abandons them.
@@ -160,6 +131,8 @@ impl Load {
 pub struct Loaders {
     idle: Vec<Session>,
     busy: JoinSet<Result<Session, Error>>,
+    /// By number, the tables that have a checksum, and its sum so far.
+    sums: BTreeMap<usize, (Arc<Load>, u128)>,
 }
 
 impl Loaders {
@@ -188,19 +161,34 @@ impl Loaders {
     /// # Errors
     /// An earlier job has failed.
     pub async fn load(&mut self, table: &Table, rows: Rows) -> Result<(), Error> {
-        if rows.count > 0 {
-            let (mut session, load) = (self.free().await?, Load::of(table));
-            self.busy.spawn(async move { load.run(&mut session, rows).await.map(|()| session) });
+        if rows.count == 0 {
+            return Ok(());
         }
+        let (mut session, load) = (self.free().await?, Arc::new(Load::of(table)));
+        if load.checksum.is_some() {
+            let (_, sum) = self.sums.entry(rows.table).or_insert_with(|| (load.clone(), 0));
+            *sum += load::checksum(&rows.text);
+        }
+        self.busy.spawn(async move {
+            for statement in load.statements(rows)? {
+                insert(&mut session, &load, statement).await?;
+            }
+            Ok(session)
+        });
         Ok(())
     }
 
-    /// Waits until all rows are loaded, then runs these statements: a table's name and its ALTER TABLE.
+    /// Waits until all rows are loaded, then compares the checksums and runs these statements: a table's name and its ALTER TABLE.
     ///
     /// # Errors
     /// A job has failed.
     pub async fn finish(mut self, indexes: Vec<(String, Vec<u8>)>) -> Result<(), Error> {
         self.wait().await?;
+        for (load, sum) in std::mem::take(&mut self.sums).into_values() {
+            let mut session = self.free().await?;
+            self.busy
+                .spawn(async move { compare(&mut session, &load, sum).await.map(|()| session) });
+        }
         for (name, sql) in indexes {
             let (mut session, action) =
                 (self.free().await?, format!("build the indexes of table {name}"));

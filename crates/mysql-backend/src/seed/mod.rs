@@ -2,23 +2,29 @@
 //!
 //! `message` is what the two agents exchange, with the rows in the format of LOAD DATA (`rows`). [`Target`] marks the
 //! server, empties it, creates the objects (`definition`, `objects`, `accounts`), and finally writes the checkpoint.
-//! [`Loaders`] insert the rows and build the indexes, in several sessions.
+//! [`Loaders`] insert the rows (`load`, `json`) and build the indexes, in several sessions.
 
 mod accounts;
-mod definition;
+pub(crate) mod definition;
+mod json;
+mod load;
 mod loaders;
 pub mod message;
 mod objects;
 mod rows;
 mod target;
 
+pub use accounts::is_installation_account;
 pub use loaders::{Loaders, SESSIONS_MAX};
 pub use rows::Rows;
 pub use target::{Found, Target, user_data};
 
-/// For the fuzzer: reads any bytes as a message of rows, and as a table's definition.
+/// For the fuzzer: reads any bytes as a message of rows, a table's definition, and a JSON document with its types.
 pub fn fuzz(bytes: &[u8]) {
     let _ = Rows::decode(bytes);
+    crate::snapshot::labels::fuzz(bytes);
+    let (document, listed) = bytes.split_at(definition::find(bytes, b"\n").unwrap_or(0));
+    let _ = json::replacements(&rows::unescape(document), listed);
     if let Some(mut definition) = definition::Definition::parse(bytes) {
         definition.inherit_collation();
         definition.take_plain_indexes();

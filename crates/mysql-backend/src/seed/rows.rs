@@ -38,6 +38,19 @@ fn escape(value: &[u8], text: &mut Vec<u8>) {
     }
 }
 
+/// The value of a field that is not NULL.
+pub(super) fn unescape(field: &[u8]) -> Vec<u8> {
+    let (mut bytes, mut value) = (field.iter().copied(), Vec::with_capacity(field.len()));
+    while let Some(byte) = bytes.next() {
+        value.push(match (byte == b'\\').then(|| bytes.next()).flatten() {
+            Some(b't') => b'\t',
+            Some(b'n') => b'\n',
+            escaped => escaped.unwrap_or(byte),
+        });
+    }
+    value
+}
+
 impl Rows {
     /// Formats a batch.
     pub fn of(batch: Batch) -> Rows {

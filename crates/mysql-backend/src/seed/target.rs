@@ -94,15 +94,26 @@ impl Target {
         }
     }
 
+    /// # Errors
+    /// [`Error::Refused`] if the agent's account may not replace the server's contents; the server's.
+    pub async fn check_privileges(&mut self) -> Result<(), Error> {
+        // The roles are replaced, so the agent must not depend on one.
+        let direct = "SELECT COUNT(DISTINCT PRIVILEGE_TYPE) FROM information_schema.USER_PRIVILEGES \
+                      WHERE CAST(REPLACE(GRANTEE,'''','') AS BINARY)=CAST(CURRENT_USER() AS BINARY) AND PRIVILEGE_TYPE IN \
+                      ('RELOAD','DROP','CREATE','ALTER','INSERT','DELETE','CREATE VIEW','CREATE ROUTINE','TRIGGER','EVENT')";
+        if self.session.value(direct).await?.as_deref() == Some("10") {
+            return Ok(());
+        }
+        let why = "the agent's account needs ALL PRIVILEGES on *.*, granted directly and not through a role";
+        Err(Error::Refused(why.to_owned()))
+    }
+
     /// Whether the server can take this snapshot. `source` is the identity of the source's server.
     ///
     /// # Errors
     /// [`Error::Refused`]; the server's.
     pub async fn check(&mut self, start: &Start, source: &str) -> Result<(), Error> {
         let session = &mut self.session;
-        // The roles are replaced, so the agent must not depend on one.
-        let direct = "SELECT 1 FROM information_schema.USER_PRIVILEGES WHERE PRIVILEGE_TYPE='RELOAD' \
-                      AND CAST(REPLACE(GRANTEE,'''','') AS BINARY)=CAST(CURRENT_USER() AS BINARY)";
         let lower_case =
             session.value("SELECT @@lower_case_table_names").await?.unwrap_or_default();
         let why = if session.family() != start.family {
@@ -116,8 +127,6 @@ impl Target {
                 "lower_case_table_names is {lower_case} here and {} at the donor",
                 start.lower_case_table_names
             )
-        } else if session.value(direct).await?.is_none() {
-            "the agent's account needs ALL PRIVILEGES on *.*, granted directly and not through a role".to_owned()
         } else if let Some(native) = server::native(session).await?.first() {
             format!(
                 "this server replicates natively from {}: run STOP REPLICA; RESET REPLICA ALL",

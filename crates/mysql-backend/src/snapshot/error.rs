@@ -63,6 +63,7 @@ impl Error {
     /// Its page.
     pub fn code(&self) -> Code {
         let of_server = |error: &server::Error| match error.class() {
+            _ if error.is_denial() => Code::SEED_REFUSED,
             ErrorClass::Fatal => Code::SEED_FAILED,
             _ => Code::SEED_INTERRUPTED,
         };

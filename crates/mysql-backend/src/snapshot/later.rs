@@ -235,16 +235,25 @@ impl Later {
             one.eq_ignore_ascii_case(database.as_bytes())
                 && other.eq_ignore_ascii_case(name.as_bytes())
         };
-        let how = match &self.statement {
-            _ if self.written.iter().any(is_it) => "was written".to_owned(),
-            Some(statement) => format!("may have been written by {statement} in statement format"),
-            None => return Ok(()),
-        };
-        Err(Error::Changed(format!(
-            "the non-transactional table {} {how} before it was copied: stop writing to it, or convert it to InnoDB",
-            table.quoted()
-        )))
+        if self.written.iter().any(is_it) {
+            return Err(written(table, "was written"));
+        }
+        self.check_statements(table)
     }
+
+    /// # Errors
+    /// [`Error::Changed`]: a statement may have written to this non-transactional table.
+    pub fn check_statements(&self, table: &Table) -> Result<(), Error> {
+        let Some(statement) = &self.statement else { return Ok(()) };
+        Err(written(table, &format!("may have been written by {statement} in statement format")))
+    }
+}
+
+fn written(table: &Table, how: &str) -> Error {
+    Error::Changed(format!(
+        "the non-transactional table {} {how} before it was copied: stop writing to it, or convert it to InnoDB",
+        table.quoted()
+    ))
 }
 
 #[cfg(test)]

@@ -1,79 +1,123 @@
-//! Opens a MySQL snapshot under a global read lock that is held for one packet of statements.
+//! Opens a MySQL snapshot at a known binlog position, by making new writes wait for a moment.
 //!
 //! It is the last resort, for a source without GTIDs or one that never pauses between commits.
+//!
+//! New writes queue behind a request for the global read lock. That request is never granted, because another session
+//! holds a write lock on a table of ours. So no table is flushed: a flush waits for each running query, and keeps that
+//! query's tables blocked even after the flush is killed.
 
 use std::time::Duration;
 
-use plimsoll_mysql::server::{self, Session, text, version};
-use tokio::time::sleep;
-use tokio_util::sync::CancellationToken;
+use plimsoll_mysql::server::{self, Row, Session, text, version};
+use plimsoll_node::config::ServerConfig;
+use tokio::sync::oneshot;
+use tokio::time::{Instant, sleep};
 use wal::BinlogPosition;
 
-use super::{Error, watchdog};
+use super::Error;
 
-/// The lock request is withdrawn after this time, because writers wait behind it.
-const WAIT_MAX: Duration = Duration::from_millis(400);
-/// A statement that is seen twice, this far apart, may go on for long.
-const APART: Duration = Duration::from_millis(200);
-/// The statement was killed, or did not get its lock.
-const NOT_LOCKED: [u16; 2] = [1317, 1205];
+/// The server itself ends the pause after this time, even if this process has stopped.
+const PAUSE_MAX: Duration = Duration::from_millis(300);
+const LOOK: Duration = Duration::from_millis(2);
+const DEADLINE: Duration = Duration::from_secs(10);
+const LOCK_WAIT_TIMEOUT: u16 = 1205;
+const UNKNOWN_THREAD: u16 = 1094;
 
-/// Statements that may have a table open. In protect mode, one of the agent's always waits for a user-level lock.
-const RUNNING: &str = "SELECT ID,TIME>0,CRC32(INFO) FROM information_schema.PROCESSLIST \
-                       WHERE INFO IS NOT NULL AND ID<>CONNECTION_ID() AND INFO<>'COMMIT' \
-                       AND INFO NOT LIKE 'DO GET_LOCK(_plimsoll.watch.%'";
+/// Sessions that may be committing: all but those in a lasting state that is known to precede the commit.
+const MAY_COMMIT: &str = "SELECT ID FROM information_schema.PROCESSLIST WHERE ID<>CONNECTION_ID() \
+    AND COMMAND NOT IN ('Sleep','Daemon','Binlog Dump','Binlog Dump GTID') AND IFNULL(STATE,'') NOT IN \
+    ('Waiting for global read lock','Waiting for table metadata lock','Waiting for table level lock', \
+    'Waiting for table flush','Waiting for backup lock','User lock','User sleep','executing','Sending data', \
+    'Sending to client','update','updating','Searching rows for update','altering table','copy to tmp table', \
+    'Waiting for source to send event','Waiting for an event from Coordinator', \
+    'Replica has read all relay log; waiting for more updates')";
 
-/// One attempt. Returns the snapshot's binlog position, or `None` if a running statement is in the way.
+/// One attempt. Returns the snapshot's binlog position, or `None` if commits went on during the pause.
 ///
 /// # Errors
 /// The server's.
 pub async fn open(
     session: &mut Session,
-    second: &mut Session,
+    config: &ServerConfig,
 ) -> Result<Option<BinlogPosition>, Error> {
-    // The flush waits for each open table, and that table stays blocked even if the flush is killed.
-    let before = second.rows(RUNNING).await?;
-    sleep(APART).await;
-    if second.rows(RUNNING).await?.iter().any(|row| text(row, 1) == "1" || before.contains(row)) {
-        return Ok(None);
+    if let Some(position) = between_commits(session, Instant::now()).await? {
+        return Ok(Some(position));
     }
-    let (id, finished) = (session.id(), CancellationToken::new());
-    let locking = async {
-        let _finished = finished.clone().drop_guard();
-        Box::pin(under_lock(session)).await
-    };
-    let withdrawing = async {
-        match finished.run_until_cancelled(sleep(WAIT_MAX)).await {
-            Some(()) => watchdog::kill_query(second, id).await,
-            None => Ok(()),
+    let mut blocker = Session::connect(config, DEADLINE).await?;
+    blocker.execute("SET lock_wait_timeout=1, wait_timeout=2").await?;
+    let gate = Session::connect(config, DEADLINE).await?;
+    // The second sleep lets the killed request leave the queue.
+    let (id, seconds) = (gate.id(), PAUSE_MAX.as_secs_f32());
+    let sql = format!(
+        "LOCK TABLES plimsoll.canary WRITE;DO SLEEP({seconds});KILL {id};DO SLEEP({seconds});UNLOCK TABLES"
+    );
+    let (locked, is_locked) = oneshot::channel();
+    let blocking = blocker.execute_observed(sql.as_bytes(), move || {
+        // Nobody listens only if this attempt was dropped.
+        let _ = locked.send(());
+    });
+    let pausing = async {
+        match is_locked.await {
+            Ok(()) => Box::pin(in_pause(session, gate)).await,
+            Err(_) => Ok(None),
         }
     };
-    let (position, withdrawn) = tokio::join!(locking, withdrawing);
-    // The KILL may have come after the lock, or may end the next statement.
-    if session.execute("UNLOCK TABLES").await.is_err() {
-        session.execute("UNLOCK TABLES").await?;
-    }
-    withdrawn?;
-    match position {
-        Err(error) if error.number().is_some_and(|number| NOT_LOCKED.contains(&number)) => Ok(None),
-        position => {
-            Ok(position.map_err(|error| error.or_privilege("block writes briefly", "RELOAD"))?)
+    let (blocked, position) = tokio::join!(blocking, pausing);
+    tracing::info!("made new writes wait for a moment, to find a snapshot's position");
+    blocker.close().await;
+    let opened = match blocked {
+        Err(error) if !matches!(error.number(), Some(LOCK_WAIT_TIMEOUT | UNKNOWN_THREAD)) => {
+            Err(error)
         }
+        _ => position,
+    };
+    Ok(opened.map_err(|error| error.or_privilege("pause writes briefly", "RELOAD, LOCK TABLES"))?)
+}
+
+/// The blocker has its lock.
+async fn in_pause(
+    session: &mut Session,
+    mut gate: Session,
+) -> Result<Option<BinlogPosition>, server::Error> {
+    let (id, until) = (gate.id(), Instant::now() + PAUSE_MAX);
+    let opening = async {
+        let mut position = Ok(None);
+        while matches!(position, Ok(None)) && Instant::now() < until {
+            sleep(LOOK).await;
+            position = between_commits(session, until).await;
+        }
+        // If this fails, the blocker does it, or has done it.
+        let _ = session.execute(format!("KILL {id}")).await;
+        position
+    };
+    let request =
+        "SET lock_wait_timeout=1;FLUSH NO_WRITE_TO_BINLOG TABLES WITH READ LOCK;UNLOCK TABLES";
+    match tokio::join!(gate.execute(request), opening) {
+        (Err(error @ server::Error::Server { code: 1227, .. }), _) => Err(error),
+        (_, position) => position,
     }
 }
 
-/// In one packet, so that the server releases the lock even if this process stops.
-async fn under_lock(session: &mut Session) -> Result<Option<BinlogPosition>, server::Error> {
+/// A snapshot shows exactly the binlog if that does not grow, and each commit that was under way has ended before.
+async fn between_commits(
+    session: &mut Session,
+    until: Instant,
+) -> Result<Option<BinlogPosition>, server::Error> {
     let renamed = version::numbers(session.version()) >= Some((8, 2, 0));
     let status = if renamed { "SHOW BINARY LOG STATUS" } else { "SHOW MASTER STATUS" };
-    let sql = format!(
-        "ROLLBACK;SET lock_wait_timeout=1;FLUSH NO_WRITE_TO_BINLOG TABLES WITH READ LOCK;\
-         START TRANSACTION WITH CONSISTENT SNAPSHOT, READ ONLY;{status};UNLOCK TABLES;SET lock_wait_timeout=10"
-    );
-    let (mut rows, mut position) = (session.stream(sql.as_bytes()).await?, None);
-    while let Some(row) = rows.next().await? {
-        position =
-            text(&row, 1).parse().ok().map(|offset| BinlogPosition::new(text(&row, 0), offset));
+    let position = |row: Row| Some(BinlogPosition::new(text(&row, 0), text(&row, 1).parse().ok()?));
+    session.execute("ROLLBACK").await?;
+    let before = position(session.row(status).await?);
+    let mut committing = session.rows(MAY_COMMIT).await?;
+    while !committing.is_empty() {
+        if Instant::now() >= until {
+            return Ok(None);
+        }
+        sleep(LOOK).await;
+        let still = session.rows(MAY_COMMIT).await?;
+        committing.retain(|id| still.contains(id));
     }
-    Ok(position)
+    session.execute("START TRANSACTION WITH CONSISTENT SNAPSHOT, READ ONLY").await?;
+    let after = position(session.row(status).await?);
+    Ok(before.filter(|before| after.as_ref() == Some(before)))
 }

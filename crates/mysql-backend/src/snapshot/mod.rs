@@ -9,7 +9,9 @@
 
 mod accounts;
 mod catalog;
+mod checks;
 mod error;
+pub(crate) mod labels;
 mod later;
 pub mod locked;
 mod prepared;
@@ -17,15 +19,18 @@ mod programs;
 mod reader;
 mod table;
 mod watchdog;
+mod writers;
 
 pub use accounts::{GrantTable, grant_tables};
 pub use catalog::{Blob, Catalog, Contents, Database};
+pub use checks::Checks;
 pub use error::Error;
 pub use later::Later;
 pub use prepared::prepared_at;
 pub use programs::{Program, ProgramKind};
 pub use reader::{Batch, Scan, Snapshot};
 pub use table::{Column, Storage, Table};
+pub use writers::Writer;
 
 /// Each server has its own, as a list for `NOT IN`.
 pub(crate) const SYSTEM_DATABASES: &str =

@@ -3,7 +3,7 @@
 use plimsoll_mysql::server::{Session, text};
 use serde::{Deserialize, Serialize};
 
-use super::catalog::{Blob, show_create};
+use super::catalog::{Blob, RELEASE, show_create};
 use super::{Error, SYSTEM_DATABASES, quoted};
 
 /// The kind of a [`Program`].
@@ -43,6 +43,9 @@ pub struct Program {
     pub time_zone: Option<String>,
 }
 
+/// The warning that a view refers to a table, column or function that is gone.
+const VIEW_INVALID: &str = "1356";
+
 /// For each kind: the query for database, name and keyword, and its order.
 const LISTS: [(ProgramKind, &str, &str); 4] = [
     (
@@ -68,6 +71,19 @@ const LISTS: [(ProgramKind, &str, &str); 4] = [
     ),
 ];
 
+/// No server would create an invalid view, and the log may still alter or drop it.
+async fn check_view(session: &mut Session, name: &str) -> Result<(), Error> {
+    let shown = session.execute(format!("SHOW CREATE VIEW {name}")).await;
+    shown.map_err(|error| Error::reading(&format!("view {name}"), error))?;
+    let warnings = session.rows(format!("SHOW WARNINGS;{RELEASE}")).await?;
+    if warnings.iter().any(|warning| text(warning, 1) == VIEW_INVALID) {
+        return Err(Error::Refused(format!(
+            "view {name} refers to a table, column or function that does not exist: repair or drop it on the source"
+        )));
+    }
+    Ok(())
+}
+
 pub(super) async fn read(session: &mut Session) -> Result<Vec<Program>, Error> {
     let mut programs = Vec::new();
     for (kind, list, order) in LISTS {
@@ -83,6 +99,9 @@ pub(super) async fn read(session: &mut Session) -> Result<Vec<Program>, Error> {
             };
             let (row, definition) = show_create(session, &keyword, &name, at).await?;
             let stored = kind != ProgramKind::View;
+            if !stored {
+                check_view(session, &name).await?;
+            }
             programs.push(Program {
                 kind,
                 database,

@@ -1,5 +1,6 @@
 //! The open snapshot, and the scan of one table.
 
+use std::collections::BTreeSet;
 use std::mem::take;
 use std::time::Duration;
 
@@ -10,7 +11,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::catalog::{self, Catalog, Contents, RELEASE};
 use super::table::{self, Storage, Table};
-use super::{Error, accounts, programs, watchdog};
+use super::{Checks, Error, Writer, accounts, labels, programs, watchdog, writers};
 use crate::apply::prepared_xids;
 use crate::verify::{Key, KeyKind, Range, key};
 
@@ -34,7 +35,7 @@ const SETTINGS: &str = "SET character_set_results=binary, sql_mode='ALLOW_INVALI
 pub struct Batch {
     /// The number that its [`Scan`] was given.
     pub table: usize,
-    /// One value for each of the table's columns, as the text protocol has it.
+    /// One value for each of the table's columns, as the text protocol has it, and then those of [`Table::checks`].
     pub rows: Vec<Row>,
     /// The table has no more rows. Such a batch may be empty.
     pub last: bool,
@@ -80,7 +81,9 @@ impl<'a> Scan<'a> {
 
     fn select(&self) -> Result<String, Error> {
         let Table { columns, key, versioned, .. } = self.table;
-        let list: Vec<&str> = columns.iter().map(|column| column.expression.as_str()).collect();
+        let mut list: Vec<String> =
+            columns.iter().map(|column| column.expression.clone()).collect();
+        list.extend(self.table.checks.expressions(self.table));
         // All columns may be generated.
         let list = if list.is_empty() { "0".to_owned() } else { list.join(",") };
         let history = if *versioned { " FOR SYSTEM_TIME ALL" } else { "" };
@@ -216,6 +219,11 @@ impl Snapshot {
             table::check_time_zone(session, &catalog.tables).await?;
             catalog.programs = programs::read(session).await?;
             catalog.accounts = accounts::read(second).await?;
+            session.execute(RELEASE).await?;
+            for table in &mut catalog.tables {
+                table.checks = Checks::of(table);
+                labels::restore(second, table).await?;
+            }
         }
         session.execute(RELEASE).await?;
         Ok(catalog)
@@ -231,6 +239,14 @@ impl Snapshot {
         let mut xids = prepared_xids(&self.session.rows("XA RECOVER").await?);
         xids.extend(parked.iter().map(|row| text(row, 0)));
         Ok(xids)
+    }
+
+    /// The transactions that are open now, and may have changed a non-transactional table without logging it yet.
+    ///
+    /// # Errors
+    /// The server's.
+    pub async fn writers(&mut self) -> Result<BTreeSet<Writer>, Error> {
+        writers::list(&mut self.session).await
     }
 
     /// Sends the next range of the table, or all of a table without a key. Returns whether the table is complete.

@@ -6,7 +6,7 @@ use plimsoll_mysql::server::{Row, Session, text};
 use serde::{Deserialize, Serialize};
 
 use super::catalog::{Blob, show_create};
-use super::{Error, SYSTEM_DATABASES, quoted};
+use super::{Checks, Error, SYSTEM_DATABASES, quoted};
 use crate::apply::ddl::own_schema;
 use crate::verify::{KeyColumn, KeyKind};
 
@@ -63,6 +63,12 @@ pub struct Table {
     pub versioned: bool,
     /// It has generated columns.
     pub generated: bool,
+    /// What to select for each stored generated column.
+    #[serde(skip)]
+    pub stored_generated: Vec<String>,
+    /// What follows the columns in each row. Nothing, unless [`super::Contents::Everything`] is read.
+    #[serde(default)]
+    pub checks: Checks,
     /// The server's estimate of its size, without secondary indexes.
     pub bytes: u64,
 }
@@ -92,10 +98,6 @@ impl Table {
         if period && data_type != "timestamp" {
             self.storage = Storage::Unsupported("its history is kept by transaction id".to_owned());
         }
-        if !period && (extra.contains("VIRTUAL GENERATED") || extra.contains("STORED GENERATED")) {
-            self.generated = true;
-            return;
-        }
         let expression = match data_type.as_str() {
             // As text, the server rounds FLOAT to six digits and DOUBLE(M,D) to D decimals.
             "float" | "double" => format!("CAST({} AS DOUBLE)", quoted(&name)),
@@ -103,6 +105,11 @@ impl Table {
             "enum" | "set" => format!("CAST({} AS UNSIGNED)", quoted(&name)),
             _ => quoted(&name),
         };
+        if !period && (extra.contains("VIRTUAL GENERATED") || extra.contains("STORED GENERATED")) {
+            self.generated = true;
+            self.stored_generated.extend(extra.contains("STORED GENERATED").then_some(expression));
+            return;
+        }
         let charset = Some(charset).filter(|name| !name.is_empty());
         let auto_increment = extra.contains("auto_increment");
         self.columns.push(Column {
@@ -151,6 +158,7 @@ fn storage(table_type: &str, engine: &str) -> Storage {
 }
 
 /// The target computes stored generated columns again, in UTC. From a TIMESTAMP, another time zone gave other values.
+/// The checksum would show that too, but only after the copy.
 pub(super) async fn check_time_zone(session: &mut Session, tables: &[Table]) -> Result<(), Error> {
     let depends = |table: &&Table| {
         let definition = String::from_utf8_lossy(&table.definition.0);
@@ -202,6 +210,8 @@ pub(super) async fn read(session: &mut Session) -> Result<Vec<Table>, Error> {
             key: Vec::new(),
             versioned: text(&row, 2) == "SYSTEM VERSIONED",
             generated: false,
+            stored_generated: Vec::new(),
+            checks: Checks::default(),
             bytes: text(&row, 4).parse().unwrap_or(0),
         };
         if !matches!(table.storage, Storage::Unsupported(_)) {

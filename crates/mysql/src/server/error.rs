@@ -168,6 +168,9 @@ const PASSING: [u16; 3] = [1205, 1213, 3572];
 const GOING_DOWN: [u16; 9] = [1053, 1152, 1153, 1158, 1159, 1160, 1161, 1927, 4031];
 /// Only for connects: too many connections, host blocked, account out of resources, offline mode.
 const NO_PRIVILEGE: [u16; 4] = [1044, 1142, 1227, 3892];
+/// At a login: the host is blocked or not allowed, the authentication method is unsupported, TLS is required, or the
+/// account is blocked or locked.
+const NO_LOGIN: [u16; 7] = [1129, 1130, 1251, 3159, 3955, 4150, 4151];
 
 impl Error {
     /// What a supervisor does about it.
@@ -209,6 +212,26 @@ impl Error {
             Error::NoBinlog => Code::NOT_A_SOURCE,
             Error::Answer { what: version::UNSUPPORTED, .. } => Code::SERVER_VERSION,
             Error::Answer { .. } | Error::Driver { .. } => Code::SERVER_ANSWER,
+        }
+    }
+
+    /// Whether the account, its privileges or the TLS settings must change before another attempt can succeed.
+    #[doc(hidden)]
+    pub fn is_denial(&self) -> bool {
+        use mysql_async::{Error as Driver, IoError};
+        match self {
+            Error::Login { .. } | Error::Privilege { .. } => true,
+            Error::Server { code, .. } => NO_PRIVILEGE.contains(code),
+            Error::Connect { source, .. } => match &**source {
+                Driver::Server(error) => NO_LOGIN.contains(&error.code),
+                // So rustls reports a certificate that it does not accept.
+                Driver::Io(IoError::Io(error)) => error.kind() == std::io::ErrorKind::InvalidData,
+                Driver::Driver(error) => {
+                    matches!(error, mysql_async::DriverError::NoClientSslFlagFromServer)
+                }
+                _ => false,
+            },
+            _ => false,
         }
     }
 
