@@ -3,11 +3,33 @@
 //! Table maps lack defaults, renames and foreign keys, and a server shows only today's definitions. Whatever is not
 //! understood here with certainty makes a table [stale](Table::stale), so that it is copied again.
 
+mod alter;
+mod alter_columns;
+mod alter_keys;
+mod charset;
+mod conversion;
+mod create;
+mod databases;
+mod defaults;
+mod dml;
+mod edit;
+mod engine;
+mod keys;
 mod model;
+mod parse;
+mod session;
+mod statements;
+mod tables;
+mod temporal;
 
 pub use model::*;
 use plimsoll_mysql::binlog::StatusVars;
 use plimsoll_mysql::changes::Value;
+use plimsoll_mysql::changes::statement::excerpt;
+
+use edit::Edit;
+use parse::Cursor;
+use session::Session;
 
 /// A statement of the log: DDL, account management, or DML in statement format.
 #[derive(Debug, Clone)]
@@ -55,15 +77,35 @@ pub struct Outcome {
     pub incomplete: Option<String>,
 }
 
-/// Updates `schema` for a statement that the source has run.
-pub fn follow(_schema: &mut Schema, _statement: &Statement<'_>) -> Outcome {
-    Outcome::default()
+/// Updates `schema` for a statement that the source has run. Its context may change even if no table does.
+pub fn follow(schema: &mut Schema, statement: &Statement<'_>) -> Outcome {
+    // The first half of MariaDB's two-phase ALTER, or its rollback.
+    if statement.session.announces_alter() {
+        return Outcome::default();
+    }
+    let session = Session::of(&schema.context, statement);
+    let mut edit = Edit::new(schema);
+    statements::follow(&mut edit, &session, statement.text);
+    edit.finish()
 }
 
 /// Reads the result of `SHOW CREATE TABLE` or `SHOW CREATE SEQUENCE`.
 ///
 /// # Errors
 /// The part that is not understood.
-pub fn read_definition(_context: &Context, _name: TableName, _sql: &[u8]) -> Result<Table, String> {
-    Err(String::new())
+pub fn read_definition(context: &Context, name: TableName, sql: &[u8]) -> Result<Table, String> {
+    let text = String::from_utf8_lossy(sql);
+    let session = Session::showing(context);
+    let mut sql = Cursor::new(&text, &session);
+    if sql.eat("CREATE SEQUENCE") {
+        return Ok(create::sequence(name));
+    }
+    let named = sql.eat("CREATE TABLE") && sql.qualified_name().is_some();
+    let Some(body) = named.then(|| parse::table_body(&mut sql, &session)).flatten() else {
+        return Err(format!("cannot read the definition of {name} at {}", excerpt(sql.rest())));
+    };
+    let mut table = create::table(&Schema::default(), &session, name, body);
+    // What is in doubt about a statement is settled in the server's own text.
+    table.stale = None;
+    Ok(table)
 }

@@ -38,6 +38,16 @@ pub struct Context {
     pub functions: BTreeSet<String>,
     /// Some trigger or stored routine contains the word SAVEPOINT.
     pub programs_set_savepoints: bool,
+    /// The source's version, such as 80033 or 101114. 0 if unknown.
+    pub version: u32,
+    /// The global `default_storage_engine`. Empty for InnoDB.
+    pub default_engine: String,
+    /// Seconds east of UTC of the time zone `SYSTEM`, if that never changes: 0 where `system_time_zone` is `UTC`.
+    pub system_utc_offset: Option<i32>,
+    /// The views of the user databases.
+    pub views: BTreeSet<TableName>,
+    /// Temporary tables, which only statement format logs. A name is here once for each session that has it.
+    pub temporary_tables: Vec<TableName>,
 }
 
 impl Context {
@@ -74,9 +84,20 @@ pub struct Table {
     pub without_rows: Option<String>,
     /// Why its rows must be copied again. Until then the definition may be wrong too.
     pub stale: Option<String>,
+    /// In lower case.
+    pub engine: String,
+    /// The names that users gave to CHECK constraints, in lower case.
+    pub checks: BTreeSet<String>,
+    /// The server may have other plain indexes than these: it silently drops those that it made for foreign keys.
+    pub plain_indexes_uncertain: bool,
 }
 
 impl Table {
+    /// Keeps an earlier reason.
+    pub(super) fn make_stale(&mut self, reason: impl Into<String>) {
+        self.stale.get_or_insert_with(|| reason.into());
+    }
+
     /// The position of a column. Column names ignore case.
     pub fn position(&self, column: &str) -> Option<usize> {
         let same = |name: &str| name == column || name.to_lowercase() == column.to_lowercase();
@@ -94,6 +115,24 @@ pub struct Column {
     pub default: Option<ColumnDefault>,
     /// `ON UPDATE CURRENT_TIMESTAMP`.
     pub on_update_now: bool,
+    #[serde(default)]
+    pub details: TypeDetails,
+    /// The columns that a generated column is computed from, in lower case.
+    #[serde(default)]
+    pub inputs: BTreeSet<String>,
+}
+
+/// What decides, besides the [`Kind`], whether a change of type keeps all values.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct TypeDetails {
+    /// A TEXT or BLOB type, whose length counts bytes.
+    pub blob: bool,
+    /// An UNSIGNED DECIMAL, FLOAT or DOUBLE.
+    pub unsigned: bool,
+    pub zerofill: bool,
+    /// `FLOAT(M,D)` or `DOUBLE(M,D)`, which round, or the dimensions of a VECTOR and 0.
+    pub digits: Option<(u64, u64)>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -165,6 +204,20 @@ pub struct Index {
     pub kind: IndexKind,
     /// Column names as they are declared, without prefix lengths.
     pub columns: Vec<String>,
+    #[serde(default)]
+    pub details: IndexDetails,
+}
+
+/// What decides how the server names and drops indexes. It differs between a followed and a read definition.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct IndexDetails {
+    /// The server made it for a foreign key, and drops it once another index serves. `SHOW CREATE TABLE` does not tell.
+    pub implicit: Option<bool>,
+    /// Some column is descending, or indexed by a prefix.
+    pub partial: bool,
+    /// The server may have given it another number, as in `a_2`.
+    pub name_uncertain: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

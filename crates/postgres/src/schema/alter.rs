@@ -1,0 +1,157 @@
+//! ALTER TABLE, CREATE INDEX and DROP INDEX.
+
+use super::create::{self, COLUMNS_MAX};
+use super::edit::Edit;
+use super::keys::{self, same};
+use super::parse::{Alteration, Exchange, Key};
+use super::session::{Session, mode};
+use super::{
+    IndexKind, Origin, Schema, Table, TableName, alter_columns, alter_keys, engine, tables,
+};
+
+pub fn follow(
+    edit: &mut Edit<'_>,
+    session: &Session,
+    name: &TableName,
+    clauses: &Alteration,
+    if_exists: bool,
+) {
+    if edit.resolves(name, if_exists)
+        && let Some(old) = edit.table(name)
+    {
+        let mut table = old.clone();
+        table.stale = table.stale.or_else(|| clauses.stale.clone());
+        let origins = apply(edit.schema, session, old, &mut table, clauses).unwrap_or_else(|why| {
+            table.make_stale(why);
+            Vec::new()
+        });
+        if let Some(slot) = edit.table_mut(name) {
+            *slot = table;
+        }
+        if let Some(change) = edit.change(name) {
+            change.origins = origins;
+        }
+        rename_parent_columns(edit, name, clauses);
+    }
+    if clauses.may_rename {
+        let reason = format!("a clause of ALTER TABLE {name} is not understood");
+        edit.make_stale_where(
+            |child| child.foreign_keys.iter().any(|key| key.parent == *name),
+            &reason,
+        );
+        edit.set_incomplete(reason);
+    }
+    if let Some((exchange, other)) = &clauses.exchange {
+        let reason = format!("it has the rows of a partition of {name}");
+        match exchange {
+            Exchange::Created => edit.create(create::unknown(other.clone(), reason)),
+            _ if !edit.resolves(other, false) => {}
+            Exchange::Swapped => edit.make_stale(other, &reason),
+            Exchange::Absorbed => edit.remove(other),
+        }
+    }
+    if let Some(to) = clauses.rename_to.as_ref().filter(|&to| to != name) {
+        tables::rename(edit, &[(name.clone(), to.clone())], if_exists);
+    }
+}
+
+/// Changes `table`, which is a copy of `old`.
+fn apply(
+    schema: &Schema,
+    session: &Session,
+    old: &Table,
+    table: &mut Table,
+    clauses: &Alteration,
+) -> Result<Vec<Origin>, String> {
+    let counts = [clauses.columns.len(), clauses.renamed_columns.len(), clauses.defaults.len()];
+    let key_counts = [clauses.drops.len(), clauses.keys.len(), clauses.renamed_indexes.len()];
+    if counts.into_iter().chain(key_counts).any(|count| count > COLUMNS_MAX) {
+        return Err("the statement has too many clauses".to_owned());
+    }
+    if clauses.options.sequence.is_some() {
+        return Err("the option SEQUENCE is changed".to_owned());
+    }
+    if old.without_rows.as_deref() == Some("SEQUENCE") {
+        return Ok(Vec::new());
+    }
+    let converted = set_options(schema, session, table, clauses);
+    let sources = alter_columns::rearrange(session, old, table, clauses)?;
+    if let Some(to) = &converted {
+        alter_columns::convert(table, &sources, to);
+    }
+    alter_keys::drop_and_rename(session, table, clauses);
+    alter_keys::follow_columns(old, table, &sources);
+    let added = alter_keys::additions(old, table, clauses);
+    keys::add(schema, session, table, &added, keys::last_number(old));
+    if clauses.rename_to.is_some() && added.iter().any(|key| matches!(key, Key::Foreign(_))) {
+        return Err("a foreign key is added while the table is renamed".to_owned());
+    }
+    let unique = |key: &Key| matches!(key, Key::Index(index) if index.kind != IndexKind::Plain);
+    let reshaped = table.columns != old.columns || added.iter().any(unique);
+    if clauses.options.versioned || old.versioned && reshaped {
+        return Err("a system-versioned table is changed".to_owned());
+    }
+    // Without transactions, STRICT_TRANS_TABLES only looks at the first row.
+    let transactional = old.engine == engine::INNODB && table.engine == engine::INNODB;
+    let strict = session.has(mode::STRICT_ALL_TABLES)
+        || session.has(mode::STRICT_TRANS_TABLES) && transactional;
+    alter_columns::origins(session, strict, (old, table), &sources, converted.is_some())
+}
+
+/// Returns the character set that the columns are converted to.
+fn set_options(
+    schema: &Schema,
+    session: &Session,
+    table: &mut Table,
+    clauses: &Alteration,
+) -> Option<String> {
+    if let Some(engine) = clauses.options.engine.as_ref().filter(|&new| *new != table.engine) {
+        if ![engine, &table.engine].iter().all(|one| engine::is_built_in(one, session.mariadb)) {
+            table.make_stale(format!("its engine is changed from {} to {engine}", table.engine));
+        }
+        if !table.foreign_keys.is_empty() {
+            table.make_stale("its engine is changed, and it had foreign keys");
+        }
+        table.engine.clone_from(engine);
+        table.without_rows = engine::without_rows(engine);
+    }
+    let converted =
+        clauses.convert_to.as_deref().map(|to| create::charset(schema, table, Some(to)));
+    let default =
+        clauses.options.charset.as_deref().map(|to| create::charset(schema, table, Some(to)));
+    if converted.is_some() && default.is_some() && converted != default {
+        table.make_stale("the statement names two character sets");
+    }
+    if let Some(charset) = converted.clone().or(default) {
+        table.charset = charset;
+    }
+    converted
+}
+
+/// Foreign keys follow the columns that they refer to, even those of a stale table.
+fn rename_parent_columns(edit: &mut Edit<'_>, parent: &TableName, clauses: &Alteration) {
+    let changed = clauses.columns.iter();
+    let changed = changed.filter_map(|change| Some((change.old_name.as_ref()?, &change.spec.name)));
+    let renamed = clauses.renamed_columns.iter().map(|(from, to, _)| (from, to));
+    let renames: Vec<_> = changed.chain(renamed).filter(|(from, to)| from != to).collect();
+    if renames.is_empty() {
+        return;
+    }
+    let adds_keys = clauses.keys.iter().any(|key| matches!(key, Key::Foreign(_)));
+    for child in
+        edit.names_where(|table| table.foreign_keys.iter().any(|key| key.parent == *parent))
+    {
+        let Some(child) = edit.table_mut(&child) else { continue };
+        if adds_keys && child.name == *parent {
+            child.make_stale(
+                "it refers to itself, and gets a foreign key while a column is renamed",
+            );
+        }
+        let keys = child.foreign_keys.iter_mut().filter(|key| key.parent == *parent);
+        for column in keys.flat_map(|key| &mut key.parent_columns) {
+            if let Some((_, to)) = renames.iter().find(|(from, _)| same(from, column)) {
+                column.clone_from(to);
+            }
+        }
+    }
+}

@@ -1,0 +1,200 @@
+//! The columns of a table after ALTER TABLE, and where their values come from.
+
+use super::keys::same;
+use super::parse::{Alteration, ColumnChange, DefaultSpec, Dropped, Position, fit_varchar};
+use super::session::Session;
+use super::{Column, Kind, Origin, Table, charset, conversion, defaults};
+
+/// What is known of a column of the new definition, besides the [`Column`].
+#[derive(Debug, Clone, Default)]
+pub struct Source {
+    /// Its position in the old definition.
+    pub old: Option<usize>,
+    /// The position of the clause that defines it.
+    clause: Option<usize>,
+    default: Option<DefaultSpec>,
+}
+
+/// Sets the columns of `table`, which is a copy of `old` with its new default character set.
+///
+/// # Errors
+/// What does not fit the known definition.
+pub fn rearrange(
+    session: &Session,
+    old: &Table,
+    table: &mut Table,
+    clauses: &Alteration,
+) -> Result<Vec<Source>, String> {
+    let find = |name: &str, optional: bool| {
+        let position = old.columns.iter().position(|column| same(&column.name, name));
+        if position.is_some() || optional { Ok(position) } else { Err(unknown(name)) }
+    };
+    let mut all: Vec<(Column, Source)> = (old.columns.iter().cloned().enumerate())
+        .map(|(at, column)| (column, Source { old: Some(at), ..Source::default() }))
+        .collect();
+    for (_, name, if_exists) in clauses.drops.iter().filter(|drop| drop.0 == Dropped::Column) {
+        let position = find(name, *if_exists)?;
+        all.retain(|(_, source)| source.old != position);
+    }
+    for (from, to, if_exists) in &clauses.renamed_columns {
+        let position = find(from, *if_exists)?;
+        if let Some((column, _)) = all.iter_mut().find(|(_, source)| source.old == position) {
+            column.name.clone_from(to);
+        }
+    }
+    let mut placed = Vec::new();
+    for (at, change) in clauses.columns.iter().enumerate() {
+        let position = change.old_name.as_ref().map(|name| find(name, false));
+        if is_skipped(old, clauses, at, change)? {
+            continue;
+        }
+        let source = Source {
+            old: position.transpose()?.flatten(),
+            clause: Some(at),
+            default: change.spec.default.clone(),
+        };
+        table.stale = table.stale.take().or_else(|| change.spec.doubt(&table.charset));
+        let entry = (change.spec.resolve(session, &table.charset), source);
+        if entry.1.old.is_none() {
+            placed.push((at, change, Some(entry)));
+            continue;
+        }
+        let slot = all.iter_mut().find(|(_, one)| one.old == entry.1.old && one.clause.is_none());
+        *slot.ok_or_else(|| format!("column {} is changed twice", change.spec.name))? = entry;
+        placed.push((at, change, None));
+    }
+    for (at, change, added) in placed {
+        all.extend(added);
+        place(&mut all, at, change.position.as_ref())?;
+    }
+    for (name, default) in &clauses.defaults {
+        if let Some((column, source)) = all.iter_mut().find(|(one, _)| same(&one.name, name)) {
+            column.default = default.as_ref().and_then(|d| defaults::shown(session, column, d));
+            source.default.clone_from(default);
+        }
+    }
+    let sources;
+    (table.columns, sources) = all.into_iter().unzip();
+    Ok(sources)
+}
+
+fn unknown(column: &str) -> String {
+    format!("column {column} is not known")
+}
+
+/// Whether IF EXISTS or IF NOT EXISTS cancels a clause. They look at the old table and at earlier clauses.
+fn is_skipped(
+    old: &Table,
+    clauses: &Alteration,
+    at: usize,
+    change: &ColumnChange,
+) -> Result<bool, String> {
+    let name = change.old_name.as_ref().unwrap_or(&change.spec.name);
+    let earlier = || clauses.columns.iter().take(at).any(|other| same(&other.spec.name, name));
+    let skipped = change.conditional
+        && match change.old_name {
+            Some(_) => old.position(name).is_none(),
+            None => old.position(name).is_some() || earlier(),
+        };
+    if skipped && !change.spec.keys.is_empty() {
+        return Err(format!("the keys of the skipped column {name} may have been added"));
+    }
+    Ok(skipped)
+}
+
+/// Moves the column of a clause. AFTER refers to the new names.
+fn place(
+    all: &mut Vec<(Column, Source)>,
+    clause: usize,
+    to: Option<&Position>,
+) -> Result<(), String> {
+    let from = all.iter().position(|(_, source)| source.clause == Some(clause));
+    let (Some(from), Some(to)) = (from, to) else { return Ok(()) };
+    let entry = all.remove(from);
+    let to = match to {
+        Position::First => 0,
+        Position::After(name) => {
+            1 + all
+                .iter()
+                .position(|(one, _)| same(&one.name, name))
+                .ok_or_else(|| unknown(name))?
+        }
+    };
+    all.insert(to, entry);
+    Ok(())
+}
+
+/// `CONVERT TO CHARACTER SET`. A TEXT type grows to hold as many characters as before.
+pub fn convert(table: &mut Table, sources: &[Source], to: &str) {
+    let mut doubt = None;
+    for (column, source) in table.columns.iter_mut().zip(sources) {
+        let certain = match &mut column.kind {
+            Kind::Text { charset, .. } if charset == to => true,
+            Kind::Text { length, charset, .. } => {
+                if column.details.blob {
+                    let characters = *length / charset::width(charset);
+                    *length = charset::blob_length(characters.saturating_mul(charset::width(to)));
+                }
+                fit_varchar(length, &mut column.details, to);
+                to.clone_into(charset);
+                // The flavors differ on a column that names another character set in the same statement.
+                source.clause.is_none()
+            }
+            // The servers keep the bytes of labels.
+            Kind::Enum(labels) | Kind::Set(labels) => {
+                charset::extends_ascii(to) && labels.iter().all(|label| label.is_ascii())
+            }
+            _ => true,
+        };
+        if !certain || to == "binary" {
+            doubt = Some(format!("CONVERT TO CHARACTER SET may change column {}", column.name));
+        }
+    }
+    table.stale = table.stale.take().or(doubt);
+}
+
+/// Where the values of each column of `table` come from.
+///
+/// # Errors
+/// Why that is not known.
+pub fn origins(
+    session: &Session,
+    strict: bool,
+    (old, table): (&Table, &Table),
+    sources: &[Source],
+    converted: bool,
+) -> Result<Vec<Origin>, String> {
+    let origin = |(column, source): (&Column, &Source)| {
+        let Some((at, before)) = source.old.and_then(|at| Some((at, old.columns.get(at)?))) else {
+            let value = defaults::filled(session, column, source.default.as_ref());
+            return value
+                .map(Origin::Filled)
+                .map_err(|why| format!("new column {} {why}", column.name));
+        };
+        let redefined = source.clause.is_some();
+        let is_input = || {
+            let name = column.name.to_lowercase();
+            table.columns.iter().any(|other| other.inputs.contains(&name))
+        };
+        let kept = if redefined && column.generated.is_some() {
+            Err("is generated and has a new definition")
+        } else if !computes_alike(before, column, redefined || converted) && is_input() {
+            Err("has a new type, and a generated column depends on it")
+        } else {
+            conversion::keeps_values(session, strict, before, column)
+        };
+        kept.map(|()| Origin::Column(at)).map_err(|why| format!("column {} {why}", column.name))
+    };
+    table.columns.iter().zip(sources).map(origin).collect()
+}
+
+/// Whether an expression gives the same for a value in both columns. Collations are not known here.
+fn computes_alike(old: &Column, new: &Column, redefined: bool) -> bool {
+    match (&old.kind, &new.kind) {
+        _ if !redefined => true,
+        _ if old.details != new.details || new.details.zerofill => false,
+        (Kind::Integer { unsigned: was, .. }, Kind::Integer { unsigned, .. }) => was == unsigned,
+        (Kind::Text { .. } | Kind::Enum(_) | Kind::Set(_), _) => false,
+        (old, new) => old == new,
+    }
+}

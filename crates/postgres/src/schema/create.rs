@@ -1,0 +1,118 @@
+//! Makes a table's definition from the body of CREATE TABLE.
+
+use std::collections::BTreeSet;
+
+use super::parse::TableBody;
+use super::session::{Session, mode};
+use super::{
+    Column, ColumnDefault, IndexKind, Kind, Schema, Table, TableName, TypeDetails, engine, keys,
+    temporal,
+};
+
+/// The most columns that a server allows in a table.
+pub const COLUMNS_MAX: usize = 4096;
+
+pub fn sequence(name: TableName) -> Table {
+    Table { name, without_rows: Some("SEQUENCE".to_owned()), ..Table::default() }
+}
+
+/// A table of which only the name is known.
+pub fn unknown(name: TableName, reason: impl Into<String>) -> Table {
+    Table { name, stale: Some(reason.into()), ..Table::default() }
+}
+
+/// The character set that an option names, where `default` or none is that of the table's database.
+pub fn charset(schema: &Schema, table: &mut Table, named: Option<&str>) -> String {
+    let named = named.filter(|&name| name != "default").map(str::to_owned);
+    let charset = named.or_else(|| schema.context.databases.get(&table.name.database).cloned());
+    charset.filter(|charset| !charset.is_empty()).unwrap_or_else(|| {
+        table.make_stale("the character set of its database is not known");
+        String::new()
+    })
+}
+
+pub fn table(schema: &Schema, session: &Session, name: TableName, body: TableBody) -> Table {
+    if body.options.sequence == Some(true) {
+        return sequence(name);
+    }
+    if body.columns.len() > COLUMNS_MAX {
+        return unknown(name, "the statement has too many columns");
+    }
+    let default_engine = || engine::canonical(&schema.context.default_engine);
+    let engine = body.options.engine.clone().unwrap_or_else(default_engine);
+    let without_rows = engine::without_rows(&engine);
+    let mut table = Table { name, engine, without_rows, ..Table::default() };
+    table.charset = charset(schema, &mut table, body.options.charset.as_deref());
+    if body.unknown_option {
+        table.make_stale("a table option is not understood");
+    }
+    if !engine::is_built_in(&table.engine, session.mariadb)
+        && !session.has(mode::NO_ENGINE_SUBSTITUTION)
+    {
+        table.make_stale(format!("the server may have substituted engine {}", table.engine));
+    }
+    for spec in &body.columns {
+        table.columns.push(spec.resolve(session, &table.charset));
+        table.stale = table.stale.take().or_else(|| spec.doubt(&table.charset));
+    }
+    keep_known_inputs(&mut table);
+    keys::add(schema, session, &mut table, &body.keys, 0);
+    if session.legacy_timestamps {
+        add_timestamp_defaults(&mut table, &body);
+    }
+    if body.options.versioned || body.columns.iter().any(|column| column.versioned) {
+        let end = body.columns.iter().find(|column| column.row_end);
+        add_versioning(&mut table, end.map(|column| column.name.as_str()));
+    }
+    table
+}
+
+/// An expression also has keywords and the like.
+fn keep_known_inputs(table: &mut Table) {
+    if table.columns.iter().any(|column| !column.inputs.is_empty()) {
+        let names: BTreeSet<_> = table.columns.iter().map(|one| one.name.to_lowercase()).collect();
+        for column in &mut table.columns {
+            column.inputs.retain(|name| names.contains(name));
+        }
+    }
+}
+
+/// Without `explicit_defaults_for_timestamp`, the first TIMESTAMP is automatic and the others default to zero.
+fn add_timestamp_defaults(table: &mut Table, body: &TableBody) {
+    let all = table.columns.iter_mut().zip(&body.columns);
+    let timestamps = all.filter(|(column, _)| matches!(column.kind, Kind::Timestamp(_)));
+    for (at, (column, spec)) in timestamps.enumerate() {
+        if column.nullable || spec.default.is_some() || column.generated.is_some() {
+            continue;
+        }
+        if at == 0 && !column.on_update_now {
+            (column.default, column.on_update_now) = (Some(ColumnDefault::Now), true);
+        } else {
+            column.default = temporal::literal(&column.kind, "0").map(ColumnDefault::Literal);
+        }
+    }
+}
+
+fn add_versioning(table: &mut Table, declared_end: Option<&str>) {
+    table.versioned = true;
+    if declared_end.is_none() {
+        table.columns.extend(["row_start", "row_end"].map(|name| Column {
+            name: name.to_owned(),
+            kind: Kind::Timestamp(6),
+            nullable: false,
+            auto_increment: false,
+            generated: None,
+            default: None,
+            on_update_now: false,
+            details: TypeDetails::default(),
+            inputs: BTreeSet::new(),
+        }));
+    }
+    let end = declared_end.unwrap_or("row_end");
+    for index in &mut table.indexes {
+        let unique = matches!(index.kind, IndexKind::Primary | IndexKind::Unique);
+        if unique && !index.columns.iter().any(|column| column == end) {
+            index.columns.push(end.to_owned());
+        }
+    }
+}

@@ -1,0 +1,139 @@
+//! Changes a schema, and collects one [`Change`] for each table that a statement touches.
+
+use std::collections::BTreeMap;
+
+use super::{Change, Origin, Outcome, Schema, Table, TableName, is_system_database, keys};
+
+pub struct Edit<'a> {
+    /// Its tables are changed only through the methods here.
+    pub schema: &'a mut Schema,
+    /// `after` is filled in at the end, and so are `origins` that stay empty.
+    changes: Vec<Change>,
+    /// The positions in `changes`, by the tables' current names.
+    touched: BTreeMap<TableName, usize>,
+    incomplete: Option<String>,
+}
+
+impl<'a> Edit<'a> {
+    pub fn new(schema: &'a mut Schema) -> Edit<'a> {
+        Edit { schema, changes: Vec::new(), touched: BTreeMap::new(), incomplete: None }
+    }
+
+    pub fn table(&self, name: &TableName) -> Option<&Table> {
+        self.schema.tables.get(name)
+    }
+
+    fn begin_change(&mut self, name: TableName, before: Option<Table>) {
+        self.touched.insert(name, self.changes.len());
+        self.changes.push(Change { before, after: None, origins: Vec::new(), emptied: false });
+    }
+
+    /// For `origins` and `emptied`.
+    pub fn change(&mut self, name: &TableName) -> Option<&mut Change> {
+        if !self.touched.contains_key(name) {
+            self.begin_change(name.clone(), Some(self.table(name)?.clone()));
+        }
+        self.changes.get_mut(*self.touched.get(name)?)
+    }
+
+    pub fn table_mut(&mut self, name: &TableName) -> Option<&mut Table> {
+        self.change(name)?;
+        self.schema.tables.get_mut(name)
+    }
+
+    /// Adds an empty table, in place of any other of its name.
+    pub fn create(&mut self, table: Table) {
+        self.remove(&table.name);
+        if !is_system_database(&table.name.database) {
+            self.begin_change(table.name.clone(), None);
+            self.schema.tables.insert(table.name.clone(), table);
+        }
+    }
+
+    pub fn remove(&mut self, name: &TableName) {
+        self.change(name);
+        self.touched.remove(name);
+        self.schema.tables.remove(name);
+    }
+
+    /// Leaves the foreign keys that refer to the table as they are.
+    pub fn rename(&mut self, from: &TableName, to: &TableName) {
+        if is_system_database(&to.database) {
+            return self.remove(from);
+        }
+        self.change(from);
+        if let (Some(at), Some(mut table)) =
+            (self.touched.remove(from), self.schema.tables.remove(from))
+        {
+            if self.table(to).is_some() {
+                self.set_incomplete(format!("table {to} was thought to exist already"));
+                self.remove(to);
+            }
+            keys::rename_table(&mut table, to);
+            self.touched.insert(to.clone(), at);
+            self.schema.tables.insert(to.clone(), table);
+        }
+    }
+
+    pub fn make_stale(&mut self, name: &TableName, reason: &str) {
+        if self.table(name).is_some_and(|table| table.stale.is_none())
+            && let Some(table) = self.table_mut(name)
+        {
+            table.make_stale(reason);
+        }
+    }
+
+    pub fn make_stale_where(&mut self, such: impl Fn(&Table) -> bool, reason: &str) {
+        for name in self.names_where(|table| table.stale.is_none() && such(table)) {
+            self.make_stale(&name, reason);
+        }
+    }
+
+    pub fn names_where(&self, such: impl Fn(&Table) -> bool) -> Vec<TableName> {
+        let tables = self.schema.tables.values().filter(|table| such(table));
+        tables.map(|table| table.name.clone()).collect()
+    }
+
+    pub fn set_incomplete(&mut self, reason: String) {
+        self.incomplete.get_or_insert(reason);
+    }
+
+    /// Whether a statement on this name certainly means a table of the schema. If it may mean one, or the table should
+    /// be known, this records that.
+    pub fn resolves(&mut self, name: &TableName, if_exists: bool) -> bool {
+        let context = &self.schema.context;
+        let temporary = context.temporary_tables.contains(name);
+        let known = self.table(name).is_some();
+        let other = temporary || context.views.contains(name) || is_system_database(&name.database);
+        if known && temporary {
+            self.make_stale(name, "a temporary table has the same name");
+            self.set_incomplete(format!("{name} is both a table and a temporary table"));
+        } else if !known && !other && !if_exists {
+            self.set_incomplete(format!("a statement names {name}, which is not a known table"));
+        }
+        known && !temporary
+    }
+
+    pub fn finish(mut self) -> Outcome {
+        for (name, at) in &self.touched {
+            if let Some(change) = self.changes.get_mut(*at) {
+                change.after = self.schema.tables.get(name).cloned();
+            }
+        }
+        self.changes.retain_mut(|change| {
+            let (Some(before), Some(after)) = (&change.before, &change.after) else {
+                change.origins.clear();
+                return change.before.is_some() || change.after.is_some();
+            };
+            let unmoved: Vec<_> = (0..after.columns.len()).map(Origin::Column).collect();
+            let moved = !change.origins.is_empty() && change.origins != unmoved;
+            if after.stale.is_some() {
+                change.origins.clear();
+            } else if !moved {
+                change.origins = unmoved;
+            }
+            before != after || moved || change.emptied
+        });
+        Outcome { changes: self.changes, incomplete: self.incomplete }
+    }
+}

@@ -1,0 +1,274 @@
+//! The clauses of ALTER TABLE.
+
+use super::column::{ColumnSpec, column, column_name};
+use super::key::{self, Key};
+use super::literal::{self, DefaultSpec};
+use super::{Cursor, Options, charset_option};
+use crate::schema::TableName;
+use crate::schema::session::Session;
+
+/// The server does not run the clauses in order: each refers to the table as it was before the statement.
+#[derive(Debug, Clone, Default)]
+pub struct Alteration {
+    /// ADD, MODIFY and CHANGE.
+    pub columns: Vec<ColumnChange>,
+    /// Old name, new name, and IF EXISTS, as in the next.
+    pub renamed_columns: Vec<(String, String, bool)>,
+    pub renamed_indexes: Vec<(String, String, bool)>,
+    pub defaults: Vec<(String, Option<DefaultSpec>)>,
+    /// With the name, and IF EXISTS.
+    pub drops: Vec<(Dropped, String, bool)>,
+    pub keys: Vec<Key>,
+    pub options: Options,
+    /// `CONVERT TO CHARACTER SET`.
+    pub convert_to: Option<String>,
+    pub rename_to: Option<TableName>,
+    /// Another table that gives or takes rows.
+    pub exchange: Option<(Exchange, TableName)>,
+    /// Why the rows cannot be followed.
+    pub stale: Option<String>,
+    /// A clause that is not understood may rename something.
+    pub may_rename: bool,
+}
+
+#[derive(Debug, Clone)]
+pub struct ColumnChange {
+    /// `None` for ADD.
+    pub old_name: Option<String>,
+    pub spec: ColumnSpec,
+    pub position: Option<Position>,
+    /// IF EXISTS or IF NOT EXISTS.
+    pub conditional: bool,
+}
+
+#[derive(Debug, Clone)]
+pub enum Position {
+    First,
+    After(String),
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Dropped {
+    Column,
+    Index,
+    ForeignKey,
+    Check,
+    Constraint,
+}
+
+/// What becomes of the other table.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Exchange {
+    Swapped,
+    Created,
+    Absorbed,
+}
+
+/// Reads what follows the table's name. A clause that is not understood makes the result stale.
+pub fn alteration(sql: &mut Cursor<'_>, session: &Session) -> Alteration {
+    let mut all = Alteration::default();
+    sql.skip_wait();
+    while !sql.at_end() {
+        if sql.eat_symbol(b',') || sql.attempt(|sql| all.clause(sql, session)).is_some() {
+            continue;
+        }
+        all.stale.get_or_insert_with(|| "a clause of ALTER TABLE is not understood".to_owned());
+        all.may_rename |= sql.is_any(&["RENAME", "CHANGE", "EXCHANGE", "CONVERT"]);
+        sql.skip();
+        sql.skip_item();
+    }
+    all
+}
+
+/// Reads what follows `CREATE [OR REPLACE]`.
+pub fn create_index(
+    sql: &mut Cursor<'_>,
+    session: &Session,
+    replace: bool,
+) -> Option<(TableName, Alteration)> {
+    let mut index = key::index_head(sql);
+    sql.expect("ON")?;
+    let table = sql.table_name(session)?;
+    key::index_parts(sql, &mut index)?;
+    let drops = index.name.iter().filter(|_| replace);
+    let drops = drops.map(|name| (Dropped::Index, name.clone(), true)).collect();
+    Some((table, Alteration { drops, keys: vec![Key::Index(index)], ..Alteration::default() }))
+}
+
+impl Alteration {
+    fn clause(&mut self, sql: &mut Cursor<'_>, session: &Session) -> Option<()> {
+        if sql.attempt(|sql| self.partitions(sql, session)).is_some() {
+            Some(())
+        } else if sql.eat("ADD") {
+            self.add(sql, session)
+        } else if sql.eat("DROP") {
+            self.drop(sql)
+        } else if sql.is_any(&["MODIFY", "CHANGE"]) {
+            let renames = sql.is("CHANGE");
+            sql.advance();
+            sql.eat("COLUMN");
+            let conditional = sql.eat("IF EXISTS");
+            let old_name = if renames { column_name(sql) } else { column_name(&mut sql.clone()) }?;
+            self.column(sql, session, Some(old_name), conditional)
+        } else if sql.eat("ALTER") {
+            self.alter(sql, session)
+        } else if sql.eat("RENAME") {
+            self.rename(sql, session)
+        } else if sql.eat("CONVERT TO") {
+            charset_option(sql, &mut self.convert_to)?;
+            if sql.is("COLLATE") {
+                charset_option(sql, &mut self.convert_to)?;
+            }
+            Some(())
+        } else if sql.eat("ORDER BY") {
+            sql.list(|sql| column_name(sql).map(|_| sql.eat_any(&["ASC", "DESC"]))).map(drop)
+        } else {
+            let keys = sql.eat_any(&["FORCE", "DISABLE KEYS", "ENABLE KEYS"]);
+            let validation = sql.eat_any(&["WITH VALIDATION", "WITHOUT VALIDATION"]);
+            let secondary = sql.eat_any(&["SECONDARY_LOAD", "SECONDARY_UNLOAD"]);
+            if keys || validation || secondary { Some(()) } else { self.options.read(sql) }
+        }
+    }
+
+    fn add(&mut self, sql: &mut Cursor<'_>, session: &Session) -> Option<()> {
+        if sql.eat("SYSTEM VERSIONING") {
+            self.options.versioned = true;
+            return Some(());
+        }
+        if key::starts_key(sql) {
+            self.keys.push(key::key(sql)?);
+            return Some(());
+        }
+        sql.eat("COLUMN");
+        let conditional = sql.eat("IF NOT EXISTS");
+        if !sql.at(b'(') {
+            return self.column(sql, session, None, conditional);
+        }
+        let item = |sql: &mut Cursor<'_>| match key::starts_key(sql) {
+            true => key::key(sql).map(|key| self.keys.push(key)),
+            false => self.column(sql, session, None, conditional),
+        };
+        sql.tuple(item).map(drop)
+    }
+
+    fn column(
+        &mut self,
+        sql: &mut Cursor<'_>,
+        session: &Session,
+        old_name: Option<String>,
+        conditional: bool,
+    ) -> Option<()> {
+        let spec = column(sql, session)?;
+        let position = match sql.eat("AFTER") {
+            true => Some(Position::After(sql.name()?)),
+            false => sql.eat("FIRST").then_some(Position::First),
+        };
+        self.keys.extend(spec.keys.iter().cloned());
+        self.columns.push(ColumnChange { old_name, spec, position, conditional });
+        Some(())
+    }
+
+    fn drop(&mut self, sql: &mut Cursor<'_>) -> Option<()> {
+        if sql.eat("PRIMARY KEY") {
+            self.drops.push((Dropped::Index, "PRIMARY".to_owned(), false));
+            return Some(());
+        }
+        if sql.eat("SYSTEM VERSIONING") {
+            self.stale = Some("system versioning is dropped".to_owned());
+            return Some(());
+        }
+        let what = match () {
+            () if sql.is_any(&["PERIOD FOR", "PERIOD IF"]) => return None,
+            () if sql.eat_any(&["INDEX", "KEY"]) => Dropped::Index,
+            () if sql.eat("FOREIGN KEY") => Dropped::ForeignKey,
+            () if sql.eat("CHECK") => Dropped::Check,
+            () if sql.eat("CONSTRAINT") => Dropped::Constraint,
+            () => {
+                sql.eat("COLUMN");
+                Dropped::Column
+            }
+        };
+        let if_exists = sql.eat("IF EXISTS");
+        self.drops.push((what, column_name(sql)?, if_exists));
+        sql.eat_any(&["RESTRICT", "CASCADE"]);
+        Some(())
+    }
+
+    fn alter(&mut self, sql: &mut Cursor<'_>, session: &Session) -> Option<()> {
+        // Visibility or enforcement.
+        if sql.eat_any(&["INDEX", "KEY", "CHECK", "CONSTRAINT"]) {
+            sql.skip_item();
+            return Some(());
+        }
+        sql.eat("COLUMN");
+        sql.eat("IF EXISTS");
+        let name = column_name(sql)?;
+        if sql.eat("SET DEFAULT") {
+            self.defaults.push((name, Some(literal::default(sql, session))));
+        } else if sql.eat("DROP DEFAULT") {
+            self.defaults.push((name, None));
+        } else {
+            sql.eat_any(&["SET VISIBLE", "SET INVISIBLE"]).then_some(())?;
+        }
+        Some(())
+    }
+
+    fn rename(&mut self, sql: &mut Cursor<'_>, session: &Session) -> Option<()> {
+        let list = if sql.eat("COLUMN") {
+            &mut self.renamed_columns
+        } else if sql.eat_any(&["INDEX", "KEY"]) {
+            &mut self.renamed_indexes
+        } else {
+            let _ = sql.eat_any(&["TO", "AS"]) || sql.eat_symbol(b'=');
+            self.rename_to = Some(sql.table_name(session)?);
+            return Some(());
+        };
+        let if_exists = sql.eat("IF EXISTS");
+        let old = sql.name()?;
+        sql.expect("TO")?;
+        list.push((old, sql.name()?, if_exists));
+        Some(())
+    }
+
+    /// A clause on partitions or tablespaces. It is the statement's last.
+    fn partitions(&mut self, sql: &mut Cursor<'_>, session: &Session) -> Option<()> {
+        #[rustfmt::skip]
+        const KEEP_ROWS: &[&str] = &[
+            "PARTITION BY", "REMOVE PARTITIONING", "ADD PARTITION", "COALESCE PARTITION",
+            "REBUILD PARTITION", "OPTIMIZE PARTITION", "ANALYZE PARTITION", "CHECK PARTITION",
+            "UPGRADE PARTITIONING",
+        ];
+        #[rustfmt::skip]
+        const CHANGE_ROWS: &[&str] = &[
+            "DROP PARTITION", "TRUNCATE PARTITION", "REPAIR PARTITION", "EXCHANGE PARTITION",
+            "CONVERT PARTITION", "CONVERT TABLE", "DISCARD TABLESPACE", "DISCARD PARTITION",
+            "IMPORT TABLESPACE", "IMPORT PARTITION",
+        ];
+        if sql.eat("REORGANIZE PARTITION") {
+            // Ranges must cover what they did. Rows whose value is no longer in a list are deleted.
+            if sql.contains("INTO") && sql.contains("VALUES IN") || sql.contains("DEFAULT") {
+                self.stale = Some("REORGANIZE PARTITION of lists may delete rows".to_owned());
+            }
+        } else if !sql.eat_any(KEEP_ROWS) {
+            let clause = *CHANGE_ROWS.iter().find(|clause| sql.eat(clause))?;
+            let exchange = match clause {
+                "EXCHANGE PARTITION" => Some(Exchange::Swapped),
+                "CONVERT PARTITION" => Some(Exchange::Created),
+                "CONVERT TABLE" => Some(Exchange::Absorbed),
+                _ => None,
+            };
+            self.stale = Some(format!("{clause} changes rows without logging them"));
+            if let Some(exchange) = exchange {
+                if exchange != Exchange::Absorbed {
+                    sql.name()?;
+                    sql.eat_any(&["WITH TABLE", "TO TABLE"]).then_some(())?;
+                }
+                self.exchange = Some((exchange, sql.table_name(session)?));
+            }
+        }
+        while !sql.at_end() {
+            sql.skip();
+        }
+        Some(())
+    }
+}

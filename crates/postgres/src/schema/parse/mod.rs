@@ -1,0 +1,18 @@
+//! Reads the parts of DDL that the server has accepted. `None` means that a part is not understood.
+
+mod alter;
+mod column;
+mod cursor;
+mod data_type;
+mod key;
+mod literal;
+mod options;
+mod table;
+
+pub use alter::{Alteration, ColumnChange, Dropped, Exchange, Position, alteration, create_index};
+pub use cursor::Cursor;
+pub use data_type::fit_varchar;
+pub use key::{ForeignKeySpec, IndexSpec, Key};
+pub use literal::{DefaultSpec, Literal};
+pub use options::{Options, charset_option};
+pub use table::{TableBody, table_body};
