@@ -107,7 +107,7 @@ const MYSQL: &[&str] = &[
      CAST(1.50 AS JSON) FROM types WHERE id = 0",
     "INSERT INTO documents (id, v, n) SELECT 1, JSON_ARRAY(LEFT(body, 99), body < ''), NULL FROM huge_row",
     "INSERT INTO documents (id, v, n) SELECT n + 2, IF(n % 3, JSON_OBJECT('price', n / 4), '{\"a\": [1]}'), \
-     JSON_ARRAY(RAND(n)) FROM numbers WHERE n < 700",
+     IF(n % 2, JSON_ARRAY(RAND(n), stamp), NULL) FROM numbers, types WHERE n < 700 AND types.id = 0",
     "/*!80030 SET sql_generate_invisible_primary_key=1 */",
     "CREATE TABLE generated_key (v INT)",
     "INSERT INTO generated_key VALUES (5), (5); DELETE FROM generated_key LIMIT 1",

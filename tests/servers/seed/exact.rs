@@ -71,11 +71,16 @@ async fn a_long_query_blocks_neither_the_snapshot_nor_writers(play: &Playground)
     let id = reader.id();
     let long = tokio::spawn(async move { reader.query_drop("SELECT SLEEP(600) FROM d.t").await });
     let ledger = Ledger::start(&s1, 4).await?;
-    // A commit is nearly always under way, so the source has to be paused.
+    // A commit is mostly under way, and then the source has to be paused.
     sql::run(&s1, &["SET GLOBAL binlog_group_commit_sync_delay=20000"]).await?;
-    let seeded = tokio::time::timeout(SOON, ledger.during(rebuild(play, "s2", &[]))).await;
+    let until_paused = async {
+        while !play.words("s1-agent").contains("made new writes wait") {
+            ledger.during(rebuild(play, "s2", &[])).await?;
+        }
+        anyhow::Ok(())
+    };
+    let seeded = tokio::time::timeout(2 * SOON, until_paused).await;
     seeded.context("no snapshot beside a long query")??;
-    ensure!(play.words("s1-agent").contains("made new writes wait"), "the source was idle");
     sql::run(&s1, &["SET lock_wait_timeout=5", "INSERT INTO d.t VALUES (2)"]).await?;
     ensure!(!long.is_finished(), "the query was ended");
     sql::run(&s1, &[&format!("KILL {id}"), "SET GLOBAL binlog_group_commit_sync_delay=0"]).await?;

@@ -72,6 +72,15 @@ pub(super) async fn end_leftovers(session: &mut Session) -> Result<(), Error> {
 
 async fn insert(session: &mut Session, load: &Load, statement: Statement) -> Result<(), Error> {
     let Statement { sql, text: data, rows } = statement;
+    // The server would close the connection, and the copy would start over without end.
+    if sql.len() > PACKET_BYTES {
+        let fits = format!("SELECT @@max_allowed_packet > {}", sql.len() + 1);
+        if session.value(fits).await?.as_deref() != Some("1") {
+            return Err(
+                load.refusal("rebuilding a JSON document needs a larger max_allowed_packet")
+            );
+        }
+    }
     let (data, mut retries) = (Bytes::from(data), 0);
     loop {
         let file = Cursor::new(data.clone());
