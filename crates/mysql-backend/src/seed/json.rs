@@ -94,7 +94,7 @@ fn opaque(text: &str) -> Option<String> {
     match number {
         "15" => Some(literal.clone()),
         "16" if (1..=8).contains(&bytes.len()) => {
-            let bits = bytes.iter().fold(0_u64, |bits, byte| bits << 8 | u64::from(*byte));
+            let bits = bytes.iter().fold(0_u64, |bits, byte| (bits << 8) | u64::from(*byte));
             let column_type = format!("BIT({})", 8 * bytes.len());
             Some(from_column(&column_type, &format!(r#"{{"v":{bits}}}"#), "t.v"))
         }
