@@ -8,11 +8,13 @@
 //!
 //! Does not: generate bytes (the fuzzer does), or touch a network or a server.
 
+mod ddl;
 mod peers;
 mod router;
 mod texts;
 
 pub use crate::backup::fuzz as backup;
+pub use ddl::ddl;
 pub use peers::{message, packet};
 pub use plimsoll_mysql::fuzzing::{gtid_set, json, payload, rows, stream};
 pub use router::{answer, command};
@@ -29,7 +31,7 @@ pub fn event(bytes: &[u8]) {
 pub type Target = fn(&[u8]);
 
 /// Every target by its name, which is also that of its program, its corpus and its regressions.
-pub const TARGETS: [(&str, Target); 23] = [
+pub const TARGETS: [(&str, Target); 24] = [
     ("segment", segment),
     ("frame", frame),
     ("record", record),
@@ -51,6 +53,7 @@ pub const TARGETS: [(&str, Target); 23] = [
     ("config", config),
     ("backup", backup),
     ("statement", statement),
+    ("ddl", ddl),
     ("invitation", invitation),
     ("server_url", server_url),
 ];

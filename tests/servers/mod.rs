@@ -40,6 +40,7 @@ mod path;
 mod playground;
 mod port_probes;
 mod postgres;
+mod postgres_ddl;
 mod protection;
 mod purge;
 mod query;

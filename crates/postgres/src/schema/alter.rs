@@ -51,6 +51,15 @@ pub fn follow(
         }
     }
     if let Some(to) = clauses.rename_to.as_ref().filter(|&to| to != name) {
+        if session.mariadb && clauses.count > 1 {
+            // If the other clauses make MariaDB copy the table, it loses foreign keys.
+            let reason =
+                format!("ALTER TABLE renames and changes {name}, which may lose foreign keys");
+            let involved = |table: &Table| {
+                table.foreign_keys.iter().any(|key| table.name == *name || key.parent == *name)
+            };
+            edit.make_stale_where(involved, &reason);
+        }
         tables::rename(edit, &[(name.clone(), to.clone())], if_exists);
     }
 }

@@ -8,7 +8,17 @@ use super::{IndexKind, Table, engine};
 
 /// Drops and renames keys.
 pub fn drop_and_rename(session: &Session, table: &mut Table, clauses: &Alteration) {
+    // When MariaDB copies the table, DROP CONSTRAINT leaves a foreign key in place. These clauses never make it copy.
+    let only_drops_keys = clauses.count == clauses.drops.len()
+        && clauses
+            .drops
+            .iter()
+            .all(|(what, name, _)| *what != Dropped::Column && !same(name, "PRIMARY"));
     for (what, name, if_exists) in &clauses.drops {
+        let foreign = table.foreign_keys.iter().any(|key| same(&key.name, name));
+        if session.mariadb && *what == Dropped::Constraint && foreign && !only_drops_keys {
+            table.make_stale(format!("DROP CONSTRAINT may have kept foreign key {name}"));
+        }
         match what {
             Dropped::Column => {}
             Dropped::Check => drop(table.checks.remove(&name.to_lowercase())),
@@ -127,10 +137,14 @@ pub fn follow_columns(old: &Table, table: &mut Table, sources: &[Source]) {
         })
         .collect();
     let new_name = |name: &String| Some(names.iter().find(|(old, _)| same(old, name))?.1.clone());
+    let origin_unknown = table.indexes.iter().any(|index| index.details.implicit.is_none());
     table.indexes.retain_mut(|index| {
-        let had_columns = !index.columns.is_empty();
+        let count = index.columns.len();
         index.columns = index.columns.iter().filter_map(new_name).collect();
-        !(had_columns && index.columns.is_empty())
+        // What is left of it may be the start of another index.
+        table.plain_indexes_uncertain |=
+            origin_unknown && (1..count).contains(&index.columns.len());
+        count == 0 || !index.columns.is_empty()
     });
     let mut lost = false;
     for name in table.foreign_keys.iter_mut().flat_map(|key| &mut key.columns) {

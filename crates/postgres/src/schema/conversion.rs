@@ -80,12 +80,14 @@ fn type_keeps_values(session: &Session, strict: bool, old: &Column, new: &Column
 /// is a number.
 fn relabels(from: &[String], to: &[String]) -> bool {
     let plain = |label: &String| label.bytes().all(|byte| matches!(byte, b' '..=b'~'));
-    from.iter().all(|label| {
-        to.contains(label)
-            || label.starts_with(|letter: char| letter.is_ascii_alphabetic())
-                && plain(label)
-                && to.iter().all(|other| plain(other) && !other.eq_ignore_ascii_case(label))
-    })
+    // Each label is compared with each.
+    from.len().max(to.len()) <= 1000
+        && from.iter().all(|label| {
+            to.contains(label)
+                || label.starts_with(|letter: char| letter.is_ascii_alphabetic())
+                    && plain(label)
+                    && to.iter().all(|other| plain(other) && !other.eq_ignore_ascii_case(label))
+        })
 }
 
 fn text_keeps_values(session: &Session, strict: bool, old: &Column, new: &Column) -> bool {

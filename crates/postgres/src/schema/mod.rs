@@ -21,6 +21,8 @@ mod session;
 mod statements;
 mod tables;
 mod temporal;
+#[cfg(test)]
+mod tests;
 
 pub use model::*;
 use plimsoll_mysql::binlog::StatusVars;

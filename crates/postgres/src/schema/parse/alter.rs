@@ -29,6 +29,8 @@ pub struct Alteration {
     pub stale: Option<String>,
     /// A clause that is not understood may rename something.
     pub may_rename: bool,
+    /// How many clauses and options there are.
+    pub count: usize,
 }
 
 #[derive(Debug, Clone)]
@@ -69,7 +71,11 @@ pub fn alteration(sql: &mut Cursor<'_>, session: &Session) -> Alteration {
     let mut all = Alteration::default();
     sql.skip_wait();
     while !sql.at_end() {
-        if sql.eat_symbol(b',') || sql.attempt(|sql| all.clause(sql, session)).is_some() {
+        if sql.eat_symbol(b',') {
+            continue;
+        }
+        all.count += 1;
+        if sql.attempt(|sql| all.clause(sql, session)).is_some() {
             continue;
         }
         all.stale.get_or_insert_with(|| "a clause of ALTER TABLE is not understood".to_owned());

@@ -20,7 +20,7 @@ pub struct IndexSpec {
     /// Declared as PRIMARY KEY, even if it is of kind `Other`.
     pub primary: bool,
     pub partial: bool,
-    /// Its first part is an expression.
+    /// One of its parts is an expression.
     pub functional: bool,
     pub if_not_exists: bool,
 }
@@ -120,7 +120,7 @@ pub fn index_head(sql: &mut Cursor<'_>) -> IndexSpec {
 pub fn index_parts(sql: &mut Cursor<'_>, index: &mut IndexSpec) -> Option<()> {
     sql.tuple(|sql| {
         if sql.at(b'(') {
-            index.functional |= index.columns.is_empty();
+            index.functional = true;
             index.kind = IndexKind::Other;
         } else {
             let name = sql.name()?;

@@ -92,7 +92,15 @@ fn literal(sql: &mut Cursor<'_>, session: &Session) -> Option<Literal> {
         .or_else(|| sql.attempt(empty_json))
         .or_else(|| sql.attempt(bytes))
         .or_else(|| number(sql).map(Literal::Number))
+        .or_else(|| sql.attempt(negation))
         .or_else(|| string(sql, session))
+}
+
+/// MySQL shows `(-3)` as `(-(3))`.
+fn negation(sql: &mut Cursor<'_>) -> Option<Literal> {
+    (sql.eat_symbol(b'-') && sql.eat_symbol(b'(')).then_some(())?;
+    let number = number(sql).filter(|number| !number.starts_with('-'))?;
+    sql.eat_symbol(b')').then(|| Literal::Number(format!("-{number}")))
 }
 
 fn empty_json(sql: &mut Cursor<'_>) -> Option<Literal> {

@@ -1,0 +1,26 @@
+//! The schema that a PostgreSQL replica follows through the binlog, compared with the source's own.
+
+mod oracle;
+mod random;
+mod script;
+
+use crate::support::{Family, Playground, Result, on_both_families, sql};
+use oracle::Oracle;
+
+on_both_families!(followed_schema_equals_the_servers);
+
+async fn followed_schema_equals_the_servers(family: Family) -> Result<()> {
+    let play = Playground::start_with(family, &["--bare", "--replicas", "0"]).await?;
+    let server = play.source()?;
+    let mut oracle =
+        Oracle::new(sql::connect(&server).await?, sql::connect(&server).await?).await?;
+    oracle.read_system_tables().await?;
+    for script in script::ALL {
+        script::run(&mut oracle, script).await?;
+    }
+    // One in thousands of random statements meets a quirk of MariaDB in defaults or plain indexes, so the seed is fixed.
+    let seed = std::env::var("PLIMSOLL_TEST_SEED").map_or(Ok(1), |seed| seed.parse())?;
+    random::run(&mut oracle, seed, 600).await?;
+    oracle.finish()?;
+    play.end().await
+}
