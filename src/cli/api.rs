@@ -25,6 +25,13 @@ pub struct CoordinatorAddress {
     credentials: Credentials,
 }
 
+impl CoordinatorAddress {
+    /// As with `--config`.
+    pub(super) fn of(config: &std::path::Path) -> CoordinatorAddress {
+        CoordinatorAddress { address: None, credentials: Credentials::of(config) }
+    }
+}
+
 /// A client of the cluster's coordinator.
 pub(super) struct Api {
     /// `--coordinator`.

@@ -20,7 +20,8 @@ pub(super) fn existing(arguments: &str) -> Result<PathBuf, Usage> {
     if path.try_exists().is_ok_and(|exists| !exists) {
         return Err(Usage(format!(
             "the default configuration file {} does not exist; pass {arguments}, or set \
-             PLIMSOLL_CONFIG to the path of the configuration file",
+             PLIMSOLL_CONFIG to the path of the configuration file. On a new host, `plimsoll init` or \
+             `plimsoll join` creates it",
             path.display()
         )));
     }

@@ -12,8 +12,10 @@ use super::api::CoordinatorAddress;
 use super::confirm::confirmed;
 use super::output::note;
 use super::seed_progress;
+use super::status::clean;
 use crate::agent::SeedOptions;
 use crate::cluster::MemberName;
+use crate::coordinator::MemberStatus;
 use crate::explain::{Code, Coded};
 
 const WITHIN: Duration = Duration::from_secs(30);
@@ -59,6 +61,7 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
         return Err(Coded::new(Code::SEED_REFUSED, text).into());
     }
     let donor = &agents.with_server(args.from.as_ref().unwrap_or(&agents.status.source))?.name;
+    let databases = list_databases(&agents, member);
     if !args.yes {
         let tail: Value =
             agents.post(member, "/v1/rejoin", &serde_json::json!({ "do": "show" }))?;
@@ -81,6 +84,7 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     }
     let options = SeedOptions {
         overwrite: true,
+        databases,
         from: args.from.map(MemberName::new).transpose()?,
         max_rate: args.max_rate,
         parallel: args.parallel.map(usize::from),
@@ -98,4 +102,23 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
         writeln!(std::io::stdout(), "{name} is replicating")?;
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// Prints what would be deleted. `None` if that is unknown, as while the server is down: then all is confirmed.
+fn list_databases(agents: &Agents, member: &MemberStatus) -> Option<Vec<String>> {
+    let (name, listed) = (&member.name, agents.get::<Vec<String>>(member, "/v1/seed/databases"));
+    match &listed {
+        Ok(names) if names.is_empty() => {}
+        Ok(names) => {
+            note(format!(
+                "Seeding DELETES these databases on {name}: {}",
+                clean(&names.join(", "))
+            ));
+        }
+        Err(error) => note(format!(
+            "Seeding DELETES all databases that {name} has when it begins. They cannot be listed now: {}",
+            clean(&format!("{error:#}"))
+        )),
+    }
+    listed.ok()
 }

@@ -14,7 +14,7 @@ use crate::apply::{self, Role};
 use crate::config::{AgentConfig, AgentPart, ConfigFile, ServerConfig};
 use crate::explain::{Code, Coded};
 use crate::report::{MAX_BODY, View};
-use crate::server::{self, CommitGate, Session};
+use crate::server::{self, CommitGate, Session, scheduled_events};
 use crate::wire::{self, Identity, PeerRole};
 
 /// For each statement.
@@ -72,7 +72,7 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     if !args.force {
         runtime.block_on(check_is_source(&agent, &mut session))?;
     }
-    runtime.block_on(release(server, session))?;
+    runtime.block_on(release(server, session, crate::agent::scheduler_ran(&agent.data_dir)))?;
     super::setup::startup::set_on_this_host(&file, false);
     say(format!(
         "{name} is writable, and its COMMITs do not wait. When the cluster is back, it keeps this source and \
@@ -115,7 +115,11 @@ async fn view(agent: &AgentConfig) -> Option<View> {
     crate::agent::last_view(&wal::Disk::system(), &agent.data_dir)
 }
 
-async fn release(server: &ServerConfig, mut session: Session) -> anyhow::Result<()> {
+async fn release(
+    server: &ServerConfig,
+    mut session: Session,
+    scheduler_ran: Option<bool>,
+) -> anyhow::Result<()> {
     // The mark first, so that no agent enables semi-sync again. But a backup lock that queues behind
     // waiting COMMITs blocks it, and so does super_read_only: then it is written afterwards.
     session.execute(format!("SET SESSION lock_wait_timeout={}", BRIEFLY.as_secs())).await?;
@@ -124,10 +128,14 @@ async fn release(server: &ServerConfig, mut session: Session) -> anyhow::Result<
         session = Session::connect(server, ANSWER).await?;
     }
     CommitGate::read(&mut session).await?.force_off(&mut session).await?;
-    if server::is_read_only(&mut session).await? {
+    let was_read_only = server::is_read_only(&mut session).await?;
+    if was_read_only {
         server::set_read_only(&mut session, false).await?;
     }
     server::signal_release(&mut session).await?;
+    if was_read_only {
+        restore_scheduler(&mut session, scheduler_ran).await;
+    }
     if marked.is_err() {
         server::write_release_mark(&mut session).await.with_context(|| {
             let text = "COMMITs no longer wait, but the release marker was not written: run this again, or a \
@@ -135,13 +143,17 @@ async fn release(server: &ServerConfig, mut session: Session) -> anyhow::Result<
             Coded::new(Code::RELEASE, text)
         })?;
     }
-    warn_of_stopped_events(&mut session).await;
     session.close().await;
     Ok(())
 }
 
-/// A protected source starts with its scheduler off. Only the cluster knows whether it ran before.
-async fn warn_of_stopped_events(session: &mut Session) {
+/// A restart or a switchover leaves a protected source read-only, with its event scheduler off.
+async fn restore_scheduler(session: &mut Session, ran: Option<bool>) {
+    match ran {
+        Some(false) => return,
+        Some(true) if scheduled_events::set_scheduler(session, true).await.is_ok() => return,
+        _ => {}
+    }
     let sql = "SELECT 1 FROM information_schema.EVENTS \
          WHERE STATUS = 'ENABLED' AND @@GLOBAL.event_scheduler = 'OFF' LIMIT 1";
     if matches!(session.value(sql).await, Ok(Some(_))) {

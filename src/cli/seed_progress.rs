@@ -85,9 +85,9 @@ pub(super) fn follow(coordinator: &CoordinatorAddress, name: &str) -> anyhow::Re
             note(&line);
             last_line = Instant::now();
         }
+        bar.set_message(line);
         bar.set_length(seeding.bytes_total.max(1));
         bar.set_position(seeding.bytes);
-        bar.set_message(line);
         last = seeding;
     }
 }

@@ -84,7 +84,12 @@ pub(super) fn opens(
                 return Ok(ExitCode::SUCCESS);
             }
             if status.source == from && from != to && !status.handing_over {
-                let text = format!("{from} stays the source: {}", refusal(api));
+                let text = format!("{from} stays the source: {}", refusal(api, status));
+                return Err(Coded::new(Code::SWITCHOVER, text).into());
+            }
+            if status.source != from && status.source != to {
+                let other = super::status::clean(&status.source);
+                let text = format!("a failover has promoted {other} instead of {to}");
                 return Err(Coded::new(Code::SWITCHOVER, text).into());
             }
         }
@@ -100,8 +105,12 @@ pub(super) fn opens(
     }
 }
 
-/// Why the source called the switchover off. The reason comes with its agent's next report.
-fn refusal(api: &Api) -> String {
+/// Why the switchover was canceled: the source has failed, or its agent's next report has the reason.
+fn refusal(api: &Api, status: &Status) -> String {
+    let codes = [Code::NO_SUCCESSOR, Code::SOURCE_MAY_COMMIT];
+    if let Some(failed) = status.alarms.iter().find(|alarm| codes.contains(&alarm.code)) {
+        return super::status::clean(&failed.text);
+    }
     let reason = (0..10).find_map(|_| {
         std::thread::sleep(EVERY * 5);
         super::status::fetch(api).ok()?.1.switchover_refused

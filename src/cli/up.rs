@@ -16,10 +16,12 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{Instant, sleep_until, timeout};
 use tracing::{error, info, warn};
 
+use super::api::CoordinatorAddress;
 use super::discovery::of_member;
-use super::output::say;
-use super::{default_config, role};
-use crate::config::{Config, StoreConfig};
+use super::output::{note, say};
+use super::{default_config, role, seed_progress};
+use crate::agent::SeedOptions;
+use crate::config::{Config, CoordinatorConfig, StoreConfig};
 use crate::explain::{Code, Coded};
 
 /// As `RestartSec` in the systemd units.
@@ -58,11 +60,10 @@ pub(super) fn run(args: role::Args) -> anyhow::Result<ExitCode> {
     check_not_running(&roles, &file)?;
     role::start_log(args.log_json)?;
     if let Some(coordinator) = &config.coordinator {
-        let scheme = if coordinator.access.tls.is_some() { "https" } else { "http" };
-        say(format!(
-            "Dashboard: {scheme}://{}/",
-            of_member(&coordinator.http, &coordinator.listen)
-        ))?;
+        say(format!("Dashboard: {}", dashboard(coordinator)))?;
+    }
+    if !args.log_json {
+        show_seeding(&config);
     }
     let launcher = Launcher {
         program: std::env::current_exe().context("cannot find the plimsoll binary")?,
@@ -74,6 +75,25 @@ pub(super) fn run(args: role::Args) -> anyhow::Result<ExitCode> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     runtime.context("cannot start the runtime")?.block_on(supervise(roles, &launcher))?;
     Ok(ExitCode::SUCCESS)
+}
+
+/// The dashboard's URL.
+pub(super) fn dashboard(coordinator: &CoordinatorConfig) -> String {
+    let scheme = if coordinator.access.tls.is_some() { "https" } else { "http" };
+    format!("{scheme}://{}/", of_member(&coordinator.http, &coordinator.listen))
+}
+
+/// Follows the seeding that `join` has requested, in the background.
+fn show_seeding(config: &Config) {
+    let seeds = config.agent.as_ref().filter(|agent| SeedOptions::are_pending(&agent.data_dir));
+    let Some(name) = seeds.map(|agent| agent.name.to_string()) else { return };
+    let coordinator = CoordinatorAddress::of(&config.path);
+    std::thread::spawn(move || {
+        // The agent logs a failure itself.
+        if seed_progress::follow(&coordinator, &name).is_ok() {
+            note(format!("{name} is seeded and replicating"));
+        }
+    });
 }
 
 /// In the order of stopping. The router's COMMITs need the agent, whose last report needs the coordinator.

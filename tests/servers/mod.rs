@@ -26,6 +26,7 @@ mod former;
 mod full;
 mod gtid_mode;
 mod hostile;
+mod interrupted_switchover;
 mod joined;
 mod kill_loop;
 mod kills;

@@ -116,6 +116,7 @@ async fn ask_agents(client: &mut Client, play: &Playground, token: &str) -> Resu
         (at_source, "post /v1/adopt", &json!({ "at": "binlog.000001:4" }), 409),
         (at_source, "post /v1/seed", &json!({ "overwrite": true }), 409),
         (at_replica, "post /v1/seed", &json!({ "parallel": 0 }), 400),
+        (at_replica, "get /v1/seed/databases", &none, 200),
         (at_replica, "post /v1/seed/cancel", &none, 409),
         (at_replica, "get /v1/applier", &none, 200),
         (at_replica, "post /v1/applier/retry", &none, 200),

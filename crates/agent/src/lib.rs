@@ -67,6 +67,8 @@ pub use http::rewind::Rewind;
 pub use http::rewind::RewindAnswer;
 #[doc(hidden)]
 pub use inquiry::{Inquiry, Readiness};
+#[doc(hidden)]
+pub use mysql::event_scheduler::scheduler_ran;
 pub use native::request::{Ask as NativeAsk, Done as NativeDone, Place as NativePlace};
 #[doc(hidden)]
 pub use rejoin::{evidence, held_tail, replay};
@@ -191,6 +193,9 @@ fn start_upkeep(parts: &Parts, tasks: &TaskTracker, stop: &CancellationToken) {
     storage::archive_upload::start(&parts.storage(), tasks, stop);
     tasks.spawn(rejoin::commit_watch::run(parts.rejoin(), stop.clone()));
     tasks.spawn(storage::commit_point::publish(parts.log.clone(), stop.clone()));
+    let data_dir = parts.config.data_dir.clone();
+    let scheduler = mysql::event_scheduler::save_changes(parts.shared.clone(), data_dir);
+    tokio::spawn(stop.clone().run_until_cancelled_owned(scheduler));
     tasks.spawn(storage::repair::run(parts.storage(), stop.clone()));
     tasks.spawn(coordinator::report::tell_coordinator(parts.coordinator(), stop.clone()));
     tasks.spawn(health::filters::watch(parts.health(), stop.clone()));

@@ -76,7 +76,22 @@ impl<S: DocumentStore> Core<S> {
                 }
             }
         }
-        Ok(())
+        self.cancel_blocked_switchover().await
+    }
+
+    /// A failed source does not finish its switchover. Left pending, that would run whenever the source returns.
+    async fn cancel_blocked_switchover(&mut self) -> Result<(), Error> {
+        let shipper = {
+            let view = &self.picture.borrow().view;
+            view.shipper.filter(|_| view.handover.is_some())
+        };
+        let Some(shipper) = shipper else { return Ok(()) };
+        let Some(why) = self.board.lock().trouble().map(|trouble| trouble.text.clone()) else {
+            return Ok(());
+        };
+        info!(why, "the switchover is canceled");
+        let event = Event::HandedOver { asker: Asker(0), shipper, why_not: Some(why) };
+        self.handle(event, Answering::Nobody).await
     }
 
     /// An operator's wish: to whom he says, or to the best. A dead source is not asked to close.

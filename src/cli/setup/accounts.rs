@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use std::path::Path;
 
 use anyhow::Context;
+use plimsoll_mysql_backend::seed::is_installation_account;
 use rand::distr::{Alphanumeric, SampleString};
 
 use super::address::{Address, server_listens};
@@ -58,14 +59,30 @@ pub(super) async fn check_no_account(session: &mut Session, user: &str) -> anyho
     .into())
 }
 
+/// The accounts and roles that neither the server's installation nor Plimsoll has made.
+pub(super) async fn others(session: &mut Session, agent: &str) -> anyhow::Result<Vec<String>> {
+    let mut names = Vec::new();
+    for row in session.rows("SELECT User, Host, @@hostname FROM mysql.user ORDER BY 1, 2").await? {
+        let (user, host) = (text(&row, 0), text(&row, 1));
+        if ![agent, "", "PUBLIC"].contains(&user.as_str())
+            && !is_installation_account(&user, &host, &text(&row, 2))
+        {
+            names.push(format!("{}@{}", literal(&user), literal(&host)));
+        }
+    }
+    Ok(names)
+}
+
 /// How the agent logs in: as the administrator did over TCP, or else at 127.0.0.1 if it can.
 pub(super) fn agent_connection(
     admin: &ServerConfig,
     (family, variables): (Family, &Variables),
     address: &Address,
+    server_tls: bool,
 ) -> ServerConfig {
     let port = |name| variables.get(name)?.parse().ok().filter(|port: &u16| *port != 0);
     let loopback = server_listens(variables, IpAddr::from([127, 0, 0, 1]))
+        && !server_tls
         && !variables.is_on("require_secure_transport");
     let mut config =
         ServerConfig { password: Secret::new(""), tls: TlsMode::Disabled, ..admin.clone() };

@@ -15,6 +15,7 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::client::TlsStream;
 
+use super::inherited::ClusterSettings;
 use super::invitation::Invitation;
 use super::plan::SourceSettings;
 use super::{invitation_refused, tls};
@@ -22,8 +23,10 @@ use crate::cli::status::clean;
 use crate::cluster::{DomainName, MemberName};
 use crate::explain::Coded;
 
-/// Three secrets of 4 KiB at most, and a few names.
-const MESSAGE_BYTES_MAX: u64 = 32 << 10;
+/// A few names, from a peer that is not authenticated yet.
+pub(super) const REQUEST_BYTES_MAX: u64 = 32 << 10;
+/// The secrets, and four CA files, each perhaps a system's whole bundle.
+const REPLY_BYTES_MAX: u64 = 4 << 20;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The coordinator may wait for the source's server and for its store.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(60);
@@ -51,8 +54,8 @@ pub(super) struct Offer {
     pub coordinators: Vec<String>,
     /// The agents' account and the source's settings; not for a witness.
     pub server: Option<(String, SourceSettings)>,
-    /// The other members have `agent.archive`, which is not passed on.
-    pub archives: bool,
+    /// TLS and the archive.
+    pub settings: ClusterSettings,
     /// Only with `commit`.
     pub secrets: Option<Secrets>,
 }
@@ -63,6 +66,10 @@ pub(super) struct Secrets {
     pub cluster: String,
     pub http: String,
     pub password: Option<String>,
+    /// Empty if the cluster has none.
+    pub read_token: String,
+    /// Empty if the cluster has none in a file.
+    pub archive_credentials: String,
 }
 
 pub(super) async fn send(
@@ -76,9 +83,10 @@ pub(super) async fn send(
 /// An error does not quote the message, which holds secrets.
 pub(super) async fn receive<T: DeserializeOwned>(
     stream: &mut (impl AsyncRead + Unpin),
+    bytes_max: u64,
 ) -> io::Result<T> {
     let mut line = Vec::new();
-    BufReader::new(stream.take(MESSAGE_BYTES_MAX)).read_until(b'\n', &mut line).await?;
+    BufReader::new(stream.take(bytes_max)).read_until(b'\n', &mut line).await?;
     serde_json::from_slice(&line).map_err(|_| io::Error::other("incomplete or unknown message"))
 }
 
@@ -116,7 +124,7 @@ impl Channel {
     pub async fn ask(mut self, request: &Request) -> anyhow::Result<Offer> {
         let exchange = async {
             send(&mut self.stream, request).await?;
-            receive::<Reply>(&mut self.stream).await
+            receive::<Reply>(&mut self.stream, REPLY_BYTES_MAX).await
         };
         let reply = timeout(REPLY_TIMEOUT, exchange).await.unwrap_or_else(|late| Err(late.into()));
         let lost = invitation_refused("no reply from the coordinator; run the command again");

@@ -5,7 +5,7 @@ use std::path::Path;
 use super::address::Address;
 use super::files::{PASSWORD, SECRET, TOKEN};
 use crate::cluster::MemberName;
-use crate::config::ServerConfig;
+use crate::config::{ServerConfig, TlsMode};
 
 /// A member's host.
 pub(super) struct Host<'a> {
@@ -15,21 +15,30 @@ pub(super) struct Host<'a> {
     pub agent_port: u16,
 }
 
+/// Further lines for three tables.
+#[derive(Default)]
+pub(super) struct Keys {
+    pub cluster: String,
+    pub http: String,
+    pub agent: String,
+}
+
 impl Host<'_> {
     pub fn listen(&self) -> String {
         self.address.with_port(self.agent_port)
     }
 
     /// `[cluster]`, `[http]` and `[agent]`.
-    pub fn agent(&self, data_dir: &Path, coordinators: &[String]) -> String {
+    pub fn agent(&self, data_dir: &Path, coordinators: &[String], more: &Keys) -> String {
+        let Keys { cluster: more_cluster, http: more_http, agent: more_agent } = more;
         let coordinators: Vec<String> = coordinators.iter().map(|one| string(one)).collect();
         format!(
             "# Written by plimsoll init or join. `plimsoll config example` shows more keys.\n\n\
-             [cluster]\nname = {cluster}\nsecret_file = \"{SECRET}\"\n\n\
-             [http]\ntoken_file = \"{TOKEN}\"\n\n\
+             [cluster]\nname = {cluster}\nsecret_file = \"{SECRET}\"\n{more_cluster}\n\
+             [http]\ntoken_file = \"{TOKEN}\"\n{more_http}\n\
              [agent]\nname = {name}\ndata_dir = {data_dir}\nlisten = {listen}\nhttp = {http}\n\
              coordinators = [{coordinators}]\n\
-             keep_age = \"7d\"\nkeep_bytes = \"100GiB\"\nkeep_free = \"1GiB\"\n",
+             keep_age = \"7d\"\nkeep_bytes = \"100GiB\"\nkeep_free = \"1GiB\"\n{more_agent}",
             cluster = string(self.cluster),
             name = string(self.name.as_str()),
             data_dir = path(data_dir),
@@ -59,8 +68,13 @@ impl Host<'_> {
 pub(super) fn server(connection: &ServerConfig, user: &str, option_file: &Path) -> String {
     let socket = connection.socket().map(|socket| format!("socket = {}\n", path(socket)));
     let fallback = connection.fallback_port.map(|port| format!("fallback_port = {port}\n"));
+    let tls = match &connection.tls {
+        TlsMode::Disabled => String::new(),
+        TlsMode::VerifyCa { ca } => format!("tls = \"verify-ca\"\ntls_ca = {}\n", path(ca)),
+        TlsMode::VerifyFull { ca } => format!("tls = \"verify-full\"\ntls_ca = {}\n", path(ca)),
+    };
     format!(
-        "\n[agent.server]\nhost = {host}\nport = {port}\n{socket}{fallback}user = {user}\n\
+        "\n[agent.server]\nhost = {host}\nport = {port}\n{socket}{fallback}{tls}user = {user}\n\
          password_file = \"{PASSWORD}\"\noption_file = {option_file}\n",
         host = string(&connection.host),
         port = connection.port,
@@ -71,7 +85,7 @@ pub(super) fn server(connection: &ServerConfig, user: &str, option_file: &Path) 
     )
 }
 
-fn string(text: &str) -> String {
+pub(super) fn string(text: &str) -> String {
     toml::Value::from(text).to_string()
 }
 

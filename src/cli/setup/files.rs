@@ -8,7 +8,8 @@ use std::process::Command;
 
 use anyhow::Context;
 
-use super::{HostArgs, host_refused};
+use super::{HostArgs, host_refused, inherited};
+use crate::agent::SeedOptions;
 use crate::cli::default_config;
 use crate::config::{Config, Secret};
 
@@ -84,7 +85,8 @@ impl Layout {
         if !joining {
             foreign.push(key);
         } else if !key.exists() {
-            foreign.extend([SECRET, TOKEN, PASSWORD].map(|name| self.beside_config(name)));
+            let names = [SECRET, TOKEN, PASSWORD].into_iter().chain(inherited::FILES);
+            foreign.extend(names.map(|name| self.beside_config(name)));
         }
         let Some(found) = foreign.iter().find(|path| path.exists()) else { return Ok(()) };
         Err(host_refused(format!(
@@ -151,11 +153,12 @@ impl Layout {
         Ok(secret)
     }
 
-    /// Has the agent seed the server when it first runs.
-    pub fn request_seed(&self, overwrite: bool) -> anyhow::Result<()> {
+    /// Has the agent seed the server when it first runs. It may delete only the `confirmed` databases.
+    pub fn request_seed(&self, confirmed: Vec<String>) -> anyhow::Result<()> {
         let directory = self.agent_dir();
         let request = || {
-            crate::agent::request_seed(&directory, overwrite)?;
+            SeedOptions { databases: Some(confirmed), ..SeedOptions::default() }
+                .request(&directory)?;
             let Some(Owner { user, group }) = self.service else { return Ok(()) };
             fs::read_dir(&directory)?
                 .try_for_each(|file| lchown(file?.path(), Some(user), Some(group)))

@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 use super::address::Address;
-use super::config_text::{self, Host};
+use super::config_text::{self, Host, Keys};
 use super::files::{Layout, PASSWORD, SECRET, TOKEN};
 use super::login::{Admin, is_same_server};
 use super::prepare::{Member, Preparation};
@@ -55,6 +55,13 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     }
     let start = layout.start_command();
     say(format!("Start Plimsoll with {start}. Then add hosts with `plimsoll invite`."))?;
+    if let Some(coordinator) = Config::load(&layout.config)?.coordinator {
+        let (url, token) = (crate::cli::up::dashboard(&coordinator), layout.beside_config(TOKEN));
+        say(format!(
+            "The dashboard is then at {url}. Sign in with the token in {}.",
+            token.display()
+        ))?;
+    }
     Ok(ExitCode::SUCCESS)
 }
 
@@ -93,7 +100,7 @@ async fn init(args: &Args, url: &ServerUrl, layout: &Layout) -> anyhow::Result<(
     address.check_ports(args.coordinator_port, 3, "--coordinator-port")?;
     say(format!("Member:  {name}, the source of the new cluster {cluster}"))?;
     say(format!("Address: {} (other hosts connect here; --address changes it)", address.host))?;
-    let member = Member { cluster, name, address, source: None };
+    let member = Member { cluster, name, address, source: None, server_tls: false };
     let server = Preparation::inspect(&mut admin, &args.host, &member).await?;
     server.show(accounts::USER)?;
     confirm(args.host.yes, "\nMake these changes?", "--yes")?;
@@ -107,7 +114,11 @@ async fn init(args: &Args, url: &ServerUrl, layout: &Layout) -> anyhow::Result<(
     admin.session.close().await;
     let host = Host { cluster, name, address, agent_port: args.host.agent_port };
     let text = [
-        host.agent(&layout.agent_dir(), &[address.with_port(args.coordinator_port)]),
+        host.agent(
+            &layout.agent_dir(),
+            &[address.with_port(args.coordinator_port)],
+            &Keys::default(),
+        ),
         config_text::server(&server.connection, accounts::USER, &server.option_file.path),
         host.coordinator(&layout.coordinator_dir(), args.coordinator_port),
     ];

@@ -63,7 +63,8 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
         ))
         .into());
     };
-    check_joinable(&Config::load(file.path())?, replicas == 0)?;
+    let config = Config::load(file.path())?;
+    check_joinable(&config, replicas == 0)?;
     let store = InvitationStore::new(&data_dir);
     let _lock = store.lock()?;
     if store.count() + count > OPEN_MAX {
@@ -76,6 +77,9 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
         (store.pin()?, Time::now().micros() + i64::try_from(args.valid_for.as_micros())?);
     let valid = config::duration_text(args.valid_for);
     note(format!("Run each command as root on one new host. Each works once, within {valid}."));
+    if config.cluster.tls.is_some() || config.http.is_some_and(|http| http.tls.is_some()) {
+        note("The cluster uses TLS: add --cert and --key with that host's certificate.");
+    }
     for witness in (0..count).map(|index| index >= replicas) {
         let invitation = Invitation { address: address.clone(), pin, secret: rand::random() };
         store.save(&invitation.secret, &Record { expires, witness, used_by: None })?;

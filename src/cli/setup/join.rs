@@ -6,22 +6,22 @@ use std::process::ExitCode;
 use anyhow::Context;
 
 use super::address::Address;
+use super::certificates::CertificateArgs;
 use super::channel::{self, Channel, Offer, Request};
-use super::config_text::{self, Host};
-use super::files::{JOIN_KEY, Layout, PASSWORD, SECRET, TOKEN, cannot};
+use super::config_text::Host;
+use super::files::{JOIN_KEY, Layout, SECRET, TOKEN, cannot};
+use super::inherited::Inherited;
 use super::invitation::Invitation;
-use super::login::{Admin, is_same_server};
-use super::prepare::{Member, Preparation};
+use super::login::is_same_server;
+use super::prepare::Member;
+use super::replica::{self, Replica};
 use super::url::ServerUrl;
-use super::{
-    HostArgs, accounts, confirm, host_refused, invitation_refused, random_secret, server_refused,
-    sha256, startup,
-};
+use super::{HostArgs, host_refused, invitation_refused, random_secret, sha256};
 use crate::cli::failure::Usage;
-use crate::cli::output::{note, say};
+use crate::cli::output::say;
 use crate::cli::status::clean;
 use crate::cluster::DomainName;
-use crate::config::{Config, Secret};
+use crate::config::{Config, Secret, TlsMode};
 
 /// Add this host to a cluster, as a replica or a witness.
 ///
@@ -43,7 +43,7 @@ pub struct Args {
     /// File with the invitation, which keeps it out of the process list.
     #[arg(long, value_name = "FILE", conflicts_with = "invitation")]
     invitation_file: Option<PathBuf>,
-    /// Let seeding delete the data on this server without asking. --yes does not imply this.
+    /// Let seeding delete the databases that this server has now, without asking. --yes does not imply this.
     #[arg(long)]
     overwrite: bool,
     /// Failure domain, such as a rack or zone.
@@ -51,6 +51,8 @@ pub struct Args {
     domain: Option<String>,
     #[command(flatten)]
     host: HostArgs,
+    #[command(flatten)]
+    certificates: CertificateArgs,
 }
 
 pub fn run(args: Args) -> anyhow::Result<ExitCode> {
@@ -67,8 +69,8 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     }
     let seeds = if join.url.is_some() { "seeds the server, and " } else { "" };
     say(format!(
-        "Start Plimsoll with {}. It {seeds}becomes a voter when it has caught up; `plimsoll status` \
-         shows the progress.",
+        "Start Plimsoll with {}. It {seeds}becomes a voter when it has caught up; `plimsoll status \
+         --watch` shows the progress.",
         join.layout.start_command()
     ))?;
     Ok(ExitCode::SUCCESS)
@@ -96,15 +98,6 @@ struct Join {
     url: Option<ServerUrl>,
     invitation: Invitation,
     layout: Layout,
-}
-
-/// A server whose changes were confirmed.
-struct Replica {
-    admin: Admin,
-    preparation: Preparation,
-    user: String,
-    /// The databases that the user agreed to delete.
-    confirmed: Vec<String>,
 }
 
 impl Join {
@@ -141,7 +134,10 @@ impl Join {
         let name = &args.host.member_name()?;
         let named = args.host.address.as_deref().map(Address::named).transpose()?;
         let domain = args.domain.clone().map(DomainName::new).transpose()?;
-        let admin = self.log_in().await?;
+        let admin = match &self.url {
+            Some(url) => Some(replica::log_in(url, &args.host).await?),
+            None => None,
+        };
         layout.check_unused(true)?;
         let channel = Channel::open(invitation).await?;
         if named.as_ref().is_some_and(|named| named.ip.is_loopback())
@@ -165,6 +161,7 @@ impl Join {
         let offer = channel.ask(&request).await?;
         address.check_ports(args.host.agent_port, 2, "--agent-port")?;
         check_coordinators(&offer).await?;
+        let inherited = Inherited::new(&offer.settings, &args.certificates, &address.host, layout)?;
         let cluster = offer.cluster.as_str();
         let role = if args.witness { "witness" } else { "replica" };
         say(format!("Member:  {name}, a {role} in the cluster {}", clean(cluster)))?;
@@ -173,47 +170,21 @@ impl Join {
         if let Some(admin) = admin {
             let (user, source) =
                 offer.server.as_ref().context("the reply lacks the source's settings")?;
-            let member = Member { cluster, name, address, source: Some(source) };
-            replica = Some(self.confirm_server(admin, user, &member).await?);
+            let server_tls = inherited.server_tls != TlsMode::Disabled;
+            let member = Member { cluster, name, address, source: Some(source), server_tls };
+            let flags = (&args.host, args.overwrite);
+            replica = Some(Replica::confirm(admin, (user, &member), flags, layout).await?);
         }
 
         let _lock = layout.create(false)?;
-        if let Some(Replica { admin, preparation, .. }) = &mut replica {
-            preparation.apply(admin, &layout.config).await?;
+        if let Some(replica) = &mut replica {
+            replica.apply_settings(layout).await?;
         }
         layout.write_secret(JOIN_KEY, &format!("{} {}", self.invitation_hash(), request.key))?;
         request.commit = true;
         let offer = Channel::open(invitation).await?.ask(&request).await?;
         let host = Host { cluster, name, address, agent_port: args.host.agent_port };
-        self.finish(&host, offer, replica).await
-    }
-
-    async fn log_in(&self) -> anyhow::Result<Option<Admin>> {
-        let Some(url) = &self.url else { return Ok(None) };
-        let mut admin = Admin::log_in(url, self.args.host.password_file.as_deref()).await?;
-        accounts::check_no_member(&mut admin.session).await?;
-        Ok(Some(admin))
-    }
-
-    async fn confirm_server(
-        &self,
-        mut admin: Admin,
-        user: &str,
-        member: &Member<'_>,
-    ) -> anyhow::Result<Replica> {
-        if self.layout.secret(PASSWORD)?.is_none() {
-            accounts::check_no_account(&mut admin.session, user).await?;
-        }
-        let preparation = Preparation::inspect(&mut admin, &self.args.host, member).await?;
-        preparation.show(user)?;
-        say("\nThe server becomes read-only, and gets the source's data and accounts.")?;
-        let data = plimsoll_mysql_backend::seed::user_data(&mut admin.session).await?;
-        if !data.is_empty() {
-            say(format!("Seeding DELETES these databases on it: {}", clean(&data.join(", "))))?;
-            confirm(self.args.overwrite, "\nDelete these databases?", "--overwrite")?;
-        }
-        confirm(self.args.host.yes, "\nMake these changes?", "--yes")?;
-        Ok(Replica { admin, preparation, user: user.to_owned(), confirmed: data })
+        self.finish(&host, offer, inherited, replica).await
     }
 
     /// With the invitation used: writes what the agent needs.
@@ -221,39 +192,18 @@ impl Join {
         &self,
         host: &Host<'_>,
         offer: Offer,
+        inherited: Inherited,
         replica: Option<Replica>,
     ) -> anyhow::Result<()> {
-        let layout = &self.layout;
+        let (layout, server_tls) = (&self.layout, inherited.server_tls.clone());
         let secrets = offer.secrets.context("the reply lacks the secrets")?;
         layout.write_secret(SECRET, &secrets.cluster)?;
         layout.write_secret(TOKEN, &secrets.http)?;
-        let mut text = host.agent(&layout.agent_dir(), &offer.coordinators);
-        if let Some(Replica { mut admin, preparation, user, confirmed }) = replica {
+        let keys = inherited.write(layout, &secrets.read_token, &secrets.archive_credentials)?;
+        let mut text = host.agent(&layout.agent_dir(), &offer.coordinators, &keys);
+        if let Some(replica) = replica {
             let password = secrets.password.context("the reply lacks the agents' password")?;
-            layout.write_secret(PASSWORD, &password)?;
-            accounts::create(&mut admin, &preparation.connection, (&user, &password)).await?;
-            crate::server::set_read_only(&mut admin.session, true).await?;
-            let data = plimsoll_mysql_backend::seed::user_data(&mut admin.session).await?;
-            admin.session.close().await;
-            if let Some(new) = data.iter().find(|name| !confirmed.contains(name))
-                && !self.args.overwrite
-            {
-                return Err(server_refused(format!(
-                    "the database {} appeared after the confirmation, and seeding would delete it. The \
-                     server is now read-only; run this command again to confirm",
-                    clean(new)
-                ))
-                .into());
-            }
-            startup::set_read_only(&preparation.option_file.path, true)?;
-            layout.request_seed(self.args.overwrite || !data.is_empty())?;
-            text +=
-                &config_text::server(&preparation.connection, &user, &preparation.option_file.path);
-        }
-        if offer.archives {
-            note(
-                "warning: the cluster has an archive; copy agent.archive and its credentials to this host",
-            );
+            text += &replica.finish(&password, (&host.address.host, server_tls), layout).await?;
         }
         layout.write_config(&text)
     }

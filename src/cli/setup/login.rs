@@ -10,11 +10,16 @@ use super::address::local_ip;
 use super::files::cannot;
 use super::server_refused;
 use super::url::{Endpoint, ServerUrl};
+use crate::cli::output::note;
+use crate::cli::status::clean;
 use crate::config::{Secret, ServerConfig, TlsMode};
 use crate::server::{self, Session, text};
 
 /// For a login or a statement. Listing the tables of a large server takes time.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(60);
+
+/// How often the password is asked for.
+const PROMPTS: u32 = 3;
 
 /// Where Debian's and Red Hat's packages put the socket.
 const SOCKETS: [&str; 2] = ["/run/mysqld/mysqld.sock", "/var/lib/mysql/mysql.sock"];
@@ -43,17 +48,26 @@ impl Admin {
         let prompts = given.is_none() && std::io::stdin().is_terminal();
         set_password(&mut config, given.unwrap_or(Secret::new("")));
         let mut login = Session::connect(&config, TIMEOUT).await;
-        if prompts && matches!(login, Err(server::Error::Login { .. })) {
+        for attempt in 0..if prompts { PROMPTS } else { 0 } {
+            let Err(server::Error::Login { message, .. }) = &login else { break };
+            if attempt > 0 {
+                note(clean(message));
+            }
             let typed = rpassword::prompt_password(format!("Password of {}: ", config.user));
             set_password(&mut config, Secret::new(typed.context("cannot read the password")?));
             login = Session::connect(&config, TIMEOUT).await;
         }
+        let hint = match prompts {
+            true => "Check the user name and the password",
+            false => {
+                "Give the right password on a terminal, with --password-file or in PLIMSOLL_PASSWORD"
+            }
+        };
         match login {
             Ok(session) => Ok(Admin { session, config }),
             Err(server::Error::Login { message, .. }) => Err(server_refused(format!(
-                "the server refused the login: {message}. Give the password on a terminal, with \
-                 --password-file or in PLIMSOLL_PASSWORD. An account with socket authentication \
-                 needs sudo, and a URL without a port"
+                "the server refused the login: {message}. {hint}. An account with socket \
+                 authentication needs sudo, and a URL without a port"
             ))
             .into()),
             Err(error) => Err(error.into()),

@@ -9,10 +9,12 @@
 
 mod accounts;
 mod address;
+mod certificates;
 mod channel;
 mod config_text;
 mod files;
 mod gtid_trial;
+mod inherited;
 pub(super) mod init;
 pub(crate) mod invitation;
 mod invitation_store;
@@ -23,6 +25,7 @@ mod option_file;
 mod other_servers;
 mod plan;
 mod prepare;
+mod replica;
 pub(super) mod service;
 pub(super) mod startup;
 mod tls;

@@ -69,6 +69,8 @@ pub(super) struct Needs<'a> {
     pub server_id: u32,
     /// For a replica.
     pub source: Option<&'a SourceSettings>,
+    /// The cluster's agents use TLS to connect to servers.
+    pub server_tls: bool,
     /// The server accepts connections at the member's address.
     pub reachable: bool,
     /// A free port for `extra_port` or `admin_port`.
@@ -223,7 +225,7 @@ impl Plan {
                 self.options.push("skip_networking=OFF".to_owned());
             }
         }
-        if variables.is_on("require_secure_transport") {
+        if variables.is_on("require_secure_transport") && !needs.server_tls {
             let text = "require_secure_transport is ON: set tls and tls_ca in [agent.server] on every \
                  member, or the other members cannot log in to check this server before a failover";
             self.warnings.push(text.to_owned());
@@ -263,7 +265,13 @@ mod tests {
     }
 
     fn plan(facts: &Facts) -> Plan {
-        let needs = Needs { server_id: 7, source: None, reachable: true, spare_port: Some(7003) };
+        let needs = Needs {
+            server_id: 7,
+            source: None,
+            server_tls: false,
+            reachable: true,
+            spare_port: Some(7003),
+        };
         Plan::new(facts, &doctor::quick(facts), &needs)
     }
 

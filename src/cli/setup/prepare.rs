@@ -31,6 +31,8 @@ pub(super) struct Member<'a> {
     pub address: &'a Address,
     /// `None` for the source itself.
     pub source: Option<&'a SourceSettings>,
+    /// The cluster's agents use TLS to connect to servers.
+    pub server_tls: bool,
 }
 
 /// A server that can become a member, and what that takes.
@@ -68,6 +70,7 @@ impl Preparation {
             // Derived from the names, so that a repeated run chooses the same.
             server_id: crc32fast::hash(seed.as_bytes()) / 2 + 2,
             source: member.source,
+            server_tls: member.server_tls,
             reachable: server_listens(&facts.variables, member.address.ip),
             spare_port: TcpListener::bind(("0.0.0.0", spare_port)).is_ok().then_some(spare_port),
         };
@@ -84,22 +87,28 @@ impl Preparation {
                 &admin.config,
                 (facts.family, &facts.variables),
                 member.address,
+                member.server_tls,
             ),
         })
     }
 
-    /// Prints the changes. `user` is the agent's account.
+    /// Prints the changes. `user` is the agent's account. Fails with PLM142 if only the restart is missing.
     pub fn show(&self, user: &str) -> anyhow::Result<()> {
         let Preparation { plan, option_file, .. } = self;
+        let options = [plan.options.as_slice(), plan.gtid_options.as_slice()].concat();
+        let missing = option_file.missing(&options)?;
+        let is_written = missing.is_empty() && option_file.include_in.is_none();
+        if is_written && plan.statements.is_empty() && plan.gtid_statements.is_empty() {
+            self.check_restart(". If you have restarted it, it does not read that file, or a later option overrides it")?;
+        }
         list("Warnings", &plan.warnings)?;
         list("Findings", &plan.reasons)?;
         list(
             "Statements to run",
             &[plan.statements.as_slice(), plan.gtid_statements.as_slice()].concat(),
         )?;
-        let options = [plan.options.as_slice(), plan.gtid_options.as_slice()].concat();
         let path = option_file.path.display();
-        list(&format!("Lines to write to {path}"), &option_file.missing(&options)?)?;
+        list(&format!("Lines to write to {path}"), &missing)?;
         if let Some(main) = &option_file.include_in {
             list(&format!("Line to append to {}", main.display()), &[format!("!include {path}")])?;
         }
@@ -130,16 +139,20 @@ impl Preparation {
             }
         }
         Box::pin(self.enable_gtids(&mut admin.session)).await?;
+        Ok(self.check_restart("")?)
+    }
+
+    fn check_restart(&self, hint: &str) -> Result<(), Coded> {
         if self.plan.restart.is_empty() {
             return Ok(());
         }
         let text = format!(
             "restart the server, then run this command again: {} can change only at startup. The \
-             new settings are in {}",
+             new settings are in {}{hint}",
             self.plan.restart.join(" and "),
             self.option_file.path.display()
         );
-        Err(Coded::new(Code::SETUP_RESTART, text).into())
+        Err(Coded::new(Code::SETUP_RESTART, text))
     }
 
     /// In the file of `plimsoll doctor --fix`, so that doctor lists the connections from before the change.

@@ -18,6 +18,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, info};
 
 use super::channel::{self, Offer, Reply, Request, Secrets};
+use super::inherited::ClusterSettings;
 use super::invitation_store::{InvitationStore, Joiner, Record};
 use super::plan::SourceSettings;
 use super::{invitation_refused, sha256, tls};
@@ -25,7 +26,7 @@ use crate::cli::api::Api;
 use crate::cli::discovery::{Discovery, of_member};
 use crate::cli::failure::coded;
 use crate::cluster::causes;
-use crate::config::{self, Config, ConfigFile, Secret, ServerConfig, TlsMode, check_address};
+use crate::config::{self, Config, ConfigFile, Secret, ServerConfig, check_address};
 use crate::coordinator::Status;
 use crate::explain::{Code, Coded};
 use crate::http::Credentials;
@@ -88,7 +89,9 @@ impl JoinService {
         let acceptor = tls::acceptor(&certificate.await?.context("no invitation is open")??)?;
         let arrival = async {
             let mut stream = acceptor.accept(stream).await?;
-            channel::receive::<Request>(&mut stream).await.map(|request| (stream, request))
+            channel::receive::<Request>(&mut stream, channel::REQUEST_BYTES_MAX)
+                .await
+                .map(|request| (stream, request))
         };
         let (mut stream, request) = timeout(TIMEOUT, arrival).await??;
         let (member, commit) = (request.name.clone(), request.commit);
@@ -123,7 +126,7 @@ impl JoinService {
             cluster: config.cluster.name.clone(),
             coordinators: coordinators(&config, &self.listen),
             server: None,
-            archives: config.agent.as_ref().is_some_and(|agent| agent.archive.is_some()),
+            settings: ClusterSettings::of(&config, server)?,
             secrets: None,
         };
         if let Some(server) = server {
@@ -138,11 +141,7 @@ impl JoinService {
             let path = format!("/v1/members/{name}/add?listen={listen}&witness={witness}{domain}");
             api.post_json::<IgnoredAny>(&path)?;
             self.store.save(&request.secret, &Record { used_by: Some(joiner), ..record })?;
-            offer.secrets = Some(Secrets {
-                cluster: lines(&config.cluster.secrets),
-                http: config.http.as_ref().map(|http| lines(&http.tokens)).unwrap_or_default(),
-                password: server.map(|server| server.password.reveal().to_owned()),
-            });
+            offer.secrets = Some(secrets(&config, server));
         }
         Ok(offer)
     }
@@ -171,12 +170,7 @@ pub(super) fn check_joinable(
 ) -> Result<Option<&ServerConfig>, Coded> {
     let server = config.agent.as_ref().and_then(|agent| agent.server.as_ref());
     let server = server.map(|server| &server.connection).filter(|_| !witness);
-    let why = if config.cluster.tls.is_some()
-        || config.http.as_ref().is_some_and(|http| http.tls.is_some())
-        || server.is_some_and(|server| server.tls != TlsMode::Disabled)
-    {
-        "this cluster uses TLS certificates, which `plimsoll join` cannot issue"
-    } else if config.http.as_ref().is_none_or(|http| http.tokens.is_empty()) {
+    let why = if config.http.as_ref().is_none_or(|http| http.tokens.is_empty()) {
         "this cluster has no HTTP token"
     } else if !witness && server.is_none() {
         "the coordinator's configuration has no [agent.server], so it lacks the agents' password"
@@ -244,6 +238,21 @@ async fn source_settings(
     };
     ask.await
         .with_context(|| format!("the coordinator cannot read the settings of {}", status.source))
+}
+
+fn secrets(config: &Config, server: Option<&ServerConfig>) -> Secrets {
+    let http = config.http.clone().unwrap_or_default();
+    let archive = config.agent.iter().flat_map(|agent| &agent.archive);
+    let credentials = archive.flat_map(|archive| &archive.options);
+    let credentials: Vec<String> =
+        credentials.map(|(name, value)| format!("{name}={}", value.reveal())).collect();
+    Secrets {
+        cluster: lines(&config.cluster.secrets),
+        http: lines(&http.tokens),
+        password: server.map(|server| server.password.reveal().to_owned()),
+        read_token: lines(http.read_tokens()),
+        archive_credentials: credentials.join("\n"),
+    }
 }
 
 fn lines(secrets: &[Secret]) -> String {

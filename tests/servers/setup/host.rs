@@ -1,7 +1,7 @@
 //! A host as a new user has it: its own network and name, and perhaps a server with a package's settings.
 
 use std::fs::{self, File};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
@@ -18,6 +18,33 @@ pub const PATIENCE: Duration = Duration::from_secs(120);
 
 /// MySQL's root has a password. MariaDB's logs in through the socket without one.
 const ROOT_PASSWORD: &str = "it's \\ a pässword";
+
+/// The network and the directory of some hosts. The first has the address 10.77.0.1, and so on.
+pub struct Site {
+    network: Network,
+    root: tempfile::TempDir,
+}
+
+impl Site {
+    pub async fn new(names: &[&str]) -> Result<Site> {
+        let names: Vec<String> = names.iter().map(|&name| name.to_owned()).collect();
+        let network = Network::start(&names).await?;
+        network.add_private_addresses().await?;
+        let place =
+            std::env::var_os("PLIMSOLL_TEST_DIR").map_or_else(std::env::temp_dir, PathBuf::from);
+        Ok(Site { network, root: tempfile::tempdir_in(place)? })
+    }
+}
+
+/// Prints the end of each host's log if a test has failed.
+pub fn with_logs(done: Result<()>, hosts: &[Host]) -> Result<()> {
+    for host in hosts.iter().filter(|_| done.is_err()) {
+        let log = host.log();
+        let lines: Vec<&str> = log.lines().collect();
+        eprintln!("--- {}\n{}", host.name, lines[lines.len().saturating_sub(40)..].join("\n"));
+    }
+    done
+}
 
 pub struct Host<'a> {
     pub name: &'static str,
@@ -50,14 +77,19 @@ impl Outcome {
 }
 
 impl<'a> Host<'a> {
-    pub fn new(name: &'static str, network: &'a Network, root: &Path) -> Result<Host<'a>> {
-        let home = root.join(name);
+    pub fn new(name: &'static str, site: &'a Site) -> Result<Host<'a>> {
+        let (network, home) = (&site.network, site.root.path().join(name));
         fs::create_dir_all(home.join("mysql/conf.d"))?;
         Ok(Host { name, network, home, installation: None, server: None, service: None })
     }
 
     /// Installs and starts a server. `includes`: its option file includes a directory, as Debian's does.
     pub async fn install(&mut self, family: Family, includes: bool) -> Result<()> {
+        self.install_with(family, includes, "").await
+    }
+
+    /// The same, with `more` lines in the option file.
+    pub async fn install_with(&mut self, family: Family, includes: bool, more: &str) -> Result<()> {
         let flavor =
             if family == Family::Mysql { ServerFamily::Mysql } else { ServerFamily::Mariadb };
         let version = std::env::var("PLIMSOLL_TEST_VERSION").ok();
@@ -75,6 +107,7 @@ impl<'a> Host<'a> {
         if family == Family::Mariadb {
             options += "\ninnodb_log_file_size=64M";
         }
+        options += &format!("\n{more}");
         if includes {
             options += &format!("\n!includedir {at}/conf.d/\n");
         }
@@ -176,6 +209,15 @@ impl<'a> Host<'a> {
     pub async fn stop_service(&mut self) -> Result<()> {
         ensure!(stop(self.service.take(), Signal::Terminate).await?, "up failed to stop");
         Ok(())
+    }
+
+    /// Waits until the service has logged this.
+    pub async fn logs(&self, words: &str) -> Result<()> {
+        wait::until(words, PATIENCE, async || {
+            ensure!(self.log().contains(words), "not logged");
+            Ok(())
+        })
+        .await
     }
 
     pub fn log(&self) -> String {

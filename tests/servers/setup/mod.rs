@@ -2,46 +2,38 @@
 
 mod host;
 mod page;
+mod settings;
+mod tls;
 mod writer;
 
 use std::collections::BTreeMap;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
-use std::path::PathBuf;
 
 use mysql_async::prelude::Queryable;
 use serde_json::Value;
 
-use self::host::{Host, PATIENCE, outcome};
+use self::host::{Host, PATIENCE, Site, outcome, with_logs};
 use self::page::Page;
 use self::writer::Writer;
-use crate::support::network::Network;
 use crate::support::{Context, Family, Result, Signal, ensure, on_both_families, sql, wait};
 
 on_both_families!(the_getting_started_page_leads_to_a_protected_cluster);
 
 async fn the_getting_started_page_leads_to_a_protected_cluster(family: Family) -> Result<()> {
     let names = ["db1", "db2", "db3"];
-    let network = Network::start(&names.map(str::to_owned)).await?;
-    network.add_private_addresses().await?;
-    let place =
-        std::env::var_os("PLIMSOLL_TEST_DIR").map_or_else(std::env::temp_dir, PathBuf::from);
-    let root = tempfile::tempdir_in(place)?;
-    let [db1, db2, db3] = names.map(|name| Host::new(name, &network, root.path()));
+    let site = Site::new(&names).await?;
+    let [db1, db2, db3] = names.map(|name| Host::new(name, &site));
     let mut hosts = [db1?, db2?, db3?];
     let done = Box::pin(follow_the_page(family, &mut hosts)).await;
-    for host in hosts.iter().filter(|_| done.is_err()) {
-        let log = host.log();
-        let lines: Vec<&str> = log.lines().collect();
-        eprintln!("--- {}\n{}", host.name, lines[lines.len().saturating_sub(40)..].join("\n"));
-    }
-    done
+    with_logs(done, &hosts)
 }
 
 async fn follow_the_page(family: Family, [db1, db2, db3]: &mut [Host<'_>; 3]) -> Result<()> {
     tokio::try_join!(db1.install(family, true), db2.install(family, false))?;
     db1.value(writer::EXISTING_DATA).await?;
     db2.value("CREATE DATABASE old; CREATE TABLE old.t (id INT PRIMARY KEY)").await?;
+    db2.value("CREATE USER only_here").await?;
     let (writer, mut page) = (Writer::start(db1), Page::read()?);
 
     let init = page.next(db1)?;
@@ -63,6 +55,10 @@ async fn follow_the_page(family: Family, [db1, db2, db3]: &mut [Host<'_>; 3]) ->
     })
     .await?;
 
+    db2.logs("db2 is seeded and replicating").await?;
+    // Fails if seeding has dropped it.
+    db2.value("SET sql_log_bin=0; DROP USER only_here").await?;
+
     let protect = page.next(db1)?;
     for _ in 0..2 {
         let warnings = db1.run(protect).await?.succeeded()?.err;
@@ -81,7 +77,8 @@ async fn follow_the_page(family: Family, [db1, db2, db3]: &mut [Host<'_>; 3]) ->
 
     a_host_that_never_starts_blocks_nothing(db1, db3, &writer).await?;
     up_supervises_its_roles(db1, &writer).await?;
-    the_replica_takes_over(db1, db2, writer).await
+    the_replica_takes_over(db1, db2, writer).await?;
+    release_restores_the_event_scheduler(db2).await
 }
 
 async fn create_the_cluster(db1: &mut Host<'_>, init: &str, writer: &Writer) -> Result<()> {
@@ -98,9 +95,9 @@ async fn create_the_cluster(db1: &mut Host<'_>, init: &str, writer: &Writer) -> 
 /// Runs `init` or `join` as the page says, then again, and again as after an interruption.
 async fn set_up(host: &mut Host<'_>, command: &str) -> Result<()> {
     if !command.contains("--witness") {
-        for _ in 0..2 {
-            host.run(command).await?.failed_with("PLM142")?;
-        }
+        host.run(command).await?.failed_with("PLM142")?;
+        // There is nothing left to confirm.
+        host.run(&command.replace(" --yes", "")).await?.failed_with("PLM142")?;
         host.stop_server(Signal::Terminate).await?;
         host.start_server().await?;
     }
@@ -161,6 +158,7 @@ async fn refusals_leave_the_invitation_valid(
     db2.run(&format!("{yes} --name db1")).await?.failed_with("db1 is already a member")?;
     let listed = db2.run(&yes).await?.failed_with("--overwrite")?.out;
     ensure!(listed.contains("DELETES these databases on it: old"), "{listed}");
+    ensure!(listed.contains("accounts of its own: 'only_here'@'%'\n"), "{listed}");
     db2.run(&join[..join.len() - 5]).await?.failed_with("damaged")?;
     let invitation = join.rsplit(' ').next().context("no invitation")?;
     fs::write(db2.home.join("invitation"), format!("\u{feff}{invitation}\r\n"))?;
@@ -261,6 +259,28 @@ async fn the_replica_takes_over(db1: &mut Host<'_>, db2: &Host<'_>, writer: Writ
     app.query_drop("INSERT INTO shop.orders VALUES (-1)").await?;
     db1.start_server().await?;
     ensure!(matches!(&*db1.value("SELECT @@read_only").await?, "1" | "ON"));
+    Ok(())
+}
+
+/// `source` is protected, and the coordinator is down.
+async fn release_restores_the_event_scheduler(source: &mut Host<'_>) -> Result<()> {
+    source.value("SET GLOBAL event_scheduler=ON").await?;
+    wait::until("the agent notices", PATIENCE, async || {
+        let ran = plimsoll::agent::scheduler_ran(&source.home.join("etc/data/agent"));
+        ensure!(ran == Some(true), "{ran:?}");
+        Ok(())
+    })
+    .await?;
+    source.stop_service().await?;
+    source.stop_server(Signal::Kill).await?;
+    source.start_server().await?;
+    ensure!(source.value("SELECT @@event_scheduler").await? == "OFF");
+    source.run("plimsoll release --yes").await?.succeeded()?;
+    ensure!(source.value("SELECT @@event_scheduler").await? == "ON");
+    // At a writable server, the setting is the operator's.
+    source.value("SET GLOBAL event_scheduler=OFF").await?;
+    source.run("plimsoll release --yes").await?.succeeded()?;
+    ensure!(source.value("SELECT @@event_scheduler").await? == "OFF");
     Ok(())
 }
 

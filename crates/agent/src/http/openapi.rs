@@ -186,6 +186,9 @@ fn migration(api: &mut Api) {
         .body::<SeedOptions>(true)
         .json::<()>(200, "The request is stored.")
         .errors(&[(409, "This member is not a replica, or the donor is unsuitable."), LOG_FAILED]);
+    api.get("/v1/seed/databases", "seedDatabases", "List the databases that seeding would delete")
+        .json::<Vec<String>>(200, "Those with a table, view, routine or event.")
+        .errors(&[(409, "This member has no server, or the server does not answer.")]);
     api.post("/v1/seed/cancel", "cancelSeed", "Stop seeding this member's server")
         .json::<()>(200, "The request is deleted.")
         .errors(&[(409, "This member is not being seeded."), LOG_FAILED]);

@@ -1,12 +1,15 @@
-//! `POST /v1/seed` and `POST /v1/seed/cancel`, for `plimsoll member rebuild`.
+//! The routes under `/v1/seed`, for `plimsoll member rebuild`.
+
+use std::time::Duration;
 
 use axum::Json;
 use axum::extract::State;
 use axum::extract::rejection::JsonRejection;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
-use plimsoll_mysql_backend::seed::SESSIONS_MAX;
-use plimsoll_node::cluster::AckWhen;
+use plimsoll_mysql::server::Session;
+use plimsoll_mysql_backend::seed::{SESSIONS_MAX, user_data};
+use plimsoll_node::cluster::{AckWhen, causes};
 use plimsoll_node::explain::Code;
 
 use super::response::refuse;
@@ -15,6 +18,8 @@ use crate::seed::request::SeedOptions;
 
 /// Bytes per second.
 const RATE_MIN: u64 = 1024;
+/// For each of the few statements that list the databases.
+const LIST_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) async fn start(
     State(parts): State<Parts>,
@@ -47,6 +52,23 @@ pub(super) async fn cancel(State(parts): State<Parts>) -> Response {
         return refuse(StatusCode::CONFLICT, Code::SEED_REFUSED, "this member is not being seeded");
     }
     store(parts, None).await
+}
+
+/// The databases whose contents seeding would delete.
+pub(super) async fn databases(State(parts): State<Parts>) -> Response {
+    let Some(server) = &parts.config.server else {
+        return refuse(StatusCode::CONFLICT, Code::SEED_REFUSED, "a witness has no server");
+    };
+    let list = async {
+        let mut session = Session::connect(&server.connection, LIST_TIMEOUT).await?;
+        let names = user_data(&mut session).await;
+        session.close().await;
+        names
+    };
+    match Box::pin(list).await {
+        Ok(names) => Json(names).into_response(),
+        Err(error) => refuse(StatusCode::CONFLICT, error.code(), causes(&error)),
+    }
 }
 
 fn obstacle(parts: &Parts, options: &SeedOptions) -> Option<String> {

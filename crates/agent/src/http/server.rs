@@ -48,6 +48,7 @@ pub(crate) async fn serve(
         .route("/v1/rejoin", post(rejoin::answer))
         .route("/v1/adopt", post(adopt::adopt))
         .route("/v1/seed", post(seed::start))
+        .route("/v1/seed/databases", get(seed::databases))
         .route("/v1/seed/cancel", post(seed::cancel))
         .route("/v1/applier", get(applier::show))
         .route("/v1/applier/retry", post(applier::retry))

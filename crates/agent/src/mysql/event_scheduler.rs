@@ -2,15 +2,43 @@
 //!
 //! The operator decides at the source whether it runs. The agent reports that, the coordinator stores it, and the
 //! next source starts its own scheduler only then: a failover must not wake events that were dormant.
+//! A file in the data directory has the same for `plimsoll release`, which cannot ask the cluster.
+
+use std::path::{Path, PathBuf};
 
 use plimsoll_mysql::server::{self, Session, scheduled_events};
 use plimsoll_mysql_backend::apply::{self, Role};
+use plimsoll_node::blocking::blocking;
 use plimsoll_node::cluster::causes;
 use plimsoll_node::explain::Code;
 use plimsoll_replication::report::Handle;
+use wal::Disk;
 
 use crate::error::Error;
 use crate::state::Shared;
+
+const FILE: &str = "event-scheduler.json";
+
+/// Whether the scheduler ran when this member's server was last seen as a writable source.
+#[doc(hidden)]
+pub fn scheduler_ran(data_dir: &Path) -> Option<bool> {
+    serde_json::from_slice(&std::fs::read(data_dir.join(FILE)).ok()?).ok()
+}
+
+/// Writes each change that [`record`] sees to the file.
+pub(crate) async fn save_changes(shared: Shared, data_dir: PathBuf) {
+    let (mut state, mut saved) = (shared.watch(), None);
+    loop {
+        let changed = state.wait_for(|now| now.event_scheduler.is_some_and(|on| Some(on) != saved));
+        let Ok(Some(on)) = changed.await.map(|now| now.event_scheduler) else { return };
+        saved = Some(on);
+        let path = data_dir.join(FILE);
+        let write = move || Disk::system().replace(&path, on.to_string().as_bytes());
+        if let Ok(Err(error)) = blocking(write).await {
+            tracing::info!(error = causes(&error), "cannot save the event scheduler's state");
+        }
+    }
+}
 
 /// Records whether the scheduler runs. At a read-only source that is not the operator's choice.
 pub(crate) async fn record(shared: &Shared, session: &mut Session) -> Result<(), server::Error> {

@@ -64,19 +64,19 @@ impl Attempt<'_, '_> {
     async fn seed(&mut self, target: &mut Target) -> Result<(), Coded> {
         let found = target.found(self.parts.log.cluster()).await.map_err(coded)?;
         if !(self.request.started && found == Found::Replica) {
-            let may_overwrite = self.request.options.overwrite || found == Found::Unfinished;
-            if !may_overwrite {
-                match target.check_empty().await {
+            let options = &self.request.options;
+            if !options.overwrite && found != Found::Unfinished {
+                match target.check_only(&options.confirmed().unwrap_or_default()).await {
                     Err(Error::HasData(_)) if found == Found::Replica => return Ok(()),
                     checked => checked.map_err(coded)?,
                 }
             }
-            Box::pin(self.replace(target, may_overwrite)).await?;
+            Box::pin(self.replace(target, found)).await?;
         }
         self.parts.eligibility.record(Event::Seeded).await.map_err(interrupted)
     }
 
-    async fn replace(&mut self, target: &mut Target, may_overwrite: bool) -> Result<(), Coded> {
+    async fn replace(&mut self, target: &mut Target, found: Found) -> Result<(), Coded> {
         let (parts, options, began) = (self.parts, &self.request.options, Instant::now());
         target.check_privileges().await.map_err(coded)?;
         Box::pin(self.fence_former_source(target)).await?;
@@ -89,8 +89,12 @@ impl Attempt<'_, '_> {
         let source = self.check_log(&start).await?;
         Box::pin(target.check(&start, &source)).await.map_err(coded)?;
         sleep_until(began + NOTICE).await;
-        if !may_overwrite {
-            target.check_empty().await.map_err(coded)?;
+        if let Some(mut confirmed) = options.confirmed().filter(|_| found != Found::Unfinished) {
+            if found == Found::Replica {
+                // Replication may have created these since the confirmation.
+                confirmed.extend(start.catalog.databases.iter().map(|one| one.name.clone()));
+            }
+            target.check_only(&confirmed).await.map_err(coded)?;
         }
 
         Box::pin(target.mark(&parts.config.name)).await.map_err(coded)?;

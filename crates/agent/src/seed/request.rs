@@ -19,14 +19,39 @@ const FILE: &str = "seed.json";
 #[serde(default, deny_unknown_fields)]
 #[doc(hidden)]
 pub struct SeedOptions {
-    /// Destroy the data that the server holds. Without this, only an empty server is seeded.
+    /// Replace the server's data and accounts, even if it is a working replica.
     pub overwrite: bool,
+    /// The databases whose deletion was confirmed. Seeding stops if another one holds data. Default: all with
+    /// `overwrite`, otherwise none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub databases: Option<Vec<String>>,
     /// The member whose server is copied. Default: the source.
     pub from: Option<MemberName>,
     /// Bytes of rows per second, before compression. Default: no limit.
     pub max_rate: Option<u64>,
     /// Sessions that load rows, from 1 to 32. Default: 4.
     pub parallel: Option<usize>,
+}
+
+impl SeedOptions {
+    /// Has the agent seed its server when it next starts as a replica.
+    ///
+    /// # Errors
+    /// `data_dir` cannot be created or written.
+    pub fn request(self, data_dir: &Path) -> io::Result<()> {
+        Disk::system().create_folders(data_dir).map_err(io::Error::other)?;
+        store(data_dir, Some(&Request::new(self)))
+    }
+
+    /// Whether the agent has a request to carry out.
+    pub fn are_pending(data_dir: &Path) -> bool {
+        data_dir.join(FILE).exists()
+    }
+
+    /// The databases that may be deleted. `None` stands for all.
+    pub(super) fn confirmed(&self) -> Option<Vec<String>> {
+        self.databases.clone().or_else(|| (!self.overwrite).then(Vec::new))
+    }
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -52,8 +77,7 @@ impl Request {
 /// `data_dir` cannot be created or written.
 #[doc(hidden)]
 pub fn request_seed(data_dir: &Path, overwrite: bool) -> io::Result<()> {
-    Disk::system().create_folders(data_dir).map_err(io::Error::other)?;
-    store(data_dir, Some(&Request::new(SeedOptions { overwrite, ..SeedOptions::default() })))
+    SeedOptions { overwrite, ..SeedOptions::default() }.request(data_dir)
 }
 
 fn store(data_dir: &Path, request: Option<&Request>) -> io::Result<()> {

@@ -359,6 +359,8 @@ async fn prepare(
     let (refused, told): (Vec<Finding>, Vec<Finding>) = doctor::quick(&facts)
         .into_iter()
         .filter(|finding| finding.verdict <= Verdict::Warning)
+        // A source in observe mode must start writable.
+        .filter(|finding| finding.topic != "read_only" || !parts.link.controls().observe)
         // Native semi-synchronous replicas are in the way only of an agent that acknowledges.
         .partition(|finding| finding.refuses && (acknowledges || finding.topic != "semi_sync"));
     // Refusing a source that we protect already would leave its COMMITs waiting; the guard raises the alarm.

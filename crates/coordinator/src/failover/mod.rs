@@ -218,7 +218,9 @@ impl Failover {
             return Some(veto);
         }
         let why = format!("the source {source} is considered failed: {cause}");
-        if !self.patience.automatic {
+        // A switchover that is under way has chosen already.
+        let requested = picture.view.handover.as_ref();
+        if !self.patience.automatic && requested.is_none() {
             let text = format!(
                 "{why}. promote = \"manual\": list the candidates with `plimsoll status \
                  --if-source-died`, and promote one with `plimsoll switchover`"
@@ -226,7 +228,10 @@ impl Failover {
             return Some(Coded::new(Code::NO_SUCCESSOR, text));
         }
         let ranking = choose::rank(picture, board, now, wall);
-        let Some(best) = ranking.first().filter(|best| best.why_not.is_none()) else {
+        let eligible = || ranking.iter().filter(|one| one.why_not.is_none());
+        let may_choose = self.patience.automatic && !picture.controls.paused;
+        let best = ranking.first().filter(|best| may_choose && best.why_not.is_none());
+        let Some(best) = eligible().find(|one| Some(&one.member) == requested).or(best) else {
             let text = format!(
                 "{why}, and no replica can be promoted: {}",
                 choose::lines(&ranking).join("; ")
@@ -240,7 +245,7 @@ impl Failover {
         // One that died before it was open has taken no write yet: nothing flaps.
         let open =
             picture.state.succession.as_ref().is_none_or(|known| known.step != Step::Opening);
-        let last = picture.state.falls.last().filter(|_| open);
+        let last = picture.state.falls.last().filter(|_| open && requested.is_none());
         if last.is_some_and(|fall| since(fall, wall) < self.patience.pause) {
             let pause = self.patience.pause.as_secs();
             let text =

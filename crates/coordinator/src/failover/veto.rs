@@ -94,7 +94,7 @@ pub(super) fn automatic(
     if let Some(veto) = manual(picture, board, now) {
         return Some(veto);
     }
-    if controls.paused {
+    if controls.paused && picture.view.handover.is_none() {
         let text = format!(
             "the source {source} has failed ({cause}), but automatic failover is paused: run `plimsoll resume` \
              or `plimsoll switchover`"

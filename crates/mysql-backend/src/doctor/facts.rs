@@ -141,7 +141,7 @@ impl Listing {
 
     /// `3: a, b, c`
     pub fn text(&self) -> String {
-        let more = if self.count > self.first.len() { ", …" } else { "" };
+        let more = if self.count > self.first.len() { ", ..." } else { "" };
         format!("{}: {}{more}", self.count, self.first.join(", "))
     }
 }

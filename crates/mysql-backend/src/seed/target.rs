@@ -83,10 +83,13 @@ impl Target {
         })
     }
 
+    /// Checks that only the `confirmed` databases hold data.
+    ///
     /// # Errors
     /// [`Error::HasData`]; the server's.
-    pub async fn check_empty(&mut self) -> Result<(), Error> {
-        let names = user_data(&mut self.session).await?;
+    pub async fn check_only(&mut self, confirmed: &[String]) -> Result<(), Error> {
+        let mut names = user_data(&mut self.session).await?;
+        names.retain(|name| !confirmed.contains(name));
         let more = if names.len() > 5 { " and more" } else { "" };
         match &names[..names.len().min(5)] {
             [] => Ok(()),

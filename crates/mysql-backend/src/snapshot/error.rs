@@ -36,7 +36,9 @@ pub enum Error {
     #[error("{0}")]
     Changed(String),
     /// The server holds data, and overwriting it was not confirmed.
-    #[error("the server holds data in {0}; `plimsoll member rebuild NAME` overwrites it")]
+    #[error(
+        "the server holds data in {0}, whose deletion was not confirmed; `plimsoll member rebuild NAME` asks and overwrites it"
+    )]
     HasData(String),
     /// It cannot work until an operator changes something.
     #[error("{0}")]

@@ -255,7 +255,10 @@ pub fn options(config: &ServerConfig, port: u16) -> OptsBuilder {
     match &config.tls {
         TlsMode::Disabled => builder,
         TlsMode::VerifyCa { ca } => {
-            builder.ssl_opts(tls(ca).with_danger_skip_domain_validation(true))
+            // The driver ignores a wrong name only if the error's text contains this word. In current
+            // rustls it does not, but it quotes the expected name. The chain is verified before the name.
+            let any_name = tls(ca).with_danger_tls_hostname_override(Some("NotValidForName"));
+            builder.ssl_opts(any_name.with_danger_skip_domain_validation(true))
         }
         TlsMode::VerifyFull { ca } => builder.ssl_opts(tls(ca)),
     }

@@ -33,7 +33,8 @@ pub struct HttpTls {
 
 impl HttpAccess {
     /// The tokens of `read_token_file` or `read_token_env`.
-    pub(crate) fn read_tokens(&self) -> &[Secret] {
+    #[doc(hidden)]
+    pub fn read_tokens(&self) -> &[Secret] {
         self.tokens.first().map_or(&[], |first| &first.read_tokens)
     }
 

@@ -29,5 +29,5 @@ fn not_transactional(inventory: &Inventory) -> Finding {
          cannot apply their changes exactly once",
         inventory.not_transactional.text()
     );
-    Finding::new(topic, Verdict::Warning, what).by_hand("ALTER TABLE … ENGINE=InnoDB")
+    Finding::new(topic, Verdict::Warning, what).by_hand("ALTER TABLE ... ENGINE=InnoDB")
 }

@@ -1,0 +1,44 @@
+//! A switchover whose source dies before it has handed over, without automatic failover.
+
+use crate::support::operator::{self, order};
+use crate::support::{Context, Family, Playground, Result, Signal, ensure, on_one_family, sql};
+
+on_one_family!(mariadb, Mariadb, a_switchover_ends_when_its_source_dies);
+
+async fn a_switchover_ends_when_its_source_dies(family: Family) -> Result<()> {
+    let play =
+        Playground::start_with_witness(family, &["--observe", "--promote", "manual"]).await?;
+    sql::run(&play.server("s1")?, &["CREATE DATABASE d", "CREATE TABLE d.t (id INT PRIMARY KEY)"])
+        .await?;
+
+    // The source may have commits that the log lacks, and nobody has agreed to lose them.
+    let refused = switch_over_and_kill(&play).await?.err().context("s2 was promoted")?.to_string();
+    ensure!(
+        refused.contains("s1 stays the source") && refused.contains("observe mode"),
+        "{refused}"
+    );
+    operator::start(&play, &["s1", "s1-agent"]).await?;
+    operator::status(&play, "s1 is back", |now| now["healthy"] == true).await?;
+    order(&play, &["protect", "on"]).await?;
+    ensure!(operator::protected(&play, "").await? == "s1", "the switchover was still pending");
+
+    sql::run(&play.server("s1")?, &["INSERT INTO d.t VALUES (1)"]).await?;
+    order(&play, &["pause"]).await?;
+    switch_over_and_kill(&play).await??;
+    let s2 = play.server("s2")?;
+    sql::run(&s2, &["INSERT INTO d.t VALUES (2)"]).await?;
+    ensure!(sql::number(&s2, "SELECT COUNT(*) FROM d.t").await? == 2);
+    play.end().await
+}
+
+/// Returns the command's outcome.
+async fn switch_over_and_kill(play: &Playground) -> Result<Result<String>> {
+    operator::promotable(play, "s2").await?;
+    play.signal("s1-agent", Signal::Stop).await?;
+    let kill = async {
+        operator::status(play, "the switchover begins", |now| now["handing_over"] == true).await?;
+        operator::stop(play, &["s1", "s1-agent"], Signal::Kill).await
+    };
+    let (outcome, killed) = tokio::join!(order(play, &["switchover", "--to", "s2"]), kill);
+    killed.map(|()| outcome)
+}
