@@ -1,4 +1,16 @@
-//! Applies the log of a MySQL or MariaDB source to PostgreSQL. Not part of the public API.
+//! Applies the log of a MySQL or MariaDB source to PostgreSQL (I22). Not part of the public API.
+//!
+//! `schema` follows the source's table definitions, and `layout` decides the PostgreSQL table for each. `convert` turns
+//! values into that table's types. `apply` copies tables and applies transactions, and `store` keeps the definitions and
+//! the checkpoint in the same database.
 #![doc(hidden)]
 
+pub mod apply;
+pub mod connect;
+pub mod convert;
+mod error;
+pub mod layout;
 pub mod schema;
+pub mod store;
+
+pub use error::Error;

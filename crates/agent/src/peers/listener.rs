@@ -128,7 +128,7 @@ async fn answer(
         }
         return;
     }
-    if first.kind == kind::SEED {
+    if matches!(first.kind, kind::SEED | kind::EXPORT) {
         // Away from the log's thread.
         let serving = Box::pin(donor::serve(halves, first, parts.snapshots));
         let _ = common.spawn(stop.run_until_cancelled_owned(serving)).await;

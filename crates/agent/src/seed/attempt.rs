@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use plimsoll_mysql_backend::seed::message::{Ask, Start};
-use plimsoll_mysql_backend::seed::{Found, Loaders, Target};
+use plimsoll_mysql_backend::seed::{Download, Found, Loaders, Target};
 use plimsoll_mysql_backend::snapshot::Error;
 use plimsoll_node::cluster::{MemberName, causes};
 use plimsoll_node::config::AgentServer;
@@ -11,7 +11,6 @@ use plimsoll_node::explain::{Code, Coded};
 use tokio::time::{Instant, sleep_until, timeout};
 
 use super::SeedParts;
-use super::download::Download;
 use super::progress::Progress;
 use super::request::Request;
 use crate::eligibility::handle::Event;

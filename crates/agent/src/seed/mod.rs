@@ -1,10 +1,9 @@
 //! Fills this member's server from a snapshot of another member's (I21).
 //!
 //! Nothing happens without a `request`. `supervise` repeats attempts while one is pending, each `attempt` loads what
-//! its `download` receives, and `progress` reports how far it is.
+//! it downloads, and `progress` reports how far it is.
 
 mod attempt;
-mod download;
 mod progress;
 pub(crate) mod request;
 pub(crate) mod supervise;

@@ -52,17 +52,8 @@ impl<'a> Progress<'a> {
 
     pub fn received(&mut self, rows: &Rows) {
         let Some(left) = self.left.get_mut(rows.table) else { return };
-        let bytes = rows.text.len() as u64;
-        let expected = if rows.last { *left } else { bytes.min(*left) };
-        *left -= expected;
-        self.now.bytes += bytes;
-        self.now.bytes_total = self.now.bytes_total + bytes - expected;
-        self.now.tables += u64::from(rows.last);
+        rows.count_in(&mut self.now, left, self.copying_since.elapsed());
         if self.shown.elapsed() >= SHOW_EVERY {
-            let share = (self.now.bytes_total - self.now.bytes) as f64 / self.now.bytes as f64;
-            let eta =
-                Duration::try_from_secs_f64(self.copying_since.elapsed().as_secs_f64() * share);
-            self.now.eta_seconds = eta.ok().map(|eta| eta.as_secs());
             self.show();
         }
     }

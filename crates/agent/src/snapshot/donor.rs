@@ -1,18 +1,20 @@
-//! Sends a snapshot to a member that is being seeded, over the member port (`schemas/wire.md`).
+//! Sends a snapshot to a member that is being seeded or applies to PostgreSQL, over the member port (`schemas/wire.md`).
 
 use std::pin::pin;
 use std::time::Duration;
 
+use plimsoll_mysql_backend::feed::snapshot::export::{Choice, Export};
 use plimsoll_mysql_backend::seed::message::{Ask, Note, Start};
 use plimsoll_mysql_backend::seed::{Rows, SESSIONS_MAX};
-use plimsoll_mysql_backend::snapshot::{Batch, Contents, Error};
+use plimsoll_mysql_backend::snapshot::{Batch, Contents, Error, Table};
 use plimsoll_node::cluster::causes;
 use plimsoll_node::explain::Coded;
 use plimsoll_node::wire::{self, Message, Receiver, Sender};
-use plimsoll_replication::ship::message::kind::{SEED_NOTE, SEED_ROWS};
+use plimsoll_replication::ship::message::kind::{EXPORT, SEED_NOTE, SEED_ROWS};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until, timeout};
 
+use super::copy::Copy;
 use super::open::{Opened, open};
 use crate::verify::VerifyParts;
 
@@ -32,9 +34,9 @@ pub(crate) async fn serve(
     parts: VerifyParts,
 ) {
     let mut to = to.with_deadline(SEND_MAX);
-    let sent = tokio::select! {
-        sent = Box::pin(send(&mut to, &message, &parts)) => sent,
-        _ = from.next() => Err(Error::Unavailable("the target has closed the connection".to_owned())),
+    let sent = match message.kind {
+        EXPORT => Box::pin(export(&mut to, &mut from, &parts)).await,
+        _ => until_closed(&mut from, Box::pin(seed(&mut to, &message, &parts))).await,
     };
     let note = match sent {
         Ok(()) => Note::Done,
@@ -51,27 +53,71 @@ fn lost(error: wire::Error) -> Error {
     Error::Unavailable(causes(&error))
 }
 
-async fn send(to: &mut Sender, message: &Message, parts: &VerifyParts) -> Result<(), Error> {
-    let Ask { interleave, max_rate } = message.json().map_err(lost)?;
-    let mut opening = Box::pin(open(parts, Contents::Everything));
-    let Opened { lsn, timestamp, catalog, prepared, gtids, mut copy } = loop {
-        match timeout(ALIVE, &mut opening).await {
-            Ok(opened) => break opened?,
+async fn until_closed<T>(
+    from: &mut Receiver,
+    work: impl Future<Output = Result<T, Error>>,
+) -> Result<T, Error> {
+    tokio::select! {
+        done = work => done,
+        _ = from.next() => Err(closed()),
+    }
+}
+
+fn closed() -> Error {
+    Error::Unavailable("the target has closed the connection".to_owned())
+}
+
+/// Shows the target that this agent is alive while `work` runs.
+async fn working<T>(
+    to: &mut Sender,
+    work: impl Future<Output = Result<T, Error>>,
+) -> Result<T, Error> {
+    let mut work = pin!(work);
+    loop {
+        match timeout(ALIVE, &mut work).await {
+            Ok(done) => return done,
             Err(_) => to.send_json(SEED_NOTE, &Note::Working).await.map_err(lost)?,
         }
-    };
+    }
+}
+
+async fn export(to: &mut Sender, from: &mut Receiver, parts: &VerifyParts) -> Result<(), Error> {
+    let opening = Box::pin(async {
+        let Opened { lsn, timestamp, catalog, mut copy, .. } =
+            open(parts, Contents::Tables).await?;
+        let export = Export::describe(copy.outside(), &catalog, (lsn, timestamp)).await?;
+        Ok((export, catalog, copy))
+    });
+    let (export, catalog, copy) = until_closed(from, working(to, opening)).await?;
+    to.send_json(SEED_NOTE, &Note::Export(Box::new(export.clone()))).await.map_err(lost)?;
+    let late = |_| Error::Unavailable("the target has chosen no tables for 10 minutes".to_owned());
+    let chosen = timeout(SEND_MAX, from.next()).await.map_err(late)?.map_err(lost)?;
+    let choice: Choice = chosen.ok_or_else(closed)?.json().map_err(lost)?;
+    let tables = export.select(&catalog, &choice)?;
+    let ask = Ask { interleave: 1, max_rate: choice.max_rate };
+    until_closed(from, Box::pin(send_rows(to, copy, &tables, ask))).await
+}
+
+async fn seed(to: &mut Sender, message: &Message, parts: &VerifyParts) -> Result<(), Error> {
+    let ask = message.json().map_err(lost)?;
+    let Opened { lsn, timestamp, catalog, prepared, gtids, mut copy } =
+        working(to, Box::pin(open(parts, Contents::Everything))).await?;
     let lower_case_table_names =
         copy.outside().value("SELECT @@lower_case_table_names").await?.unwrap_or_default();
     let (family, tables) = (copy.outside().family(), catalog.tables.clone());
     let start = Start { lsn, timestamp, family, lower_case_table_names, gtids, prepared, catalog };
     to.send_json(SEED_NOTE, &Note::Start(Box::new(start))).await.map_err(lost)?;
+    send_rows(to, copy, &tables, ask).await
+}
 
+async fn send_rows(to: &mut Sender, copy: Copy, tables: &[Table], ask: Ask) -> Result<(), Error> {
+    let Ask { interleave, max_rate } = ask;
     let batch_bytes =
         max_rate.and_then(|rate| usize::try_from(rate / 4).ok()).unwrap_or(BATCH_BYTES);
     let batch_bytes = batch_bytes.clamp(BATCH_BYTES_MIN, BATCH_BYTES);
     let (batches, received) = mpsc::channel(1);
     let mut reading =
-        Box::pin(copy.run(&tables, interleave.min(SESSIONS_MAX), batch_bytes, batches));
+        Box::pin(copy.run(tables, interleave.min(SESSIONS_MAX), batch_bytes, batches));
     let mut sending = pin!(forward(to, received, max_rate));
     tokio::select! {
         // Also after a failure: a message that is cut short would hide the reason from the target.

@@ -18,6 +18,7 @@
 //!
 //! Does not: keep places, speak HTTP, or hold the log (that is retention's, by `View::lowest_needed`).
 
+mod committed;
 mod definitions;
 mod error;
 mod line;
@@ -31,6 +32,8 @@ pub mod snapshot;
 pub mod sql;
 mod xa;
 
+#[doc(hidden)]
+pub use committed::{Committed, Step};
 #[doc(hidden)]
 pub use definitions::Definitions;
 pub use error::Error;

@@ -7,6 +7,7 @@ use plimsoll_node::explain::Coded;
 use serde::{Deserialize, Serialize};
 use wal::{Lsn, Timestamp};
 
+use crate::feed::snapshot::export::Export;
 use crate::snapshot::Catalog;
 
 /// The request for a snapshot.
@@ -26,6 +27,8 @@ pub enum Note {
     Working,
     /// The snapshot is open. Rows follow.
     Start(Box<Start>),
+    /// The snapshot is open for another engine. Rows follow when tables are chosen.
+    Export(Box<Export>),
     /// All rows were sent, and the log shows that they are the snapshot's.
     Done,
     /// It has given up.

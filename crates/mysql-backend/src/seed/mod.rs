@@ -8,6 +8,7 @@ mod accounts;
 pub(crate) mod definition;
 mod json;
 mod load;
+mod download;
 mod loaders;
 pub mod message;
 mod objects;
@@ -15,6 +16,7 @@ mod rows;
 mod target;
 
 pub use accounts::is_installation_account;
+pub use download::Download;
 pub use loaders::{Loaders, SESSIONS_MAX};
 pub use rows::Rows;
 pub use target::{Found, Target, user_data};

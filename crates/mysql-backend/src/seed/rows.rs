@@ -1,6 +1,9 @@
 //! A batch of rows in the default format of LOAD DATA, and its message. Pure.
 
+use std::time::Duration;
+
 use bytes::{Buf, BufMut};
+use plimsoll_replication::report::Seeding;
 
 use crate::snapshot::{Batch, Error};
 
@@ -40,6 +43,9 @@ fn escape(value: &[u8], text: &mut Vec<u8>) {
 
 /// The value of a field that is not NULL.
 pub(super) fn unescape(field: &[u8]) -> Vec<u8> {
+    if !field.contains(&b'\\') {
+        return field.to_vec();
+    }
     let (mut bytes, mut value) = (field.iter().copied(), Vec::with_capacity(field.len()));
     while let Some(byte) = bytes.next() {
         value.push(match (byte == b'\\').then(|| bytes.next()).flatten() {
@@ -67,6 +73,29 @@ impl Rows {
             }
         }
         Rows { table: batch.table, count, last: batch.last, text }
+    }
+
+    /// Adds this batch to a copy's `progress`. `left` is the part of its table's estimated size that had not arrived.
+    pub fn count_in(&self, progress: &mut Seeding, left: &mut u64, elapsed: Duration) {
+        let bytes = self.text.len() as u64;
+        let expected = if self.last { *left } else { bytes.min(*left) };
+        *left -= expected;
+        progress.bytes += bytes;
+        progress.bytes_total = progress.bytes_total + bytes - expected;
+        progress.tables += u64::from(self.last);
+        let share = (progress.bytes_total - progress.bytes) as f64 / progress.bytes as f64;
+        let eta = Duration::try_from_secs_f64(elapsed.as_secs_f64() * share);
+        progress.eta_seconds = eta.ok().map(|eta| eta.as_secs());
+    }
+
+    /// The values of each row.
+    pub fn values(&self) -> impl Iterator<Item = Vec<Option<Vec<u8>>>> {
+        let lines = self.text.split(|byte| *byte == b'\n').take(self.count);
+        lines.map(|line| {
+            line.split(|byte| *byte == b'\t')
+                .map(|field| (field != b"\\N").then(|| unescape(field)))
+                .collect()
+        })
     }
 
     /// The body of a message.
@@ -113,7 +142,8 @@ mod tests {
     #[test]
     fn rows_survive_the_message_and_damage_is_found() {
         let row = vec![Some(b"a\t\\N\n\0".to_vec()), None, Some(Vec::new())];
-        let rows = Rows::of(Batch { table: 7, rows: vec![row], last: true });
+        let rows = Rows::of(Batch { table: 7, rows: vec![row.clone()], last: true });
+        assert_eq!(rows.values().collect::<Vec<_>>(), [row]);
         assert_eq!(rows.text, b"a\\t\\\\N\\n\0\t\\N\t\n");
         let mut body = rows.encode().unwrap();
         assert_eq!(Rows::decode(&body).unwrap(), rows);

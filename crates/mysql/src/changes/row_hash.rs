@@ -9,6 +9,11 @@ const BIGINT: u8 = 8;
 pub trait DeclaredColumns: std::fmt::Debug + Send + Sync {
     /// Whether the table is known to have this column in its definition.
     fn is_declared(&self, table: &Table, column: &str) -> bool;
+
+    /// Whether the column's text is wanted in its own character set.
+    fn wants_bytes(&self, _database: &str, _table: &str, _column: &str) -> bool {
+        false
+    }
 }
 
 /// Removes them. A user's last column can have the same name and type, which only `declared` can tell.

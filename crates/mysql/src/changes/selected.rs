@@ -9,7 +9,7 @@ use super::{Column, Detail, Row, Table, Value, value};
 use crate::binlog::{ColumnType, TableMap};
 
 /// A column as `information_schema.COLUMNS` has it.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Declared {
     pub name: String,
     /// Such as `int`.
@@ -131,6 +131,14 @@ impl Selected {
         };
         let table = Arc::new(Table { database, name, columns, key, detail: Detail::Full, map });
         Ok(Selected { table, expressions })
+    }
+
+    /// The same, with the text of the columns that `wanted` names left in its own character set.
+    pub fn with_bytes(mut self, wanted: impl Fn(&str) -> bool) -> Selected {
+        for column in &mut Arc::make_mut(&mut self.table).columns {
+            column.verbatim |= column.kind.code == STRING && wanted(&column.name);
+        }
+        self
     }
 
     pub fn table(&self) -> &Arc<Table> {

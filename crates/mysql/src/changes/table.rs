@@ -159,6 +159,11 @@ impl Table {
         };
         let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
         let (database, name) = (text(&map.database), text(&map.table));
+        if let Some(declared) = declared {
+            for column in &mut columns {
+                column.verbatim = declared.wants_bytes(&database, &name, &column.name);
+            }
+        }
         let mut table = Table { database, name, columns, key, detail, map };
         if dialect.mariadb {
             row_hash::remove(&mut table, declared);

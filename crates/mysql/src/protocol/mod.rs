@@ -14,7 +14,8 @@ mod error;
 pub mod login;
 #[doc(hidden)]
 pub mod packets;
-mod tls;
+#[doc(hidden)]
+pub mod tls;
 #[doc(hidden)]
 pub mod transport;
 

@@ -20,6 +20,7 @@ mod etcd;
 mod http;
 mod load;
 mod origin;
+mod postgres;
 mod query;
 mod raw;
 mod reference;
@@ -46,6 +47,8 @@ pub use http::{HttpAccess, HttpTls};
 #[doc(hidden)]
 pub use load::partial::{Addresses, AgentPart, ConfigFile, Listeners};
 pub(crate) use origin::Origin;
+#[doc(hidden)]
+pub use postgres::{PostgresConfig, TypeOverride};
 pub use query::QueryConfig;
 pub use raw::schema;
 #[doc(hidden)]

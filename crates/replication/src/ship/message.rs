@@ -56,6 +56,9 @@ pub mod kind {
     /// Compressed rows of one table.
     #[doc(hidden)]
     pub const SEED_ROWS: u8 = 48;
+    /// JSON: a request for a snapshot for another engine, and later the tables to send. Answered like [`SEED`].
+    #[doc(hidden)]
+    pub const EXPORT: u8 = 49;
 }
 
 /// A request in the name of a shipper.

@@ -20,22 +20,27 @@ async fn by_table(session: &mut Session, sql: String) -> Result<ByTable<Vec<Row>
     Ok(tables)
 }
 
+/// The columns of all tables, in order.
+pub(super) async fn columns(session: &mut Session) -> Result<ByTable<Vec<Row>>, Error> {
+    let sql = format!(
+        "SELECT TABLE_SCHEMA,TABLE_NAME,COLUMN_NAME,LOWER(DATA_TYPE),COLUMN_TYPE,CHARACTER_SET_NAME,COLUMN_KEY,\
+         GENERATION_EXPRESSION FROM information_schema.COLUMNS WHERE TABLE_SCHEMA NOT IN {SYSTEM_DATABASES} \
+         ORDER BY ORDINAL_POSITION"
+    );
+    by_table(session, sql).await
+}
+
 /// Makes each table select what its [`Selected`] converts. Also returns the columns that SQL writes differently.
 pub(super) async fn select(
     session: &mut Session,
     tables: &mut [Table],
     forms: Forms,
 ) -> Result<(Vec<Selected>, Catalog), Error> {
-    let columns = format!(
-        "SELECT TABLE_SCHEMA,TABLE_NAME,COLUMN_NAME,LOWER(DATA_TYPE),COLUMN_TYPE,CHARACTER_SET_NAME,COLUMN_KEY,\
-         GENERATION_EXPRESSION FROM information_schema.COLUMNS WHERE TABLE_SCHEMA NOT IN {SYSTEM_DATABASES} \
-         ORDER BY ORDINAL_POSITION"
-    );
     let keys = format!(
         "SELECT TABLE_SCHEMA,TABLE_NAME,INDEX_NAME,COLUMN_NAME FROM information_schema.STATISTICS \
          WHERE NON_UNIQUE=0 AND TABLE_SCHEMA NOT IN {SYSTEM_DATABASES} ORDER BY SEQ_IN_INDEX"
     );
-    let (columns, keys) = (by_table(session, columns).await?, by_table(session, keys).await?);
+    let (columns, keys) = (columns(session).await?, by_table(session, keys).await?);
     let (mut selected, mut special) = (Vec::new(), ByTable::new());
     for table in tables {
         table.check_supported()?;
@@ -63,7 +68,7 @@ pub(super) async fn select(
 }
 
 /// With generated columns, which the binlog has too.
-fn declared(table: &Table, rows: &[Row]) -> Vec<Declared> {
+pub(super) fn declared(table: &Table, rows: &[Row]) -> Vec<Declared> {
     let listed = rows.iter().map(|row| {
         let [name, data_type, column_type, charset] = std::array::from_fn(|at| text(row, at + 2));
         Declared {
@@ -105,7 +110,7 @@ fn key(declared: &[Declared], columns: &[Row], unique: &[Row]) -> Vec<usize> {
 }
 
 /// The columns by which the reader finds its next range stay, after the others.
-fn replace_columns(table: &mut Table, expressions: &[String]) {
+pub(super) fn replace_columns(table: &mut Table, expressions: &[String]) {
     let unnamed = expressions.iter().map(|expression| Column {
         name: String::new(),
         data_type: String::new(),

@@ -3,6 +3,7 @@
 //! They form one transaction at the snapshot's LSN, from a `snapshot_start` line to a `snapshot_end` line.
 
 mod columns;
+pub mod export;
 
 use std::sync::Arc;
 

@@ -99,7 +99,7 @@ pub fn quoted(text: &str) -> String {
 
 /// MariaDB keeps the parts of most UUIDs in the reverse order, so that those made one after another lie
 /// beside each other: where the highest bit of the seventh byte is set and the ninth is from 1 to 127.
-fn uuid(bytes: &[u8]) -> Option<String> {
+pub fn uuid(bytes: &[u8]) -> Option<String> {
     let stored: &[u8; 16] = bytes.try_into().ok()?;
     let reversed = stored[6] & 0x80 != 0 && (1..0x80).contains(&stored[8]);
     let parts: [&[u8]; 5] = match reversed {
@@ -109,7 +109,8 @@ fn uuid(bytes: &[u8]) -> Option<String> {
     Some(uuid::Uuid::from_slice(&parts.concat()).ok()?.to_string())
 }
 
-fn address(bytes: &[u8]) -> Option<String> {
+/// The text of MariaDB's INET4 or INET6.
+pub fn address(bytes: &[u8]) -> Option<String> {
     if let Ok(four) = <[u8; 4]>::try_from(bytes) {
         return Some(std::net::Ipv4Addr::from(four).to_string());
     }

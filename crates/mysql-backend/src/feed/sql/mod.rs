@@ -21,6 +21,8 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 pub use columns::{LIST, Special};
+#[doc(hidden)]
+pub use literal::{address, uuid};
 
 use plimsoll_mysql::binlog::Event;
 use plimsoll_mysql::changes::statement::{excerpt, is_dml};

@@ -2,27 +2,31 @@
 
 use std::time::Duration;
 
-use plimsoll_mysql_backend::seed::Rows;
-use plimsoll_mysql_backend::seed::message::{Ask, Note, Start};
 use plimsoll_node::cluster::{MemberName, causes};
 use plimsoll_node::explain::{Code, Coded};
 use plimsoll_node::wire::{self, Identity, PeerRole, Receiver, Sender};
 use plimsoll_replication::ship::message::{LIMIT, kind};
 use tokio::time::timeout;
 
+use super::Rows;
+use super::message::{Ask, Note, Start};
+use crate::feed::snapshot::export::{Choice, Export};
+
 const CONNECT: Duration = Duration::from_secs(5);
 /// A donor that has sent no byte for so long is frozen or cut off.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
 
-pub(super) struct Download {
+/// Receives one snapshot.
+pub struct Download {
     donor: MemberName,
     /// The donor stops when this is dropped.
-    _to: Sender,
+    to: Sender,
     from: Receiver,
 }
 
 enum Received {
     Start(Box<Start>),
+    Export(Box<Export>),
     Rows(Rows),
     Done,
 }
@@ -39,17 +43,48 @@ impl Download {
         address: &str,
         ask: &Ask,
     ) -> Result<(Download, Box<Start>), Coded> {
-        let lost = |error: wire::Error| interrupted(donor, &causes(&error));
-        let (mut to, from) = wire::connect(address, identity, PeerRole::Member, CONNECT)
-            .await
-            .map_err(lost)?
-            .split();
-        to.send_json(kind::SEED, ask).await.map_err(lost)?;
-        let mut download = Download { donor: donor.clone(), _to: to, from: from.with_limit(LIMIT) };
+        let mut download = Download::connect(identity, donor, address).await?;
+        download.send(kind::SEED, ask).await?;
         match download.receive().await? {
             Received::Start(start) => Ok((download, start)),
             _ => Err(download.unexpected()),
         }
+    }
+
+    /// Asks for a snapshot for another engine, and waits until it is open. Rows follow [`Download::choose`].
+    pub async fn export(
+        identity: &Identity,
+        donor: &MemberName,
+        address: &str,
+    ) -> Result<(Download, Box<Export>), Coded> {
+        let mut download = Download::connect(identity, donor, address).await?;
+        download.send(kind::EXPORT, &()).await?;
+        match download.receive().await? {
+            Received::Export(export) => Ok((download, export)),
+            _ => Err(download.unexpected()),
+        }
+    }
+
+    /// Starts the rows of an export. [`Rows::table`] is then an index into [`Choice::tables`].
+    pub async fn choose(&mut self, choice: &Choice) -> Result<(), Coded> {
+        self.send(kind::EXPORT, choice).await
+    }
+
+    async fn connect(
+        identity: &Identity,
+        donor: &MemberName,
+        address: &str,
+    ) -> Result<Download, Coded> {
+        let connection = wire::connect(address, identity, PeerRole::Member, CONNECT).await;
+        let (to, from) = connection.map_err(|error| interrupted(donor, &causes(&error)))?.split();
+        Ok(Download { donor: donor.clone(), to, from: from.with_limit(LIMIT) })
+    }
+
+    async fn send(&mut self, kind: u8, body: &(impl serde::Serialize + Sync)) -> Result<(), Coded> {
+        self.to
+            .send_json(kind, body)
+            .await
+            .map_err(|error| interrupted(&self.donor, &causes(&error)))
     }
 
     /// `None` when the donor has confirmed that the snapshot is complete and valid.
@@ -57,10 +92,11 @@ impl Download {
         match self.receive().await? {
             Received::Rows(rows) => Ok(Some(rows)),
             Received::Done => Ok(None),
-            Received::Start(_) => Err(self.unexpected()),
+            Received::Start(_) | Received::Export(_) => Err(self.unexpected()),
         }
     }
 
+    /// The error for a message that does not fit.
     pub fn unexpected(&self) -> Coded {
         Coded::new(Code::SEED_FAILED, format!("{} has sent an unexpected message", self.donor))
     }
@@ -87,6 +123,7 @@ impl Download {
                 kind::SEED_NOTE => match message.json().map_err(lost)? {
                     Note::Working => {}
                     Note::Start(start) => return Ok(Received::Start(start)),
+                    Note::Export(export) => return Ok(Received::Export(export)),
                     Note::Done => return Ok(Received::Done),
                     Note::Failed(Coded { code, text }) => {
                         return Err(Coded::new(code, format!("at {donor}: {text}")));

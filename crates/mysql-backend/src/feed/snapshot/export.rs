@@ -1,0 +1,154 @@
+//! A snapshot for a replica of another engine, whose rows must have the values that the binlog would give.
+
+use plimsoll_mysql::changes::selected::{Declared, Forms, Selected};
+use plimsoll_mysql::server::{Family, Session, text, version};
+use serde::{Deserialize, Serialize};
+use wal::{Lsn, Timestamp};
+
+use super::columns;
+use crate::snapshot::{Blob, Catalog, Error, SYSTEM_DATABASES, Storage, Table};
+
+/// Settings without which each change would need a new copy of its table.
+const REQUIRED: [(&str, &str); 3] =
+    [("binlog_format", "ROW"), ("binlog_row_image", "FULL"), ("binlog_row_metadata", "FULL")];
+
+/// An open snapshot, without its rows.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Export {
+    /// The last record that it contains.
+    pub lsn: Lsn,
+    pub timestamp: Timestamp,
+    pub mariadb: bool,
+    pub lower_case_names: bool,
+    /// Such as 80033.
+    pub version: u32,
+    pub default_engine: String,
+    pub system_time_zone: String,
+    /// Each view's database and name.
+    pub views: Vec<(String, String)>,
+    /// Each database's name and default collation.
+    pub databases: Vec<(String, String)>,
+    pub tables: Vec<ExportedTable>,
+    /// The names of stored functions.
+    pub functions: Vec<String>,
+    /// Some trigger or stored routine contains the word SAVEPOINT.
+    pub programs_set_savepoints: bool,
+    /// The `SET GLOBAL` statements that the server needs before its log can be applied to another engine.
+    pub missing_settings: Vec<String>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ExportedTable {
+    pub database: String,
+    pub name: String,
+    /// The result of `SHOW CREATE TABLE`.
+    pub definition: Blob,
+    pub storage: Storage,
+    /// In the order of a row's values.
+    pub columns: Vec<Declared>,
+    pub has_triggers: bool,
+    /// The server's estimate of its size.
+    pub bytes: u64,
+}
+
+/// The tables whose rows are wanted.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Choice {
+    /// Indices into [`Export::tables`].
+    pub tables: Vec<usize>,
+    /// Bytes of rows per second, before compression.
+    pub max_rate: Option<u64>,
+}
+
+impl Export {
+    /// `session` is at the snapshot's server.
+    pub async fn describe(
+        session: &mut Session,
+        catalog: &Catalog,
+        (lsn, timestamp): (Lsn, Timestamp),
+    ) -> Result<Export, Error> {
+        let mut missing_settings = Vec::new();
+        for (name, value) in REQUIRED {
+            if session.value(format!("SELECT @@GLOBAL.{name}")).await?.as_deref() != Some(value) {
+                missing_settings.push(format!("SET GLOBAL {name}={value}"));
+            }
+        }
+        let programs = format!(
+            "SELECT 'TRIGGER',EVENT_OBJECT_SCHEMA,EVENT_OBJECT_TABLE,UPPER(ACTION_STATEMENT) LIKE '%SAVEPOINT%' \
+             FROM information_schema.TRIGGERS WHERE EVENT_OBJECT_SCHEMA NOT IN {SYSTEM_DATABASES}"
+        );
+        let triggers = session.rows(programs).await?;
+        let programs = format!(
+            "SELECT ROUTINE_TYPE,ROUTINE_SCHEMA,ROUTINE_NAME,UPPER(ROUTINE_DEFINITION) LIKE '%SAVEPOINT%' \
+             FROM information_schema.ROUTINES WHERE ROUTINE_SCHEMA NOT IN {SYSTEM_DATABASES}"
+        );
+        let routines = session.rows(programs).await?;
+        let triggered: std::collections::HashSet<_> =
+            triggers.iter().map(|row| (text(row, 1), text(row, 2))).collect();
+        let listed = columns::columns(session).await?;
+        let exported = |table: &Table| {
+            let name = (table.database.clone(), table.name.clone());
+            ExportedTable {
+                columns: columns::declared(table, listed.get(&name).map_or(&[], Vec::as_slice)),
+                has_triggers: triggered.contains(&name),
+                database: name.0,
+                name: name.1,
+                definition: table.definition.clone(),
+                storage: table.storage.clone(),
+                bytes: table.bytes,
+            }
+        };
+        let settings =
+            "SELECT @@lower_case_table_names,@@GLOBAL.default_storage_engine,@@system_time_zone";
+        let settings = session.row(settings).await?;
+        let views = format!(
+            "SELECT TABLE_SCHEMA,TABLE_NAME FROM information_schema.TABLES WHERE TABLE_TYPE='VIEW' \
+             AND TABLE_SCHEMA NOT IN {SYSTEM_DATABASES}"
+        );
+        let views = session.rows(views).await?;
+        let (major, minor, patch) = version::numbers(session.version()).unwrap_or_default();
+        let functions = routines.iter().filter(|row| text(row, 0) != "PROCEDURE");
+        let databases = catalog.databases.iter();
+        Ok(Export {
+            lsn,
+            timestamp,
+            mariadb: session.family() == Family::Mariadb,
+            lower_case_names: text(&settings, 0) != "0",
+            version: u32::from(major) * 10_000 + u32::from(minor) * 100 + u32::from(patch),
+            default_engine: text(&settings, 1),
+            system_time_zone: text(&settings, 2),
+            views: views.iter().map(|row| (text(row, 0), text(row, 1))).collect(),
+            databases: databases.map(|one| (one.name.clone(), one.collation.clone())).collect(),
+            tables: catalog.tables.iter().map(exported).collect(),
+            functions: functions.map(|row| text(row, 2)).collect(),
+            programs_set_savepoints: triggers
+                .iter()
+                .chain(&routines)
+                .any(|row| text(row, 3) == "1"),
+            missing_settings,
+        })
+    }
+
+    /// Says what is selected from a table, and converts it.
+    pub fn reader(&self, table: &ExportedTable) -> Result<Selected, Error> {
+        let ExportedTable { database, name, columns, .. } = table;
+        let forms = Forms { mariadb: self.mariadb, convert_charsets: true, verbatim: false };
+        Selected::new((database.clone(), name.clone()), columns, Vec::new(), forms).map_err(|why| {
+            Error::Refused(format!("table {database}.{name} cannot be copied: {why}"))
+        })
+    }
+
+    /// The chosen tables of the `catalog` that this describes, ready to be read.
+    pub fn select(&self, catalog: &Catalog, choice: &Choice) -> Result<Vec<Table>, Error> {
+        let one = |at: &usize| {
+            let unknown = || Error::Failed(format!("the target has chosen an unknown table, {at}"));
+            let (table, exported) =
+                catalog.tables.get(*at).zip(self.tables.get(*at)).ok_or_else(unknown)?;
+            let mut table = table.clone();
+            table.check_supported()?;
+            columns::replace_columns(&mut table, self.reader(exported)?.expressions());
+            Ok(table)
+        };
+        choice.tables.iter().map(one).collect()
+    }
+}

@@ -1,0 +1,109 @@
+//! The changes of one table that wait to be sent, folded to one for each key. Pure.
+
+use std::collections::HashMap;
+use std::collections::hash_map::Entry;
+
+use super::arrays::Arrays;
+use crate::convert::Cells;
+
+/// What has happened to a key.
+#[derive(Debug)]
+struct Net {
+    existed: bool,
+    row: Option<Vec<u8>>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Pending {
+    keyed: HashMap<Vec<u8>, Net>,
+    /// Of a table without a key.
+    inserted: Arrays,
+    /// Of a table without a key: how many rows with these values are deleted, after the inserts.
+    deleted: HashMap<Vec<u8>, u64>,
+}
+
+/// The parameters of a table's statements. No key is in two of them.
+#[derive(Debug, Default)]
+pub(super) struct Folded {
+    pub deletes: Arrays,
+    pub updates: Arrays,
+    pub inserts: Arrays,
+    /// The values, and then the number of rows to delete.
+    pub keyless_deletes: Arrays,
+    pub keyless_total: u64,
+}
+
+impl Pending {
+    /// Gives a key this row, or none. Returns `false` if the key did not have the state `existed`.
+    pub fn set(&mut self, key: Vec<u8>, existed: bool, row: Option<Vec<u8>>) -> bool {
+        match self.keyed.entry(key) {
+            Entry::Occupied(mut known) => {
+                std::mem::replace(&mut known.get_mut().row, row).is_some() == existed
+            }
+            Entry::Vacant(new) => {
+                new.insert(Net { existed, row });
+                true
+            }
+        }
+    }
+
+    pub fn insert_keyless(&mut self, row: &[u8]) {
+        self.inserted.push(Cells(row));
+    }
+
+    pub fn delete_keyless(&mut self, values: Vec<u8>) {
+        *self.deleted.entry(values).or_default() += 1;
+    }
+
+    pub fn fold(self) -> Folded {
+        let mut folded = Folded { inserts: self.inserted, ..Folded::default() };
+        let mut keyed: Vec<_> = self.keyed.into_iter().collect();
+        // A cell starts with its length, so this is the order of whole numbers: new rows stay in the source's order.
+        keyed.sort_unstable_by(|(one, _), (other, _)| one.cmp(other));
+        for (key, net) in keyed {
+            match (net.existed, &net.row) {
+                (true, Some(row)) => folded.updates.push(Cells(row)),
+                (false, Some(row)) => folded.inserts.push(Cells(row)),
+                (true, None) => folded.deletes.push(Cells(&key)),
+                (false, None) => {}
+            }
+        }
+        for (values, count) in self.deleted {
+            folded.keyless_deletes.push(Cells(&values).chain([Some(count.to_string().as_bytes())]));
+            folded.keyless_total += count;
+        }
+        folded
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::convert::push_cell;
+
+    #[test]
+    fn each_key_has_one_net_change() {
+        let cell = |byte: u8| {
+            let mut row = Vec::new();
+            push_cell(&mut row, Some(&[byte]));
+            row
+        };
+        let mut pending = Pending::default();
+        // Insert and delete; delete and insert; insert and update; update and delete.
+        for (key, steps) in [
+            (1, [false, true, false]),
+            (2, [true, false, true]),
+            (3, [false, true, true]),
+            (4, [true, true, false]),
+        ] {
+            assert!(steps.windows(2).all(|step| pending.set(
+                cell(key),
+                step[0],
+                step[1].then(|| cell(key))
+            )));
+        }
+        assert!(!pending.set(cell(3), false, Some(cell(3))), "a second insert");
+        let Folded { deletes, updates, inserts, .. } = pending.fold();
+        assert_eq!([deletes.rows(), updates.rows(), inserts.rows()], [1, 1, 1]);
+    }
+}

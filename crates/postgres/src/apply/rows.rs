@@ -1,0 +1,211 @@
+//! Collects row changes, and sends them.
+
+use std::sync::Arc;
+
+use futures_util::future::try_join_all;
+use plimsoll_mysql::binlog::RowsEvent;
+use plimsoll_mysql::changes::{self, RowChange, Value};
+
+use super::binding::Binding;
+use super::foreign_keys::Link;
+use super::replica::Replica;
+use super::statements::Statements;
+use crate::Error;
+use crate::convert::{Cells, Converter};
+use crate::schema::{Action, TableName, is_system_database};
+
+/// Pending rows are sent from this size on (I14).
+const FLUSH_BYTES: usize = 4 << 20;
+/// What a pending row costs in memory besides its cells.
+const ROW_OVERHEAD: usize = 128;
+
+/// How to apply the rows of one table map.
+#[derive(Debug)]
+pub(super) struct Plan {
+    logged: Arc<changes::Table>,
+    name: TableName,
+    /// `None` if its rows are ignored.
+    binding: Option<Binding>,
+    /// `None` if it is not replicated.
+    statements: Option<Arc<Statements>>,
+    links: Vec<Arc<Link>>,
+    /// The links on text that a change of it can reach.
+    collated: Vec<Arc<Link>>,
+    /// Its cascades can come back to it, so each must run before its next row is read.
+    is_cyclic: bool,
+}
+
+impl Replica {
+    fn plan(&mut self, logged: &Arc<changes::Table>) -> Arc<Plan> {
+        if let Some(plan) = self.last_plan.as_ref().filter(|plan| Arc::ptr_eq(&plan.logged, logged))
+        {
+            return Arc::clone(plan);
+        }
+        let name = self.catalog.schema.context.table_name(&logged.database, &logged.name);
+        let plan = match self.plans.get(&name).filter(|plan| plan.logged == *logged) {
+            Some(plan) => Arc::clone(plan),
+            None => Arc::new(self.new_plan(name.clone(), logged)),
+        };
+        self.plans.insert(name, Arc::clone(&plan));
+        Arc::clone(self.last_plan.insert(plan))
+    }
+
+    fn new_plan(&mut self, name: TableName, logged: &Arc<changes::Table>) -> Plan {
+        let links = self.links.from(&name).to_vec();
+        let table = self.catalog.schema.tables.get(&name);
+        let is_needed = self.catalog.layouts.contains_key(&name) || !links.is_empty();
+        let bound = table
+            .filter(|table| table.stale.is_none() && is_needed)
+            .map(|table| Binding::checked(table, logged));
+        if table.is_none() && !is_system_database(&name.database) && self.selection.wants(&name) {
+            self.read_definitions_again(format!("the log has rows of the unknown table {name}"));
+        }
+        let binding = bound.and_then(|bound| bound.map_err(|why| self.withdraw(&name, &why)).ok());
+        let statements = self
+            .catalog
+            .current(&name)
+            .map(|(table, layout)| Arc::new(Statements::new(table, layout)));
+        let mut reachable = self.links.reachable(&name);
+        let is_cyclic = reachable.iter().any(|link| link.child == name);
+        reachable.retain(|link| link.is_collated);
+        Plan {
+            logged: Arc::clone(logged),
+            name,
+            binding,
+            statements,
+            links,
+            collated: reachable,
+            is_cyclic,
+        }
+    }
+
+    /// Applies one row's change, and its cascades.
+    pub(super) async fn row(&mut self, change: &RowChange) -> Result<(), Error> {
+        let plan = self.plan(&change.table);
+        let Some(binding) = &plan.binding else { return Ok(()) };
+        let image =
+            |row| Option::as_ref(row).map_or(Some(None), |row| binding.values(row).map(Some));
+        let (Some(before), Some(after)) = (image(&change.before), image(&change.after)) else {
+            self.withdraw(&plan.name, "it was written without binlog_row_image=FULL");
+            return Ok(());
+        };
+        let (before, after) = (before.as_deref(), after.as_deref());
+        let changes_parent = before.is_some_and(|before| {
+            let differs = |at: &usize| after.is_none_or(|after| before[*at] != after[*at]);
+            plan.links.iter().any(|link| link.parent_columns.iter().any(differs))
+        });
+        let is_unlogged =
+            change.flags & (RowsEvent::NO_FOREIGN_KEY_CHECKS | RowsEvent::CASCADES_ARE_ROWS) == 0;
+        let acts = |link: &Arc<Link>| {
+            (if after.is_some() { link.on_update } else { link.on_delete }) != Action::Restrict
+        };
+        let cascades = changes_parent && is_unlogged && plan.links.iter().any(acts);
+        // The cascades of consecutive deletes from one table run together.
+        let joins = cascades
+            && after.is_none()
+            && self.cascades.first().is_some_and(|first| first.link.parent == plan.name);
+        if !joins && !self.cascades.is_empty() {
+            self.flush().await?;
+        }
+        if cascades && !joins && !plan.collated.is_empty() {
+            self.check_collated(&plan.collated).await?;
+        }
+        if changes_parent && !is_unlogged {
+            // This can leave children without a parent.
+            self.exact.retain(|_, (link, _)| link.parent != plan.name);
+        }
+        if let Some(statements) = &plan.statements {
+            self.add(&plan.name, statements, before, after)?;
+        }
+        if let Some(before) = before.filter(|_| cascades) {
+            self.note_cascades(&plan.links, before, after);
+            self.pending_bytes += ROW_OVERHEAD * plan.links.len();
+        }
+        if self.pending_bytes >= FLUSH_BYTES || cascades && (after.is_some() || plan.is_cyclic) {
+            self.flush().await?;
+        }
+        Ok(())
+    }
+
+    fn add(
+        &mut self,
+        name: &TableName,
+        statements: &Arc<Statements>,
+        before: Option<&[&Value]>,
+        after: Option<&[&Value]>,
+    ) -> Result<(), Error> {
+        let Some((table, layout)) = self.catalog.current(name) else { return Ok(()) };
+        let mut bytes = ROW_OVERHEAD;
+        let mut cells = |values: &[&Value], columns: &[usize]| {
+            self.scratch.clear();
+            Converter { table, layout }.row(values, columns, &mut self.scratch)?;
+            bytes += self.scratch.len();
+            Ok::<_, Error>(self.scratch.clone())
+        };
+        let old = before.map(|before| cells(before, &statements.identity)).transpose()?;
+        let new = after.map(|after| cells(after, &statements.all)).transpose()?;
+        let key = after
+            .filter(|_| !layout.key.is_empty())
+            .map(|after| cells(after, &layout.key))
+            .transpose()?;
+        if let Some(after) = after {
+            for (link, written) in self.exact.values_mut().filter(|(link, _)| link.child == *name) {
+                written.push(Cells(&cells(after, &link.columns)?));
+            }
+        }
+        self.pending_bytes += bytes;
+        if !self.pending.contains_key(name) {
+            self.pending.insert(name.clone(), (Arc::clone(statements), Default::default()));
+        }
+        let Some((_, pending)) = self.pending.get_mut(name) else { return Ok(()) };
+        let is_consistent = match (old, key) {
+            (old, None) if layout.key.is_empty() => {
+                old.into_iter().for_each(|old| pending.delete_keyless(old));
+                new.iter().for_each(|new| pending.insert_keyless(new));
+                true
+            }
+            (Some(old), Some(key)) if old == key => pending.set(key, true, new),
+            (old, key) => {
+                old.is_none_or(|old| pending.set(old, true, None))
+                    && key.is_none_or(|key| pending.set(key, false, new))
+            }
+        };
+        match is_consistent {
+            true => Ok(()),
+            false => Err(Error::Diverged(format!(
+                "two rows of table {name} have the same key in PostgreSQL"
+            ))),
+        }
+    }
+
+    /// Sends the pending rows, then runs the pending cascades.
+    pub(super) async fn flush(&mut self) -> Result<(), Error> {
+        if self.pending.is_empty() && self.cascades.is_empty() {
+            return Ok(());
+        }
+        self.sent_bytes += std::mem::take(&mut self.pending_bytes);
+        let pending = std::mem::take(&mut self.pending);
+        let (session, prepared, needs_begin) =
+            (&self.session, &self.prepared, !self.in_transaction);
+        let begin = async {
+            Ok(if needs_begin {
+                session.batch_execute("BEGIN").await?
+            })
+        };
+        let send = pending.into_values().map(|(statements, pending)| async move {
+            Box::pin(statements.send(session, prepared, pending.fold())).await
+        });
+        // Requests are sent in the order in which they are first polled.
+        futures_util::future::try_join(begin, try_join_all(send)).await?;
+        self.in_transaction = true;
+        for (id, (link, written)) in std::mem::take(&mut self.exact) {
+            if written.rows() == 0 || self.has_exact_parents(&link, Some(&written)).await? {
+                self.exact.insert(id, (link, Default::default()));
+            }
+        }
+        for cascade in std::mem::take(&mut self.cascades) {
+            Box::pin(self.run_cascade(cascade)).await?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,100 @@
+//! Opens a session with known settings, whatever the server, database and role have as defaults.
+
+use std::ops::Deref;
+use std::time::Duration;
+
+use plimsoll_mysql::protocol::tls;
+use plimsoll_node::cluster::causes;
+use plimsoll_node::config::PostgresConfig;
+use tokio_postgres::config::SslMode;
+use tokio_postgres::{Client, Config, NoTls};
+use tokio_postgres_rustls::MakeRustlsConnect;
+use tokio_util::task::AbortOnDropHandle;
+
+use crate::Error;
+
+const CONNECT: Duration = Duration::from_secs(10);
+/// A server whose host has answered nothing for so long is gone.
+const SILENCE: Duration = Duration::from_secs(10);
+const OLDEST: i32 = 150_000;
+
+/// Values are read and written as text, in these formats. Users' objects cannot hide the system's.
+const SETTINGS: &str = "SET search_path=pg_catalog; SET TimeZone='UTC'; SET DateStyle='ISO, YMD'; \
+    SET IntervalStyle=postgres; SET extra_float_digits=3; SET bytea_output=hex; SET standard_conforming_strings=on; \
+    SET client_min_messages=error; SET row_security=off; SET jit=off; \
+    SET default_transaction_isolation='read committed'; SET default_transaction_read_only=off; \
+    SET tcp_keepalives_idle=10; SET tcp_keepalives_interval=5; SET tcp_keepalives_count=3; \
+    SELECT set_config(name,'0',false) FROM pg_settings WHERE name IN ('statement_timeout','lock_timeout',\
+    'transaction_timeout','idle_in_transaction_session_timeout','idle_session_timeout')";
+
+/// A session. Dropping it closes the connection at once.
+#[derive(Debug)]
+pub struct Session {
+    client: Client,
+    /// Such as `15.8`.
+    pub version: String,
+    _connection: AbortOnDropHandle<()>,
+}
+
+impl Deref for Session {
+    type Target = Client;
+
+    fn deref(&self) -> &Client {
+        &self.client
+    }
+}
+
+impl Session {
+    /// Logs in, and checks that the database can be a replica.
+    pub async fn connect(config: &PostgresConfig) -> Result<Session, Error> {
+        let server = &config.connection;
+        let action = format!("connect to PostgreSQL at {}:{}", server.host, server.port);
+        let opened = tokio::time::timeout(CONNECT, Box::pin(Session::open(config))).await;
+        let late = |_| Error::Server { text: "timed out".to_owned(), state: String::new() };
+        opened.map_err(late).flatten().map_err(|error| error.during(action))
+    }
+
+    async fn open(config: &PostgresConfig) -> Result<Session, Error> {
+        let server = &config.connection;
+        let mut login = Config::new();
+        login.host(&server.host).port(server.port).dbname(&config.database);
+        login.user(&server.user).password(server.password.reveal()).application_name("plimsoll");
+        login.keepalives_idle(SILENCE).keepalives_interval(SILENCE / 2).keepalives_retries(3);
+        let tls = tls::connector(&server.tls).map_err(|error| Error::Refused(causes(&error)))?;
+        let (client, connection) = match tls {
+            Some(tls) => {
+                let tls = MakeRustlsConnect::new(rustls::ClientConfig::clone(tls.config()));
+                let (client, connection) = login.ssl_mode(SslMode::Require).connect(tls).await?;
+                (client, tokio::spawn(async move { drop(connection.await) }))
+            }
+            None => {
+                let (client, connection) = login.ssl_mode(SslMode::Disable).connect(NoTls).await?;
+                (client, tokio::spawn(async move { drop(connection.await) }))
+            }
+        };
+        let connection = AbortOnDropHandle::new(connection);
+        client.batch_execute(SETTINGS).await?;
+        let version = check(&client, &config.database).await?;
+        Ok(Session { client, version, _connection: connection })
+    }
+}
+
+/// Returns the server's version.
+async fn check(client: &Client, database: &str) -> Result<String, Error> {
+    let facts = "SELECT current_setting('server_version_num')::int, split_part(current_setting('server_version'),' ',1), \
+                 current_setting('server_encoding'), pg_is_in_recovery()";
+    let row = client.query_one(facts, &[]).await?;
+    let (version, encoding): (String, String) = (row.try_get(1)?, row.try_get(2)?);
+    let why = if row.try_get::<_, i32>(0)? < OLDEST {
+        format!("PostgreSQL {version} is too old: use version 15 or later")
+    } else if encoding != "UTF8" {
+        format!(
+            "database {database} has the encoding {encoding}: create it with ENCODING 'UTF8' TEMPLATE template0"
+        )
+    } else if row.try_get(3)? {
+        "this PostgreSQL server is a standby: connect to its primary".to_owned()
+    } else {
+        return Ok(version);
+    };
+    Err(Error::Refused(why))
+}

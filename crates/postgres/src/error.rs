@@ -1,0 +1,120 @@
+//! Why the replica cannot go on.
+
+use plimsoll_mysql_backend::feed;
+use plimsoll_node::cluster::{ErrorClass, causes};
+use plimsoll_node::explain::{Code, Coded};
+
+/// Why the replica cannot go on. Its code says whether it tries again.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// A statement or the connection has failed.
+    #[error("{text}")]
+    Server {
+        /// With PostgreSQL's detail.
+        text: String,
+        /// The SQLSTATE. Empty if the server gave none.
+        state: String,
+    },
+    /// A value that its column cannot hold.
+    #[error("{0}")]
+    Value(String),
+    /// The replica lacks rows, or has others.
+    #[error("{0}; run `plimsoll member rebuild` for this member")]
+    Diverged(String),
+    /// An object that is not ours is in the way.
+    #[error("{0}")]
+    Blocked(String),
+    /// It cannot work until an operator changes something.
+    #[error("{0}")]
+    Refused(String),
+    /// The snapshot has not arrived.
+    #[error("{}", .0.text)]
+    Copy(Coded),
+    /// The log.
+    #[error("{}", causes(.0))]
+    Log(feed::Error),
+}
+
+impl From<tokio_postgres::Error> for Error {
+    fn from(error: tokio_postgres::Error) -> Error {
+        let Some(server) = error.as_db_error() else {
+            return Error::Server { text: causes(&error), state: String::new() };
+        };
+        // PostgreSQL's hint would be to use CASCADE.
+        let detail = server.detail().map(|detail| format!(" ({})", detail.replace('\n', "; ")));
+        let text = format!("{}{}", server.message(), detail.unwrap_or_default());
+        Error::Server { text, state: server.code().code().to_owned() }
+    }
+}
+
+impl From<feed::Error> for Error {
+    fn from(error: feed::Error) -> Error {
+        Error::Log(error)
+    }
+}
+
+impl From<wal::Error> for Error {
+    fn from(error: wal::Error) -> Error {
+        Error::Log(error.into())
+    }
+}
+
+impl From<Coded> for Error {
+    fn from(error: Coded) -> Error {
+        Error::Copy(error)
+    }
+}
+
+impl Error {
+    /// Puts what was being done before a server's message.
+    #[must_use]
+    pub fn during(self, action: impl std::fmt::Display) -> Error {
+        match self {
+            Error::Server { text, state } => {
+                Error::Server { text: format!("cannot {action}: {text}"), state }
+            }
+            other => other,
+        }
+    }
+
+    /// Its page.
+    pub fn code(&self) -> Code {
+        match self {
+            Error::Server { state, .. } => {
+                match (state.get(..2).unwrap_or_default(), state.as_str()) {
+                    // A constraint; a missing table or column.
+                    ("23", _) | (_, "42P01" | "42703") => Code::POSTGRES_DIVERGED,
+                    // A data exception; a limit, such as the size of a row.
+                    ("22" | "54", _) => Code::POSTGRES_VALUE,
+                    // Dependent objects; a lock timeout; a deadlock.
+                    (_, "2BP01" | "0A000" | "55P03" | "40P01") => Code::POSTGRES_BLOCKED,
+                    // The login; an unknown database; a privilege; a name that is taken.
+                    ("28" | "3D", _) | (_, "42501" | "42P07" | "42710") => Code::POSTGRES_REFUSED,
+                    _ => Code::POSTGRES_UNAVAILABLE,
+                }
+            }
+            Error::Value(_) => Code::POSTGRES_VALUE,
+            Error::Diverged(_) => Code::POSTGRES_DIVERGED,
+            Error::Blocked(_) => Code::POSTGRES_BLOCKED,
+            Error::Refused(_) => Code::POSTGRES_REFUSED,
+            Error::Copy(coded) => coded.code,
+            Error::Log(error) => error.code(),
+        }
+    }
+
+    /// Whether another attempt can succeed.
+    pub fn class(&self) -> ErrorClass {
+        match self {
+            Error::Log(error) => error.class(),
+            _ if [Code::POSTGRES_VALUE, Code::POSTGRES_DIVERGED].contains(&self.code()) => {
+                ErrorClass::Fatal
+            }
+            _ => ErrorClass::Retry,
+        }
+    }
+
+    /// Its code and text.
+    pub fn coded(&self) -> Coded {
+        Coded::new(self.code(), self.to_string())
+    }
+}

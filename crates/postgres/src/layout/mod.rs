@@ -1,0 +1,228 @@
+//! The PostgreSQL table for a table of the source. Pure.
+//!
+//! Only the row's key is unique, and there are no foreign keys or checks: the source has enforced them, under collations
+//! that PostgreSQL lacks, and a batch applies its changes in another order.
+
+pub mod names;
+pub mod selection;
+mod types;
+
+pub use selection::Selection;
+use serde::{Deserialize, Serialize};
+pub use types::Type;
+
+use self::names::quoted;
+use crate::schema::{self, Generated, IndexKind, Kind, Table};
+
+/// A B-tree entry holds 2704 bytes, with its header.
+const ENTRY_MAX: u64 = 2680;
+/// A column's length word and padding in an entry.
+const COLUMN_OVERHEAD: u64 = 8;
+/// The longest value that is not a string: a DECIMAL of 65 digits as text.
+const SCALAR_MAX: u64 = 68;
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Layout {
+    pub schema: String,
+    pub name: String,
+    /// One for each column of the source, in the source's order.
+    pub columns: Vec<Column>,
+    /// The columns that identify a row. Empty if there are none.
+    pub key: Vec<usize>,
+    pub indexes: Vec<Index>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Column {
+    pub name: String,
+    pub kind: Type,
+    pub not_null: bool,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Index {
+    pub name: String,
+    pub method: Method,
+    pub columns: Vec<usize>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Method {
+    PrimaryKey,
+    Btree,
+    /// For values that may not fit into a B-tree.
+    Hash,
+}
+
+/// The most bytes that a value takes in an index.
+fn width(kind: &Kind) -> u64 {
+    let bytes = |labels: &[String]| {
+        labels.iter().map(|label| label.len() as u64 * 4 + 1).collect::<Vec<_>>()
+    };
+    COLUMN_OVERHEAD.saturating_add(match kind {
+        Kind::Text { length, charset, .. } => {
+            length.saturating_mul(if charset == "ascii" { 1 } else { 4 })
+        }
+        Kind::Binary { length, .. } => *length,
+        Kind::Enum(labels) => bytes(labels).into_iter().max().unwrap_or(0),
+        Kind::Set(labels) => bytes(labels).into_iter().sum(),
+        Kind::Json | Kind::Geometry | Kind::Vector => ENTRY_MAX,
+        _ => SCALAR_MAX,
+    })
+}
+
+fn positions(table: &Table, index: &schema::Index) -> Option<Vec<usize>> {
+    index
+        .columns
+        .iter()
+        .map(|name| table.position(name))
+        .collect::<Option<_>>()
+        .filter(|all: &Vec<_>| !all.is_empty())
+}
+
+/// The primary key, or else the first unique key without NULL.
+fn key_of(table: &Table) -> Option<(&schema::Index, Vec<usize>)> {
+    let is_firm = |at: &usize| {
+        !table.columns[*at].nullable && table.columns[*at].generated != Some(Generated::Virtual)
+    };
+    let of_kind = |kind| table.indexes.iter().filter(move |index| index.kind == kind);
+    let mut candidates = of_kind(IndexKind::Primary).chain(of_kind(IndexKind::Unique));
+    candidates.find_map(|index| {
+        let columns = positions(table, index)?;
+        (index.kind == IndexKind::Primary || columns.iter().all(is_firm))
+            .then_some((index, columns))
+    })
+}
+
+fn index(table: &Table, name: &str, mut columns: Vec<usize>, is_key: bool) -> Index {
+    let width = |at: &usize| width(&table.columns[*at].kind);
+    let mut total = 0u64;
+    let fitting = columns.iter().take_while(|at| {
+        total = total.saturating_add(width(at));
+        total <= ENTRY_MAX
+    });
+    let method = match fitting.count() {
+        all if is_key && all == columns.len() => Method::PrimaryKey,
+        _ if is_key => {
+            columns = columns.into_iter().max_by_key(width).into_iter().collect();
+            Method::Hash
+        }
+        fitting => {
+            columns.truncate(fitting.max(1));
+            if fitting == 0 { Method::Hash } else { Method::Btree }
+        }
+    };
+    let name = if method == Method::PrimaryKey { "pkey" } else { name };
+    Index { name: format!("{}_{name}", table.name.name), method, columns }
+}
+
+impl Layout {
+    /// The indexes get their final names from [`Layout::number_index`].
+    ///
+    /// # Errors
+    /// A type override does not suit its column.
+    pub fn of(table: &Table, selection: &Selection) -> Result<Layout, String> {
+        let (database, name) = (&table.name.database, &table.name.name);
+        let key = key_of(table);
+        let mut columns = Vec::new();
+        for (at, column) in table.columns.iter().enumerate() {
+            let usual = Type::of(&column.kind);
+            let kind = match selection.type_of(database, name, &column.name) {
+                None => usual,
+                Some(wanted) => Type::overridden(&column.kind, wanted).ok_or_else(|| {
+                    let wanted = format!("{wanted:?}").to_lowercase();
+                    format!(
+                        "column {}.{} cannot be stored as {wanted}: change [agent.postgres.types], or leave it {usual}",
+                        table.name, column.name
+                    )
+                })?,
+            };
+            let in_key = key.as_ref().is_some_and(|(_, key)| key.contains(&at));
+            let not_null = in_key || !column.nullable && column.generated.is_none();
+            columns.push(Column { name: names::column(&column.name), kind, not_null });
+        }
+        let mut indexes: Vec<Index> =
+            key.iter().map(|(one, key)| index(table, &one.name, key.clone(), true)).collect();
+        for one in table.indexes.iter().filter(|one| one.kind != IndexKind::Other) {
+            let Some(new) =
+                positions(table, one).map(|columns| index(table, &one.name, columns, false))
+            else {
+                continue;
+            };
+            if indexes.iter().all(|known| known.columns != new.columns) {
+                indexes.push(new);
+            }
+        }
+        let key = key.map(|(_, key)| key).unwrap_or_default();
+        Ok(Layout {
+            schema: names::schema(database),
+            name: names::table(name),
+            columns,
+            key,
+            indexes,
+        })
+    }
+
+    /// Makes an index's name unique. Indexes and tables share one name space, and an index outlives a RENAME.
+    pub fn number_index(&mut self, at: usize, counter: &mut u64) {
+        *counter += 1;
+        self.indexes[at].name = names::with_suffix(&self.indexes[at].name, &format!("${counter}"));
+    }
+
+    /// Whether rows for `other` fit this table.
+    pub fn has_same_rows(&self, other: &Layout) -> bool {
+        (&self.columns, &self.key) == (&other.columns, &other.key)
+    }
+
+    /// `"schema"."name"`.
+    pub fn quoted(&self) -> String {
+        format!("{}.{}", quoted(&self.schema), quoted(&self.name))
+    }
+
+    /// The quoted names of these columns, with commas.
+    pub fn list(&self, columns: impl IntoIterator<Item = usize>) -> String {
+        columns.into_iter().map(|at| quoted(&self.columns[at].name)).collect::<Vec<_>>().join(",")
+    }
+
+    /// `CREATE TABLE`, without the indexes.
+    pub fn create(&self) -> String {
+        let columns: Vec<String> = self.columns.iter().map(Column::definition).collect();
+        format!("CREATE TABLE {} ({})", self.quoted(), columns.join(","))
+    }
+
+    pub fn create_index(&self, index: &Index) -> String {
+        let (table, name, columns) =
+            (self.quoted(), quoted(&index.name), self.list(index.columns.iter().copied()));
+        match index.method {
+            Method::PrimaryKey => {
+                format!("ALTER TABLE {table} ADD CONSTRAINT {name} PRIMARY KEY ({columns})")
+            }
+            Method::Btree => format!("CREATE INDEX {name} ON {table} ({columns})"),
+            Method::Hash => format!("CREATE INDEX {name} ON {table} USING hash ({columns})"),
+        }
+    }
+
+    pub fn drop_index(&self, index: &Index) -> String {
+        match index.method {
+            Method::PrimaryKey => format!(
+                "ALTER TABLE {} DROP CONSTRAINT IF EXISTS {}",
+                self.quoted(),
+                quoted(&index.name)
+            ),
+            _ => format!("DROP INDEX IF EXISTS {}.{}", quoted(&self.schema), quoted(&index.name)),
+        }
+    }
+}
+
+impl Column {
+    /// As in `CREATE TABLE`.
+    pub fn definition(&self) -> String {
+        format!(
+            "{} {}{}",
+            quoted(&self.name),
+            self.kind.declaration(),
+            if self.not_null { " NOT NULL" } else { "" }
+        )
+    }
+}

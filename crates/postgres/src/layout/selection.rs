@@ -1,0 +1,127 @@
+//! Which tables are replicated, and which columns have another type.
+
+use std::collections::BTreeMap;
+
+use plimsoll_mysql::changes::{self, DeclaredColumns};
+use plimsoll_node::config::{PostgresConfig, TypeOverride};
+
+use crate::schema::{Table, TableName};
+
+/// The endings of the tables that gh-ost and pt-online-schema-change fill and then rename.
+const SHADOW_ENDINGS: [&str; 2] = ["_gho", "_new"];
+
+#[derive(Debug, Clone, Default)]
+pub struct Selection {
+    include: Vec<String>,
+    exclude: Vec<String>,
+    types: BTreeMap<String, TypeOverride>,
+}
+
+/// `*` in the pattern matches any text.
+pub fn matches(pattern: &str, text: &str) -> bool {
+    let Some((first, rest)) = pattern.split_once('*') else { return pattern == text };
+    let (middle, last) = rest.rsplit_once('*').unwrap_or(("", rest));
+    let inside = text.strip_prefix(first).and_then(|text| text.strip_suffix(last));
+    inside
+        .and_then(|inside| {
+            middle.split('*').try_fold(inside, |rest, part| Some(rest.split_once(part)?.1))
+        })
+        .is_some()
+}
+
+/// `database.table`, and for a shadow table also that of the table that it will replace.
+fn names(database: &str, table: &str) -> Vec<String> {
+    let inner =
+        SHADOW_ENDINGS.iter().find_map(|ending| table.strip_prefix('_')?.strip_suffix(ending));
+    [Some(table), inner].into_iter().flatten().map(|table| format!("{database}.{table}")).collect()
+}
+
+impl Selection {
+    pub fn new(config: &PostgresConfig) -> Selection {
+        let PostgresConfig { include, exclude, types, .. } = config.clone();
+        Selection { include, exclude, types }
+    }
+
+    /// A shadow table follows the rule of the table that it will replace, so that the swap needs no copy.
+    pub fn wants(&self, name: &TableName) -> bool {
+        let any = |patterns: &[String], name: &String| {
+            patterns.iter().any(|pattern| matches(pattern, name))
+        };
+        let wanted = |name: &String| {
+            (self.include.is_empty() || any(&self.include, name)) && !any(&self.exclude, name)
+        };
+        names(&name.database, &name.name).last().is_some_and(wanted)
+            || !self.include.is_empty() && wanted(&name.to_string())
+    }
+
+    /// Whether the table has a counterpart in PostgreSQL.
+    pub fn replicates(&self, table: &Table) -> bool {
+        table.without_rows.is_none() && self.wants(&table.name)
+    }
+
+    /// Whether a column's text is stored in its own character set.
+    pub fn stores_bytes(&self, table: &TableName, column: &str) -> bool {
+        self.wants_bytes(&table.database, &table.name, column)
+    }
+
+    /// The longest pattern that matches decides.
+    pub fn type_of(&self, database: &str, table: &str, column: &str) -> Option<TypeOverride> {
+        if self.types.is_empty() {
+            return None;
+        }
+        let columns: Vec<String> =
+            names(database, table).iter().map(|table| format!("{table}.{column}")).collect();
+        let matching = self
+            .types
+            .iter()
+            .filter(|(pattern, _)| columns.iter().any(|column| matches(pattern, column)));
+        matching
+            .max_by_key(|(pattern, _)| (!pattern.contains('*'), pattern.len()))
+            .map(|(_, wanted)| *wanted)
+    }
+}
+
+impl DeclaredColumns for Selection {
+    /// The replica's own definitions tell MariaDB's internal columns apart.
+    fn is_declared(&self, _: &changes::Table, _: &str) -> bool {
+        true
+    }
+
+    fn wants_bytes(&self, database: &str, table: &str, column: &str) -> bool {
+        self.type_of(database, table, column) == Some(TypeOverride::Bytea)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn patterns() {
+        for (pattern, text) in
+            [("a.*", "a.b"), ("*", ""), ("*.t_*_x", "d.t_1_x"), ("a*a", "aa"), ("a.b", "a.b")]
+        {
+            assert!(matches(pattern, text), "{pattern} {text}");
+        }
+        for (pattern, text) in [("a.*", "ab.c"), ("a*a", "a"), ("*b*c*", "cb"), ("a.b", "a.B")] {
+            assert!(!matches(pattern, text), "{pattern} {text}");
+        }
+    }
+
+    #[test]
+    fn a_shadow_table_follows_its_original() {
+        let types =
+            [("d.*.c".to_owned(), TypeOverride::Text), ("d.t.c".to_owned(), TypeOverride::Bytea)]
+                .into();
+        let only = Selection { include: vec!["d.t".to_owned()], exclude: Vec::new(), types };
+        let but = Selection { exclude: vec!["d.t".to_owned()], ..Selection::default() };
+        for (table, included) in
+            [("t", true), ("_t_gho", true), ("_t_new", true), ("_t_del", false), ("u", false)]
+        {
+            let name = TableName { database: "d".to_owned(), name: table.to_owned() };
+            assert_eq!((only.wants(&name), but.wants(&name)), (included, !included), "{table}");
+        }
+        assert_eq!(only.type_of("d", "_t_gho", "c"), Some(TypeOverride::Bytea));
+        assert_eq!(only.type_of("d", "u", "c"), Some(TypeOverride::Text));
+    }
+}
