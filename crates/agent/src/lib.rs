@@ -5,7 +5,7 @@
 //! role, also when its server is down or its applier has stopped.
 //!
 //! Transactions flow from the server (`mysql`) through `source` into the log, over the member port
-//! (`peers`) to the other logs, and through `replica` into the other servers. `storage` looks after the
+//! (`peers`) to the other logs, and through `replica` or `postgres` into the other servers. `storage` looks after the
 //! log's files. `rejoin` and `native` bring a server into or out of the cluster, and `eligibility` and
 //! `verify` check its data. `seed` fills it from another member's `snapshot`. All of them write to `state`, which `http` and `coordinator` report.
 //!
@@ -23,6 +23,7 @@ mod mysql;
 mod native;
 mod parts;
 mod peers;
+mod postgres;
 mod rejoin;
 mod replica;
 mod roles;

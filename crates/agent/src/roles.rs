@@ -7,10 +7,14 @@ use tokio_util::sync::CancellationToken;
 use crate::error::Error;
 use crate::parts::Parts;
 use crate::state::Grip;
-use crate::{native, replica, source};
+use crate::{native, postgres, replica, source};
 
 /// Source, replica or witness, as the coordinator says.
 pub(crate) async fn play_role(parts: Parts, stop: CancellationToken) -> Result<(), Error> {
+    if let Some(config) = parts.config.postgres().cloned() {
+        let role = on_own_thread(postgres::role::run(parts.replica(), config, stop));
+        return role.await.unwrap_or(Err(Error::RoleTask));
+    }
     let Some(server) = parts.config.server.clone() else {
         parts.shared.phase(MemberRole::Witness, "keeping the log");
         stop.cancelled().await;

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use plimsoll_replication::report::MemberRole;
 use tokio_util::sync::CancellationToken;
 use wal::{BinlogPosition, Body, Gtid, LogReader, Lsn};
 
@@ -22,9 +23,9 @@ pub(crate) async fn report(parts: CoordinatorParts, stop: CancellationToken) {
     let mut searched = None;
     while stop.run_until_cancelled(tokio::time::sleep(PERIOD)).await.is_some() {
         let log = parts.log.reader().clone();
-        let lsn = match parts.config.server {
-            Some(_) => parts.applied.now().map(|(lsn, _)| lsn),
-            None => *parts.log.visible().borrow(),
+        let lsn = match parts.shared.now().role {
+            MemberRole::Witness => *parts.log.visible().borrow(),
+            _ => parts.applied.now().map(|(lsn, _)| lsn),
         };
         let lsn = lsn.min(log.written().map(|written| written.lsn));
         let Some(lsn) = lsn.filter(|lsn| Some(*lsn) != searched) else { continue };

@@ -62,6 +62,7 @@ fn report(parts: &CoordinatorParts) -> Report {
         details.findings.clone_from(&state.eligibility.reasons);
         details.locked.clone_from(&state.locked);
         details.seeding.clone_from(&state.seeding);
+        details.postgres.clone_from(&state.postgres);
         (details.log_stalled, details.dump_lost) =
             (log_stalled, writable && !state.shield.attached);
         details.commits = if state.bypassed { Some(Commits::Asynchronous) } else { state.commits };

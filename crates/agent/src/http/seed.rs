@@ -11,6 +11,7 @@ use plimsoll_mysql::server::Session;
 use plimsoll_mysql_backend::seed::{SESSIONS_MAX, user_data};
 use plimsoll_node::cluster::{AckWhen, causes};
 use plimsoll_node::explain::Code;
+use plimsoll_replication::report::MemberRole;
 
 use super::response::refuse;
 use crate::parts::Parts;
@@ -56,6 +57,10 @@ pub(super) async fn cancel(State(parts): State<Parts>) -> Response {
 
 /// The databases whose contents seeding would delete.
 pub(super) async fn databases(State(parts): State<Parts>) -> Response {
+    if parts.config.postgres().is_some() {
+        // Only tables that the agent has created are replaced.
+        return Json([(); 0]).into_response();
+    }
     let Some(server) = &parts.config.server else {
         return refuse(StatusCode::CONFLICT, Code::SEED_REFUSED, "a witness has no server");
     };
@@ -76,14 +81,17 @@ fn obstacle(parts: &Parts, options: &SeedOptions) -> Option<String> {
     let Some(view) = view.as_ref() else {
         return Some("the coordinator has not answered yet".to_owned());
     };
+    let is_server = parts.config.server.is_some();
     let is_donor = |name| name != me && view.member(name).is_some_and(|member| member.has_server);
     Some(match &options.from {
-        _ if parts.config.server.is_none() => format!("{me} is a witness: it has no server"),
+        _ if parts.shared.now().role == MemberRole::Witness => {
+            format!("{me} is a witness: it has no server")
+        }
         _ if view.source == *me => {
             format!("{me} is the source: switch over to another server first")
         }
         Some(from) if !is_donor(from) => format!("{from} is not another member with a server"),
-        _ if view.ack == AckWhen::Applied && serving => {
+        _ if view.ack == AckWhen::Applied && serving && is_server => {
             format!(
                 "with ack = \"applied\", COMMITs may need {me} and would wait for the whole copy. Stop its server, \
                  check that COMMITs go on, request the rebuild, and start the server again"

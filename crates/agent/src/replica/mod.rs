@@ -3,7 +3,7 @@
 mod blocked;
 pub(crate) mod pause;
 mod promotion_check;
-mod relay;
+pub(crate) mod relay;
 pub(crate) mod role;
 
 use std::sync::Arc;

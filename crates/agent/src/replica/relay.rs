@@ -22,7 +22,7 @@ const GROUP_MIN: u64 = 3;
 const STAY_FOR: Duration = Duration::from_millis(100);
 const STAY_MIN: u64 = 15;
 
-pub(super) struct Relay {
+pub(crate) struct Relay {
     log: Seen,
     visible: watch::Sender<Option<Lsn>>,
     written: watch::Sender<Option<Lsn>>,

@@ -129,12 +129,12 @@ impl Requests {
         self.replace_if(|_| true, options.map(Request::new))
     }
 
-    pub(super) fn start(&self, request: &Request) -> io::Result<()> {
+    pub fn start(&self, request: &Request) -> io::Result<()> {
         let started = Request { started: true, ..request.clone() };
         self.replace_if(|now| now.is_some_and(|now| now.id == request.id), Some(started))
     }
 
-    pub(super) fn complete(&self, request: &Request) -> io::Result<()> {
+    pub fn complete(&self, request: &Request) -> io::Result<()> {
         self.replace_if(|now| now.is_some_and(|now| now.id == request.id), None)
     }
 

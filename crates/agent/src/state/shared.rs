@@ -26,14 +26,14 @@ pub(crate) struct Shared {
     damage: Arc<Notify>,
     suspicion: Arc<Notify>,
     pub readers: Readers,
+    /// The first record that the applier may still read, where that is not the one after the applied record.
+    pub applier_needs: watch::Sender<Option<wal::Lsn>>,
 }
 
 impl Shared {
     pub fn new(config: &AgentConfig) -> Shared {
-        let role = match config.server {
-            None => MemberRole::Witness,
-            Some(_) => MemberRole::Replica,
-        };
+        let applies = config.server.is_some() || config.postgres().is_some();
+        let role = if applies { MemberRole::Replica } else { MemberRole::Witness };
         Shared::of_member(config.name.clone(), role)
     }
 
@@ -56,6 +56,7 @@ impl Shared {
             stuck: false,
             unfit: None,
             seeding: None,
+            postgres: None,
             eligibility: Decision::default(),
             applier_stop: None,
             locked: None,
@@ -73,7 +74,14 @@ impl Shared {
             cannot_start: false,
         });
         let (let_go, damage, suspicion, readers) = Default::default();
-        Shared { state, let_go, damage, suspicion, readers }
+        Shared {
+            state,
+            let_go,
+            damage,
+            suspicion,
+            readers,
+            applier_needs: watch::Sender::new(None),
+        }
     }
 
     pub fn watch(&self) -> watch::Receiver<AgentState> {

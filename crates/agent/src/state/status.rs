@@ -6,7 +6,7 @@ use std::sync::Arc;
 use plimsoll_mysql_backend::apply::skip::Stop;
 use plimsoll_node::cluster::MemberName;
 use plimsoll_node::explain::{Code, Coded};
-use plimsoll_replication::report::{Commits, MemberRole, Protection, Seeding};
+use plimsoll_replication::report::{Commits, MemberRole, PostgresServer, Protection, Seeding};
 use schemars::JsonSchema;
 use serde::Serialize;
 use tokio::time::Instant;
@@ -37,6 +37,9 @@ pub(crate) struct AgentState {
     /// Present while the server is being seeded.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub seeding: Option<Seeding>,
+    /// Present at a member that applies to PostgreSQL.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub postgres: Option<PostgresServer>,
     /// At a replica: the findings against its data.
     #[serde(skip)]
     pub eligibility: Decision,

@@ -162,8 +162,9 @@ fn age(path: &Path) -> Duration {
 fn holders(parts: &StorageParts, committed: Option<Lsn>) -> Vec<Holder> {
     let me = parts.config.name.to_string();
     let mut holders = vec![Holder { kind: Kind::Visible, name: me.clone(), lsn: committed }];
-    if parts.config.server.is_some() && parts.shared.now().role == MemberRole::Replica {
-        let applied = parts.applied.now().map(|(lsn, _)| lsn.next());
+    if parts.shared.now().role == MemberRole::Replica {
+        let needs = *parts.shared.applier_needs.borrow();
+        let applied = needs.or(parts.applied.now().map(|(lsn, _)| lsn.next()));
         holders.push(Holder { kind: Kind::Applier, name: me, lsn: applied });
     }
     holders.extend(members(parts));

@@ -47,6 +47,12 @@ impl AgentConfig {
     pub fn log_dir(&self) -> PathBuf {
         self.data_dir.join("log")
     }
+
+    /// The PostgreSQL database that it applies to, in place of a `server`.
+    #[doc(hidden)]
+    pub fn postgres(&self) -> Option<&super::PostgresConfig> {
+        self.cluster.secrets.first()?.postgres.as_deref()
+    }
 }
 
 /// What of a log may go; all `None`: nothing ever.
@@ -92,7 +98,7 @@ const HEARTBEAT: (DurationText, DurationText) =
 
 pub(super) fn validate(
     raw: RawAgent,
-    cluster: ClusterConfig,
+    mut cluster: ClusterConfig,
     access: Option<HttpAccess>,
     files: &Files,
 ) -> Result<AgentConfig, Fault> {
@@ -113,6 +119,15 @@ pub(super) fn validate(
     let archive = archive::validate(raw.archive, raw.archive_credentials_file, files)?;
     let server_id = default_server_id(&cluster.name, &raw.name);
     let server = raw.server.map(|server| validate_server(server, server_id, files)).transpose()?;
+    if let (Some(raw), Some(first)) = (raw.postgres, cluster.secrets.first_mut()) {
+        if server.is_some() {
+            return at(
+                "agent.postgres",
+                Err(Problem::Twice("the server, as agent.server and agent.postgres".to_owned())),
+            );
+        }
+        first.postgres = Some(Box::new(super::postgres::validate(raw, files)?));
+    }
     Ok(AgentConfig {
         cluster,
         name: raw.name,
@@ -207,7 +222,7 @@ fn socket(path: PathBuf, files: &Files) -> Result<PathBuf, Problem> {
     Ok(path)
 }
 
-fn port(port: u16) -> Result<(), Problem> {
+pub(super) fn port(port: u16) -> Result<(), Problem> {
     let (least, most) = ("1".to_owned(), u16::MAX.to_string());
     if port == 0 { Err(Problem::Range { value: port.to_string(), least, most }) } else { Ok(()) }
 }

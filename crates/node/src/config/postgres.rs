@@ -1,16 +1,25 @@
 //! `[agent.postgres]`: the PostgreSQL database that a member applies the log to.
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 
 use schemars::JsonSchema;
-use serde::Deserialize;
+use serde::de::Error;
+use serde::{Deserialize, Deserializer};
 
 use super::ServerConfig;
+use super::agent::{non_empty, port, tls_mode};
+use super::load::{Fault, Files, at};
+use super::raw::{RawTlsMode, host, user};
+use super::units::{OrOff, SizeText};
+
+/// Bytes per second.
+const COPY_RATE: (SizeText, SizeText) = (SizeText(1 << 10), SizeText(1 << 40));
 
 /// A PostgreSQL replica.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PostgresConfig {
-    /// How to reach the server. A host that starts with `/` is the directory of its Unix socket.
+    /// How to reach the server.
     pub connection: ServerConfig,
     /// The database that gets a schema for each database of the source.
     pub database: String,
@@ -20,6 +29,100 @@ pub struct PostgresConfig {
     pub exclude: Vec<String>,
     /// Types that replace the default ones, by patterns for `database.table.column`.
     pub types: BTreeMap<String, TypeOverride>,
+    /// Bytes of rows per second that a copy reads from the source.
+    pub max_copy_rate: Option<u64>,
+}
+
+/// A PostgreSQL database that the agent applies the log to, in place of `[agent.server]`. The member is never promoted.
+#[derive(Debug, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct RawPostgres {
+    /// Host name or IP address. `/v1/replica` gives it to clients too. Default: "127.0.0.1".
+    #[serde(default = "host")]
+    host: String,
+    /// TCP port. Default: 5432.
+    #[serde(default = "default_port")]
+    port: u16,
+    /// The database, in UTF8. Each database of the source becomes a schema in it.
+    database: String,
+    /// The agent's role, which needs CREATE on the database. Default: "plimsoll".
+    #[serde(default = "user")]
+    user: String,
+    /// File with the role's password. Set this or `password_env`.
+    password_file: Option<PathBuf>,
+    /// Environment variable with the role's password.
+    password_env: Option<String>,
+    /// "verify-ca" checks the certificate chain; "verify-full" also checks the host name. Default: "disabled".
+    #[serde(default)]
+    tls: RawTlsMode,
+    /// PEM file of the CA, for "verify-ca" and "verify-full".
+    tls_ca: Option<PathBuf>,
+    /// The tables to replicate, as `database.table`, where `*` matches any text. Default: all.
+    #[serde(default, deserialize_with = "tables")]
+    include: Vec<String>,
+    /// The tables to leave out, in the same form. A table that was replicated before is dropped.
+    #[serde(default, deserialize_with = "tables")]
+    exclude: Vec<String>,
+    /// A table of other types for columns, such as `"shop.orders.note" = "bytea"`. `*` matches any text, and the
+    /// longest pattern decides. A table whose types change is copied again.
+    #[serde(default, deserialize_with = "columns")]
+    types: BTreeMap<String, TypeOverride>,
+    /// Bytes of rows per second that a copy reads from the source, at least 1KiB. Default: "never".
+    #[serde(default)]
+    max_copy_rate: OrOff<SizeText>,
+}
+
+fn default_port() -> u16 {
+    5432
+}
+
+fn check<'a, E: Error>(
+    mut patterns: impl Iterator<Item = &'a String>,
+    form: &str,
+) -> Result<(), E> {
+    let parts = |text: &str| text.split('.').filter(|part| !part.is_empty()).count();
+    match patterns.find(|pattern| parts(pattern) < parts(form)) {
+        Some(wrong) => Err(E::custom(format!(
+            "{wrong:?} is incomplete; write \"{form}\", where * matches any text"
+        ))),
+        None => Ok(()),
+    }
+}
+
+fn tables<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<String>, D::Error> {
+    let patterns = Vec::deserialize(from)?;
+    check(patterns.iter(), "DATABASE.TABLE").map(|()| patterns)
+}
+
+fn columns<'de, D: Deserializer<'de>>(from: D) -> Result<BTreeMap<String, TypeOverride>, D::Error> {
+    let types = BTreeMap::deserialize(from)?;
+    check(types.keys(), "DATABASE.TABLE.COLUMN").map(|()| types)
+}
+
+pub(super) fn validate(raw: RawPostgres, files: &Files) -> Result<PostgresConfig, Fault> {
+    at("agent.postgres.port", port(raw.port))?;
+    let password =
+        files.secret(raw.password_file, raw.password_env, ("password_file", "password_env"));
+    let connection = ServerConfig {
+        host: at("agent.postgres.host", non_empty(raw.host, "write the server's name or address"))?,
+        port: raw.port,
+        fallback_port: None,
+        user: at("agent.postgres.user", non_empty(raw.user, "write the agent's role"))?,
+        password: at("agent.postgres.password_file", password)?,
+        tls: at("agent.postgres.tls_ca", tls_mode(raw.tls, raw.tls_ca, files))?,
+    };
+    Ok(PostgresConfig {
+        connection,
+        database: at(
+            "agent.postgres.database",
+            non_empty(raw.database, "write the database's name"),
+        )?,
+        include: raw.include,
+        exclude: raw.exclude,
+        types: raw.types,
+        max_copy_rate: at("agent.postgres.max_copy_rate", raw.max_copy_rate.within(COPY_RATE))?
+            .map(|rate| rate.0),
+    })
 }
 
 /// A PostgreSQL type that can replace a column's default type.

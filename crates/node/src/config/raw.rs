@@ -150,6 +150,8 @@ pub(super) struct RawAgent {
     pub archive_credentials_file: Option<PathBuf>,
     /// The agent's database server. Omit it for a witness.
     pub server: Option<RawServer>,
+    /// A PostgreSQL replica, in place of `server`.
+    pub postgres: Option<super::postgres::RawPostgres>,
 }
 
 /// The MySQL or MariaDB server next to the agent.
@@ -462,7 +464,7 @@ fn recompress_after() -> OrOff<DurationText> {
     OrOff(Some(DurationText(Duration::from_secs(3600))))
 }
 
-fn host() -> String {
+pub(super) fn host() -> String {
     "127.0.0.1".to_owned()
 }
 
@@ -470,7 +472,7 @@ fn port() -> u16 {
     3306
 }
 
-fn user() -> String {
+pub(super) fn user() -> String {
     "plimsoll".to_owned()
 }
 

@@ -20,6 +20,8 @@ pub struct Secret {
     pub(super) read_tokens: Box<[Secret]>,
     /// On the first cluster secret: `[http] trusted_origins`. An open port has no token to carry them.
     pub(super) trusted_origins: Box<[Origin]>,
+    /// On an agent's first cluster secret: `[agent.postgres]`, for which [`super::AgentConfig`] has no field.
+    pub(super) postgres: Option<Box<super::PostgresConfig>>,
 }
 
 impl Secret {
@@ -30,6 +32,7 @@ impl Secret {
             socket: None,
             read_tokens: Box::default(),
             trusted_origins: Box::default(),
+            postgres: None,
         }
     }
 

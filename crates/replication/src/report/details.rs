@@ -41,6 +41,26 @@ pub struct Details {
     /// At a replica whose server is being seeded.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub seeding: Option<Seeding>,
+    /// At a member that applies to PostgreSQL. To the quorum and to failover it is a witness.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub postgres: Option<PostgresServer>,
+}
+
+/// The database of a PostgreSQL replica.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
+#[serde(default)]
+#[doc(hidden)]
+pub struct PostgresServer {
+    /// Name or address.
+    pub host: String,
+    /// TCP port.
+    pub port: u16,
+    /// The database that has a schema for each database of the source.
+    pub database: String,
+    /// Such as `15.8`, once the agent has logged in.
+    pub version: Option<String>,
+    /// Tables that were copied from a snapshot since the agent started.
+    pub tables_copied: u64,
 }
 
 /// The progress of seeding a member's server.

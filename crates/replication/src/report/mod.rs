@@ -20,7 +20,7 @@ pub use consumer::{Consumer, ConsumerAsk};
 #[doc(hidden)]
 pub use controls::Controls;
 #[doc(hidden)]
-pub use details::{CommitTotals, Commits, Details, Probe, Seeding};
+pub use details::{CommitTotals, Commits, Details, PostgresServer, Probe, Seeding};
 pub use error::Error;
 pub use handle::{Handle, LinkState};
 pub use knowledge::Knowledge;

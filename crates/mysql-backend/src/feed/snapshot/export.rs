@@ -114,7 +114,7 @@ impl Export {
             timestamp,
             mariadb: session.family() == Family::Mariadb,
             lower_case_names: text(&settings, 0) != "0",
-            version: u32::from(major) * 10_000 + u32::from(minor) * 100 + u32::from(patch),
+            version: major * 10_000 + minor * 100 + patch,
             default_engine: text(&settings, 1),
             system_time_zone: text(&settings, 2),
             views: views.iter().map(|row| (text(row, 0), text(row, 1))).collect(),
