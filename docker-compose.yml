@@ -1,12 +1,14 @@
-# A trial cluster on one machine: a MariaDB source, two replicas, an agent for each, a coordinator and
-# a router. Needs Compose 2.23.1 or later. See docs/install.md.
+# A trial cluster on one machine: a MariaDB source, two replicas, a PostgreSQL replica, an agent for each,
+# a coordinator and a router. Needs Compose 2.23.1 or later. See docs/install.md.
 #
 #   docker compose up --build
 #   mariadb -h 127.0.0.1 -P 6446 -uapp -papp app      # through the router
+#   psql postgres://app:app@127.0.0.1/app             # the same tables, read-only
 #   docker compose exec coordinator plimsoll status
 #
 # To change the default passwords, set PLIMSOLL_SECRET, PLIMSOLL_PASSWORD, PLIMSOLL_HTTP_TOKEN,
-# APP_PASSWORD and MARIADB_ROOT_PASSWORD before the first start, in the environment or in .env.
+# APP_PASSWORD, MARIADB_ROOT_PASSWORD and POSTGRES_PASSWORD before the first start, in the environment
+# or in .env.
 
 name: plimsoll
 
@@ -39,8 +41,8 @@ x-role: &role
   restart: unless-stopped
   stop_grace_period: 90s
 
-# Services stop in the reverse of their start order. Each server depends on its agent, so that the agent
-# keeps acknowledging commits until the server has shut down. The coordinator stops last.
+# Services stop in the reverse of their start order. Each MariaDB server depends on its agent, so that the
+# agent keeps acknowledging commits until the server has shut down. The coordinator stops last.
 services:
   source:
     <<: *server
@@ -62,6 +64,18 @@ services:
     ports: ["127.0.0.1:3308:3306"]
     volumes: ["replica-2:/var/lib/mysql"]
     depends_on: [agent-replica-2]
+
+  postgres:
+    image: postgres:18
+    environment:
+      POSTGRES_PASSWORD: ${POSTGRES_PASSWORD:-postgres}
+      PLIMSOLL_PASSWORD: ${PLIMSOLL_PASSWORD:-plimsoll}
+      APP_PASSWORD: ${APP_PASSWORD:-app}
+    configs: [{ source: roles.sql, target: /docker-entrypoint-initdb.d/roles.sql }]
+    ports: ["127.0.0.1:5432:5432"]
+    volumes: ["postgres:/var/lib/postgresql"]
+    restart: unless-stopped
+    stop_grace_period: 90s
 
   coordinator:
     <<: *role
@@ -97,6 +111,14 @@ services:
     volumes: ["agent-replica-2:/var/lib/plimsoll"]
     depends_on: [coordinator]
 
+  agent-postgres:
+    <<: *role
+    command: ["agent", "--config", "/etc/plimsoll/plimsoll.toml"]
+    configs: [{ source: agent-postgres.toml, target: /etc/plimsoll/plimsoll.toml }]
+    ports: ["127.0.0.1:7032:7002"]
+    volumes: ["agent-postgres:/var/lib/plimsoll"]
+    depends_on: [coordinator]
+
   router:
     <<: *role
     command: ["router", "--config", "/etc/plimsoll/plimsoll.toml"]
@@ -115,10 +137,12 @@ volumes:
   source:
   replica-1:
   replica-2:
+  postgres:
   coordinator:
   agent-source:
   agent-replica-1:
   agent-replica-2:
+  agent-postgres:
 
 configs:
   # All servers have the same options, so that any can become the source. The source's agent enables
@@ -152,6 +176,19 @@ configs:
       GRANT ALL PRIVILEGES ON app.* TO 'app'@'%';
       SQL
 
+  # The image runs this with psql at PostgreSQL's first start. The agent's role owns the database, and the
+  # application's role can read every table that the agent creates.
+  roles.sql:
+    content: |
+      \getenv plimsoll_password PLIMSOLL_PASSWORD
+      \getenv app_password APP_PASSWORD
+      CREATE ROLE plimsoll LOGIN PASSWORD :'plimsoll_password';
+      CREATE ROLE app LOGIN PASSWORD :'app_password';
+      CREATE DATABASE app OWNER plimsoll;
+      \connect app
+      ALTER DEFAULT PRIVILEGES FOR ROLE plimsoll GRANT USAGE ON SCHEMAS TO app;
+      ALTER DEFAULT PRIVILEGES FOR ROLE plimsoll GRANT SELECT ON TABLES TO app;
+
   coordinator.toml:
     content: |
       [cluster]
@@ -173,6 +210,8 @@ configs:
         { name = "source", listen = "agent-source:7001" },
         { name = "replica-1", listen = "agent-replica-1:7001" },
         { name = "replica-2", listen = "agent-replica-2:7001" },
+        # It has no MariaDB server, so it is listed like a witness.
+        { name = "postgres", listen = "agent-postgres:7001", witness = true },
       ]
 
   router.toml:
@@ -267,3 +306,29 @@ configs:
       fallback_port = 3309
       user = "plimsoll"
       password_env = "PLIMSOLL_PASSWORD"
+
+  agent-postgres.toml:
+    content: |
+      [cluster]
+      name = "compose"
+      secret_env = "PLIMSOLL_SECRET"
+
+      [http]
+      token_env = "PLIMSOLL_HTTP_TOKEN"
+
+      [agent]
+      name = "postgres"
+      data_dir = "/var/lib/plimsoll/agent"
+      keep_age = "168h"
+      keep_bytes = "100GiB"
+      keep_free = "1GiB"
+      listen = "agent-postgres:7001"
+      http = "agent-postgres:7002"
+      coordinators = ["coordinator:7100"]
+
+      [agent.postgres]
+      host = "postgres"
+      port = 5432
+      user = "plimsoll"
+      password_env = "PLIMSOLL_PASSWORD"
+      database = "app"

@@ -1,4 +1,4 @@
-//! `cargo xtask example`: installs what `examples/two_services.py` needs, then runs it.
+//! `cargo xtask example`: installs what `examples/services.py` needs, then runs it.
 
 use std::os::unix::process::CommandExt;
 
@@ -21,7 +21,9 @@ pub struct Args {
 /// The installation or the build failed.
 pub fn run(args: &Args) -> Result<()> {
     let flavor = args.server.name();
-    println!("Installing {flavor} and building Plimsoll. The first time takes a few minutes.");
+    println!(
+        "Installing {flavor} and PostgreSQL, and building Plimsoll. The first time takes a few minutes."
+    );
     let install_server = servers::installer(args.server)?;
     let install = || {
         install_server()?;
@@ -32,7 +34,7 @@ pub fn run(args: &Args) -> Result<()> {
     let build = || cargo::run(&["build", "--package=plimsoll", "--package=xtask-workloads"]);
     let installed = shell::in_parallel(install, build)?;
     let mut python = cargo::in_workspace(installed.python_bin.join("python"));
-    python.args(["examples/two_services.py", "--server", flavor, "--plimsoll"]);
+    python.args(["examples/services.py", "--server", flavor, "--plimsoll"]);
     python.arg(cargo::target_dir()?.join("debug/plimsoll"));
     Err(python.env("NODE_PATH", installed.node_modules).exec()).context("cannot start Python")
 }

@@ -32,7 +32,7 @@ pub struct BenchArgs {
 /// The installation or the build failed.
 pub fn demo(args: &DemoArgs) -> Result<()> {
     println!(
-        "Installing {} and building Plimsoll. The first time takes a few minutes.",
+        "Installing {} and PostgreSQL, and building Plimsoll. The first time takes a few minutes.",
         args.server.name()
     );
     let install = servers::installer(args.server)?;

@@ -12,7 +12,7 @@ use super::router::clients::cache;
 use crate::packaging::{ROOT, capture};
 use crate::support::operator::SOON;
 use crate::support::playground::PLIMSOLL;
-use crate::support::{Context, Family, Result, ensure, http, sql, wait};
+use crate::support::{Context, Family, Result, ensure, http, postgres, sql, wait};
 
 /// The init script must quote it for SQL.
 const PASSWORD: &str = r#"it's \ "odd""#;
@@ -26,7 +26,9 @@ fn project() -> Result<Value> {
     }
     compose.args(["--env-file", "/dev/null", "--file", "docker-compose.yml"]);
     compose.args(["config", "--format", "json"]).current_dir(ROOT);
-    for name in ["PLIMSOLL_SECRET", "PLIMSOLL_HTTP_TOKEN", "MARIADB_ROOT_PASSWORD"] {
+    for name in
+        ["PLIMSOLL_SECRET", "PLIMSOLL_HTTP_TOKEN", "MARIADB_ROOT_PASSWORD", "POSTGRES_PASSWORD"]
+    {
         compose.env_remove(name);
     }
     compose.env("PLIMSOLL_PASSWORD", PASSWORD).env("APP_PASSWORD", PASSWORD);
@@ -44,6 +46,9 @@ fn compose_accepts_the_file_and_plimsoll_its_configurations() -> Result<()> {
     let directory = tempfile::tempdir()?;
     let mut checked = 0;
     for (name, service) in project["services"].as_object().context("no services")? {
+        if services::is_postgres(service) {
+            continue;
+        }
         if services::is_server(service) {
             // Compose stops a service before those that it depends on.
             let agent = &service["depends_on"][format!("agent-{name}")];
@@ -57,7 +62,7 @@ fn compose_accepts_the_file_and_plimsoll_its_configurations() -> Result<()> {
         capture(check.args(["config", "check"]).arg(file).envs(services::environment(service)))?;
         checked += 1;
     }
-    ensure!(checked == 5, "{checked} configurations");
+    ensure!(checked == 6, "{checked} configurations");
     Ok(())
 }
 
@@ -80,7 +85,7 @@ async fn serves_an_application(project: &Value, services: &Services) -> Result<(
         let promotable = |member: usize| status["members"][member]["promotable"] == true;
         ensure!(status["healthy"] == true && status["protection"] == "protected", "{body}");
         ensure!(status["automatic_failover"] == true && status["alarms"] == json!([]), "{body}");
-        ensure!((0..3).filter(|member| promotable(*member)).count() == 2, "{body}");
+        ensure!((0..4).filter(|member| promotable(*member)).count() == 2, "{body}");
         Ok(())
     })
     .await?;
@@ -113,5 +118,17 @@ async fn serves_an_application(project: &Value, services: &Services) -> Result<(
         })
         .await?;
     }
+    postgres_has_the_row(services).await
+}
+
+async fn postgres_has_the_row(services: &Services) -> Result<()> {
+    let mut config = tokio_postgres::Config::new();
+    config.host("127.0.0.1").port(services.port("postgres", 5432)?);
+    let client = postgres::connect(config.dbname("app").user("app").password(PASSWORD)).await?;
+    wait::until("PostgreSQL has the row", SOON, async || {
+        postgres::expect(&client, "SELECT i FROM t", &["7"]).await
+    })
+    .await?;
+    ensure!(client.batch_execute("DELETE FROM t").await.is_err(), "the application can write");
     Ok(())
 }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
+use std::io::Write;
 use std::net::TcpListener;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
@@ -12,6 +13,7 @@ use tempfile::TempDir;
 use crate::packaging::{capture, files_in};
 use crate::support::operator::SOON;
 use crate::support::playground::{PLIMSOLL, Signal, end_with_this_thread, send};
+use crate::support::postgres::{Role, Standalone};
 use crate::support::{Context, Result, ensure, wait};
 
 /// The ports that the file uses inside the containers.
@@ -32,6 +34,10 @@ pub fn is_server(service: &Value) -> bool {
     text(&service["image"]).starts_with("mariadb:")
 }
 
+pub fn is_postgres(service: &Value) -> bool {
+    text(&service["image"]).starts_with("postgres:")
+}
+
 pub fn environment(service: &Value) -> impl Iterator<Item = (&String, &str)> {
     service["environment"].as_object().into_iter().flatten().map(|(name, one)| (name, text(one)))
 }
@@ -50,13 +56,16 @@ pub struct Services {
     directory: TempDir,
     ports: BTreeMap<(String, u16), u16>,
     children: Vec<Child>,
+    _postgres: Standalone,
 }
 
 impl Services {
     /// Initializes the servers, and starts every service after those that it depends on.
     pub async fn start(project: &Value) -> Result<Services> {
         let mut waiting = project["services"].as_object().context("no services")?.clone();
-        let mut ports = BTreeMap::new();
+        let service = waiting.remove("postgres").context("no PostgreSQL")?;
+        let postgres = start_postgres(project, &service).await?;
+        let mut ports = BTreeMap::from([(("postgres".to_owned(), 5432), postgres.address.port())]);
         let mut held = Vec::new();
         for key in waiting.keys().flat_map(|name| PORTS.map(|port| (name.clone(), port))) {
             // Below the ephemeral range, so that no client's connection takes the port meanwhile.
@@ -66,7 +75,12 @@ impl Services {
             ports.insert(key, listener.local_addr()?.port());
             held.push(listener);
         }
-        let mut services = Services { directory: tempfile::tempdir()?, ports, children: vec![] };
+        let mut services = Services {
+            directory: tempfile::tempdir()?,
+            ports,
+            children: vec![],
+            _postgres: postgres,
+        };
         for (name, server) in waiting.iter().filter(|(_, service)| is_server(service)) {
             let done = services.initialize(project, name, server).await;
             done.with_context(|| services.logs())?;
@@ -169,10 +183,17 @@ impl Services {
                 config.replace(&format!("\"{host}:{port}\""), &format!("\"127.0.0.1:{local}\""));
         }
         let mut config: toml::Table = config.parse()?;
-        if let Some(server) = config.get_mut("agent").and_then(|agent| agent.get_mut("server")) {
+        for table in ["server", "postgres"] {
+            let Some(server) = config.get_mut("agent").and_then(|agent| agent.get_mut(table))
+            else {
+                continue;
+            };
             let host = std::mem::replace(&mut server["host"], "127.0.0.1".into());
             for key in ["port", "fallback_port"] {
-                let port = server[key].as_integer().context(key)?.try_into()?;
+                let Some(port) = server.get(key).and_then(toml::Value::as_integer) else {
+                    continue;
+                };
+                let port = port.try_into()?;
                 server[key] = i64::from(self.port(host.as_str().context("host")?, port)?).into();
             }
         }
@@ -182,6 +203,18 @@ impl Services {
         command.arg(home.join("plimsoll.toml")).envs(environment(service));
         Ok(command)
     }
+}
+
+/// Does what the image does at its first start: runs the init script with psql, on a server without other roles.
+async fn start_postgres(project: &Value, service: &Value) -> Result<Standalone> {
+    let server = Standalone::start(&[]).await?;
+    let mut script = tempfile::NamedTempFile::new()?;
+    writeln!(script, "\\connect postgres\nDROP DATABASE app;\nDROP ROLE plimsoll;")?;
+    script.write_all(mounted(project, service, "/docker-entrypoint-initdb.d/")?.as_bytes())?;
+    let mut psql = Command::new("psql");
+    psql.args(["--no-psqlrc", "--set=ON_ERROR_STOP=1", "--dbname", &server.url(Role::Superuser)]);
+    capture(psql.arg("--file").arg(script.path()).envs(environment(service)))?;
+    Ok(server)
 }
 
 impl Drop for Services {

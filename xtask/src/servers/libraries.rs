@@ -68,7 +68,16 @@ pub(super) fn once(
 }
 
 pub(super) fn python(place: &Path, log: &Path, libraries: &[&str]) -> Result<()> {
-    let mut make = Command::new("python3");
+    python_from("python3", place, log, libraries)
+}
+
+pub(super) fn python_from(
+    interpreter: &str,
+    place: &Path,
+    log: &Path,
+    libraries: &[&str],
+) -> Result<()> {
+    let mut make = Command::new(interpreter);
     make.args(["-m", "venv", "--clear"]).arg(place);
     run_quietly(&mut make, log).context("cannot make an environment for Python")?;
     let mut fetch = Command::new(place.join("bin/pip"));

@@ -54,7 +54,7 @@ const BUILD_PACKAGES: [&str; 2] = ["gcc", "libc6-dev"];
 const TEST_BUILD_PACKAGES: [&str; 2] = ["pkg-config", "libssl-dev"];
 
 /// The distribution's version: 15 on Debian 12.
-pub const POSTGRESQL: &str = "postgresql";
+const POSTGRESQL: &str = "postgresql";
 
 /// Everything on every supported machine, whatever its family of distributions.
 const PACKAGES: &[&str] = &[
@@ -109,7 +109,7 @@ pub fn install(mysql: Mysql) -> Result<()> {
     libraries::install(&cache_dir()?)
 }
 
-/// Installs what the build needs, and returns the installation of one flavor's server, which can run beside the build.
+/// Installs what the build needs, and returns the installation of one flavor's server and PostgreSQL, which can run beside the build.
 ///
 /// # Errors
 /// What could not be done, with the fix.
@@ -119,12 +119,13 @@ pub fn installer(family: Family) -> Result<impl FnOnce() -> Result<()> + Send> {
         Family::Mariadb => (&["mariadb-server", "mariadb-client"][..], true),
         Family::Mysql => (distribution.tools_for_mysql(), mysql::place(&cache_dir()?).exists()),
     };
-    if !present || !apt::missing(packages).is_empty() {
+    let packages = [packages, &[POSTGRESQL]].concat();
+    if !present || !apt::missing(&packages).is_empty() {
         Root::find().authorize()?;
     }
     install_packages(&BUILD_PACKAGES)?;
     Ok(move || {
-        install_packages(packages)?;
+        install_packages(&packages)?;
         if family == Family::Mysql { distribution.install_mysql() } else { Ok(()) }
     })
 }

@@ -6,7 +6,7 @@ use std::process::Command;
 use anyhow::{Context, Result};
 
 use super::cache_dir;
-use super::libraries::{once, python};
+use super::libraries::{once, python, python_from};
 use crate::cargo;
 use crate::shell::{output_of, run_quietly};
 
@@ -15,6 +15,8 @@ const CONDA_CLIENTS: [&str; 3] = ["micromamba", "mamba", "conda"];
 /// The version that is installed, and the oldest that is used if the machine has one.
 const NEXTEST: (u32, u32, u32) = (0, 9, 132);
 const RUFF: &str = "ruff==0.14.*";
+/// It imports `pkg_resources`, which later versions of setuptools lack.
+const PG_CHAMELEON: [&str; 2] = ["pg_chameleon==2.0.21", "setuptools<80"];
 
 /// The test runner cargo-nextest: the machine's own, or else one that this installs.
 ///
@@ -66,6 +68,19 @@ pub fn ruff() -> Result<PathBuf> {
     let cache = cache_dir()?;
     once(&cache, "ruff", RUFF, |place, log| python(place, log, &[RUFF]))?;
     Ok(cache.join("ruff/bin/ruff"))
+}
+
+/// The virtual environment of pg_chameleon, a peer in `bench postgres`.
+///
+/// # Errors
+/// The installation failed.
+pub fn pg_chameleon() -> Result<PathBuf> {
+    let cache = cache_dir()?;
+    // The distribution's Python, which every user can run.
+    once(&cache, "pg-chameleon", &PG_CHAMELEON.join("\n"), |place, log| {
+        python_from("/usr/bin/python3", place, log, &PG_CHAMELEON)
+    })?;
+    Ok(cache.join("pg-chameleon"))
 }
 
 /// The machine's client for conda-forge, if it has one.

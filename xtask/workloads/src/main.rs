@@ -3,6 +3,7 @@
 mod bench;
 mod cluster;
 mod demo;
+mod postgres;
 
 use std::process::ExitCode;
 

@@ -4,6 +4,7 @@
 
 mod cases;
 mod client;
+mod postgres;
 mod recorder;
 mod service;
 
@@ -35,8 +36,11 @@ const SCHEMA: [&str; 4] = [
 async fn middleware_carries_tokens_between_routers(family: Family) -> Result<()> {
     // Nearly every request opens a pool, which stays open.
     let options = ["--routers", "2", "--server-option", "max_connections=1000"];
-    let play = Playground::start_pair(family, &options).await?;
+    let options =
+        [&options[..], &["--replicas", "1", "--postgres-agent-option", "include = ['shop.*']"]];
+    let play = Playground::start_with_postgres(family, &options.concat()).await?;
     the_example_shows_stale_reads_only_without_the_header(&play).await?;
+    postgres::a_read_waits_for_its_token(&play).await?;
 
     let (source, replica, routers) = (play.source()?, play.server("s2")?, play.ready()?.routers);
     let mut applied = Vec::new();
@@ -77,13 +81,13 @@ async fn middleware_carries_tokens_between_routers(family: Family) -> Result<()>
 }
 
 async fn the_example_shows_stale_reads_only_without_the_header(play: &Playground) -> Result<()> {
-    let mut example = python("examples/two_services.py", "--ready-file")?;
+    let mut example = python("examples/services.py", "--ready-file")?;
     example.arg(play.home().join("ready.json"));
     let output = run(example, b"").await?;
     let (without, with) = output.split_once("With the header").context(output.clone())?;
     let fresh = "  0 of 10 reads were stale";
     ensure!(without.contains("reads were stale") && !without.contains(fresh), "{output}");
-    ensure!(with.contains(fresh) && with.ends_with("exit status: 0"), "{output}");
+    ensure!(with.matches(fresh).count() == 2 && with.ends_with("exit status: 0"), "{output}");
     Ok(())
 }
 

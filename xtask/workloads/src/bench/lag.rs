@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use mysql_async::prelude::Queryable;
+use plimsoll_driver::ready::Postgres;
 
 use super::Bench;
 use super::report::{Aim, Report};
@@ -51,7 +52,7 @@ pub async fn run(bench: Bench, report: &mut Report) -> Result<()> {
 /// Half of what native semi-sync commits: the rate of every side.
 async fn half_load(bench: Bench, report: &mut Report) -> Result<u32> {
     println!("how much half load is");
-    let running = prepared(bench, Side::SemiSync).await?;
+    let (running, _) = prepared(bench, Side::SemiSync).await?;
     let source = running.source()?;
     report.server_version(Cluster::text(&source, "SELECT VERSION()").await?);
     load(bench, &source, None).run(Until::Seconds(bench.size(3, 1))).await?;
@@ -67,26 +68,24 @@ fn load(bench: Bench, server: &Server, rate: Option<u32>) -> Load<'_> {
     Load { server, tables, script: "oltp_update_non_index", threads: THREADS, rate }
 }
 
-async fn prepared(bench: Bench, side: Side) -> Result<Running> {
+async fn prepared(bench: Bench, side: Side) -> Result<(Running, Probe)> {
     let running = side.start(bench, Some(WORKERS)).await?;
     running.create_schema().await?;
     let source = running.source()?;
     load(bench, &source, None).prepare().await?;
-    let create = format!("CREATE TABLE {SCHEMA}.probe (id INT PRIMARY KEY, v BIGINT NOT NULL)");
-    Cluster::run(&source, &create).await?;
-    Cluster::run(&source, &format!("INSERT INTO {SCHEMA}.probe VALUES (1, 0)")).await?;
+    let probe = Probe::create(&source).await?;
     running.caught_up().await?;
-    Ok(running)
+    Ok((running, probe))
 }
 
 async fn one(bench: Bench, side: Side, rate: u32, report: &mut Report) -> Result<()> {
-    let running = prepared(bench, side).await?;
+    let (running, mut probe) = prepared(bench, side).await?;
     let source = running.source()?;
     let replica = running.replicas()?.into_iter().next().context("there is no replica")?;
-    let mut probe = Probe { source: source.clone(), replica, last: 0 };
+    let replica = Replica::Mysql(replica);
 
-    probe.run(Duration::from_secs(1)).await?;
-    let idle = probe.run(Duration::from_secs(bench.size(10, 2))).await?;
+    probe.run(&replica, Duration::from_secs(1)).await?;
+    let idle = probe.run(&replica, Duration::from_secs(bench.size(10, 2))).await?;
 
     let seconds = bench.size(16, 3);
     let load = load(bench, &source, Some(rate));
@@ -94,7 +93,7 @@ async fn one(bench: Bench, side: Side, rate: u32, report: &mut Report) -> Result
     let warm = Duration::from_secs(bench.size(3, 1));
     let loaded = async {
         tokio::time::sleep(warm).await;
-        probe.run(Duration::from_secs(u64::from(seconds)) - warm * 2).await
+        probe.run(&replica, Duration::from_secs(u64::from(seconds)) - warm * 2).await
     };
     let (done, half) = tokio::join!(load.run(Until::Seconds(seconds)), loaded);
     report.add(side.name(), "half load, done", "tps", done?.per_second);
@@ -108,22 +107,70 @@ async fn one(bench: Bench, side: Side, rate: u32, report: &mut Report) -> Result
     running.end().await
 }
 
+/// Where the probe is read.
+pub enum Replica {
+    Mysql(Server),
+    Postgres(Postgres),
+}
+
+/// A session that has prepared the probe's query.
+enum Reader {
+    Mysql(mysql_async::Conn, mysql_async::Statement),
+    Postgres(tokio_postgres::Client, tokio_postgres::Statement),
+}
+
+impl Reader {
+    async fn open(replica: &Replica) -> Result<Reader> {
+        let query = format!("SELECT v FROM {SCHEMA}.probe WHERE id = 1");
+        Ok(match replica {
+            Replica::Mysql(server) => {
+                let mut conn = Cluster::connect(server).await?;
+                let select = conn.prep(query).await?;
+                Reader::Mysql(conn, select)
+            }
+            Replica::Postgres(server) => {
+                let client = crate::postgres::connect(server).await?;
+                let select = client.prepare(&query).await?;
+                Reader::Postgres(client, select)
+            }
+        })
+    }
+
+    async fn value(&mut self) -> Result<u64> {
+        match self {
+            Reader::Mysql(conn, select) => {
+                conn.exec_first(&*select, ()).await?.context("the probe is gone")
+            }
+            Reader::Postgres(client, select) => {
+                Ok(client.query_one(&*select, &[]).await?.try_get::<_, i64>(0)?.try_into()?)
+            }
+        }
+    }
+}
+
 /// One row, changed at the source and looked at on a replica.
-struct Probe {
+pub struct Probe {
     source: Server,
-    replica: Server,
     /// What the row was last set to.
     last: u64,
 }
 
 impl Probe {
+    /// Creates the row.
+    pub async fn create(source: &Server) -> Result<Probe> {
+        let create = format!("CREATE TABLE {SCHEMA}.probe (id INT PRIMARY KEY, v BIGINT NOT NULL)");
+        Cluster::run(source, &create).await?;
+        Cluster::run(source, &format!("INSERT INTO {SCHEMA}.probe VALUES (1, 0)")).await?;
+        Ok(Probe { source: source.clone(), last: 0 })
+    }
+
     /// Changes the row for so long; milliseconds until each change was seen.
-    async fn run(&mut self, during: Duration) -> Result<Vec<f64>> {
-        let first = self.last;
+    pub async fn run(&mut self, replica: &Replica, during: Duration) -> Result<Vec<f64>> {
+        let reader = Reader::open(replica).await?;
         let sent = RefCell::new(Vec::new());
         let ended = Cell::new(false);
         let (written, seen) =
-            tokio::join!(self.write(during, &sent, &ended), self.read(first, &sent, &ended));
+            tokio::join!(self.write(during, &sent, &ended), self.read(reader, &sent, &ended));
         written?;
         let times = seen?;
         let sent = sent.into_inner().len();
@@ -163,12 +210,10 @@ impl Probe {
     /// Milliseconds from each sending to the first look that shows it.
     async fn read(
         &self,
-        first: u64,
+        mut reader: Reader,
         sent: &RefCell<Vec<Instant>>,
         ended: &Cell<bool>,
     ) -> Result<Vec<f64>> {
-        let mut conn = Cluster::connect(&self.replica).await?;
-        let select = conn.prep(format!("SELECT v FROM {SCHEMA}.probe WHERE id = 1")).await?;
         let mut times: Vec<f64> = Vec::new();
         loop {
             let oldest = sent.borrow().get(times.len()).copied();
@@ -182,15 +227,13 @@ impl Probe {
             if oldest.elapsed() > LONG {
                 tokio::time::sleep(Duration::from_millis(1)).await;
             }
-            let value: Option<u64> = conn.exec_first(&select, ()).await?;
-            let seen = usize::try_from(value.context("the probe is gone")? - first)?;
+            let seen = usize::try_from(reader.value().await?.saturating_sub(self.last))?;
             let (now, sent) = (Instant::now(), sent.borrow());
             for sent in sent.get(times.len()..seen).unwrap_or_default() {
                 times.push(now.duration_since(*sent).as_secs_f64() * 1e3);
             }
-            ensure!(oldest.elapsed() < GIVE_UP, "a change does not come to {}", self.replica.name);
+            ensure!(oldest.elapsed() < GIVE_UP, "a change does not reach the replica");
         }
-        conn.disconnect().await?;
         Ok(times)
     }
 }

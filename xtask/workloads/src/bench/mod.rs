@@ -22,6 +22,7 @@ mod machine;
 mod mysql_router;
 mod native;
 mod ours;
+mod postgres;
 mod random;
 mod ranking;
 mod reads;
@@ -78,6 +79,8 @@ enum What {
     Ranking,
     /// Seeding a replica under write load; beside mariadb-dump, and mydumper with myloader.
     Seed,
+    /// A PostgreSQL replica's catch-up, lag, initial copy and memory; beside pg_chameleon and pgloader.
+    Postgres,
 }
 
 /// Options of `cargo xtask bench`.
@@ -103,7 +106,7 @@ pub struct Args {
     /// `reads` and `router`: measure only the figures that have a target, in about two minutes.
     #[arg(long)]
     targets: bool,
-    /// `seed`: megabytes of rows. Default: 2000, or 20 with --quick.
+    /// `seed` and `postgres`: megabytes of rows to copy. Default: 2000 and 400, or 20 and 4 with --quick.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=1_000_000))]
     megabytes: Option<u64>,
     #[command(flatten)]
@@ -159,7 +162,10 @@ pub fn run(args: &Args) -> Result<()> {
         !args.targets || matches!(args.what, What::Reads | What::Router),
         "--targets is for `bench reads` and `bench router`"
     );
-    ensure!(args.megabytes.is_none() || args.what == What::Seed, "--megabytes is for `bench seed`");
+    ensure!(
+        args.megabytes.is_none() || matches!(args.what, What::Seed | What::Postgres),
+        "--megabytes is for `bench seed` and `bench postgres`"
+    );
     let family = match (args.what, args.server) {
         (What::Router, Some(Family::Mariadb)) if args.targets => {
             bail!("MySQL Router needs MySQL: leave --server away")
@@ -207,6 +213,7 @@ async fn measure(args: &Args, bench: Bench) -> Result<Report> {
         What::CoordinatorDown => "coordinator-down",
         What::Ranking => "ranking",
         What::Seed => "seed",
+        What::Postgres => "postgres",
     };
     let mut report = Report::new(name, bench, machine);
     match what {
@@ -225,6 +232,10 @@ async fn measure(args: &Args, bench: Bench) -> Result<Report> {
         What::Seed => {
             let megabytes = args.megabytes.unwrap_or(bench.size(2000, 20));
             Box::pin(seed::run(bench, megabytes, &mut report)).await?;
+        }
+        What::Postgres => {
+            let megabytes = args.megabytes.unwrap_or(bench.size(400, 4));
+            Box::pin(postgres::run(bench, megabytes, &mut report)).await?;
         }
         What::SlowMember => Box::pin(slow_member::run(bench, &mut report)).await?,
         What::CoordinatorDown => Box::pin(coordinator_down::run(bench, &mut report)).await?,

@@ -23,10 +23,10 @@ const PAUSE: &str = "longest write";
 const MEMORY: [&str; 2] = ["peak memory of the donor's agent", "peak memory of the target's agent"];
 const TENTH: &str = "ours, a tenth of the data";
 
-const SCHEMA: &str = "seeded";
-const TABLES: u64 = 8;
+pub const SCHEMA: &str = "seeded";
+pub const TABLES: u64 = 8;
 /// Of a row as text: two numbers, and strings of 120 and 60 characters.
-const ROW_BYTES: u64 = 200;
+pub const ROW_BYTES: u64 = 200;
 /// Rows that one statement generates.
 const STEP: u64 = 100_000;
 const WRITERS: u64 = 4;
@@ -74,7 +74,7 @@ pub async fn run(bench: Bench, megabytes: u64, report: &mut Report) -> Result<()
 }
 
 /// Tables in the shape of sysbench's, outside the binlog: data that is older than the cluster.
-async fn generate(source: &Server, rows: u64) -> Result<()> {
+pub async fn generate(source: &Server, rows: u64) -> Result<()> {
     let mut conn = Cluster::connect(source).await?;
     conn.query_drop(format!("SET sql_log_bin=0; CREATE DATABASE {SCHEMA}; USE {SCHEMA}")).await?;
     let digits =

@@ -4,6 +4,7 @@
 
 mod header;
 mod load;
+mod postgres;
 mod screen;
 mod story;
 

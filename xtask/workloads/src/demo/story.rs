@@ -6,9 +6,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 
-use super::header;
 use super::load::{self, Work};
 use super::screen::{Screen, count, time};
+use super::{header, postgres};
 use crate::cluster::{Cluster, Family, Server};
 use plimsoll_driver::Signal;
 
@@ -28,9 +28,9 @@ struct Story<'s> {
 
 /// Tells it.
 pub async fn tell(screen: &mut Screen, family: Family) -> Result<()> {
-    screen.chapter("A cluster: a source, two replicas, an agent beside each");
+    screen.chapter("A cluster: a source, two replicas, a PostgreSQL replica, an agent beside each");
     let began = Instant::now();
-    let cluster = Cluster::start(family, &["--routers", "2"]).await?;
+    let cluster = Cluster::start(family, &["--routers", "2", "--postgres-replicas", "1"]).await?;
     let source = cluster.source()?;
     let version = Cluster::connect(&source).await?.server_version();
     screen.say(&format!(
@@ -46,6 +46,9 @@ pub async fn tell(screen: &mut Screen, family: Family) -> Result<()> {
         let (at, agent) = (server.port, &server.agent.http);
         screen.say(&format!("{name}  {role:<8} 127.0.0.1:{at:<6} agent http://{agent}"));
     }
+    let replica = cluster.postgres("pg1")?;
+    let (at, agent) = (replica.port, &replica.agent.http);
+    screen.say(&format!("pg1 replica  127.0.0.1:{at:<6} agent http://{agent}  PostgreSQL"));
     let mut story = Story { screen, cluster, source, rows: 0 };
     story.writes().await?;
     story.one_stopped().await?;
@@ -53,7 +56,11 @@ pub async fn tell(screen: &mut Screen, family: Family) -> Result<()> {
     story.agent_killed().await?;
     story.token_reads().await?;
     header::show(story.screen, &story.cluster).await?;
+    story
+        .postgres_reads("Write to the source, read that write in PostgreSQL", SINGLE + 3_000)
+        .await?;
     story.source_killed().await?;
+    story.postgres_reads("PostgreSQL follows the new source", SINGLE + 4_000).await?;
     story.all_equal().await?;
     story.end().await
 }
@@ -137,13 +144,14 @@ impl Story<'_> {
             let (commits, median) = (count(work.commits()), time(timing.within(0.5)));
             self.screen.say(&format!("{commits} COMMITs without s2, {median} (median)"));
         }
-        self.screen.check(holds, "COMMITs return with two of three members");
+        self.screen.check(holds, "COMMITs return with three of four members");
         Ok(())
     }
 
     async fn two_stopped(&mut self) -> Result<()> {
-        self.screen.chapter("Two members stop: without a quorum, COMMIT waits");
+        self.screen.chapter("All replicas stop: without a quorum, COMMIT waits");
         self.cluster.signal_agent("s3", Signal::Stop)?;
+        self.cluster.signal("pg1-agent", Signal::Stop).await?;
         let (source, id) = (self.source.clone(), SINGLE + 1_000);
         let began = Instant::now();
         let mut commit = tokio::spawn(async move {
@@ -173,6 +181,7 @@ impl Story<'_> {
             &format!("s3 is back: COMMIT returned after {}", time(back.elapsed())),
         );
         self.cluster.signal_agent("s2", Signal::Continue)?;
+        self.cluster.signal("pg1-agent", Signal::Continue).await?;
         self.rows += 1;
         Ok(())
     }
@@ -241,6 +250,14 @@ impl Story<'_> {
         Ok(())
     }
 
+    async fn postgres_reads(&mut self, title: &str, first: u64) -> Result<()> {
+        const WRITES: u64 = 50;
+        self.screen.chapter(title);
+        self.rows += WRITES;
+        postgres::read_own_writes(self.screen, &self.cluster, &self.source, first..first + WRITES)
+            .await
+    }
+
     async fn source_killed(&mut self) -> Result<()> {
         self.screen.chapter(
             "Failover: the source is killed with -9 while clients write through the router",
@@ -295,7 +312,7 @@ impl Story<'_> {
         let claim = format!("every server has the {} rows that were acknowledged", count(expected));
         self.screen.check(counts.iter().all(|rows| *rows == expected), &claim);
         self.screen.check(sums.windows(2).all(|two| two[0] == two[1]), "all checksums are equal");
-        Ok(())
+        postgres::compare(self.screen, &self.cluster, &self.source).await
     }
 
     async fn end(self) -> Result<()> {

@@ -1,4 +1,5 @@
 """Writes through one service and router, and reads through another pair: without the header, then with it.
+A third service reads the same writes in PostgreSQL.
 
 `cargo xtask example` installs what this needs and runs it.
 """
@@ -43,10 +44,10 @@ def running(command: list[str | Path], **environment: str) -> Iterator[subproces
 
 @contextmanager
 def playground(plimsoll: str, flavor: str) -> Iterator[Path]:
-    """Starts a source, a replica and two routers, and yields the file with their addresses."""
+    """Starts a source, a replica, a PostgreSQL replica and two routers, and yields the file with their addresses."""
     with tempfile.TemporaryDirectory() as directory:
         ready = Path(directory, "ready.json")
-        options = ["--server", flavor, "--replicas", "1", "--routers", "2"]
+        options = ["--server", flavor, "--replicas", "1", "--postgres-replicas", "1", "--routers", "2"]
         with running([plimsoll, "playground", *options, "--ready-file", ready]) as process:
             while not ready.exists():
                 if process.poll() is not None:
@@ -56,9 +57,10 @@ def playground(plimsoll: str, flavor: str) -> Iterator[Path]:
 
 
 @contextmanager
-def service(command: list[str | Path], router: dict[str, Any]) -> Iterator[str]:
-    """Starts a service that uses this router, and yields its URL."""
-    settings = {f"DB_{key.upper()}": str(router[key]) for key in ("host", "port", "user", "password")}
+def service(command: list[str | Path], server: dict[str, Any]) -> Iterator[str]:
+    """Starts a service that uses this router or server, and yields its URL."""
+    keys = server.keys() & {"host", "port", "user", "password", "database"}
+    settings = {f"DB_{key.upper()}": str(server[key]) for key in keys}
     with running(command, **settings) as process:
         port = process.stdout.readline().decode().strip() if process.stdout else ""
         if not port:
@@ -85,13 +87,13 @@ def connect(server: dict[str, Any]) -> "pymysql.Connection[pymysql.cursors.Curso
     return pymysql.connect(host=server["host"], port=server["port"], user=server["user"], password=server["password"])
 
 
-def count_stale_reads(orders: str, receipts: str, pass_header: bool) -> int:
-    print(f"\n{'With' if pass_header else 'Without'} the header")
+def count_stale_reads(title: str, orders: str, reader: str, path: str, pass_header: bool) -> int:
+    print(f"\n{title}")
     stale = 0
     for number in range(ORDERS):
         with HTTP.open(f"{orders}/orders", data=b"item=anchor") as response:
             order, token = json.load(response)["id"], response.headers[HEADER]
-        request = urllib.request.Request(f"{receipts}/receipts/{order}", headers={HEADER: token} if pass_header else {})
+        request = urllib.request.Request(f"{reader}{path}/{order}", headers={HEADER: token} if pass_header else {})
         try:
             with HTTP.open(request) as response:
                 status = response.status
@@ -101,7 +103,7 @@ def count_stale_reads(orders: str, receipts: str, pass_header: bool) -> int:
             status, stale = error.code, stale + 1
         if number == 0:
             print(f"  POST /orders      -> 201, order {order}, {HEADER}: {token}")
-            print(f"  GET  /receipts/{order:<2} -> {status}")
+            print(f"  GET  {f'{path}/{order}':<12} -> {status}")
     print(f"  {stale} of {ORDERS} reads were stale")
     return stale
 
@@ -110,7 +112,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--plimsoll", default="plimsoll", help="the plimsoll binary")
     parser.add_argument("--server", choices=["mariadb", "mysql"], default="mariadb", help="server flavor")
-    parser.add_argument("--ready-file", type=Path, help="use this running playground, with one replica and two routers")
+    parser.add_argument("--ready-file", type=Path, help="use this running playground, which has the same members")
     options = parser.parse_args()
     with ExitStack() as stack:
         ready = options.ready_file or stack.enter_context(playground(options.plimsoll, options.server))
@@ -118,11 +120,14 @@ def main() -> None:
         stack.enter_context(lagging_replica(cluster["servers"]))
         orders = stack.enter_context(service([sys.executable, EXAMPLES / "python/orders.py"], cluster["routers"][0]))
         receipts = stack.enter_context(service(["node", EXAMPLES / "node/receipts.js"], cluster["routers"][1]))
+        reports = stack.enter_context(service([sys.executable, EXAMPLES / "python/reports.py"], cluster["postgres"][0]))
         print(f"orders (Flask) writes through router 1:    {orders}")
         print(f"receipts (Express) reads through router 2: {receipts}")
+        print(f"reports (Flask) reads from PostgreSQL:     {reports}")
         print("A table lock keeps the replica behind the source.")
-        without_header = count_stale_reads(orders, receipts, pass_header=False)
-        with_header = count_stale_reads(orders, receipts, pass_header=True)
+        without_header = count_stale_reads("Without the header", orders, receipts, "/receipts", pass_header=False)
+        with_header = count_stale_reads("With the header", orders, receipts, "/receipts", pass_header=True)
+        with_header += count_stale_reads("PostgreSQL, with the header", orders, reports, "/reports", pass_header=True)
     if with_header or not without_header:
         sys.exit("expected stale reads without the header, and none with it")
 
