@@ -2,9 +2,8 @@
 
 use std::collections::BTreeMap;
 use std::io::Write;
-use std::net::SocketAddrV4;
-use std::path::{Path, PathBuf};
-use std::process::{Command, ExitCode};
+use std::path::PathBuf;
+use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
@@ -17,7 +16,7 @@ use super::args::Start;
 use super::control::{self, Request};
 use super::folder::Folder;
 use super::installation::{Installation, find_program};
-use super::layout::{Etcd, Layout, Server};
+use super::layout::{Layout, Server};
 use super::ports::Reserved;
 use super::postgres::{self, Instance};
 use super::process::Process;
@@ -27,10 +26,6 @@ use super::{files, view};
 
 /// A slow machine needs a while for its first templates; more than this is a fault.
 const START_MAX: Duration = Duration::from_secs(120);
-/// A child that is not up by then will not come.
-const RESTART_MAX: Duration = Duration::from_secs(60);
-/// A server with COMMITs that wait may never end when asked; then it is killed.
-const STOP_PATIENCE: Duration = Duration::from_secs(10);
 /// At the end nothing is kept, so nobody gets long.
 const END_PATIENCE: Duration = Duration::from_secs(3);
 /// How soon a change of roles is seen.
@@ -46,6 +41,10 @@ macro_rules! say {
         let _ = writeln!(std::io::stdout(), $($text)*);
     };
 }
+
+// After the macro, which they use.
+mod commands;
+mod restart;
 
 /// Runs a cluster until SIGINT or SIGTERM.
 ///
@@ -154,76 +153,8 @@ impl Cluster {
         Ok(())
     }
 
-    fn command(&self, name: &str) -> Option<Command> {
-        let layout = &self.layout;
-        if let Some(server) = self.server(name) {
-            let mut command = self.installation.server();
-            let options = layout.conf().join(format!("{}.cnf", server.name));
-            command.arg(format!("--defaults-file={}", options.display()));
-            if !self.children.contains_key(name) {
-                let accounts = layout.conf().join(files::ACCOUNTS);
-                command.arg(format!("--init-file={}", accounts.display()));
-            }
-            return Some(command);
-        }
-        if let Some(instance) = self.postgres.get(name) {
-            return Some(instance.server());
-        }
-        if let Some(node) = layout.etcd.iter().find(|node| node.process == name) {
-            return Some(self.etcd_node(node));
-        }
-        let role = if layout.agent(name).is_some() {
-            "agent"
-        } else if layout.coordinators.iter().any(|one| one.process == name) {
-            "coordinator"
-        } else if layout.routers.iter().any(|router| router.process == name) {
-            "router"
-        } else {
-            return None;
-        };
-        let mut command = Command::new(&self.program);
-        command.arg(role).arg("--config").arg(layout.conf().join(format!("{name}.toml")));
-        Some(command)
-    }
-
-    fn etcd_node(&self, node: &Etcd) -> Command {
-        let url = |at: SocketAddrV4| format!("http://{at}");
-        let all = self.layout.etcd.iter().map(|one| format!("{}={}", one.process, url(one.peers)));
-        let mut command = Command::new(self.etcd.as_deref().unwrap_or(Path::new("etcd")));
-        for (option, value) in [
-            ("name", node.process.clone()),
-            ("listen-client-urls", url(node.http)),
-            ("advertise-client-urls", url(node.http)),
-            ("listen-peer-urls", url(node.peers)),
-            ("initial-advertise-peer-urls", url(node.peers)),
-            ("initial-cluster", all.collect::<Vec<_>>().join(",")),
-            ("auto-compaction-retention", "1h".to_owned()),
-        ] {
-            command.arg(format!("--{option}={value}"));
-        }
-        command.arg("--data-dir").arg(self.layout.home(&node.process));
-        command
-    }
-
     fn server(&self, name: &str) -> Option<&Server> {
         self.layout.servers.iter().find(|server| server.name == name)
-    }
-
-    fn ports(&self, name: &str) -> Vec<u16> {
-        let layout = &self.layout;
-        let server =
-            self.server(name).map(|server| vec![server.listen.port(), server.fallback_port]);
-        let agent =
-            layout.agent(name).map(|(agent, _)| vec![agent.listen.port(), agent.http.port()]);
-        let router = layout.routers.iter().find(|router| router.process == name);
-        let router = router
-            .map(|router| vec![router.listen.port(), router.http.port(), router.monitoring.port()]);
-        let coordinator = layout.coordinators.iter().find(|one| one.process == name);
-        let coordinator = coordinator.map(|one| vec![one.listen.port(), one.http.port()]);
-        let etcd = layout.etcd.iter().find(|node| node.process == name);
-        let etcd = etcd.map(|node| vec![node.http.port(), node.peers.port()]);
-        let postgres = layout.postgres(name).map(|replica| vec![replica.listen.port()]);
-        server.or(postgres).or(agent).or(router).or(coordinator).or(etcd).unwrap_or_default()
     }
 
     fn unknown(&self, name: &str) -> String {
@@ -320,76 +251,6 @@ impl Cluster {
                     drop(answer.send(self.restart(&name).await));
                 }
                 _ = look.tick() => self.look_at_roles().await?,
-            }
-        }
-    }
-
-    /// Stops the child if it runs, starts it, and returns when it is up and the file says so.
-    async fn restart(&mut self, name: &str) -> Result<()> {
-        if self.postgres.contains_key(name) {
-            return self.restart_postgres(name).await;
-        }
-        let former = self.is_former(name).await;
-        if let Some(process) = self.children.get(name) {
-            // COMMITs may wait there that nobody acknowledges: asked to end, MySQL tells them OK.
-            if former {
-                process.kill();
-            }
-            process.stop(STOP_PATIENCE).await;
-        }
-        self.rewind(name).await;
-        self.start(name)?;
-        say!("{name} restarted");
-        // Whoever reads the file while this waits sees the pid that is there.
-        self.write_ready()?;
-        self.is_up(name, Instant::now() + RESTART_MAX).await
-    }
-
-    async fn restart_postgres(&mut self, name: &str) -> Result<()> {
-        if let Some(process) = self.children.get(name) {
-            // A fast shutdown. After SIGTERM it would wait for its clients to leave.
-            process.stop_by(libc::SIGINT, STOP_PATIENCE).await;
-        }
-        let until = Instant::now() + RESTART_MAX;
-        loop {
-            self.start(name)?;
-            self.write_ready()?;
-            let up = self.is_up(name, until).await;
-            // It refuses to start until the backends of a killed server have exited.
-            let words = self.children[name].last_words();
-            let mut errors = words.lines().filter(|line| line.contains("FATAL:"));
-            let busy = errors.next_back().is_some_and(|line| line.contains("is still in use"));
-            if up.is_ok() || !busy || Instant::now() > until {
-                say!("{name} restarted");
-                return up;
-            }
-            tokio::time::sleep(ROLE_INTERVAL).await;
-        }
-    }
-
-    /// A server that was the source before another one, and does not follow yet.
-    async fn is_former(&self, name: &str) -> bool {
-        let Some(server) = self.server(name).filter(|_| !self.layout.bare) else { return false };
-        view::ends_at(server.agent.http).await.is_ok_and(|end| end.is_some())
-    }
-
-    /// As a unit does before it starts a server that may have died as the source.
-    async fn rewind(&self, name: &str) {
-        let Some(server) = self.server(name) else { return };
-        let agent = self.children.get(&server.agent.process);
-        if agent.is_none_or(|agent| agent.ended().is_some()) {
-            return;
-        }
-        let mut command = tokio::process::Command::new(&self.program);
-        command.args(["rewind", "--wait", "10", "--agent", &server.agent.http.to_string()]);
-        command.arg("--binlog-index").arg(self.layout.home(name).join("binlog.index"));
-        match command.output().await {
-            Ok(done) => {
-                let said = [done.stdout, done.stderr].concat();
-                say!("{name}: {}", String::from_utf8_lossy(&said).trim());
-            }
-            Err(error) => {
-                say!("{name}: rewind: {error}");
             }
         }
     }
