@@ -31,7 +31,7 @@ pub async fn read_own_writes(
         seen += number(&client, &query).await?;
         if id == keys.start {
             screen.say(&format!("{}:  {insert}", source.name));
-            screen.say(&format!("pg1: CALL plimsoll.wait_for('{token}')"));
+            screen.say(&format!("pg1: CALL plimsoll.wait_for('{token}', '30 s')"));
             screen.say(&format!("pg1: {query}  ->  {seen}"));
         }
     }
@@ -59,6 +59,6 @@ pub async fn compare(screen: &mut Screen, cluster: &Cluster, source: &Server) ->
 }
 
 async fn wait_for(client: &Client, token: &str) -> Result<()> {
-    let called = client.execute("CALL plimsoll.wait_for($1)", &[&token]).await;
+    let called = client.execute("CALL plimsoll.wait_for($1, '30 s')", &[&token]).await;
     called.map(drop).context("wait for the token in PostgreSQL")
 }
