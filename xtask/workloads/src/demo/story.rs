@@ -52,7 +52,7 @@ pub async fn tell(screen: &mut Screen, family: Family) -> Result<()> {
     let mut story = Story { screen, cluster, source, rows: 0 };
     story.writes().await?;
     story.one_stopped().await?;
-    story.two_stopped().await?;
+    story.all_stopped().await?;
     story.agent_killed().await?;
     story.token_reads().await?;
     header::show(story.screen, &story.cluster).await?;
@@ -148,7 +148,7 @@ impl Story<'_> {
         Ok(())
     }
 
-    async fn two_stopped(&mut self) -> Result<()> {
+    async fn all_stopped(&mut self) -> Result<()> {
         self.screen.chapter("All replicas stop: without a quorum, COMMIT waits");
         self.cluster.signal_agent("s3", Signal::Stop)?;
         self.cluster.signal("pg1-agent", Signal::Stop).await?;
@@ -173,15 +173,16 @@ impl Story<'_> {
         ));
 
         let back = Instant::now();
+        // The three replicas run the timestamp servers, of which a COMMIT needs two.
         self.cluster.signal_agent("s3", Signal::Continue)?;
+        self.cluster.signal("pg1-agent", Signal::Continue).await?;
         let returned = tokio::time::timeout(SOON, commit).await;
         let returned = returned.is_ok_and(|joined| joined.is_ok_and(|done| done.is_ok()));
         self.screen.check(
             returned,
-            &format!("s3 is back: COMMIT returned after {}", time(back.elapsed())),
+            &format!("s3 and pg1 are back: COMMIT returned after {}", time(back.elapsed())),
         );
         self.cluster.signal_agent("s2", Signal::Continue)?;
-        self.cluster.signal("pg1-agent", Signal::Continue).await?;
         self.rows += 1;
         Ok(())
     }
