@@ -30,7 +30,7 @@ const SAME_MEMORY: f64 = 1.1;
 /// # Errors
 /// A side fails, or its rows differ from the source's.
 pub async fn run(bench: Bench, megabytes: u64, report: &mut Report) -> Result<()> {
-    // Neither peer works with MySQL 9.
+    // pg_chameleon does not work with MySQL 9.
     let peers = bench.family == Family::Mariadb;
     let chameleon = peers.then(xtask::servers::tools::pg_chameleon).transpose()?;
     if peers {
