@@ -35,11 +35,26 @@ impl Agents {
         Ok(Agents { client, status })
     }
 
-    /// The member of that name, beside whose agent is a server.
+    /// The member of that name, which has a MySQL or MariaDB server.
     ///
     /// # Errors
     /// There is none.
     pub fn with_server(&self, name: &str) -> anyhow::Result<&MemberStatus> {
+        let member = self.with_database(name)?;
+        if member.is_postgres() {
+            let text = format!(
+                "{name} is a PostgreSQL replica, and this needs a member with a MySQL or MariaDB server"
+            );
+            return Err(Coded::new(Code::WRONG_MEMBER, text).into());
+        }
+        Ok(member)
+    }
+
+    /// The member of that name, which has a server of any engine.
+    ///
+    /// # Errors
+    /// There is none.
+    pub fn with_database(&self, name: &str) -> anyhow::Result<&MemberStatus> {
         let wrong = |text: String| Coded::new(Code::WRONG_MEMBER, text);
         let member = self.status.members.iter().find(|member| member.name == name);
         let member = member.ok_or_else(|| {
@@ -101,6 +116,11 @@ impl Agents {
             Err(_) => strange().into(),
         })
     }
+}
+
+/// Whether the member has a MySQL or MariaDB server.
+pub(super) fn has_server(member: &MemberStatus) -> bool {
+    member.role != "witness" && !member.is_postgres()
 }
 
 /// Where the member's agent serves HTTP; `None` until it has registered.

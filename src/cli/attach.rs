@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 
-use super::agents::Agents;
+use super::agents::{Agents, has_server};
 use super::api::CoordinatorAddress;
 use super::output::say;
 use crate::agent::{NativeAsk as Ask, NativeDone as Done};
@@ -46,7 +46,7 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     {
         return shipped.map(|()| ExitCode::SUCCESS);
     }
-    let others = agents.status.members.iter().filter(|member| member.role != "witness");
+    let others = agents.status.members.iter().filter(|member| has_server(member));
     for member in others.filter(|member| member.name != source.name) {
         ask(member, Ask::Take)?;
     }

@@ -51,7 +51,11 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
 fn summary(config: &Config) -> String {
     let mut roles = Vec::new();
     if let Some(agent) = &config.agent {
-        let kind = if agent.server.is_some() { "with a server" } else { "witness" };
+        let kind = match (&agent.server, agent.postgres()) {
+            (Some(_), _) => "with a server",
+            (None, Some(_)) => "PostgreSQL replica",
+            (None, None) => "witness",
+        };
         roles.push(format!("agent {} ({kind})", agent.name));
     }
     if let Some(coordinator) = &config.coordinator {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 
-use super::agents::Agents;
+use super::agents::{Agents, has_server};
 use super::api::CoordinatorAddress;
 use super::output::{note, say};
 use crate::agent::{NativeAsk as Ask, NativeDone as Done, NativePlace as Place};
@@ -58,7 +58,7 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     let (host, port) = address(source, args.source.as_deref())?;
     let (user, password) = (args.user, password.reveal().to_owned());
     let upstream = Upstream { host, port, user, password };
-    let others = agents.status.members.iter().filter(|member| member.role != "witness");
+    let others = agents.status.members.iter().filter(|member| has_server(member));
     let others = others.filter(|member| member.name != source.name);
     let replicas: Vec<&MemberStatus> = match args.replica.as_slice() {
         [] => others.collect(),
@@ -124,7 +124,7 @@ fn check_account(
 /// With `ack = "applied"` a COMMIT would wait for ever where too few servers of the cluster are left that apply.
 fn check_appliers(status: &Status, leave: &[&MemberStatus], needed: usize) -> Result<(), Coded> {
     let stays = |member: &&MemberStatus| !leave.iter().any(|other| other.name == member.name);
-    let serving = status.members.iter().filter(|member| member.serving && member.role != "witness");
+    let serving = status.members.iter().filter(|member| member.serving && has_server(member));
     let left = serving.filter(stays).count();
     if left >= needed {
         return Ok(());

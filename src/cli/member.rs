@@ -27,7 +27,8 @@ enum What {
         /// Address at which the other members reach it (its `agent.listen`).
         #[arg(long, value_name = "HOST:PORT")]
         listen: String,
-        /// The member is a witness: it stores the log and has no server.
+        /// The member is a witness: it stores the log and has no server. Also pass this for a PostgreSQL
+        /// replica.
         #[arg(long)]
         witness: bool,
         /// Failure domain, such as a rack or zone.
@@ -53,7 +54,8 @@ enum What {
     /// Replace a replica's data and accounts with a snapshot of the source or of another replica.
     ///
     /// For a replica that is empty or has diverged, and for a former source that cannot rejoin. The
-    /// donor keeps taking writes. The agent goes on if this command is interrupted.
+    /// donor keeps taking writes. The agent goes on if this command is interrupted. A PostgreSQL replica
+    /// copies its tables again, and keeps those that the agent did not create.
     Rebuild(super::rebuild::Args),
 }
 

@@ -10,6 +10,7 @@ use serde_json::Value;
 use super::agents::Agents;
 use super::api::CoordinatorAddress;
 use super::confirm::confirmed;
+use super::failure::Usage;
 use super::output::note;
 use super::seed_progress;
 use super::status::clean;
@@ -30,7 +31,7 @@ pub struct Args {
     /// Copy at most this much data per second, such as 20M. Default: no limit.
     #[arg(long, value_name = "SIZE", value_parser = crate::config::size)]
     max_rate: Option<u64>,
-    /// Number of sessions that load rows, from 1 to 32. Default: 4.
+    /// Number of sessions that load rows, from 1 to 32. Default: 4. Not for PostgreSQL.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=32))]
     parallel: Option<u8>,
     /// Do not ask for confirmation.
@@ -50,7 +51,7 @@ pub struct Args {
 /// The coordinator or the agent does not answer or refuses, or seeding has stopped.
 pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     let agents = Agents::of(args.coordinator.clone(), WITHIN)?;
-    let (member, name) = (agents.with_server(&args.name)?, &args.name);
+    let (member, name) = (agents.with_database(&args.name)?, &args.name);
     if args.cancel {
         let () = agents.post(member, "/v1/seed/cancel", &())?;
         writeln!(std::io::stdout(), "the rebuild of {name} is canceled")?;
@@ -61,26 +62,16 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
         return Err(Coded::new(Code::SEED_REFUSED, text).into());
     }
     let donor = &agents.with_server(args.from.as_ref().unwrap_or(&agents.status.source))?.name;
-    let databases = list_databases(&agents, member);
-    if !args.yes {
-        let tail: Value =
-            agents.post(member, "/v1/rejoin", &serde_json::json!({ "do": "show" }))?;
-        if !tail.is_null() {
-            note(format!(
-                "{name} was the source, and has transactions that no other server has. \
-                 `plimsoll rejoin --replica {name}` shows them."
-            ));
-        }
-        let question = format!(
-            "Delete all databases, accounts and binlogs of {name}, and copy those of {donor}?"
+    if member.is_postgres() && args.parallel.is_some() {
+        let text = format!(
+            "{name} is a PostgreSQL replica, for which --parallel has no effect: leave it out"
         );
-        if !confirmed(&question)? {
-            return Err(Coded::new(
-                Code::SEED_HAS_DATA,
-                "not confirmed, so nothing was changed; pass --yes",
-            )
-            .into());
-        }
+        return Err(Usage(text).into());
+    }
+    let databases = list_databases(&agents, member);
+    if !args.yes && !ask(&agents, member, donor)? {
+        let text = "not confirmed, so nothing was changed; pass --yes";
+        return Err(Coded::new(Code::SEED_HAS_DATA, text).into());
     }
     let options = SeedOptions {
         overwrite: true,
@@ -102,6 +93,27 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
         writeln!(std::io::stdout(), "{name} is replicating")?;
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// Whether the user confirms the rebuild.
+fn ask(agents: &Agents, member: &MemberStatus, donor: &str) -> anyhow::Result<bool> {
+    let name = &member.name;
+    let question = if member.is_postgres() {
+        format!(
+            "Replace the replicated tables of {name} with a new copy from {donor}? Its other tables are kept."
+        )
+    } else {
+        let tail: Value =
+            agents.post(member, "/v1/rejoin", &serde_json::json!({ "do": "show" }))?;
+        if !tail.is_null() {
+            note(format!(
+                "{name} was the source, and has transactions that no other server has. \
+                 `plimsoll rejoin --replica {name}` shows them."
+            ));
+        }
+        format!("Delete all databases, accounts and binlogs of {name}, and copy those of {donor}?")
+    };
+    Ok(confirmed(&question)?)
 }
 
 /// Prints what would be deleted. `None` if that is unknown, as while the server is down: then all is confirmed.

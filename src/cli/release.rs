@@ -50,7 +50,7 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
         .as_ref()
         .with_context(|| {
             let text =
-                format!("{name} is a witness: use the configuration file of the source's agent");
+                format!("{name} is a witness or a PostgreSQL replica: use the configuration file of the source's agent");
             Coded::new(Code::WRONG_MEMBER, text)
         })?
         .connection;

@@ -11,15 +11,26 @@ use super::failure::Usage;
 use super::output::say;
 use crate::apply::skip::history::SkippedTransaction;
 use crate::apply::skip::{ApplierStatus, FailedTransaction, SkipRequest};
+use crate::coordinator::MemberStatus;
 use crate::explain::{Code, Coded};
 
 /// The agent may wait for a rollback, and reads a large transaction to its end.
 const TIMEOUT: Duration = Duration::from_secs(600);
 
+/// The alarms of a PostgreSQL replica's applier.
+const POSTGRES_APPLIER: [Code; 6] = [
+    Code::POSTGRES_UNAVAILABLE,
+    Code::POSTGRES_VALUE,
+    Code::POSTGRES_DIVERGED,
+    Code::POSTGRES_BLOCKED,
+    Code::POSTGRES_REFUSED,
+    Code::POSTGRES_COPYING,
+];
+
 /// Show, retry or skip the transaction at which a replica has stopped.
 ///
 /// These correspond to SHOW REPLICA STATUS, START REPLICA and sql_replica_skip_counter. They work
-/// while the source is down.
+/// while the source is down. A PostgreSQL replica can only be shown.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     #[command(subcommand)]
@@ -87,7 +98,10 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
         _ => None,
     };
     let agents = Agents::of(target.coordinator.clone(), TIMEOUT)?;
-    let member = agents.with_server(&target.name)?;
+    let member = agents.with_database(&target.name)?;
+    if member.is_postgres() {
+        return postgres(&args.command, member);
+    }
     let status = match (&args.command, &request) {
         (_, Some(request)) => agents.post(member, "/v1/applier/skip", request),
         (Command::Retry(_), None) => agents.post(member, "/v1/applier/retry", &()),
@@ -100,11 +114,51 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
         if let Some(request) = &request {
             say(format!("skipped the transaction at LSN {}", request.lsn))?;
         }
-        for (label, text) in lines(&target.name, &status) {
-            say(format!("{label:<12} {}", printable(&text)))?;
-        }
+        print(lines(&target.name, &status))?;
     }
     Ok(if status.stopped && request.is_none() { ExitCode::FAILURE } else { ExitCode::SUCCESS })
+}
+
+/// A PostgreSQL replica can only be shown. All that there is to show is in the coordinator's status.
+fn postgres(command: &Command, member: &MemberStatus) -> anyhow::Result<ExitCode> {
+    let name = &member.name;
+    let Command::Show(target) = command else {
+        let text = format!(
+            "{name} is a PostgreSQL replica, which retries by itself and skips no transaction. If it has \
+             stopped, follow the error that `plimsoll replica show {name}` prints"
+        );
+        return Err(Coded::new(Code::WRONG_MEMBER, text).into());
+    };
+    if !member.live {
+        let text = format!("the agent of {name} is not reporting (check that it is running)");
+        return Err(Coded::new(Code::PEER_UNREACHABLE, text).into());
+    }
+    let stopped = member.state == "applier stopped";
+    let of_applier = |alarm: &&Coded| POSTGRES_APPLIER.contains(&alarm.code);
+    let error = member.alarms.iter().find(of_applier).or(member.alarms.first().filter(|_| stopped));
+    if target.json {
+        say(serde_json::to_string(&ApplierStatus {
+            stopped,
+            applied_lsn: member.applied_lsn.and_then(Lsn::new),
+            error: error.cloned(),
+            transaction: None,
+            skip_refused: None,
+            skipped: Some(Vec::new()),
+        })?)?;
+    } else {
+        let state = if stopped { "STOPPED" } else { &member.state };
+        let mut lines =
+            vec![("replica", format!("{name} (PostgreSQL)")), ("applier", state.to_owned())];
+        lines.extend(member.applied_lsn.map(|lsn| ("applied LSN", lsn.to_string())));
+        lines.extend(error.map(|error| ("error", format!("{} {error}", error.code))));
+        lines.extend(error.map(|error| ("resolution", format!("plimsoll explain {}", error.code))));
+        print(lines)?;
+    }
+    Ok(if stopped { ExitCode::FAILURE } else { ExitCode::SUCCESS })
+}
+
+fn print(lines: Vec<(&str, String)>) -> std::io::Result<()> {
+    lines.into_iter().try_for_each(|(label, text)| say(format!("{label:<12} {}", printable(&text))))
 }
 
 fn explain_old_agent(error: anyhow::Error, name: &str) -> anyhow::Error {

@@ -99,7 +99,7 @@ fn ask(
     name: &str,
 ) -> anyhow::Result<AgentStatus> {
     let agents = known.take().map_or_else(|| Agents::of(coordinator.clone(), WITHIN), Ok)?;
-    let status = agents.get(agents.with_server(name)?, "/v1/status")?;
+    let status = agents.get(agents.with_database(name)?, "/v1/status")?;
     *known = Some(agents);
     Ok(status)
 }

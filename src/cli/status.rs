@@ -14,7 +14,7 @@ use crate::coordinator::{
     Candidate, Extras, MemberExtras, MemberStatus, Mode, Status, successor_lines,
 };
 use crate::explain::{Code, Coded};
-use crate::report::Protection;
+use crate::report::{PostgresServer, Protection};
 
 /// Exits with 1 if nobody could follow.
 fn successors(api: &Api) -> anyhow::Result<ExitCode> {
@@ -128,7 +128,9 @@ fn render(status: &Status, extras: &Extras, colours: bool) -> String {
     }
     let _ = writeln!(out);
     let mut rows = vec![HEADINGS.map(str::to_owned)];
-    rows.extend(status.members.iter().map(|member| row(member, status)));
+    let postgres = |index: usize| extras.members.get(index).and_then(|more| more.postgres.as_ref());
+    let members = status.members.iter().enumerate();
+    rows.extend(members.map(|(index, member)| row(member, postgres(index), status)));
     let widths: [usize; COLUMNS] =
         std::array::from_fn(|column| rows.iter().map(|row| row[column].len()).max().unwrap_or(0));
     for (index, row) in rows.iter().enumerate() {
@@ -179,6 +181,11 @@ fn positions(status: &Status, extras: &Extras) -> String {
     let row = |(member, more): (&MemberStatus, &MemberExtras)| {
         let promotable = match (&more.not_promotable, &more.blocked) {
             _ if member.name == status.source || member.role == "witness" => "-".to_owned(),
+            _ if member.is_postgres() => {
+                let copy = more.seeding.as_ref().map(super::seed_progress::describe);
+                let copy = copy.map(|copy| format!("; copy: {copy}")).unwrap_or_default();
+                format!("never: PostgreSQL replica{copy}")
+            }
             (Some(why), _) => match &more.seeding {
                 Some(seeding) => {
                     format!("no: seeding, {}", super::seed_progress::describe(seeding))
@@ -262,8 +269,21 @@ const HEADINGS: [&str; COLUMNS] =
 /// Columns that are set to the right.
 const NUMBERS: std::ops::RangeInclusive<usize> = 3..=7;
 
-fn row(member: &MemberStatus, status: &Status) -> [String; COLUMNS] {
-    let server = member.server.as_ref();
+/// `postgres://HOST:PORT/DATABASE`.
+fn postgres_url(PostgresServer { host, port, database, .. }: &PostgresServer) -> String {
+    match host.contains(':') {
+        true => format!("postgres://[{host}]:{port}/{database}"),
+        false => format!("postgres://{host}:{port}/{database}"),
+    }
+}
+
+fn row(
+    member: &MemberStatus,
+    postgres: Option<&PostgresServer>,
+    status: &Status,
+) -> [String; COLUMNS] {
+    let server = member.server.as_ref().map(|server| format!("{}:{}", server.host, server.port));
+    let server = server.or(postgres.map(postgres_url));
     let behind = member.lag_records.is_some_and(|records| records > 0);
     let waited = status.waiting_for.contains(&member.name);
     [
@@ -278,10 +298,7 @@ fn row(member: &MemberStatus, status: &Status) -> [String; COLUMNS] {
             .lag_seconds
             .filter(|_| behind)
             .map_or_else(|| "-".to_owned(), |s| format!("{s:.1} s")),
-        server.map_or_else(
-            || "-".to_owned(),
-            |server| clean(&format!("{}:{}", server.host, server.port)),
-        ),
+        clean(server.as_deref().unwrap_or("-")),
         clean(&format!("{}{}", state(&member.state), if waited { " (waited for)" } else { "" })),
     ]
 }

@@ -83,9 +83,12 @@ pub(super) fn dashboard(coordinator: &CoordinatorConfig) -> String {
     format!("{scheme}://{}/", of_member(&coordinator.http, &coordinator.listen))
 }
 
-/// Follows the seeding that `join` has requested, in the background.
+/// Follows the seeding that `join` has requested, or a PostgreSQL replica's first copy, in the background.
 fn show_seeding(config: &Config) {
-    let seeds = config.agent.as_ref().filter(|agent| SeedOptions::are_pending(&agent.data_dir));
+    let seeds = config.agent.as_ref().filter(|agent| {
+        SeedOptions::are_pending(&agent.data_dir)
+            || agent.postgres().is_some() && !agent.log_dir().exists()
+    });
     let Some(name) = seeds.map(|agent| agent.name.to_string()) else { return };
     let coordinator = CoordinatorAddress::of(&config.path);
     std::thread::spawn(move || {

@@ -7,6 +7,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use wal::ClusterId;
 
 use crate::cli::setup::invitation::Invitation;
+use crate::cli::setup::postgres_url::PostgresUrl;
 use crate::cli::setup::url::ServerUrl;
 use crate::cluster::Shipper;
 use crate::config::Config;
@@ -52,6 +53,10 @@ pub fn server_url(bytes: &[u8]) {
     let text = String::from_utf8_lossy(bytes);
     drop(ServerUrl::parse(&text));
     if let Err(error) = ServerUrl::parse(&format!("mysql://u:hunter2{text}")) {
+        assert!(!error.contains("hunter2"), "{error}");
+    }
+    drop((PostgresUrl::parse(&text), PostgresUrl::parse(&format!("postgres://u@db/{text}"))));
+    if let Err(error) = PostgresUrl::parse(&format!("postgres://u:hunter2{text}")) {
         assert!(!error.contains("hunter2"), "{error}");
     }
 }

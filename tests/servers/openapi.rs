@@ -165,6 +165,7 @@ async fn ask_coordinator(client: &mut Client, play: &Playground, token: &str) ->
         ("get /v1/status", 200),
         (format!("get /v1/replica?after={token}").as_str(), 200),
         ("get /v1/replica", 400),
+        (format!("get /v1/replica?after={token}&engine=postgresql").as_str(), 503),
         ("get /v1/throttle?max_lag=1h", 200),
         ("get /v1/quorum", 200),
         ("post /v1/quorum?tolerate=1", 200),

@@ -119,6 +119,12 @@ impl Network {
         Ok(())
     }
 
+    /// Where the tests reach a host.
+    pub fn address_of(&self, name: &str) -> Result<std::net::Ipv4Addr> {
+        let index = self.hosts.iter().position(|host| host.name == name).context("no such host")?;
+        Ok(address(self.number, index + 1).parse()?)
+    }
+
     /// A command that runs its arguments on a host, under that host's name.
     pub fn command(&self, name: &str) -> Result<Command> {
         let host = self.hosts.iter().find(|host| host.name == name).context("no such host")?;

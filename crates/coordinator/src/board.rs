@@ -6,14 +6,15 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use plimsoll_node::cluster::{MemberName, Shipper, Voter};
+use plimsoll_node::cluster::{MemberName, Shipper, Voter, reachable};
 use plimsoll_node::explain::{Code, Coded};
 use plimsoll_node::lag::History;
-use plimsoll_replication::report::{Details, Mark, MemberRole, Report};
+use plimsoll_replication::report::{Details, Mark, MemberRole, PostgresServer, Report};
 use tokio::time::Instant;
 use wal::{Incarnation, LogPoint, Lsn};
 
 use crate::activity::Activity;
+use crate::engine::Member;
 
 /// A member whose newest report is older is not counted on: five reports are missing.
 pub const FRESH_FOR: Duration = Duration::from_secs(1);
@@ -53,6 +54,11 @@ impl Entry {
     pub fn live(&self, now: Instant) -> bool {
         self.connected
             && self.report.as_ref().is_some_and(|(at, _)| now.duration_since(*at) <= FRESH_FOR)
+    }
+
+    /// It reports as a replica, but only its log counts, as a witness's does.
+    pub(crate) fn is_postgres(&self) -> bool {
+        self.details.postgres.is_some()
     }
 }
 
@@ -182,12 +188,20 @@ impl Board {
         self.members.get(member)
     }
 
+    /// The database of a PostgreSQL replica, at the address that other hosts use.
+    pub(crate) fn postgres(&self, member: &Member) -> Option<PostgresServer> {
+        let mut server = self.member(&member.name)?.details.postgres.clone()?;
+        server.host = reachable(&server.host, &member.listen).to_owned();
+        Some(server)
+    }
+
     /// The last record that a member has in its log and, where it has one, in its server; `None`
     /// where it has not said so to this process. A source's server has what its binlog has.
     pub fn has(&self, member: &MemberName, has_server: bool) -> Option<Lsn> {
-        let (_, report) = self.members.get(member)?.report.as_ref()?;
+        let entry = self.members.get(member)?;
+        let (_, report) = entry.report.as_ref()?;
         let flushed = report.flushed?.lsn;
-        if !has_server || report.role == MemberRole::Source {
+        if !has_server || entry.is_postgres() || report.role == MemberRole::Source {
             return Some(flushed);
         }
         report.applied.map(|applied| flushed.min(applied.lsn))
@@ -242,7 +256,9 @@ impl Board {
             let (_, report) = entry.report.as_ref().filter(|_| entry.live(now))?;
             let has = match report.role {
                 MemberRole::Source => report.flushed.map(|point| point.lsn),
-                MemberRole::Replica if applied => report.applied.map(|mark| mark.lsn),
+                MemberRole::Replica if applied && !entry.is_postgres() => {
+                    report.applied.map(|mark| mark.lsn)
+                }
                 MemberRole::Replica | MemberRole::Witness => {
                     report.matched_committed.map(|point| point.lsn)
                 }

@@ -1,6 +1,6 @@
 //! The HTTP API for people, scripts and routers.
 //!
-//! `GET /v1/status`, `GET /v1/replica?after=TOKEN`, `GET /v1/throttle?max_lag=1s`,
+//! `GET /v1/status`, `GET /v1/replica?after=TOKEN&engine=NAME`, `GET /v1/throttle?max_lag=1s`,
 //! `GET /v1/quorum`, `GET /v1/successors`, `POST /v1/switchover?to=NAME`, `GET` and `POST /v1/promote?to=NAME&here=NAMES`,
 //! `POST /v1/protect/on`, `POST /v1/protect/off`, `POST /v1/pause`, `POST /v1/resume`,
 //! `POST /v1/members/NAME/add?listen=HOST:PORT&witness=BOOL&domain=NAME`, `POST /v1/members/NAME/remove`,
@@ -47,7 +47,7 @@ use super::failover::veto;
 use super::history;
 use super::metrics::Metrics;
 use super::picture::Picture;
-use super::routing;
+use super::routing::{self, DatabaseEngine};
 use super::seat::{self, Seat, Term};
 use super::status::{Extras, Status, status};
 use super::throttle::throttle;
@@ -184,9 +184,14 @@ async fn metrics(State(api): State<Arc<Api>>, leading: Result<Leading, Response>
 #[derive(Deserialize, JsonSchema)]
 struct After {
     after: Option<String>,
+    engine: Option<String>,
 }
 
 async fn get_replica(api: Leading, Query(query): Query<After>) -> Response {
+    let engine = match DatabaseEngine::parse(query.engine.as_deref()) {
+        Ok(engine) => engine,
+        Err(unknown) => return error(StatusCode::BAD_REQUEST, Code::HTTP_REQUEST, unknown),
+    };
     let Some(after) = query.after else {
         return error(
             StatusCode::BAD_REQUEST,
@@ -204,7 +209,7 @@ async fn get_replica(api: Leading, Query(query): Query<After>) -> Response {
     };
     let routes = {
         let board = api.board.lock();
-        routing::routes(&picture, &board, token.timestamp, Instant::now())
+        routing::routes(&picture, &board, engine, token.timestamp, Instant::now())
     };
     match routes {
         Ok(routes) => {

@@ -42,6 +42,8 @@ pub use history::HistoryEvent;
 #[doc(hidden)]
 pub use http::openapi::describe;
 pub use recover::recover;
+#[doc(hidden)]
+pub use routing::DatabaseEngine;
 pub use run::{Coordinator, run};
 pub use status::{
     ConsumerStatus, MemberStatus, ServerStatus, Status, TimestampServerStatus, TimestampStatus,

@@ -65,6 +65,7 @@ fn describe() {
     describe_gauge!(names::MEMBER_LIVE, "1 if the member's agent is connected and reports");
     describe_gauge!(names::MEMBER_COUNTS, "1 if the member is a voter");
     describe_gauge!(names::MEMBER_SERVING, "1 if the member's server may serve reads");
+    describe_gauge!(names::MEMBER_POSTGRES, "1 if the member is a PostgreSQL replica");
     describe_gauge!(names::MEMBER_WRITTEN, "Last LSN written to the member's log");
     describe_gauge!(names::MEMBER_FLUSHED, "Last LSN fsynced to the member's log");
     describe_gauge!(names::MEMBER_APPLIED, "Last LSN applied to the member's server");
@@ -106,6 +107,7 @@ fn set_member(member: &MemberStatus) {
     gauge!(names::MEMBER_LIVE, "member" => name()).set(flag(member.live));
     gauge!(names::MEMBER_COUNTS, "member" => name()).set(flag(member.standing == "counts"));
     gauge!(names::MEMBER_SERVING, "member" => name()).set(flag(member.serving));
+    gauge!(names::MEMBER_POSTGRES, "member" => name()).set(flag(member.is_postgres()));
     gauge!(names::MEMBER_WRITTEN, "member" => name()).set(number(member.written_lsn));
     gauge!(names::MEMBER_FLUSHED, "member" => name()).set(number(member.flushed_lsn));
     gauge!(names::MEMBER_APPLIED, "member" => name()).set(number(member.applied_lsn));

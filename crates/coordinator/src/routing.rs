@@ -1,14 +1,38 @@
 //! `/v1/replica`: who can serve a read after a timestamp. Pure.
 
 use plimsoll_node::explain::Code;
-use plimsoll_replication::report::MemberRole;
+use plimsoll_replication::report::{MemberRole, PostgresServer};
 use schemars::JsonSchema;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 use wal::Timestamp;
 
 use super::board::Board;
+use super::engine::Member;
 use super::picture::Picture;
+
+/// The kind of a database server. MariaDB counts as `mysql`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+#[schemars(rename = "Engine")]
+#[doc(hidden)]
+pub enum DatabaseEngine {
+    Mysql,
+    Postgresql,
+}
+
+impl DatabaseEngine {
+    /// The value of the query parameter `engine`.
+    pub(crate) fn parse(name: Option<&str>) -> Result<DatabaseEngine, &'static str> {
+        match name {
+            None | Some("mysql") => Ok(DatabaseEngine::Mysql),
+            Some("postgresql") => Ok(DatabaseEngine::Postgresql),
+            Some(_) => {
+                Err("unknown engine: pass engine=postgresql, or engine=mysql for MySQL and MariaDB")
+            }
+        }
+    }
+}
 
 /// A replica that can serve the read now.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
@@ -20,6 +44,40 @@ pub struct Route {
     pub host: String,
     /// TCP port.
     pub port: u16,
+    /// `postgresql`. Left out for MySQL and MariaDB.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub engine: Option<DatabaseEngine>,
+    /// The PostgreSQL database, which has a schema for each database of the source.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub database: Option<String>,
+}
+
+impl Route {
+    /// `None` unless the member has a server of this engine.
+    fn to(
+        member: &Member,
+        engine: DatabaseEngine,
+        picture: &Picture,
+        board: &Board,
+    ) -> Option<Route> {
+        let name = member.name.to_string();
+        Some(match engine {
+            DatabaseEngine::Mysql => {
+                let server = picture.registered.get(&member.name)?.server.as_ref()?;
+                Route {
+                    name,
+                    host: server.host.clone(),
+                    port: server.port,
+                    engine: None,
+                    database: None,
+                }
+            }
+            DatabaseEngine::Postgresql => {
+                let PostgresServer { host, port, database, .. } = board.postgres(member)?;
+                Route { name, host, port, engine: Some(engine), database: Some(database) }
+            }
+        })
+    }
 }
 
 /// Nobody can.
@@ -48,13 +106,14 @@ pub struct Nearest {
     pub lag_seconds: f64,
 }
 
-/// All replicas whose server has applied everything up to `after`, in the configuration's order.
+/// All replicas of `engine` whose server has applied everything up to `after`, in the configuration's order.
 ///
 /// # Errors
 /// [`NoRoute`]: why there is none, and who is nearest.
 pub fn routes(
     picture: &Picture,
     board: &Board,
+    engine: DatabaseEngine,
     after: Timestamp,
     now: Instant,
 ) -> Result<Vec<Route>, Box<NoRoute>> {
@@ -64,9 +123,8 @@ pub fn routes(
         let Some(entry) = board.member(&member.name).filter(|entry| entry.live(now)) else {
             continue;
         };
-        let registered = picture.registered.get(&member.name);
-        let server = registered.and_then(|registered| registered.server.as_ref());
-        let (Some(server), Some((_, report))) = (server, &entry.report) else {
+        let route = Route::to(member, engine, picture, board);
+        let (Some(route), Some((_, report))) = (route, &entry.report) else {
             continue;
         };
         if report.role != MemberRole::Replica || !report.serving {
@@ -74,8 +132,7 @@ pub fn routes(
         }
         let applied = report.applied.and_then(|mark| mark.timestamp);
         if applied >= Some(after) {
-            let (name, host) = (member.name.to_string(), server.host.clone());
-            found.push(Route { name, host, port: server.port });
+            found.push(route);
             continue;
         }
         let applied_timestamp = applied.map(Timestamp::bits);
@@ -93,10 +150,14 @@ pub fn routes(
     if !found.is_empty() {
         return Ok(found);
     }
+    let replica = match engine {
+        DatabaseEngine::Mysql => "replica",
+        DatabaseEngine::Postgresql => "PostgreSQL replica",
+    };
     let error = match &nearest {
-        None => "no replica is up and serving reads".to_owned(),
+        None => format!("no {replica} is up and serving reads"),
         Some(near) => format!(
-            "no replica has applied this yet; the closest is {}, {} records and {:.1} s behind",
+            "no {replica} has applied this yet; the closest is {}, {} records and {:.1} s behind",
             near.name, near.lag_records, near.lag_seconds
         ),
     };

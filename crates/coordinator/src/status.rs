@@ -146,6 +146,14 @@ pub struct MemberStatus {
     pub performance: Performance,
 }
 
+impl MemberStatus {
+    /// Whether it applies to PostgreSQL: its agent runs as a replica, and has registered no MySQL or MariaDB server.
+    #[doc(hidden)]
+    pub fn is_postgres(&self) -> bool {
+        self.role == "replica" && self.http.is_some() && self.server.is_none()
+    }
+}
+
 /// Where clients reach a member's server.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ServerStatus {

@@ -21,9 +21,11 @@ pub struct Throttle {
     pub max_lag_seconds: f64,
 }
 
-/// The worst replica decides; one that does not serve reads lags without end.
+/// The worst replica decides; one that does not serve reads lags without end. PostgreSQL replicas are
+/// left out: a migration must not wait for their copies, which it may cause itself.
 pub fn throttle(status: &Status, max_lag: Duration) -> Throttle {
     let replicas = status.members.iter().filter(|member| member.role == "replica");
+    let replicas = replicas.filter(|member| !member.is_postgres());
     let max = max_lag.as_secs_f64();
     let mut answer = Throttle { error: None, code: None, lag_seconds: 0.0, max_lag_seconds: max };
     let mut worst = -1.0;

@@ -90,6 +90,9 @@ pub const MEMBER_LIVE: &str = "plimsoll_member_live";
 pub const MEMBER_COUNTS: &str = "plimsoll_member_counts";
 /// 1 if the member's server may serve reads.
 pub const MEMBER_SERVING: &str = "plimsoll_member_serving";
+/// 1 if the member is a PostgreSQL replica.
+#[doc(hidden)]
+pub const MEMBER_POSTGRES: &str = "plimsoll_member_postgres";
 /// Last record of the member's log.
 pub const MEMBER_WRITTEN: &str = "plimsoll_member_written_lsn";
 /// Fsynced in the member's log up to here.

@@ -18,6 +18,7 @@ use tokio_rustls::client::TlsStream;
 use super::inherited::ClusterSettings;
 use super::invitation::Invitation;
 use super::plan::SourceSettings;
+use super::postgres::ClusterFacts;
 use super::{invitation_refused, tls};
 use crate::cli::status::clean;
 use crate::cluster::{DomainName, MemberName};
@@ -39,7 +40,11 @@ pub(super) struct Request {
     pub key: String,
     pub name: MemberName,
     pub listen: String,
+    /// It has no MySQL or MariaDB server, and does not get the agents' password.
     pub witness: bool,
+    /// It is a PostgreSQL replica, and a `witness` to the cluster.
+    #[serde(default)]
+    pub postgres: bool,
     pub domain: Option<DomainName>,
     /// Use the invitation: register the member and send the secrets.
     pub commit: bool,
@@ -54,6 +59,8 @@ pub(super) struct Offer {
     pub coordinators: Vec<String>,
     /// The agents' account and the source's settings; not for a witness.
     pub server: Option<(String, SourceSettings)>,
+    /// Only for a PostgreSQL replica.
+    pub postgres: Option<ClusterFacts>,
     /// TLS and the archive.
     pub settings: ClusterSettings,
     /// Only with `commit`.

@@ -4,8 +4,9 @@ use std::path::Path;
 
 use super::address::Address;
 use super::files::{PASSWORD, SECRET, TOKEN};
+use super::inherited::SERVER_CA;
 use crate::cluster::MemberName;
-use crate::config::{ServerConfig, TlsMode};
+use crate::config::{PostgresConfig, ServerConfig, TlsMode};
 
 /// A member's host.
 pub(super) struct Host<'a> {
@@ -82,6 +83,33 @@ pub(super) fn server(connection: &ServerConfig, user: &str, option_file: &Path) 
         fallback = fallback.unwrap_or_default(),
         user = string(user),
         option_file = path(option_file),
+    )
+}
+
+/// `[agent.postgres]`. The CA is the copy beside the configuration.
+pub(super) fn postgres(config: &PostgresConfig) -> String {
+    let PostgresConfig { connection, database, include, exclude, .. } = config;
+    let mode = match connection.tls {
+        TlsMode::Disabled => None,
+        TlsMode::VerifyCa { .. } => Some("verify-ca"),
+        TlsMode::VerifyFull { .. } => Some("verify-full"),
+    };
+    let tls = mode.map(|mode| format!("tls = \"{mode}\"\ntls_ca = \"{SERVER_CA}\"\n"));
+    let tables = [("include", include), ("exclude", exclude)].map(|(key, patterns)| match patterns
+        .is_empty()
+    {
+        true => String::new(),
+        false => format!("{key} = {}\n", toml::Value::from(patterns.clone())),
+    });
+    format!(
+        "\n[agent.postgres]\nhost = {host}\nport = {port}\ndatabase = {database}\n{tls}user = {user}\n\
+         password_file = \"{PASSWORD}\"\n{tables}",
+        host = string(&connection.host),
+        port = connection.port,
+        database = string(database),
+        tls = tls.unwrap_or_default(),
+        user = string(&connection.user),
+        tables = tables.concat(),
     )
 }
 

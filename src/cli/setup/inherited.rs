@@ -14,7 +14,7 @@ const HTTP_FILES: [&str; 2] = ["tls-http.pem", "tls-http.key"];
 const CLUSTER_CA: &str = "tls-cluster-ca.pem";
 const HTTP_CA: &str = "tls-http-ca.pem";
 const CLIENT_CA: &str = "tls-http-client-ca.pem";
-const SERVER_CA: &str = "tls-server-ca.pem";
+pub(super) const SERVER_CA: &str = "tls-server-ca.pem";
 const READ_TOKEN: &str = "http-read-token";
 const ARCHIVE_CREDENTIALS: &str = "archive-credentials";
 /// All that may be written beside the configuration.

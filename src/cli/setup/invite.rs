@@ -22,7 +22,7 @@ const VALID_MAX: Duration = Duration::from_secs(24 * 3600);
 /// Print `plimsoll join` commands for new hosts, each with a single-use invitation.
 ///
 /// Run it on the coordinator's host. Whoever has an invitation can get the cluster's secrets, so
-/// treat it as a password until it is used or has expired.
+/// treat it as a password until it is used or has expired. A PostgreSQL replica can use either kind.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// How many hosts with a server to invite. Default: 1, or 0 with --witnesses.

@@ -13,6 +13,8 @@ use super::files::{JOIN_KEY, Layout, SECRET, TOKEN, cannot};
 use super::inherited::Inherited;
 use super::invitation::Invitation;
 use super::login::is_same_server;
+use super::postgres::{self, Database, Tables};
+use super::postgres_url::PostgresUrl;
 use super::prepare::Member;
 use super::replica::{self, Replica};
 use super::url::ServerUrl;
@@ -22,16 +24,21 @@ use crate::cli::output::say;
 use crate::cli::status::clean;
 use crate::cluster::DomainName;
 use crate::config::{Config, Secret, TlsMode};
+use crate::explain::Coded;
 
 /// Add this host to a cluster, as a replica or a witness.
 ///
 /// Needs an invitation from `plimsoll invite`. Prepares the server as `plimsoll init` does, receives
 /// the cluster's secrets over TLS, and writes the configuration. Once `plimsoll up` runs here, the
 /// server is seeded from the cluster, and the member becomes a voter when it has caught up.
+///
+/// A PostgreSQL replica is only checked here. It votes like a witness, and is never promoted.
 #[derive(Debug, clap::Args)]
 #[command(group = clap::ArgGroup::new("role").required(true).args(["server", "witness"]))]
 pub struct Args {
-    /// The server on this host and an administrator's account, as for `plimsoll init --source`.
+    /// The server on this host and an administrator's account, as for `plimsoll init --source`. Or
+    /// `postgres://USER@HOST:PORT/DATABASE` with the agent's own role, which needs only CREATE on the
+    /// database; for TLS, add `?sslmode=verify-full&sslrootcert=FILE`.
     #[arg(long, value_name = "URL")]
     server: Option<String>,
     /// Join without a server, only to store the log and vote.
@@ -50,15 +57,16 @@ pub struct Args {
     #[arg(long, value_name = "NAME")]
     domain: Option<String>,
     #[command(flatten)]
+    tables: Tables,
+    #[command(flatten)]
     host: HostArgs,
     #[command(flatten)]
     certificates: CertificateArgs,
 }
 
 pub fn run(args: Args) -> anyhow::Result<ExitCode> {
-    let url = args.server.as_deref().map(ServerUrl::parse).transpose();
-    let url = url.map_err(|why| Usage(format!("--server: {why}")))?;
-    let join = Join { invitation: invitation(&args)?, layout: Layout::of(&args.host)?, url, args };
+    let role = Role::of(&args)?;
+    let join = Join { invitation: invitation(&args)?, layout: Layout::of(&args.host)?, role, args };
     let file = join.layout.config.display();
     if join.layout.is_configured()? {
         super::block_on(join.check_repeated())?;
@@ -67,7 +75,11 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
         super::block_on(join.join())?;
         say(format!("\nWrote {file}."))?;
     }
-    let seeds = if join.url.is_some() { "seeds the server, and " } else { "" };
+    let seeds = match join.role {
+        Role::Replica(_) => "seeds the server, and ",
+        Role::Postgres(_) => "copies the tables, and ",
+        Role::Witness => "",
+    };
     say(format!(
         "Start Plimsoll with {}. It {seeds}becomes a voter when it has caught up; `plimsoll status \
          --watch` shows the progress.",
@@ -92,10 +104,35 @@ fn invitation(args: &Args) -> anyhow::Result<Invitation> {
     Ok(Invitation::parse(&text).map_err(invitation_refused)?)
 }
 
+enum Role {
+    Replica(ServerUrl),
+    Postgres(PostgresUrl),
+    Witness,
+}
+
+impl Role {
+    fn of(args: &Args) -> Result<Role, Usage> {
+        let role = match args.server.as_deref() {
+            Some(url) if PostgresUrl::is_meant(url) => PostgresUrl::parse(url).map(Role::Postgres),
+            Some(url) => ServerUrl::parse(url).map(Role::Replica),
+            None => Ok(Role::Witness),
+        };
+        let unused = match role.map_err(|why| Usage(format!("--server: {why}")))? {
+            Role::Postgres(_) if args.overwrite || args.host.option_file.is_some() => {
+                "--overwrite and --option-file are not for PostgreSQL, where no table or setting is changed"
+            }
+            Role::Replica(_) | Role::Witness if args.tables != Tables::default() => {
+                "--include and --exclude are only for a PostgreSQL replica"
+            }
+            role => return Ok(role),
+        };
+        Err(Usage(unused.to_owned()))
+    }
+}
+
 struct Join {
     args: Args,
-    /// `None` for a witness.
-    url: Option<ServerUrl>,
+    role: Role,
     invitation: Invitation,
     layout: Layout,
 }
@@ -113,10 +150,25 @@ impl Join {
 
     async fn check_repeated(&self) -> anyhow::Result<()> {
         let agent = Config::load(&self.layout.config)?.agent;
-        let same = match (&self.url, agent.and_then(|agent| agent.server)) {
+        let database = agent.as_ref().and_then(|agent| agent.postgres());
+        let server = agent.as_ref().and_then(|agent| agent.server.as_ref());
+        let same = match (&self.role, server, database) {
             _ if self.earlier_key()?.is_none() => false,
-            (Some(url), Some(server)) => is_same_server(url, &server.connection).await?,
-            (url, server) => url.is_none() && server.is_none(),
+            (Role::Replica(url), Some(server), _) => {
+                is_same_server(url, &server.connection).await?
+            }
+            (Role::Postgres(url), _, Some(own))
+                if !postgres::is_configured_as(own, url, &self.args.tables) =>
+            {
+                return Err(host_refused(format!(
+                    "this host is already a PostgreSQL replica with other settings; to change them, edit \
+                     [agent.postgres] in {} and restart the agent",
+                    self.layout.config.display()
+                ))
+                .into());
+            }
+            (Role::Postgres(_), _, Some(_)) | (Role::Witness, None, None) => true,
+            _ => false,
         };
         if same {
             return Ok(());
@@ -134,27 +186,24 @@ impl Join {
         let name = &args.host.member_name()?;
         let named = args.host.address.as_deref().map(Address::named).transpose()?;
         let domain = args.domain.clone().map(DomainName::new).transpose()?;
-        let admin = match &self.url {
-            Some(url) => Some(replica::log_in(url, &args.host).await?),
-            None => None,
+        let (role, admin, database) = match &self.role {
+            Role::Replica(url) => ("replica", Some(replica::log_in(url, &args.host).await?), None),
+            Role::Postgres(url) => {
+                let database = Database::inspect(url, &args.tables, &args.host).await?;
+                ("PostgreSQL replica", None, Some(database))
+            }
+            Role::Witness => ("witness", None, None),
         };
         layout.check_unused(true)?;
         let channel = Channel::open(invitation).await?;
-        if named.as_ref().is_some_and(|named| named.ip.is_loopback())
-            && !channel.local_ip.is_loopback()
-        {
-            return Err(host_refused(
-                "--address is a loopback address, which the other hosts cannot reach",
-            )
-            .into());
-        }
-        let address = &named.unwrap_or(Address::of(channel.local_ip));
+        let address = &own_address(named, &channel)?;
         let mut request = Request {
             secret: invitation.secret,
             key: self.earlier_key()?.unwrap_or_else(random_secret),
             name: name.clone(),
             listen: address.with_port(args.host.agent_port),
-            witness: args.witness,
+            witness: admin.is_none(),
+            postgres: database.is_some(),
             domain,
             commit: false,
         };
@@ -163,9 +212,14 @@ impl Join {
         check_coordinators(&offer).await?;
         let inherited = Inherited::new(&offer.settings, &args.certificates, &address.host, layout)?;
         let cluster = offer.cluster.as_str();
-        let role = if args.witness { "witness" } else { "replica" };
         say(format!("Member:  {name}, a {role} in the cluster {}", clean(cluster)))?;
         say(format!("Address: {} (other hosts connect here; --address changes it)", address.host))?;
+        if let Some(database) = &database {
+            let facts = offer.postgres.as_ref();
+            let old =
+                || invitation_refused("the coordinator is too old for PostgreSQL: upgrade it");
+            database.check(facts.ok_or_else(old)?, name, address)?;
+        }
         let mut replica = None;
         if let Some(admin) = admin {
             let (user, source) =
@@ -184,7 +238,7 @@ impl Join {
         request.commit = true;
         let offer = Channel::open(invitation).await?.ask(&request).await?;
         let host = Host { cluster, name, address, agent_port: args.host.agent_port };
-        self.finish(&host, offer, inherited, replica).await
+        self.finish(&host, offer, inherited, replica, database).await
     }
 
     /// With the invitation used: writes what the agent needs.
@@ -194,6 +248,7 @@ impl Join {
         offer: Offer,
         inherited: Inherited,
         replica: Option<Replica>,
+        database: Option<Database>,
     ) -> anyhow::Result<()> {
         let (layout, server_tls) = (&self.layout, inherited.server_tls.clone());
         let secrets = offer.secrets.context("the reply lacks the secrets")?;
@@ -205,7 +260,20 @@ impl Join {
             let password = secrets.password.context("the reply lacks the agents' password")?;
             text += &replica.finish(&password, (&host.address.host, server_tls), layout).await?;
         }
+        if let Some(database) = database {
+            text += &database.finish(layout)?;
+        }
         layout.write_config(&text)
+    }
+}
+
+/// `--address`, or else this host's address on the way to the coordinator.
+fn own_address(named: Option<Address>, channel: &Channel) -> Result<Address, Coded> {
+    match named {
+        Some(named) if named.ip.is_loopback() && !channel.local_ip.is_loopback() => {
+            Err(host_refused("--address is a loopback address, which the other hosts cannot reach"))
+        }
+        named => Ok(named.unwrap_or(Address::of(channel.local_ip))),
     }
 }
 

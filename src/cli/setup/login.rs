@@ -19,7 +19,7 @@ use crate::server::{self, Session, text};
 pub(super) const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// How often the password is asked for.
-const PROMPTS: u32 = 3;
+pub(super) const PROMPTS: u32 = 3;
 
 /// Where Debian's and Red Hat's packages put the socket.
 const SOCKETS: [&str; 2] = ["/run/mysqld/mysqld.sock", "/var/lib/mysql/mysql.sock"];
@@ -39,30 +39,19 @@ impl Admin {
         mut config: ServerConfig,
         password_file: Option<&Path>,
     ) -> anyhow::Result<Admin> {
-        let given = match password_file {
-            Some(file) => {
-                Some(Secret::from_password_file(file).with_context(|| cannot("read", file))?)
-            }
-            None => std::env::var("PLIMSOLL_PASSWORD").ok().map(Secret::new),
-        };
-        let prompts = given.is_none() && std::io::stdin().is_terminal();
-        set_password(&mut config, given.unwrap_or(Secret::new("")));
+        let (password, prompts) = given_password(password_file)?;
+        set_password(&mut config, password);
         let mut login = Session::connect(&config, TIMEOUT).await;
         for attempt in 0..if prompts { PROMPTS } else { 0 } {
             let Err(server::Error::Login { message, .. }) = &login else { break };
             if attempt > 0 {
                 note(clean(message));
             }
-            let typed = rpassword::prompt_password(format!("Password of {}: ", config.user));
-            set_password(&mut config, Secret::new(typed.context("cannot read the password")?));
+            let typed = ask_password(&config.user)?;
+            set_password(&mut config, typed);
             login = Session::connect(&config, TIMEOUT).await;
         }
-        let hint = match prompts {
-            true => "Check the user name and the password",
-            false => {
-                "Give the right password on a terminal, with --password-file or in PLIMSOLL_PASSWORD"
-            }
-        };
+        let hint = password_hint(prompts);
         match login {
             Ok(session) => Ok(Admin { session, config }),
             Err(server::Error::Login { message, .. }) => Err(server_refused(format!(
@@ -71,6 +60,31 @@ impl Admin {
             ))
             .into()),
             Err(error) => Err(error.into()),
+        }
+    }
+}
+
+/// The password to try first, and whether to prompt for another if it is refused.
+pub(super) fn given_password(file: Option<&Path>) -> anyhow::Result<(Secret, bool)> {
+    let given = match file {
+        Some(file) => Some(Secret::from_password_file(file).with_context(|| cannot("read", file))?),
+        None => std::env::var("PLIMSOLL_PASSWORD").ok().map(Secret::new),
+    };
+    let prompts = given.is_none() && std::io::stdin().is_terminal();
+    Ok((given.unwrap_or(Secret::new("")), prompts))
+}
+
+pub(super) fn ask_password(user: &str) -> anyhow::Result<Secret> {
+    let typed = rpassword::prompt_password(format!("Password of {user}: "));
+    Ok(Secret::new(typed.context("cannot read the password")?))
+}
+
+/// What to do about a refused password.
+pub(super) fn password_hint(prompted: bool) -> &'static str {
+    match prompted {
+        true => "Check the user name and the password",
+        false => {
+            "Give the right password on a terminal, with --password-file or in PLIMSOLL_PASSWORD"
         }
     }
 }

@@ -24,6 +24,8 @@ pub(super) mod login;
 mod option_file;
 mod other_servers;
 mod plan;
+mod postgres;
+pub(crate) mod postgres_url;
 mod prepare;
 mod replica;
 pub(super) mod service;

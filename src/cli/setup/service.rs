@@ -21,6 +21,7 @@ use super::channel::{self, Offer, Reply, Request, Secrets};
 use super::inherited::ClusterSettings;
 use super::invitation_store::{InvitationStore, Joiner, Record};
 use super::plan::SourceSettings;
+use super::postgres::{ClusterFacts, missing_settings};
 use super::{invitation_refused, sha256, tls};
 use crate::cli::api::Api;
 use crate::cli::discovery::{Discovery, of_member};
@@ -30,7 +31,7 @@ use crate::config::{self, Config, ConfigFile, Secret, ServerConfig, check_addres
 use crate::coordinator::Status;
 use crate::explain::{Code, Coded};
 use crate::http::Credentials;
-use crate::server::{Session, Variables};
+use crate::server::{Family, Session, Variables};
 use crate::wire;
 
 /// Connections at a time. More wait in the kernel's queue.
@@ -110,10 +111,10 @@ impl JoinService {
             name: request.name.clone(),
             key_hash: hex::encode(sha256(request.key.as_bytes())),
         };
-        admit(self.store.find(&request.secret), &joiner, request.witness)?;
+        admit(self.store.find(&request.secret), &joiner, request)?;
         // Again under the lock, which decides between two hosts with one invitation.
         let _lock = self.store.lock()?;
-        let record = admit(self.store.find(&request.secret), &joiner, request.witness)?;
+        let record = admit(self.store.find(&request.secret), &joiner, request)?;
         check_address(&request.listen)?;
         let config = Config::load(&self.config)?;
         let server = check_joinable(&config, request.witness)?;
@@ -126,13 +127,13 @@ impl JoinService {
             cluster: config.cluster.name.clone(),
             coordinators: coordinators(&config, &self.listen),
             server: None,
+            postgres: request.postgres.then(|| facts_for_postgres(&config, &status)).transpose()?,
             settings: ClusterSettings::of(&config, server)?,
             secrets: None,
         };
         if let Some(server) = server {
-            let settings =
-                Handle::current().block_on(Box::pin(source_settings(&config, server, &status)));
-            offer.server = Some((server.user.clone(), settings?));
+            let settings = ask_source(&config, server, &status, SourceSettings::of)?;
+            offer.server = Some((server.user.clone(), settings));
         }
         if request.commit {
             let Request { name, listen, witness, domain, .. } = request;
@@ -147,14 +148,16 @@ impl JoinService {
     }
 }
 
-fn admit(record: Option<Record>, joiner: &Joiner, witness: bool) -> Result<Record, Coded> {
+fn admit(record: Option<Record>, joiner: &Joiner, request: &Request) -> Result<Record, Coded> {
+    // A PostgreSQL replica gets only what a witness gets, so either kind of invitation covers it.
+    let takes_any = request.witness && request.postgres;
     let again = "run `plimsoll invite` on the coordinator's host for a new one";
     let why = match &record {
         None => format!("the invitation is unknown or has expired; {again}"),
         Some(Record { used_by: Some(first), .. }) if first != joiner => {
             format!("the invitation was already used by {}; {again}", first.name)
         }
-        Some(record) if record.witness != witness => {
+        Some(record) if record.witness != request.witness && !takes_any => {
             let flag = if record.witness { "--witness" } else { "--server" };
             format!("the invitation is for `plimsoll join {flag}`; use that, or {again}")
         }
@@ -210,11 +213,24 @@ fn coordinators(config: &Config, join: &str) -> Vec<String> {
     }
 }
 
-async fn source_settings(
+fn facts_for_postgres(config: &Config, status: &Status) -> anyhow::Result<ClusterFacts> {
+    let local = config.agent.as_ref().and_then(|agent| agent.server.as_ref());
+    let missing = local.map(|local| {
+        ask_source(config, &local.connection, status, |family, _, all| {
+            missing_settings(family, all)
+        })
+    });
+    let missing_settings = missing.transpose()?.unwrap_or_default();
+    Ok(ClusterFacts { id: status.cluster.clone(), source: status.source.clone(), missing_settings })
+}
+
+/// Gives the source's flavor, version and global variables to `read`. It blocks.
+fn ask_source<T>(
     config: &Config,
     local: &ServerConfig,
     status: &Status,
-) -> anyhow::Result<SourceSettings> {
+    read: impl FnOnce(Family, &str, &Variables) -> T,
+) -> anyhow::Result<T> {
     let is_local = config.agent.as_ref().is_some_and(|agent| agent.name.as_str() == status.source);
     let source = status.members.iter().find(|member| member.name == status.source);
     let login = match source.and_then(|source| source.server.as_ref()) {
@@ -232,11 +248,12 @@ async fn source_settings(
     let ask = async {
         let mut session = Session::connect(&login, TIMEOUT).await?;
         let variables = Variables::global(&mut session).await?;
-        let settings = SourceSettings::of(session.family(), session.version(), &variables);
+        let settings = read(session.family(), session.version(), &variables);
         session.close().await;
         anyhow::Ok(settings)
     };
-    ask.await
+    Handle::current()
+        .block_on(Box::pin(ask))
         .with_context(|| format!("the coordinator cannot read the settings of {}", status.source))
 }
 

@@ -10,7 +10,7 @@ const BYTES_MAX: usize = 2048;
 
 const FORM: &str = "write mysql://USER@HOST:PORT or mysql://USER@localhost?socket=PATH, and \
     percent-encode special characters";
-const NO_PASSWORD: &str = "a password in the URL would show in the process list and the shell's \
+pub(super) const NO_PASSWORD: &str = "a password in the URL would show in the process list and the shell's \
     history; leave it out to be prompted, or use --password-file or PLIMSOLL_PASSWORD";
 
 /// An account and where to log in with it.
@@ -32,20 +32,16 @@ pub(crate) enum Endpoint {
 impl ServerUrl {
     /// An error never quotes `text`, which may hold a password.
     pub fn parse(text: &str) -> Result<ServerUrl, String> {
-        if text.len() > BYTES_MAX {
-            return Err(format!("the URL is longer than {BYTES_MAX} bytes"));
+        let url = without_password(text, FORM)?;
+        if url.scheme().starts_with("postgres") {
+            return Err(
+                "this command needs a MySQL or MariaDB server; PostgreSQL can only be a replica, \
+                 which `plimsoll join --server postgres://...` adds to a cluster"
+                    .to_owned(),
+            );
         }
-        // Checked on the text: a password with a `/`, `?` or `#` is not parsed as one.
-        let login = text.split_once("://").and_then(|(_, rest)| rest.rsplit_once('@'));
-        if login.is_some_and(|(login, _)| login.contains(':')) {
-            return Err(NO_PASSWORD.to_owned());
-        }
-        let url = Url::parse(text).map_err(|error| format!("invalid URL ({error}); {FORM}"))?;
         if !["mysql", "mariadb"].contains(&url.scheme()) || !url.has_authority() {
             return Err(format!("the URL must start with mysql:// or mariadb://; {FORM}"));
-        }
-        if url.password().is_some() {
-            return Err(NO_PASSWORD.to_owned());
         }
         if !["", "/"].contains(&url.path()) || url.fragment().is_some() {
             return Err(format!("the URL must not name a database: all are replicated; {FORM}"));
@@ -55,13 +51,31 @@ impl ServerUrl {
     }
 }
 
-fn endpoint(url: &Url) -> Result<Endpoint, String> {
-    let host = match url.host() {
+/// Parses a URL of any scheme. `form` says how to write it.
+pub(super) fn without_password(text: &str, form: &str) -> Result<Url, String> {
+    if text.len() > BYTES_MAX {
+        return Err(format!("the URL is longer than {BYTES_MAX} bytes"));
+    }
+    // Checked on the text: a password with a `/`, `?` or `#` is not parsed as one.
+    let login = text.split_once("://").and_then(|(_, rest)| rest.rsplit_once('@'));
+    if login.is_some_and(|(login, _)| login.contains(':')) {
+        return Err(NO_PASSWORD.to_owned());
+    }
+    let url = Url::parse(text).map_err(|error| format!("invalid URL ({error}); {form}"))?;
+    if url.password().is_some() { Err(NO_PASSWORD.to_owned()) } else { Ok(url) }
+}
+
+pub(super) fn host_of(url: &Url) -> Result<String, String> {
+    Ok(match url.host() {
         None => "localhost".to_owned(),
         Some(Host::Domain(name)) => decode(name)?,
         Some(Host::Ipv4(address)) => address.to_string(),
         Some(Host::Ipv6(address)) => address.to_string(),
-    };
+    })
+}
+
+fn endpoint(url: &Url) -> Result<Endpoint, String> {
+    let host = host_of(url)?;
     let is_localhost = host.eq_ignore_ascii_case("localhost");
     match (socket_parameter(url)?, url.port()) {
         (Some(path), None) if is_localhost => Ok(Endpoint::Socket(path.into())),
@@ -87,7 +101,7 @@ fn socket_parameter(url: &Url) -> Result<Option<String>, String> {
     Ok(socket)
 }
 
-fn decode(text: &str) -> Result<String, String> {
+pub(super) fn decode(text: &str) -> Result<String, String> {
     match percent_decode_str(text).decode_utf8() {
         Ok(text) if !text.contains(char::is_control) => Ok(text.into_owned()),
         _ => Err("the URL encodes a control character, or bytes that are not UTF-8".to_owned()),
@@ -123,7 +137,8 @@ mod tests {
             ("mysql://root:1/hunter2#@localhost", "--password-file"),
             ("mysql://root@localhost?password=hunter2", "--password-file"),
             ("root:hunter2@localhost", "must start with"),
-            ("postgres://localhost", "must start with"),
+            ("redis://localhost", "must start with"),
+            ("postgres://localhost/app", "PostgreSQL can only be a replica"),
             ("db1", "invalid URL"),
             ("mysql://localhost:70000", "invalid port"),
             ("mysql://localhost:0", "1 to 65535"),

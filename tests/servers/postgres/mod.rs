@@ -20,4 +20,6 @@
 //! - `Standalone::start` gives a server outside any cluster.
 //! - `PLIMSOLL_TEST_POSTGRES_VERSION=18` chooses the version.
 
+mod cluster;
+mod join;
 pub mod playground;

@@ -189,6 +189,18 @@ impl<'a> Host<'a> {
         Ok(command)
     }
 
+    /// Makes `command` run on this host.
+    pub fn wrap(&self, command: &Command) -> Result<Command> {
+        let mut wrapped = self.network.command(self.name)?;
+        wrapped.arg(command.get_program()).args(command.get_args());
+        Ok(wrapped)
+    }
+
+    /// Where the test itself reaches this host.
+    pub fn address_for_tests(&self) -> Result<std::net::Ipv4Addr> {
+        self.network.address_of(self.name)
+    }
+
     pub async fn run(&self, line: &str) -> Result<Outcome> {
         outcome(self.command(line)?).await
     }

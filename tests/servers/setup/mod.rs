@@ -1,9 +1,9 @@
 //! The getting-started page, run on three hosts with stock servers, with the mistakes that a user can make on the way.
 
-mod host;
+pub(super) mod host;
 mod page;
 mod settings;
-mod tls;
+pub(super) mod tls;
 mod writer;
 
 use std::collections::BTreeMap;
@@ -284,7 +284,11 @@ async fn release_restores_the_event_scheduler(source: &mut Host<'_>) -> Result<(
     Ok(())
 }
 
-async fn until_status(host: &Host<'_>, what: &str, holds: impl Fn(&Value) -> bool) -> Result<()> {
+pub(super) async fn until_status(
+    host: &Host<'_>,
+    what: &str,
+    holds: impl Fn(&Value) -> bool,
+) -> Result<()> {
     wait::until(what, PATIENCE, async || {
         let printed = host.run("plimsoll status --json").await?;
         let status: Value = serde_json::from_str(&printed.out).context(printed.err)?;
@@ -295,7 +299,7 @@ async fn until_status(host: &Host<'_>, what: &str, holds: impl Fn(&Value) -> boo
 }
 
 /// Mode and text of each file in a directory of the host.
-fn files(host: &Host<'_>, directory: &str) -> Result<BTreeMap<String, (u32, String)>> {
+pub(super) fn files(host: &Host<'_>, directory: &str) -> Result<BTreeMap<String, (u32, String)>> {
     let mut found = BTreeMap::new();
     for entry in fs::read_dir(host.home.join(directory))? {
         let path = entry?.path();

@@ -15,14 +15,14 @@ on_one_family!(mariadb, Mariadb, a_host_joins_with_tls_and_only_listed_databases
 const READ_TOKEN: &str = "a-token-that-only-reads\n";
 const CREDENTIALS: &str = "AWS_SECRET_ACCESS_KEY=a=b/c+\n";
 
-struct Authority {
+pub struct Authority {
     issuer: Issuer<'static, KeyPair>,
     /// With the key, which must stay on its host.
-    pem: String,
+    pub pem: String,
 }
 
 impl Authority {
-    fn new(name: &str) -> Result<Authority> {
+    pub fn new(name: &str) -> Result<Authority> {
         let (key, mut params) = (KeyPair::generate()?, CertificateParams::new(Vec::new())?);
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.distinguished_name.push(DnType::CommonName, name);
@@ -31,7 +31,7 @@ impl Authority {
     }
 
     /// Writes `NAME.pem` and `NAME.key`, and returns the server's options for them.
-    fn sign(&self, host: &Host, name: &str, address: &str) -> Result<String> {
+    pub fn sign(&self, host: &Host, name: &str, address: &str) -> Result<String> {
         let key = KeyPair::generate()?;
         let cert = CertificateParams::new([address.to_owned()])?.signed_by(&key, &self.issuer)?;
         let path = host.home.join(name).display().to_string();

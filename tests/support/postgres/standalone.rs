@@ -38,7 +38,16 @@ impl Standalone {
 
     /// Creates its files only, so that a test can [`Standalone::write`] more before [`Standalone::restart`].
     pub fn create(address: Ipv4Addr, settings: &[&str]) -> Result<Standalone> {
-        let installation = Installation::find(std::env::var(VERSION).ok().as_deref())?;
+        Standalone::create_version(std::env::var(VERSION).ok().as_deref(), address, settings)
+    }
+
+    /// As [`Standalone::create`], of this version.
+    pub fn create_version(
+        version: Option<&str>,
+        address: Ipv4Addr,
+        settings: &[&str],
+    ) -> Result<Standalone> {
+        let installation = Installation::find(version)?;
         let parent = std::env::var_os("PLIMSOLL_TEST_DIR");
         let home = tempfile::tempdir_in(parent.map_or_else(std::env::temp_dir, PathBuf::from))?;
         let mut ports = ReservedPorts::default();
@@ -62,13 +71,16 @@ impl Standalone {
 
     /// Stops it if it runs, starts it, and waits until it accepts connections.
     pub async fn restart(&mut self) -> Result<()> {
-        self.restart_by(|command| command).await
+        self.restart_by(Ok).await
     }
 
     /// As [`Standalone::restart`]. `wrap` may put a program such as `nsenter` before the server's command.
-    pub async fn restart_by(&mut self, wrap: impl FnOnce(Command) -> Command) -> Result<()> {
+    pub async fn restart_by(
+        &mut self,
+        wrap: impl FnOnce(Command) -> Result<Command>,
+    ) -> Result<()> {
         self.stop();
-        let (mut command, log) = (wrap(self.instance.server()), self.home.path().join("log"));
+        let (mut command, log) = (wrap(self.instance.server())?, self.home.path().join("log"));
         let file = File::create(&log)?;
         command.stdout(file.try_clone()?).stderr(file);
         end_with_this_thread(&mut command);

@@ -30,7 +30,7 @@ const PRIVILEGES: [(&str, &[&str], &str); 2] = [
     (
         "make network namespaces",
         &["--net", "test", "-w", "/dev/net/tun"],
-        "servers::(chaos::nothing_is_lost|setup::)",
+        "servers::(chaos::nothing_is_lost|setup::|postgres::join::)",
     ),
 ];
 
@@ -44,7 +44,9 @@ pub fn find(unavailable: &[Unavailable], has_compose: bool) -> Vec<Skip> {
     });
     let versions = unavailable.iter().map(|missing| {
         let (flavor, series) = (missing.version.flavor, missing.version.series.replace('.', "_"));
-        Skip { tests: format!("servers::versions::{flavor}_{series}"), reason: missing.to_string() }
+        let also = if flavor == "postgresql" { "|postgres::join::" } else { "" };
+        let tests = format!("servers::(versions::{flavor}_{series}{also})");
+        Skip { tests, reason: missing.to_string() }
     });
     let compose = (!has_compose).then(|| Skip {
         tests: "servers::compose::".to_owned(),

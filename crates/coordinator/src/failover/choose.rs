@@ -19,10 +19,12 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 use wal::Lsn;
 
-use crate::board::Board;
+use crate::board::{Board, Entry};
 use crate::delays::{Delays, millis};
 use crate::engine::{Fall, Member};
 use crate::picture::Picture;
+
+const NEVER_PROMOTED: &str = "a PostgreSQL replica is never promoted";
 
 /// A penalty halves within so long.
 const HALF_LIFE_SECONDS: f64 = 3600.0;
@@ -187,6 +189,9 @@ fn why_not(
     if let Some(old) = &picture.old {
         return Some(old.text.clone());
     }
+    if board.member(&member.name).is_some_and(Entry::is_postgres) {
+        return Some(NEVER_PROMOTED.to_owned());
+    }
     if !member.has_server {
         return Some("a witness has no server".to_owned());
     }
@@ -210,6 +215,9 @@ pub(super) fn not_ready(
     let Some((_, report)) = entry.and_then(|entry| entry.report.as_ref()) else {
         return Some("its agent is not reporting".to_owned());
     };
+    if entry.is_some_and(Entry::is_postgres) {
+        return Some(NEVER_PROMOTED.to_owned());
+    }
     if let Some(finding) = entry.and_then(|entry| entry.details.findings.first()) {
         return Some(format!("{} ({})", finding.text, finding.code));
     }

@@ -66,13 +66,16 @@ fn monitoring(api: &mut Api) {
         .errors(&[STANDBY]);
     api.extend::<MemberStatus, MemberExtras>();
     parsed(api.get("/v1/replica", "replica", "Find a replica that has applied a write"))
-        .query::<After>(&[("after", "A token from `/v1/token` of the source's agent.")])
+        .query::<After>(&[
+            ("after", "A token from `/v1/token` of the source's agent."),
+            ("engine", "`postgresql`, or `mysql` for MySQL and MariaDB. Default: `mysql`."),
+        ])
         .required("after")
         .json::<routing::Route>(200, "Successive requests rotate among the replicas that qualify.")
         .errors(&[STANDBY])
         .json::<NoRoute>(503, "Or no replica has applied the write yet.");
     parsed(api.get("/v1/throttle", "clusterThrottle", "Check whether a bulk job may continue"))
-        .details("Checks the lag of all replicas that serve reads.")
+        .details("Checks the lag of all MySQL and MariaDB replicas.")
         .query::<MaxLag>(&[("max_lag", "The highest acceptable lag. Default: `1500ms`.")])
         .json::<Throttle>(200, "Continue.")
         .json::<Throttle>(429, "Wait.")
@@ -83,7 +86,7 @@ fn membership(api: &mut Api) {
     let add = member_change(api.post("/v1/members/{name}/add", "addMember", "Add a member"));
     parsed(add).query::<NewMember>(&[
         ("listen", "`host:port` of its agent's `listen`."),
-        ("witness", "It has no database server."),
+        ("witness", "It has no MySQL or MariaDB server: it is a witness or a PostgreSQL replica."),
         ("domain", "Its failure domain."),
     ]);
     member_change(api.post("/v1/members/{name}/remove", "removeMember", "Remove a member"));

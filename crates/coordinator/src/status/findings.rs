@@ -11,6 +11,7 @@ use super::member::standing;
 use super::{ConsumerStatus, MemberStatus, TimestampStatus};
 use crate::board::{Board, Entry};
 use crate::delays::{WEIGH_ANEW, outweighed};
+use crate::engine::Member;
 use crate::picture::Picture;
 
 /// A consumer acknowledges every few seconds, also where nothing happens.
@@ -42,6 +43,7 @@ pub(super) fn look(
     found.epoch(picture);
     found.degraded(picture);
     found.members(picture, members);
+    found.postgres(picture, board);
     for difference in &picture.differences {
         found.alarm(Code::CONFIG_DIFFERS, difference.as_str());
     }
@@ -230,6 +232,18 @@ impl Findings {
                 now.waiting_for.join(" or ")
             );
             self.alarm(Code::TIMESTAMPS_CHANGE, text);
+        }
+    }
+
+    /// The quorum policy would take such a member for one that applies and can be promoted.
+    fn postgres(&mut self, picture: &Picture, board: &Board) {
+        let with_server = picture.state.members.iter().filter(|member| member.has_server);
+        for Member { name, listen, .. } in with_server.filter(|one| board.postgres(one).is_some()) {
+            let text = format!(
+                "{name} is a PostgreSQL replica, but was added as a member that can be promoted: run \
+                 `plimsoll member remove {name}`, then `plimsoll member add {name} --listen {listen} --witness`"
+            );
+            self.alarm(Code::CONFIG_DIFFERS, text);
         }
     }
 

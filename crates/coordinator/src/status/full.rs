@@ -1,6 +1,7 @@
 //! The whole body of `/v1/status`: the public [`Status`], and the fields that are not in the Rust API.
 
 use plimsoll_node::explain::Coded;
+use plimsoll_replication::report::{PostgresServer, Seeding};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -11,6 +12,7 @@ use crate::board::Board;
 use crate::engine::Member;
 use crate::failover::choose;
 use crate::picture::Picture;
+use crate::routing::DatabaseEngine;
 
 /// Whether COMMITs are meant to wait for the quorum.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -59,7 +61,12 @@ pub struct MemberExtras {
     pub blocked: Option<String>,
     /// Present while its server is being seeded.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub seeding: Option<plimsoll_replication::report::Seeding>,
+    pub seeding: Option<Seeding>,
+    /// The kind of its server; `null` for a witness.
+    pub engine: Option<DatabaseEngine>,
+    /// Present for a PostgreSQL replica, whose `server` is `null`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub postgres: Option<PostgresServer>,
 }
 
 impl Extras {
@@ -68,7 +75,9 @@ impl Extras {
         // The wall clock affects only the order.
         let ranking = choose::rank(picture, board, now, 0);
         let source = board.member(&picture.state.source);
-        let member = |Member { name, .. }: &Member| {
+        let member = |member: &Member| {
+            let (name, postgres) = (&member.name, board.postgres(member));
+            let mysql = member.has_server.then_some(DatabaseEngine::Mysql);
             let details = board.member(name).map(|entry| entry.details.clone()).unwrap_or_default();
             let candidate = ranking.iter().find(|candidate| candidate.member == *name);
             MemberExtras {
@@ -79,6 +88,8 @@ impl Extras {
                 findings: details.findings,
                 blocked: details.locked,
                 seeding: details.seeding,
+                engine: postgres.is_some().then_some(DatabaseEngine::Postgresql).or(mysql),
+                postgres,
             }
         };
         let controls = &picture.controls;

@@ -14,7 +14,9 @@ use super::*;
 use crate::board::ConnectionId;
 use crate::engine::{Asker, Engine, Event, Member, Settings, Wanted};
 use crate::failover::choose;
-use crate::routing::{Nearest, Route, routes};
+use crate::routing::{DatabaseEngine, Nearest, Route, routes};
+
+mod postgres;
 
 const CLUSTER: ClusterId = ClusterId::from_bytes([9; 16]);
 const LIFE: Incarnation = Incarnation::from_bytes([1; 16]);
@@ -117,7 +119,7 @@ impl Rig {
 
     fn routes(&self, after: u64) -> Result<Vec<Route>, Box<crate::routing::NoRoute>> {
         let after = Timestamp::from_bits(after).unwrap();
-        routes(&self.picture(), &self.board, after, self.now)
+        routes(&self.picture(), &self.board, DatabaseEngine::Mysql, after, self.now)
     }
 
     fn well() -> Rig {

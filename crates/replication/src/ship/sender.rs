@@ -469,7 +469,9 @@ impl Sender<'_> {
         if let Some(point) = report.flushed.and_then(|lsn| self.context.window.point(lsn)) {
             *self.reached = Some(Reached { voter: voter.clone(), point, lost: false });
         }
-        let reported = Reported { flushed: report.flushed, applied: report.applied };
+        // A PostgreSQL replica applies too, but must not release a COMMIT: routers do not read there.
+        let applied = report.applied.filter(|_| self.member.has_server);
+        let reported = Reported { flushed: report.flushed, applied };
         self.tell(PeerEvent::Reported { voter: voter.clone(), reported }).await;
     }
 

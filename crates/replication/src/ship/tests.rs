@@ -46,7 +46,7 @@ async fn member(text: &str) -> Member {
     let log = start(&folder.path().join("log"));
     let listener = Listener::bind("127.0.0.1:0", identity(text)).await.unwrap();
     let listen = listener.local_addr().to_string();
-    let address = MemberAddress { member: name(text), listen, has_server: false };
+    let address = MemberAddress { member: name(text), listen, has_server: true };
     let serving = serving(listener, log.clone(), name(text));
     Member { name: name(text), log, address, serving, _folder: folder }
 }

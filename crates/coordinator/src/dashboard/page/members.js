@@ -11,7 +11,7 @@ const VOTER = new Map([['counts', 'yes'], ['joining', 'joining']]);
 export function health(member, stale) {
   if (stale) return ['unknown', 'unknown'];
   if (!member.live) return ['bad', member.state === 'gone' ? 'agent disconnected' : member.state];
-  if (member.seeding) return ['warn', 'seeding'];
+  if (member.seeding) return member.postgres ? [member.seeding.phase === 'stopped' ? 'bad' : 'warn', member.state] : ['warn', 'seeding'];
   if (member.role !== 'witness' && !member.serving) return [member.alarms.length ? 'bad' : 'warn', member.state];
   if ((member.lag_seconds ?? 0) > LAGGING_SECONDS) return ['warn', `${member.state}, lagging`];
   return [member.alarms.length || member.standing !== 'counts' ? 'warn' : 'ok', member.state];
@@ -23,12 +23,15 @@ export function health(member, stale) {
  */
 export const knowsLag = ({ live, role, applied_lsn }) => live && (role === 'witness' || applied_lsn !== null);
 
+/** @param {Member} member */
+export const roleName = ({ role, postgres }) => (postgres ? 'PostgreSQL replica' : role);
+
 /** @type {(status: Status, stale: boolean) => Element} */
 export function membersView(status, stale) {
   /** @param {Member} member */
   const row = (member) => [
     member.name,
-    member.role,
+    roleName(member),
     state(...health(member, stale)),
     VOTER.get(member.standing) ?? 'no',
     count(member.flushed_lsn),

@@ -3,7 +3,7 @@
 /** @import {Member, Seeding, Status} from './api.js' */
 import { html, message, state } from './dom.js';
 import { bytes, count, duration } from './format.js';
-import { health, knowsLag } from './members.js';
+import { health, knowsLag, roleName } from './members.js';
 
 /** @type {(name: string, seeding: Seeding) => Element} */
 function seedingView(name, seeding) {
@@ -17,13 +17,19 @@ function seedingView(name, seeding) {
     seeding.error && html('p', { class: 'error' }, ...message(`${seeding.error.code}: ${seeding.error.text}`)));
 }
 
+/** @param {Member} member */
+function address({ server, postgres, listen }) {
+  if (postgres) return `${postgres.host}:${postgres.port}/${postgres.database}`;
+  return server ? `${server.host}:${server.port}` : listen;
+}
+
 /** @type {(member: Member, status: Status, stale: boolean) => Element} */
 function card(member, status, stale) {
-  const { name, role, server, seeding } = member;
+  const { name, role, seeding } = member;
   const isSource = name === status.source;
   return html('div', { class: isSource ? 'node source' : 'node' },
-    html('div', {}, html('b', {}, name), html('span', { class: 'tag' }, isSource ? 'source' : role === 'source' ? 'former source' : role)),
-    html('span', { class: 'mono muted' }, server ? `${server.host}:${server.port}` : member.listen),
+    html('div', {}, html('b', {}, name), html('span', { class: 'tag' }, isSource ? 'source' : role === 'source' ? 'former source' : roleName(member))),
+    html('span', { class: 'mono muted' }, address(member)),
     state(...health(member, stale)),
     !stale && status.waiting_for.includes(name) && html('span', { class: 'error' }, 'The cluster waits for it'),
     seeding && seedingView(name, seeding));

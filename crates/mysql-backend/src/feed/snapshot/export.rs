@@ -9,7 +9,7 @@ use super::columns;
 use crate::snapshot::{Blob, Catalog, Error, SYSTEM_DATABASES, Storage, Table};
 
 /// Settings without which each change would need a new copy of its table.
-const REQUIRED: [(&str, &str); 3] =
+pub const REQUIRED: [(&str, &str); 3] =
     [("binlog_format", "ROW"), ("binlog_row_image", "FULL"), ("binlog_row_metadata", "FULL")];
 
 /// An open snapshot, without its rows.
