@@ -1,4 +1,6 @@
-//! `plimsoll detach`: servers go back to native replication.
+//! `plimsoll detach`: servers go back to native replication, or a PostgreSQL replica becomes standalone.
+
+mod postgres;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -18,21 +20,28 @@ use crate::server::Upstream;
 /// A replica ends what it applies, and the source is searched for its place.
 const WITHIN: Duration = Duration::from_secs(180);
 
-/// Hand servers back to native replication.
+/// Hand servers back to native replication, or make a PostgreSQL replica standalone.
 ///
 /// COMMITs stop waiting for the quorum, and each replica continues from exactly its current
 /// position, by GTID. Clients keep writing. If the command fails or is interrupted, it is safe to
 /// run again. `plimsoll attach` reverses it.
+///
+/// With NAME, that PostgreSQL replica catches up and stops applying for good. Its tables get their
+/// sequences, defaults and unique keys in one transaction, and what was not carried over is listed.
+/// For a migration, stop the writes to the source first.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     #[command(flatten)]
     coordinator: CoordinatorAddress,
+    /// A PostgreSQL replica.
+    #[arg(conflicts_with_all = ["user", "password_file", "source", "replica", "skip_account_check"])]
+    name: Option<String>,
     /// An account on the source with the REPLICATION SLAVE privilege.
-    #[arg(long, value_name = "NAME")]
-    user: String,
+    #[arg(long, value_name = "NAME", required_unless_present = "name")]
+    user: Option<String>,
     /// File with the account's password.
-    #[arg(long, value_name = "FILE")]
-    password_file: PathBuf,
+    #[arg(long, value_name = "FILE", required_unless_present = "name")]
+    password_file: Option<PathBuf>,
     /// Address at which the replicas reach the source. Default: the address that the source's agent
     /// uses.
     #[arg(long, value_name = "HOST:PORT")]
@@ -44,6 +53,8 @@ pub struct Args {
     /// log in with it.
     #[arg(long)]
     skip_account_check: bool,
+    #[command(flatten)]
+    postgres: postgres::Options,
 }
 
 /// Runs the verb.
@@ -51,12 +62,15 @@ pub struct Args {
 /// # Errors
 /// An agent does not answer or refuses: what was handed back until then stays so.
 pub fn run(args: Args) -> anyhow::Result<ExitCode> {
-    let password = crate::config::Secret::from_password_file(&args.password_file)
-        .with_context(|| format!("--password-file {}", args.password_file.display()))?;
+    let (Some(user), Some(password_file)) = (args.user, args.password_file) else {
+        return postgres::run(args.coordinator, &args.name.unwrap_or_default(), &args.postgres);
+    };
+    let password = crate::config::Secret::from_password_file(&password_file)
+        .with_context(|| format!("--password-file {}", password_file.display()))?;
     let agents = Agents::of(args.coordinator, WITHIN)?;
     let source = agents.with_server(&agents.status.source)?;
     let (host, port) = address(source, args.source.as_deref())?;
-    let (user, password) = (args.user, password.reveal().to_owned());
+    let password = password.reveal().to_owned();
     let upstream = Upstream { host, port, user, password };
     let others = agents.status.members.iter().filter(|member| has_server(member));
     let others = others.filter(|member| member.name != source.name);

@@ -1,6 +1,7 @@
 //! `plimsoll doctor`: is a server as the cluster needs it?
 
 mod fix;
+mod postgres;
 mod remote_login;
 
 use std::io::Write;
@@ -29,6 +30,9 @@ const AGENT_CONNECT: Duration = Duration::from_secs(1);
 ///
 /// Prints one line per check, with the statements that fix a wrong setting. Changes nothing without
 /// --fix. Exits with 0 if nothing is wrong (warnings do not count), otherwise with 1.
+///
+/// For a PostgreSQL replica it also reads the source's tables, through the running cluster, and names
+/// each column whose values will not fit. This member's agent need not run.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// Configuration file of the server's agent. Repeat it to also compare servers with each other
@@ -88,9 +92,13 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     runtime.context("cannot start the runtime")?.block_on(Box::pin(doctor(&args, &configs)))
 }
 
-/// The file's `[agent]`, with no secret but the server's password.
+/// The file's `[agent]`, with no secret but the server's password. A PostgreSQL replica needs the cluster's too.
 fn load(path: PathBuf) -> anyhow::Result<Config> {
-    let agent = ConfigFile::read(&path)?.agent(&[AgentPart::Server])?;
+    let file = ConfigFile::read(&path)?;
+    let mut agent = file.agent(&[AgentPart::Server])?;
+    if agent.server.is_none() {
+        agent = file.agent(&[AgentPart::ClusterSecret])?;
+    }
     let cluster = agent.cluster.clone();
     Ok(Config { path, cluster, http: None, agent: Some(agent), coordinator: None, router: None })
 }
@@ -102,7 +110,12 @@ async fn doctor(args: &Args, configs: &[Config]) -> anyhow::Result<ExitCode> {
         if !args.json {
             show(&found)?;
         }
-        for (report, config) in found.servers.iter().zip(configs) {
+        for (report, config) in found
+            .servers
+            .iter()
+            .zip(configs)
+            .filter(|(report, _)| report.findings.iter().any(has_mend))
+        {
             Box::pin(fix::fix(args, report, config))
                 .await
                 .with_context(|| format!("cannot fix {}", report.member))?;
@@ -147,6 +160,15 @@ fn server_of(config: &Config) -> anyhow::Result<(&str, &ServerConfig)> {
 }
 
 async fn examine_one(role: Option<Role>, config: &Config) -> anyhow::Result<Report> {
+    if let Some((agent, database)) =
+        config.agent.as_ref().and_then(|agent| Some((agent, agent.postgres()?)))
+    {
+        let (version, findings) = Box::pin(postgres::check(config, agent, database)).await;
+        let (member, ServerConfig { host, port, .. }) =
+            (agent.name.to_string(), &database.connection);
+        let server = format!("{host}:{port}");
+        return Ok(Report { member, server, role: Role::Replica, version, findings, facts: None });
+    }
     let (member, server) = server_of(config)?;
     let address = format!("{}:{}", server.host, server.port);
     let (role, version, findings, facts) = match Box::pin(ask(role, config, member, server)).await {

@@ -10,6 +10,7 @@
 
 mod ledger;
 mod member;
+mod postgres;
 mod progress;
 mod report;
 mod session;
@@ -23,7 +24,7 @@ use std::time::Duration;
 use self::ledger::Ledger;
 use self::member::{Failure, Member};
 use self::progress::Progress;
-use self::report::Outcome;
+use self::report::{Outcome, Report};
 use self::session::Opened;
 use self::table::Pace;
 use super::agents::http_address;
@@ -44,8 +45,9 @@ const WAIT_SECONDS: u64 = 60;
 /// Compare the replicas' data with the source's.
 ///
 /// Compares table by table, in snapshots at the same LSN. Exits with 0 if everything is equal, and
-/// with 1 if something differs or could not be verified. A replica that differs is excluded from
-/// promotion and reads until it is verified as equal.
+/// with 1 if something differs or could not be verified. A MySQL or MariaDB replica that differs is
+/// excluded from promotion and reads until it is verified as equal. At a PostgreSQL replica, the
+/// columns and rows of the replicated tables are compared.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     #[command(flatten)]
@@ -107,15 +109,36 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     let client = Arc::new(api.discovery.client(member::WITHIN)?);
     let status: Status = api.get_json("/v1/status")?;
     let (source, replicas) = members(&status, &args.replicas, &client)?;
+    let is_postgres = |replica: &Member| {
+        status.members.iter().any(|one| one.name == replica.name && one.is_postgres())
+    };
+    let (postgres, replicas): (Vec<Member>, Vec<Member>) =
+        replicas.into_iter().partition(is_postgres);
+    let mut report = compare(&args, source, &replicas)?;
+    for replica in &postgres {
+        postgres::verify(&args, replica, &mut report)?;
+    }
+    report.settle();
+    let text = if args.json { serde_json::to_string(&report)? + "\n" } else { report.text() };
+    std::io::stdout().write_all(text.as_bytes())?;
+    let equal = report.outcome == Outcome::Equal;
+    Ok(if equal { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+/// Compares the MySQL or MariaDB replicas.
+fn compare(args: &Args, source: Member, replicas: &[Member]) -> anyhow::Result<Report> {
     let mut ledger = Ledger::new(replicas.iter().map(|replica| replica.name.as_str()));
+    if replicas.is_empty() {
+        return Ok(ledger.report(source.name));
+    }
     let progress = Progress::new(!args.json);
     for round in 1..=ROUNDS {
         let wanted = replicas.iter().filter(|replica| ledger.wants(&replica.name));
         let wanted = wanted.cloned().collect();
-        if let Err(error) = one_round(&args, &source, wanted, &mut ledger, &progress) {
+        if let Err(error) = one_round(args, &source, wanted, &mut ledger, &progress) {
             progress.end();
             // Differences that earlier rounds found still count.
-            record(&replicas, &ledger, false);
+            record(replicas, &ledger, false);
             return Err(
                 error.context(format!("NOT PROVEN: source {} cannot be verified now", source.name))
             );
@@ -126,12 +149,8 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
         std::thread::sleep(BETWEEN);
     }
     progress.end();
-    record(&replicas, &ledger, args.tables.is_empty());
-    let report = ledger.report(source.name);
-    let text = if args.json { serde_json::to_string(&report)? + "\n" } else { report.text() };
-    std::io::stdout().write_all(text.as_bytes())?;
-    let equal = report.outcome == Outcome::Equal;
-    Ok(if equal { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    record(replicas, &ledger, args.tables.is_empty());
+    Ok(ledger.report(source.name))
 }
 
 /// Tells each replica's agent its result.
@@ -221,7 +240,7 @@ fn members(
     let id = format!("{:032x}", rand::random::<u128>());
     let found = |name: &str| status.members.iter().find(|member| member.name == name);
     let member = |member: &MemberStatus| -> anyhow::Result<Member> {
-        if member.server.is_none() {
+        if member.server.is_none() && !member.is_postgres() {
             return Err(wrong(format!("{} is a witness: it has no server to verify", member.name)));
         }
         let Some(http) = http_address(member) else {
@@ -238,7 +257,15 @@ fn members(
     let replicas: Vec<&MemberStatus> = match names {
         [] => {
             let others = status.members.iter().filter(|one| one.name != status.source);
-            others.filter(|one| one.server.is_some()).collect()
+            for silent in
+                others.clone().filter(|one| one.role == "witness" && one.report_age_ms.is_none())
+            {
+                let name = &silent.name;
+                note(format!(
+                    "warning: {name} has not reported yet; if it is a PostgreSQL replica, it is not verified"
+                ));
+            }
+            others.filter(|one| one.server.is_some() || one.is_postgres()).collect()
         }
         names => {
             let one = |name: &String| {

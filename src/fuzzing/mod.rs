@@ -16,7 +16,7 @@ mod texts;
 pub use crate::backup::fuzz as backup;
 pub use ddl::ddl;
 pub use peers::{message, packet};
-pub use plimsoll_mysql::fuzzing::{gtid_set, json, payload, rows, stream};
+pub use plimsoll_mysql::fuzzing::{gtid_set, payload, rows, stream};
 pub use router::{answer, command};
 pub use texts::{config, invitation, promise, server_url, statement, token};
 pub use wal::fuzzing::{beginning, frame, index, parcel, record, segment};
@@ -25,6 +25,12 @@ pub use wal::fuzzing::{beginning, frame, index, parcel, record, segment};
 pub fn event(bytes: &[u8]) {
     plimsoll_mysql::fuzzing::event(bytes);
     crate::apply::fuzz_sequence_event(bytes);
+}
+
+/// A JSON document, in the binlog's form and as the text that `verify` compares.
+pub fn json(bytes: &[u8]) {
+    plimsoll_mysql::fuzzing::json(bytes);
+    drop(plimsoll_postgres::verify::json::canonical(bytes));
 }
 
 /// Takes hostile bytes.

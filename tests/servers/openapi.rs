@@ -123,6 +123,13 @@ async fn ask_agents(client: &mut Client, play: &Playground, token: &str) -> Resu
         (at_replica, "post /v1/applier/skip", &json!({ "lsn": 1, "by": "a", "reason": "b" }), 409),
         (at_source, "post /v1/native", &json!({ "ask": "place" }), 200),
         (at_replica, "post /v1/native/check", &account, 200),
+        (at_replica, "post /v1/postgres/verify", &json!({}), 400),
+        (
+            at_replica,
+            "post /v1/postgres/detach",
+            &json!({ "wait_seconds": 1, "force": false }),
+            409,
+        ),
         (at_replica, "post /v1/eligibility/verified", &verified, 200),
         (at_replica, "post /v1/eligibility/accept", &none, 200),
         (at_replica, "get /v1/changes?consumer=reader", &none, 404),

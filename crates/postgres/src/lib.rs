@@ -2,15 +2,19 @@
 //!
 //! `schema` follows the source's table definitions, and `layout` decides the PostgreSQL table for each. `convert` turns
 //! values into that table's types. `apply` copies tables and applies transactions, and `store` keeps the definitions and
-//! the checkpoint in the same database.
+//! the checkpoint in the same database. `doctor`, `verify` and `detach` serve the commands of those names.
 #![doc(hidden)]
 
 pub mod apply;
 pub mod connect;
 pub mod convert;
+pub mod detach;
+pub mod doctor;
 mod error;
 pub mod layout;
+pub mod member;
 pub mod schema;
 pub mod store;
+pub mod verify;
 
 pub use error::Error;

@@ -187,6 +187,7 @@ impl Ledger {
             definitions: Vec::new(),
             tables: Vec::new(),
             unproven: Vec::new(),
+            postgres: Vec::new(),
         };
         let lost = "nothing was verified";
         for (replica, at) in &self.replicas {

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use plimsoll_postgres::verify as postgres;
 use serde::de::DeserializeOwned;
 
 use crate::agent::Verified;
@@ -24,13 +25,15 @@ const AT_ONCE: Duration = Duration::from_secs(4);
 /// at most. Beyond what the question itself says.
 const SOON: Duration = Duration::from_secs(30);
 const MOMENT: Duration = Duration::from_secs(300);
+/// All tables of a PostgreSQL replica are one request.
+const WHOLE: Duration = Duration::from_secs(7 * 24 * 3600);
 
 /// An agent and its server.
 #[derive(Clone)]
 pub(super) struct Member {
     pub name: String,
     http: String,
-    id: String,
+    pub id: String,
     client: Arc<Client>,
 }
 
@@ -50,6 +53,14 @@ impl Member {
     /// Has a replica's agent store the result, which decides about promotion and reads.
     pub fn record(&self, run: Verified) -> Result<Nothing, Failure> {
         self.post("/v1/eligibility/verified", &Verified { id: self.id.clone(), ..run }, SOON)
+    }
+
+    /// Has a PostgreSQL replica's agent do a whole comparison.
+    pub fn compare_postgres(
+        &self,
+        request: &postgres::Request,
+    ) -> Result<postgres::Report, Failure> {
+        self.post("/v1/postgres/verify", request, WHOLE)
     }
 
     fn post<A: DeserializeOwned>(

@@ -50,6 +50,9 @@ pub(super) struct Report {
     pub definitions: Vec<DefinitionReport>,
     pub tables: Vec<TableReport>,
     pub unproven: Vec<String>,
+    /// Those of `replicas` that are PostgreSQL.
+    #[serde(skip)]
+    pub postgres: Vec<String>,
 }
 
 const NOT_COMPARED: &str = "not compared: accounts and grants, the servers' own schemas and plimsoll, \
@@ -96,7 +99,16 @@ impl Report {
         for text in &self.unproven {
             let _ = writeln!(out, "NOT PROVEN {text}");
         }
-        out.push_str(NOT_COMPARED);
+        if self.postgres.len() < self.replicas.len() {
+            out.push_str(NOT_COMPARED);
+        }
+        if !self.postgres.is_empty() {
+            let names = self.postgres.join(", ");
+            let _ = writeln!(
+                out,
+                "compared at {names}: only the columns and rows of the replicated tables"
+            );
+        }
         self.summary(&mut out);
         out
     }
@@ -122,7 +134,7 @@ impl Report {
                 }
                 if found.stopped_early {
                     rows.push_str("    the list is cut short: rows after this key range were not compared, and more may differ\n");
-                } else if found.rows.is_empty() {
+                } else if found.rows.is_empty() && !self.postgres.contains(replica) {
                     rows.push_str("    rows are not listed: the table has no unique key that verify can use\n");
                 } else if found.truncated {
                     rows.push_str("    the list is cut short\n");

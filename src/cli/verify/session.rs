@@ -14,7 +14,7 @@ use crate::verify::{
 };
 
 /// A quarter of the agents' leases.
-const RENEW: Duration = Duration::from_secs(4);
+pub(super) const RENEW: Duration = Duration::from_secs(4);
 
 /// Snapshots at one record.
 pub(super) struct Opened {
@@ -150,14 +150,14 @@ fn those_that_did<A>(answers: Answers<A>, others: &mut Vec<(String, Failure)>) -
 
 /// Renews the leases while a long request runs elsewhere; gives everything back at its end. All at the
 /// same time: one agent that hangs takes nobody else's lease.
-struct Keeper {
+pub(super) struct Keeper {
     members: Vec<Member>,
     stop: Option<Sender<()>>,
     thread: Option<JoinHandle<()>>,
 }
 
 impl Keeper {
-    fn start(members: Vec<Member>, every: Duration) -> Keeper {
+    pub fn start(members: Vec<Member>, every: Duration) -> Keeper {
         let (stop, stopped) = channel();
         let kept = members.clone();
         let thread = spawn(move || {

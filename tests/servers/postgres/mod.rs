@@ -21,5 +21,8 @@
 //! - `PLIMSOLL_TEST_POSTGRES_VERSION=18` chooses the version.
 
 mod cluster;
+mod detach;
+mod doctor;
 mod join;
 pub mod playground;
+mod verify;

@@ -10,6 +10,7 @@ mod feed_snapshot;
 mod metrics;
 mod native;
 pub(crate) mod openapi;
+mod postgres;
 mod rejoin;
 mod response;
 pub(crate) mod rewind;

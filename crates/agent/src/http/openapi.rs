@@ -220,6 +220,24 @@ fn verification(api: &mut Api) {
         .text(415, "text/plain", "The content type is not JSON.")
         .text(422, "text/plain", "The JSON is not a valid request.")
         .json::<verify::Refusal>(503, "A temporary failure.");
+    let errors = [
+        (400, "The body is not a valid request."),
+        (409, "This member is not a PostgreSQL replica, or the operation failed."),
+    ];
+    api.post(
+        "/v1/postgres/verify",
+        "verifyPostgres",
+        "Compare a PostgreSQL replica with the source",
+    )
+    .details("Used by `plimsoll verify`. Responds when the comparison has ended.")
+    .body::<plimsoll_postgres::verify::Request>(true)
+    .json::<plimsoll_postgres::verify::Report>(200, "The result.")
+    .errors(&errors);
+    api.post("/v1/postgres/detach", "detachPostgres", "Make a PostgreSQL replica standalone")
+        .details("Used by `plimsoll detach NAME`. It cannot be undone, and is safe to repeat.")
+        .body::<plimsoll_postgres::detach::Request>(true)
+        .json::<plimsoll_postgres::detach::Report>(200, "The database is detached.")
+        .errors(&errors);
     let errors = [(409, "This member is not a replica."), (503, "The result was not stored.")];
     api.post("/v1/eligibility/verified", "verified", "Record the result of `plimsoll verify`")
         .body::<Verified>(true)

@@ -13,8 +13,8 @@ use tokio_util::sync::CancellationToken;
 
 use super::response::refuse;
 use super::{
-    adopt, applier, eligibility, feed, metrics, native, rejoin, rewind, seed, status, throttle,
-    token, verify,
+    adopt, applier, eligibility, feed, metrics, native, postgres, rejoin, rewind, seed, status,
+    throttle, token, verify,
 };
 use crate::parts::Parts;
 
@@ -56,6 +56,8 @@ pub(crate) async fn serve(
         .route("/v1/native", post(native::native))
         .route("/v1/native/check", post(native::check))
         .route("/v1/verify", post(verify::verify))
+        .route("/v1/postgres/verify", post(postgres::verify))
+        .route("/v1/postgres/detach", post(postgres::detach))
         .route("/v1/eligibility/verified", post(eligibility::verified))
         .route("/v1/eligibility/accept", post(eligibility::accept))
         .route("/v1/changes", get(feed::changes))

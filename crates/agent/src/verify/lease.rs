@@ -86,6 +86,13 @@ impl Verifications {
         hold.release();
     }
 
+    /// Returns within a second of the end of the verification `id`.
+    pub async fn ended(&self, id: &str) {
+        while self.until(id).is_some() {
+            tokio::time::sleep(Duration::from_secs(1)).await;
+        }
+    }
+
     /// When the lease of `id` ends; `None` once it is gone.
     fn until(&self, id: &str) -> Option<Instant> {
         let active = self.0.lock().unwrap_or_else(PoisonError::into_inner);

@@ -2,6 +2,7 @@
 
 mod catalog;
 mod checkpoint;
+pub mod detached;
 
 pub use catalog::Catalog;
 pub use checkpoint::{Checkpoint, Position};
@@ -26,6 +27,7 @@ pub struct Owner {
 
 /// The member that applies to this database, if any.
 pub async fn owner(session: &Session) -> Result<Option<Owner>, Error> {
+    detached::refuse(session).await?;
     let exists = "SELECT to_regclass('plimsoll.checkpoint') IS NOT NULL";
     if !session.query_one(exists, &[]).await?.try_get(0)? {
         return Ok(None);

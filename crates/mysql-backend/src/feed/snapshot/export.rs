@@ -31,6 +31,9 @@ pub struct Export {
     pub tables: Vec<ExportedTable>,
     /// The names of stored functions.
     pub functions: Vec<String>,
+    /// Each stored function and procedure, as `database.name`.
+    #[serde(default)]
+    pub routines: Vec<String>,
     /// Some trigger or stored routine contains the word SAVEPOINT.
     pub programs_set_savepoints: bool,
     /// The `SET GLOBAL` statements that the server needs before its log can be applied to another engine.
@@ -121,6 +124,10 @@ impl Export {
             databases: databases.map(|one| (one.name.clone(), one.collation.clone())).collect(),
             tables: catalog.tables.iter().map(exported).collect(),
             functions: functions.map(|row| text(row, 2)).collect(),
+            routines: routines
+                .iter()
+                .map(|row| format!("{}.{}", text(row, 1), text(row, 2)))
+                .collect(),
             programs_set_savepoints: triggers
                 .iter()
                 .chain(&routines)

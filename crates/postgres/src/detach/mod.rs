@@ -1,0 +1,232 @@
+//! Turns a replica into a standalone database, for `plimsoll detach NAME`. All of it is one transaction.
+//!
+//! `steps` has the statements that let applications write to a table, and `omissions` lists what they do not carry over.
+
+mod omissions;
+mod steps;
+
+use std::cmp::Ordering;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use plimsoll_mysql_backend::feed::snapshot::export::Export;
+use plimsoll_node::explain::{Code, Coded};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use tokio::time::{Instant, sleep};
+use wal::Lsn;
+
+use self::steps::{Original, Step};
+use crate::Error;
+use crate::apply::definitions::schema_of;
+use crate::connect::Session;
+use crate::layout::Selection;
+use crate::member::{Member, applied, copying};
+use crate::store::{self, Catalog, detached};
+
+const POLL: Duration = Duration::from_millis(50);
+const WAIT_MAX: Duration = Duration::from_secs(24 * 3600);
+/// Readers that queue up behind an ALTER TABLE wait no longer than this for each table.
+const BEGIN: &str = "BEGIN; SET LOCAL lock_timeout='10s'; SET LOCAL synchronous_commit=on";
+const UNINSTALL: &str = "DROP PROCEDURE plimsoll.wait_for; DROP FUNCTION plimsoll.crc32; \
+                         DROP TABLE plimsoll.checkpoint, plimsoll.source, plimsoll.tables";
+
+/// How to detach.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "PostgresDetachRequest")]
+pub struct Request {
+    /// How long the replica may take to catch up with the source.
+    pub wait_seconds: u64,
+    /// Detach even if it has not caught up, or the source does not answer.
+    pub force: bool,
+}
+
+/// Whether the database has all of the source's transactions.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+#[schemars(rename = "PostgresDetachCoverage")]
+pub enum Coverage {
+    /// It has all that the source had committed when it was detached.
+    Complete,
+    /// The source has later transactions.
+    Behind,
+    /// The source did not answer.
+    Unknown,
+}
+
+/// A detached database.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "PostgresDetachReport")]
+pub struct Report {
+    /// Its name.
+    pub database: String,
+    /// The last record that it has.
+    pub lsn: Lsn,
+    /// Whether that is all.
+    pub coverage: Coverage,
+    /// An earlier request has detached it, and this is that request's report.
+    pub repeated: bool,
+    /// How many objects of each kind it has got.
+    pub created: BTreeMap<String, u64>,
+    /// The names of what was not carried over, by kind.
+    pub not_carried_over: BTreeMap<String, Vec<String>>,
+}
+
+fn refused(why: impl std::fmt::Display) -> Error {
+    Coded::new(Code::POSTGRES_NOT_DETACHED, format!("nothing was changed: {why}")).into()
+}
+
+/// Dropping it leaves either the replica or the standalone database. It can be repeated.
+///
+/// # Errors
+/// Tables wait for a copy, the replica has not caught up, or a statement has failed.
+pub async fn detach(member: &Member, request: &Request) -> Result<Report, Error> {
+    let session = Box::pin(Session::connect(&member.config)).await?;
+    if let Some(report) = detached::report(&session).await? {
+        let report = serde_json::from_str(&report)
+            .map_err(|error| refused(format!("plimsoll.detached is corrupt: {error}")))?;
+        return Ok(Report { repeated: true, ..report });
+    }
+    member.check_owner(&session).await?;
+    let export = Box::pin(catch_up(member, &session, request)).await?;
+    // Both locks end with the session, and the applier then finds the marker, or else goes on.
+    detached::announce(&session).await?;
+    store::lock(&session).await?;
+    session.batch_execute(BEGIN).await?;
+    let report =
+        Box::pin(convert(member, &session, export.as_deref())).await.map_err(
+            |error| match &error {
+                Error::Server { state, .. } if state == "53200" => {
+                    refused(format!("{error}; raise max_locks_per_transaction"))
+                }
+                Error::Server { .. } => refused(error),
+                _ => error,
+            },
+        )?;
+    session.batch_execute("COMMIT").await?;
+    tracing::info!(lsn = %report.lsn, database = report.database, "detached the PostgreSQL database");
+    Ok(report)
+}
+
+async fn complete_position(member: &Member, session: &Session) -> Result<Lsn, Error> {
+    match applied(session).await? {
+        Some(lsn) => Ok(lsn),
+        None => Err(refused(format!(
+            "{}; detach when `plimsoll status` shows no copy",
+            copying(session, &member.config).await?
+        ))),
+    }
+}
+
+/// Waits until the replica has what the source has now. Returns the source's definitions, if it answers.
+async fn catch_up(
+    member: &Member,
+    session: &Session,
+    request: &Request,
+) -> Result<Option<Box<Export>>, Error> {
+    const FORCE: &str = "--force detaches it with the transactions that it has";
+    complete_position(member, session).await?;
+    let export = match member.export().await {
+        Ok((_, export)) => export,
+        Err(_) if request.force => return Ok(None),
+        Err(error) => {
+            return Err(refused(format!(
+                "cannot tell whether the replica has caught up: {error}. {FORCE}"
+            )));
+        }
+    };
+    let deadline = Instant::now() + Duration::from_secs(request.wait_seconds).min(WAIT_MAX);
+    loop {
+        let (at, is_late) = (complete_position(member, session).await?, Instant::now() >= deadline);
+        if member.compare(at, &export).await? != Ordering::Less || is_late && request.force {
+            return Ok(Some(export));
+        } else if is_late {
+            return Err(refused(format!(
+                "the replica is at LSN {at} and the source at LSN {}; see `plimsoll status`, or allow more time \
+                 with --wait. {FORCE}",
+                export.lsn
+            )));
+        }
+        sleep(POLL).await;
+    }
+}
+
+/// In the open transaction, with the applier stopped.
+async fn convert(
+    member: &Member,
+    session: &Session,
+    export: Option<&Export>,
+) -> Result<Report, Error> {
+    let (lsn, catalog) = (complete_position(member, session).await?, Catalog::read(session).await?);
+    let selection = Selection::new(&member.config);
+    let shown = export.and_then(|export| schema_of(export, &selection).ok()).unwrap_or_default();
+    let definitions: BTreeMap<_, _> = export
+        .iter()
+        .flat_map(|export| &export.tables)
+        .map(|one| {
+            (
+                shown.context.table_name(&one.database, &one.name),
+                String::from_utf8_lossy(&one.definition.0),
+            )
+        })
+        .collect();
+    let mut report = Report {
+        database: member.config.database.clone(),
+        lsn,
+        coverage: Coverage::Unknown,
+        repeated: false,
+        created: [("tables".to_owned(), catalog.layouts.len() as u64)].into(),
+        not_carried_over: BTreeMap::new(),
+    };
+    let mut omitted = omissions::of_schema(&catalog, export);
+    for (name, layout) in &catalog.layouts {
+        let Some(table) = catalog.schema.tables.get(name) else { continue };
+        let original = Original {
+            table,
+            shown: shown.tables.get(name),
+            sql: definitions.get(name).map(|sql| &**sql),
+        };
+        omitted.extend(omissions::of_table(original));
+        for step in steps::of(session, original, layout).await? {
+            match run(session, &step).await? {
+                Ok(()) => *report.created.entry(step.kind.to_owned()).or_default() += 1,
+                Err(why) => omitted.push((step.kind, format!("{} ({why})", step.name))),
+            }
+        }
+    }
+    for (kind, name) in omitted {
+        report.not_carried_over.entry(kind.to_owned()).or_default().push(name);
+    }
+    if let Some(export) = export {
+        let written = member.log.written().map_or(lsn, |last| last.lsn);
+        let has_all = member.compare(lsn, export).await? != Ordering::Less
+            && member.same_data(lsn, written).await?;
+        report.coverage = if has_all { Coverage::Complete } else { Coverage::Behind };
+    }
+    session.batch_execute(UNINSTALL).await?;
+    detached::mark(session, &member.name, &serde_json::to_string(&report).map_err(refused)?)
+        .await?;
+    Ok(report)
+}
+
+/// The inner error says why PostgreSQL cannot have this object.
+async fn run(session: &Session, step: &Step) -> Result<Result<(), String>, Error> {
+    let sql = match &step.sql {
+        Ok(sql) => sql,
+        Err(why) => return Ok(Err(why.clone())),
+    };
+    match session
+        .batch_execute(&format!("SAVEPOINT step; {sql}; RELEASE step"))
+        .await
+        .map_err(Error::from)
+    {
+        // A value, a duplicate, a type or name, or a size limit.
+        Err(Error::Server { text, state })
+            if matches!(state.get(..2), Some("22" | "23" | "42" | "54")) =>
+        {
+            session.batch_execute("ROLLBACK TO step; RELEASE step").await?;
+            Ok(Err(text))
+        }
+        done => done.map(Ok).map_err(|error| error.during(format_args!("change {}", step.name))),
+    }
+}

@@ -1,0 +1,94 @@
+//! A running member, as `verify` and `detach` use it.
+
+use std::cmp::Ordering;
+use std::sync::Arc;
+
+use plimsoll_mysql_backend::feed::snapshot::export::Export;
+use plimsoll_mysql_backend::seed::Download;
+use plimsoll_mysql_backend::verify::same_data;
+use plimsoll_node::cluster::{MemberName, causes};
+use plimsoll_node::config::PostgresConfig;
+use plimsoll_node::explain::{Code, Coded};
+use plimsoll_node::wire::Identity;
+use wal::{LogReader, Lsn};
+
+use crate::Error;
+use crate::connect::Session;
+use crate::store::{self, Catalog, Checkpoint, Owner};
+
+pub struct Member {
+    pub name: MemberName,
+    pub config: Arc<PostgresConfig>,
+    pub identity: Identity,
+    pub log: LogReader,
+    /// The source's name and member address, if the coordinator has answered.
+    pub source: Option<(MemberName, String)>,
+}
+
+impl Member {
+    /// Opens a snapshot at the source.
+    pub(crate) async fn export(&self) -> Result<(Download, Box<Export>), Error> {
+        let unknown = || Coded::new(Code::SEED_INTERRUPTED, "the coordinator has not answered yet");
+        let (source, address) = self.source.as_ref().ok_or_else(unknown)?;
+        Ok(Box::pin(Download::export(&self.identity, source, address)).await?)
+    }
+
+    /// Fails unless the database is this member's replica.
+    pub(crate) async fn check_owner(&self, session: &Session) -> Result<(), Error> {
+        let cluster = self.log.cluster().bytes().to_vec();
+        let problem = match store::owner(session).await? {
+            Some(owner) if owner == (Owner { member: self.name.to_string(), cluster }) => {
+                return Ok(());
+            }
+            Some(_) => "is the replica of another member",
+            None => "has not been set up by the agent yet",
+        };
+        Err(Error::Refused(format!("database {} {problem}", self.config.database)))
+    }
+
+    /// Whether no transaction ends between two records that the log has.
+    pub(crate) async fn same_data(&self, one: Lsn, other: Lsn) -> Result<bool, Error> {
+        let (log, first, last) = (self.log.clone(), one.min(other), one.max(other));
+        let same =
+            tokio::task::spawn_blocking(move || Ok(first == last || same_data(&log, first, last)?));
+        let same = same.await.map_err(|error| Coded::new(Code::DEFECT, error.to_string()))?;
+        same.map_err(|error: plimsoll_mysql_backend::verify::Error| {
+            Coded::new(error.code(), causes(&error)).into()
+        })
+    }
+
+    /// Whether a replica at `applied` has fewer transactions than the snapshot, the same, or more.
+    pub(crate) async fn compare(&self, applied: Lsn, export: &Export) -> Result<Ordering, Error> {
+        let lsn = export.lsn;
+        if self.log.written().is_none_or(|last| last.lsn < lsn) {
+            return Ok(Ordering::Less);
+        }
+        if self.log.record_at(lsn)?.map(|record| record.timestamp) != Some(export.timestamp) {
+            let text =
+                format!("the source has another transaction at LSN {lsn} than this member's log");
+            return Err(Coded::new(Code::SEED_INTERRUPTED, text).into());
+        }
+        Ok(if self.same_data(applied, lsn).await? { Ordering::Equal } else { applied.cmp(&lsn) })
+    }
+}
+
+/// The last record that all tables have. `None` while some wait for a copy.
+pub(crate) async fn applied(session: &Session) -> Result<Option<Lsn>, Error> {
+    let checkpoint = Checkpoint::read(session).await?;
+    Ok(checkpoint.position.filter(|_| checkpoint.complete).map(|at| at.lsn))
+}
+
+/// Names some of the tables that wait for a copy.
+pub(crate) async fn copying(session: &Session, config: &PostgresConfig) -> Result<String, Error> {
+    const NAMED: usize = 3;
+    let (catalog, selection) =
+        (Catalog::read(session).await?, crate::layout::Selection::new(config));
+    let mut names: Vec<String> =
+        catalog.stale(&selection).map(|table| table.name.to_string()).collect();
+    if names.len() > NAMED {
+        let more = names.split_off(NAMED).len();
+        names.push(format!("{more} more"));
+    }
+    let names = if names.is_empty() { String::new() } else { format!(" ({})", names.join(", ")) };
+    Ok(format!("tables are still being copied{names}"))
+}
