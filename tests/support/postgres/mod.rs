@@ -105,7 +105,9 @@ impl<'a> Replica<'a> {
 
     /// Its agent's alarms.
     pub async fn alarms(self) -> Result<Vec<Value>> {
-        self.status().await?["alarms"].as_array().cloned().context("the status has no alarms")
+        let status = self.status().await?;
+        let by_topic = status["alarms"].as_object().context("the status has no alarms")?;
+        Ok(by_topic.values().cloned().collect())
     }
 
     /// Waits for an alarm of its agent that contains `words`, in its code or its text.
