@@ -36,7 +36,14 @@ fn has_all(text: &str, lines: &[&str]) -> Result<()> {
 }
 
 async fn a_detached_database_is_standalone(family: Family) -> Result<()> {
-    let arguments = ["--witnesses", "1", "--postgres-agent-option", "exclude = ['d.skipped']"];
+    let arguments = [
+        "--witnesses",
+        "1",
+        "--timestamps",
+        "1",
+        "--postgres-agent-option",
+        "exclude = ['d.skipped']",
+    ];
     let play = Playground::start_with_postgres(family, &arguments).await?;
     let (source, pg) = (play.source()?, play.pg1());
     sql::run(&source, DATA).await?;

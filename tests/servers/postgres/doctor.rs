@@ -4,12 +4,14 @@ use serde_json::Value;
 
 use crate::support::playground::PLIMSOLL;
 use crate::support::postgres::{Role, rows};
-use crate::support::{Family, Playground, Result, ensure, on_both_families, operator, sql, verify};
+use crate::support::{
+    Family, Playground, Result, Signal, ensure, on_both_families, operator, sql, verify,
+};
 
 on_both_families!(its_advice_lets_the_first_copy_succeed);
 
 const DATA: &[&str] = &[
-    "SET sql_log_bin=0, sql_mode='ALLOW_INVALID_DATES'",
+    "SET sql_mode='ALLOW_INVALID_DATES'",
     "CREATE DATABASE d",
     "CREATE TABLE d.t (id INT PRIMARY KEY, note TEXT, day DATE, doc JSON, flag TINYINT, fine TEXT)",
     r#"INSERT INTO d.t VALUES (1, 'a', '0000-00-00', '{}', 1, ''), (2, 'a\0', '2020-01-01', '["\\u0000"]', 0, ''),
@@ -48,38 +50,22 @@ async fn expect(play: &Playground, is_sound: bool, lines: &[&str]) -> Result<Vec
 }
 
 async fn its_advice_lets_the_first_copy_succeed(family: Family) -> Result<()> {
-    let option = "--postgres-agent-option";
-    let arguments = [
-        "--bare",
-        "--observe",
-        "--witnesses",
-        "1",
-        option,
-        "exclude = ['d.Typo']",
-        option,
-        "[agent.postgres.types]",
-    ];
-    let play = Playground::start_with_postgres(
-        family,
-        &[&arguments[..], &[option, "'d.t.flag' = 'boolean'"]].concat(),
-    )
-    .await?;
+    let play = Playground::start_with_postgres(family, &["--witnesses", "1"]).await?;
     let (source, pg) = (play.source()?, play.pg1());
-    sql::run(&source, DATA).await?;
+    // As before the agent's first start.
+    operator::stop(&play, &["pg1-agent"], Signal::Kill).await?;
     let admin = pg.connect(Role::Superuser).await?;
-    rows(&admin, "CREATE SCHEMA d; CREATE VIEW d.taken AS SELECT 1; REVOKE CREATE ON DATABASE app FROM plimsoll").await?;
-    let alone = [
-        "good: database app is in UTF8",
-        "run `GRANT CREATE ON DATABASE app TO plimsoll`",
-        "were not all checked",
-    ];
-    expect(&play, false, &alone).await?;
-
-    operator::start(&play, &["coordinator-1", "s1-agent", "witness-1"]).await?;
-    operator::status(&play, "the source serves", |now| now["members"][0]["serving"] == true)
-        .await?;
+    let obstacles = "DROP SCHEMA IF EXISTS plimsoll CASCADE; CREATE SCHEMA d; CREATE VIEW d.taken AS SELECT 1; \
+                     REVOKE CREATE ON DATABASE app FROM plimsoll";
+    rows(&admin, obstacles).await?;
+    let file = operator::config(&play, "pg1-agent");
+    let added = "exclude = ['d.Typo']\n[agent.postgres.types]\n'd.t.flag' = 'boolean'\n";
+    std::fs::write(&file, std::fs::read_to_string(&file)? + added)?;
+    sql::run(&source, DATA).await?;
     sql::run(&source, &["SET GLOBAL binlog_row_metadata=MINIMAL"]).await?;
     let lines = [
+        "good: database app is in UTF8",
+        "run `GRANT CREATE ON DATABASE app TO plimsoll`",
         "run `SET GLOBAL binlog_row_metadata=FULL` on s1",
         "wrong: these exist already, and the agent did not create them: d.taken",
         "run `GRANT USAGE, CREATE ON SCHEMA d TO plimsoll`",
@@ -111,5 +97,7 @@ async fn its_advice_lets_the_first_copy_succeed(family: Family) -> Result<()> {
 
     operator::edit(&play, "pg1-agent", "database = \"app\"", "database = \"absent\"")?;
     expect(&play, false, &["database \"absent\" does not exist", "good: all values fit"]).await?;
+    operator::stop(&play, &["coordinator-1"], Signal::Kill).await?;
+    expect(&play, false, &["were not all checked"]).await?;
     play.end().await
 }

@@ -10,7 +10,7 @@ use crate::support::postgres::{Role, rows};
 use crate::support::verify::{command, equal, verify};
 use crate::support::{Family, Playground, Result, ensure, on_both_families, sql, wait};
 
-on_both_families!(differences_are_named);
+on_both_families!(differences_are_named; mariadb: rows_beyond_the_memory_limit_are_named);
 
 /// A column's name and type, a value, and the nearest other value in PostgreSQL.
 type Case = (&'static str, &'static str, &'static str, &'static str);
@@ -247,4 +247,31 @@ async fn copy_is_reported(play: &Playground) -> Result<()> {
     let found = verify(play, &arguments[..4]).await?;
     ensure!(found.code == Some(0), "{found:#?}");
     Ok(())
+}
+
+/// Long keys in the opposite order: too many rows wait for their counterparts, so a second snapshot must name the rows.
+async fn rows_beyond_the_memory_limit_are_named(family: Family) -> Result<()> {
+    let play = Playground::start_with_postgres(family, &[]).await?;
+    let long: Vec<String> = (1..16).map(|number| format!("k{number:060}")).collect();
+    let declare = |name: &String| format!("{name} CHAR(80) DEFAULT '{}',", "x".repeat(80));
+    let (columns, key): (String, String) = (long.iter().map(declare).collect(), long.join(","));
+    let create =
+        format!("CREATE TABLE t (id INT, {columns} v INT, PRIMARY KEY (id, {key})) CHARSET ascii");
+    let fill = "INSERT INTO t (id) SELECT seq FROM seq_1_to_15000";
+    sql::run(&play.source()?, &["CREATE DATABASE d", "USE d", &create, fill]).await?;
+    play.pg1().caught_up().await?;
+    let plant = "WITH old AS (DELETE FROM d.t RETURNING *) INSERT INTO d.t SELECT * FROM old ORDER BY id DESC; \
+                 UPDATE d.t SET v=1 WHERE id % 1600 = 0";
+    rows(&play.pg1().connect(Role::Owner).await?, plant).await?;
+    let found = verify(&play, &[]).await?;
+    let (table, expected) =
+        (found.table("d.t"), (1..=9).map(|number| format!("row (id={},", number * 1600)));
+    let named: Vec<&str> =
+        table["rows"].as_array().into_iter().flatten().filter_map(Value::as_str).collect();
+    ensure!(named.len() == 9 && table["truncated"] == false, "{table}");
+    for (row, start) in named.iter().zip(expected) {
+        ensure!(row.starts_with(&start) && row.ends_with("differs in v"), "{row}");
+    }
+    println!("snapshots: {}", found.report["records"]);
+    play.end().await
 }

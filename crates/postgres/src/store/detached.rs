@@ -45,8 +45,8 @@ pub async fn report(client: &Client) -> Result<Option<String>, Error> {
 
 /// Fails if the database is detached.
 pub(super) async fn refuse(client: &Client) -> Result<(), Error> {
-    let text = "the database is detached, and nothing is applied to it any more: stop its agent and run \
-                `plimsoll member remove`";
+    let text = "the database is detached, and nothing is applied to it any more: run \
+                `plimsoll member remove`, and stop this member's agent";
     if exists(client).await? {
         Err(Coded::new(Code::POSTGRES_DETACHED, text).into())
     } else {
