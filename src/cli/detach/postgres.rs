@@ -66,11 +66,13 @@ pub(super) fn run(
     let report: Report = agents
         .post(member, "/v1/postgres/detach", &request)
         .with_context(|| format!("cannot detach {name}"))?;
-    std::io::stdout().write_all(text(name, &report).as_bytes())?;
+    let serves_timestamps =
+        agents.status.timestamps.servers.iter().any(|server| server.member == name);
+    std::io::stdout().write_all(text(name, &report, serves_timestamps).as_bytes())?;
     Ok(ExitCode::SUCCESS)
 }
 
-fn text(name: &str, report: &Report) -> String {
+fn text(name: &str, report: &Report, serves_timestamps: bool) -> String {
     let Report { database, lsn, coverage, repeated, created, not_carried_over } = report;
     let state = if *repeated { "was already detached" } else { "is detached" };
     let mut out =
@@ -93,10 +95,15 @@ fn text(name: &str, report: &Report) -> String {
     out.push_str(
         "  limits on new values: string lengths, UNSIGNED, and the members of ENUM and SET\n",
     );
-    let _ = writeln!(
-        out,
-        "next: grant the application's role its privileges on the tables and sequences, run \
-         `plimsoll member remove {name}`, and stop the agent of {name}"
+    out.push_str(
+        "next:\n  grant the application's role its privileges on the tables and sequences\n",
     );
+    if serves_timestamps {
+        let _ = writeln!(
+            out,
+            "  run `plimsoll timestamp replace {name} --with MEMBER`: {name} has a timestamp server"
+        );
+    }
+    let _ = writeln!(out, "  run `plimsoll member remove {name}`, and stop its agent");
     out
 }

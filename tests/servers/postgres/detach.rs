@@ -1,10 +1,14 @@
 //! `plimsoll detach NAME` leaves a database that an application can write to, and that no agent touches again.
 
-use crate::support::operator::order;
-use crate::support::postgres::{Role, expect, rows};
-use crate::support::{Family, Playground, Result, Signal, ensure, on_both_families, operator, sql};
+use tokio_postgres::Client;
 
-on_both_families!(a_detached_database_is_standalone; mysql: force_detaches_without_the_source);
+use crate::support::operator::{SOON, order};
+use crate::support::postgres::{Role, expect, rows};
+use crate::support::{
+    Family, Playground, Result, Signal, ensure, on_both_families, operator, sql, wait,
+};
+
+on_both_families!(a_detached_database_is_standalone; mariadb: force_detaches_a_replica_that_is_behind; mysql: force_detaches_without_the_source);
 
 const DATA: &[&str] = &[
     "SET sql_mode='', time_zone='+02:00'",
@@ -33,6 +37,25 @@ fn has_all(text: &str, lines: &[&str]) -> Result<()> {
         ensure!(text.contains(line), "no {line:?} in {text}");
     }
     Ok(())
+}
+
+async fn takes_writes(owner: &Client) -> Result<()> {
+    let insert = "SET TimeZone=UTC; INSERT INTO d.users (mail) VALUES ('new') \
+        RETURNING id, word, amount, bits, bytes, day, span, since, seen IS NULL; \
+        INSERT INTO d.orders DEFAULT VALUES RETURNING id";
+    let new = r"4|it's \|-1.50|101|\xff00|-infinity|-100:00:00|2020-01-01 00:00:00+00|f";
+    expect(owner, insert, &[new, "51"]).await?;
+    let twice = rows(owner, "INSERT INTO d.users (mail) VALUES ('a')").await.err();
+    has_all(&format!("{twice:?}"), &["users_mail_key"])
+}
+
+async fn follow_next_steps(play: &Playground, said: &str) -> Result<()> {
+    if said.contains("`plimsoll timestamp replace pg1 --with MEMBER`") {
+        order(play, &["timestamp", "replace", "pg1", "--with", "witness-1"]).await?;
+    }
+    wait::until("pg1 is removed", SOON, async || order(play, &["member", "remove", "pg1"]).await)
+        .await
+        .map(drop)
 }
 
 async fn a_detached_database_is_standalone(family: Family) -> Result<()> {
@@ -83,12 +106,7 @@ async fn a_detached_database_is_standalone(family: Family) -> Result<()> {
         "`plimsoll member remove pg1`",
     ];
     has_all(&said, &lines)?;
-    let insert = "SET TimeZone=UTC; INSERT INTO d.users (mail) VALUES ('new') \
-        RETURNING id, word, amount, bits, bytes, day, span, since, seen IS NULL; INSERT INTO d.orders DEFAULT VALUES RETURNING id";
-    let new = r"4|it's \|-1.50|101|\xff00|-infinity|-100:00:00|2020-01-01 00:00:00+00|f";
-    expect(&owner, insert, &[new, "51"]).await?;
-    let twice = rows(&owner, "INSERT INTO d.users (mail) VALUES ('a')").await.err();
-    has_all(&format!("{twice:?}"), &["users_mail_key"])?;
+    takes_writes(&owner).await?;
     let ours = "SELECT relname FROM pg_class WHERE relnamespace='plimsoll'::regnamespace \
                 UNION ALL SELECT proname FROM pg_proc WHERE pronamespace='plimsoll'::regnamespace";
     expect(&owner, ours, &["detached"]).await?;
@@ -108,7 +126,7 @@ async fn a_detached_database_is_standalone(family: Family) -> Result<()> {
         &["41", "50", "51", "NULL"],
     )
     .await?;
-    order(&play, &["member", "remove", "pg1"]).await?;
+    follow_next_steps(&play, &said).await?;
     play.end().await
 }
 
@@ -129,5 +147,26 @@ async fn force_detaches_without_the_source(family: Family) -> Result<()> {
     )?;
     let owner = play.pg1().connect(Role::Owner).await?;
     expect(&owner, "INSERT INTO d.t DEFAULT VALUES RETURNING id", &["8"]).await?;
+    play.end().await
+}
+
+async fn force_detaches_a_replica_that_is_behind(family: Family) -> Result<()> {
+    let play = Playground::start_with_postgres(family, &[]).await?;
+    let data = [
+        "CREATE DATABASE d",
+        "CREATE SEQUENCE d.numbers",
+        "CREATE TABLE d.t (v TEXT)",
+        "INSERT INTO d.t VALUES ('a')",
+    ];
+    sql::run(&play.source()?, &data).await?;
+    play.pg1().caught_up().await?;
+    sql::run(&play.source()?, &["INSERT INTO d.t VALUES (0x00)"]).await?;
+    play.pg1().alarm("PLM561").await?;
+    let detach = ["detach", "pg1", "--yes", "--wait", "1", "--force"];
+    let refused = order(&play, &detach[..5]).await.err();
+    has_all(&format!("{refused:?}"), &["PLM567", "the replica is at LSN"])?;
+    let said = order(&play, &detach).await?;
+    has_all(&said, &["warning: the source has later transactions", "sequences: d.numbers"])?;
+    ensure!(play.pg1().rows("SELECT v FROM d.t").await? == ["a"]);
     play.end().await
 }

@@ -98,6 +98,6 @@ async fn its_advice_lets_the_first_copy_succeed(family: Family) -> Result<()> {
     operator::edit(&play, "pg1-agent", "database = \"app\"", "database = \"absent\"")?;
     expect(&play, false, &["database \"absent\" does not exist", "good: all values fit"]).await?;
     operator::stop(&play, &["coordinator-1"], Signal::Kill).await?;
-    expect(&play, false, &["were not all checked"]).await?;
+    expect(&play, false, &["warning: the source's tables and values were not all checked"]).await?;
     play.end().await
 }

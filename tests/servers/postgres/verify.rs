@@ -272,6 +272,5 @@ async fn rows_beyond_the_memory_limit_are_named(family: Family) -> Result<()> {
     for (row, start) in named.iter().zip(expected) {
         ensure!(row.starts_with(&start) && row.ends_with("differs in v"), "{row}");
     }
-    println!("snapshots: {}", found.report["records"]);
     play.end().await
 }

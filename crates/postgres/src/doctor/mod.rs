@@ -41,6 +41,12 @@ fn failed(topic: &'static str, error: &Error) -> Finding {
     wrong(topic, error.to_string()).code(error.code())
 }
 
+fn not_checked(why: &str) -> Finding {
+    let what = format!("the source's tables and values were not all checked: {why}");
+    Finding::new("not_checked", Verdict::Warning, what)
+        .by_hand("run doctor again when the cluster is up and the source runs no DDL")
+}
+
 /// Returns PostgreSQL's version, if it can log in, and the findings. The error in `source` says why it is unknown.
 pub async fn examine(
     config: &PostgresConfig,
@@ -57,17 +63,14 @@ pub async fn examine(
         findings.push(failed("database", &error));
         session = None;
     }
-    let checked = match source {
-        Ok(source) => Box::pin(check_source(config, &source, session, &mut findings)).await,
-        Err(why) => Err(Error::Refused(why)),
-    };
-    findings.extend(checked.err().map(|error| {
-        wrong(
-            "not_checked",
-            format!("the source's tables and values were not all checked: {error}"),
-        )
-        .code(error.code())
-    }));
+    match source {
+        Ok(source) => match Box::pin(check_source(config, &source, session, &mut findings)).await {
+            Ok(()) => {}
+            Err(Error::Copy(why)) => findings.push(not_checked(&why.text).code(why.code)),
+            Err(error) => findings.push(failed("tables", &error)),
+        },
+        Err(why) => findings.push(not_checked(&why)),
+    }
     findings.sort_by_key(|finding| finding.verdict);
     (version, findings)
 }
