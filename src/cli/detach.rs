@@ -30,6 +30,10 @@ const WITHIN: Duration = Duration::from_secs(180);
 /// sequences, defaults and unique keys in one transaction, and what was not carried over is listed.
 /// For a migration, stop the writes to the source first.
 #[derive(Debug, clap::Args)]
+#[command(
+    override_usage = "plimsoll detach [OPTIONS] --user <NAME> --password-file <FILE>\n       \
+                            plimsoll detach [OPTIONS] <NAME>"
+)]
 pub struct Args {
     #[command(flatten)]
     coordinator: CoordinatorAddress,
