@@ -13,6 +13,10 @@ pub struct Args {
     /// Operator actions (reboots, purges, backups, release...) on both flavors together. 0 leaves them out.
     #[arg(long, default_value_t = 300)]
     actions: usize,
+    /// Instead, run random writes and DDL into a PostgreSQL replica, with 100 kills of its agent, PostgreSQL and the
+    /// source on each flavor.
+    #[arg(long, conflicts_with_all = ["faults", "actions"])]
+    postgres: bool,
     /// Repeat the faults of the run that printed this seed.
     #[arg(long)]
     seed: Option<u64>,
@@ -25,9 +29,12 @@ pub struct Args {
 /// Something acknowledged was lost, doubled or torn; writes did not come back; or something could not be done.
 pub fn run(args: &Args) -> Result<()> {
     servers::install(servers::Mysql::Wanted)?;
+    if args.postgres {
+        return plan(args, "postgres::random::", ("PLIMSOLL_TEST_KILLS", 100), "2");
+    }
     // One cluster at a time for the actions, whose write stalls are limited.
-    plan(args, "nothing_is_lost", ("PLIMSOLL_TEST_FAULTS", args.faults), "2")?;
-    plan(args, "operator::", ("PLIMSOLL_TEST_ACTIONS", args.actions), "1")
+    plan(args, "chaos::nothing_is_lost", ("PLIMSOLL_TEST_FAULTS", args.faults), "2")?;
+    plan(args, "chaos::operator::", ("PLIMSOLL_TEST_ACTIONS", args.actions), "1")
 }
 
 fn plan(args: &Args, tests: &str, (variable, count): (&str, usize), threads: &str) -> Result<()> {
@@ -37,5 +44,5 @@ fn plan(args: &Args, tests: &str, (variable, count): (&str, usize), threads: &st
     let mut variables = vec![(variable, count.to_string())];
     variables.extend(args.seed.map(|seed| ("PLIMSOLL_TEST_SEED", seed.to_string())));
     let arguments = ["--test", "main", "--", "--test-threads", threads];
-    cargo::run_tests(&variables, &arguments, &format!("servers::chaos::{tests}"))
+    cargo::run_tests(&variables, &arguments, &format!("servers::{tests}"))
 }

@@ -1,0 +1,77 @@
+//! Schema changes: followed, copied again, or blocked by a user of PostgreSQL.
+
+use super::{pause, script};
+use crate::support::postgres::{Role, expect};
+use crate::support::{Family, Playground, Result, ensure, on_both_families, sql};
+
+on_both_families!(schema_changes_are_followed);
+
+async fn schema_changes_are_followed(family: Family) -> Result<()> {
+    let arguments = ["--postgres-agent-option", "include = ['*.t', '*.u']"];
+    let play = Playground::start_with_postgres(family, &arguments).await?;
+    let cases = script::cases(include_str!("ddl.txt"), "d", &play.source()?, family).await?;
+    let mut failures = Vec::new();
+    script::follow(&play, &cases, &mut failures).await?;
+    script::note(&mut failures, "another owner's view", Box::pin(foreign_view(&play)).await);
+    script::note(&mut failures, "a reader's transaction", Box::pin(long_reader(&play)).await);
+    script::note(&mut failures, "tokens during a copy", Box::pin(stale_table(&play)).await);
+    script::finish(play, &failures).await
+}
+
+/// Creates `database.t` with the row (1, 1).
+async fn table(play: &Playground, database: &str) -> Result<()> {
+    let (create, enter) = (format!("CREATE DATABASE {database}"), format!("USE {database}"));
+    let table = "CREATE TABLE t (id INT PRIMARY KEY, n INT)";
+    sql::run(&play.source()?, &[&create, &enter, table, "INSERT INTO t VALUES (1, 1)"]).await?;
+    play.pg1().caught_up().await
+}
+
+async fn foreign_view(play: &Playground) -> Result<()> {
+    table(play, "v").await?;
+    let (source, pg) = (play.source()?, play.pg1());
+    let admin = pg.connect(Role::Superuser).await?;
+    admin.batch_execute("CREATE VIEW public.theirs AS SELECT n FROM v.t").await?;
+    sql::run(&source, &["ALTER TABLE v.t MODIFY n BIGINT", "UPDATE v.t SET n = 5000000000"])
+        .await?;
+    let alarm = pg.alarm("theirs").await?;
+    ensure!(alarm["code"] == "PLM563", "{alarm}");
+    pause::no_token_is_honored(play).await?;
+    expect(&admin, "SELECT * FROM public.theirs", &["1"]).await?;
+    admin.batch_execute("DROP VIEW public.theirs").await?;
+    pg.caught_up().await?;
+    expect(&admin, "SELECT * FROM v.t", &["1|5000000000"]).await
+}
+
+async fn long_reader(play: &Playground) -> Result<()> {
+    table(play, "l").await?;
+    let (source, pg) = (play.source()?, play.pg1());
+    let (reader, other) = (pg.connect(Role::Reader).await?, pg.connect(Role::Reader).await?);
+    expect(&reader, "BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT * FROM l.t", &["1|1"]).await?;
+    // Rows are applied beside it; only DDL waits.
+    sql::run(&source, &["UPDATE l.t SET n = 2"]).await?;
+    pg.caught_up().await?;
+    sql::run(&source, &["ALTER TABLE l.t ADD m INT DEFAULT 3"]).await?;
+    pg.alarm("PLM563").await?;
+    pause::no_token_is_honored(play).await?;
+    // Other readers do not queue up behind the waiting ALTER TABLE.
+    expect(&other, "SET statement_timeout = '60s'; SELECT * FROM l.t", &["1|2"]).await?;
+    expect(&reader, "SELECT * FROM l.t; COMMIT", &["1|1"]).await?;
+    pg.caught_up().await?;
+    expect(&reader, "SELECT * FROM l.t", &["1|2|3"]).await
+}
+
+async fn stale_table(play: &Playground) -> Result<()> {
+    table(play, "s").await?;
+    let (source, pg) = (play.source()?, play.pg1());
+    pause::next_copy(pg).await?;
+    sql::run(&source, &["SET binlog_format = 'STATEMENT'", "UPDATE s.t SET n = n + 1"]).await?;
+    pause::reached(pg).await?;
+    let alarm = pg.alarm("PLM565").await?;
+    ensure!(alarm["text"].to_string().contains("s.t"), "{alarm}");
+    pause::no_token_is_honored(play).await?;
+    let reader = pg.connect(Role::Reader).await?;
+    expect(&reader, "SELECT * FROM s.t", &["1|1"]).await?;
+    pause::resume(pg).await?;
+    pg.caught_up().await?;
+    expect(&reader, "SELECT * FROM s.t", &["1|2"]).await
+}
