@@ -40,9 +40,13 @@ impl From<tokio_postgres::Error> for Error {
         let Some(server) = error.as_db_error() else {
             return Error::Server { text: causes(&error), state: String::new() };
         };
-        // PostgreSQL's hint would be to use CASCADE.
-        let detail = server.detail().map(|detail| format!(" ({})", detail.replace('\n', "; ")));
-        let text = format!("{}{}", server.message(), detail.unwrap_or_default());
+        let hint = server.hint().filter(|hint| !hint.contains("CASCADE"));
+        let more = server
+            .detail()
+            .into_iter()
+            .chain(hint)
+            .map(|more| format!(" ({})", more.replace('\n', "; ")));
+        let text = format!("{}{}", server.message(), more.collect::<String>());
         Error::Server { text, state: server.code().code().to_owned() }
     }
 }

@@ -119,9 +119,7 @@ fn inputs(
             Some((donor.member.clone(), donor.listen.clone()))
         }),
         max_rate: options.max_rate.or(config.max_copy_rate),
-        given_up: Box::new(move || {
-            other_view.borrow().as_ref().map(|view| view.given_up.clone()).unwrap_or_default()
-        }),
+        given_up: Box::new(move || other_view.borrow().as_ref().map(|view| view.given_up.clone())),
     }
 }
 

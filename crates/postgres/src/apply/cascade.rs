@@ -15,7 +15,7 @@ use super::replica::Replica;
 use crate::Error;
 use crate::convert::{Cells, Converter, push_cell};
 use crate::layout::{Layout, names::quoted};
-use crate::schema::Action;
+use crate::schema::{Action, Table};
 
 /// Rows that one statement returns for the next level (I14).
 const RETURNED_MAX: usize = 10_000;
@@ -64,6 +64,16 @@ fn note(all: &mut Vec<Cascade>, link: &Arc<Link>, old: Vec<u8>, new: Option<Vec<
         Some(one) => drop(one.old.insert(old)),
         None => all.push(Cascade { link: Arc::clone(link), old: HashSet::from([old]), new }),
     }
+}
+
+/// Whether a generated column reads one of these.
+fn has_generated_from(table: &Table, columns: &[usize]) -> bool {
+    let mut inputs = table
+        .columns
+        .iter()
+        .filter(|column| column.generated.is_some())
+        .flat_map(|column| &column.inputs);
+    inputs.any(|input| table.position(input).is_some_and(|at| columns.contains(&at)))
 }
 
 fn cells(
@@ -153,7 +163,7 @@ impl Replica {
         }
     }
 
-    fn cannot_cascade(&mut self, link: &Link, why: &str) {
+    pub(super) fn cannot_cascade(&mut self, link: &Link, why: &str) {
         self.withdraw(
             &link.child,
             &format!("foreign key {} cascades from {}, and {why}", link.name, link.parent),
@@ -174,7 +184,7 @@ impl Replica {
         let limit = if returned.is_empty() { CHANGED_MAX } else { RETURNED_MAX };
         let sql = statement(&cascade, layout, &returned, limit);
         let recomputes =
-            new.is_some() && table.columns.iter().any(|column| column.generated.is_some());
+            table.versioned || new.is_some() && has_generated_from(table, &link.columns);
         let (old, new_values) = (Arrays::of(old), Arrays::of(new));
         let parameters: Vec<&(dyn ToSql + Sync)> =
             [old.parameters(), new_values.parameters()].concat();
@@ -197,7 +207,7 @@ impl Replica {
                 (rows.len(), rows)
             };
             if changed > 0 && recomputes {
-                self.cannot_cascade(link, "its generated columns may have changed");
+                self.cannot_cascade(link, "its generated columns or its history may have changed");
                 return Ok(());
             }
             for next in self.next_level(&onward, &returned, &rows)? {

@@ -3,10 +3,11 @@
 //! The other tables are first brought to the snapshot's record, and stay there. Each stale table is loaded under another
 //! name, and takes the old one's place when the donor has confirmed the snapshot.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use plimsoll_mysql_backend::feed::snapshot::export::{Choice, Export};
-use plimsoll_mysql_backend::seed::Download;
+use plimsoll_mysql_backend::seed::{Download, Rows};
 use plimsoll_node::explain::{Code, Coded};
 use tokio::time::{sleep, timeout};
 use wal::{Body, LogReader, Lsn};
@@ -136,14 +137,15 @@ impl Replica {
         Ok(wanted)
     }
 
+    /// `rows` is the table's first batch.
     async fn load_table(
         &self,
-        export: &Export,
-        one: (usize, &Wanted),
+        (export, wanted): (&Export, &Wanted),
+        mut rows: Rows,
         download: &mut Download,
         progress: &mut Progress<'_>,
     ) -> Result<(), Error> {
-        let (number, Wanted { name, exported, staging, .. }) = one;
+        let (number, Wanted { name, exported, staging, .. }) = (rows.table, wanted);
         let (session, table) = (&self.session, &self.catalog.schema.tables[name]);
         let reader = export
             .reader(&export.tables[*exported])
@@ -161,17 +163,14 @@ impl Replica {
         }
         let mut load = Load::start(session, Converter { table, layout: staging }, reader).await?;
         loop {
-            let rows = download
-                .next()
-                .await?
-                .filter(|rows| rows.table == number)
-                .ok_or_else(|| download.unexpected())?;
             load.rows(&rows).await?;
             progress.received(&rows);
             if rows.last {
                 load.finish().await?;
                 return Ok(session.batch_execute("COMMIT").await?);
             }
+            let next = download.next().await?.filter(|rows| rows.table == number);
+            rows = next.ok_or_else(|| download.unexpected())?;
         }
     }
 
@@ -217,12 +216,16 @@ impl Applier {
             tables.iter().map(|at| export.tables[*at].bytes).collect(),
         );
         download.choose(&Choice { tables, max_rate: self.inputs.max_rate }).await?;
-        for one in wanted.iter().enumerate() {
+        // The donor chooses the order.
+        let mut left: BTreeMap<usize, &Wanted> = wanted.iter().enumerate().collect();
+        while let Some(rows) = download.next().await? {
+            let one = left.remove(&rows.table).ok_or_else(|| download.unexpected())?;
             let loaded =
-                Box::pin(replica.load_table(&export, one, &mut download, &mut progress)).await;
-            loaded.map_err(|error| error.during(format_args!("copy table {}", one.1.name)))?;
+                Box::pin(replica.load_table((&export, one), rows, &mut download, &mut progress))
+                    .await;
+            loaded.map_err(|error| error.during(format_args!("copy table {}", one.name)))?;
         }
-        if download.next().await?.is_some() {
+        if !left.is_empty() {
             return Err(download.unexpected().into());
         }
         progress.phase("indexing");

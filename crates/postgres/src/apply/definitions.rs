@@ -5,7 +5,7 @@ use plimsoll_mysql_backend::snapshot::Storage;
 
 use crate::Error;
 use crate::layout::{Layout, Selection};
-use crate::schema::{self, Action, Context, Schema, Table, is_system_database};
+use crate::schema::{self, Context, Schema, Table, is_system_database};
 use crate::store::Catalog;
 
 /// The schema that a snapshot has.
@@ -34,6 +34,19 @@ pub fn schema_of(export: &Export, selection: &Selection) -> Result<Schema, Error
     for exported in export.tables.iter().filter(|table| !is_system_database(&table.database)) {
         let table = table_of(&schema.context, exported, selection)?;
         schema.tables.insert(table.name.clone(), table);
+    }
+    for child in schema.tables.values().filter(|table| selection.replicates(table)) {
+        let mut parents = child
+            .foreign_keys
+            .iter()
+            .filter(|key| key.cascades())
+            .filter_map(|key| schema.tables.get(&key.parent));
+        if let Some(parent) = parents.find(|parent| parent.stale.is_some()) {
+            return Err(Error::Refused(format!(
+                "a foreign key of table {} cascades from {}, whose changes cannot be read: exclude both",
+                child.name, parent.name
+            )));
+        }
     }
     Ok(schema)
 }
@@ -72,10 +85,7 @@ pub(super) fn reason_to_copy(catalog: &Catalog, fresh: &Table, layout: &Layout) 
         return Some("it is new".to_owned());
     };
     let cascades = |table: &Table| {
-        let acting = table
-            .foreign_keys
-            .iter()
-            .filter(|key| (key.on_delete, key.on_update) != (Action::Restrict, Action::Restrict));
+        let acting = table.foreign_keys.iter().filter(|key| key.cascades());
         let mut all: Vec<String> = acting
             .map(|key| format!("{:?}", (&key.columns, &key.parent, key.on_delete, key.on_update)))
             .collect();

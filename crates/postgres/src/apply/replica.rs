@@ -21,9 +21,10 @@ use crate::layout::Selection;
 use crate::schema::TableName;
 use crate::store::{Catalog, Checkpoint, Position};
 
-/// Each statement looks up rows by key, and is planned once. A short lock wait keeps readers from queuing up behind DDL.
-const SETTINGS: &str = "SET enable_seqscan=off; SET plan_cache_mode=force_generic_plan; SET lock_timeout='1s'; \
-                        SET max_parallel_workers_per_gather=0";
+/// Each statement looks up rows by key, and is planned once. A short lock wait keeps readers from queuing up behind DDL,
+/// but only one that outlasts `deadlock_timeout` cancels autovacuum.
+const SETTINGS: &str = "SET enable_seqscan=off; SET plan_cache_mode=force_generic_plan; SET max_parallel_workers_per_gather=0; \
+    SELECT set_config('lock_timeout',(setting::bigint+250)::text,false) FROM pg_settings WHERE name='deadlock_timeout'";
 /// Rows between two chances for other tasks to run, and for a stop to be noticed.
 const YIELD_EVERY: usize = 1024;
 
@@ -168,7 +169,7 @@ impl Replica {
     }
 
     /// Commits the rows, the catalog and the checkpoint together (I8). [`Replica::flush`] must come first.
-    pub async fn commit(&mut self, given_up: &[GivenUp]) -> Result<(), Error> {
+    pub async fn commit(&mut self, given_up: Option<&[GivenUp]>) -> Result<(), Error> {
         let state = (self.position, self.would_be_complete());
         if self.catalog.is_changed() {
             self.begin().await?;

@@ -12,7 +12,7 @@ use super::replica::Replica;
 use super::statements::Statements;
 use crate::Error;
 use crate::convert::{Cells, Converter};
-use crate::schema::{Action, TableName, is_system_database};
+use crate::schema::{Action, IndexKind, TableName, is_system_database};
 
 /// Pending rows are sent from this size on (I14).
 const FLUSH_BYTES: usize = 4 << 20;
@@ -33,6 +33,8 @@ pub(super) struct Plan {
     collated: Vec<Arc<Link>>,
     /// Its cascades can come back to it, so each must run before its next row is read.
     is_cyclic: bool,
+    /// Of a system-versioned table: the end of the period. A DELETE changes only that, and a logged delete removes history.
+    row_end: Option<usize>,
 }
 
 impl Replica {
@@ -65,6 +67,16 @@ impl Replica {
             .catalog
             .current(&name)
             .map(|(table, layout)| Arc::new(Statements::new(table, layout)));
+        let versioned = self.catalog.schema.tables.get(&name).filter(|table| table.versioned);
+        let row_end = versioned.and_then(|table| {
+            let unique = table
+                .indexes
+                .iter()
+                .find(|index| matches!(index.kind, IndexKind::Primary | IndexKind::Unique));
+            unique
+                .and_then(|index| table.position(index.columns.last()?))
+                .or(table.columns.len().checked_sub(1))
+        });
         let mut reachable = self.links.reachable(&name);
         let is_cyclic = reachable.iter().any(|link| link.child == name);
         reachable.retain(|link| link.is_collated);
@@ -76,6 +88,7 @@ impl Replica {
             links,
             collated: reachable,
             is_cyclic,
+            row_end,
         }
     }
 
@@ -92,14 +105,21 @@ impl Replica {
         let (before, after) = (before.as_deref(), after.as_deref());
         let changes_parent = before.is_some_and(|before| {
             let differs = |at: &usize| after.is_none_or(|after| before[*at] != after[*at]);
-            plan.links.iter().any(|link| link.parent_columns.iter().any(differs))
+            plan.row_end.iter().any(differs)
+                || plan.links.iter().any(|link| link.parent_columns.iter().any(differs))
         });
         let is_unlogged =
             change.flags & (RowsEvent::NO_FOREIGN_KEY_CHECKS | RowsEvent::CASCADES_ARE_ROWS) == 0;
         let acts = |link: &Arc<Link>| {
             (if after.is_some() { link.on_update } else { link.on_delete }) != Action::Restrict
         };
-        let cascades = changes_parent && is_unlogged && plan.links.iter().any(acts);
+        if changes_parent && is_unlogged && plan.row_end.is_some() {
+            plan.links
+                .iter()
+                .for_each(|link| self.cannot_cascade(link, "that table is system-versioned"));
+        }
+        let cascades =
+            changes_parent && is_unlogged && plan.row_end.is_none() && plan.links.iter().any(acts);
         // The cascades of consecutive deletes from one table run together.
         let joins = cascades
             && after.is_none()

@@ -42,8 +42,8 @@ pub struct Inputs {
     pub donor: Box<dyn Fn() -> Option<(MemberName, String)> + Send + Sync>,
     /// Bytes of rows per second for a copy.
     pub max_rate: Option<u64>,
-    /// The writes that forced failovers have lost, whose tokens are refused.
-    pub given_up: Box<dyn Fn() -> Vec<GivenUp> + Send + Sync>,
+    /// The writes that forced failovers have lost, whose tokens are refused. `None` until the coordinator has answered.
+    pub given_up: Box<dyn Fn() -> Option<Vec<GivenUp>> + Send + Sync>,
 }
 
 /// The applier of one PostgreSQL replica. It reads the log on the thread that polls it.
@@ -148,10 +148,7 @@ impl Applier {
             }
             let started = Instant::now();
             let copied = Box::pin(self.copy(&mut replica)).await;
-            let waited =
-                matches!(&copied, Err(error) if error.code() == Code::POSTGRES_UNAVAILABLE);
-            self.next_copy =
-                Instant::now() + if waited { Duration::ZERO } else { started.elapsed() };
+            self.next_copy = Instant::now() + started.elapsed();
             copied?;
         }
     }
@@ -229,7 +226,7 @@ impl Applier {
             let stale = Some(Coded::new(Code::POSTGRES_COPYING, describe_stale(replica)));
             self.status.send_modify(|status| (status.applied, status.stale) = (None, stale));
         }
-        replica.commit(&(self.inputs.given_up)()).await?;
+        replica.commit((self.inputs.given_up)().as_deref()).await?;
         let (at, is_complete) = (replica.position, replica.is_complete);
         self.status.send_modify(|status| {
             status.applied = at.filter(|_| is_complete).map(|at| (at.lsn, at.timestamp));

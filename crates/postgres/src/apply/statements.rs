@@ -134,9 +134,10 @@ fn delete_keyless(rows: &Unnest<'_>) -> String {
         })
         .collect();
     format!(
-        "DELETE FROM {table} WHERE ctid=ANY(ARRAY(SELECT id FROM (SELECT x.ctid AS id, u.e0::bigint AS wanted, \
-         row_number() OVER (PARTITION BY u.n) AS copy FROM (SELECT u.*, row_number() OVER () AS n FROM {relation}) u \
-         JOIN {table} x ON ROW({own})::text=ROW({wanted})::text{hints}) found WHERE copy<=wanted))",
+        "DELETE FROM {table} WHERE ctid=ANY(ARRAY(SELECT id FROM (SELECT x.ctid AS id, u.wanted, \
+         row_number() OVER (PARTITION BY u.whole) AS copy FROM (SELECT DISTINCT ON (whole) u.*, \
+         sum(u.e0::bigint) OVER (PARTITION BY whole) AS wanted FROM (SELECT u.*, ROW({wanted})::text COLLATE \"C\" AS whole \
+         FROM {relation}) u) u JOIN {table} x ON ROW({own})::text COLLATE \"C\"=u.whole{hints}) found WHERE copy<=wanted))",
         table = layout.quoted(),
         relation = rows.relation(1),
     )

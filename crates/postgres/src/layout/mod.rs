@@ -51,7 +51,9 @@ pub struct Index {
 pub enum Method {
     PrimaryKey,
     Btree,
-    /// For values that may not fit into a B-tree.
+    /// For text that may not fit into a B-tree. Unlike a hash index, it stays fast with many equal values.
+    Spgist,
+    /// For other values that may not fit into a B-tree.
     Hash,
 }
 
@@ -95,26 +97,48 @@ fn key_of(table: &Table) -> Option<(&schema::Index, Vec<usize>)> {
     })
 }
 
-fn index(table: &Table, name: &str, mut columns: Vec<usize>, is_key: bool) -> Index {
-    let width = |at: &usize| width(&table.columns[*at].kind);
+/// The columns among these, from the first on, that fit into a B-tree.
+fn fitting(table: &Table, columns: &[usize]) -> Vec<usize> {
     let mut total = 0u64;
-    let fitting = columns.iter().take_while(|at| {
-        total = total.saturating_add(width(at));
+    let fits = |at: &usize| {
+        total = total.saturating_add(width(&table.columns[*at].kind));
         total <= ENTRY_MAX
-    });
-    let method = match fitting.count() {
-        all if is_key && all == columns.len() => Method::PrimaryKey,
-        _ if is_key => {
-            columns = columns.into_iter().max_by_key(width).into_iter().collect();
-            Method::Hash
-        }
-        fitting => {
-            columns.truncate(fitting.max(1));
-            if fitting == 0 { Method::Hash } else { Method::Btree }
-        }
     };
-    let name = if method == Method::PrimaryKey { "pkey" } else { name };
-    Index { name: format!("{}_{name}", table.name.name), method, columns }
+    columns.iter().copied().take_while(fits).collect()
+}
+
+/// The indexes that stand for one of the source. A key that is too wide gets one for its widest column, and one for the rest.
+fn indexes_for(
+    table: &Table,
+    own: &[Column],
+    name: &str,
+    columns: &[usize],
+    is_key: bool,
+) -> Vec<Index> {
+    let index = |name: &str, method, columns| Index {
+        name: format!("{}_{name}", table.name.name),
+        method,
+        columns,
+    };
+    let wide = |at: usize| {
+        index(
+            name,
+            if own[at].kind == Type::Text { Method::Spgist } else { Method::Hash },
+            vec![at],
+        )
+    };
+    let btree =
+        |columns: Vec<usize>| (!columns.is_empty()).then(|| index(name, Method::Btree, columns));
+    let leading = fitting(table, columns);
+    if !is_key {
+        return btree(leading).or_else(|| columns.first().copied().map(wide)).into_iter().collect();
+    }
+    if leading == columns {
+        return vec![index("pkey", Method::PrimaryKey, leading)];
+    }
+    let mut rest = columns.to_vec();
+    rest.sort_by_key(|at| width(&table.columns[*at].kind));
+    rest.pop().map(wide).into_iter().chain(btree(fitting(table, &rest))).collect()
 }
 
 impl Layout {
@@ -142,14 +166,14 @@ impl Layout {
             let not_null = in_key || !column.nullable && column.generated.is_none();
             columns.push(Column { name: names::column(&column.name), kind, not_null });
         }
-        let mut indexes: Vec<Index> =
-            key.iter().map(|(one, key)| index(table, &one.name, key.clone(), true)).collect();
-        for one in table.indexes.iter().filter(|one| one.kind != IndexKind::Other) {
-            let Some(new) =
-                positions(table, one).map(|columns| index(table, &one.name, columns, false))
-            else {
-                continue;
-            };
+        let of_key =
+            key.iter().flat_map(|(one, key)| indexes_for(table, &columns, &one.name, key, true));
+        let others = table.indexes.iter().filter(|one| one.kind != IndexKind::Other);
+        let others = others.filter_map(|one| {
+            Some(indexes_for(table, &columns, &one.name, &positions(table, one)?, false))
+        });
+        let mut indexes: Vec<Index> = Vec::new();
+        for new in of_key.chain(others.flatten()) {
             if indexes.iter().all(|known| known.columns != new.columns) {
                 indexes.push(new);
             }
@@ -199,6 +223,7 @@ impl Layout {
                 format!("ALTER TABLE {table} ADD CONSTRAINT {name} PRIMARY KEY ({columns})")
             }
             Method::Btree => format!("CREATE INDEX {name} ON {table} ({columns})"),
+            Method::Spgist => format!("CREATE INDEX {name} ON {table} USING spgist ({columns})"),
             Method::Hash => format!("CREATE INDEX {name} ON {table} USING hash ({columns})"),
         }
     }

@@ -7,8 +7,10 @@ use plimsoll_node::config::{PostgresConfig, TypeOverride};
 
 use crate::schema::{Table, TableName};
 
-/// The endings of the tables that gh-ost and pt-online-schema-change fill and then rename.
-const SHADOW_ENDINGS: [&str; 2] = ["_gho", "_new"];
+/// The endings of the tables that gh-ost and pt-online-schema-change put beside the one that they alter.
+const SHADOW_ENDINGS: [&str; 5] = ["_gho", "_ghc", "_del", "_new", "_old"];
+/// Digits of the time that gh-ost can put into the old table's name.
+const TIME_DIGITS: usize = 14;
 
 #[derive(Debug, Clone, Default)]
 pub struct Selection {
@@ -29,11 +31,18 @@ pub fn matches(pattern: &str, text: &str) -> bool {
         .is_some()
 }
 
-/// `database.table`, and for a shadow table also that of the table that it will replace.
+/// `database.table`, and for a shadow table also the names that its original can have.
 fn names(database: &str, table: &str) -> Vec<String> {
     let inner =
         SHADOW_ENDINGS.iter().find_map(|ending| table.strip_prefix('_')?.strip_suffix(ending));
-    [Some(table), inner].into_iter().flatten().map(|table| format!("{database}.{table}")).collect()
+    let is_time =
+        |text: &str| text.len() == TIME_DIGITS && text.bytes().all(|byte| byte.is_ascii_digit());
+    let inner = inner.map(|inner| {
+        inner.rsplit_once('_').filter(|(_, end)| is_time(end)).map_or(inner, |(name, _)| name)
+    });
+    // If a name is taken, pt-online-schema-change adds underscores.
+    let originals = std::iter::successors(inner, |inner| inner.strip_prefix('_'));
+    std::iter::once(table).chain(originals).map(|table| format!("{database}.{table}")).collect()
 }
 
 impl Selection {
@@ -42,16 +51,13 @@ impl Selection {
         Selection { include, exclude, types }
     }
 
-    /// A shadow table follows the rule of the table that it will replace, so that the swap needs no copy.
+    /// A shadow table follows the rules of its original, so that the swap needs no copy and exposes no excluded rows.
     pub fn wants(&self, name: &TableName) -> bool {
-        let any = |patterns: &[String], name: &String| {
-            patterns.iter().any(|pattern| matches(pattern, name))
+        let names = names(&name.database, &name.name);
+        let any = |patterns: &[String]| {
+            patterns.iter().any(|pattern| names.iter().any(|name| matches(pattern, name)))
         };
-        let wanted = |name: &String| {
-            (self.include.is_empty() || any(&self.include, name)) && !any(&self.exclude, name)
-        };
-        names(&name.database, &name.name).last().is_some_and(wanted)
-            || !self.include.is_empty() && wanted(&name.to_string())
+        (self.include.is_empty() || any(&self.include)) && !any(&self.exclude)
     }
 
     /// Whether the table has a counterpart in PostgreSQL.
@@ -114,10 +120,19 @@ mod tests {
             [("d.*.c".to_owned(), TypeOverride::Text), ("d.t.c".to_owned(), TypeOverride::Bytea)]
                 .into();
         let only = Selection { include: vec!["d.t".to_owned()], exclude: Vec::new(), types };
-        let but = Selection { exclude: vec!["d.t".to_owned()], ..Selection::default() };
-        for (table, included) in
-            [("t", true), ("_t_gho", true), ("_t_new", true), ("_t_del", false), ("u", false)]
-        {
+        let but = Selection {
+            include: vec!["d.*".to_owned()],
+            exclude: vec!["d.t".to_owned()],
+            ..Selection::default()
+        };
+        for (table, included) in [
+            ("t", true),
+            ("_t_gho", true),
+            ("_t_new", true),
+            ("__t_old", true),
+            ("_t_20261226120000_del", true),
+            ("u", false),
+        ] {
             let name = TableName { database: "d".to_owned(), name: table.to_owned() };
             assert_eq!((only.wants(&name), but.wants(&name)), (included, !included), "{table}");
         }

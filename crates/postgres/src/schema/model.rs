@@ -249,3 +249,10 @@ pub enum Action {
     Cascade,
     SetNull,
 }
+
+impl ForeignKey {
+    /// Whether it can change the child's rows.
+    pub fn cascades(&self) -> bool {
+        (self.on_delete, self.on_update) != (Action::Restrict, Action::Restrict)
+    }
+}

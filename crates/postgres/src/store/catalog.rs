@@ -8,7 +8,7 @@ use tokio_postgres::Client;
 
 use crate::Error;
 use crate::layout::{Layout, Selection};
-use crate::schema::{Action, Context, ForeignKey, Schema, Table, TableName};
+use crate::schema::{Context, ForeignKey, Schema, Table, TableName};
 
 #[derive(Debug, Default)]
 pub struct Catalog {
@@ -121,9 +121,7 @@ impl Catalog {
             .tables
             .values()
             .flat_map(|child| child.foreign_keys.iter().map(move |key| (child, key)));
-        all.filter(|(_, key)| {
-            (key.on_delete, key.on_update) != (Action::Restrict, Action::Restrict)
-        })
+        all.filter(|(_, key)| key.cascades())
     }
 
     /// Marks one table, and returns whether it was current. [`Catalog::spread_staleness`] must follow.

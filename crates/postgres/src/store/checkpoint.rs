@@ -49,9 +49,9 @@ impl Checkpoint {
         &mut self,
         client: &Client,
         (position, complete): (Option<Position>, bool),
-        given_up: &[GivenUp],
+        given_up: Option<&[GivenUp]>,
     ) -> Result<(), Error> {
-        let sql = "UPDATE plimsoll.checkpoint SET lsn=$1, \"timestamp\"=$2, unfinished_lsn=$3, complete=$4, lost=$5 \
+        let sql = "UPDATE plimsoll.checkpoint SET lsn=$1, \"timestamp\"=$2, unfinished_lsn=$3, complete=$4, lost=coalesce($5,lost) \
                    WHERE ctid=$6::text::tid AND lsn IS NOT DISTINCT FROM $7 RETURNING ctid::text";
         let update = match &self.update {
             Some(update) => update,
@@ -64,7 +64,7 @@ impl Checkpoint {
             ]
             .concat()
         };
-        let lost: Vec<Vec<u8>> = given_up.iter().map(range).collect();
+        let lost: Option<Vec<Vec<u8>>> = given_up.map(|all| all.iter().map(range).collect());
         let lsn = |position: Option<Position>| position.map(|at| to_sql(at.lsn));
         let timestamp = position.map(|at| at.timestamp.bits().to_be_bytes().to_vec());
         let unfinished = position.and_then(|at| at.unfinished).map(to_sql);
