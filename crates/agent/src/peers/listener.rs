@@ -16,6 +16,7 @@ use tokio_util::task::TaskTracker;
 use super::read_index::ReadIndex;
 use super::{PeerParts, inquiries, routers};
 use crate::snapshot::donor;
+use crate::state::AppliedWatch;
 
 /// Connections of members that have proved the secret, at once: each costs a task and its buffers.
 const CONNECTIONS: usize = 256;
@@ -134,7 +135,9 @@ async fn answer(
         let _ = common.spawn(stop.run_until_cancelled_owned(serving)).await;
         return;
     }
-    let applied = parts.applied.watch();
+    // A shipper of the first release would count a PostgreSQL replica for `ack = "applied"`.
+    let nothing = AppliedWatch::default();
+    let applied = if parts.config.server.is_some() { &parts.applied } else { &nothing }.watch();
     let serving = serve::serve_from(
         Some(first),
         (peer, halves),

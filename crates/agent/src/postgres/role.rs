@@ -31,6 +31,9 @@ pub(crate) async fn run(
     let (relay, seen) = Relay::new(log, parts.hold.clone(), parts.shared.readers.clone());
     // It ends with this role's thread.
     tokio::spawn(relay.run(|| false));
+    // For a coordinator of the first release that was not told that this member is a witness.
+    let unfit = Coded::new(Code::WRONG_MEMBER, "a PostgreSQL replica is never promoted");
+    parts.shared.change(|state| state.unfit = Some(unfit));
     let status = watch::Sender::new(Status::default());
     while !stop.is_cancelled() {
         status.send_modify(|status| (status.applied, status.error) = (None, None));

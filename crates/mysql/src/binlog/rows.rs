@@ -220,6 +220,9 @@ fn bit(bits: &[u8], index: usize) -> bool {
 
 /// The bytes of one value.
 fn value<'a>(reader: &mut Reader<'a>, kind: ColumnType) -> Result<&'a [u8], Error> {
+    if let Some(len) = kind.old_temporal_len() {
+        return reader.take(len);
+    }
     let fraction = usize::from(kind.meta).div_ceil(2);
     let len = match kind.code {
         1 | 13 => 1,

@@ -12,6 +12,38 @@ pub struct ColumnType {
     pub meta: u16,
 }
 
+/// In `meta`, beside the digits: see [`ColumnType::with_old_fraction`].
+const OLD_FRACTION: u16 = 0x100;
+
+impl ColumnType {
+    /// MariaDB 5.3 logs TIME, DATETIME and TIMESTAMP with a fraction under the type codes of those without, in another
+    /// format. Only the table's definition has the `digits`.
+    #[doc(hidden)]
+    pub fn with_old_fraction(self, digits: u8) -> ColumnType {
+        let applies = matches!(self.code, 7 | 11 | 12) && (1..=6).contains(&digits);
+        ColumnType {
+            meta: if applies { OLD_FRACTION | u16::from(digits) } else { self.meta },
+            ..self
+        }
+    }
+
+    /// The digits that [`ColumnType::with_old_fraction`] has set.
+    pub(crate) fn old_fraction(self) -> Option<u16> {
+        self.meta
+            .checked_sub(OLD_FRACTION)
+            .filter(|digits| matches!((self.code, digits), (7 | 11 | 12, 1..=6)))
+    }
+
+    pub(crate) fn old_temporal_len(self) -> Option<usize> {
+        let lengths = match self.code {
+            7 => [5, 5, 6, 6, 7, 7],
+            11 => [4, 4, 5, 5, 5, 6],
+            _ => [6, 6, 7, 7, 7, 8],
+        };
+        Some(lengths[usize::from(self.old_fraction()?) - 1])
+    }
+}
+
 /// Table id, names, columns. Names are bytes in utf8.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TableMap {

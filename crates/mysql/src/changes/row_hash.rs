@@ -10,6 +10,11 @@ pub trait DeclaredColumns: std::fmt::Debug + Send + Sync {
     /// Whether the table is known to have this column in its definition.
     fn is_declared(&self, table: &Table, column: &str) -> bool;
 
+    /// The digits in the fraction of a TIME, DATETIME or TIMESTAMP, which a table map lacks for MariaDB 5.3's formats.
+    fn fraction(&self, _database: &str, _table: &str, _column: &str) -> u8 {
+        0
+    }
+
     /// Whether the column's text is wanted in its own character set.
     fn wants_bytes(&self, _database: &str, _table: &str, _column: &str) -> bool {
         false

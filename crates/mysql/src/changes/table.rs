@@ -117,7 +117,7 @@ impl Table {
     }
 
     pub(super) fn read(
-        map: TableMap,
+        mut map: TableMap,
         dialect: Dialect,
         convert_charsets: bool,
         declared: Option<&dyn DeclaredColumns>,
@@ -160,8 +160,13 @@ impl Table {
         let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
         let (database, name) = (text(&map.database), text(&map.table));
         if let Some(declared) = declared {
-            for column in &mut columns {
+            for (column, logged) in columns.iter_mut().zip(&mut map.columns) {
                 column.verbatim = declared.wants_bytes(&database, &name, &column.name);
+                if matches!(logged.code, 7 | 11 | 12) {
+                    *logged =
+                        logged.with_old_fraction(declared.fraction(&database, &name, &column.name));
+                    column.kind = *logged;
+                }
             }
         }
         let mut table = Table { database, name, columns, key, detail, map };

@@ -15,6 +15,9 @@ struct Parts {
 
 /// The text of a value of type 7, 10-14 or 17-19; `None` where the bytes are none.
 pub fn text(kind: ColumnType, bytes: &[u8]) -> Option<String> {
+    if let Some(digits) = kind.old_fraction() {
+        return with_old_fraction(kind.code, digits, big_endian(bytes)?);
+    }
     match kind.code {
         10 | 14 => date(unsigned(bytes)?),
         11 => {
@@ -43,6 +46,34 @@ pub fn text(kind: ColumnType, bytes: &[u8]) -> Option<String> {
         }
         19 => time(kind, bytes),
         _ => None,
+    }
+}
+
+/// The formats of MariaDB 5.3, which count in units of the last digit.
+fn with_old_fraction(code: u8, digits: u16, value: u64) -> Option<String> {
+    /// The seconds that a TIME is stored with added.
+    const TIME_ZERO: u64 = 839 * 3600;
+    let (units, width) = (10u64.pow(digits.into()), usize::from(digits));
+    let fraction = |value: u64| format!(".{:0width$}", value % units);
+    let time = |seconds: u64| clock(seconds / 3600, seconds / 60 % 60, seconds % 60);
+    match code {
+        7 => {
+            let bits = 8 * digits.div_ceil(2);
+            timestamp(value >> bits, &fraction(value & ((1 << bits) - 1)))
+        }
+        11 => {
+            let (sign, value) = (
+                if value < TIME_ZERO * units { "-" } else { "" },
+                value.abs_diff(TIME_ZERO * units),
+            );
+            Some(format!("{sign}{}{}", time(value / units), fraction(value)))
+        }
+        _ => Some(format!(
+            "{}T{}{}",
+            packed_day(value / units / 86_400),
+            time(value / units % 86_400),
+            fraction(value)
+        )),
     }
 }
 

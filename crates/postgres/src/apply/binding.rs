@@ -1,8 +1,14 @@
 //! Matches the columns of a table map to the followed definition, which also checks that definition. Pure.
 
-use plimsoll_mysql::changes::{self, Detail, Row, Value};
+use std::collections::HashMap;
+use std::sync::Arc;
 
-use crate::schema::{Kind, Table};
+use plimsoll_mysql::binlog::ColumnType;
+use plimsoll_mysql::changes::{self, DeclaredColumns, Detail, Row, Value};
+use plimsoll_node::config::TypeOverride;
+
+use crate::layout::Selection;
+use crate::schema::{Kind, Schema, Table, TableName};
 
 /// For each column of the definition, its position in the table map.
 #[derive(Debug, Clone)]
@@ -15,15 +21,15 @@ fn is_internal(column: &str) -> bool {
 
 fn agrees(kind: &Kind, logged: &changes::Column) -> bool {
     let code = logged.kind.code;
+    let is_old =
+        |code, digits| logged.kind == ColumnType { code, meta: 0 }.with_old_fraction(digits);
     match *kind {
         Kind::Integer { bytes, unsigned } => {
             unsigned == logged.unsigned
                 && matches!((bytes, code), (1, 1) | (2, 2) | (3, 9) | (4, 3) | (8, 8))
         }
         Kind::Decimal { precision, scale } => {
-            code == 246
-                && [[precision, scale], [scale, precision]]
-                    .contains(&logged.kind.meta.to_be_bytes())
+            code == 246 && logged.kind.meta.to_le_bytes() == [precision, scale]
         }
         Kind::Float => code == 4,
         Kind::Double => code == 5,
@@ -32,9 +38,9 @@ fn agrees(kind: &Kind, logged: &changes::Column) -> bool {
         }
         Kind::Year => code == 13,
         Kind::Date => matches!(code, 10 | 14),
-        Kind::Time(_) => matches!(code, 11 | 19),
-        Kind::Datetime(_) => matches!(code, 12 | 18),
-        Kind::Timestamp(_) => matches!(code, 7 | 17),
+        Kind::Time(digits) => code == 19 || is_old(11, digits),
+        Kind::Datetime(digits) => code == 18 || is_old(12, digits),
+        Kind::Timestamp(digits) => code == 17 || is_old(7, digits),
         Kind::Enum(_) => code == 247,
         Kind::Set(_) => code == 248,
         Kind::Json => code == 245,
@@ -105,5 +111,46 @@ impl Binding {
             values.push(value(at)?);
         }
         Some(values)
+    }
+}
+
+/// What the decoding of row events needs to know of the definitions and the configuration.
+#[derive(Debug)]
+pub(super) struct Hints {
+    selection: Arc<Selection>,
+    /// On MariaDB: the temporal columns that have a fraction.
+    fractions: HashMap<(TableName, String), u8>,
+}
+
+impl Hints {
+    pub fn new(schema: &Schema, selection: &Arc<Selection>) -> Arc<Hints> {
+        let mut fractions = HashMap::new();
+        for table in schema.tables.values().filter(|_| schema.context.mariadb) {
+            for column in &table.columns {
+                if let Kind::Time(digits @ 1..)
+                | Kind::Datetime(digits @ 1..)
+                | Kind::Timestamp(digits @ 1..) = column.kind
+                {
+                    fractions.insert((table.name.clone(), column.name.clone()), digits);
+                }
+            }
+        }
+        Arc::new(Hints { selection: Arc::clone(selection), fractions })
+    }
+}
+
+impl DeclaredColumns for Hints {
+    /// [`Binding`] tells MariaDB's internal columns apart.
+    fn is_declared(&self, _: &changes::Table, _: &str) -> bool {
+        true
+    }
+
+    fn fraction(&self, database: &str, table: &str, column: &str) -> u8 {
+        let table = TableName { database: database.to_owned(), name: table.to_owned() };
+        self.fractions.get(&(table, column.to_owned())).copied().unwrap_or(0)
+    }
+
+    fn wants_bytes(&self, database: &str, table: &str, column: &str) -> bool {
+        self.selection.type_of(database, table, column) == Some(TypeOverride::Bytea)
     }
 }

@@ -10,6 +10,7 @@ use plimsoll_node::token::GivenUp;
 use wal::Lsn;
 
 use super::arrays::Arrays;
+use super::binding::Hints;
 use super::cascade::Cascade;
 use super::foreign_keys::{Link, Links};
 use super::pending::Pending;
@@ -46,6 +47,7 @@ pub(super) struct Replica {
     pub sent_bytes: usize,
     pub scratch: Vec<u8>,
     // Derived from the catalog, and cleared when it changes.
+    hints: Arc<Hints>,
     pub prepared: Prepared,
     pub plans: HashMap<TableName, Arc<Plan>>,
     pub last_plan: Option<Arc<Plan>>,
@@ -62,6 +64,7 @@ impl Replica {
         session.batch_execute(SETTINGS).await?;
         Ok(Replica {
             session,
+            hints: Hints::new(&catalog.schema, &selection),
             selection,
             position: checkpoint.position,
             is_complete: checkpoint.complete,
@@ -92,6 +95,7 @@ impl Replica {
         self.catalog.touch(None);
         (self.prepared, self.links, self.last_plan) =
             (Prepared::default(), Links::new(&self.catalog), None);
+        self.hints = Hints::new(&self.catalog.schema, &self.selection);
         self.plans.clear();
         self.exact.clear();
     }
@@ -137,7 +141,7 @@ impl Replica {
         let changes = changes
             .convert_charsets(true)
             .report_statements(true)
-            .with_declared_columns(self.selection.clone());
+            .with_declared_columns(self.hints.clone());
         for (number, change) in (1..).zip(changes) {
             match change.map_err(|source| feed::Error::Changes { lsn, source })? {
                 Change::Row(row) => self.row(&row).await?,

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use plimsoll_mysql::changes::{self, DeclaredColumns};
 use plimsoll_node::config::{PostgresConfig, TypeOverride};
 
 use crate::schema::{Table, TableName};
@@ -67,7 +66,7 @@ impl Selection {
 
     /// Whether a column's text is stored in its own character set.
     pub fn stores_bytes(&self, table: &TableName, column: &str) -> bool {
-        self.wants_bytes(&table.database, &table.name, column)
+        self.type_of(&table.database, &table.name, column) == Some(TypeOverride::Bytea)
     }
 
     /// The longest pattern that matches decides.
@@ -84,17 +83,6 @@ impl Selection {
         matching
             .max_by_key(|(pattern, _)| (!pattern.contains('*'), pattern.len()))
             .map(|(_, wanted)| *wanted)
-    }
-}
-
-impl DeclaredColumns for Selection {
-    /// The replica's own definitions tell MariaDB's internal columns apart.
-    fn is_declared(&self, _: &changes::Table, _: &str) -> bool {
-        true
-    }
-
-    fn wants_bytes(&self, database: &str, table: &str, column: &str) -> bool {
-        self.type_of(database, table, column) == Some(TypeOverride::Bytea)
     }
 }
 
