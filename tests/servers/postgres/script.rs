@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! == name             starts a case, in a database of its own, for which $db stands
-//! only mariadb        or mysql, or "mysql 9" for that version and later ones
+//! only mariadb        or mysql, "mysql 9" for that version and later ones, or "unlogged cascades" for all others
 //! copies some         tables must be copied again; "copies any": they may be. Otherwise none may be.
 //! UPDATE t SET ...    runs on the source, all of a case in one session
 //! owner CREATE ...    runs in PostgreSQL, as the agent's role
@@ -57,6 +57,7 @@ pub async fn cases(text: &str, prefix: &str, source: &Server, family: Family) ->
             ("only", "mariadb") => case.applies = family == Family::Mariadb,
             ("only", "mysql") => case.applies = family == Family::Mysql,
             ("only", "mysql 9") => case.applies = family == Family::Mysql && major >= 9,
+            ("only", "unlogged cascades") => case.applies = family == Family::Mariadb || major < 9,
             ("copies", "some") => case.copies = Copies::Some,
             ("copies", "any") => case.copies = Copies::Any,
             ("owner", statement) => case.steps.push(Step::Owner(statement.to_owned())),
