@@ -47,7 +47,11 @@ impl From<tokio_postgres::Error> for Error {
             .chain(hint)
             .map(|more| format!(" ({})", more.replace('\n', "; ")));
         let text = format!("{}{}", server.message(), more.collect::<String>());
-        Error::Server { text, state: server.code().code().to_owned() }
+        let state = server.code().code().to_owned();
+        // A limit, such as the size of a row or the number of columns.
+        let fix =
+            if state.starts_with("54") { "; add the table to agent.postgres.exclude" } else { "" };
+        Error::Server { text: text + fix, state }
     }
 }
 

@@ -189,6 +189,8 @@ async fn write(play: &Playground, mut random: Choices, progress: &Progress) -> R
     'session: while !progress.done.get() {
         let (server, mut conn) = wait::until("a session at the source", SOON * 2, async || {
             let server = source(play).await?;
+            // This account ignores `read_only`, so it must not write before the promotion is complete.
+            http::json(&server.agent.http, "/v1/role").await?;
             let conn = session(&server).await?;
             Ok((server, conn))
         })

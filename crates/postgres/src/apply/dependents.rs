@@ -21,6 +21,8 @@ const VIEWS: &str = "WITH RECURSIVE reader(oid, depth) AS (SELECT to_regclass(na
 /// What a relation has that would be lost with it.
 const UNMOVABLE: &str = "SELECT 'trigger '||quote_ident(tgname) FROM pg_trigger WHERE tgrelid=to_regclass($1) AND NOT tgisinternal \
     UNION ALL SELECT 'row-level security' FROM pg_class WHERE oid=to_regclass($1) AND relrowsecurity \
+    UNION ALL SELECT 'policy '||quote_ident(polname) FROM pg_policy WHERE polrelid=to_regclass($1) \
+    UNION ALL SELECT 'constraint '||quote_ident(conname) FROM pg_constraint WHERE conrelid=to_regclass($1) AND contype IN ('c','f','u','x') \
     UNION ALL SELECT 'publication '||quote_ident(pubname) FROM pg_publication_rel r JOIN pg_publication p ON p.oid=r.prpubid \
     WHERE prrelid=to_regclass($1)";
 

@@ -34,28 +34,10 @@ impl Reshape<'_> {
             return Err("its columns have changed".to_owned());
         }
         let (mut steps, table) = (Steps::default(), format!("ALTER TABLE {}", new.quoted()));
-        let source = |at: &usize| match self.origins[*at] {
-            Origin::Column(old) => Some(old),
-            Origin::Filled(_) => None,
-        };
-        let (mut unused, mut created) = (self.old.indexes.clone(), Vec::new());
-        for at in 0..new.indexes.len() {
-            let columns: Option<Vec<usize>> = new.indexes[at].columns.iter().map(source).collect();
-            let method = new.indexes[at].method;
-            match unused
-                .iter()
-                .position(|old| old.method == method && Some(&old.columns) == columns.as_ref())
-            {
-                Some(kept) => new.indexes[at].name = unused.remove(kept).name,
-                None => {
-                    new.number_index(at, counter);
-                    created.push(new.create_index(&new.indexes[at]));
-                }
-            }
-        }
-        steps.sql.extend(unused.iter().map(|index| new.drop_index(index)));
+        let (dropped, created) = self.indexes(new, counter);
+        steps.sql.extend(dropped);
         let kept: Vec<(usize, usize)> =
-            (0..new.columns.len()).filter_map(|at| Some((source(&at)?, at))).collect();
+            (0..new.columns.len()).filter_map(|at| Some((self.source(at)?, at))).collect();
         for (_, dropped) in self
             .old
             .columns
@@ -112,6 +94,35 @@ impl Reshape<'_> {
         steps.sql.extend((!clauses.is_empty()).then(|| format!("{table} {}", clauses.join(","))));
         steps.sql.extend(afterwards.into_iter().chain(created));
         Ok(steps)
+    }
+
+    /// The old column that has the values of a new one.
+    fn source(&self, at: usize) -> Option<usize> {
+        match self.origins[at] {
+            Origin::Column(old) => Some(old),
+            Origin::Filled(_) => None,
+        }
+    }
+
+    /// Names the indexes of `new`, and returns the statements that drop and create those that have changed.
+    fn indexes(&self, new: &mut Layout, counter: &mut u64) -> (Vec<String>, Vec<String>) {
+        let (mut unused, mut created) = (self.old.indexes.clone(), Vec::new());
+        for at in 0..new.indexes.len() {
+            let columns: Option<Vec<usize>> =
+                new.indexes[at].columns.iter().map(|at| self.source(*at)).collect();
+            let method = new.indexes[at].method;
+            match unused
+                .iter()
+                .position(|old| old.method == method && Some(&old.columns) == columns.as_ref())
+            {
+                Some(kept) => new.indexes[at].name = unused.remove(kept).name,
+                None => {
+                    new.number_index(at, counter);
+                    created.push(new.create_index(&new.indexes[at]));
+                }
+            }
+        }
+        (unused.iter().map(|index| new.drop_index(index)).collect(), created)
     }
 
     /// Whether the stored values are, or cast to, what the converter makes of the new column.

@@ -208,9 +208,10 @@ impl Replica {
         let (session, prepared, needs_begin) =
             (&self.session, &self.prepared, !self.in_transaction);
         let begin = async {
-            Ok(if needs_begin {
-                session.batch_execute("BEGIN").await?
-            })
+            if needs_begin {
+                session.batch_execute("BEGIN").await?;
+            }
+            Ok(())
         };
         let send = pending.into_values().map(|(statements, pending)| async move {
             Box::pin(statements.send(session, prepared, pending.fold())).await
