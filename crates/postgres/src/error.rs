@@ -4,6 +4,8 @@ use plimsoll_mysql_backend::feed;
 use plimsoll_node::cluster::{ErrorClass, causes};
 use plimsoll_node::explain::{Code, Coded};
 
+use crate::schema::TableName;
+
 /// Why the replica cannot go on. Its code says whether it tries again.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -83,6 +85,14 @@ impl Error {
             }
             other => other,
         }
+    }
+
+    /// Two rows of the source have the same key in PostgreSQL.
+    pub(crate) fn same_key(table: &TableName, detail: &str) -> Error {
+        Error::Value(format!(
+            "table {table} has two keys that are equal in PostgreSQL{detail}; store the key's text columns as \"bytea\" \
+             under [agent.postgres.types], or add the table to agent.postgres.exclude, and restart the agent"
+        ))
     }
 
     /// Its page.

@@ -80,6 +80,9 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     if config.cluster.tls.is_some() || config.http.is_some_and(|http| http.tls.is_some()) {
         note("The cluster uses TLS: add --cert and --key with that host's certificate.");
     }
+    if replicas > 0 {
+        note("For a PostgreSQL replica, give --server postgres://USER@HOST/DATABASE instead.");
+    }
     for witness in (0..count).map(|index| index >= replicas) {
         let invitation = Invitation { address: address.clone(), pin, secret: rand::random() };
         store.save(&invitation.secret, &Record { expires, witness, used_by: None })?;

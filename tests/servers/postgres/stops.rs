@@ -44,6 +44,7 @@ async fn the_replica_stops_visibly_and_goes_on(family: Family) -> Result<()> {
         cases!(caching_sha2_login);
     }
     cases!(wait_for, backlog_while_postgres_is_down, nul_in_text, impossible_date);
+    cases!(keys_that_are_equal_in_unicode);
     cases!(existing_table, local_write, copy_beside_writers);
     script::finish(play, &failures).await
 }
@@ -162,6 +163,16 @@ async fn impossible_date(play: &Playground) -> Result<()> {
         .await?;
     let expected = ["1|0000-00-00", "2|2021-02-00", "4712|2020-00-15"];
     ends_with(pg, "SELECT * FROM s.people ORDER BY id", &expected).await
+}
+
+/// After [`nul_in_text`] too.
+async fn keys_that_are_equal_in_unicode(play: &Playground) -> Result<()> {
+    let (source, pg) = (play.source()?, play.pg1());
+    let table = "CREATE TABLE s.signs (a VARCHAR(4) CHARSET cp932 COLLATE cp932_bin PRIMARY KEY)";
+    sql::run(&source, &[table, "INSERT INTO s.signs VALUES (x'81E0'), (x'8790')"]).await?;
+    alarm(pg, "PLM561", &["s.signs", "equal in PostgreSQL", "bytea"]).await?;
+    pg.configure(r#""s.signs.a" = "bytea""#).await?;
+    ends_with(pg, "SELECT * FROM s.signs ORDER BY a", &[r"\x81e0", r"\x8790"]).await
 }
 
 /// Neither a CREATE TABLE in the log nor a copy replaces a user's table.

@@ -124,6 +124,10 @@ fn bits(meta: u16, bytes: &[u8]) -> Option<String> {
 }
 
 pub(super) fn geometry(bytes: &[u8]) -> Option<Value> {
+    // What MariaDB puts into existing rows for a new NOT NULL column.
+    if bytes.is_empty() {
+        return Some(Value::Bytes { bytes: Vec::new(), charset: None });
+    }
     let (srid, wkb) = bytes.split_first_chunk()?;
     Some(Value::Geometry { srid: u32::from_le_bytes(*srid), wkb: wkb.to_vec() })
 }

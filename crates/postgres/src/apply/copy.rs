@@ -10,6 +10,7 @@ use plimsoll_mysql_backend::feed::snapshot::export::{Choice, Export};
 use plimsoll_mysql_backend::seed::{Download, Rows};
 use plimsoll_node::explain::{Code, Coded};
 use tokio::time::{sleep, timeout};
+use tokio_postgres::error::SqlState;
 use wal::{Body, LogReader, Lsn};
 
 use super::definitions::{reason_to_copy, schema_of};
@@ -230,10 +231,12 @@ impl Applier {
         }
         progress.phase("indexing");
         for one in &wanted {
-            replica
-                .index(&one.staging)
-                .await
-                .map_err(|error| error.during(format_args!("index table {}", one.name)))?;
+            replica.index(&one.staging).await.map_err(|error| match error {
+                Error::Server { text, state } if state == SqlState::UNIQUE_VIOLATION.code() => {
+                    Error::same_key(&one.name, &format!(": {text}"))
+                }
+                error => error.during(format_args!("index table {}", one.name)),
+            })?;
         }
         progress.phase("finishing");
         for group in wanted.chunks(SWAP_TOGETHER) {

@@ -192,9 +192,7 @@ impl Replica {
         };
         match is_consistent {
             true => Ok(()),
-            false => Err(Error::Diverged(format!(
-                "two rows of table {name} have the same key in PostgreSQL"
-            ))),
+            false => Err(Error::same_key(name, "")),
         }
     }
 

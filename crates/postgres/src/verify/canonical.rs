@@ -200,6 +200,7 @@ impl Form {
         let bytes = || hex::decode(printed.strip_prefix("\\x")?).ok();
         let plain = |text: &'a str| Some(Cow::Borrowed(text.as_bytes()));
         match (&self.class, self.stored) {
+            (Class::Geometry, _) if printed == "\\x" => plain(""),
             (Class::Geometry, _) => from_ewkb(&bytes()?).map(Cow::Owned),
             (Class::Json, Type::Bytea) => json::canonical(&bytes()?).map(owned),
             (Class::Json, _) | (_, Type::Jsonb) => json::canonical(printed.as_bytes()).map(owned),
