@@ -44,8 +44,7 @@ pub(super) fn verify(args: &Args, replica: &Member, report: &mut Report) -> Resu
         };
     if !excluded.is_empty() {
         let text = format!("{name} does not replicate {}", clean(&excluded.join(", ")));
-        let is_all = !args.tables.is_empty()
-            && report.tables.is_empty()
+        let is_all = (args.tables.is_empty() || report.tables.is_empty())
             && tables.is_empty()
             && definitions.is_empty();
         if is_all { report.unproven.push(text) } else { note(text) }

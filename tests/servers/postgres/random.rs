@@ -66,6 +66,8 @@ fn run(family: Family) {
 struct Progress {
     commits: Cell<u64>,
     token_reads: Cell<u64>,
+    /// The source is about to be killed. It rejoins by itself only if it can undo its last transaction.
+    only_undoable: Cell<bool>,
     done: Cell<bool>,
 }
 
@@ -147,12 +149,17 @@ async fn kill(
             1 => "pg1".to_owned(),
             _ => source(play).await?.name,
         };
+        if kind == 2 {
+            progress.only_undoable.set(true);
+            grows("writes go on", &progress.commits, 2).await?;
+        }
         println!("kill {}: {victim}", number + 1);
         play.signal(&victim, Signal::Kill).await?;
         if kind == 2 {
             let moved =
                 |now: &serde_json::Value| now["source"].as_str().is_some_and(|s| s != victim);
             operator::status(play, "a failover", moved).await?;
+            progress.only_undoable.set(false);
         } else if number == 0 {
             // A paused session does not notice that its client is gone.
             let end = format!("SELECT pg_terminate_backend(pid, 10000) FROM {}", pause::PAUSED);
@@ -161,6 +168,12 @@ async fn kill(
         grows("writes go on", &progress.commits, 3).await?;
         play.restart(&victim).await?;
         if kind == 2 {
+            wait::until("the former source follows", SOON, async || {
+                let token = http::token(&source(play).await?.agent.http).await?;
+                http::applied(&play.server(&victim)?.agent.http, &token, Duration::from_secs(1))
+                    .await
+            })
+            .await?;
             operator::promotable(play, &victim).await?;
         }
         if number + 1 == DURING_COPY {
@@ -197,7 +210,7 @@ async fn write(play: &Playground, mut random: Choices, progress: &Progress) -> R
         .await?;
         while !progress.done.get() {
             round += 1;
-            for statement in statements(&mut random, round) {
+            for statement in statements(&mut random, round, progress.only_undoable.get()) {
                 match conn.query_drop(statement.as_str()).await {
                     Ok(()) => {}
                     Err(mysql_async::Error::Server(error)) if HARMLESS.contains(&error.code) => {}
@@ -245,7 +258,7 @@ async fn token_read(play: &Playground, source: &Server, round: u64) -> Result<bo
 }
 
 /// One round. It sets the counter to its number.
-fn statements(random: &mut Choices, round: u64) -> Vec<String> {
+fn statements(random: &mut Choices, round: u64, only_undoable: bool) -> Vec<String> {
     let count = format!("UPDATE counter SET n = {round}");
     let table = ["parent", "child", "bag"][usize::try_from(random.pick(0..3)).unwrap_or(0)];
     let (kind, x) = (random.pick(0..100), random.pick(0..2));
@@ -255,6 +268,9 @@ fn statements(random: &mut Choices, round: u64) -> Vec<String> {
         "XA START 'x{round}';INSERT INTO bag (a) VALUES (0);{first};XA END 'x{round}';XA PREPARE 'x{round}'"
     );
     let script = match kind {
+        _ if only_undoable => {
+            format!("BEGIN;INSERT INTO leaf VALUES ({round} + 100, NULL);{count};COMMIT")
+        }
         0..3 => format!("ALTER TABLE {table} ADD x{x} INT NOT NULL DEFAULT {round};{count}"),
         3..5 => format!("ALTER TABLE {table} DROP x{x};{count}"),
         5 => format!("CREATE INDEX i ON parent (n);{count}"),

@@ -115,6 +115,7 @@ fn inputs(
         identity: parts.seed.identity.clone(),
         log: parts.log.reader().clone(),
         visible: seen.visible.clone(),
+        donor_is_source: from.is_none(),
         donor: Box::new(move || {
             let view = view.borrow();
             let view = view.as_ref()?;

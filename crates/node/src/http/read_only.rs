@@ -23,13 +23,18 @@ const ROUTES: [&str; 11] = [
 ];
 
 /// Alarms that can quote a statement or a value.
-const QUOTING: [Code; 6] = [
+const QUOTING: [Code; 11] = [
     Code::REPLICA_DIFFERS,
     Code::STATEMENT_EVENT,
     Code::NOT_APPLICABLE,
     Code::XA_UNKNOWN,
     Code::EXPECTED_ERROR,
     Code::FORMER_AHEAD,
+    Code::POSTGRES_UNAVAILABLE,
+    Code::POSTGRES_VALUE,
+    Code::POSTGRES_DIVERGED,
+    Code::POSTGRES_BLOCKED,
+    Code::POSTGRES_REFUSED,
 ];
 
 /// In any message, this precedes the server's error number and its own words, such as `Duplicate entry '…'`.

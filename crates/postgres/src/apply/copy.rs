@@ -202,6 +202,7 @@ impl Applier {
         }
         Box::pin(self.reach(replica, &export)).await?;
         let wanted = Box::pin(replica.adopt(&export)).await?;
+        replica.catalog.schema.context.system_utc_offset.take_if(|_| !self.inputs.donor_is_source);
         replica.position.get_or_insert(Position {
             lsn: export.lsn,
             timestamp: export.timestamp,
@@ -262,12 +263,14 @@ impl Applier {
                 "the donor has another transaction at LSN {lsn} than the cluster's log"
             )));
         }
-        match replica.position {
-            Some(at) if at.lsn > lsn && has_transactions(&log, lsn, at.lsn)? => {
-                Err(interrupted("the donor's snapshot is older than the replica".to_owned()))
-            }
-            _ => Box::pin(self.apply_through(replica, lsn)).await,
+        self.awaits_donor = match replica.position {
+            Some(at) if at.lsn > lsn => has_transactions(&log, lsn, at.lsn)?,
+            _ => false,
+        };
+        if self.awaits_donor {
+            return Err(interrupted("the donor's snapshot is older than the replica".to_owned()));
         }
+        Box::pin(self.apply_through(replica, lsn)).await
     }
 
     /// Waits for readers and for users' objects as long as it takes, so that the copy is not repeated.

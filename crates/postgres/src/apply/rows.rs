@@ -53,6 +53,16 @@ impl Replica {
     }
 
     fn new_plan(&mut self, name: TableName, logged: &Arc<changes::Table>) -> Plan {
+        let tables = &self.catalog.schema.tables;
+        if tables.get(&name).is_some_and(|table| table.engine == "mrg_myisam") {
+            let parts = tables.values().filter(|table| table.engine == "myisam");
+            for part in parts.map(|table| table.name.clone()).collect::<Vec<_>>() {
+                self.withdraw(
+                    &part,
+                    &format!("it may be part of the MERGE table {name}, which was written"),
+                );
+            }
+        }
         let links = self.links.from(&name).to_vec();
         let table = self.catalog.schema.tables.get(&name);
         let is_needed = self.catalog.layouts.contains_key(&name) || !links.is_empty();

@@ -40,6 +40,8 @@ pub struct Inputs {
     pub visible: watch::Receiver<Option<Lsn>>,
     /// The name and member address of the agent to copy tables from.
     pub donor: Box<dyn Fn() -> Option<(MemberName, String)> + Send + Sync>,
+    /// The donor's settings are the source's.
+    pub donor_is_source: bool,
     /// Bytes of rows per second for a copy.
     pub max_rate: Option<u64>,
     /// The writes that forced failovers have lost, whose tokens are refused. `None` until the coordinator has answered.
@@ -54,6 +56,8 @@ pub struct Applier {
     reader: Option<Committed>,
     /// No copy starts earlier, so that repeated copies load the source for at most half of the time.
     next_copy: Instant,
+    /// The last snapshot was older than the replica, which applies nothing until the donor has caught up with it.
+    pub(super) awaits_donor: bool,
 }
 
 /// Whether the log lacks something that a new copy of all tables replaces.
@@ -71,7 +75,7 @@ fn is_gap(error: &Error) -> bool {
 
 impl Applier {
     pub fn new(inputs: Inputs, status: watch::Sender<Status>) -> Applier {
-        Applier { inputs, status, reader: None, next_copy: Instant::now() }
+        Applier { inputs, status, reader: None, next_copy: Instant::now(), awaits_donor: false }
     }
 
     /// Returns only if an operator must act. Dropping it at any point is safe.
@@ -133,7 +137,7 @@ impl Applier {
         *gap = None;
         loop {
             let visible = *self.inputs.visible.borrow_and_update();
-            if let Some(visible) = visible {
+            if let Some(visible) = visible.filter(|_| replica.is_complete || !self.awaits_donor) {
                 self.apply_through(&mut replica, visible).await?;
             }
             if replica.is_complete || Instant::now() < self.next_copy {
@@ -184,10 +188,11 @@ impl Applier {
                 // DDL takes exclusive locks, and may have to wait for them.
                 self.commit(replica).await?;
             }
-            // A new source may have another system time zone.
-            if step.starts_epoch
-                && replica.catalog.schema.context.system_utc_offset.take().is_some()
-            {
+            if step.starts_epoch {
+                // A new source may have another system time zone and version.
+                let context = &mut replica.catalog.schema.context;
+                context.system_utc_offset = None;
+                context.version = if context.mariadb { context.version } else { 0 };
                 replica.catalog.touch(None);
             }
             if let Some(changes) = step.changes {

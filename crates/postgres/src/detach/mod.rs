@@ -103,6 +103,12 @@ pub async fn detach(member: &Member, request: &Request) -> Result<Report, Error>
                 _ => error,
             },
         )?;
+    if report.coverage == Coverage::Behind && !request.force {
+        return Err(refused(
+            "the source has taken writes meanwhile; stop them and detach again. --force detaches it with the \
+             transactions that it has",
+        ));
+    }
     session.batch_execute("COMMIT").await?;
     tracing::info!(lsn = %report.lsn, database = report.database, "detached the PostgreSQL database");
     Ok(report)

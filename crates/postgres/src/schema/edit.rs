@@ -134,6 +134,14 @@ impl<'a> Edit<'a> {
             }
             before != after || moved || change.emptied
         });
+        // No copy would follow for such a table, though the server may have substituted InnoDB for its engine.
+        let mut tables = self.changes.iter().filter_map(|change| change.after.as_ref());
+        if let Some(table) =
+            tables.find(|table| table.stale.is_some() && table.without_rows.is_some())
+        {
+            self.incomplete
+                .get_or_insert(format!("it is not certain that {} has no rows", table.name));
+        }
         Outcome { changes: self.changes, incomplete: self.incomplete }
     }
 }

@@ -100,7 +100,12 @@ pub async fn verify(member: &Member, request: &Request, hold: Hold<'_>) -> Resul
         report.definitions.extend(differences.into_iter().map(definition));
         let outcome =
             outcome.or_else(|| (!is_settled).then(|| Outcome::Unproven { why: why.clone() }));
-        report.tables.extend(outcome.map(|outcome| (name.to_string(), outcome)));
+        // `a.b`.`c` must not replace `a`.`b.c`.
+        let key = match name.database.contains('.') {
+            true => format!("{:?}.{}", name.database, name.name),
+            false => name.to_string(),
+        };
+        report.tables.extend(outcome.map(|outcome| (key, outcome)));
     }
     Ok(report)
 }
