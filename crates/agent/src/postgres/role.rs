@@ -135,6 +135,7 @@ fn show(
 ) {
     let is_copying = status.stale.is_some() || parts.seed.requests.pending().is_some();
     let phase = match &status.error {
+        Some(error) if error.code == Code::POSTGRES_DETACHED => "detached",
         Some(_) if is_stopped => "applier stopped",
         _ if status.copying.is_some() => "copying tables",
         Some(_) => "waiting for its server",

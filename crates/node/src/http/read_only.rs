@@ -109,6 +109,7 @@ mod tests {
             "seeding": {"error": {"text": "cannot load table `d`.`t`: Duplicate entry 'secret'"}},
             "alarms": [
                 {"code": Code::FORMER_AHEAD, "text": "s2: \"INSERT secret\" is not a row change"},
+                {"code": Code::POSTGRES_VALUE, "text": "pg1: table d.t, row (name=\"secret\")"},
                 {"code": Code::MEMBER_AWAY, "text": "s3: its agent is disconnected"},
             ],
         }]});

@@ -43,6 +43,10 @@ pub fn table(schema: &Schema, session: &Session, name: TableName, body: TableBod
     let without_rows = engine::without_rows(&engine);
     let mut table = Table { name, engine, without_rows, ..Table::default() };
     table.charset = charset(schema, &mut table, body.options.charset.as_deref());
+    // The binlog does not show a session's own default, and InnoDB would cascade.
+    if body.options.engine.is_none() && table.engine != engine::INNODB {
+        table.make_stale("its engine is not stated, and may be InnoDB");
+    }
     if body.unknown_option {
         table.make_stale("a table option is not understood");
     }

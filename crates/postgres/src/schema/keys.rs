@@ -194,10 +194,6 @@ fn add_foreign_key(
 ) {
     // Other engines only make the index.
     if table.engine != engine::INNODB && !session.shown {
-        // The binlog does not show a session's own default engine.
-        if (spec.on_delete, spec.on_update) != (super::Action::Restrict, super::Action::Restrict) {
-            table.make_stale("it has a cascading foreign key, and its engine may be InnoDB");
-        }
         return;
     }
     let given = spec.name.clone().or_else(|| spec.index_name.clone().filter(|_| session.mariadb));
