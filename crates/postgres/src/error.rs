@@ -32,6 +32,9 @@ pub enum Error {
     /// The snapshot has not arrived.
     #[error("{}", .0.text)]
     Copy(Coded),
+    /// The log has another record at the checkpoint's LSN.
+    #[error("the replica has applied transactions that a forced failover has lost")]
+    OtherHistory,
     /// The log.
     #[error("{}", causes(.0))]
     Log(feed::Error),
@@ -115,6 +118,7 @@ impl Error {
             Error::Diverged(_) => Code::POSTGRES_DIVERGED,
             Error::Blocked(_) => Code::POSTGRES_BLOCKED,
             Error::Refused(_) => Code::POSTGRES_REFUSED,
+            Error::OtherHistory => Code::POSTGRES_COPYING,
             Error::Copy(coded) => coded.code,
             Error::Log(error) => error.code(),
         }

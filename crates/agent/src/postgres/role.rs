@@ -73,12 +73,11 @@ async fn apply(
             let _ = parts.seed.requests.complete(request);
         }
         // The position changes with each commit, and the rest seldom.
-        let rest = Some((now.applied.take().is_some(), is_stopped, now));
-        if shown != rest {
-            shown = rest;
-            shown
-                .iter()
-                .for_each(|(serving, _, now)| show(parts, config, now, (*serving, is_stopped)));
+        let flags = (now.applied.take().is_some(), is_stopped);
+        let rest = (now, flags);
+        if shown.as_ref() != Some(&rest) {
+            show(parts, config, &rest.0, flags);
+            shown = Some(rest);
         }
         tokio::select! {
             _ = &mut applying, if !is_stopped => is_stopped = true,

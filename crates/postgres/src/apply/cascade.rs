@@ -53,7 +53,7 @@ fn note(all: &mut Vec<Cascade>, link: &Arc<Link>, old: Vec<u8>, new: Option<Vec<
     if Cells(&old).any(|cell| cell.is_none()) || new.as_ref() == Some(&old) {
         return;
     }
-    let new = match if new.is_some() { link.on_update } else { link.on_delete } {
+    let new = match link.action(new.is_some()) {
         Action::Restrict => return,
         Action::Cascade => new,
         Action::SetNull => Some((-1i32).to_be_bytes().repeat(link.columns.len())),
@@ -136,7 +136,7 @@ impl Replica {
         after: Option<&[&Value]>,
     ) {
         for link in links {
-            let action = if after.is_some() { link.on_update } else { link.on_delete };
+            let action = link.action(after.is_some());
             let is_same =
                 |after: &[&Value]| link.parent_columns.iter().all(|at| before[*at] == after[*at]);
             if action == Action::Restrict || after.is_some_and(is_same) {

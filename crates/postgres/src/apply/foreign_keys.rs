@@ -21,6 +21,13 @@ pub(super) struct Link {
     pub is_collated: bool,
 }
 
+impl Link {
+    /// What an update, or else a delete, of the parent does to its children.
+    pub fn action(&self, is_update: bool) -> Action {
+        if is_update { self.on_update } else { self.on_delete }
+    }
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Links {
     by_parent: HashMap<TableName, Vec<Arc<Link>>>,

@@ -120,13 +120,11 @@ impl Replica {
         });
         let is_unlogged =
             change.flags & (RowsEvent::NO_FOREIGN_KEY_CHECKS | RowsEvent::CASCADES_ARE_ROWS) == 0;
-        let acts = |link: &Arc<Link>| {
-            (if after.is_some() { link.on_update } else { link.on_delete }) != Action::Restrict
-        };
+        let acts = |link: &Arc<Link>| link.action(after.is_some()) != Action::Restrict;
         if changes_parent && is_unlogged && plan.row_end.is_some() {
-            plan.links
-                .iter()
-                .for_each(|link| self.cannot_cascade(link, "that table is system-versioned"));
+            for link in &plan.links {
+                self.cannot_cascade(link, "that table is system-versioned");
+            }
         }
         let cascades =
             changes_parent && is_unlogged && plan.row_end.is_none() && plan.links.iter().any(acts);

@@ -64,12 +64,13 @@ pub struct Applier {
 fn is_gap(error: &Error) -> bool {
     matches!(
         error,
-        Error::Log(
-            feed::Error::Log(wal::Error::Gone { .. })
-                | feed::Error::NotPrepared { .. }
-                | feed::Error::NoBeginning { .. }
-                | feed::Error::Changes { source: changes::Error::Untellable { .. }, .. }
-        )
+        Error::OtherHistory
+            | Error::Log(
+                feed::Error::Log(wal::Error::Gone { .. })
+                    | feed::Error::NotPrepared { .. }
+                    | feed::Error::NoBeginning { .. }
+                    | feed::Error::Changes { source: changes::Error::Untellable { .. }, .. }
+            )
     )
 }
 
@@ -172,12 +173,7 @@ impl Applier {
                 if log.first_lsn() <= Some(at.lsn)
                     && log.record_at(at.lsn)?.map(|record| record.timestamp) != Some(at.timestamp)
                 {
-                    let what = "the loss of applied transactions in a forced failover".to_owned();
-                    return Err(feed::Error::Changes {
-                        lsn: at.lsn,
-                        source: changes::Error::Untellable { what },
-                    }
-                    .into());
+                    return Err(Error::OtherHistory);
                 }
                 Committed::new(log.clone(), at.lsn, at.unfinished)
             }
