@@ -1,5 +1,4 @@
 //! PostgreSQL replicas of a playground, and stand-alone PostgreSQL servers.
-#![allow(dead_code, reason = "a toolbox")]
 
 mod standalone;
 
