@@ -41,6 +41,8 @@ mod names;
 mod parallel;
 mod parcel;
 mod position;
+#[doc(hidden)]
+pub mod postgres;
 mod reader;
 mod recompress;
 mod record;

@@ -54,6 +54,11 @@ impl Ord for BinlogPosition {
 
 impl fmt::Display for BinlogPosition {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}:{}", self.file, self.offset)
+        match crate::postgres::timeline_of(&self.file) {
+            Some(timeline) => {
+                write!(f, "{} on timeline {timeline}", crate::postgres::lsn_text(self.offset))
+            }
+            None => write!(f, "{}:{}", self.file, self.offset),
+        }
     }
 }

@@ -260,6 +260,9 @@ impl LogFormat {
     pub const CURRENT: LogFormat = LogFormat(*wal::FORMATS.end());
     /// The first with frames compressed by Zstandard.
     pub const ZSTD: LogFormat = LogFormat(2);
+    /// The first with PostgreSQL's WAL. It is active only in a cluster whose source is PostgreSQL.
+    #[doc(hidden)]
+    pub const WAL: LogFormat = LogFormat(3);
 
     /// Its number.
     pub fn get(self) -> u16 {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use plimsoll_mysql::protocol::tls;
 use plimsoll_node::cluster::causes;
-use plimsoll_node::config::PostgresConfig;
+use plimsoll_node::config::{PostgresConfig, ServerConfig};
 use tokio_postgres::config::SslMode;
 use tokio_postgres::{Client, Config, NoTls};
 use tokio_postgres_rustls::MakeRustlsConnect;
@@ -16,10 +16,10 @@ use crate::Error;
 const CONNECT: Duration = Duration::from_secs(10);
 /// A server whose host has answered nothing for so long is gone.
 const SILENCE: Duration = Duration::from_secs(10);
-const OLDEST: i32 = 150_000;
+pub(crate) const OLDEST: i32 = 150_000;
 
 /// Values are read and written as text, in these formats. Users' objects cannot hide the system's.
-const SETTINGS: &str = "SET search_path=pg_catalog; SET TimeZone='UTC'; SET DateStyle='ISO, YMD'; \
+pub(crate) const SETTINGS: &str = "SET search_path=pg_catalog; SET TimeZone='UTC'; SET DateStyle='ISO, YMD'; \
     SET IntervalStyle=postgres; SET extra_float_digits=3; SET bytea_output=hex; SET standard_conforming_strings=on; \
     SET client_min_messages=error; SET row_security=off; SET jit=off; \
     SET default_transaction_isolation='read committed'; SET default_transaction_read_only=off; \
@@ -56,27 +56,37 @@ impl Session {
 
     async fn open(config: &PostgresConfig) -> Result<Session, Error> {
         let server = &config.connection;
-        let mut login = Config::new();
-        login.host(&server.host).port(server.port).dbname(&config.database);
-        login.user(&server.user).password(server.password.reveal()).application_name("plimsoll");
-        login.keepalives_idle(SILENCE).keepalives_interval(SILENCE / 2).keepalives_retries(3);
         let tls = tls::connector(&server.tls).map_err(|error| Error::Refused(causes(&error)))?;
-        let (client, connection) = match tls {
-            Some(tls) => {
-                let tls = MakeRustlsConnect::new(rustls::ClientConfig::clone(tls.config()));
-                let (client, connection) = login.ssl_mode(SslMode::Require).connect(tls).await?;
-                (client, tokio::spawn(async move { drop(connection.await) }))
-            }
-            None => {
-                let (client, connection) = login.ssl_mode(SslMode::Disable).connect(NoTls).await?;
-                (client, tokio::spawn(async move { drop(connection.await) }))
-            }
-        };
-        let connection = AbortOnDropHandle::new(connection);
+        let (client, connection) =
+            log_in(server, &config.database, tls.as_ref().map(|tls| &**tls.config())).await?;
         client.batch_execute(SETTINGS).await?;
         let version = check(&client, &config.database).await?;
         Ok(Session { client, version, _connection: connection })
     }
+}
+
+/// Returns the client, and the task that runs its connection.
+pub(crate) async fn log_in(
+    server: &ServerConfig,
+    database: &str,
+    tls: Option<&rustls::ClientConfig>,
+) -> Result<(Client, AbortOnDropHandle<()>), tokio_postgres::Error> {
+    let mut login = Config::new();
+    login.host(&server.host).port(server.port).dbname(database);
+    login.user(&server.user).password(server.password.reveal()).application_name("plimsoll");
+    login.keepalives_idle(SILENCE).keepalives_interval(SILENCE / 2).keepalives_retries(3);
+    let (client, connection) = match tls {
+        Some(tls) => {
+            let tls = MakeRustlsConnect::new(tls.clone());
+            let (client, connection) = login.ssl_mode(SslMode::Require).connect(tls).await?;
+            (client, tokio::spawn(async move { drop(connection.await) }))
+        }
+        None => {
+            let (client, connection) = login.ssl_mode(SslMode::Disable).connect(NoTls).await?;
+            (client, tokio::spawn(async move { drop(connection.await) }))
+        }
+    };
+    Ok((client, AbortOnDropHandle::new(connection)))
 }
 
 /// Returns the server's version.

@@ -1,4 +1,6 @@
-//! Applies the log of a MySQL or MariaDB source to PostgreSQL (I22). Not part of the public API.
+//! What an agent does with PostgreSQL. Not part of the public API.
+//!
+//! `physical` replicates a PostgreSQL source (I23). The rest applies the log of a MySQL or MariaDB source (I22).
 //!
 //! `schema` follows the source's table definitions, and `layout` decides the PostgreSQL table for each. `convert` turns
 //! values into that table's types. `apply` copies tables and applies transactions, and `store` keeps the definitions and
@@ -13,6 +15,7 @@ pub mod doctor;
 mod error;
 pub mod layout;
 pub mod member;
+pub mod physical;
 pub mod schema;
 pub mod store;
 pub mod verify;

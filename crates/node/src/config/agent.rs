@@ -53,6 +53,19 @@ impl AgentConfig {
     pub fn postgres(&self) -> Option<&super::PostgresConfig> {
         self.cluster.secrets.first()?.postgres.as_deref()
     }
+
+    /// Its server in a cluster whose source is PostgreSQL, in place of a `server`.
+    #[doc(hidden)]
+    pub fn postgres_server(&self) -> Option<&super::PostgresServerConfig> {
+        self.cluster.secrets.first()?.postgres_server.as_deref()
+    }
+
+    /// How to reach its server of either engine, if it has one that can be the source.
+    #[doc(hidden)]
+    pub fn server_connection(&self) -> Option<&ServerConfig> {
+        let postgres = || self.postgres_server().map(|server| &server.connection);
+        self.server.as_ref().map(|server| &server.connection).or_else(postgres)
+    }
 }
 
 /// What of a log may go; all `None`: nothing ever.
@@ -127,6 +140,14 @@ pub(super) fn validate(
             );
         }
         first.postgres = Some(Box::new(super::postgres::validate(raw, files)?));
+    }
+    if let (Some(raw), Some(first)) = (raw.postgres_server, cluster.secrets.first_mut()) {
+        if server.is_some() || first.postgres.is_some() {
+            let twice =
+                "the server, as agent.postgres_server and as agent.server or agent.postgres";
+            return at("agent.postgres_server", Err(Problem::Twice(twice.to_owned())));
+        }
+        first.postgres_server = Some(Box::new(super::postgres_server::validate(raw, files)?));
     }
     Ok(AgentConfig {
         cluster,

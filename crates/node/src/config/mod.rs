@@ -21,6 +21,7 @@ mod http;
 mod load;
 mod origin;
 mod postgres;
+mod postgres_server;
 mod query;
 mod raw;
 mod reference;
@@ -49,6 +50,8 @@ pub use load::partial::{Addresses, AgentPart, ConfigFile, Listeners};
 pub(crate) use origin::Origin;
 #[doc(hidden)]
 pub use postgres::{PostgresConfig, TypeOverride};
+#[doc(hidden)]
+pub use postgres_server::PostgresServerConfig;
 pub use query::QueryConfig;
 pub use raw::schema;
 #[doc(hidden)]

@@ -150,8 +150,10 @@ pub(super) struct RawAgent {
     pub archive_credentials_file: Option<PathBuf>,
     /// The agent's database server. Omit it for a witness.
     pub server: Option<RawServer>,
-    /// A PostgreSQL replica, in place of `server`.
+    /// A PostgreSQL replica of a MySQL or MariaDB source, in place of `server`.
     pub postgres: Option<super::postgres::RawPostgres>,
+    /// The agent's server if the cluster's source is PostgreSQL, in place of `server`.
+    pub postgres_server: Option<super::postgres_server::RawPostgresServer>,
 }
 
 /// The MySQL or MariaDB server next to the agent.

@@ -22,6 +22,8 @@ pub struct Secret {
     pub(super) trusted_origins: Box<[Origin]>,
     /// On an agent's first cluster secret: `[agent.postgres]`, for which [`super::AgentConfig`] has no field.
     pub(super) postgres: Option<Box<super::PostgresConfig>>,
+    /// Likewise `[agent.postgres_server]`.
+    pub(super) postgres_server: Option<Box<super::PostgresServerConfig>>,
 }
 
 impl Secret {
@@ -33,6 +35,7 @@ impl Secret {
             read_tokens: Box::default(),
             trusted_origins: Box::default(),
             postgres: None,
+            postgres_server: None,
         }
     }
 

@@ -1,0 +1,219 @@
+//! Whether a server can be a member, and what lets its COMMITs return without the quorum. Pure.
+
+use plimsoll_node::explain::{Code, Coded};
+
+use super::NAME;
+use super::error::{Error, Kind};
+use super::facts::{Facts, State};
+use crate::connect::OLDEST;
+
+/// The settings that the agent writes with ALTER SYSTEM.
+pub const MANAGED: [&str; 6] = [
+    "synchronous_standby_names",
+    "primary_conninfo",
+    "primary_slot_name",
+    "restore_command",
+    "wal_receiver_create_temp_slot",
+    "wal_retrieve_retry_interval",
+];
+
+/// Something to change.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Problem {
+    /// The setting.
+    pub topic: &'static str,
+    /// The server cannot be the source.
+    pub refuses: bool,
+    /// What is wrong.
+    pub text: String,
+    /// What to do.
+    pub fix: String,
+}
+
+impl Problem {
+    /// Both in one.
+    pub fn sentence(&self) -> String {
+        format!("{}: {}", self.text, self.fix)
+    }
+}
+
+/// Everything that rules the server out, then the warnings.
+pub fn problems(facts: &Facts) -> Vec<Problem> {
+    let mut found = Vec::new();
+    let mut check = |wrong: bool, refuses: bool, topic: &'static str, effect: &str, fix: &str| {
+        if wrong {
+            let text = format!("{topic} is {:?}, {effect}", facts.get(topic));
+            found.push(Problem { topic, refuses, text, fix: fix.to_owned() });
+        }
+    };
+    let is = |name: &str, value: &str| facts.get(name) == value;
+    let slots = facts.other_slots as i64 + 2;
+    check(
+        facts.number("server_version_num") < OLDEST.into(),
+        true,
+        "server_version",
+        "which is too old",
+        "use PostgreSQL 15 or later",
+    );
+    check(
+        facts.alignment != 8,
+        true,
+        "server_version",
+        "on a 32-bit platform",
+        "use a 64-bit build",
+    );
+    check(
+        is("wal_level", "minimal"),
+        true,
+        "wal_level",
+        "which allows no replication",
+        "set it to replica, and restart",
+    );
+    check(
+        facts.number("max_wal_senders") < 3,
+        true,
+        "max_wal_senders",
+        "too few for the agent and pg_basebackup",
+        "set it to 10, and restart",
+    );
+    let more_slots = format!("set it to at least {slots}, and restart");
+    check(
+        facts.number("max_replication_slots") < slots,
+        true,
+        "max_replication_slots",
+        "and the agent needs two slots",
+        &more_slots,
+    );
+    check(
+        is("hot_standby", "off"),
+        true,
+        "hot_standby",
+        "so the agent cannot log in after a restart",
+        "set it to on, and restart",
+    );
+    check(
+        is("allow_alter_system", "off"),
+        true,
+        "allow_alter_system",
+        "so the agent cannot set up replication",
+        "set it to on",
+    );
+    for name in MANAGED {
+        let fixed =
+            facts.settings.get(name).is_some_and(|setting| setting.source == "command line");
+        check(
+            fixed,
+            true,
+            name,
+            "from the server's command line, which overrides ALTER SYSTEM",
+            "remove it there, and restart",
+        );
+    }
+    for name in [
+        "recovery_target",
+        "recovery_target_lsn",
+        "recovery_target_name",
+        "recovery_target_time",
+        "recovery_target_xid",
+    ] {
+        check(
+            !is(name, ""),
+            true,
+            name,
+            "so a standby would stop before the end of the WAL",
+            "remove it, and restart",
+        );
+    }
+    let name = "recovery_target_timeline";
+    check(
+        !is(name, "latest"),
+        true,
+        name,
+        "so a standby would not follow a failover",
+        "remove it, and restart",
+    );
+    let rebuild =
+        "so pg_rewind cannot rejoin this server after a crash, and it would have to be rebuilt";
+    check(
+        is("wal_log_hints", "off") && is("data_checksums", "off"),
+        false,
+        "wal_log_hints",
+        &format!("without data checksums, {rebuild}"),
+        "set it to on, and restart",
+    );
+    check(
+        is("full_page_writes", "off"),
+        false,
+        "full_page_writes",
+        "so pg_rewind and pg_basebackup may refuse this server",
+        "set it to on",
+    );
+    check(
+        is("fsync", "off"),
+        false,
+        "fsync",
+        "so a power loss corrupts this server",
+        "set it to on",
+    );
+    let unbounded = "so pg_wal grows without limit while the agent is away in observe mode";
+    check(
+        is("max_slot_wal_keep_size", "-1"),
+        false,
+        "max_slot_wal_keep_size",
+        unbounded,
+        "set it to what the disk can spare",
+    );
+    found
+}
+
+/// Refuses a server that cannot be the source.
+pub fn fit(facts: &Facts) -> Result<(), Error> {
+    let refusals: Vec<String> =
+        problems(facts).iter().filter(|one| one.refuses).map(Problem::sentence).collect();
+    if refusals.is_empty() { Ok(()) } else { Err(Error::new(Kind::Unfit, refusals.join(". "))) }
+}
+
+/// Why COMMITs at a source that should be protected can return without the quorum (I3).
+pub fn unprotected(state: &State) -> Vec<Coded> {
+    let names = format!(
+        "synchronous_standby_names is {:?}, not {NAME:?}: run `plimsoll protect on`",
+        state.standby_names
+    );
+    let impostor = format!(
+        "another replication client has the application_name {NAME:?}, and releases COMMITs: rename it"
+    );
+    let default = "synchronous_commit is off or local: set it to on".to_owned();
+    let overrides = format!(
+        "synchronous_commit is off or local for {}: a failover can lose those commits",
+        state.overrides
+    );
+    let reasons = [
+        (!state.names_agent(), names),
+        (state.impostors > 0, impostor),
+        (state.commits_locally, default),
+        (!state.overrides.is_empty(), overrides),
+    ];
+    reasons
+        .into_iter()
+        .filter(|(holds, _)| *holds)
+        .map(|(_, text)| Coded::new(Code::POSTGRES_UNPROTECTED, text))
+        .collect()
+}
+
+/// The alarm for a slot that holds back more than the server would keep anyway, or half of what it may.
+pub fn retention(facts: &Facts, state: &State) -> Option<Coded> {
+    let (retained, limit) =
+        ((state.retained_bytes >> 20) as i64, facts.number("max_slot_wal_keep_size"));
+    let usual = facts.number("max_wal_size");
+    let (threshold, then) = match limit {
+        ..0 => (usual, "nothing limits that, and a full disk stops the server".to_owned()),
+        _ => (
+            usual.min(limit / 2),
+            format!("at {limit} MB it is lost, and the standbys must be rebuilt"),
+        ),
+    };
+    let text = format!(
+        "the replication slot holds back {retained} MB of WAL that the quorum lacks: {then}"
+    );
+    (retained > threshold).then(|| Coded::new(Code::WAL_RETAINED, text))
+}

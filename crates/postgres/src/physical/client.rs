@@ -1,0 +1,225 @@
+//! A replication connection to a server. tokio-postgres has no replication mode.
+
+use std::time::Duration;
+
+use bytes::{Buf, Bytes, BytesMut};
+use plimsoll_mysql::protocol::tls;
+use plimsoll_node::cluster::causes;
+use plimsoll_node::config::ServerConfig;
+use postgres_protocol::authentication::md5_hash;
+use postgres_protocol::authentication::sasl::{ChannelBinding, SCRAM_SHA_256, ScramSha256};
+use postgres_protocol::message::frontend;
+use rustls::pki_types::ServerName;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::net::TcpStream;
+use wal::postgres::lsn_text;
+
+use super::error::{Error, Kind, within};
+use super::protocol::{data_row, error_response, take_message};
+use super::timeline::{System, Timeline, parse_history};
+use super::{NAME, SLOT};
+
+const ANSWER: Duration = Duration::from_secs(5);
+/// Free space in the buffer before each read: two of the server's largest usual messages.
+const READ_BYTES: usize = 256 << 10;
+
+/// The receiving half of a connection.
+pub struct Reader {
+    half: Box<dyn AsyncRead + Send + Sync + Unpin>,
+    buffer: BytesMut,
+}
+
+/// The sending half.
+pub type Writer = Box<dyn AsyncWrite + Send + Sync + Unpin>;
+
+impl Reader {
+    /// Reads messages from `half`.
+    pub fn new(half: impl AsyncRead + Send + Sync + Unpin + 'static) -> Reader {
+        Reader { half: Box::new(half), buffer: BytesMut::new() }
+    }
+
+    /// The next message that has been read already. An ErrorResponse is an error, and notices are passed.
+    pub fn buffered(&mut self) -> Result<Option<(u8, Bytes)>, Error> {
+        loop {
+            match take_message(&mut self.buffer)? {
+                Some((b'E', body)) => return Err(error_response(&body)),
+                Some((b'N' | b'S' | b'K', _)) => {}
+                other => return Ok(other),
+            }
+        }
+    }
+
+    /// Reads more. Cancel-safe.
+    pub async fn fill(&mut self) -> Result<(), Error> {
+        if self.buffer.capacity() - self.buffer.len() < READ_BYTES / 2 {
+            self.buffer.reserve(READ_BYTES);
+        }
+        match self.half.read_buf(&mut self.buffer).await? {
+            0 => Err(Error::new(Kind::Server, "the replication connection was closed")),
+            _ => Ok(()),
+        }
+    }
+
+    /// The next message. Cancel-safe.
+    pub async fn next(&mut self) -> Result<(u8, Bytes), Error> {
+        loop {
+            match self.buffered()? {
+                Some(message) => return Ok(message),
+                None => self.fill().await?,
+            }
+        }
+    }
+}
+
+/// A connection in physical replication mode, before it streams.
+pub struct Client {
+    reader: Reader,
+    writer: Writer,
+}
+
+impl Client {
+    /// Logs in.
+    pub async fn connect(server: &ServerConfig) -> Result<Client, Error> {
+        let login = Box::pin(async {
+            let mut client = Client::open(server).await?;
+            client.log_in(server).await.map(|()| client)
+        });
+        let action = format!("open a replication connection to {}:{}", server.host, server.port);
+        within(ANSWER, login).await.map_err(|error| error.during(action))
+    }
+
+    async fn open(server: &ServerConfig) -> Result<Client, Error> {
+        let tls =
+            tls::connector(&server.tls).map_err(|error| Error::new(Kind::Unfit, causes(&error)))?;
+        let mut stream = TcpStream::connect((&*server.host, server.port)).await?;
+        stream.set_nodelay(true)?;
+        let Some(tls) = tls else {
+            let (reader, writer) = stream.into_split();
+            return Ok(Client { reader: Reader::new(reader), writer: Box::new(writer) });
+        };
+        let mut request = BytesMut::new();
+        frontend::ssl_request(&mut request);
+        stream.write_all(&request).await?;
+        if stream.read_u8().await? != b'S' {
+            return Err(Error::new(Kind::Login, "the server does not offer TLS"));
+        }
+        let name = ServerName::try_from(server.host.clone())
+            .map_err(|error| Error::new(Kind::Unfit, error.to_string()))?;
+        let (reader, writer) = tokio::io::split(tls.connect(name, stream).await?);
+        Ok(Client { reader: Reader::new(reader), writer: Box::new(writer) })
+    }
+
+    async fn send(
+        &mut self,
+        write: impl FnOnce(&mut BytesMut) -> std::io::Result<()>,
+    ) -> Result<(), Error> {
+        let mut message = BytesMut::new();
+        write(&mut message)?;
+        self.writer.write_all(&message).await?;
+        Ok(self.writer.flush().await?)
+    }
+
+    async fn log_in(&mut self, server: &ServerConfig) -> Result<(), Error> {
+        // With a known timeout, a request for a status means that the server is shutting down.
+        let settings =
+            [("replication", "true"), ("application_name", NAME), ("wal_sender_timeout", "60s")];
+        let settings = settings.into_iter().chain([("user", &*server.user)]);
+        self.send(|out| frontend::startup_message(settings, out)).await?;
+        let password = server.password.reveal().as_bytes();
+        let mut scram: Option<ScramSha256> = None;
+        loop {
+            let (tag, mut body) = self.reader.next().await?;
+            match (tag, body.try_get_u32().ok(), &mut scram) {
+                (b'Z', _, None) => return Ok(()),
+                (b'R', Some(0), None) => {}
+                (b'R', Some(3), None) => {
+                    self.send(|out| frontend::password_message(password, out)).await?
+                }
+                (b'R', Some(5), None) => {
+                    let salt = body.first_chunk().ok_or_else(|| Error::protocol("no salt"))?;
+                    let hash = md5_hash(server.user.as_bytes(), password, *salt);
+                    self.send(|out| frontend::password_message(hash.as_bytes(), out)).await?;
+                }
+                (b'R', Some(10), None) => {
+                    let scram =
+                        scram.insert(ScramSha256::new(password, ChannelBinding::unsupported()));
+                    self.send(|out| {
+                        frontend::sasl_initial_response(SCRAM_SHA_256, scram.message(), out)
+                    })
+                    .await?;
+                }
+                (b'R', Some(11), Some(scram)) => {
+                    scram.update(&body)?;
+                    self.send(|out| frontend::sasl_response(scram.message(), out)).await?;
+                }
+                (b'R', Some(12), Some(started)) => {
+                    started.finish(&body)?;
+                    scram = None;
+                }
+                _ => {
+                    let why = "its authentication method is not supported; use scram-sha-256 in pg_hba.conf";
+                    return Err(Error::new(Kind::Login, why));
+                }
+            }
+        }
+    }
+
+    /// Runs a command that returns one row, and returns its first two columns.
+    async fn row(&mut self, command: &str) -> Result<(Bytes, Bytes), Error> {
+        let answer = async {
+            self.send(|out| frontend::query(command, out)).await?;
+            let mut row = Vec::new();
+            loop {
+                match self.reader.next().await? {
+                    (b'D', body) => row = data_row(body)?,
+                    (b'Z', _) => return Ok(row),
+                    _ => {}
+                }
+            }
+        };
+        let mut row = within(ANSWER, answer).await?.into_iter();
+        row.next()
+            .zip(row.next())
+            .ok_or_else(|| Error::protocol(format!("{command} returned no row")))
+    }
+
+    /// The timeline that the server writes or replays.
+    pub async fn timeline(&mut self, system: &System) -> Result<Timeline, Error> {
+        let (system_id, number) = self.row("IDENTIFY_SYSTEM").await?;
+        system.admit(&System {
+            system_id: String::from_utf8_lossy(&system_id).into_owned(),
+            ..system.clone()
+        })?;
+        let number = str::from_utf8(&number).ok().and_then(|number| number.parse().ok());
+        let number: u32 = number.ok_or_else(|| Error::protocol("an invalid timeline number"))?;
+        let ancestors = match number {
+            1 => Vec::new(),
+            _ => parse_history(&self.row(&format!("TIMELINE_HISTORY {number}")).await?.1)?,
+        };
+        Timeline { system: system.clone(), number, ancestors, writers: Default::default() }
+            .checked()
+    }
+
+    /// Starts to stream from the slot. The location is no acknowledgement.
+    pub async fn stream(mut self, timeline: u32, start: u64) -> Result<(Reader, Writer), Error> {
+        let command = format!(
+            "START_REPLICATION SLOT {SLOT} PHYSICAL {} TIMELINE {timeline}",
+            lsn_text(start)
+        );
+        self.send(|out| frontend::query(&command, out)).await?;
+        match within(ANSWER, self.reader.next()).await? {
+            (b'W', _) => Ok((self.reader, self.writer)),
+            _ => Err(timeline_ended()),
+        }
+    }
+
+    /// Says goodbye, so that the server logs nothing.
+    pub async fn close(mut self) {
+        // The connection ends either way.
+        let _ = self.writer.write_all(b"X\0\0\0\x04").await;
+    }
+}
+
+pub(super) fn timeline_ended() -> Error {
+    Error::new(Kind::TimelineEnded, "the server has ended the WAL stream")
+}

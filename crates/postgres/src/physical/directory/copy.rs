@@ -1,0 +1,266 @@
+//! Brings a stopped server's data in line with the source's, by `pg_rewind` or by `pg_basebackup`.
+//!
+//! These programs can outlive the agent. Their output goes to a locked file, which tells the next agent whether one
+//! still runs, and how far it got.
+
+use std::fs::{self, File, OpenOptions, TryLockError};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use plimsoll_node::config::{ServerConfig, TlsMode};
+use tokio::process::Command;
+use tokio::time::{sleep, timeout};
+
+use super::files::ignore_missing;
+use super::programs::{last_lines, read_end};
+use super::{DataDirectory, failed};
+use crate::physical::error::{Error, Kind};
+
+const POLL: Duration = Duration::from_millis(250);
+const OUTPUT: &str = "postgres-copy.log";
+/// `pg_rewind` prints this before it changes the first file.
+const BEGINS: &str = "need to copy";
+
+/// How far a `pg_rewind` got.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Rewound {
+    /// The server can follow the source.
+    Done,
+    /// It changed nothing, for this reason.
+    Refused(String),
+    /// The data directory is unusable, for this reason.
+    Broken(String),
+}
+
+/// A value in a libpq connection string.
+pub fn quote(value: &str) -> String {
+    format!("'{}'", value.replace('\\', "\\\\").replace('\'', "\\'"))
+}
+
+/// A libpq connection string for `server`, without the password.
+pub fn conninfo(server: &ServerConfig, application: &str) -> String {
+    let tls = match &server.tls {
+        TlsMode::Disabled => "sslmode=prefer".to_owned(),
+        TlsMode::VerifyCa { ca } => {
+            format!("sslmode=verify-ca sslrootcert={}", quote(&ca.to_string_lossy()))
+        }
+        TlsMode::VerifyFull { ca } => {
+            format!("sslmode=verify-full sslrootcert={}", quote(&ca.to_string_lossy()))
+        }
+    };
+    let (host, user, application) = (quote(&server.host), quote(&server.user), quote(application));
+    format!(
+        "host={host} port={} user={user} application_name={application} {tls} connect_timeout=10 keepalives_idle=10",
+        server.port
+    )
+}
+
+/// The bytes copied and the bytes in all, from the last progress line of `pg_basebackup`.
+pub fn parse_progress(output: &str) -> Option<(u64, u64)> {
+    let line = |line: &str| {
+        let (done, total) = line.trim_start().split_once(" kB")?.0.split_once('/')?;
+        Some((
+            done.parse::<u64>().ok()?.saturating_mul(1024),
+            total.parse::<u64>().ok()?.saturating_mul(1024),
+        ))
+    };
+    output.rsplit(['\n', '\r']).find_map(line)
+}
+
+fn empty(directory: &Path) -> std::io::Result<()> {
+    for entry in fs::read_dir(directory)? {
+        let entry = entry?;
+        match entry.file_type()?.is_dir() {
+            true if entry.file_name() == "lost+found" => {}
+            true => fs::remove_dir_all(entry.path())?,
+            false => fs::remove_file(entry.path())?,
+        }
+    }
+    Ok(())
+}
+
+impl DataDirectory {
+    /// The output file, once no program writes to it.
+    async fn lock_output(&self) -> Result<File, Error> {
+        let path = self.work.join(OUTPUT);
+        let file = OpenOptions::new()
+            .create(true)
+            .append(true)
+            .mode(0o600)
+            .open(&path)
+            .map_err(failed("open", &path))?;
+        loop {
+            match file.try_lock() {
+                Ok(()) => return Ok(file),
+                Err(TryLockError::WouldBlock) => sleep(POLL).await,
+                Err(TryLockError::Error(error)) => return Err(failed("lock", &path)(error)),
+            }
+        }
+    }
+
+    /// Forgets the last program's output, after waiting for its end.
+    pub async fn clear_output(&self) -> Result<(), Error> {
+        let file = self.lock_output().await?;
+        file.set_len(0)
+            .and_then(|()| file.sync_all())
+            .map_err(failed("write", &self.work.join(OUTPUT)))
+    }
+
+    async fn copier(
+        &self,
+        name: &str,
+        major: Option<u32>,
+        source: &ServerConfig,
+    ) -> Result<Command, Error> {
+        let output = self.lock_output().await?;
+        let mut command = self.command(name, major)?;
+        command
+            .stdout(output.try_clone().map_err(failed("open", &self.work.join(OUTPUT)))?)
+            .stderr(output);
+        command
+            .env("LC_ALL", "C")
+            .env("PGPASSWORD", source.password.reveal())
+            .arg("--progress")
+            .arg("-D")
+            .arg(self.path());
+        Ok(command)
+    }
+
+    /// Runs `pg_rewind`, which goes on if this future is dropped. [`DataDirectory::rewound`] has the result.
+    pub async fn rewind(&self, source: &ServerConfig) -> Result<(), Error> {
+        let mut command = self.copier("pg_rewind", self.major(), source).await?;
+        let source = format!(
+            "{} dbname={}",
+            conninfo(source, "plimsoll_rewind"),
+            quote(&self.config.database)
+        );
+        command.arg("--no-ensure-shutdown").arg("--source-server").arg(source);
+        command
+            .status()
+            .await
+            .map(drop)
+            .map_err(failed("run", &self.program("pg_rewind", self.major())))
+    }
+
+    /// Waits for the last `pg_rewind`, and reads how far it got.
+    pub async fn rewound(&self) -> Result<Rewound, Error> {
+        let (_ended, path) = (self.lock_output().await?, self.work.join(OUTPUT));
+        let output =
+            String::from_utf8_lossy(&fs::read(&path).map_err(failed("read", &path))?).into_owned();
+        // After a power loss, the output can lack its end.
+        let refused = output.contains("pg_rewind: error") && !output.contains(BEGINS);
+        Ok(match last_lines(&output) {
+            _ if output.contains("pg_rewind: Done!") || output.contains("no rewind required") => {
+                Rewound::Done
+            }
+            why if refused => Rewound::Refused(why),
+            why => Rewound::Broken(why),
+        })
+    }
+
+    /// Whether it has nothing but a file system's own directory.
+    pub fn is_empty(&self) -> Result<bool, Error> {
+        let mut entries = fs::read_dir(self.path()).map_err(failed("read", self.path()))?;
+        Ok(entries.all(|entry| entry.is_ok_and(|entry| entry.file_name() == "lost+found")))
+    }
+
+    /// Where `pg_wal` links to, if it is on another disk.
+    pub fn wal_directory(&self) -> Option<PathBuf> {
+        fs::read_link(self.path().join("pg_wal")).ok().map(|target| self.path().join(target))
+    }
+
+    /// Deletes the data, with its tablespaces and WAL.
+    pub fn wipe(&self, wal_directory: Option<&Path>) -> Result<(), Error> {
+        let wipe = || {
+            // First, so that no server starts on what is left.
+            ignore_missing(fs::remove_file(self.path().join("global/pg_control")))?;
+            let version = self.major().map(|major| format!("PG_{major}_"));
+            for link in fs::read_dir(self.path().join("pg_tblspc")).into_iter().flatten() {
+                for entry in fs::read_dir(link?.path()).into_iter().flatten() {
+                    let entry = entry?;
+                    if version.as_ref().is_some_and(|version| {
+                        entry.file_name().to_string_lossy().starts_with(version)
+                    }) {
+                        fs::remove_dir_all(entry.path())?;
+                    }
+                }
+            }
+            wal_directory.map_or(Ok(()), |directory| ignore_missing(empty(directory)))?;
+            empty(self.path())
+        };
+        wipe().map_err(failed("empty", self.path()))
+    }
+
+    /// Checks that the programs are there, in the source's version.
+    pub async fn check_programs(&self, major: u32) -> Result<(), Error> {
+        let output = self.output("pg_basebackup", Some(major), &["--version".as_ref()]).await?;
+        let version = output.split_whitespace().nth(2).unwrap_or_default();
+        if version.split(|one: char| !one.is_ascii_digit()).next() == Some(&major.to_string()) {
+            return Ok(());
+        }
+        let why = format!(
+            "the source is PostgreSQL {major}, and {} is version {version}: mixed major versions are not supported. \
+             Install PostgreSQL {major}, and set agent.postgres_server.bin_directory",
+            self.program("pg_basebackup", Some(major)).display()
+        );
+        Err(Error::new(Kind::Unfit, why))
+    }
+
+    /// Runs `pg_basebackup` into the empty directory. `max_rate` is in bytes per second. Dropping this ends the program.
+    pub async fn base_backup(
+        &self,
+        (source, major): (&ServerConfig, u32),
+        (wal_directory, max_rate): (Option<&Path>, Option<u64>),
+        mut progress: impl FnMut(u64, u64),
+    ) -> Result<(), Error> {
+        let mut command = self.copier("pg_basebackup", Some(major), source).await?;
+        command.args([
+            "--no-password",
+            "--checkpoint=fast",
+            "--wal-method=stream",
+            "--no-manifest",
+            "--dbname",
+        ]);
+        command.arg(conninfo(source, "plimsoll_seed")).process_group(0);
+        if let Some(directory) = wal_directory {
+            command.arg("--waldir").arg(directory);
+        }
+        if let Some(rate) = max_rate {
+            command.arg(format!("--max-rate={}k", (rate >> 10).clamp(32, 1 << 20)));
+        }
+        let program = self.program("pg_basebackup", Some(major));
+        let mut child = command.spawn().map_err(failed("run", &program))?;
+        let mut group = ProcessGroup(child.id());
+        let status = loop {
+            let ended = timeout(POLL, child.wait()).await;
+            if let Some((done, total)) = parse_progress(&read_end(&self.work.join(OUTPUT))) {
+                progress(done, total);
+            }
+            if let Ok(status) = ended {
+                break status.map_err(failed("run", &program))?;
+            }
+        };
+        if status.success() {
+            group.0 = None;
+            return Ok(());
+        }
+        Err(Error::new(
+            Kind::Program,
+            format!("pg_basebackup failed: {}", last_lines(&read_end(&self.work.join(OUTPUT)))),
+        ))
+    }
+}
+
+/// Ends `pg_basebackup` together with its WAL streamer, whose temporary slot would hold back the source's WAL.
+struct ProcessGroup(Option<u32>);
+
+impl Drop for ProcessGroup {
+    fn drop(&mut self) {
+        if let Some(leader) = self.0.and_then(|id| rustix::process::Pid::from_raw(id.cast_signed()))
+        {
+            // It may have ended by itself.
+            let _ = rustix::process::kill_process_group(leader, rustix::process::Signal::KILL);
+        }
+    }
+}

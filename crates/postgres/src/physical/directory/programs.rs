@@ -1,0 +1,238 @@
+//! Finds PostgreSQL's programs, starts and stops the server, and reads its control file.
+
+use std::collections::BTreeMap;
+use std::fs::{self, OpenOptions};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+use std::process::Stdio;
+use std::time::Duration;
+
+use rustix::process::{Pid, test_kill_process};
+use tokio::process::Command;
+use tokio::time::{Instant, sleep};
+use wal::postgres::parse_lsn;
+
+use super::files::OPTIONS;
+use super::{DataDirectory, failed};
+use crate::physical::error::{Error, Kind};
+
+/// For a shutdown checkpoint.
+const STOP: Duration = Duration::from_secs(600);
+const POLL: Duration = Duration::from_millis(10);
+/// What programs inherit. The agent's other variables can hold secrets, or redirect libpq.
+const INHERITED: [&str; 6] = ["PATH", "LANG", "LC_ALL", "TZ", "LD_LIBRARY_PATH", "HOME"];
+
+/// What `pg_controldata` says.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Control {
+    /// In decimal.
+    pub system_id: String,
+    /// It was shut down cleanly, as a primary or as a standby.
+    pub shut_down: bool,
+    /// The timeline of `reached`.
+    pub timeline: u32,
+    /// The start of its last checkpoint record.
+    pub checkpoint: u64,
+    /// Its data files reflect the WAL at least up to here.
+    pub reached: u64,
+}
+
+impl Control {
+    /// Reads the program's output in the C locale.
+    pub fn parse(output: &str) -> Option<Control> {
+        let fields: BTreeMap<&str, &str> =
+            output.lines().filter_map(|line| line.split_once(':')).collect();
+        let field = |name: &str| fields.get(name).map(|value| value.trim());
+        let timeline = |name: &str| field(name)?.parse::<u32>().ok();
+        let checkpoint = parse_lsn(field("Latest checkpoint location")?)?;
+        Some(Control {
+            system_id: field("Database system identifier")?.to_owned(),
+            shut_down: field("Database cluster state")?.starts_with("shut down"),
+            timeline: timeline("Latest checkpoint's TimeLineID")?
+                .max(timeline("Min recovery ending loc's timeline")?),
+            checkpoint,
+            reached: parse_lsn(field("Minimum recovery ending location")?)?
+                .max(checkpoint.saturating_add(1)),
+        })
+    }
+}
+
+/// The last lines of a program's output, as one line.
+pub(super) fn last_lines(output: &str) -> String {
+    let lines: Vec<&str> =
+        output.split(['\n', '\r']).map(str::trim).filter(|line| !line.is_empty()).collect();
+    lines[lines.len().saturating_sub(4)..].join("; ")
+}
+
+/// The end of a file that may be large.
+pub(super) fn read_end(path: &Path) -> String {
+    use std::io::{Read, Seek, SeekFrom};
+    let read = || {
+        let (mut file, mut bytes) = (fs::File::open(path)?, Vec::new());
+        file.seek(SeekFrom::Start(file.metadata()?.len().saturating_sub(4096)))?;
+        file.take(4096).read_to_end(&mut bytes).map(|_| bytes)
+    };
+    String::from_utf8_lossy(&read().unwrap_or_default()).into_owned()
+}
+
+impl DataDirectory {
+    /// The major version of the data. `None` in a directory without data.
+    pub fn major(&self) -> Option<u32> {
+        fs::read_to_string(self.path().join("PG_VERSION")).ok()?.trim().parse().ok()
+    }
+
+    /// Where the program `name` of version `major` is. A bare name is looked up in PATH.
+    pub fn program(&self, name: &str, major: Option<u32>) -> PathBuf {
+        if let Some(directory) = &self.config.bin_directory {
+            return directory.join(name);
+        }
+        let last_start = self.read_own(OPTIONS).and_then(|text| {
+            Some(Path::new(text.split(" \"").next()?.trim()).parent()?.to_owned())
+        });
+        let packaged = major.into_iter().flat_map(|major| {
+            [format!("/usr/lib/postgresql/{major}/bin"), format!("/usr/pgsql-{major}/bin")]
+        });
+        let mut candidates = last_start
+            .into_iter()
+            .chain(packaged.map(PathBuf::from))
+            .map(|directory| directory.join(name));
+        candidates.find(|path| path.is_absolute() && path.is_file()).unwrap_or_else(|| name.into())
+    }
+
+    /// The program, to be run as the directory's owner.
+    pub(super) fn command(&self, name: &str, major: Option<u32>) -> Result<Command, Error> {
+        let (user, group) = self.owner()?;
+        let mut command = Command::new(self.program(name, major));
+        command.env_clear().envs(
+            std::env::vars_os().filter(|(name, _)| INHERITED.iter().any(|kept| name == kept)),
+        );
+        command.current_dir("/").stdin(Stdio::null());
+        if rustix::process::geteuid().is_root() {
+            command.uid(user).gid(group).env_remove("HOME");
+        }
+        Ok(command)
+    }
+
+    /// Runs a short program in the C locale, and returns its output.
+    pub(super) async fn output(
+        &self,
+        name: &str,
+        major: Option<u32>,
+        arguments: &[&std::ffi::OsStr],
+    ) -> Result<String, Error> {
+        let mut command = self.command(name, major)?;
+        let output = command
+            .args(arguments)
+            .env("LC_ALL", "C")
+            .output()
+            .await
+            .map_err(failed("run", &self.program(name, major)))?;
+        if !output.status.success() {
+            return Err(Error::new(
+                Kind::Program,
+                format!("{name} failed: {}", last_lines(&String::from_utf8_lossy(&output.stderr))),
+            ));
+        }
+        Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+    }
+
+    /// Reads the control file.
+    pub async fn control(&self) -> Result<Control, Error> {
+        let output =
+            self.output("pg_controldata", self.major(), &[self.path().as_os_str()]).await?;
+        Control::parse(&output)
+            .ok_or_else(|| Error::new(Kind::Program, "pg_controldata printed no checkpoint"))
+    }
+
+    /// Whether a postmaster runs in the directory.
+    pub fn is_running(&self) -> bool {
+        let text = fs::read_to_string(self.path().join("postmaster.pid")).unwrap_or_default();
+        let pid =
+            text.lines().next().and_then(|line| line.parse::<i32>().ok()).filter(|pid| *pid > 0);
+        let Some(pid) = pid.and_then(Pid::from_raw) else { return false };
+        // After a crash, the number can belong to a zombie or to another program.
+        match fs::read_link(format!("/proc/{}/cwd", pid.as_raw_nonzero())) {
+            Ok(directory) => fs::canonicalize(self.path()).is_ok_and(|ours| ours == directory),
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => false,
+            Err(_) => test_kill_process(pid).is_ok(),
+        }
+    }
+
+    async fn hook(&self, name: &'static str, command: &str) -> Result<(), Error> {
+        let environment = vec![("PGDATA", self.path().to_string_lossy().into_owned())];
+        match plimsoll_node::hook::run(name, command.to_owned(), environment).await {
+            true => Ok(()),
+            false => Err(Error::new(
+                Kind::Program,
+                format!("agent.postgres_server.{name} failed; its output is in the agent's log"),
+            )),
+        }
+    }
+
+    /// Stops the server in fast mode. That ends waiting COMMITs without reporting success.
+    pub async fn stop(&self) -> Result<(), Error> {
+        if !self.is_running() {
+            return Ok(());
+        }
+        let signalled = match &self.config.stop_command {
+            Some(command) => self.hook("stop_command", command).await,
+            None => {
+                let arguments = [
+                    "stop".as_ref(),
+                    "-W".as_ref(),
+                    "-mfast".as_ref(),
+                    "-D".as_ref(),
+                    self.path().as_os_str(),
+                ];
+                self.output("pg_ctl", self.major(), &arguments).await.map(drop)
+            }
+        };
+        let began = Instant::now();
+        while self.is_running() {
+            signalled.clone()?;
+            if began.elapsed() > STOP {
+                return Err(Error::new(
+                    Kind::Program,
+                    format!("the server has not stopped within {} s", STOP.as_secs()),
+                ));
+            }
+            sleep(POLL).await;
+        }
+        Ok(())
+    }
+
+    /// Starts the server with the options of its last start. It may still be recovering on return.
+    pub async fn start(&self) -> Result<(), Error> {
+        if self.is_running() {
+            return Ok(());
+        }
+        if let Some(command) = &self.config.start_command {
+            return self.hook("start_command", command).await;
+        }
+        let path = self.work.join("postgresql.log");
+        let log = OpenOptions::new()
+            .create(true)
+            .append(true)
+            .mode(0o600)
+            .open(&path)
+            .map_err(failed("open", &path))?;
+        let mut command = self.command("pg_ctl", self.major())?;
+        command.args(["start", "-s", "-w", "-t2", "-D"]).arg(self.path());
+        if let Some(options) = self
+            .read_own(OPTIONS)
+            .and_then(|text| Some(text[text.find(" \"")?..].trim().to_owned()))
+        {
+            command.arg("-o").arg(options);
+        }
+        command.stdout(log.try_clone().map_err(failed("open", &path))?).stderr(log);
+        let status =
+            command.status().await.map_err(failed("run", &self.program("pg_ctl", self.major())))?;
+        if status.success() || self.is_running() {
+            return Ok(());
+        }
+        Err(Error::new(
+            Kind::Program,
+            format!("the server does not start: {}", last_lines(&read_end(&path))),
+        ))
+    }
+}

@@ -1,0 +1,249 @@
+//! A superuser's SQL session at a primary or standby, and the statements that control replication.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use plimsoll_mysql::protocol::tls;
+use plimsoll_node::cluster::causes;
+use plimsoll_node::config::{PostgresServerConfig, ServerConfig};
+use postgres_protocol::escape::escape_literal;
+use tokio_postgres::{Client, SimpleQueryMessage};
+use tokio_util::task::AbortOnDropHandle;
+use wal::BinlogPosition;
+use wal::postgres::{lsn_text, parse_lsn, position};
+
+use super::error::{Error, Kind, within};
+use super::{NAME, REWIND_SLOT, SLOT};
+use crate::connect::{SETTINGS, log_in};
+
+const ANSWER: Duration = Duration::from_secs(5);
+/// For statements that wait for the disk.
+const SLOW: Duration = Duration::from_secs(600);
+/// The setting in which `plimsoll release` leaves its mark.
+pub const RELEASE_MARK: &str = "plimsoll.released";
+/// The smallest transaction that writes WAL and has a commit record.
+const EMPTY_COMMIT: &str = "SELECT pg_logical_emit_message(true,'plimsoll','')";
+
+/// A row of texts. NULL is empty.
+pub type Row = Vec<String>;
+
+/// Column `index` of `row`.
+pub fn text(row: &Row, index: usize) -> &str {
+    row.get(index).map_or("", String::as_str)
+}
+
+/// A session. Its own commits never wait for a standby.
+#[derive(Debug)]
+pub struct Session {
+    client: Client,
+    _connection: AbortOnDropHandle<()>,
+}
+
+impl Session {
+    /// Logs in at the member's own server.
+    pub async fn connect(config: &PostgresServerConfig) -> Result<Session, Error> {
+        Session::connect_to(&config.connection, &config.database).await
+    }
+
+    /// Logs in at any server.
+    pub async fn connect_to(server: &ServerConfig, database: &str) -> Result<Session, Error> {
+        let login = Box::pin(async {
+            let tls = tls::connector(&server.tls)
+                .map_err(|error| Error::new(Kind::Unfit, causes(&error)))?;
+            let (client, connection) =
+                log_in(server, database, tls.as_ref().map(|tls| &**tls.config())).await?;
+            client.batch_execute(SETTINGS).await?;
+            Ok(Session { client, _connection: connection })
+        });
+        let action = format!("connect to PostgreSQL at {}:{}", server.host, server.port);
+        within(ANSWER, login).await.map_err(|error| error.during(action))
+    }
+
+    async fn query(&self, limit: Duration, sql: &str) -> Result<Vec<Row>, Error> {
+        let messages = within(limit, async { Ok(self.client.simple_query(sql).await?) }).await?;
+        let row = |message| match message {
+            SimpleQueryMessage::Row(row) => Some(
+                (0..row.len()).map(|index| row.get(index).unwrap_or_default().to_owned()).collect(),
+            ),
+            _ => None,
+        };
+        Ok(messages.into_iter().filter_map(row).collect())
+    }
+
+    /// The rows of all statements in `sql`.
+    pub async fn rows(&self, sql: &str) -> Result<Vec<Row>, Error> {
+        self.query(ANSWER, sql).await
+    }
+
+    /// The last row; empty if there is none.
+    pub async fn row(&self, sql: &str) -> Result<Row, Error> {
+        Ok(self.rows(sql).await?.pop().unwrap_or_default())
+    }
+
+    /// Whether the query returns true.
+    pub async fn holds(&self, sql: &str) -> Result<bool, Error> {
+        Ok(text(&self.row(sql).await?, 0) == "t")
+    }
+
+    /// Whether the server is a standby.
+    pub async fn in_recovery(&self) -> Result<bool, Error> {
+        self.holds("SELECT pg_is_in_recovery()").await
+    }
+
+    /// The end of a primary's flushed WAL. With `flush`, that includes commits with `synchronous_commit = off`.
+    pub async fn wal_end(&self, flush: bool) -> Result<BinlogPosition, Error> {
+        if flush {
+            self.rows(&format!(
+                "BEGIN; SET LOCAL synchronous_commit=local; {EMPTY_COMMIT}; COMMIT"
+            ))
+            .await?;
+        }
+        let row = self
+            .row("SELECT left(pg_walfile_name(lsn),8), lsn FROM pg_current_wal_flush_lsn() lsn")
+            .await?;
+        let found = u32::from_str_radix(text(&row, 0), 16).ok().zip(parse_lsn(text(&row, 1)));
+        found
+            .map(|(timeline, lsn)| position(timeline, lsn))
+            .ok_or_else(|| Error::protocol("no WAL location"))
+    }
+
+    /// Commits a transaction that waits for the synchronous standby, if the server makes any wait.
+    pub async fn commit_synchronously(&self) -> Result<(), Error> {
+        self.query(SLOW, &format!("BEGIN; SET LOCAL synchronous_commit=on; {EMPTY_COMMIT}; COMMIT"))
+            .await
+            .map(drop)
+    }
+
+    /// Writes settings with ALTER SYSTEM, and has the server reload them. `None` removes one.
+    pub async fn alter_system(&self, settings: &[(&str, Option<&str>)]) -> Result<(), Error> {
+        for (name, value) in settings {
+            if *name == RELEASE_MARK {
+                // Before version 17, ALTER SYSTEM knows only the custom settings that its session has set.
+                self.rows(&format!("SET {name}=''")).await?;
+                self.rows(&format!("RESET {name}")).await?;
+            }
+            let sql = match value {
+                Some(value) => format!("ALTER SYSTEM SET {name}={}", escape_literal(value)),
+                None => format!("ALTER SYSTEM RESET {name}"),
+            };
+            self.rows(&sql).await.map_err(|error| error.during(format!("change {name}")))?;
+        }
+        self.rows("SELECT pg_reload_conf()").await.map(drop)
+    }
+
+    /// What ALTER SYSTEM has set.
+    pub async fn altered(&self) -> Result<BTreeMap<String, String>, Error> {
+        let sql = "SELECT name, setting FROM pg_file_settings WHERE sourcefile LIKE '%postgresql.auto.conf' ORDER BY seqno";
+        Ok(self
+            .rows(sql)
+            .await?
+            .iter()
+            .map(|row| (text(row, 0).to_owned(), text(row, 1).to_owned()))
+            .collect())
+    }
+
+    /// Creates the agent's slots, or replaces those that the server has invalidated.
+    pub async fn create_slots(&self) -> Result<(), Error> {
+        let names = format!("ARRAY['{SLOT}','{REWIND_SLOT}']");
+        let sql = format!(
+            "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots \
+               WHERE slot_name = ANY({names}) AND wal_status = 'lost' AND NOT active; \
+             SELECT pg_create_physical_replication_slot(name, true) FROM unnest({names}) name \
+               WHERE name NOT IN (SELECT slot_name FROM pg_replication_slots)"
+        );
+        self.rows(&sql)
+            .await
+            .map(drop)
+            .map_err(|error| error.during("create the replication slots"))
+    }
+
+    /// Ends a WAL sender that has outlived its connection and still holds the slot.
+    pub async fn free_slot(&self) -> Result<(), Error> {
+        let sql = format!(
+            "SELECT pg_terminate_backend(active_pid) FROM pg_replication_slots WHERE slot_name='{SLOT}' AND active"
+        );
+        within(ANSWER, async {
+            while !self.rows(&sql).await?.is_empty() {
+                tokio::time::sleep(Duration::from_millis(2)).await;
+            }
+            Ok(())
+        })
+        .await
+    }
+
+    /// Drops the agent's slots.
+    pub async fn drop_slots(&self) -> Result<(), Error> {
+        self.free_slot().await?;
+        let sql = format!(
+            "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE slot_name IN ('{SLOT}','{REWIND_SLOT}')"
+        );
+        self.rows(&sql).await.map(drop).map_err(|error| error.during("drop the replication slots"))
+    }
+
+    /// Drops a physical slot that nobody uses. Returns whether it is gone.
+    pub async fn drop_unused_slot(&self, name: &str) -> Result<bool, Error> {
+        let slot = format!(
+            "pg_replication_slots WHERE slot_name={} AND slot_type='physical'",
+            escape_literal(name)
+        );
+        self.rows(&format!(
+            "SELECT pg_drop_replication_slot(slot_name) FROM {slot} AND NOT active"
+        ))
+        .await?;
+        self.holds(&format!("SELECT NOT EXISTS(SELECT FROM {slot})")).await
+    }
+
+    /// Lets the server remove the WAL before `redo`, as far as `pg_rewind` is concerned.
+    pub async fn advance_rewind_slot(&self, redo: u64) -> Result<(), Error> {
+        let redo = lsn_text(redo);
+        let sql = format!(
+            "SELECT pg_replication_slot_advance(slot_name,'{redo}') FROM pg_replication_slots \
+             WHERE slot_name='{REWIND_SLOT}' AND restart_lsn <= '{redo}'"
+        );
+        self.rows(&sql).await.map(drop)
+    }
+
+    /// Whether `pg_wal` still has the file `name`, or a file of the same segment on another timeline.
+    pub async fn has_segment(&self, name: &str) -> Result<bool, Error> {
+        let segment = escape_literal(name.get(8..).unwrap_or_default());
+        self.holds(&format!(
+            "SELECT EXISTS(SELECT FROM pg_ls_waldir() WHERE substr(name,9)={segment})"
+        ))
+        .await
+    }
+
+    /// Promotes a standby, and returns when it takes writes. It first replays all WAL that it has.
+    pub async fn promote(&self) -> Result<(), Error> {
+        /// Replay waits this long for queries that conflict with it, rather than `max_standby_streaming_delay`.
+        const CONFLICT: Duration = Duration::from_millis(250);
+        let end_conflicts = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity \
+            WHERE backend_type='client backend' AND xact_start IS NOT NULL AND pid<>pg_backend_pid() AND EXISTS(\
+              SELECT FROM pg_stat_activity WHERE backend_type='startup' \
+              AND (wait_event LIKE 'RecoveryConflict%' OR wait_event_type IN ('Lock','BufferPin')))";
+        self.rows("SELECT pg_promote(false)")
+            .await
+            .map_err(|error| error.during("promote the standby"))?;
+        let began = tokio::time::Instant::now();
+        while self.in_recovery().await? {
+            if began.elapsed() > CONFLICT {
+                self.rows(end_conflicts).await?;
+            }
+            tokio::time::sleep((began.elapsed() / 20).clamp(Duration::from_millis(2), CONFLICT))
+                .await;
+        }
+        Ok(())
+    }
+
+    /// Runs a checkpoint.
+    pub async fn checkpoint(&self) -> Result<(), Error> {
+        self.query(SLOW, "CHECKPOINT")
+            .await
+            .map(drop)
+            .map_err(|error| error.during("run a checkpoint"))
+    }
+
+    /// Whether one of the agent's own sessions waits for the synchronous standby.
+    pub async fn own_commit_waits(&self) -> Result<bool, Error> {
+        self.holds(&format!("SELECT EXISTS(SELECT FROM pg_stat_activity WHERE application_name='{NAME}' AND wait_event='SyncRep')")).await
+    }
+}

@@ -1,0 +1,187 @@
+//! Records in, a timeline's WAL out; a replay position in, the applied record out. Pure.
+
+use std::collections::VecDeque;
+
+use wal::postgres::{Piece, lsn_text};
+use wal::{Body, Lsn, Record, Timestamp};
+
+use crate::physical::error::{Error, Kind};
+use crate::physical::protocol::Streamed;
+use crate::physical::timeline::Timeline;
+
+/// A standby may receive far ahead of its replay. Beyond this many marks, every second one is dropped (I14).
+const MARKS_MAX: usize = 1 << 16;
+
+/// A standby that has replayed up to `replay` shows everything up to this record.
+#[derive(Debug, Clone, Copy)]
+struct Mark {
+    replay: u64,
+    record: (Lsn, Timestamp),
+}
+
+/// What a record means for the standby.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Step {
+    /// Nothing to send.
+    Pass,
+    /// This message.
+    Send(Streamed),
+    /// Its timeline has ended here, and that one follows.
+    Fork(u64, u32),
+}
+
+/// One `START_REPLICATION`.
+#[derive(Debug)]
+pub struct Stream {
+    timeline: Timeline,
+    next: u64,
+    /// The replay position that the last record needs. `None` before the first WAL.
+    needed: Option<u64>,
+    marks: VecDeque<Mark>,
+}
+
+impl Stream {
+    /// The WAL of `timeline` from `start` on.
+    pub fn new(timeline: Timeline, start: u64) -> Stream {
+        Stream { timeline, next: start, needed: None, marks: VecDeque::new() }
+    }
+
+    /// The location of the next byte to send.
+    pub fn position(&self) -> u64 {
+        self.next
+    }
+
+    /// Whether the standby has records to replay.
+    pub fn is_replaying(&self) -> bool {
+        !self.marks.is_empty()
+    }
+
+    /// Takes the log's next record.
+    pub fn step(&mut self, record: &Record) -> Result<Step, Error> {
+        let mut step = Step::Pass;
+        if let Body::FormatDescription { position, event } = &record.body {
+            let logged = Timeline::decode(event)?;
+            if let Some((fork, next)) = logged.fork(self.timeline.number) {
+                return Ok(Step::Fork(fork, next));
+            }
+            self.needed = Some(position.offset);
+        } else if let Some(piece) = Piece::of(&record.body) {
+            self.needed = Some(piece.complete);
+            step = self.wal(piece)?;
+        }
+        if let Some(replay) = self.needed {
+            self.mark(Mark { replay, record: (record.lsn, record.timestamp) });
+        }
+        Ok(step)
+    }
+
+    fn wal(&mut self, piece: Piece) -> Result<Step, Error> {
+        if !self.timeline.contains(piece.timeline) || piece.start > self.next {
+            return Err(missing(self.timeline.number, self.next));
+        }
+        // An ancestor can have the start of a record beyond the fork.
+        let end = self
+            .timeline
+            .fork(piece.timeline)
+            .map_or(piece.end(), |(fork, _)| fork.min(piece.end()));
+        if end <= self.next {
+            return Ok(Step::Pass);
+        }
+        let start = std::mem::replace(&mut self.next, end);
+        let bytes = piece.bytes.slice((start - piece.start) as usize..(end - piece.start) as usize);
+        Ok(Step::Send(Streamed::Wal { start, sent_micros: piece.sent_micros, bytes }))
+    }
+
+    fn mark(&mut self, mark: Mark) {
+        self.marks.pop_back_if(|last| last.replay == mark.replay);
+        if self.marks.len() >= MARKS_MAX {
+            self.marks = self.marks.iter().copied().step_by(2).collect();
+        }
+        self.marks.push_back(mark);
+    }
+
+    /// The last record that a standby shows which has replayed up to `replay`, if that is a later one than before.
+    pub fn applied(&mut self, replay: u64) -> Option<(Lsn, Timestamp)> {
+        std::iter::from_fn(|| self.marks.pop_front_if(|mark| mark.replay <= replay))
+            .last()
+            .map(|mark| mark.record)
+    }
+}
+
+pub(super) fn missing(timeline: u32, lsn: u64) -> Error {
+    let text = format!(
+        "the standby needs WAL from {} on timeline {timeline}, which this member's log lacks: run `plimsoll member \
+         rebuild` for this member",
+        lsn_text(lsn)
+    );
+    Error::new(Kind::Missing, text)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::physical::capture::Captured;
+    use crate::physical::timeline::Ancestor;
+    use crate::physical::timeline::tests::system;
+
+    fn second() -> Timeline {
+        let ancestors = vec![Ancestor { timeline: 1, end: 200, reason: String::new() }];
+        Timeline { system: system(), number: 2, ancestors, writers: Default::default() }
+    }
+
+    /// Timeline 1 ends inside a record at 300, and timeline 2 forks at 200.
+    fn log() -> Vec<Record> {
+        let piece = |timeline, start, end: u64, complete| {
+            let bytes = vec![timeline as u8; (end - start) as usize].into();
+            Piece { timeline, start, complete, sent_micros: 0, page_crc: 0, bytes }.body()
+        };
+        let heartbeat = Body::Heartbeat { closed: Timestamp::from_bits(1).unwrap() };
+        let fork = Captured::Timeline(second(), 200).body();
+        let bodies = [
+            piece(1, 0, 100, 100),
+            piece(1, 100, 300, 200),
+            heartbeat,
+            fork,
+            piece(2, 200, 248, 248),
+        ];
+        let record = |(number, body)| Record {
+            lsn: Lsn::new(number).unwrap(),
+            timestamp: Timestamp::from_bits(number).unwrap(),
+            body,
+        };
+        (1..).zip(bodies).map(record).collect()
+    }
+
+    fn sent(stream: &mut Stream) -> (Vec<u8>, Option<(u64, u32)>) {
+        let mut wal = Vec::new();
+        for record in log() {
+            match stream.step(&record).unwrap() {
+                Step::Send(Streamed::Wal { bytes, .. }) => wal.extend(bytes),
+                Step::Fork(fork, next) => return (wal, Some((fork, next))),
+                _ => {}
+            }
+        }
+        (wal, None)
+    }
+
+    #[test]
+    fn the_old_timeline_ends_at_the_fork_and_its_unfinished_record_holds_no_token_back() {
+        let mut stream = Stream::new(second().up_to(1), 40);
+        assert_eq!(sent(&mut stream), (vec![1; 260], Some((200, 2))));
+        let applied =
+            [99, 199, 200, 999].map(|replay| stream.applied(replay).map(|(lsn, _)| lsn.get()));
+        assert_eq!(applied, [None, Some(1), Some(3), None]);
+    }
+
+    #[test]
+    fn the_new_timeline_has_the_old_one_only_up_to_the_fork() {
+        let mut stream = Stream::new(second(), 0);
+        assert_eq!(sent(&mut stream), ([vec![1; 200], vec![2; 48]].concat(), None));
+        assert_eq!([200, 248].map(|replay| stream.applied(replay).unwrap().0.get()), [4, 5]);
+    }
+
+    #[test]
+    fn a_gap_is_an_error() {
+        assert_eq!(Stream::new(second(), 0).step(&log()[1]).unwrap_err().kind, Kind::Missing);
+    }
+}

@@ -1,0 +1,259 @@
+//! A timeline and its history. The log has this description wherever a MySQL log has a format description event.
+
+use std::collections::BTreeMap;
+use std::fmt::Write;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use wal::postgres::{lsn_text, parse_lsn, position, timeline_of};
+use wal::{BinlogPosition, Find, LogReader, Lsn};
+
+use super::error::{Error, Kind};
+
+/// What all servers of a cluster have in common.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct System {
+    /// The system identifier that `initdb` chose, in decimal.
+    pub system_id: String,
+    /// Such as 18.
+    pub major: u32,
+    /// `wal_segment_size`.
+    pub segment_bytes: u64,
+    /// `wal_block_size`.
+    pub page_bytes: u64,
+}
+
+impl System {
+    /// The start of the WAL segment that contains `lsn`.
+    pub fn segment_start(&self, lsn: u64) -> u64 {
+        lsn - lsn % self.segment_bytes
+    }
+
+    /// The name of the WAL file that contains `lsn`.
+    pub fn segment_name(&self, timeline: u32, lsn: u64) -> String {
+        format!("{timeline:08X}{:08X}{:08X}", lsn >> 32, (lsn & 0xffff_ffff) / self.segment_bytes)
+    }
+
+    /// Whether the sizes are ones that PostgreSQL allows.
+    pub fn is_valid(&self) -> bool {
+        let size = |bytes: u64, least: u64, most: u64| {
+            bytes.is_power_of_two() && (least..=most).contains(&bytes)
+        };
+        size(self.segment_bytes, 1 << 20, 1 << 30) && size(self.page_bytes, 1 << 10, 1 << 16)
+    }
+
+    /// Refuses a server that cannot replay the WAL of `self`.
+    pub fn admit(&self, server: &System) -> Result<(), Error> {
+        let why = if server.major != self.major {
+            format!(
+                "this server is PostgreSQL {}, and the cluster's WAL is from PostgreSQL {}: mixed major versions are not \
+                 supported. Install the source's version, or create a new cluster after an upgrade",
+                server.major, self.major
+            )
+        } else if server != self {
+            format!(
+                "this server has the system identifier {}, and the cluster has {}, so it is not a copy of the source: \
+                 run `plimsoll member rebuild` for this member",
+                server.system_id, self.system_id
+            )
+        } else {
+            return Ok(());
+        };
+        Err(Error::new(Kind::Unfit, why))
+    }
+}
+
+/// A line of a history file.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Ancestor {
+    /// Its number.
+    pub timeline: u32,
+    /// Where the next timeline forks from it.
+    pub end: u64,
+    /// PostgreSQL's comment.
+    pub reason: String,
+}
+
+/// A timeline of one system.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Timeline {
+    /// Whose.
+    #[serde(flatten)]
+    pub system: System,
+    /// From 1.
+    #[serde(rename = "timeline")]
+    pub number: u32,
+    /// Oldest first.
+    pub ancestors: Vec<Ancestor>,
+    /// The member whose server wrote each timeline that is in the log. Two promotions can choose the same number.
+    pub writers: BTreeMap<u32, String>,
+}
+
+/// Reads the lines of a history file.
+pub fn parse_history(text: &[u8]) -> Result<Vec<Ancestor>, Error> {
+    let line = |line: &str| {
+        let mut fields = line.splitn(3, '\t');
+        let timeline = fields.next()?.parse().ok()?;
+        let end = parse_lsn(fields.next()?.trim())?;
+        Some(Ancestor { timeline, end, reason: fields.next().unwrap_or_default().to_owned() })
+    };
+    let text = String::from_utf8_lossy(text);
+    let lines =
+        text.lines().map(str::trim_start).filter(|line| !line.is_empty() && !line.starts_with('#'));
+    lines
+        .map(|text| {
+            line(text).ok_or_else(|| Error::protocol("an invalid line in a timeline history file"))
+        })
+        .collect()
+}
+
+impl Timeline {
+    /// Checks that the sizes are valid, and that the numbers ascend.
+    pub fn checked(self) -> Result<Timeline, Error> {
+        let numbers = [0].into_iter().chain(self.numbers());
+        match self.system.is_valid() && numbers.is_sorted_by(|one, next| one < next) {
+            true => Ok(self),
+            false => Err(Error::protocol("an invalid timeline description")),
+        }
+    }
+
+    /// The bytes in the log.
+    pub fn encode(&self) -> Bytes {
+        serde_json::to_vec(self).expect("plain data").into()
+    }
+
+    /// The reverse of [`Timeline::encode`].
+    pub fn decode(bytes: &[u8]) -> Result<Timeline, Error> {
+        let why = "the cluster's log is not from a PostgreSQL source, so [agent.postgres_server] does not fit: a \
+                   PostgreSQL replica of MySQL or MariaDB uses [agent.postgres]";
+        serde_json::from_slice::<Timeline>(bytes)
+            .map_err(|_| Error::new(Kind::Unfit, why))?
+            .checked()
+    }
+
+    /// The timeline that the log follows at the record `lsn`.
+    pub fn at(log: &LogReader, lsn: Lsn) -> Result<Timeline, Error> {
+        Timeline::decode(&log.format_at(lsn)?.1)
+    }
+
+    /// Its ancestors' numbers, then its own.
+    pub fn numbers(&self) -> impl Iterator<Item = u32> {
+        self.ancestors.iter().map(|ancestor| ancestor.timeline).chain([self.number])
+    }
+
+    /// Whether `timeline` is this one or an ancestor.
+    pub fn contains(&self, timeline: u32) -> bool {
+        self.numbers().any(|number| number == timeline)
+    }
+
+    /// Where the ancestor `timeline` ends, and the timeline that continues there.
+    pub fn fork(&self, timeline: u32) -> Option<(u64, u32)> {
+        let mut forks = self.ancestors.iter().zip(self.numbers().skip(1));
+        forks
+            .find(|(ancestor, _)| ancestor.timeline == timeline)
+            .map(|(ancestor, next)| (ancestor.end, next))
+    }
+
+    /// The description of `timeline`, which is this one or an ancestor.
+    pub fn up_to(&self, timeline: u32) -> Timeline {
+        let mut earlier = Timeline { number: timeline, ..self.clone() };
+        earlier.ancestors.retain(|ancestor| ancestor.timeline < timeline);
+        earlier.writers.retain(|number, _| *number <= timeline);
+        earlier
+    }
+
+    /// The content of the history file of `timeline`. It is empty for a number that was skipped.
+    pub fn history_file(&self, timeline: u32) -> String {
+        let mut text = String::new();
+        for one in
+            self.ancestors.iter().filter(|one| one.timeline < timeline && self.contains(timeline))
+        {
+            // Writing to a string cannot fail.
+            let _ = writeln!(text, "{}\t{}\t{}", one.timeline, lsn_text(one.end), one.reason);
+        }
+        text
+    }
+
+    /// How much of this timeline's WAL the log has, if it reaches `position`. A log can have the start of a record
+    /// beyond a fork, and those locations belong to other records on this timeline.
+    pub fn covered(&self, position: &BinlogPosition) -> Option<u64> {
+        let timeline = timeline_of(&position.file)?;
+        match self.fork(timeline) {
+            Some((end, _)) => Some(position.offset.min(end)),
+            None => (timeline == self.number).then_some(position.offset),
+        }
+    }
+
+    /// The record from which to read the log, to get this timeline's WAL from `lsn` on.
+    pub fn find(&self, log: &LogReader, lsn: u64) -> Result<Option<Lsn>, Error> {
+        // The log's first segment is labelled with one timeline, even if it begins on an ancestor.
+        for timeline in
+            self.numbers().filter(|number| self.fork(*number).is_none_or(|(end, _)| lsn <= end))
+        {
+            for offset in [lsn, lsn.saturating_add(1)] {
+                if let Some(found) = log.find(&Find::Position(position(timeline, offset)))? {
+                    return Ok(Some(found));
+                }
+            }
+        }
+        Ok(None)
+    }
+}
+
+#[cfg(test)]
+pub(super) mod tests {
+    use super::*;
+
+    pub(in crate::physical) fn system() -> System {
+        System { system_id: "7".to_owned(), major: 18, segment_bytes: 1 << 20, page_bytes: 8192 }
+    }
+
+    fn fourth() -> Timeline {
+        let history = b"1\t0/3000100\tno recovery target specified\n\n# a comment\n3\t1/8\tat restore point \"a\tb\"\n";
+        Timeline {
+            system: system(),
+            number: 4,
+            ancestors: parse_history(history).unwrap(),
+            writers: BTreeMap::new(),
+        }
+    }
+
+    #[test]
+    fn a_history_names_forks_and_skips_numbers() {
+        let timeline = Timeline::decode(&fourth().encode()).unwrap();
+        assert_eq!(
+            [1, 2, 3, 4].map(|number| timeline.fork(number)),
+            [Some((0x300_0100, 3)), None, Some((1 << 32 | 8, 4)), None]
+        );
+        assert_eq!(timeline.history_file(2), "");
+        assert_eq!(timeline.history_file(3), "1\t0/3000100\tno recovery target specified\n");
+        assert_eq!(parse_history(timeline.history_file(4).as_bytes()).unwrap(), timeline.ancestors);
+        assert_eq!(timeline.up_to(3).numbers().collect::<Vec<_>>(), [1, 3]);
+    }
+
+    #[test]
+    fn wal_beyond_a_fork_covers_nothing_of_the_next_timeline() {
+        let covered = |timeline, lsn| fourth().covered(&position(timeline, lsn));
+        assert_eq!(covered(1, 0x300_2000), Some(0x300_0100));
+        assert_eq!(covered(1, 0x200_0000), Some(0x200_0000));
+        assert_eq!(covered(4, 2 << 32), Some(2 << 32));
+        assert_eq!((covered(2, 8), covered(5, 8)), (None, None));
+    }
+
+    #[test]
+    fn invalid_descriptions_and_other_systems_are_refused() {
+        assert!(parse_history(b"1 0/0").is_err());
+        assert!(Timeline { number: 3, ..fourth() }.checked().is_err());
+        assert!(
+            Timeline { system: System { page_bytes: 0, ..system() }, ..fourth() }
+                .checked()
+                .is_err()
+        );
+        let refusal = |other| system().admit(&other).unwrap_err().text;
+        assert!(refusal(System { major: 15, ..system() }).contains("mixed major versions"));
+        assert!(
+            refusal(System { system_id: "8".to_owned(), ..system() })
+                .contains("system identifier 8")
+        );
+    }
+}

@@ -1,0 +1,93 @@
+//! PostgreSQL's WAL in the log. Not part of the public API.
+//!
+//! A run of WAL bytes travels as a [`Transaction`] whose positions name a timeline in place of a binlog file, so
+//! stamping, acknowledging and indexing treat both engines alike. A timeline's description takes the place of the
+//! format description event.
+
+use bytes::Bytes;
+
+use crate::codec::{Input, Sink};
+use crate::{BinlogPosition, Body, Transaction, TransactionClass};
+
+/// The name of a binlog file never has a directory.
+const PREFIX: &str = "pg_wal/timeline.";
+
+/// A WAL location. These sort by timeline, then by `lsn`.
+pub fn position(timeline: u32, lsn: u64) -> BinlogPosition {
+    BinlogPosition::new(compact_str::format_compact!("{PREFIX}{timeline}"), lsn)
+}
+
+/// The timeline that a position's `file` names. `None` for a binlog file.
+pub fn timeline_of(file: &str) -> Option<u32> {
+    let digits = file.strip_prefix(PREFIX).filter(|digits| !digits.starts_with(['0', '+']))?;
+    digits.parse().ok()
+}
+
+/// A WAL location as PostgreSQL writes it, such as `0/16B3748`.
+pub fn lsn_text(lsn: u64) -> String {
+    format!("{:X}/{:X}", lsn >> 32, lsn & 0xffff_ffff)
+}
+
+/// The reverse of [`lsn_text`].
+pub fn parse_lsn(text: &str) -> Option<u64> {
+    let half =
+        |digits: &str| u32::from_str_radix(digits, 16).ok().filter(|_| !digits.starts_with('+'));
+    let (high, low) = text.split_once('/')?;
+    Some(u64::from(half(high)?) << 32 | u64::from(half(low)?))
+}
+
+/// Consecutive WAL bytes of one timeline. They may begin and end inside a WAL record.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Piece {
+    /// From 1.
+    pub timeline: u32,
+    /// The location of the first byte.
+    pub start: u64,
+    /// The end of the last whole WAL record so far. A standby that has replayed up to here shows all of this piece.
+    pub complete: u64,
+    /// When the source sent it, in microseconds since 1970 UTC.
+    pub sent_micros: i64,
+    /// CRC32 of the WAL page that has the last byte, from the page's start to that byte.
+    pub page_crc: u32,
+    /// The WAL.
+    pub bytes: Bytes,
+}
+
+impl Piece {
+    /// The location after the last byte.
+    pub fn end(&self) -> u64 {
+        self.start.saturating_add(self.bytes.len() as u64)
+    }
+
+    /// As a record.
+    pub fn body(&self) -> Body {
+        let mut events = Vec::with_capacity(self.bytes.len() + 10);
+        events.varint(self.end().saturating_sub(self.complete));
+        events.put(&self.bytes);
+        Body::Transaction(Transaction {
+            class: TransactionClass::Rows,
+            start: position(self.timeline, self.start),
+            end: position(self.timeline, self.end()),
+            gtid: None,
+            commit_micros: self.sent_micros,
+            end_crc: self.page_crc,
+            events: events.into(),
+        })
+    }
+
+    /// The reverse of [`Piece::body`]. `None` for any other record.
+    pub fn of(body: &Body) -> Option<Piece> {
+        let Body::Transaction(record) = body else { return None };
+        let timeline = timeline_of(&record.start.file)?;
+        let mut input = Input::new(&record.events);
+        let incomplete = input.varint("incomplete WAL record").ok()?;
+        Some(Piece {
+            timeline,
+            start: record.start.offset,
+            complete: record.end.offset.checked_sub(incomplete)?,
+            sent_micros: record.commit_micros,
+            page_crc: record.end_crc,
+            bytes: record.events.slice_ref(input.rest()),
+        })
+    }
+}
