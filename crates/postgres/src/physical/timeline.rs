@@ -110,8 +110,8 @@ pub fn parse_history(text: &[u8]) -> Result<Vec<Ancestor>, Error> {
 impl Timeline {
     /// Checks that the sizes are valid, and that the numbers ascend.
     pub fn checked(self) -> Result<Timeline, Error> {
-        let numbers = [0].into_iter().chain(self.numbers());
-        match self.system.is_valid() && numbers.is_sorted_by(|one, next| one < next) {
+        let ascends = [0].into_iter().chain(self.numbers()).is_sorted_by(|one, next| one < next);
+        match self.system.is_valid() && ascends {
             true => Ok(self),
             false => Err(Error::protocol("an invalid timeline description")),
         }
