@@ -5,6 +5,7 @@ use plimsoll_mysql::tail;
 use plimsoll_mysql_backend::apply;
 use plimsoll_node::cluster::ErrorClass;
 use plimsoll_node::explain::Code;
+use plimsoll_postgres::physical;
 use plimsoll_replication::log;
 use plimsoll_replication::report;
 use plimsoll_replication::ship;
@@ -195,6 +196,37 @@ impl Error {
             Error::RuleGivenUp => Code::QUORUM_DEGRADED,
             Error::Runtime(_) => Code::NO_THREAD,
             Error::RoleTask => Code::DEFECT,
+        }
+    }
+}
+
+/// What ends an epoch. [`Error`] is public, and cannot gain a variant for PostgreSQL.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Failure {
+    #[error(transparent)]
+    Agent(Error),
+    #[error(transparent)]
+    Postgres(#[from] physical::Error),
+}
+
+impl<E: Into<Error>> From<E> for Failure {
+    fn from(error: E) -> Failure {
+        Failure::Agent(error.into())
+    }
+}
+
+impl Failure {
+    pub fn class(&self) -> ErrorClass {
+        match self {
+            Failure::Agent(error) => error.class(),
+            Failure::Postgres(error) => error.class(),
+        }
+    }
+
+    pub fn code(&self) -> Code {
+        match self {
+            Failure::Agent(error) => error.code(),
+            Failure::Postgres(error) => error.code(),
         }
     }
 }

@@ -26,6 +26,8 @@ pub enum Inquiry {
     Inventory { known: Option<u32> },
     /// To the target of a switchover. Answer: [`Readiness`].
     Ready { through: Option<Lsn> },
+    /// To the member of a PostgreSQL standby. Answer: its `hot_standby_feedback`.
+    Feedback,
 }
 
 /// A connection to another member's agent.

@@ -5,7 +5,8 @@
 //! role, also when its server is down or its applier has stopped.
 //!
 //! Transactions flow from the server (`mysql`) through `source` into the log, over the member port
-//! (`peers`) to the other logs, and through `replica` or `postgres` into the other servers. `storage` looks after the
+//! (`peers`) to the other logs, and through `replica` or `postgres` into the other servers. `postgres_server` has both
+//! roles for a PostgreSQL source. `storage` looks after the
 //! log's files. `rejoin` and `native` bring a server into or out of the cluster, and `eligibility` and
 //! `verify` check its data. `seed` fills it from another member's `snapshot`. All of them write to `state`, which `http` and `coordinator` report.
 //!
@@ -15,6 +16,7 @@
 mod coordinator;
 mod eligibility;
 mod error;
+mod health;
 mod http;
 #[cfg(test)]
 mod import_cycles;
@@ -24,6 +26,7 @@ mod native;
 mod parts;
 mod peers;
 mod postgres;
+mod postgres_server;
 mod rejoin;
 mod replica;
 mod roles;
@@ -78,7 +81,6 @@ pub use seed::request::{SeedOptions, request_seed};
 
 use coordinator::link;
 use coordinator::timestamp_roster::{self, Timekeeping};
-use mysql::health;
 use parts::Parts;
 
 /// Runs a member until `stop`. Ends by itself only where going on would risk data.
@@ -119,7 +121,7 @@ async fn run_member(
     let http = http::server::bind(&config.http, door.clone()).await?;
     let listener = peers::listener::bind(&config.listen, identity.clone()).await?;
     let doors = Doors { identity: identity.clone(), http: Some(door.clone()) };
-    tokio::spawn(health::version::log_unsupported_server(config.clone()));
+    tokio::spawn(mysql::health::version::log_unsupported_server(config.clone()));
     let (link, view) = link::link(&config, &identity, &Disk::system(), &tasks, &stop);
     let opened = tokio::select! {
         () = told_to_stop.cancelled() => return Ok(()),
@@ -132,7 +134,7 @@ async fn run_member(
     let following =
         timestamp_roster::follow(server.clone(), link.clone(), view.clone(), rosters, stop.clone());
     tasks.spawn(following);
-    let parts = Parts::new(
+    let mut parts = Parts::new(
         config,
         (identity, doors, exporter),
         (log, archived),
@@ -140,6 +142,7 @@ async fn run_member(
         Timekeeping { server, rosters: roster },
         &stop,
     );
+    parts.postgres_server = postgres_server::server::Server::open(&parts.config, &parts.shared)?;
     eligibility::checker::start(&parts.eligibility(), &tasks, &stop)?;
     tasks.spawn(http::server::serve(http, door, parts.clone(), stop.clone()));
     tasks.spawn(peers::listener::serve(listener, parts.peers(), stop.clone()));
@@ -199,10 +202,18 @@ fn start_upkeep(parts: &Parts, tasks: &TaskTracker, stop: &CancellationToken) {
     tokio::spawn(stop.clone().run_until_cancelled_owned(scheduler));
     tasks.spawn(storage::repair::run(parts.storage(), stop.clone()));
     tasks.spawn(coordinator::report::tell_coordinator(parts.coordinator(), stop.clone()));
-    tasks.spawn(health::filters::watch(parts.health(), stop.clone()));
+    tasks.spawn(mysql::health::filters::watch(parts.health(), stop.clone()));
     tasks.spawn(storage::maintenance::keep(parts.storage(), stop.clone()));
-    tasks.spawn(health::port_check::reach(parts.health(), stop.clone()));
-    tasks.spawn(health::source_probe::run(parts.health(), stop.clone()));
+    tasks.spawn(health::doubted::reach(parts.health(), stop.clone()));
+    tasks.spawn(mysql::health::source_probe::run(parts.health(), stop.clone()));
+    if let Some(server) = parts.postgres_server.clone() {
+        tasks.spawn(postgres_server::probe::run(parts.health(), server.clone(), stop.clone()));
+        tasks.spawn(roles::on_own_thread(postgres_server::feed::run(
+            parts.replica(),
+            server,
+            stop.clone(),
+        )));
+    }
     tasks.spawn(coordinator::position::report(parts.coordinator(), stop.clone()));
     tasks.spawn(coordinator::performance::watch(parts.coordinator(), stop.clone()));
 }

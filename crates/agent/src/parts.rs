@@ -21,10 +21,11 @@ use crate::coordinator::CoordinatorParts;
 use crate::coordinator::timestamp_roster::Timekeeping;
 use crate::eligibility::EligibilityParts;
 use crate::eligibility::handle::Eligibility;
-use crate::mysql::health::HealthParts;
+use crate::health::HealthParts;
 use crate::mysql::semi_sync::SemiSyncParts;
 use crate::native::NativeParts;
 use crate::peers::PeerParts;
+use crate::postgres_server::server::Server;
 use crate::rejoin::RejoinParts;
 use crate::rejoin::held_tail::Slot;
 use crate::replica::ReplicaParts;
@@ -74,6 +75,8 @@ pub(crate) struct Parts {
     pub freshness: Freshness,
     pub timekeeping: Timekeeping,
     pub measured: Measured,
+    /// In a cluster whose source is PostgreSQL.
+    pub postgres_server: Option<Server>,
 }
 
 impl Parts {
@@ -113,6 +116,7 @@ impl Parts {
             freshness: Freshness::default(),
             timekeeping,
             measured: Measured::default(),
+            postgres_server: None,
         }
     }
 

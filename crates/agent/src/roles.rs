@@ -7,7 +7,7 @@ use tokio_util::sync::CancellationToken;
 use crate::error::Error;
 use crate::parts::Parts;
 use crate::state::Grip;
-use crate::{native, postgres, replica, source};
+use crate::{native, postgres, postgres_server, replica, source};
 
 /// Source, replica or witness, as the coordinator says.
 pub(crate) async fn play_role(parts: Parts, stop: CancellationToken) -> Result<(), Error> {
@@ -15,11 +15,11 @@ pub(crate) async fn play_role(parts: Parts, stop: CancellationToken) -> Result<(
         let role = on_own_thread(postgres::role::run(parts.replica(), config, stop));
         return role.await.unwrap_or(Err(Error::RoleTask));
     }
-    let Some(server) = parts.config.server.clone() else {
+    if parts.config.server_connection().is_none() {
         parts.shared.phase(MemberRole::Witness, "keeping the log");
         stop.cancelled().await;
         return Ok(());
-    };
+    }
     let mut view = parts.view.clone();
     let mut held = parts.custody.watch();
     loop {
@@ -36,12 +36,7 @@ pub(crate) async fn play_role(parts: Parts, stop: CancellationToken) -> Result<(
             Some(source) if *source == parts.config.name && grip == Grip::Gone => {
                 tokio::spawn(native::source::leave_alone(parts.native(), term.clone()))
             }
-            Some(source) if *source == parts.config.name => {
-                on_own_thread(source::role::run(parts.source(), server.clone(), term.clone()))
-            }
-            Some(_) => {
-                on_own_thread(replica::role::run(parts.replica(), server.clone(), term.clone()))
-            }
+            Some(source) => start(&parts, *source == parts.config.name, term.clone()),
         };
         let moved = async {
             let now = parts.view.borrow().as_ref().map(|view| view.source.clone());
@@ -72,9 +67,27 @@ pub(crate) async fn play_role(parts: Parts, stop: CancellationToken) -> Result<(
     }
 }
 
+fn start(parts: &Parts, is_source: bool, term: CancellationToken) -> JoinHandle<Result<(), Error>> {
+    match (parts.postgres_server.clone(), parts.config.server.clone(), is_source) {
+        (Some(server), _, true) => {
+            on_own_thread(postgres_server::primary::run(parts.source(), server, term))
+        }
+        (Some(server), _, false) => {
+            on_own_thread(postgres_server::standby::run(parts.replica(), server, term))
+        }
+        (_, Some(server), true) => {
+            on_own_thread(source::mysql::server::run(parts.source(), server, term))
+        }
+        (_, Some(server), false) => {
+            on_own_thread(replica::role::run(parts.replica(), server, term))
+        }
+        (None, None, _) => tokio::spawn(wait_for(term)),
+    }
+}
+
 /// Runs a role on one thread: its tasks hand each commit on from one to the next, many times, and
 /// waking another thread for that costs more than what is done there.
-fn on_own_thread(
+pub(crate) fn on_own_thread(
     role: impl Future<Output = Result<(), Error>> + Send + 'static,
 ) -> JoinHandle<Result<(), Error>> {
     tokio::task::spawn_blocking(move || {

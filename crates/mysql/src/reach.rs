@@ -31,6 +31,12 @@ pub async fn reachable(address: &str) -> bool {
     true
 }
 
+/// As [`reachable`], for a server that is not MySQL and needs no handshake.
+#[doc(hidden)]
+pub async fn port_is_open(address: &str) -> bool {
+    matches!(timeout(REACH_WITHIN, TcpStream::connect(address)).await, Ok(Ok(_)))
+}
+
 /// A connection to the agent's own server, made only to see whether the server is running.
 pub enum LocalProbe {
     /// To `host` and `port`.

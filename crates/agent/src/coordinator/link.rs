@@ -22,10 +22,10 @@ fn registration(
     log: Option<(LogIdentity, &Progress)>,
     timestamps: Option<Standing>,
 ) -> Registration {
-    let server = config.server.as_ref().map(|server| ServerAddress {
-        host: server.connection.host.clone(),
-        port: server.connection.port,
-        family: None,
+    let server = config.server_connection().map(|server| ServerAddress {
+        host: server.host.clone(),
+        port: server.port,
+        family: config.postgres_server().map(|_| plimsoll_postgres::physical::FAMILY.to_owned()),
         uuid: None,
     });
     let known =

@@ -161,6 +161,10 @@ fn recovery(api: &mut Api) {
         .json::<Rewind>(200, "")
         .json::<RewindAnswer>(200, "The position, with evidence if this server was replaced.")
         .errors(&[LOG_FAILED, (503, "A failover is in progress. Retry.")]);
+    api.post("/v1/rewind", "allowRewind", "Allow pg_rewind to remove what a former PostgreSQL primary has beyond the log")
+        .details("Used by `plimsoll rewind`. The agent does the work afterwards; `/v1/status` shows the result.")
+        .json::<()>(200, "")
+        .errors(&[(409, "This member is the source, or its server is not PostgreSQL."), LOG_FAILED]);
     api.post("/v1/rejoin", "rejoin", "Inspect or drop a former source's unreplicated transactions")
         .details("Used by `plimsoll rejoin`.")
         .body::<held_tail::Request>(true)

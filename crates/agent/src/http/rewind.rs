@@ -68,3 +68,17 @@ pub(crate) async fn rewind(State(parts): State<Parts>) -> Response {
         Err(error) => refuse(StatusCode::INTERNAL_SERVER_ERROR, error.code(), causes(&error)),
     }
 }
+
+/// `POST /v1/rewind`: the operator allows `pg_rewind` to remove what this member's server has beyond the log (I20).
+pub(crate) async fn consent(State(parts): State<Parts>) -> Response {
+    let is_source =
+        parts.view.borrow().as_ref().is_none_or(|view| view.source == parts.config.name);
+    let Some(server) = parts.postgres_server.as_ref().filter(|_| !is_source) else {
+        let why = "only a PostgreSQL server that is not the cluster's source can be rewound";
+        return refuse(StatusCode::CONFLICT, Code::WRONG_MEMBER, why);
+    };
+    match server.allow_rewind() {
+        Ok(()) => Json(()).into_response(),
+        Err(error) => refuse(StatusCode::INTERNAL_SERVER_ERROR, error.code(), error),
+    }
+}

@@ -61,6 +61,11 @@ pub(super) async fn databases(State(parts): State<Parts>) -> Response {
         // Only tables that the agent has created are replaced.
         return Json([(); 0]).into_response();
     }
+    if let Some(server) = &parts.postgres_server {
+        // A server that is down cannot tell, and is replaced only with `overwrite`.
+        return Json(crate::postgres_server::seed::databases(server).await.unwrap_or_default())
+            .into_response();
+    }
     let Some(server) = &parts.config.server else {
         return refuse(StatusCode::CONFLICT, Code::SEED_REFUSED, "a witness has no server");
     };
@@ -81,7 +86,7 @@ fn obstacle(parts: &Parts, options: &SeedOptions) -> Option<String> {
     let Some(view) = view.as_ref() else {
         return Some("the coordinator has not answered yet".to_owned());
     };
-    let is_server = parts.config.server.is_some();
+    let is_server = parts.config.server_connection().is_some();
     let is_donor = |name| name != me && view.member(name).is_some_and(|member| member.has_server);
     Some(match &options.from {
         _ if parts.shared.now().role == MemberRole::Witness => {

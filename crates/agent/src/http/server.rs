@@ -44,7 +44,7 @@ pub(crate) async fn serve(
         .route("/v1/wait", get(token::wait))
         .route("/v1/throttle", get(throttle::throttle))
         .route("/v1/role", get(status::role))
-        .route("/v1/rewind", get(rewind::rewind))
+        .route("/v1/rewind", get(rewind::rewind).post(rewind::consent))
         .route("/v1/rejoin", post(rejoin::answer))
         .route("/v1/adopt", post(adopt::adopt))
         .route("/v1/seed", post(seed::start))

@@ -16,7 +16,7 @@ use super::NativeParts;
 use super::request::{Place, refused};
 use crate::error::Error;
 use crate::mysql::semi_sync::switch;
-use crate::state::{Grip, Topic};
+use crate::state::{Grip, Mode, Topic};
 
 /// One statement.
 const DEADLINE: Duration = Duration::from_secs(30);
@@ -225,7 +225,7 @@ pub(crate) async fn hold(parts: &NativeParts, server: &AgentServer) -> Result<St
         Grip::Gone => return refused(format!("{name} was detached meanwhile: retry")),
     }
     session.close().await;
-    if switch::mode(&parts.semi_sync) == switch::Mode::Observe {
+    if switch::mode(&parts.semi_sync) == Mode::Observe {
         return Ok(format!(
             "{name} is in observe mode: its COMMITs wait for the quorum after `plimsoll protect on`"
         ));

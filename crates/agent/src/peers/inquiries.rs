@@ -40,6 +40,7 @@ async fn answer(parts: PeerParts, inquiry: Inquiry) -> serde_json::Result<Vec<u8
             let new = timeout(LONG_POLL, new).await.ok().and_then(|new| new.ok()?.clone());
             serde_json::to_vec(&new.as_deref())
         }
+        Inquiry::Feedback => serde_json::to_vec(&parts.shared.standby.borrow().feedback),
         Inquiry::Ready { through } => {
             serde_json::to_vec(&Box::pin(readiness::of(&parts, through)).await)
         }

@@ -137,7 +137,8 @@ async fn answer(
     }
     // A shipper of the first release would count a PostgreSQL replica for `ack = "applied"`.
     let nothing = AppliedWatch::default();
-    let applied = if parts.config.server.is_some() { &parts.applied } else { &nothing }.watch();
+    let applied =
+        if parts.config.server_connection().is_some() { &parts.applied } else { &nothing }.watch();
     let serving = serve::serve_from(
         Some(first),
         (peer, halves),

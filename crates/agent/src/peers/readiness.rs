@@ -16,6 +16,9 @@ use crate::mysql::locks;
 const APPLY_WITHIN: Duration = Duration::from_secs(2);
 /// At the target: waits briefly until `through` is applied, and checks for findings and locks.
 pub(crate) async fn of(parts: &PeerParts, through: Option<Lsn>) -> Readiness {
+    if parts.config.postgres_server().is_some() {
+        return of_standby(parts, through).await;
+    }
     check(parts, through).await.unwrap_or_else(|error| Readiness::Refused(causes(&error)))
 }
 
@@ -28,9 +31,7 @@ async fn check(parts: &PeerParts, through: Option<Lsn>) -> Result<Readiness, ser
         return Ok(Readiness::Refused(reason.text));
     }
     let mut session = locks::yielding_session(server).await?;
-    let mut applied = parts.applied.watch();
-    let reached = applied.wait_for(|applied| applied.map(|(lsn, _)| lsn) >= through);
-    let reached = timeout(APPLY_WITHIN, reached).await.is_ok();
+    let reached = applies_soon(parts, through).await;
     let mut lock = locks::backup_lock(&mut session).await?;
     if lock.is_none() {
         lock = match reached {
@@ -41,11 +42,32 @@ async fn check(parts: &PeerParts, through: Option<Lsn>) -> Result<Readiness, ser
     let readiness = match lock {
         Some(lock) => Readiness::Refused(lock.describe(&mut session, &server.user).await?),
         None if reached => Readiness::Ready,
-        None => {
-            let applied = parts.applied.now().map_or(0, |(lsn, _)| lsn.get());
-            Readiness::Lagging(through.map_or(0, Lsn::get).saturating_sub(applied))
-        }
+        None => lagging(parts, through),
     };
     session.close().await;
     Ok(readiness)
+}
+
+async fn of_standby(parts: &PeerParts, through: Option<Lsn>) -> Readiness {
+    let reached = applies_soon(parts, through).await;
+    let state = parts.shared.now();
+    match state.unfit {
+        Some(unfit) => Readiness::Refused(unfit.text),
+        None if !state.serving => {
+            Readiness::Refused(format!("its server is not replicating: {}", state.phase))
+        }
+        None if reached => Readiness::Ready,
+        None => lagging(parts, through),
+    }
+}
+
+async fn applies_soon(parts: &PeerParts, through: Option<Lsn>) -> bool {
+    let mut applied = parts.applied.watch();
+    let reached = applied.wait_for(|applied| applied.map(|(lsn, _)| lsn) >= through);
+    timeout(APPLY_WITHIN, reached).await.is_ok()
+}
+
+fn lagging(parts: &PeerParts, through: Option<Lsn>) -> Readiness {
+    let applied = parts.applied.now().map_or(0, |(lsn, _)| lsn.get());
+    Readiness::Lagging(through.map_or(0, Lsn::get).saturating_sub(applied))
 }

@@ -49,7 +49,7 @@ impl SeedOptions {
     }
 
     /// The databases that may be deleted. `None` stands for all.
-    pub(super) fn confirmed(&self) -> Option<Vec<String>> {
+    pub(crate) fn confirmed(&self) -> Option<Vec<String>> {
         self.databases.clone().or_else(|| (!self.overwrite).then(Vec::new))
     }
 }
@@ -144,7 +144,7 @@ impl Requests {
     }
 
     /// Shows the progress of the request `id`, unless that was replaced.
-    pub(super) fn show(&self, id: u32, seeding: Seeding) {
+    pub fn show(&self, id: u32, seeding: Seeding) {
         let pending = self.pending.borrow();
         if pending.as_ref().is_some_and(|request| request.id == id) {
             self.shared.change(|state| state.seeding = Some(seeding));

@@ -3,11 +3,13 @@
 //! Real are log, shipping, quorum, acknowledging, timestamps, the reign and the link to the coordinators. Of the
 //! simulation are: the server's rows, its applier, and the way from one role to the next.
 
+mod applied;
 mod dump;
 mod events;
 mod node;
 mod probe;
 mod server;
+mod source;
 
 #[doc(hidden)]
 pub use node::{Host, run};

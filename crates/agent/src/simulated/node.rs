@@ -1,45 +1,34 @@
 //! The agent's composition root without MySQL: the same parts, joined in the same way.
 
 use std::sync::Arc;
-use std::time::Duration;
 
-use plimsoll_mysql::tail::StartAt;
 use plimsoll_node::config::AgentConfig;
 use plimsoll_node::metrics::Exporter;
 use plimsoll_node::renewal::Doors;
 use plimsoll_node::wire::{Identity, PeerRole};
-use plimsoll_replication::log::{LogHandle, LogService};
-use plimsoll_replication::report::{Commits, MemberRole};
-use plimsoll_replication::timestamp::{self, TimestampClient};
+use plimsoll_replication::log::LogService;
+use plimsoll_replication::report::MemberRole;
+use plimsoll_replication::timestamp;
 use tokio::runtime::Handle;
-use tokio::sync::{mpsc, oneshot, watch};
-use tokio::time::sleep;
+use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use turmoil::net::TcpListener;
-use wal::{BinlogPosition, Body, Disk, EpochStart, Lsn, Record};
+use wal::Disk;
 
-use super::events::{self, number};
+use super::applied::Applied;
 use super::server::{CLIENTS, Server};
+use super::source::Simulated;
 use crate::coordinator::link;
 use crate::coordinator::report::tell_coordinator;
 use crate::coordinator::timestamp_roster::{self, Timekeeping};
 use crate::error::Error;
-use crate::mysql::capture::reader::{From, Reader, replica_uuid};
-use crate::mysql::capture::resume::{Resume, resume};
-use crate::mysql::health::port_check;
+use crate::health::doubted;
 use crate::parts::Parts;
 use crate::peers::listener;
 use crate::roles::wait_for;
-use crate::source::acknowledge::{FromStamper, reaches};
-use crate::source::drain::begun;
-use crate::source::enable_writes::Reached;
-use crate::source::epoch::run::{self, Begun};
-use crate::source::epoch::simulation::{SimulatedServer, Task};
-use crate::source::{self, SourceParts};
+use crate::source::role;
 use crate::storage::open::open_or_make;
-
-const PAUSE: Duration = Duration::from_millis(50);
 
 /// A machine with a member on it.
 #[derive(Debug, Clone)]
@@ -97,7 +86,7 @@ pub async fn run(host: Host) -> anyhow::Result<()> {
     if server.is_some() {
         tasks.spawn(super::probe::run(parts.clone()));
     }
-    tasks.spawn(port_check::reach(parts.health(), stop.clone()));
+    tasks.spawn(doubted::reach(parts.health(), stop.clone()));
     tokio::select! {
         ended = keeping_time => ended?,
         ended = logging => ended??,
@@ -121,7 +110,7 @@ async fn play(parts: Parts, server: Option<Server>, stop: CancellationToken) -> 
         let playing = match &source {
             None => tokio::spawn(wait_for(until)),
             Some(source) if *source == parts.config.name => {
-                tokio::spawn(reigns(of.source(), at, until))
+                tokio::spawn(role::run(of.source(), Simulated::new(of.source(), at), until))
             }
             Some(_) => tokio::spawn(follow(of, at, until)),
         };
@@ -131,146 +120,6 @@ async fn play(parts: Parts, server: Option<Server>, stop: CancellationToken) -> 
         term.cancel();
         playing.await.unwrap_or(Err(Error::RoleTask))?;
         parts.role_over();
-    }
-}
-
-/// One reign after another.
-async fn reigns(parts: SourceParts, server: Server, stop: CancellationToken) -> Result<(), Error> {
-    let Timekeeping { server: own, rosters } = parts.timekeeping.clone();
-    let timestamps = TimestampClient::new(rosters, Some(own), &parts.identity);
-    let timestamps = timestamps.with_deadline(Duration::from_secs(1));
-    loop {
-        let ended = tokio::select! {
-            () = stop.cancelled() => return Ok(()),
-            ended = one(&parts, &server, &timestamps, &stop) => ended,
-        };
-        let Err(error) = ended else { return Ok(()) };
-        tracing::info!(%error, "the reign is over");
-        parts.shared.reign_over();
-        sleep(PAUSE).await;
-    }
-}
-
-async fn one(
-    parts: &SourceParts,
-    server: &Server,
-    timestamps: &TimestampClient,
-    stop: &CancellationToken,
-) -> Result<(), Error> {
-    // Semi-sync that is off goes unreported, so that failovers leave tails for rejoin to judge.
-    parts.shared.change(|state| state.commits = Some(Commits::Protected));
-    let grant = parts.link.grant(parts.log.incarnation()).await?;
-    let standing = source::role::adopt(parts, &grant).await?;
-    let last = source::role::last_transaction(parts, standing.context.as_ref())?;
-    let context = standing.context.as_ref();
-    let ascends = context.is_some_and(|context| *context.server_uuid != *server.uuid)
-        || context.is_some() && server.reign().is_none();
-    let resume = match ascends {
-        true => Resume::At(server.end()),
-        false => resume(context, last.as_ref(), &server.uuid)?,
-    };
-    let at = |position: &BinlogPosition| StartAt::Position(position.clone());
-    let (position, from) = match &resume {
-        Resume::First => {
-            (Server::beginning(), From { start: at(&Server::beginning()), known: None })
-        }
-        Resume::At(end) => (end.clone(), From { start: at(end), known: None }),
-        Resume::Behind { from, known, end } => {
-            (end.clone(), From { start: at(from), known: known.clone() })
-        }
-    };
-    let known = parts.config.server.clone().ok_or(Error::RoleTask)?;
-    let reader = Reader::new(known, server.uuid.to_string(), replica_uuid(&parts.log));
-    let start = EpochStart {
-        member: parts.config.name.to_string(),
-        server_uuid: server.uuid.to_string(),
-        server_version: "9.7.4".to_owned(),
-        position,
-        last_gtid: context.and_then(|context| context.last_gtid.clone()),
-        end_crc: context.filter(|_| !ascends).and_then(|context| context.end_crc),
-        format_description: events::format_description(),
-    };
-    let begun = Begun {
-        grant,
-        standing,
-        start,
-        reader,
-        from,
-        ascends,
-        simulated: Some(Arc::new(server.clone())),
-    };
-    run::run(parts, timestamps, begun, (None, None), stop).await.1
-}
-
-impl SimulatedServer for Server {
-    fn open_when_committed(
-        &self,
-        parts: SourceParts,
-        epoch: u32,
-        mut reached: watch::Receiver<Reached>,
-        counter: mpsc::Sender<FromStamper>,
-    ) -> Task<()> {
-        let server = self.clone();
-        Box::pin(async move {
-            let end = server.end();
-            let there = |reached: &Reached| reached.as_ref().is_some_and(|(at, _)| *at >= end);
-            let found = reached.wait_for(there).await.map_err(|_| Error::RoleTask)?.clone();
-            let last = found.map_or(Lsn::FIRST, |(_, last)| last);
-            reaches(&counter, FromStamper::WhenCommitted, last).await?;
-            server.open(epoch);
-            parts.shared.change(|state| state.serving = true);
-            parts.shared.phase(MemberRole::Source, "shipping");
-            Ok(())
-        })
-    }
-
-    fn drain(
-        &self,
-        parts: SourceParts,
-        start: Lsn,
-        committed: oneshot::Receiver<()>,
-    ) -> Task<BinlogPosition> {
-        let server = self.clone();
-        Box::pin(async move {
-            begun(&parts, start, committed).await?;
-            let mut applied = Applied::default();
-            applied.read(&parts.log, start)?;
-            server.apply(&applied.numbers);
-            Ok(server.end())
-        })
-    }
-}
-
-/// What a log has, as far as it was read.
-#[derive(Default)]
-struct Applied {
-    last: Option<Record>,
-    numbers: Vec<u64>,
-    /// Of the last EpochStart.
-    epoch: u32,
-}
-
-impl Applied {
-    fn read(&mut self, log: &LogHandle, up_to: Lsn) -> Result<(), Error> {
-        let next = Lsn::after(self.last.as_ref().map(|record| record.lsn));
-        if next > up_to {
-            return Ok(());
-        }
-        let read = |error| Error::from(plimsoll_replication::ship::Error::Read(error));
-        let mut cursor = log.reader().cursor(next).map_err(read)?;
-        while let Some(frame) = cursor.next_frame(up_to).map_err(read)? {
-            for record in frame.records().map_err(read)? {
-                if record.lsn < next || record.lsn > up_to {
-                    continue;
-                }
-                self.numbers.extend(number(&record));
-                if matches!(record.body, Body::EpochStart(_)) {
-                    self.epoch = frame.header().epoch.get();
-                }
-                self.last = Some(record);
-            }
-        }
-        Ok(())
     }
 }
 

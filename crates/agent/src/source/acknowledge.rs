@@ -4,10 +4,10 @@
 //! large one that is being compressed.
 
 use std::collections::VecDeque;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use plimsoll_mysql::tail::AckSender;
 use plimsoll_node::cluster::{QuorumConfig, Shipper, Voter, causes};
 use plimsoll_node::explain::{Code, Coded};
 use plimsoll_node::freshness::Shown;
@@ -21,18 +21,27 @@ use tokio_util::sync::CancellationToken;
 use wal::{BinlogPosition, Epoch, Lsn};
 
 use super::SourceParts;
-use crate::error::Error;
+use crate::error::{Error, Failure};
 use crate::state::{AppliedWatch, Released, Shared, Topic};
 
 /// A quorum that lets COMMITs wait so long is worth an alarm.
 const PATIENCE: Duration = Duration::from_secs(1);
+
+/// An acknowledgement on its way.
+pub(crate) type Sending<'a> = Pin<Box<dyn Future<Output = Result<(), Failure>> + Send + 'a>>;
+
+/// The way back to the server.
+pub(crate) trait Ack: Send {
+    /// Releases every COMMIT up to `position` (I3).
+    fn acknowledge<'a>(&'a mut self, position: &'a BinlogPosition) -> Sending<'a>;
+}
 
 /// What the stamping half tells the counting half, in order.
 pub(crate) enum FromStamper {
     /// A frame goes to the log and the members. It completes so many transactions.
     Shipped(Shipped, u64),
     /// The tail is connected: acknowledge there from now on, what was released before too.
-    Connection(AckSender),
+    Connection(Box<dyn Ack>),
     /// The dump connection is being replaced: close its sending half.
     Disconnected,
     /// Commit needs these from now on (I6); say when it does.
@@ -65,7 +74,7 @@ pub(crate) struct Counter {
     pub me: Voter,
     pub tracker: Tracker,
     /// `None` while the tail is not connected.
-    ack: Option<AckSender>,
+    ack: Option<Box<dyn Ack>>,
     pub shared: Shared,
     pub applied: AppliedWatch,
     shown: Shown,

@@ -1,16 +1,12 @@
-//! Serves [`CatchUp`] requests: reads the end of the binlog, and waits until that is acknowledged.
+//! Serves [`CatchUp`] requests: reads where the server's changes end, and waits until that is acknowledged.
 
 use std::time::Duration;
 
-use plimsoll_mysql::server::{self, Session};
 use plimsoll_node::cluster::causes;
-use plimsoll_node::config::ServerConfig;
-use tokio::sync::{mpsc, watch};
+use wal::BinlogPosition;
 
-use super::acknowledge::{FromStamper, reaches};
-use super::enable_writes::Reached;
-use crate::error::Error;
-use crate::mysql::session::CONNECT;
+use super::progress::Progress;
+use crate::error::Failure;
 use crate::state::CatchUp;
 
 /// After a failed query.
@@ -18,13 +14,15 @@ const RETRY: Duration = Duration::from_millis(100);
 /// A session that nobody needed for so long is closed.
 const IDLE: Duration = Duration::from_secs(10);
 
-/// Serves requests until the epoch ends.
-pub(super) async fn serve(
+/// Serves requests until the epoch ends. `read_end` gets the session that it returned last, if that is still open.
+pub(crate) async fn serve<S, F>(
     requests: CatchUp,
-    server: ServerConfig,
-    reached: watch::Sender<Reached>,
-    counter: mpsc::Sender<FromStamper>,
-) -> Result<(), Error> {
+    progress: Progress,
+    read_end: impl Fn(Option<S>) -> F,
+) -> Result<(), Failure>
+where
+    F: Future<Output = Result<(S, BinlogPosition), Failure>>,
+{
     let (mut asked, mut session) = (requests.asked.subscribe(), None);
     loop {
         let number = *asked.borrow_and_update();
@@ -34,33 +32,18 @@ pub(super) async fn serve(
             }
             continue;
         }
-        let end = match binlog_end(&server, &mut session).await {
-            Ok(end) => end,
+        let (used, end) = match read_end(session.take()).await {
+            Ok(read) => read,
             Err(error) => {
-                tracing::debug!(error = causes(&error), "cannot read the binlog position");
+                tracing::debug!(error = causes(&error), "cannot read the source's position");
                 tokio::time::sleep(RETRY).await;
                 continue;
             }
         };
-        let mut read = reached.subscribe();
+        session = Some(used);
+        let _watching = progress.reached.subscribe();
         requests.position_wanted.notify_one();
-        let found = read.wait_for(|read| read.as_ref().is_some_and(|(at, _)| *at >= end));
-        let found = found.await.ok().and_then(|found| found.clone());
-        let (_, lsn) = found.ok_or(Error::RoleTask)?;
-        reaches(&counter, FromStamper::WhenReleased, lsn).await?;
+        progress.released(&end).await?;
         requests.done.send_replace(number);
     }
-}
-
-async fn binlog_end(
-    server: &ServerConfig,
-    kept: &mut Option<Session>,
-) -> Result<wal::BinlogPosition, server::Error> {
-    let mut session = match kept.take() {
-        Some(session) => session,
-        None => Session::connect(server, CONNECT).await?,
-    };
-    let end = server::binlog_end(&mut session).await?;
-    *kept = Some(session);
-    Ok(end)
 }

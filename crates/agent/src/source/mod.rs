@@ -1,22 +1,20 @@
-//! The source role: binlog in, log and ACKs out.
+//! The source role: the server's changes in, log and acknowledgements out.
 //!
-//! `role` starts one epoch after another, `epoch` stamps and ships transactions, and `acknowledge` sends
-//! the ACK once a quorum has them. A promoted replica first applies its backlog (`drain`).
-//! `enable_writes` makes the server writable, and `switchover` hands it to a successor.
+//! `role` starts one epoch after another, `epoch` stamps and ships, and `acknowledge` releases COMMITs once a quorum has
+//! them. `switchover` hands the server over to a successor. They know the server only through `interface`, which
+//! `mysql` implements, as do `crate::postgres_server` and the simulation.
 
 pub(crate) mod acknowledge;
-mod catch_up;
-pub(crate) mod drain;
-pub(crate) mod enable_writes;
-pub(crate) mod epoch;
-mod own_rows;
+pub(crate) mod catch_up;
+mod epoch;
+pub(crate) mod interface;
+pub(crate) mod mysql;
+pub(crate) mod progress;
 mod retry;
 pub(crate) mod role;
-mod save_baseline;
 pub(crate) mod shutdown;
-mod switchover;
+pub(crate) mod switchover;
 mod switchover_target;
-mod visibility;
 
 use std::sync::Arc;
 

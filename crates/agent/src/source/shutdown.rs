@@ -33,7 +33,6 @@ pub(crate) async fn run(parts: SourceParts, told: CancellationToken, stop: Cance
 }
 
 async fn prepare(parts: &SourceParts) {
-    let Some(server) = &parts.config.server else { return };
     let protects = |state: &AgentState| state.commits == Some(Commits::Protected) && !state.gone;
     if !protects(&parts.shared.now()) {
         return;
@@ -44,6 +43,8 @@ async fn prepare(parts: &SourceParts) {
         until(parts, HANDOVER, |state| !protects(state)).await;
         parts.link.details(|details| details.host_stopping = false);
     }
+    // PostgreSQL reports no success to waiting COMMITs when it shuts down.
+    let Some(server) = &parts.config.server else { return };
     until(parts, SIGNAL_SKEW, |state| !protects(state)).await;
     if protects(&parts.shared.now()) {
         match Session::connect(&server.connection, ANSWER).await {

@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use plimsoll_node::cluster::MemberName;
 use plimsoll_node::config::AgentConfig;
 use plimsoll_node::explain::Coded;
+use plimsoll_postgres::physical::standby::connection::Standby;
 use plimsoll_replication::report::{Commits, MemberRole};
 use tokio::sync::{Notify, watch};
 
@@ -28,11 +29,13 @@ pub(crate) struct Shared {
     pub readers: Readers,
     /// The first record that the applier may still read, where that is not the one after the applied record.
     pub applier_needs: watch::Sender<Option<wal::Lsn>>,
+    /// In a cluster whose source is PostgreSQL: what this member's standby has reported.
+    pub standby: watch::Sender<Standby>,
 }
 
 impl Shared {
     pub fn new(config: &AgentConfig) -> Shared {
-        let applies = config.server.is_some() || config.postgres().is_some();
+        let applies = config.server_connection().is_some() || config.postgres().is_some();
         let role = if applies { MemberRole::Replica } else { MemberRole::Witness };
         Shared::of_member(config.name.clone(), role)
     }
@@ -81,6 +84,7 @@ impl Shared {
             suspicion,
             readers,
             applier_needs: watch::Sender::new(None),
+            standby: watch::Sender::default(),
         }
     }
 

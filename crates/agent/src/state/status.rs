@@ -129,12 +129,11 @@ impl AgentState {
                         failover; `plimsoll protect on` turns both on";
             reasons.insert(0, Coded::new(Code::OBSERVE_MODE, text));
         } else if !attached {
-            let text =
-                "the agent is not attached to the server as its semi-synchronous replica yet";
+            let text = "the agent is not attached to the server as its synchronous replica yet";
             let text = format!("{text}: {}", self.phase);
             reasons.insert(0, Coded::new(Code::UNPROTECTED_UNKNOWN, text));
         } else if !looked {
-            let text = "the server's semi-sync settings have not been checked yet";
+            let text = "the server's synchronous replication settings have not been checked yet";
             reasons.push(Coded::new(Code::UNPROTECTED_UNKNOWN, text));
         } else if reasons.is_empty() && self.commits == Some(Commits::Asynchronous) {
             let text = "the log is catching up with COMMITs that did not wait for the quorum";

@@ -9,6 +9,7 @@ use plimsoll_mysql_backend::feed::{self, Unfinished};
 use plimsoll_node::cluster::causes;
 use plimsoll_node::config::Keep;
 use plimsoll_node::explain::{Code, Coded};
+use plimsoll_postgres::physical::timeline::Timeline;
 use plimsoll_replication::log::commit_mark::CommitMark;
 use plimsoll_replication::log::reserve::Reserve;
 use plimsoll_replication::report::{Consumer, LinkState, MemberRole};
@@ -245,6 +246,12 @@ async fn own_needs(parts: &StorageParts) -> Result<Vec<Holder>, Coded> {
     let me = parts.config.name.to_string();
     let standing = parts.log.standing().await;
     let standing = standing.map_err(|error| Coded::new(error.code(), causes(&error)))?;
+    if let Some((tail, context)) = standing.tail.zip(standing.context.as_ref())
+        && wal::postgres::timeline_of(&context.position.file).is_some()
+    {
+        let lsn = first_of_wal_segment(parts, tail.lsn, context.position.offset).await;
+        holders.push(Holder { kind: Kind::Applier, name: me.clone(), lsn });
+    }
     let last = standing.context.and_then(|context| context.last_transaction);
     if let Some((lsn, _)) = last {
         holders.push(Holder { kind: Kind::Resume, name: me.clone(), lsn: Some(lsn) });
@@ -261,6 +268,18 @@ async fn own_needs(parts: &StorageParts) -> Result<Vec<Holder>, Coded> {
         }
     }
     Ok(holders)
+}
+
+/// A PostgreSQL standby asks for WAL from the start of a segment: the one that it replays, or the log's last.
+async fn first_of_wal_segment(parts: &StorageParts, tail: Lsn, end: u64) -> Option<Lsn> {
+    let follows = parts.shared.now().role == MemberRole::Replica;
+    let position = if follows { end.min(parts.shared.standby.borrow().replayed) } else { end };
+    let log = parts.log.reader().clone();
+    let find = move || {
+        let timeline = Timeline::at(&log, tail).ok()?;
+        timeline.find(&log, timeline.system.segment_start(position)).ok()?
+    };
+    tokio::task::spawn_blocking(find).await.ok()?
 }
 
 /// To status, metrics and alarms.

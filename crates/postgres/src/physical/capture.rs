@@ -195,6 +195,8 @@ pub struct Capture {
     scanner: Scanner,
     /// What has been handed out ends here.
     position: BinlogPosition,
+    /// New WAL that came together with the log's last page.
+    first: Option<(Bytes, i64)>,
     /// What ended the stream after the last piece.
     ended: Option<Error>,
     heard: Instant,
@@ -219,7 +221,8 @@ impl Capture {
             reporter: Arc::downgrade(&reporter),
             timeline: is_primary.then_some(server),
         };
-        let capture = Capture {
+        let mut capture = Capture {
+            first: None,
             reader,
             _reporting: AbortOnDropHandle::new(tokio::spawn(report(
                 Arc::downgrade(&reporter),
@@ -234,7 +237,28 @@ impl Capture {
             heard: Instant::now(),
             asked: None,
         };
+        // No acknowledgement may reach a server whose WAL is not the log's.
+        while capture.scanner.position() < capture.from.lsn {
+            capture.compare_more().await?;
+        }
         Ok((capture, acknowledger))
+    }
+
+    async fn compare_more(&mut self) -> Result<(), Error> {
+        self.first = self.wal()?;
+        if self.scanner.position() < self.from.lsn { self.fill().await } else { Ok(()) }
+    }
+
+    async fn fill(&mut self) -> Result<(), Error> {
+        let silent = |_| {
+            Error::new(
+                Kind::Timeout,
+                format!("the server has sent nothing for {} s", SILENCE.as_secs()),
+            )
+        };
+        timeout_at(self.heard + SILENCE, self.reader.fill()).await.map_err(silent)??;
+        self.heard = Instant::now();
+        Ok(())
     }
 
     /// Where everything ends that was handed out.
@@ -248,14 +272,7 @@ impl Capture {
             if let Some(captured) = self.buffered()? {
                 return Ok(captured);
             }
-            let silent = |_| {
-                Error::new(
-                    Kind::Timeout,
-                    format!("the server has sent nothing for {} s", SILENCE.as_secs()),
-                )
-            };
-            timeout_at(self.heard + SILENCE, self.reader.fill()).await.map_err(silent)??;
-            self.heard = Instant::now();
+            self.fill().await?;
         }
     }
 
@@ -301,6 +318,9 @@ impl Capture {
 
     /// The next new WAL among the messages that have been read, and when it was sent.
     fn wal(&mut self) -> Result<Option<(Bytes, i64)>, Error> {
+        if let Some(first) = self.first.take() {
+            return Ok(Some(first));
+        }
         while let Some((tag, body)) = self.reader.buffered()? {
             if tag != b'd' {
                 return Err(timeline_ended());

@@ -10,7 +10,6 @@ use plimsoll_mysql::tail::{AckSender, Tail};
 use plimsoll_node::backoff::Backoff;
 use plimsoll_node::cluster::{ErrorClass, causes};
 use tokio::sync::oneshot;
-use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
 use super::reader::{From, Reader};
@@ -19,39 +18,28 @@ use crate::error::Error;
 const PAUSE_MIN: Duration = Duration::from_millis(20);
 const PAUSE_MAX: Duration = Duration::from_secs(2);
 
-/// The session comes back whatever became of the tail.
-pub(crate) type Opening = (Option<Session>, Result<(Tail, AckSender), Error>);
-
-/// The end of the task that opens the tail; waits for ever while there is none. Cancel-safe.
-pub(crate) async fn opened(opening: &mut Option<JoinHandle<Opening>>) -> Result<Opening, Error> {
-    match opening {
-        Some(task) => task.await.map_err(|_| Error::RoleTask),
-        None => std::future::pending().await,
-    }
-}
-
 /// Opens the tail when it may be opened, and tries until it is. A restarted server is a new shipper
 /// start (I17): that the session of before still answers proves that this one is the same process.
 pub(crate) async fn open_tail(
-    mut control: Session,
-    mut reader: Reader,
+    control: &mut Session,
+    reader: &mut Reader,
     from: From,
     released: oneshot::Receiver<()>,
     term: CancellationToken,
-) -> (Session, Result<(Tail, AckSender), Error>) {
+) -> Result<(Tail, AckSender), Error> {
     let mut pause = Backoff::new(PAUSE_MIN, PAUSE_MAX);
     tokio::select! {
-        () = term.cancelled() => return (control, Err(Error::RoleTask)),
+        () = term.cancelled() => return Err(Error::RoleTask),
         released = released => if released.is_err() {
-            return (control, Err(Error::RoleTask));
+            return Err(Error::RoleTask);
         },
     }
     loop {
         if control.ping().await.is_err() {
-            return (control, Err(Error::Restarted));
+            return Err(Error::Restarted);
         }
         let opened = tokio::select! {
-            () = term.cancelled() => return (control, Err(Error::RoleTask)),
+            () = term.cancelled() => return Err(Error::RoleTask),
             opened = reader.open(&from) => opened,
         };
         match opened {
@@ -59,7 +47,7 @@ pub(crate) async fn open_tail(
                 tracing::warn!(code = %error.code(), error = causes(&error), "cannot open the binlog connection; retrying");
                 pause.wait().await;
             }
-            done => return (control, done),
+            done => return done,
         }
     }
 }

@@ -3,6 +3,5 @@
 pub(crate) mod attach;
 pub(crate) mod gtid_baseline;
 mod purge;
-pub(crate) mod read_ahead;
 pub(crate) mod reader;
 pub(crate) mod resume;

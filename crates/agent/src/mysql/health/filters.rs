@@ -16,7 +16,7 @@ use plimsoll_replication::report::MemberRole;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use super::HealthParts;
+use crate::health::HealthParts;
 use crate::mysql::session::CONNECT;
 use crate::state::Topic;
 

@@ -1,38 +1,17 @@
-//! Detect, beside the server: does its port take connections? And does a doubted source's, from here?
+//! Whether the source's server greets a new connection.
 
 use std::io::ErrorKind;
 use std::time::Duration;
 
-use plimsoll_mysql::reach::{LocalProbe, probe_pause, reachable};
+use plimsoll_mysql::reach::LocalProbe;
 use plimsoll_node::config::ServerConfig;
-use plimsoll_node::explain::Code;
-use tokio::time::{Instant, timeout};
-use tokio_util::sync::CancellationToken;
+use tokio::time::timeout;
 
-use super::HealthParts;
+use crate::health::gone::{self, Door};
 use crate::state::Shared;
 
-/// Between two tries of a port that refuses.
-const AGAIN: Duration = Duration::from_millis(50);
 /// For a greeting.
 const ANSWER: Duration = Duration::from_secs(1);
-/// A server that has greeted nobody for so long is given up: its process is stopped.
-const SILENT_FOR: Duration = Duration::from_secs(10);
-/// A server that starts again as the source has so long: what it had on its way to the quorum it commits
-/// while it recovers, so a successor now would mean that it must be rebuilt.
-const STARTS_WITHIN: Duration = Duration::from_secs(60);
-
-/// What a server says to whoever connects.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Door {
-    /// Something: also that it is full.
-    Speaks,
-    /// Its port refuses: no process is behind it.
-    Refuses,
-    /// The kernel has taken the connection, or nobody has.
-    Silent,
-}
-
 async fn knock(server: &ServerConfig) -> Door {
     let greeted = async {
         let probe = LocalProbe::connect(server).await?;
@@ -48,73 +27,7 @@ async fn knock(server: &ServerConfig) -> Door {
     }
 }
 
-/// Tells when the source's server is gone, and when it is back. Looks only when a connection was lost: each
-/// look is a refused login. A server that is full, slow or locked still greets; one that has not for
-/// [`SILENT_FOR`] hangs.
-pub(crate) async fn watch(server: ServerConfig, shared: Shared, stop: CancellationToken) {
-    loop {
-        tokio::select! {
-            () = stop.cancelled() => return,
-            () = shared.suspicion() => {}
-        }
-        flushed_to_quorum(&shared).await;
-        let mut silent: Option<Instant> = None;
-        while !stop.is_cancelled() {
-            let began = Instant::now();
-            let door = knock(&server).await;
-            silent = silent.or(Some(began)).filter(|_| door == Door::Silent);
-            let hangs = silent.is_some_and(|since| since.elapsed() >= SILENT_FOR);
-            shared.change(|state| {
-                let refused = door == Door::Refuses;
-                state.goes_on =
-                    state.goes_on.filter(|since| refused && since.elapsed() < STARTS_WITHIN);
-                // One that hangs may go on. Where its COMMITs wait for nobody, there would be two sources.
-                let loose = state.alarms.values().any(|alarm| alarm.code == Code::HANDED_BACK);
-                state.gone = refused && state.goes_on.is_none() || hangs && !loose;
-            });
-            if door == Door::Speaks {
-                break;
-            }
-            tokio::time::sleep(AGAIN).await;
-        }
-    }
-}
-
-/// Gives what the server sent last a moment to reach the quorum: at a shutdown, clients may have heard OK for it.
-async fn flushed_to_quorum(shared: &Shared) {
-    let began = Instant::now();
-    let in_flight = || {
-        let now = shared.let_go();
-        now.is_fresh()
-            && now.received.map(|(_, lsn)| lsn) > now.released.map(|released| released.lsn)
-    };
-    while in_flight() && began.elapsed() < ANSWER {
-        tokio::time::sleep(Duration::from_millis(1)).await;
-    }
-}
-
-/// Tries the port of a source whose agent is silent, as long as the coordinator asks for it.
-pub(crate) async fn reach(parts: HealthParts, stop: CancellationToken) {
-    let mut view = parts.view.clone();
-    let mut since = None;
-    loop {
-        let doubted = view.borrow_and_update().as_ref().and_then(|view| view.doubted.clone());
-        let Some(address) = doubted else {
-            parts.shared.change(|state| state.reaches = None);
-            since = None;
-            tokio::select! {
-                () = stop.cancelled() => return,
-                changed = view.changed() => if changed.is_err() { return },
-            }
-            continue;
-        };
-        let reached = reachable(&address).await;
-        parts.shared.change(|state| state.reaches = Some(reached));
-        let pause = probe_pause(since.get_or_insert_with(Instant::now).elapsed());
-        tokio::select! {
-            () = stop.cancelled() => return,
-            changed = view.changed() => if changed.is_err() { return },
-            () = tokio::time::sleep(pause) => {}
-        }
-    }
+/// Runs until it is dropped with its role.
+pub(crate) async fn watch(server: ServerConfig, shared: Shared) {
+    gone::watch(&shared, || knock(&server)).await;
 }

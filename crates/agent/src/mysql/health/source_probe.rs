@@ -10,7 +10,8 @@ use plimsoll_replication::report::{Handle, Probe};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
-use super::HealthParts;
+use crate::health::HealthParts;
+use crate::health::doubted::{self, at};
 
 const POLL: Duration = Duration::from_millis(200);
 /// A server that takes longer for a login or a status query counts as frozen.
@@ -23,27 +24,7 @@ const AFTER_REFUSAL: Duration = Duration::from_secs(60);
 /// Probes whichever server the coordinator doubts, until `stop`.
 pub(crate) async fn run(parts: HealthParts, stop: CancellationToken) {
     let Some(own) = parts.config.server.as_ref().map(|server| &server.connection) else { return };
-    let mut view = parts.view.clone();
-    let doubted = |view: &Option<plimsoll_replication::report::View>| {
-        let view = view.as_ref().filter(|view| view.source != parts.config.name)?;
-        view.doubted.clone()
-    };
-    loop {
-        parts.link.details(|details| details.probe = None);
-        let address = doubted(&view.borrow_and_update());
-        let probing = async {
-            if let Some(address) = &address {
-                probe(&parts, own, address).await;
-            }
-            std::future::pending().await
-        };
-        let changed = async { view.wait_for(|view| doubted(view) != address).await.is_ok() };
-        tokio::select! {
-            () = stop.cancelled() => return,
-            () = probing => {}
-            alive = changed => if !alive { return },
-        }
-    }
+    doubted::probe(&parts, stop, |address| probe(&parts, own, address)).await;
 }
 
 /// Warns if a later probe of the source would be refused.
@@ -63,16 +44,9 @@ pub(crate) async fn check_login(link: Handle, own: ServerConfig) {
     }
 }
 
-/// This agent's own account, at another member's server.
-fn at(own: &ServerConfig, address: &str) -> Option<ServerConfig> {
-    let (host, port) = address.rsplit_once(':')?;
-    let host = host.trim_matches(['[', ']']).to_owned();
-    Some(ServerConfig { host, port: port.parse().ok()?, fallback_port: None, ..own.clone() })
-}
-
-async fn probe(parts: &HealthParts, own: &ServerConfig, address: &str) {
-    let Some(source) = at(own, address) else { return };
-    let report = |probe| parts.link.details(|all| all.probe = Some((address.to_owned(), probe)));
+async fn probe(parts: &HealthParts, own: &ServerConfig, address: String) {
+    let Some(source) = at(own, &address) else { return };
+    let report = |probe| parts.link.details(|all| all.probe = Some((address.clone(), probe)));
     let (mut session, mut history) = (None, History::default());
     loop {
         let mut pause = POLL;

@@ -18,37 +18,21 @@ use crate::error::Error;
 use crate::mysql::event_scheduler;
 use crate::mysql::health::quiesced::LastSession;
 use crate::mysql::session::CONNECT;
-use crate::state::{Grip, Topic};
+use crate::state::{Mode, Topic};
 
 /// How soon `plimsoll release`, `plimsoll protect` and a change by hand are noticed.
 const POLL: Duration = Duration::from_millis(250);
 /// Semi-sync is enabled only if the log catches up within this, which bounds the first COMMIT's wait.
 const CAUGHT_UP: Duration = Duration::from_secs(1);
 
-/// What the operator wants of this source.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Mode {
-    /// COMMITs wait for the quorum.
-    Protect,
-    /// They never wait: `plimsoll protect off`, or `plimsoll release`.
-    Observe,
-    /// `plimsoll attach` or `detach` is under way, and switches semi-sync itself.
-    Migrating,
-}
-
 /// The mode, by the newest controls and the release mark as last read.
 pub(crate) fn mode(parts: &SemiSyncParts) -> Mode {
-    let controls = parts.link.controls();
-    // An order for a successor must not release the COMMITs that wait at its predecessor.
-    let ordered = controls.observe && controls.source.as_ref() == Some(&parts.config.name);
-    let mark = parts.shared.now().release_mark;
-    if ordered || mark.is_some() && mark != controls.released {
-        Mode::Observe
-    } else if parts.custody.grip() == Grip::Firm {
-        Mode::Protect
-    } else {
-        Mode::Migrating
-    }
+    Mode::of(
+        &parts.config.name,
+        &parts.link.controls(),
+        parts.shared.now().release_mark,
+        parts.custody.grip(),
+    )
 }
 
 /// Before an epoch: reads how COMMITs stand. Never makes them wait.

@@ -1,33 +1,32 @@
-//! Opens the binlog connection during an epoch, and opens it again when it is lost.
+//! Opens the server's stream during an epoch, and opens it again when it is lost.
 
-use plimsoll_mysql::server::Session;
-use plimsoll_node::cluster::{ErrorClass, causes};
+use plimsoll_node::cluster::ErrorClass;
 use tokio::sync::oneshot;
 use wal::Lsn;
 
 use super::context::Reign;
-use crate::error::Error;
-use crate::mysql::capture::attach::{Opening, open_tail};
+use crate::error::{Error, Failure};
 use crate::source::acknowledge::FromStamper;
+use crate::source::interface::{Connection, Source, Stream};
 use crate::state::Shield;
 
-impl Reign<'_> {
+impl<S: Source> Reign<'_, S> {
     /// A lost connection to the same server process is made anew, where the log ends.
-    pub(super) async fn tail_lost(&mut self, error: Error) -> Result<(), Error> {
+    pub(super) async fn tail_lost(&mut self, error: Failure) -> Result<(), Failure> {
         self.intake.detach();
         self.parts.shared.suspect();
         self.parts.shared.protect(|shield| shield.attached = false);
         if error.class() == ErrorClass::Fatal {
             return Err(error);
         }
-        tracing::warn!(code = %error.code(), error = causes(&error), "the binlog connection was lost; reconnecting");
-        self.reconnect().await
+        self.source.connected(Err(&error));
+        Ok(self.reconnect().await?)
     }
 
     /// After `plimsoll protect on|off`: reconnects as a semi-synchronous or an ordinary replica.
     pub(super) async fn follow_mode(&mut self) -> Result<(), Error> {
         let connected = self.opening.is_none() && self.draining.is_none();
-        if !connected || self.reader.acknowledges == self.parts.shared.now().acknowledges {
+        if !connected || !self.source.must_reconnect() {
             return Ok(());
         }
         self.intake.detach();
@@ -47,51 +46,32 @@ impl Reign<'_> {
     /// Connects as the semi-synchronous replica, once everything up to `lsn` is released: the server
     /// takes the position that is asked for as our ACK (I3).
     pub(super) async fn open_when_released(&mut self, lsn: Lsn) -> Result<(), Error> {
-        self.reader.acknowledges = self.parts.shared.now().acknowledges;
         let (done, released) = oneshot::channel();
         self.tell(FromStamper::WhenReleased(lsn, done)).await?;
-        #[cfg(feature = "sim")]
-        if self.simulated.is_some() {
-            let (mut reader, from) = (self.reader.clone(), self.from.clone());
-            self.opening = Some(tokio::spawn(async move {
-                let told = released.await.map_err(|_| Error::RoleTask);
-                let opened = async { told.map(|()| reader.open(&from))?.await };
-                (None, opened.await)
-            }));
-            return Ok(());
-        }
-        let control = self.control.take().ok_or(Error::RoleTask)?;
-        let (reader, from, term) = (self.reader.clone(), self.from.clone(), self.term.clone());
-        let opening = open_tail(control, reader, from, released, term);
-        self.opening = Some(tokio::spawn(async move {
-            let (control, opened) = opening.await;
-            (Some(control), opened)
-        }));
+        self.opening = Some(tokio::spawn(self.source.connect(released, &self.term)));
         Ok(())
     }
 
-    pub(super) async fn opened(&mut self, (control, opened): Opening) -> Result<(), Error> {
-        self.opening = None;
-        self.control = control;
-        let (tail, ack) = opened?;
-        tracing::info!(position = %tail.position(), "reading the binlog");
-        self.reads_file(&tail.position().file);
-        self.intake.attach(tail);
-        if self.reader.acknowledges {
+    pub(super) async fn opened(
+        &mut self,
+        (stream, ack): Connection<S::Stream>,
+    ) -> Result<(), Error> {
+        self.source.connected(Ok(&stream));
+        self.intake.attach(stream);
+        if let Some(ack) = ack {
             self.parts.shared.protect(Shield::attach);
             self.tell(FromStamper::Connection(ack)).await?;
         }
         self.follow_mode().await
     }
 
-    /// The session, for the next reign. `term` is cancelled: a task that holds it returns it.
-    pub(super) async fn give_back(&mut self) -> Option<Session> {
+    /// After `term` is cancelled. The task that connects may hold a session that the next epoch needs.
+    pub(super) async fn end_tasks(&mut self) {
         if let Some(draining) = self.draining.take() {
             draining.abort();
         }
-        match self.opening.take() {
-            Some(opening) => opening.await.ok().and_then(|(control, _)| control),
-            None => self.control.take(),
+        if let Some(opening) = self.opening.take() {
+            drop(opening.await);
         }
     }
 

@@ -2,8 +2,6 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
-use plimsoll_mysql::server::Session;
 use plimsoll_node::cluster::{Grant, QuorumConfig};
 use plimsoll_replication::ship::{OwnLog, Window};
 use plimsoll_replication::stamp::Stamper;
@@ -11,18 +9,29 @@ use plimsoll_replication::timestamp::TimestampClient;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::{JoinHandle, JoinSet};
 use tokio_util::sync::CancellationToken;
-use wal::Lsn;
+use wal::{BinlogPosition, Lsn};
 
+use super::read_ahead::Intake;
 use super::senders::Senders;
-use crate::error::Error;
-use crate::mysql::capture::attach::Opening;
-use crate::mysql::capture::read_ahead::Intake;
-use crate::mysql::capture::reader::{From, Reader};
+use crate::error::{Error, Failure};
+use crate::source::SourceParts;
 use crate::source::acknowledge::FromStamper;
-use crate::source::drain::Draining;
-use crate::source::{SourceParts, enable_writes};
+use crate::source::interface::{Connection, Source};
+use crate::source::progress::{Progress, Reached};
 
-pub(super) struct Reign<'a> {
+/// A task of the epoch, if it runs.
+pub(super) type Running<T> = Option<JoinHandle<Result<T, Failure>>>;
+
+/// Its result. Waits for ever while there is no task. Cancel-safe.
+pub(super) async fn finished<T>(running: &mut Running<T>) -> Result<T, Failure> {
+    let Some(task) = running else { return std::future::pending().await };
+    let result = task.await;
+    *running = None;
+    result.map_err(|_| Error::RoleTask)?
+}
+
+pub(super) struct Reign<'a, S: Source> {
+    pub source: &'a mut S,
     pub parts: &'a SourceParts,
     pub timestamps: &'a TimestampClient,
     pub grant: &'a Grant,
@@ -34,33 +43,28 @@ pub(super) struct Reign<'a> {
     pub senders: &'a mut Senders,
     pub to_counter: mpsc::Sender<FromStamper>,
     pub before: Option<wal::LogPoint>,
-    pub reader: Reader,
-    /// Where a lost tail connection would go on.
-    pub from: From,
     /// The last record before the pieces of a transaction whose end has not come; `None` between
     /// transactions.
     pub whole: Option<Lsn>,
-    /// Here while the tail is open; with the task that opens it meanwhile.
-    pub control: Option<Session>,
-    pub intake: Intake,
-    pub opening: Option<JoinHandle<Opening>>,
+    pub intake: Intake<S::Stream>,
+    pub opening: Running<Connection<S::Stream>>,
     /// While a server that becomes the source still applies.
-    pub draining: Option<Draining>,
+    pub draining: Running<BinlogPosition>,
     /// The server is being closed for another.
     pub closing: bool,
-    /// The event in force at the reign's start.
-    pub format_description: Bytes,
     /// The rules that commit needs, as last told to the counter.
     pub configs: Vec<QuorumConfig>,
     /// To the opener: where the tail stands, and the record shipped last.
-    pub reached: watch::Sender<enable_writes::Reached>,
+    pub reached: watch::Sender<Reached>,
     /// What is told to the coordinator once something is committed.
-    pub duties: JoinSet<Result<(), Error>>,
-    #[cfg(feature = "sim")]
-    pub simulated: Option<Arc<dyn super::simulation::SimulatedServer>>,
+    pub duties: JoinSet<Result<(), Failure>>,
 }
 
-impl Reign<'_> {
+impl<S: Source> Reign<'_, S> {
+    pub(super) fn progress(&self) -> Progress {
+        Progress { reached: self.reached.clone(), counter: self.to_counter.clone() }
+    }
+
     pub(super) async fn tell(&self, told: FromStamper) -> Result<(), Error> {
         // The counter ends only with an error of its own, which `run` reports.
         self.to_counter.send(told).await.map_err(|_| Error::RoleTask)

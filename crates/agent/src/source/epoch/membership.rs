@@ -9,10 +9,11 @@ use wal::Body;
 use super::context::Reign;
 use crate::error::Error;
 use crate::source::acknowledge::FromStamper;
+use crate::source::interface::Source;
 use crate::source::retry::persist;
 use crate::state::Topic;
 
-impl Reign<'_> {
+impl<S: Source> Reign<'_, S> {
     /// A joint change (I6): commit under old and new, log the Membership record, go over to the new
     /// when that is committed under both, and only then tell the store.
     pub(super) async fn follow_change(&mut self, view: Option<View>) -> Result<(), Error> {
@@ -77,7 +78,8 @@ impl Reign<'_> {
             let over = FromStamper::Configs(vec![new], oneshot::channel().0);
             to_counter.send(over).await.map_err(|_| Error::RoleTask)?;
             tracing::info!(generation, %lsn, "the change is committed under both configurations");
-            persist(&shared, Topic::Change, || link.config_committed(shipper, generation)).await
+            Ok(persist(&shared, Topic::Change, || link.config_committed(shipper, generation))
+                .await?)
         });
         Ok(())
     }

@@ -3,10 +3,9 @@
 mod connection;
 mod context;
 mod membership;
+mod read_ahead;
 pub(crate) mod run;
 mod senders;
 mod ship;
-#[cfg(feature = "sim")]
-pub(crate) mod simulation;
 mod start;
 mod timestamps;

@@ -7,7 +7,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use plimsoll_mysql::server::Session;
 use plimsoll_node::cluster::{Grant, MemberAddress, Voter};
 use plimsoll_replication::log::Standing;
 use plimsoll_replication::quorum::Tracker;
@@ -21,18 +20,15 @@ use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
 use wal::{Body, EpochStart, Lsn};
 
-use super::context::Reign;
+use super::context::{Reign, finished};
+use super::read_ahead::Intake;
 use super::senders::Senders;
-use crate::error::Error;
-use crate::mysql::capture::attach::opened;
-use crate::mysql::capture::read_ahead::Intake;
-use crate::mysql::capture::reader::{From, Reader};
-use crate::mysql::semi_sync::guard::Guard;
+use crate::error::{Error, Failure};
 use crate::source::SourceParts;
 use crate::source::acknowledge::Counter;
-use crate::source::drain::drained;
+use crate::source::interface::{Resumed, Source};
 use crate::source::retry::persist;
-use crate::state::{CurrentFile, Topic};
+use crate::state::Topic;
 
 /// Frames shipped and not yet seen by the counter.
 const SHIPPED_QUEUE: usize = 1024;
@@ -50,28 +46,17 @@ const LOOK: Duration = Duration::from_millis(5);
 pub(crate) struct Begun {
     pub grant: Grant,
     pub standing: Standing,
-    pub start: EpochStart,
-    pub reader: Reader,
-    pub from: From,
-    /// The server was a replica, and may lack some of the log.
-    pub ascends: bool,
-    #[cfg(feature = "sim")]
-    pub simulated: Option<Arc<dyn super::simulation::SimulatedServer>>,
+    pub resumed: Resumed,
 }
 
-/// Sessions to the server, as in `role::Sessions`.
-type Sessions = (Option<Session>, Option<Guard>);
-
-/// Runs the reign; gives the sessions back, for the next one.
+/// Runs the epoch until `term` is cancelled or something fails. Cancels `term` then.
 pub(crate) async fn run(
     parts: &SourceParts,
+    source: &mut impl Source,
     timestamps: &TimestampClient,
-    begun: Begun,
-    (control, guard): Sessions,
-    stop: &CancellationToken,
-) -> (Sessions, Result<(), Error>) {
-    let term = stop.child_token();
-    let Begun { grant, standing, start, reader, from, ascends, .. } = begun;
+    Begun { grant, standing, resumed: Resumed { start, ascends } }: Begun,
+    term: CancellationToken,
+) -> Result<(), Failure> {
     let me = Voter { member: parts.config.name.clone(), incarnation: parts.log.incarnation() };
     let first = Lsn::after(standing.tail.map(|tail| tail.lsn));
     let tracker = Tracker::new(grant.commit.clone(), first, me.member.clone(), grant.ack);
@@ -81,10 +66,6 @@ pub(crate) async fn run(
     let window = Arc::new(Window::new(standing.epochs.clone()));
     let mut counting =
         tokio::spawn(counter.run(from_stamper, heard, parts.log.progress(), term.clone()));
-    let guarding = guard.map(|guard| {
-        let server = reader.server.connection.clone();
-        tokio::spawn(guard.run(server, parts.shared.clone(), term.clone()))
-    });
     let grant = Arc::new(grant);
     let context = shared_by_senders(parts, (&grant, &window), commit.clone(), events);
     let others: Vec<MemberAddress> =
@@ -103,20 +84,15 @@ pub(crate) async fn run(
         senders: &mut senders,
         to_counter,
         before: standing.tail,
-        reader,
-        from,
+        source,
         whole: None,
-        control,
         intake: Intake::default(),
         opening: None,
         draining: None,
         closing: false,
-        format_description: start.format_description.clone(),
         configs: grant.commit.clone(),
         reached: watch::Sender::new(None),
         duties: JoinSet::new(),
-        #[cfg(feature = "sim")]
-        simulated: begun.simulated,
     };
     let mut counted = None;
     let ended = tokio::select! {
@@ -125,18 +101,14 @@ pub(crate) async fn run(
             counted = Some(done.unwrap_or(Err(Error::RoleTask)));
             Ok(())
         }
-        () = stop.cancelled() => Ok(()),
+        () = term.cancelled() => Ok(()),
     };
     term.cancel();
-    let control = reign.give_back().await;
+    reign.end_tasks().await;
     drop(reign);
     let ended = cause(counted, counting, ended).await;
     senders.ended().await;
-    let guard = match guarding {
-        Some(guarding) => guarding.await.ok(),
-        None => None,
-    };
-    ((control, guard), ended)
+    ended
 }
 
 fn shared_by_senders(
@@ -167,19 +139,19 @@ fn stamper(grant: &Grant, standing: &Standing) -> Stamper {
 async fn cause(
     counted: Option<Result<(), Error>>,
     counting: JoinHandle<Result<(), Error>>,
-    ended: Result<(), Error>,
-) -> Result<(), Error> {
+    ended: Result<(), Failure>,
+) -> Result<(), Failure> {
     let counted = match counted {
         Some(counted) => counted,
         None => counting.await.unwrap_or(Err(Error::RoleTask)),
     };
-    counted.and(ended)
+    counted?;
+    ended
 }
 
-impl Reign<'_> {
-    async fn run(&mut self, start: EpochStart, ascends: bool) -> Result<(), Error> {
+impl<S: Source> Reign<'_, S> {
+    async fn run(&mut self, start: EpochStart, ascends: bool) -> Result<(), Failure> {
         let position = start.position.clone();
-        self.parts.shared.let_go().file = CurrentFile::new(&position.file);
         self.begin_freshness();
         let first = self.ship(vec![Body::EpochStart(start)]).await?;
         self.complete_when_committed(first).await?;
@@ -207,12 +179,12 @@ impl Reign<'_> {
                             heartbeat.reset();
                         }
                     }
-                    Err(error) => self.tail_lost(error.into()).await?,
+                    Err(error) => self.tail_lost(error).await?,
                 },
-                opened = opened(&mut self.opening) => self.opened(opened?).await?,
+                opened = finished(&mut self.opening) => self.opened(opened?).await?,
                 turn = self.own_log.turn() => self.own_log_turned(turn?).await?,
-                drained = drained(&mut self.draining) => self.drained(drained?).await?,
-                Some(done) = self.duties.join_next() => done.unwrap_or(Err(Error::RoleTask))?,
+                drained = finished(&mut self.draining) => self.drained(drained?).await?,
+                Some(done) = self.duties.join_next() => done.map_err(|_| Error::RoleTask)??,
                 Ok(()) = view.changed() => {
                     let view = view.borrow_and_update().clone();
                     self.follow_handover(view.as_ref());
@@ -244,7 +216,7 @@ impl Reign<'_> {
                 return Ok(());
             }
             tracing::info!(epoch = %shipper.epoch, %lsn, "epoch start committed");
-            persist(&shared, Topic::Completion, || link.epoch_complete(shipper, lsn)).await
+            Ok(persist(&shared, Topic::Completion, || link.epoch_complete(shipper, lsn)).await?)
         });
         Ok(())
     }

@@ -1,6 +1,5 @@
 //! Stamps transactions and heartbeats, and hands them to the log and the senders.
 
-use plimsoll_mysql::tail::Tailed;
 use plimsoll_node::cluster::LogFormat;
 use plimsoll_node::explain::{Code, Coded};
 use plimsoll_replication::ship::Turn;
@@ -12,46 +11,35 @@ use wal::{Body, Codec, Lsn, Timestamp};
 use super::context::Reign;
 use super::timestamps;
 use crate::error::Error;
-use crate::mysql::capture::reader::From;
-use crate::mysql::semi_sync::rollover;
 use crate::source::acknowledge::FromStamper;
+use crate::source::interface::{Source, Stream};
 use crate::state::Topic;
 
 /// Transactions that are stamped together: they were waiting already (I1, I11).
 const BATCH_BYTES: usize = 1 << 20;
 const BATCH_COUNT: usize = 1024;
 
-impl Reign<'_> {
+impl<S: Source> Reign<'_, S> {
     /// Stamps and ships `first` and whatever else has arrived already, as one run; says whether there
     /// was anything to ship.
-    pub(super) async fn take_batch(&mut self, first: Tailed) -> Result<bool, Error> {
+    pub(super) async fn take_batch(
+        &mut self,
+        first: <S::Stream as Stream>::Item,
+    ) -> Result<bool, Error> {
         let mut bodies = Vec::new();
-        let (mut bytes, mut next) = (0, Some(first));
-        while let Some(tailed) = next.take() {
-            match tailed {
-                Tailed::Transaction(transaction, _) => {
-                    bytes += transaction.events.len();
-                    self.from = From::behind(&transaction);
-                    bodies.push(Body::Transaction(transaction));
+        let (mut bytes, mut transactions, mut next) = (0, 0, Some(first));
+        while let Some(item) = next.take() {
+            if let Some((body, completed)) = self.source.record(item) {
+                match body {
+                    Body::Chunk(_) => {
+                        let before = self.before.map_or(Lsn::FIRST, |point| point.lsn);
+                        self.whole.get_or_insert(before.plus(bodies.len() as u64));
+                    }
+                    Body::ChunkEnd(_) => self.whole = None,
+                    _ => {}
                 }
-                Tailed::Piece(events) => {
-                    bytes += events.len();
-                    let before = self.before.map_or(Lsn::FIRST, |point| point.lsn);
-                    self.whole.get_or_insert(before.plus(bodies.len() as u64));
-                    bodies.push(Body::Chunk(events));
-                }
-                Tailed::Pieced(transaction, _) => {
-                    bytes += transaction.events.len();
-                    self.from = From::behind(&transaction);
-                    self.whole = None;
-                    bodies.push(Body::ChunkEnd(transaction));
-                }
-                Tailed::FormatDescription { position, event } => {
-                    self.from.pass_header(&position, &event);
-                    bodies.push(Body::FormatDescription { position, event });
-                }
-                Tailed::Rotated(next) => self.reads_file(&next.file),
-                Tailed::Heartbeat { .. } => {}
+                (bytes, transactions) = (bytes + stamp::size(&body), transactions + completed);
+                bodies.push(body);
             }
             if bytes < BATCH_BYTES && bodies.len() < BATCH_COUNT {
                 next = self.intake.try_next();
@@ -60,28 +48,25 @@ impl Reign<'_> {
         if bodies.is_empty() {
             return Ok(false);
         }
-        let last = self.ship(bodies).await?;
+        let last = self.ship_counted(bodies, transactions).await?;
         self.parts.shared.let_go().received = Some((Instant::now(), last));
         Ok(true)
     }
 
-    /// Tells the guard which binlog file is read, and warns before its number rolls over.
-    pub(super) fn reads_file(&self, file: &str) {
-        self.parts.shared.let_go().file.rotate(file, self.reader.acknowledges);
-        if let Some(rotations_left) = rollover::rotations_left(file) {
-            tracing::warn!(code = %Code::ROLLOVER_NEAR, file, rotations_left,
-                "semi-sync will stop waiting when the binlog file number gains a digit");
-        }
-    }
-
     /// Stamps `bodies` and hands them to the log and to every member; gives the last one's number.
     pub(super) async fn ship(&mut self, bodies: Vec<Body>) -> Result<Lsn, Error> {
+        self.ship_counted(bodies, 0).await
+    }
+
+    async fn ship_counted(
+        &mut self,
+        bodies: Vec<Body>,
+        mut transactions: u64,
+    ) -> Result<Lsn, Error> {
         let timestamps = self.close(bodies.len()).await?;
         // Before they can be acknowledged: routers are sent their GTIDs at that moment.
         self.parts.freshness.names.add(timestamps::named(&bodies, &timestamps, self.before));
         let mut last = self.before.map_or(Lsn::FIRST, |point| point.lsn);
-        let commits = |body: &&Body| matches!(body, Body::Transaction(_) | Body::ChunkEnd(_));
-        let mut transactions = bodies.iter().filter(commits).count() as u64;
         for Stamped { frame, shipped } in self.stamp(bodies, timestamps).await? {
             last = shipped.last;
             // A batch of several frames is counted with its first one.

@@ -11,13 +11,14 @@ use wal::{Body, LogPoint, Lsn, Timestamp};
 
 use super::context::Reign;
 use crate::error::Error;
+use crate::source::interface::Source;
 use crate::state::Topic;
 
 /// Pauses while the timestamp servers do not answer.
 const TIMESTAMP_PAUSE_MIN: Duration = Duration::from_millis(5);
 const TIMESTAMP_PAUSE_MAX: Duration = Duration::from_millis(500);
 
-impl Reign<'_> {
+impl<S: Source> Reign<'_, S> {
     /// What was known of another reign is not true of this one.
     pub(super) fn begin_freshness(&self) {
         let life = u64::from(self.grant.shipper.epoch.get());

@@ -29,6 +29,8 @@ pub struct Control {
     pub system_id: String,
     /// It was shut down cleanly, as a primary or as a standby.
     pub shut_down: bool,
+    /// It has data checksums or `wal_log_hints`, one of which `pg_rewind` needs.
+    pub rewindable: bool,
     /// The timeline of `reached`.
     pub timeline: u32,
     /// The start of its last checkpoint record.
@@ -50,6 +52,8 @@ impl Control {
             shut_down: field("Database cluster state")?.starts_with("shut down"),
             timeline: timeline("Latest checkpoint's TimeLineID")?
                 .max(timeline("Min recovery ending loc's timeline")?),
+            rewindable: field("wal_log_hints setting") == Some("on")
+                || field("Data page checksum version").is_some_and(|version| version != "0"),
             checkpoint,
             reached: parse_lsn(field("Minimum recovery ending location")?)?
                 .max(checkpoint.saturating_add(1)),

@@ -7,45 +7,14 @@ use plimsoll_mysql::server::{self, Session};
 use plimsoll_mysql_backend::apply;
 use plimsoll_node::config::AgentServer;
 use tokio::sync::{oneshot, watch};
-use tokio::task::JoinHandle;
 use wal::{BinlogPosition, Lsn};
 
-use super::SourceParts;
 use crate::error::Error;
 use crate::mysql::applier::apply_through;
 use crate::mysql::session::CONNECT;
 use crate::rejoin::demote::rejoin;
-
-/// Where the server's own binlog ends when it has everything: its reign begins there.
-pub(crate) type Draining = JoinHandle<Result<BinlogPosition, Error>>;
-
-/// The end of the task; waits for ever while there is none. Cancel-safe.
-pub(crate) async fn drained(draining: &mut Option<Draining>) -> Result<BinlogPosition, Error> {
-    match draining {
-        Some(task) => {
-            let done = task.await.unwrap_or(Err(Error::RoleTask));
-            *draining = None;
-            done
-        }
-        None => std::future::pending().await,
-    }
-}
-
-/// Waits until the record `start`, the EpochStart, is committed, and flushed here.
-///
-/// # Errors
-/// The reign or the log ended first.
-pub(crate) async fn begun(
-    parts: &SourceParts,
-    start: Lsn,
-    committed: oneshot::Receiver<()>,
-) -> Result<(), Error> {
-    committed.await.map_err(|_| Error::RoleTask)?;
-    let mut progress = parts.log.progress();
-    let flushed = progress.wait_for(|now| now.flushed.is_some_and(|point| point.lsn >= start));
-    flushed.await.map_err(|_| plimsoll_replication::log::Error::Stopped)?;
-    Ok(())
-}
+use crate::source::SourceParts;
+use crate::source::progress::begun;
 
 /// Applies up to the record `start`, the EpochStart, once that is committed.
 ///
@@ -57,7 +26,7 @@ pub(crate) async fn drain(
     start: Lsn,
     committed: oneshot::Receiver<()>,
 ) -> Result<BinlogPosition, Error> {
-    begun(&parts, start, committed).await?;
+    begun(&parts.log, start, committed).await?;
     // One that was the source before another was, and has not followed since: this epoch's start has decided
     // what of its binlog counts.
     let (_decided, decided) = watch::channel(Some(start));

@@ -12,10 +12,10 @@ use plimsoll_node::config::ServerConfig;
 use tokio::sync::watch;
 use wal::{BinlogPosition, Lsn};
 
-use super::SourceParts;
 use crate::error::Error;
 use crate::mysql::locks::yielding_session;
 use crate::rejoin::source_marker::Tenure;
+use crate::source::SourceParts;
 
 const EVERY: Duration = Duration::from_secs(1);
 /// Checks that a missing row or table is left to a restore, whose own CREATE or INSERT would otherwise fail.

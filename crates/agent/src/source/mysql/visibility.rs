@@ -19,7 +19,7 @@ use plimsoll_node::freshness::{Named, Shows};
 use tokio::time::{sleep, timeout};
 use wal::{LogReader, Timestamp};
 
-use super::SourceParts;
+use crate::source::SourceParts;
 use crate::state::Released;
 
 /// A server that does not answer within this shows nothing to anybody else either.

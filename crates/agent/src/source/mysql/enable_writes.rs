@@ -16,15 +16,13 @@ use plimsoll_replication::report::MemberRole;
 use tokio::sync::{mpsc, watch};
 use wal::{BinlogPosition, Epoch, Lsn};
 
-use super::SourceParts;
-use super::acknowledge::{FromStamper, reaches};
 use crate::error::Error;
 use crate::mysql::event_scheduler;
 use crate::mysql::semi_sync::switch;
 use crate::rejoin::source_marker::Tenure;
-
-/// Where the tail stands, and the record shipped last.
-pub(crate) type Reached = Option<(BinlogPosition, Lsn)>;
+use crate::source::SourceParts;
+use crate::source::acknowledge::{FromStamper, reaches};
+use crate::source::progress::Reached;
 
 const CONNECT: Duration = Duration::from_secs(5);
 const PAUSE_MIN: Duration = Duration::from_millis(20);

@@ -7,13 +7,13 @@ use plimsoll_node::cluster::causes;
 use tokio::sync::{mpsc, watch};
 use wal::{Disk, Epoch, Lsn};
 
-use super::SourceParts;
-use super::acknowledge::{FromStamper, reaches};
-use super::enable_writes::Reached;
 use crate::error::Error;
 use crate::mysql::capture::gtid_baseline::{Baseline, FILE, server_gtids};
 use crate::mysql::capture::reader::Reader;
 use crate::mysql::session::CONNECT;
+use crate::source::SourceParts;
+use crate::source::acknowledge::{FromStamper, reaches};
+use crate::source::progress::Reached;
 
 /// The log covers the time since the last save, so this only has to be shorter than its retention.
 const PERIOD: Duration = Duration::from_secs(60);

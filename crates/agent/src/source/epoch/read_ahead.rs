@@ -7,25 +7,31 @@
 use std::collections::VecDeque;
 use std::convert::Infallible;
 
-use plimsoll_mysql::tail::{Error, Tail, Tailed};
+use crate::error::Failure;
+use crate::source::interface::Stream;
 
 /// Read ahead until there is so much: the next run, and some of the one behind it. The last
 /// transaction may be larger.
 const AHEAD_BYTES: usize = 2 << 20;
 
 /// The tail, and what was read ahead of the reign.
-#[derive(Default)]
-pub(crate) struct Intake {
-    tail: Option<Tail>,
-    ahead: VecDeque<Tailed>,
+pub(super) struct Intake<S: Stream> {
+    tail: Option<S>,
+    ahead: VecDeque<S::Item>,
     bytes: usize,
     /// What ended the tail while it was read ahead.
-    lost: Option<Error>,
+    lost: Option<Failure>,
 }
 
-impl Intake {
+impl<S: Stream> Default for Intake<S> {
+    fn default() -> Self {
+        Intake { tail: None, ahead: VecDeque::new(), bytes: 0, lost: None }
+    }
+}
+
+impl<S: Stream> Intake<S> {
     /// A new connection, where the last one's words end.
-    pub fn attach(&mut self, tail: Tail) {
+    pub fn attach(&mut self, tail: S) {
         *self = Intake { tail: Some(tail), ..Intake::default() };
     }
 
@@ -35,7 +41,7 @@ impl Intake {
     }
 
     /// The next word; waits for ever while there is no tail. Cancel-safe.
-    pub async fn next(&mut self) -> Result<Tailed, Error> {
+    pub async fn next(&mut self) -> Result<S::Item, Failure> {
         if let Some(tailed) = self.take_ahead() {
             return Ok(tailed);
         }
@@ -47,7 +53,7 @@ impl Intake {
     }
 
     /// What has already come, without waiting. That the tail is lost is `next`'s to say.
-    pub fn try_next(&mut self) -> Option<Tailed> {
+    pub fn try_next(&mut self) -> Option<S::Item> {
         if let Some(tailed) = self.take_ahead() {
             return Some(tailed);
         }
@@ -55,13 +61,13 @@ impl Intake {
         tailed.unwrap_or_else(|error| self.lose(error))
     }
 
-    fn take_ahead(&mut self) -> Option<Tailed> {
+    fn take_ahead(&mut self) -> Option<S::Item> {
         let tailed = self.ahead.pop_front()?;
-        self.bytes -= size(&tailed);
+        self.bytes -= S::size(&tailed);
         Some(tailed)
     }
 
-    fn lose(&mut self, error: Error) -> Option<Tailed> {
+    fn lose(&mut self, error: Failure) -> Option<S::Item> {
         self.tail = None;
         self.lost = Some(error);
         None
@@ -81,7 +87,7 @@ impl Intake {
         while let Some(tail) = self.tail.as_mut().filter(|_| self.bytes < AHEAD_BYTES) {
             match tail.next().await {
                 Ok(tailed) => {
-                    self.bytes += size(&tailed);
+                    self.bytes += S::size(&tailed);
                     self.ahead.push_back(tailed);
                 }
                 Err(error) => drop(self.lose(error)),
@@ -91,18 +97,7 @@ impl Intake {
     }
 
     /// The tail, where nothing stands between what it has read and what the reign has taken.
-    pub fn in_step(&self) -> Option<&Tail> {
+    pub fn in_step(&self) -> Option<&S> {
         self.tail.as_ref().filter(|_| self.ahead.is_empty())
-    }
-}
-
-fn size(tailed: &Tailed) -> usize {
-    match tailed {
-        Tailed::Transaction(transaction, _) | Tailed::Pieced(transaction, _) => {
-            transaction.events.len()
-        }
-        Tailed::Piece(events) => events.len(),
-        Tailed::FormatDescription { event, .. } => event.len(),
-        Tailed::Heartbeat { .. } | Tailed::Rotated(_) => 0,
     }
 }

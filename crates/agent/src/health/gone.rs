@@ -1,0 +1,71 @@
+//! Beside the source's server: does it take connections?
+
+use std::time::Duration;
+
+use plimsoll_node::explain::Code;
+use tokio::time::Instant;
+
+use crate::state::Shared;
+
+/// Between two tries of a port that refuses.
+const AGAIN: Duration = Duration::from_millis(50);
+/// For the server's last transactions to reach the quorum.
+const FLUSH: Duration = Duration::from_secs(1);
+/// A server that has greeted nobody for so long is given up: its process is stopped.
+const SILENT_FOR: Duration = Duration::from_secs(10);
+/// A server that starts again as the source has so long: what it had on its way to the quorum it commits
+/// while it recovers, so a successor now would mean that it must be rebuilt.
+const STARTS_WITHIN: Duration = Duration::from_secs(60);
+
+/// What a server says to whoever connects.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Door {
+    /// Something: also that it is full.
+    Speaks,
+    /// Its port refuses: no process is behind it.
+    Refuses,
+    /// The kernel has taken the connection, or nobody has.
+    Silent,
+}
+
+/// Tells when the source's server is gone, and when it is back. Looks only when a connection was lost: each
+/// look is a refused login. A server that is full, slow or locked still greets; one that has not for
+/// [`SILENT_FOR`] hangs.
+pub(crate) async fn watch<F: Future<Output = Door>>(shared: &Shared, knock: impl Fn() -> F) {
+    loop {
+        shared.suspicion().await;
+        flushed_to_quorum(shared).await;
+        let mut silent: Option<Instant> = None;
+        loop {
+            let began = Instant::now();
+            let door = knock().await;
+            silent = silent.or(Some(began)).filter(|_| door == Door::Silent);
+            let hangs = silent.is_some_and(|since| since.elapsed() >= SILENT_FOR);
+            shared.change(|state| {
+                let refused = door == Door::Refuses;
+                state.goes_on =
+                    state.goes_on.filter(|since| refused && since.elapsed() < STARTS_WITHIN);
+                // One that hangs may go on. Where its COMMITs wait for nobody, there would be two sources.
+                let loose = state.alarms.values().any(|alarm| alarm.code == Code::HANDED_BACK);
+                state.gone = refused && state.goes_on.is_none() || hangs && !loose;
+            });
+            if door == Door::Speaks {
+                break;
+            }
+            tokio::time::sleep(AGAIN).await;
+        }
+    }
+}
+
+/// Gives what the server sent last a moment to reach the quorum: at a shutdown, clients may have heard OK for it.
+async fn flushed_to_quorum(shared: &Shared) {
+    let began = Instant::now();
+    let in_flight = || {
+        let now = shared.let_go();
+        now.is_fresh()
+            && now.received.map(|(_, lsn)| lsn) > now.released.map(|released| released.lsn)
+    };
+    while in_flight() && began.elapsed() < FLUSH {
+        tokio::time::sleep(Duration::from_millis(1)).await;
+    }
+}

@@ -1,0 +1,23 @@
+//! Failure detection for any engine. The results go to the coordinator, which decides on a failover.
+//!
+//! `gone` watches the source's own server. `doubted` looks at a source whose agent is silent, from another member.
+
+pub(crate) mod doubted;
+pub(crate) mod gone;
+
+use std::sync::Arc;
+
+use plimsoll_node::config::AgentConfig;
+use plimsoll_replication::report::{Handle, View};
+use tokio::sync::watch;
+
+use crate::state::Shared;
+
+/// The handles that this folder uses.
+#[derive(Clone)]
+pub(crate) struct HealthParts {
+    pub config: Arc<AgentConfig>,
+    pub link: Handle,
+    pub view: watch::Receiver<Option<View>>,
+    pub shared: Shared,
+}

@@ -1,0 +1,19 @@
+//! A member's server in a cluster whose source is PostgreSQL (I23).
+//!
+//! As the source: `primary` implements the source interface, with `promote`, `protection`, `switchover` and the slots'
+//! `upkeep`. As a replica: `feed` serves the committed log, and `standby` watches the server, after `rejoin` or `seed`
+//! if `verdict` says so. `probe` looks at another member's server. `server` and `stored` are what they share.
+
+pub(crate) mod feed;
+pub(crate) mod primary;
+pub(crate) mod probe;
+mod promote;
+mod protection;
+mod rejoin;
+pub(crate) mod seed;
+pub(crate) mod server;
+pub(crate) mod standby;
+mod stored;
+mod switchover;
+mod upkeep;
+mod verdict;

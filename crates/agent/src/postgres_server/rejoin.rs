@@ -1,0 +1,237 @@
+//! Makes a former primary a standby: stops it, rewinds it if it has diverged and that is allowed, and starts it (I20).
+
+use std::time::Duration;
+
+use plimsoll_node::config::ServerConfig;
+use plimsoll_postgres::physical::directory::copy::Rewound;
+use plimsoll_postgres::physical::directory::programs::Control;
+use plimsoll_postgres::physical::facts::State;
+use plimsoll_postgres::physical::session::Session;
+use plimsoll_postgres::physical::timeline::{System, Timeline};
+use plimsoll_postgres::physical::{Error, Kind};
+use plimsoll_replication::report::MemberRole;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::server::Server;
+use super::stored::{Step, Tail, Wrote};
+use super::verdict::{Verdict, needs_rebuild};
+use crate::replica::ReplicaParts;
+
+const POLL: Duration = Duration::from_millis(20);
+/// A stopped server waits this long for its successor's timeline. Then it starts, and is stopped again if need be.
+const SUCCESSOR: Duration = Duration::from_secs(10);
+/// For the log to get what a copy of the source contains.
+const LOGGED: Duration = Duration::from_secs(30);
+/// After so many refusals by `pg_rewind`, the server is not stopped again without an operator.
+const ATTEMPTS: u32 = 3;
+
+pub(super) struct Rejoin {
+    pub parts: ReplicaParts,
+    pub server: Server,
+    /// How often `pg_rewind` has refused, and why it last did.
+    pub refusals: (u32, String),
+}
+
+/// The timeline of the committed log, once this member knows any.
+pub(super) async fn logged(parts: &ReplicaParts) -> Result<Timeline, Error> {
+    let visible =
+        parts.log.visible().wait_for(Option::is_some).await.ok().and_then(|visible| *visible);
+    let (log, visible) = (
+        parts.log.reader().clone(),
+        visible.ok_or_else(|| Error::new(Kind::Server, "the log has stopped"))?,
+    );
+    let read = tokio::task::spawn_blocking(move || Timeline::at(&log, visible)).await;
+    read.map_err(|error| Error::new(Kind::Server, error.to_string()))?
+}
+
+/// A copy has the source's newest WAL, which no standby may show before it is committed (I4). If the source fails
+/// first, the standby is found to have diverged.
+pub(super) async fn wait_until_logged(parts: &ReplicaParts, server: &Server) {
+    let wait = async {
+        let source = server.of_member(&parts.link.controls(), None)?;
+        let end =
+            Session::connect_to(&source, &server.config().database).await?.wal_end(true).await?;
+        loop {
+            let (timeline, log, visible) =
+                (logged(parts).await?, parts.log.reader().clone(), *parts.log.visible().borrow());
+            let superseded = wal::postgres::timeline_of(&end.file)
+                .is_some_and(|number| timeline.number > number);
+            let found = tokio::task::spawn_blocking(move || timeline.find(&log, end.offset)).await;
+            if superseded || matches!(found, Ok(Ok(Some(lsn))) if Some(lsn) <= visible) {
+                return Ok::<_, Error>(());
+            }
+            sleep(POLL).await;
+        }
+    };
+    if let Ok(Err(error)) = timeout(LOGGED, Box::pin(wait)).await {
+        tracing::debug!(%error, "cannot tell whether the copy is committed");
+    }
+}
+
+impl Rejoin {
+    fn phase(&self, phase: &str) {
+        self.parts.shared.phase(MemberRole::Replica, phase);
+    }
+
+    /// The server is a primary, and another one is the source. Stops it, unless an operator has taken it over.
+    pub async fn fence(&self, system: &System, state: &State) -> Result<(), Error> {
+        let server = &self.server;
+        match server.tail() {
+            None => {
+                let first_timeline = server.timeline(system).await?.number;
+                server.store(|stored| {
+                    stored.wrote = Some(Wrote { first_timeline, tail: Tail::TakenOver })
+                })?;
+            }
+            Some(Tail::GivenUp | Tail::TakenOver) => {}
+            Some(_) if state.release_mark.is_some() => server.set_tail(Tail::TakenOver)?,
+            Some(_) if !state.names_agent() || state.is_bypassed() => {
+                server.set_tail(Tail::Unprotected)?
+            }
+            Some(_) => {}
+        }
+        if server.tail() == Some(Tail::TakenOver) {
+            let why = "this server was promoted or released by hand and takes writes, but another one is the source. Copy \
+                       out what only it has, then run `plimsoll rewind` on its host";
+            return Err(Error::new(Kind::Diverged, why));
+        }
+        self.phase("stopping the former primary");
+        server.stop().await
+    }
+
+    /// The source's server, if the server may be rewound now. `None` until `log` has the source's timeline.
+    pub async fn rewind_source(
+        &self,
+        control: &Control,
+        log: &Timeline,
+    ) -> Result<Option<(ServerConfig, Session)>, Error> {
+        if matches!(self.server.tail(), Some(Tail::Unprotected | Tail::TakenOver)) {
+            let why = "this former primary has WAL that the log lacks, and its COMMITs did not wait for the quorum. Copy \
+                       out what only it has, then run `plimsoll rewind` on its host";
+            return Err(Error::new(Kind::Diverged, why));
+        }
+        if !control.rewindable {
+            return Err(needs_rebuild(
+                "this server has WAL that the log lacks, and pg_rewind needs data checksums or wal_log_hints",
+            ));
+        }
+        if self.refusals.0 >= ATTEMPTS {
+            return Err(needs_rebuild(&format!(
+                "{}. Retry with `plimsoll rewind`, or else",
+                self.refusals.1
+            )));
+        }
+        let source = self.server.of_member(&self.parts.link.controls(), None)?;
+        let session = Session::connect_to(&source, &self.server.config().database).await?;
+        let is_logged = !session.in_recovery().await?
+            && wal::postgres::timeline_of(&session.wal_end(false).await?.file) == Some(log.number);
+        Ok(is_logged.then_some((source, session)))
+    }
+
+    /// Finishes what the agent has begun with the server. It is running on return.
+    pub async fn finish(&mut self) -> Result<(), Error> {
+        loop {
+            match self.server.step() {
+                None => return Ok(()),
+                Some(Step::Stopped) => Box::pin(self.stopped()).await?,
+                Some(Step::Rewinding) => Box::pin(self.rewound()).await?,
+                Some(Step::Starting) => {
+                    self.phase("starting the server");
+                    self.server.start_as_standby().await?;
+                }
+                Some(Step::Copying(_)) => {
+                    return Err(needs_rebuild("a copy of the source has not finished"));
+                }
+                Some(Step::Broken(why)) => return Err(needs_rebuild(&why)),
+            }
+        }
+    }
+
+    async fn stopped(&mut self) -> Result<(), Error> {
+        let (server, began) = (self.server.clone(), Instant::now());
+        server.stop().await?;
+        let control = server.directory.control().await?;
+        self.phase("waiting for the new source's timeline");
+        while control.shut_down && began.elapsed() < SUCCESSOR {
+            let Ok(log) = timeout(SUCCESSOR, logged(&self.parts)).await else { break };
+            let log = log?;
+            let verdict = server.judge((control.timeline, control.reached), &log);
+            self.parts.shared.change(|state| {
+                state.former = matches!(verdict, Verdict::Latest | Verdict::Unlogged)
+            });
+            match verdict {
+                Verdict::Follows => {
+                    // Its data has nothing beyond the fork, and with the history it replays nothing beyond it.
+                    server.directory.write_history(&log)?;
+                    server.store(|stored| stored.wrote = None)?;
+                    break;
+                }
+                Verdict::SameNumber => break,
+                Verdict::Latest => {}
+                Verdict::Unlogged | Verdict::Diverged => {
+                    match self.rewind_source(&control, &log).await {
+                        Ok(Some(source)) => return self.rewind(source, &control, &log).await,
+                        Err(error) if error.kind == Kind::Diverged => break,
+                        Ok(None) | Err(_) => {}
+                    }
+                }
+            }
+            sleep(POLL).await;
+        }
+        server.set_step(Some(Step::Starting))
+    }
+
+    async fn rewind(
+        &self,
+        (source, session): (ServerConfig, Session),
+        control: &Control,
+        log: &Timeline,
+    ) -> Result<(), Error> {
+        let (server, directory) = (&self.server, &self.server.directory);
+        self.parts.shared.change(|state| state.former = false);
+        self.phase("rewinding");
+        // Before version 16, pg_rewind takes the source's timeline from its last checkpoint.
+        if !session
+            .holds(&format!("SELECT timeline_id >= {} FROM pg_control_checkpoint()", log.number))
+            .await?
+        {
+            session.checkpoint().await?;
+        }
+        let fork = log.fork(control.timeline).map_or(control.reached, |(fork, _)| fork);
+        let segments = (log.system.segment_start(fork)..=control.reached)
+            .step_by(log.system.segment_bytes as usize);
+        let saved = directory
+            .save_wal(segments.map(|lsn| log.system.segment_name(control.timeline, lsn)))?;
+        directory.save_config(true)?;
+        directory.clear_output().await?;
+        tracing::info!(saved_wal = %saved.display(), "running pg_rewind");
+        server.set_step(Some(Step::Rewinding))?;
+        directory.set_startable(false)?;
+        if directory.is_running() {
+            directory.set_startable(true)?;
+            return server.set_step(Some(Step::Stopped));
+        }
+        directory.rewind(&source).await
+    }
+
+    async fn rewound(&mut self) -> Result<(), Error> {
+        let server = &self.server;
+        match server.directory.rewound().await? {
+            Rewound::Done => {
+                server.directory.restore_config()?;
+                wait_until_logged(&self.parts, server).await;
+                server.directory.write_history(&logged(&self.parts).await?)?;
+                tracing::info!("the server is rewound");
+                server.store(|stored| (stored.wrote, stored.step) = (None, Some(Step::Starting)))
+            }
+            Rewound::Refused(why) => {
+                tracing::info!(why, "pg_rewind has changed nothing");
+                self.refusals = (self.refusals.0 + 1, why);
+                server.set_step(Some(Step::Starting))
+            }
+            Rewound::Broken(why) => server.set_step(Some(Step::Broken(format!(
+                "pg_rewind has not finished, and the data directory is unusable ({why})"
+            )))),
+        }
+    }
+}

@@ -1,0 +1,276 @@
+//! The replica role: keeps the standby on the agent's WAL, and reports what it shows and whether it could be promoted.
+
+use std::time::Duration;
+
+use plimsoll_node::backoff::Backoff;
+use plimsoll_node::explain::{Code, Coded};
+use plimsoll_postgres::physical::facts::{Facts, State};
+use plimsoll_postgres::physical::session::{RELEASE_MARK, Session};
+use plimsoll_postgres::physical::timeline::Timeline;
+use plimsoll_postgres::physical::{Error, Kind, checks};
+use plimsoll_replication::report::MemberRole;
+use tokio::time::{Instant, sleep, timeout};
+use tokio_util::sync::CancellationToken;
+
+use super::rejoin::{Rejoin, logged};
+use super::seed;
+use super::server::Server;
+use super::verdict::{Verdict, same_number};
+use crate::replica::ReplicaParts;
+use crate::state::Topic;
+
+const POLL: Duration = Duration::from_millis(250);
+const PAUSE_MIN: Duration = Duration::from_millis(20);
+/// Settings change seldom.
+const FACTS_EVERY: Duration = Duration::from_secs(5);
+/// A server that starts or reconnects raises no alarm for so long.
+const PATIENCE: Duration = Duration::from_secs(2);
+
+/// Runs the replica role until `stop`.
+pub(crate) async fn run(
+    parts: ReplicaParts,
+    server: Server,
+    stop: CancellationToken,
+) -> Result<(), crate::error::Error> {
+    parts.shared.phase(MemberRole::Replica, "connecting to the server");
+    // It ends with this role's thread.
+    tokio::spawn(report_applied(parts.clone(), server.clone()));
+    let requests = &parts.seed.requests;
+    let role = async {
+        loop {
+            let request = requests.pending();
+            let work = async {
+                match &request {
+                    Some(request) => Box::pin(seed::run(&parts, &server, request)).await,
+                    None => Box::pin(follow(&parts, &server)).await,
+                }
+            };
+            tokio::select! {
+                () = requests.other_than(request.as_ref().map(|request| request.id)) => {}
+                () = work => {}
+            }
+        }
+    };
+    stop.run_until_cancelled(role).await;
+    Ok(())
+}
+
+async fn report_applied(parts: ReplicaParts, server: Server) {
+    let mut standby = server.standby.subscribe();
+    loop {
+        parts.applied.set(standby.borrow_and_update().applied);
+        if standby.changed().await.is_err() {
+            return;
+        }
+    }
+}
+
+/// One session after another. Never returns.
+async fn follow(parts: &ReplicaParts, server: &Server) {
+    let rejoin =
+        Rejoin { parts: parts.clone(), server: server.clone(), refusals: (0, String::new()) };
+    let mut watcher = Watcher { rejoin, well: Instant::now() };
+    let mut pause = Backoff::new(PAUSE_MIN, 4 * POLL);
+    loop {
+        let ended = Box::pin(watcher.session()).await;
+        parts.shared.change(|state| state.serving = false);
+        if watcher.well.elapsed() < PATIENCE {
+            pause.reset();
+        }
+        let Err(error) = ended else {
+            watcher.well = Instant::now();
+            continue;
+        };
+        parts.shared.change(|state| state.former = false);
+        let waits = error.code() == Code::POSTGRES_SERVER;
+        watcher
+            .show(if waits { "waiting for its server" } else { "not replicating" }, Some(&error));
+        tokio::select! {
+            () = pause.wait() => {}
+            () = server.retry.notified() => watcher.rejoin.refusals.0 = 0,
+        }
+    }
+}
+
+struct Watcher {
+    rejoin: Rejoin,
+    /// When the standby last followed, or the agent last acted on it.
+    well: Instant,
+}
+
+impl Watcher {
+    fn show(&self, phase: &str, error: Option<&Error>) {
+        let shared = &self.rejoin.parts.shared;
+        shared.phase(MemberRole::Replica, phase);
+        let error = error.filter(|error| {
+            error.code() != Code::POSTGRES_SERVER || self.well.elapsed() > PATIENCE
+        });
+        if error.is_some_and(|error| error.code() == Code::LOG_DAMAGED) {
+            shared.damage_met();
+        }
+        shared.alarm(Topic::Applier, error.map(Error::coded));
+    }
+
+    /// Returns `Ok` after stopping the server.
+    async fn session(&mut self) -> Result<(), Error> {
+        let Rejoin { parts, server, .. } = &self.rejoin;
+        let (parts, server) = (parts.clone(), server.clone());
+        if server.step().is_some() {
+            self.rejoin.finish().await?;
+            self.well = Instant::now();
+        }
+        let (session, mut facts) = server.connect().await?;
+        let (mut read, mut log) = (None::<Instant>, None);
+        loop {
+            let asked = Instant::now();
+            let state = State::read(&session).await?;
+            parts.measured.answered(asked.elapsed());
+            if server.tail().is_none() || state.in_recovery {
+                log = Some(timeout(POLL, logged(&parts)).await.ok().transpose()?).flatten().or(log);
+                let Some(log) = &log else {
+                    self.show("waiting for the log", None);
+                    continue;
+                };
+                log.system.admit(&facts.system)?;
+            }
+            let Some(log) = log.as_ref().filter(|_| state.in_recovery) else {
+                parts.shared.change(|state| state.serving = false);
+                return self.rejoin.fence(&facts.system, &state).await;
+            };
+            if read.is_none_or(|at| at.elapsed() > FACTS_EVERY) {
+                (facts, read) = (Facts::read(&session).await?, Some(Instant::now()));
+                let unfit = checks::fit(&facts)
+                    .err()
+                    .map(|error| Coded::new(Code::NOT_A_SOURCE, error.text));
+                parts.shared.change(|state| state.unfit = unfit);
+                self.drop_native_slot().await;
+            }
+            if Box::pin(self.check(&session, (&facts, &state), log)).await? {
+                return server.stop().await;
+            }
+            // A standby that connects or leaves is reported at once.
+            let (mut standby, streams) = (server.standby.subscribe(), parts.shared.now().serving);
+            let changes =
+                standby.wait_for(|now| (now.applied.is_some() && now.error.is_none()) != streams);
+            if timeout(POLL, changes).await.is_ok() {
+                sleep(Duration::from_millis(1)).await;
+            }
+        }
+    }
+
+    /// Looks at a server in recovery. Returns whether it is to be stopped for a rewind.
+    async fn check(
+        &mut self,
+        session: &Session,
+        (facts, state): (&Facts, &State),
+        log: &Timeline,
+    ) -> Result<bool, Error> {
+        let Rejoin { parts, server, .. } = &self.rejoin;
+        let streams = server.standby.borrow().timeline == Some(log.number);
+        let verdict = if streams { Verdict::Follows } else { server.examine(session, log).await? };
+        parts
+            .shared
+            .change(|now| now.former = matches!(verdict, Verdict::Latest | Verdict::Unlogged));
+        if verdict != Verdict::Follows {
+            parts.shared.change(|now| now.serving = false);
+            let rewinds = match verdict {
+                Verdict::SameNumber => return Err(same_number()),
+                Verdict::Latest => false,
+                _ => self
+                    .rejoin
+                    .rewind_source(&server.directory.control().await?, log)
+                    .await?
+                    .is_some(),
+            };
+            self.show("waiting for the new source's timeline", None);
+            return Ok(rewinds);
+        }
+        let taken_over = self.configure(session, (facts, state), log).await?;
+        let standby = server.standby.borrow().clone();
+        let serving = standby.applied.is_some() && standby.error.is_none();
+        parts.shared.change(|now| now.serving = serving);
+        let silent = Error::new(
+            Kind::Server,
+            "the standby does not stream WAL from its agent yet; if this stays, see the server's log",
+        );
+        match serving {
+            true => self.show("following", None),
+            false if taken_over => self.show(
+                "waiting for the standby to connect",
+                standby.error.as_ref().or(Some(&silent)),
+            ),
+            false => self.show(
+                "replicating natively until the log has its position",
+                standby.error.as_ref(),
+            ),
+        }
+        if serving {
+            (self.well, self.rejoin.refusals.0) = (Instant::now(), 0);
+        }
+        Ok(false)
+    }
+
+    /// Points the standby at the agent, and prepares it for a promotion. `false`: it stays with its native primary for now.
+    async fn configure(
+        &self,
+        session: &Session,
+        (facts, state): (&Facts, &State),
+        log: &Timeline,
+    ) -> Result<bool, Error> {
+        let Rejoin { parts, server, .. } = &self.rejoin;
+        if state.primary_conninfo != server.conninfo() {
+            let (reader, timeline, start) =
+                (parts.log.reader().clone(), log.clone(), log.system.segment_start(state.lsn));
+            let found = tokio::task::spawn_blocking(move || timeline.find(&reader, start)).await;
+            let servable =
+                matches!(found, Ok(Ok(Some(_)))) && server.standby.borrow().error.is_none();
+            if !servable && !state.primary_conninfo.is_empty() {
+                return Ok(false);
+            }
+            let slot =
+                Some(facts.get("primary_slot_name").to_owned()).filter(|slot| !slot.is_empty());
+            server.store(|stored| stored.native_slot = slot.or(stored.native_slot.take()))?;
+            server.configure(session, &server.standby_settings()).await?;
+        }
+        // Set beforehand, it holds the first COMMIT after a promotion.
+        let controls = parts.link.controls();
+        if state.names_agent() == controls.observe
+            && controls.source.as_ref() != Some(&server.member)
+        {
+            server.set_synchronous(session, !controls.observe).await?;
+        }
+        // From its time as the source, or copied from there.
+        if state.slots > 0 {
+            session.drop_slots().await?;
+        }
+        if state.release_mark.is_some() {
+            session.alter_system(&[(RELEASE_MARK, None)]).await?;
+        }
+        Ok(true)
+    }
+
+    /// The slot that the standby no longer uses would keep the source's WAL for ever.
+    async fn drop_native_slot(&self) {
+        let Rejoin { parts, server, .. } = &self.rejoin;
+        let Some(slot) =
+            server.stored.borrow().native_slot.clone().filter(|_| parts.shared.now().serving)
+        else {
+            return;
+        };
+        let dropping = async {
+            let source = server.of_member(&parts.link.controls(), None)?;
+            if Session::connect_to(&source, &server.config().database)
+                .await?
+                .drop_unused_slot(&slot)
+                .await?
+            {
+                tracing::info!(slot, "dropped the standby's former replication slot at the source");
+                server.store(|stored| stored.native_slot = None)?;
+            }
+            Ok::<_, Error>(())
+        };
+        if let Err(error) = Box::pin(dropping).await {
+            tracing::info!(slot, %error, "cannot drop the standby's former replication slot at the source");
+        }
+    }
+}

@@ -1,0 +1,58 @@
+//! What the agent must remember of its server across a crash: `postgres.json` in its data directory.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+use serde::{Deserialize, Serialize};
+
+pub(super) const FILE: &str = "postgres.json";
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Stored {
+    /// From before a promotion until the server is known to have nothing beyond the log. It gets no WAL meanwhile.
+    pub wrote: Option<Wrote>,
+    /// What the agent has begun with the server, and must finish.
+    pub step: Option<Step>,
+    /// What ALTER SYSTEM had set before the agent first changed a setting. `None`: nothing.
+    pub replaced: BTreeMap<String, Option<String>>,
+    /// The source's slot that this standby used before the agent took over, until it is dropped.
+    pub native_slot: Option<String>,
+}
+
+/// The server is or was a primary.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Wrote {
+    /// It has written this timeline and every later one that it has.
+    pub first_timeline: u32,
+    pub tail: Tail,
+}
+
+/// Whether a client can have seen a transaction succeed that the log lacks (I20).
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Tail {
+    /// No: its COMMITs waited for the quorum.
+    Unacknowledged,
+    /// Yes.
+    Unprotected,
+    /// Yes, and an operator has promoted or released the server, so it is not even stopped.
+    TakenOver,
+    /// An operator has given it up.
+    GivenUp,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Step {
+    /// The agent stops the server, and owes it a start as a standby.
+    Stopped,
+    /// `pg_rewind` may have begun. The server cannot start.
+    Rewinding,
+    /// The data is being replaced. `pg_wal` linked to this directory.
+    Copying(Option<PathBuf>),
+    /// The data is complete again, and only the start is left.
+    Starting,
+    /// The data is unusable, for this reason.
+    Broken(String),
+}

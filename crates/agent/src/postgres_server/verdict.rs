@@ -1,0 +1,95 @@
+//! Compares a server's place in the WAL with the log's history. Pure.
+
+use plimsoll_postgres::physical::timeline::Timeline;
+use plimsoll_postgres::physical::{Error, Kind};
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Verdict {
+    /// It has nothing that the log lacks.
+    Follows,
+    /// It wrote the log's newest timeline. Only a successor's fork decides how much of that counts.
+    Latest,
+    /// It wrote a timeline that the log lacks. As the source it can go on; otherwise it must be rewound.
+    Unlogged,
+    /// It has WAL beyond a fork.
+    Diverged,
+    /// Its timeline has the number of another server's. `pg_rewind` would take the two for the same.
+    SameNumber,
+}
+
+/// The server of `member` has replayed or written `timeline` up to `lsn`, and has itself written `first_own` and later
+/// timelines.
+pub(super) fn judge(
+    (timeline, lsn): (u32, u64),
+    first_own: Option<u32>,
+    member: &str,
+    log: &Timeline,
+) -> Verdict {
+    let first_own = first_own.filter(|first| *first <= timeline);
+    if first_own.is_some_and(|first| {
+        log.writers.range(first..=timeline).any(|(_, writer)| writer != member)
+    }) {
+        return Verdict::SameNumber;
+    }
+    match (log.fork(timeline), first_own) {
+        (Some((fork, _)), _) if lsn > fork => Verdict::Diverged,
+        (Some(_), _) => Verdict::Follows,
+        (None, Some(_)) if timeline == log.number => Verdict::Latest,
+        (None, Some(_)) => Verdict::Unlogged,
+        // A new copy of the source can be ahead of this member's log.
+        (None, None) if timeline >= log.number => Verdict::Follows,
+        (None, None) => Verdict::Diverged,
+    }
+}
+
+/// The server does not replicate until an operator rebuilds it.
+pub(super) fn needs_rebuild(why: &str) -> Error {
+    Error::new(Kind::Diverged, format!("{why}: run `plimsoll member rebuild` for this member"))
+}
+
+/// For [`Verdict::SameNumber`].
+pub(super) fn same_number() -> Error {
+    needs_rebuild(
+        "this server has started a timeline whose number the cluster has from another server, which pg_rewind cannot repair",
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use plimsoll_postgres::physical::timeline::{Ancestor, System};
+
+    use super::Verdict::*;
+    use super::*;
+
+    #[test]
+    fn a_server_is_judged_by_its_timeline_and_by_who_wrote_it() {
+        // s1 wrote timeline 1 up to 500, and s2 writes timeline 2.
+        let log = Timeline {
+            system: System {
+                system_id: "7".to_owned(),
+                major: 18,
+                segment_bytes: 1 << 24,
+                page_bytes: 8192,
+            },
+            number: 2,
+            ancestors: vec![Ancestor { timeline: 1, end: 500, reason: String::new() }],
+            writers: [(1, "s1".to_owned()), (2, "s2".to_owned())].into(),
+        };
+        for (member, place, first_own, verdict) in [
+            ("s1", (1, 500), Some(1), Follows),
+            ("s1", (1, 508), Some(1), Diverged),
+            ("s1", (2, 500), Some(1), SameNumber),
+            ("s2", (2, 900), Some(2), Latest),
+            ("s2", (3, 900), Some(2), Unlogged),
+            ("s3", (1, 500), Some(2), Follows),
+            ("s3", (2, 500), Some(2), SameNumber),
+            ("s3", (3, 600), Some(2), SameNumber),
+            ("s3", (3, 600), Some(3), Unlogged),
+            ("s3", (1, 508), None, Diverged),
+            ("s3", (2, 900), None, Follows),
+            ("s3", (3, 900), None, Follows),
+        ] {
+            assert_eq!(judge(place, first_own, member, &log), verdict, "{member} at {place:?}");
+        }
+    }
+}

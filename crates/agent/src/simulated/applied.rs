@@ -1,0 +1,40 @@
+//! Reads the log for the simulated server.
+
+use plimsoll_replication::log::LogHandle;
+use wal::{Body, Lsn, Record};
+
+use super::events::number;
+use crate::error::Error;
+
+/// What a log has, as far as it was read.
+#[derive(Default)]
+pub(super) struct Applied {
+    pub last: Option<Record>,
+    pub numbers: Vec<u64>,
+    /// Of the last EpochStart.
+    pub epoch: u32,
+}
+
+impl Applied {
+    pub fn read(&mut self, log: &LogHandle, up_to: Lsn) -> Result<(), Error> {
+        let next = Lsn::after(self.last.as_ref().map(|record| record.lsn));
+        if next > up_to {
+            return Ok(());
+        }
+        let read = |error| Error::from(plimsoll_replication::ship::Error::Read(error));
+        let mut cursor = log.reader().cursor(next).map_err(read)?;
+        while let Some(frame) = cursor.next_frame(up_to).map_err(read)? {
+            for record in frame.records().map_err(read)? {
+                if record.lsn < next || record.lsn > up_to {
+                    continue;
+                }
+                self.numbers.extend(number(&record));
+                if matches!(record.body, Body::EpochStart(_)) {
+                    self.epoch = frame.header().epoch.get();
+                }
+                self.last = Some(record);
+            }
+        }
+        Ok(())
+    }
+}
