@@ -2,14 +2,17 @@
 
 use std::path::PathBuf;
 
+use super::cleanup::Leftovers;
 use super::hosts::Host;
 use super::installation::ServerFamily;
 use crate::cluster::AckWhen;
+use crate::explain::Code;
 
 /// Run a throwaway cluster with real servers on this machine.
 ///
-/// It runs in the foreground, and Ctrl-C stops and deletes it. It needs a MariaDB or MySQL server
-/// package, such as mariadb-server, but does not touch that package's service or data.
+/// It runs in the foreground, and Ctrl-C stops and deletes it. It needs a MariaDB, MySQL or
+/// PostgreSQL server package, such as mariadb-server, but does not touch that package's service or
+/// data.
 #[derive(Debug, clap::Args)]
 #[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]
 pub struct Args {
@@ -19,12 +22,23 @@ pub struct Args {
     pub(super) verb: Option<Verb>,
 }
 
+/// The values of `--server`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+enum Engine {
+    /// MariaDB Server.
+    Mariadb,
+    /// MySQL Server.
+    Mysql,
+    /// A PostgreSQL primary and hot standbys.
+    Postgresql,
+}
+
 /// What the cluster consists of.
 #[derive(Debug, Clone, clap::Args)]
 pub(super) struct Start {
     /// Server flavor.
     #[arg(long, value_enum, required = true)]
-    server: Option<ServerFamily>,
+    server: Option<Engine>,
     /// Server version, such as 10.11 or 11.8 for MariaDB, and 8.0, 8.4 or 9 for MySQL. Also
     /// searches the installations in $PLIMSOLL_SERVERS/FLAVOR-VERSION. Default: the installed
     /// server.
@@ -33,8 +47,8 @@ pub(super) struct Start {
     /// Number of replicas.
     #[arg(long, default_value_t = 2, value_name = "N")]
     pub replicas: usize,
-    /// Number of PostgreSQL replicas, named pg1, pg2 and so on. Like witnesses, they store the log
-    /// and vote. Needs PostgreSQL 15 or later.
+    /// Number of PostgreSQL replicas of a MySQL or MariaDB source, named pg1, pg2 and so on. Like
+    /// witnesses, they store the log and vote. Needs PostgreSQL 15 or later.
     #[arg(long, default_value_t = 0, value_name = "N")]
     pub postgres_replicas: usize,
     /// PostgreSQL version, such as 18. Also searches the installations in
@@ -70,13 +84,13 @@ pub(super) struct Start {
     #[arg(long)]
     pub keep: bool,
     /// Start only the servers, the first one writable, without replication. `playground restart`
-    /// starts the other processes.
+    /// starts the other processes. A PostgreSQL standby has no data until its agent has run.
     #[arg(long)]
     pub bare: bool,
     /// Start in observe mode: COMMITs do not wait for the quorum until `plimsoll protect on`.
     #[arg(long)]
     pub observe: bool,
-    /// Append a line to every server's option file. Can be repeated.
+    /// Append a line to every MySQL or MariaDB server's option file. Can be repeated.
     #[arg(long, value_name = "NAME=VALUE")]
     pub server_option: Vec<String>,
     /// Add a line to every agent's [agent] table. Can be repeated.
@@ -85,8 +99,7 @@ pub(super) struct Start {
     /// Append a line to every PostgreSQL server's postgresql.conf. Can be repeated.
     #[arg(long, value_name = "NAME=VALUE")]
     pub postgres_option: Vec<String>,
-    /// Add a line to the [agent.postgres] table of every PostgreSQL replica's agent. Can be
-    /// repeated.
+    /// Add a line to every [agent.postgres] or [agent.postgres_server] table. Can be repeated.
     #[arg(long, value_name = "KEY=VALUE")]
     pub postgres_agent_option: Vec<String>,
     /// Run a member, coordinator, router or etcd node at ADDRESS in the network namespace of
@@ -99,6 +112,9 @@ pub(super) struct Start {
 pub(super) enum Verb {
     /// Start or restart one process of a running playground.
     Restart(Restart),
+    /// Wait for the end of standard input, then kill a playground's PostgreSQL servers.
+    #[command(hide = true)]
+    Cleanup(Leftovers),
 }
 
 /// Which child of which playground.
@@ -118,13 +134,34 @@ const ROUTERS_MAX: usize = 9;
 const COORDINATORS_MAX: usize = 5;
 
 impl Start {
-    /// The family. Asked for by clap wherever a cluster is started.
-    pub fn server(&self) -> ServerFamily {
-        self.server.expect("clap requires --server unless a subcommand is given")
+    /// The flavor of the servers, or `None` for PostgreSQL.
+    pub fn family(&self) -> Option<ServerFamily> {
+        match self.server? {
+            Engine::Mariadb => Some(ServerFamily::Mariadb),
+            Engine::Mysql => Some(ServerFamily::Mysql),
+            Engine::Postgresql => None,
+        }
+    }
+
+    /// Refuses the options that need a MySQL or MariaDB source.
+    fn check_for_postgres(&self) -> Result<(), String> {
+        let refused = [
+            (self.routers > 0, "routers", "connect with target_session_attrs=read-write"),
+            (self.postgres_replicas > 0, "postgres-replicas", "use --replicas"),
+            (self.server_version.is_some(), "server-version", "use --postgres-version"),
+            (!self.server_option.is_empty(), "server-option", "use --postgres-option"),
+        ];
+        refused.into_iter().find(|(given, ..)| *given).map_or(Ok(()), |(_, option, instead)| {
+            let code = Code::NOT_FOR_POSTGRES;
+            Err(format!("{code}: --{option} needs a MySQL or MariaDB source; {instead}"))
+        })
     }
 
     /// Refuses what cannot be had, in one line with the way out.
     pub fn check(&self) -> Result<(), String> {
+        if self.family().is_none() {
+            self.check_for_postgres()?;
+        }
         let counts = [self.replicas, self.postgres_replicas, self.witnesses];
         let members = counts.into_iter().fold(1, usize::saturating_add);
         if self.routers > ROUTERS_MAX {
@@ -194,7 +231,7 @@ mod tests {
     #[test]
     fn a_start_and_a_restart() {
         let args = parse("--server mysql --dir /d --ready-file /r").expect("a start");
-        assert_eq!(args.start.server(), ServerFamily::Mysql);
+        assert_eq!(args.start.family(), Some(ServerFamily::Mysql));
         assert_eq!((args.start.replicas, args.start.timestamps), (2, None));
         assert!(args.verb.is_none());
         let args = parse("restart --dir /d s1-agent").expect("a restart");

@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::Write;
-use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::Path;
 
 use anyhow::{Context, Result};
 
 use super::installation::Installation;
-use super::layout::Layout;
+use super::layout::{Layout, Server};
 use super::postgres::{Instance, Passwords};
 use super::{roles, settings, template};
 
@@ -22,7 +22,7 @@ pub const ACCOUNTS: &str = "accounts.sql";
 /// A file cannot be written, or a data folder not be made.
 pub fn write(
     layout: &Layout,
-    installation: &Installation,
+    installation: Option<&Installation>,
     postgres: &BTreeMap<String, Instance>,
 ) -> Result<()> {
     for dir in [layout.conf(), layout.dir.join("output")] {
@@ -36,20 +36,19 @@ pub fn write(
     write_in_conf(roles::SECRET_FILE, &layout.secret)?;
     write_in_conf(roles::PASSWORD_FILE, &layout.agent_password)?;
     write_in_conf(roles::PLAYER_FILE, &layout.password)?;
-    write_in_conf(ACCOUNTS, &settings::accounts(layout))?;
-    for server in &layout.servers {
-        let copied = template::copy_to(installation, &layout.home(&server.name));
-        copied.map_err(|error| match installation.confinement_hint() {
-            Some(hint) => error.context(hint),
-            None => error,
-        })?;
-        let temporary = layout.temporary(server);
-        std::fs::create_dir(&temporary)
-            .with_context(|| format!("cannot create {}", temporary.display()))?;
-        let options = settings::options(layout, server, installation);
-        write_in_conf(&format!("{}.cnf", server.name), &options)?;
+    if let Some(installation) = installation {
+        write_in_conf(ACCOUNTS, &settings::accounts(layout))?;
+        for server in &layout.servers {
+            create_mysql_directories(layout, server, installation)?;
+            let options = settings::options(layout, server, installation);
+            write_in_conf(&format!("{}.cnf", server.name), &options)?;
+        }
     }
-    if !layout.postgres.is_empty() {
+    if let Some(sockets) = &layout.sockets {
+        let created = std::fs::DirBuilder::new().mode(0o700).create(sockets);
+        created.with_context(|| format!("cannot create {}", sockets.display()))?;
+    }
+    if !postgres.is_empty() {
         write_in_conf(roles::POSTGRES_FILE, &layout.postgres_password)?;
     }
     let passwords = Passwords {
@@ -61,7 +60,12 @@ pub fn write(
         postgres[&replica.name].create(replica.listen, passwords, &layout.postgres_options)?;
     }
     for (agent, server) in layout.agents() {
-        write_in_conf(&format!("{}.toml", agent.process), &roles::agent(layout, agent, server))?;
+        let instance = postgres.get(&agent.member);
+        if let (Some(server), Some(instance)) = (server, instance) {
+            instance.create_member(layout, server, passwords)?;
+        }
+        let text = roles::agent(layout, agent, server, instance);
+        write_in_conf(&format!("{}.toml", agent.process), &text)?;
     }
     for (index, router) in layout.routers.iter().enumerate() {
         write_in_conf(&format!("{}.toml", router.process), &roles::router(layout, index))?;
@@ -71,6 +75,21 @@ pub fn write(
         write_in_conf(&format!("{}.toml", coordinator.process), &text)?;
     }
     Ok(())
+}
+
+fn create_mysql_directories(
+    layout: &Layout,
+    server: &Server,
+    installation: &Installation,
+) -> Result<()> {
+    let copied = template::copy_to(installation, &layout.home(&server.name));
+    copied.map_err(|error| match installation.confinement_hint() {
+        Some(hint) => error.context(hint),
+        None => error,
+    })?;
+    let temporary = layout.temporary(server);
+    std::fs::create_dir(&temporary)
+        .with_context(|| format!("cannot create {}", temporary.display()))
 }
 
 /// A file that only we may read: it holds a password.

@@ -9,6 +9,8 @@ use anyhow::{Context, Result, bail};
 
 /// Shows that a folder is a playground's. Locked by the one that runs in it.
 const MARK: &str = "playground.lock";
+/// Locked until the PostgreSQL servers of a killed playground are gone.
+const CLEANUP_LOCK: &str = "cleanup.lock";
 
 /// A folder that is removed when this is dropped, unless it is to be kept.
 #[derive(Debug)]
@@ -45,6 +47,9 @@ impl Folder {
             bail!("a playground already runs in {shown}; stop it, or pass another --dir");
         }
         // What is left of one that was killed.
+        if let Ok(cleanup) = File::open(path.join(CLEANUP_LOCK)) {
+            cleanup.lock().context("cannot wait for the last playground's servers to end")?;
+        }
         for entry in fs::read_dir(&path)? {
             let entry = entry?.path();
             if entry != mark {
@@ -58,6 +63,16 @@ impl Folder {
     /// Absolute path.
     pub fn path(&self) -> &Path {
         &self.path
+    }
+
+    /// The lock that the next playground in this folder waits for.
+    ///
+    /// # Errors
+    /// Its file cannot be created.
+    pub fn lock_for_cleanup(&self) -> Result<File> {
+        let path = self.path.join(CLEANUP_LOCK);
+        let locked = File::create(&path).and_then(|file| file.lock().map(|()| file));
+        locked.with_context(|| format!("cannot lock {}", path.display()))
     }
 
     /// A short name for `name` in this folder, good within this process: Unix sockets allow 107 bytes.

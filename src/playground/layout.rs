@@ -27,7 +27,10 @@ const ETCD_NODES: usize = 3;
 #[derive(Debug)]
 pub struct Layout {
     pub dir: PathBuf,
-    pub family: ServerFamily,
+    /// `None` if the servers are PostgreSQL.
+    pub family: Option<ServerFamily>,
+    /// Where the agents serve WAL to their standbys, if `dir` does not suit a socket's path.
+    pub sockets: Option<PathBuf>,
     pub ack: AckWhen,
     /// `coordinator.promote`.
     pub promote: String,
@@ -41,7 +44,7 @@ pub struct Layout {
     pub agent_options: Vec<String>,
     /// Lines for every postgresql.conf.
     pub postgres_options: Vec<String>,
-    /// Lines for every `[agent.postgres]` table.
+    /// Lines for every `[agent.postgres]` or `[agent.postgres_server]` table.
     pub postgres_agent_options: Vec<String>,
     pub servers: Vec<Server>,
     pub postgres: Vec<Postgres>,
@@ -164,7 +167,8 @@ impl Layout {
         }
         let layout = Layout {
             dir: dir.to_owned(),
-            family: start.server(),
+            family: start.family(),
+            sockets: start.family().is_none().then(|| socket_directory(dir)).flatten(),
             ack: start.ack,
             promote: start.promote.clone(),
             bare: start.bare,
@@ -211,7 +215,7 @@ impl Layout {
         self.dir.join("conf")
     }
 
-    /// All agents, each with its MySQL or MariaDB server if it has one.
+    /// All agents, each with its server if that can be the source.
     pub fn agents(&self) -> impl Iterator<Item = (&Agent, Option<&Server>)> {
         let of_servers = self.servers.iter().map(|server| (&server.agent, Some(server)));
         let others = self.postgres.iter().map(|replica| &replica.agent).chain(&self.witnesses);
@@ -259,6 +263,13 @@ impl Agent {
     pub fn log_dir(&self, layout: &Layout) -> PathBuf {
         self.data_dir(layout).join("log")
     }
+}
+
+/// A socket's path has at most 107 bytes, and libpq takes a comma in it for a list of hosts.
+fn socket_directory(dir: &Path) -> Option<PathBuf> {
+    let socket = dir.join("s1-agent/.s.PGSQL.7432");
+    let unfit = socket.as_os_str().len() > 107 || socket.to_string_lossy().contains(',');
+    unfit.then(|| PathBuf::from(format!("/tmp/plimsoll-sockets-{}", random_word())))
 }
 
 /// 24 letters and digits: 142 bits.

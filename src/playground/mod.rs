@@ -11,8 +11,10 @@
 //! beyond the accounts. Flow of a start: `installation` (which programs) -> `template` (a data folder
 //! made once) -> `layout` (names, ports, folders) -> `settings`, `roles`, `files` (what children find) -> `process`
 //! (children) -> `view` (is it usable, who is source) -> `ready` (the file); `cluster` holds it together.
+//! With a PostgreSQL source, the agents also start servers, which `cleanup` ends.
 
 mod args;
+mod cleanup;
 mod cluster;
 mod control;
 mod files;
@@ -53,6 +55,10 @@ pub fn run(args: Args) -> Result<ExitCode> {
     match args.verb {
         Some(args::Verb::Restart(restart)) => {
             runtime.block_on(control::ask_restart(&restart.dir, &restart.name))?;
+            Ok(ExitCode::SUCCESS)
+        }
+        Some(args::Verb::Cleanup(leftovers)) => {
+            leftovers.remove_after_playground();
             Ok(ExitCode::SUCCESS)
         }
         None => {

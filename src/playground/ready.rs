@@ -11,12 +11,14 @@ use super::layout::{Agent, CLUSTER, Layout, USER};
 use super::postgres::DATABASE;
 use super::view::Roles;
 
-/// The file's shape. Addresses are `host:port`; a pid is that of the child's latest process.
+/// The file's shape. Addresses are `host:port`; a pid is that of the child's latest process, or
+/// of a PostgreSQL server's latest postmaster.
 #[derive(Debug, Serialize, PartialEq, Eq)]
 pub struct Ready {
     cluster: &'static str,
     servers: Vec<ReadyServer>,
-    postgres: Vec<ReadyPostgres>,
+    /// Replicas of a MySQL or MariaDB source. Their user can read, but not write.
+    postgres: Vec<ReadyServer>,
     witnesses: Vec<ReadyWitness>,
     coordinators: Vec<ReadyCoordinator>,
     /// Where there are several coordinators.
@@ -34,16 +36,14 @@ struct ReadyServer {
     port: u16,
     user: &'static str,
     password: String,
+    /// PostgreSQL only.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    database: Option<&'static str>,
+    /// Only if the source is PostgreSQL. Its `postmaster.pid` is never out of date.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    data_directory: Option<PathBuf>,
     pid: u32,
     agent: ReadyAgent,
-}
-
-/// Its user can read, but not write.
-#[derive(Debug, Serialize, PartialEq, Eq)]
-struct ReadyPostgres {
-    #[serde(flatten)]
-    server: ReadyServer,
-    database: &'static str,
 }
 
 #[derive(Debug, Clone, Serialize, PartialEq, Eq)]
@@ -117,6 +117,8 @@ impl Ready {
             port: listen.port(),
             user: USER,
             password: layout.password.clone(),
+            database: layout.family.is_none().then_some(DATABASE),
+            data_directory: layout.family.is_none().then(|| layout.home(&its.member).join("data")),
             pid: pid(&its.member),
             agent: agent(its),
         };
@@ -158,7 +160,7 @@ impl Ready {
         Ready {
             cluster: CLUSTER,
             servers: servers.collect(),
-            postgres: postgres.map(|server| ReadyPostgres { server, database: DATABASE }).collect(),
+            postgres: postgres.map(|one| ReadyServer { database: Some(DATABASE), ..one }).collect(),
             witnesses: witnesses.collect(),
             coordinators: coordinators.collect(),
             etcd: etcd.collect(),

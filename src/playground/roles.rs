@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use super::layout::{AGENT_USER, Agent, CLUSTER, Coordinator, Layout, Server, USER};
-use super::postgres::DATABASE;
+use super::postgres::{DATABASE, Instance};
 use crate::cluster::AckWhen;
 
 /// Files with secrets, beside the configurations.
@@ -18,8 +18,13 @@ pub const POSTGRES_FILE: &str = "postgres-password";
 /// A playground is for one machine and one person: its ports are on loopback and ask for nothing.
 const OPEN: &str = "[http]\nopen = true\n\n";
 
-/// Configuration of an agent. `server` is its MySQL or MariaDB server.
-pub fn agent(layout: &Layout, agent: &Agent, server: Option<&Server>) -> String {
+/// Configuration of an agent. `instance` has the files of its server, if that is PostgreSQL.
+pub fn agent(
+    layout: &Layout,
+    agent: &Agent,
+    server: Option<&Server>,
+    instance: Option<&Instance>,
+) -> String {
     let mut text = cluster() + OPEN;
     text += &format!(
         "[agent]\nname = {name}\ndata_dir = {data}\nlisten = {listen}\nhttp = {http}\n\
@@ -33,7 +38,9 @@ pub fn agent(layout: &Layout, agent: &Agent, server: Option<&Server>) -> String 
     for line in &layout.agent_options {
         text += &format!("{line}\n");
     }
-    if let Some(server) = server {
+    if let (Some(server), Some(instance)) = (server, instance) {
+        text += &postgres_server(layout, server, instance);
+    } else if let Some(server) = server {
         text += &format!(
             "\n[agent.server]\nhost = \"{host}\"\nport = {port}\nfallback_port = {fallback}\n\
              user = {user}\npassword_file = \"{PASSWORD_FILE}\"\n",
@@ -54,6 +61,25 @@ pub fn agent(layout: &Layout, agent: &Agent, server: Option<&Server>) -> String 
         for line in &layout.postgres_agent_options {
             text += &format!("{line}\n");
         }
+    }
+    text
+}
+
+/// Without `start_command` and `stop_command`: the agent uses `pg_ctl`.
+fn postgres_server(layout: &Layout, server: &Server, instance: &Instance) -> String {
+    let mut text = format!(
+        "\n[agent.postgres_server]\nhost = \"{host}\"\nport = {port}\nuser = \"{AGENT_USER}\"\n\
+         password_file = \"{PASSWORD_FILE}\"\ndata_directory = {data}\nbin_directory = {bin}\n",
+        host = server.listen.ip(),
+        port = server.listen.port(),
+        data = quoted_path(&instance.data()),
+        bin = quoted_path(&instance.installation().bin),
+    );
+    if let Some(sockets) = &layout.sockets {
+        text += &format!("socket_directory = {}\n", quoted_path(&sockets.join(&server.name)));
+    }
+    for line in &layout.postgres_agent_options {
+        text += &format!("{line}\n");
     }
     text
 }

@@ -66,7 +66,7 @@ pub fn initial_options(installation: &Installation) -> String {
 /// The server's option file.
 pub fn options(layout: &Layout, server: &Server, installation: &Installation) -> String {
     let added = layout.server_options.join("\n");
-    let (family, semi_sync, fallback) = match layout.family {
+    let (family, semi_sync, fallback) = match installation.family {
         ServerFamily::Mariadb => (MARIADB, MARIADB_SEMI_SYNC, "extra-port".to_owned()),
         ServerFamily::Mysql => {
             (MYSQL, MYSQL_SEMI_SYNC, format!("admin-address={}\nadmin-port", server.listen.ip()))

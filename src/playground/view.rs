@@ -9,6 +9,7 @@ use mysql_async::{Conn, OptsBuilder};
 use serde_json::Value;
 
 use super::layout::{Coordinator, Layout, Server, USER};
+use crate::explain::Code;
 
 /// How long one question may take before it is asked again.
 const PATIENCE: Duration = Duration::from_secs(2);
@@ -86,7 +87,9 @@ pub async fn usable(layout: &Layout) -> Result<Roles> {
     let server = layout.servers.iter().find(|server| server.agent.member == *source);
     let server = server
         .with_context(|| format!("the source {source} is not a server of this playground"))?;
-    if !accepts_writes(layout, server).await? {
+    if layout.family.is_none() {
+        primary_is_open(layout, server, &coordinator).await?;
+    } else if !accepts_writes(layout, server).await? {
         bail!("{source} is still read-only");
     }
     replicas_follow(layout, server).await?;
@@ -95,6 +98,17 @@ pub async fn usable(layout: &Layout) -> Result<Roles> {
         through.with_context(|| router.process.clone())?.disconnect().await?;
     }
     Ok(roles)
+}
+
+/// A PostgreSQL primary takes writes before its agent has protected it.
+async fn primary_is_open(layout: &Layout, source: &Server, coordinator: &Value) -> Result<()> {
+    get(source.agent.http, "/v1/role").await?;
+    // That comes from a `--postgres-option`, and does not pass.
+    let defeated = coordinator.to_string().contains(&Code::POSTGRES_UNPROTECTED.to_string());
+    if !(layout.observe || defeated || coordinator["protection"] == "protected") {
+        bail!("{} is not protected yet", source.name);
+    }
+    Ok(())
 }
 
 /// A token of the source is reached by every replica: so each of them applies.

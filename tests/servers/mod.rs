@@ -42,6 +42,7 @@ mod playground;
 mod port_probes;
 mod postgres;
 mod postgres_ddl;
+mod postgres_source;
 mod protection;
 mod purge;
 mod query;

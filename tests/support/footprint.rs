@@ -23,7 +23,7 @@ const MYSQL: [&str; 5] = [
 ];
 pub const POSTGRES: [&str; 2] = ["shared_buffers=16MB", "jit=off"];
 /// Every member allocates a whole segment in each epoch.
-const SEGMENT: &str = "segment = \"4MiB\"";
+pub const SEGMENT: &str = "segment = \"4MiB\"";
 
 /// Playground arguments to put before the test's `own`, which override them.
 pub fn arguments(family: Family, own: &[&str]) -> Vec<&'static str> {

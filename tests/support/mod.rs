@@ -10,6 +10,7 @@ pub mod operator;
 pub mod pace;
 pub mod playground;
 pub mod postgres;
+pub mod postgres_source;
 pub mod privileges;
 pub mod programs;
 pub mod random;
@@ -34,7 +35,7 @@ pub use plimsoll_driver::wait;
 static CLUSTERS: Semaphore = Semaphore::const_new(2);
 
 /// A test that is not done by then hangs.
-const TEST_MAX: Duration = Duration::from_secs(600);
+pub const TEST_MAX: Duration = Duration::from_secs(600);
 
 /// Which servers a test runs on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -110,7 +110,8 @@ impl Playground {
         command
     }
 
-    async fn usable(spawned: plimsoll_driver::Playground) -> Result<Playground> {
+    /// Waits for a playground that was just started.
+    pub async fn usable(spawned: plimsoll_driver::Playground) -> Result<Playground> {
         let mut play = Playground(spawned);
         play.0.usable().await?;
         Ok(play)

@@ -6,13 +6,17 @@ use std::process::Command;
 
 use super::Cluster;
 use crate::playground::files;
-use crate::playground::layout::Etcd;
+use crate::playground::layout::{Etcd, Server};
+use crate::playground::postgres::user;
 
 impl Cluster {
     pub(super) fn command(&self, name: &str) -> Option<Command> {
         let layout = &self.layout;
-        if let Some(server) = self.server(name) {
-            let mut command = self.installation.server();
+        if let Some(instance) = self.postgres.get(name) {
+            return Some(instance.server());
+        }
+        if let (Some(server), Some(installation)) = (self.server(name), &self.installation) {
+            let mut command = installation.server();
             let options = layout.conf().join(format!("{}.cnf", server.name));
             command.arg(format!("--defaults-file={}", options.display()));
             if !self.children.contains_key(name) {
@@ -20,9 +24,6 @@ impl Cluster {
                 command.arg(format!("--init-file={}", accounts.display()));
             }
             return Some(command);
-        }
-        if let Some(instance) = self.postgres.get(name) {
-            return Some(instance.server());
         }
         if let Some(node) = layout.etcd.iter().find(|node| node.process == name) {
             return Some(self.etcd_node(node));
@@ -36,9 +37,18 @@ impl Cluster {
         } else {
             return None;
         };
-        let mut command = Command::new(&self.program);
+        let mut command = match self.postgres_server_of(name) {
+            // As in production, it runs as the owner of the data directory.
+            Some(_) => user::command(&self.program),
+            None => Command::new(&self.program),
+        };
         command.arg(role).arg("--config").arg(layout.conf().join(format!("{name}.toml")));
         Some(command)
+    }
+
+    /// The PostgreSQL server that this agent may stop and start.
+    pub(super) fn postgres_server_of(&self, agent: &str) -> Option<&Server> {
+        self.layout.agent(agent)?.1.filter(|_| self.layout.family.is_none())
     }
 
     fn etcd_node(&self, node: &Etcd) -> Command {

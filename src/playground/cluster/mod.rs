@@ -13,6 +13,7 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use super::args::Start;
+use super::cleanup::{Cleanup, Leftovers};
 use super::control::{self, Request};
 use super::folder::Folder;
 use super::installation::{Installation, find_program};
@@ -43,6 +44,7 @@ macro_rules! say {
 }
 
 // After the macro, which they use.
+mod announce;
 mod commands;
 mod restart;
 
@@ -67,8 +69,9 @@ pub async fn run(start: Start) -> Result<ExitCode> {
 
 struct Cluster {
     layout: Layout,
-    installation: Installation,
-    /// By name.
+    /// Of MySQL or MariaDB.
+    installation: Option<Installation>,
+    /// By name: the servers of a PostgreSQL source, or the PostgreSQL replicas of another one.
     postgres: BTreeMap<String, Instance>,
     /// Our own program, which is every role's.
     program: PathBuf,
@@ -79,11 +82,18 @@ struct Cluster {
     children: BTreeMap<String, Process>,
     /// As the coordinator last said.
     roles: Roles,
+    /// The latest process ID of each PostgreSQL server.
+    postmasters: BTreeMap<String, u32>,
+    /// If the source is PostgreSQL.
+    cleanup: Option<Cleanup>,
 }
 
 impl Cluster {
     fn plan(start: &Start, folder: &Folder) -> Result<Cluster> {
-        let installation = Installation::find(start.server(), start.server_version.as_deref())?;
+        let installation = start
+            .family()
+            .map(|family| Installation::find(family, start.server_version.as_deref()))
+            .transpose()?;
         let mut reserved = Reserved::default();
         let layout = Layout::plan(start, folder.path(), &mut reserved)?;
         let program = std::env::current_exe().context("cannot find the plimsoll executable")?;
@@ -93,10 +103,14 @@ impl Cluster {
         let roles = Roles { source, timestamps: Vec::new(), leader };
         let etcd = if layout.etcd.is_empty() { None } else { Some(find_program("etcd")?) };
         let mut postgres = BTreeMap::new();
-        if !layout.postgres.is_empty() {
+        let names: Vec<&String> = match layout.family {
+            Some(_) => layout.postgres.iter().map(|replica| &replica.name).collect(),
+            None => layout.servers.iter().map(|server| &server.name).collect(),
+        };
+        if !names.is_empty() {
             let found = postgres::Installation::find(start.postgres_version.as_deref())?;
             say!("postgresql {}", found.version);
-            for name in layout.postgres.iter().map(|replica| &replica.name) {
+            for name in names {
                 postgres.insert(name.clone(), Instance::new(&found, &layout.home(name)));
             }
         }
@@ -111,19 +125,32 @@ impl Cluster {
             reserved,
             children,
             roles,
+            postmasters: BTreeMap::new(),
+            cleanup: None,
         })
     }
 
     async fn live(&mut self, folder: &Folder) -> Result<()> {
         let began = Instant::now();
-        say!("{} {}", self.installation.family.name(), self.installation.version);
+        if let Some(installation) = &self.installation {
+            say!("{} {}", installation.family.name(), installation.version);
+        } else {
+            let data = self.postgres.values().map(Instance::data).collect();
+            let leftovers = Leftovers { data, sockets: self.layout.sockets.clone() };
+            self.cleanup = Some(Cleanup::start(&self.program, folder, leftovers)?);
+        }
         tokio::task::block_in_place(|| {
-            files::write(&self.layout, &self.installation, &self.postgres)
+            files::write(&self.layout, self.installation.as_ref(), &self.postgres)
         })?;
         let mut requests = control::listen(folder)?;
+        let servers = self.layout.servers.len() + self.layout.postgres.len();
         for (index, name) in self.layout.names().into_iter().enumerate() {
+            // A standby's agent starts it, after the base backup.
+            if self.layout.family.is_none() && (1..servers).contains(&index) {
+                continue;
+            }
             // An agent finds its server up; none of them would mind otherwise.
-            if index == self.layout.servers.len() + self.postgres.len() {
+            if index == servers {
                 self.servers_are_up().await?;
                 if self.layout.bare {
                     break;
@@ -140,7 +167,8 @@ impl Cluster {
     /// Starts the process of this name, which must not run.
     fn start(&mut self, name: &str) -> Result<()> {
         let command = self.command(name).with_context(|| self.unknown(name))?;
-        let ports = self.ports(name);
+        let mut ports = self.ports(name);
+        ports.extend(self.postgres_server_of(name).map(|server| server.listen.port()));
         self.reserved.release(&ports);
         if self.server(name).is_some() {
             // A killed MySQL leaves its pid there, and does not start while another process has that. Mostly
@@ -162,8 +190,7 @@ impl Cluster {
     }
 
     async fn servers_are_up(&self) -> Result<()> {
-        let servers = self.layout.servers.iter().map(|server| &server.name);
-        for name in servers.chain(self.postgres.keys()) {
+        for name in self.children.keys() {
             self.is_up(name, Instant::now() + START_MAX).await?;
         }
         Ok(())
@@ -188,13 +215,13 @@ impl Cluster {
 
     async fn answers(&self, name: &str) -> Result<()> {
         let layout = &self.layout;
+        if let Some(instance) = self.postgres.get(name) {
+            let ready = instance.postmaster().is_some_and(|pid| instance.is_ready(pid));
+            ensure!(ready, "it does not accept connections yet");
+            return Ok(());
+        }
         if let Some(server) = self.server(name) {
             return Ok(view::log_in(layout, server.listen).await?.disconnect().await?);
-        }
-        if let (Some(instance), Some(process)) = (self.postgres.get(name), self.children.get(name))
-        {
-            ensure!(instance.is_ready(process.pid()), "it does not accept connections yet");
-            return Ok(());
         }
         if let Some((agent, _)) = layout.agent(name) {
             let mut started =
@@ -250,7 +277,12 @@ impl Cluster {
                     // An asker that went away does not want to know.
                     drop(answer.send(self.restart(&name).await));
                 }
-                _ = look.tick() => self.look_at_roles().await?,
+                _ = look.tick() => {
+                    if self.note_postmasters() {
+                        self.write_ready()?;
+                    }
+                    self.look_at_roles().await?;
+                }
             }
         }
     }
@@ -273,50 +305,27 @@ impl Cluster {
         Ok(())
     }
 
-    fn write_ready(&self) -> Result<()> {
+    /// Returns whether an agent, or anybody else, has started a PostgreSQL server since the last call.
+    fn note_postmasters(&mut self) -> bool {
+        let mut changed = false;
+        for (name, instance) in &self.postgres {
+            if let Some(pid) = instance.recorded_pid() {
+                changed |= self.postmasters.insert(name.clone(), pid) != Some(pid);
+            }
+        }
+        changed
+    }
+
+    fn write_ready(&mut self) -> Result<()> {
+        self.note_postmasters();
         let Some(file) = &self.ready_file else {
             return Ok(());
         };
-        let pid = |name: &str| self.children.get(name).map_or(0, Process::pid);
+        let pid = |name: &str| {
+            let child = self.children.get(name).map(Process::pid);
+            self.postmasters.get(name).copied().or(child).unwrap_or(0)
+        };
         Ready::new(&self.layout, &self.roles, pid).write(file)
-    }
-
-    fn announce(&self, took: Duration) {
-        let layout = &self.layout;
-        say!("ready after {:.1} s, in {}", took.as_secs_f64(), layout.dir.display());
-        for server in &layout.servers {
-            let role = if server.agent.member == self.roles.source { "source " } else { "replica" };
-            let (server_at, agent_at) = (server.listen, server.agent.http);
-            say!("  {:<10} {role}  {server_at}  agent http://{agent_at}", server.name);
-        }
-        for replica in &layout.postgres {
-            let (server_at, agent_at) = (replica.listen, replica.agent.http);
-            let about = format!("PostgreSQL, database {}", postgres::DATABASE);
-            say!("  {:<10} replica  {server_at}  agent http://{agent_at}  {about}", replica.name);
-        }
-        for witness in &layout.witnesses {
-            say!("  {:<10} witness  agent http://{}", witness.process, witness.http);
-        }
-        for coordinator in &layout.coordinators {
-            say!("  {}  http://{}", coordinator.process, coordinator.http);
-        }
-        for node in &layout.etcd {
-            say!("  {:<10} store    http://{}", node.process, node.http);
-        }
-        for router in &layout.routers {
-            say!("  {:<10} router   {}", router.process, router.listen);
-        }
-        if layout.bare {
-            let waiting = self.layout.names().split_off(self.children.len());
-            say!("  not started: {}", waiting.join(" "));
-        }
-        say!("  user {}, password {}", super::layout::USER, layout.password);
-        if !layout.bare {
-            let file = layout.conf().join(format!("{}.toml", layout.coordinators[0].process));
-            say!("try: PLIMSOLL_CONFIG={} plimsoll status", file.display());
-            say!("dashboard: http://{}/", layout.coordinators[0].http);
-        }
-        say!("Ctrl-C stops the cluster and, without --keep, deletes its files");
     }
 
     /// Ends every child. Roles are asked first; servers are killed, because their data goes too, and
@@ -336,7 +345,10 @@ impl Cluster {
             process.kill();
             process.wait().await;
         }
-        self.postgres.values().for_each(Instance::remove_shared_memory);
+        match self.cleanup.take() {
+            Some(cleanup) => tokio::task::block_in_place(|| cleanup.finish()),
+            None => self.postgres.values().for_each(Instance::remove_shared_memory),
+        }
         if let Some(file) = &self.ready_file {
             // Not there yet if the start failed.
             drop(std::fs::remove_file(file));

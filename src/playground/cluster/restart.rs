@@ -3,10 +3,12 @@
 use std::io::Write;
 use std::time::Duration;
 
-use anyhow::Result;
+use anyhow::{Result, bail};
+use rustix::process::Signal;
 use tokio::time::Instant;
 
-use super::Cluster;
+use super::{Cluster, LOOK_INTERVAL};
+use crate::playground::postgres::{Instance, processes};
 use crate::playground::view;
 
 /// A child that is not up by then will not come.
@@ -39,25 +41,33 @@ impl Cluster {
     }
 
     async fn restart_postgres(&mut self, name: &str) -> Result<()> {
-        if let Some(process) = self.children.get(name) {
-            // A fast shutdown. After SIGTERM it would wait for its clients to leave.
-            process.stop_by(libc::SIGINT, STOP_PATIENCE).await;
+        let instance = self.postgres[name].clone();
+        if !instance.data().join("PG_VERSION").exists() {
+            bail!("{name} has no data yet; {name}-agent copies it from the source, and starts it");
         }
+        stop_postgres(&instance).await;
         let until = Instant::now() + RESTART_MAX;
-        loop {
-            self.start(name)?;
-            self.write_ready()?;
+        let up = loop {
+            if instance.postmaster().is_none() || !self.children.contains_key(name) {
+                self.start(name)?;
+            }
             let up = self.is_up(name, until).await;
-            // It refuses to start until the backends of a killed server have exited.
-            let words = self.children[name].last_words();
-            let mut errors = words.lines().filter(|line| line.contains("FATAL:"));
-            let busy = errors.next_back().is_some_and(|line| line.contains("is still in use"));
-            if up.is_ok() || !busy || Instant::now() > until {
-                say!("{name} restarted");
-                return up;
+            let Some(process) = self.children.get(name).filter(|_| up.is_err()) else { break up };
+            // Its agent has stopped it at once, to rewind it.
+            if process.ended().is_some_and(|status| status.success()) {
+                break Ok(());
+            }
+            // It refuses to start until the processes of a killed server are gone.
+            let words = process.last_words();
+            let error = words.lines().rfind(|line| line.contains("FATAL:")).unwrap_or_default();
+            let busy = error.contains("is still in use") || error.contains("already exists");
+            if !busy || Instant::now() > until {
+                break up;
             }
             tokio::time::sleep(RETRY_PAUSE).await;
-        }
+        };
+        say!("{name} restarted");
+        self.write_ready().and(up)
     }
 
     /// A server that was the source before another one, and does not follow yet.
@@ -85,5 +95,20 @@ impl Cluster {
                 say!("{name}: rewind: {error}");
             }
         }
+    }
+}
+
+/// A fast shutdown, and a kill if that takes too long.
+async fn stop_postgres(instance: &Instance) {
+    let Some(pid) = instance.postmaster() else { return };
+    processes::send(pid, Signal::INT);
+    // It may be frozen.
+    processes::signal_with_children(pid, Signal::CONT);
+    let began = Instant::now();
+    while processes::works_on(pid, &instance.data()) {
+        if began.elapsed() > STOP_PATIENCE {
+            processes::signal_with_children(pid, Signal::KILL);
+        }
+        tokio::time::sleep(LOOK_INTERVAL).await;
     }
 }

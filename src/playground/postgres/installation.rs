@@ -17,7 +17,7 @@ pub struct Installation {
     /// As the server names it: `15.18`.
     pub version: String,
     pub(super) cache: PathBuf,
-    bin: PathBuf,
+    pub(in crate::playground) bin: PathBuf,
 }
 
 impl Installation {

@@ -1,7 +1,9 @@
 //! PostgreSQL servers of a playground: their data directories, roles and settings.
 
 mod installation;
-mod user;
+mod member;
+pub(super) mod processes;
+pub(super) mod user;
 
 use std::fs;
 use std::io::Write;
@@ -17,7 +19,7 @@ use super::files::private_file;
 use super::layout::{AGENT_USER, USER};
 use super::template::{self, run};
 
-/// The database that the agent's role owns.
+/// The database for applications.
 pub const DATABASE: &str = "app";
 /// The role that initdb creates.
 const SUPERUSER: &str = "postgres";
@@ -33,7 +35,7 @@ log_timezone = 'UTC'
 dynamic_shared_memory_type = mmap
 ";
 
-/// Passwords of the three roles.
+/// Passwords of the three roles. In a cluster whose source is PostgreSQL, all are superusers.
 #[derive(Debug, Clone, Copy)]
 pub struct Passwords<'a> {
     /// Of `player`, who can read every table that the owner creates.
@@ -72,20 +74,33 @@ impl Instance {
         passwords: Passwords<'_>,
         settings: &[String],
     ) -> Result<()> {
-        let name = format!("postgresql-{}-{FORM}", self.installation.version);
+        self.copy_template("postgresql", Instance::initialize)?;
+        self.configure((&listen.ip().to_string(), listen.port()), passwords, settings)
+    }
+
+    fn copy_template(&self, kind: &str, initialize: fn(&Instance) -> Result<()>) -> Result<()> {
+        let name = format!("{kind}-{}-{FORM}", self.installation.version);
         // What initdb writes depends on the build, and the files' owner on who ran it.
         let name = format!("{name}-{:08x}", self.installation.fingerprint());
         let template = template::cached(&self.installation.cache, &name, |home| {
-            Instance::new(&self.installation, home).initialize()
+            initialize(&Instance::new(&self.installation, home))
         })?;
-        template::copy(&template, &self.home)?;
+        template::copy(&template, &self.home)
+    }
+
+    fn configure(
+        &self,
+        (address, port): (&str, u16),
+        passwords: Passwords<'_>,
+        settings: &[String],
+    ) -> Result<()> {
         let Passwords { reader, owner, superuser } = passwords;
         let logins = [(USER, reader), (AGENT_USER, owner), (SUPERUSER, superuser)];
         let statements = logins.map(|(role, password)| {
             format!("ALTER ROLE {role} PASSWORD '{}'\n", password.replace('\'', "''"))
         });
         self.execute(DATABASE, &statements.concat())?;
-        let (address, port, added) = (listen.ip(), listen.port(), settings.join("\n"));
+        let added = settings.join("\n");
         let text = format!("listen_addresses = '{address}'\nport = {port}\n{SETTINGS}{added}\n");
         self.replace("postgresql.conf", &text)
     }
@@ -97,21 +112,28 @@ impl Instance {
 
     /// Whether the server process `pid` accepts connections, from the file that `pg_ctl` waits on.
     pub fn is_ready(&self, pid: u32) -> bool {
-        let lines = self.pid_file();
+        let lines = pid_file(&self.data());
         lines.first() == Some(&pid.to_string()) && lines.get(7).is_some_and(|line| line == "ready")
     }
 
     /// Removes the System V segment that a killed server leaves behind. The server must not run.
     pub fn remove_shared_memory(&self) {
-        if let Some(id) = self.pid_file().get(6).and_then(|line| line.split_whitespace().nth(1)) {
-            // It is a few bytes, and goes at the next boot anyway.
-            drop(Command::new("ipcrm").args(["-m", id]).output());
-        }
+        remove_shared_memory(&self.data());
     }
 
-    fn pid_file(&self) -> Vec<String> {
-        let text = fs::read_to_string(self.data().join("postmaster.pid")).unwrap_or_default();
-        text.lines().map(|line| line.trim().to_owned()).collect()
+    /// The process ID in `postmaster.pid`. A crash leaves it there.
+    pub(super) fn recorded_pid(&self) -> Option<u32> {
+        pid_file(&self.data()).first()?.parse().ok()
+    }
+
+    /// The running postmaster, whoever started it.
+    pub(super) fn postmaster(&self) -> Option<u32> {
+        self.recorded_pid().filter(|pid| processes::works_on(*pid, &self.data()))
+    }
+
+    /// The installation that it runs on.
+    pub(super) fn installation(&self) -> &Installation {
+        &self.installation
     }
 
     fn postgres(&self, mode: &[&str]) -> Command {
@@ -120,15 +142,23 @@ impl Instance {
         command
     }
 
-    fn initialize(&self) -> Result<()> {
+    fn create_directories(&self) -> Result<()> {
         for dir in [self.home.clone(), self.data()] {
             let created = fs::DirBuilder::new().mode(0o700).create(&dir);
             created.with_context(|| format!("cannot create {}", dir.display()))?;
         }
-        user::give(&self.data())?;
+        user::give(&self.data())
+    }
+
+    fn initdb(&self, options: &[&str]) -> Result<()> {
+        self.create_directories()?;
         let mut initdb = user::command(&self.installation.program("initdb"));
         initdb.args(["--username", SUPERUSER, "--encoding=UTF8", "--locale=C", "--auth=reject"]);
-        run(initdb.arg("--no-sync").arg("--pgdata").arg(self.data()))?;
+        run(initdb.args(options).arg("--no-sync").arg("--pgdata").arg(self.data()))
+    }
+
+    fn initialize(&self) -> Result<()> {
+        self.initdb(&[])?;
         self.replace("pg_hba.conf", "host all all all scram-sha-256\n")?;
         let roles = format!(
             "CREATE ROLE {USER} LOGIN\nCREATE ROLE {AGENT_USER} LOGIN\n\
@@ -156,4 +186,17 @@ impl Instance {
         let file = self.data().join(name);
         fs::write(&file, text).with_context(|| format!("cannot write {}", file.display()))
     }
+}
+
+/// Removes the System V segment of the killed server in `data`.
+pub(super) fn remove_shared_memory(data: &Path) {
+    if let Some(id) = pid_file(data).get(6).and_then(|line| line.split_whitespace().nth(1)) {
+        // It is a few bytes, and goes at the next boot anyway.
+        drop(Command::new("ipcrm").args(["-m", id]).output());
+    }
+}
+
+fn pid_file(data: &Path) -> Vec<String> {
+    let text = fs::read_to_string(data.join("postmaster.pid")).unwrap_or_default();
+    text.lines().map(|line| line.trim().to_owned()).collect()
 }

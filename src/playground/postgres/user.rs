@@ -1,4 +1,4 @@
-//! The user that PostgreSQL's programs run as. They refuse root, so root runs them as `nobody`.
+//! The user that PostgreSQL's programs, and agents that start them, run as. PostgreSQL refuses root, so root runs them as `nobody`.
 
 use std::path::Path;
 use std::process::Command;

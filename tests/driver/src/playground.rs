@@ -143,7 +143,7 @@ impl Playground {
         };
         let server = ready.servers.iter().find(|server| name.starts_with(&server.name));
         let pid = match server {
-            Some(server) if server.name == name => Some(server.pid),
+            Some(server) if server.name == name => server.postmaster().or(Some(server.pid)),
             Some(server) => Some(server.agent.pid),
             None => None,
         };
@@ -162,7 +162,8 @@ impl Playground {
     /// Sends a signal to a process; after a kill or a stop, returns when that has taken effect.
     pub async fn signal(&self, name: &str, signal: Signal) -> Result<()> {
         let pid = self.pid_of(name)?;
-        if self.postgres(name).is_ok() {
+        let member = self.server(name).is_ok_and(|server| server.data_directory.is_some());
+        if member || self.postgres(name).is_ok() {
             send_to_postgres(pid, signal)?;
         } else {
             send(pid, signal)?;
@@ -227,7 +228,8 @@ impl Playground {
     /// All children, as the ready file has them.
     pub fn pids(&self) -> Result<Vec<u32>> {
         let ready = self.ready()?;
-        let servers = ready.servers.iter().flat_map(|server| [server.pid, server.agent.pid]);
+        let servers = ready.servers.iter();
+        let servers = servers.flat_map(|one| [one.postmaster().unwrap_or(one.pid), one.agent.pid]);
         let servers = servers.chain(ready.postgres.iter().flat_map(|one| [one.pid, one.agent.pid]));
         let witnesses = ready.witnesses.iter().map(|witness| witness.agent.pid);
         let coordinators = ready.coordinators.iter().map(|coordinator| coordinator.pid);
@@ -243,5 +245,9 @@ impl Drop for Playground {
         // Its children end with it.
         drop(child.kill());
         drop(child.wait());
+        // PostgreSQL servers that agents have started end a moment later.
+        if let Ok(cleanup) = File::open(self.dir().join("cleanup.lock")) {
+            drop(cleanup.lock());
+        }
     }
 }

@@ -27,8 +27,41 @@ pub struct Server {
     pub port: u16,
     pub user: String,
     pub password: String,
+    /// Empty unless the source is PostgreSQL.
+    #[serde(default)]
+    pub database: String,
+    /// Only if the source is PostgreSQL.
+    #[serde(default)]
+    pub data_directory: Option<PathBuf>,
     pub pid: u32,
     pub agent: Agent,
+}
+
+impl Ready {
+    /// A libpq URL with all servers of a PostgreSQL source. `session` is its `target_session_attrs`.
+    pub fn postgres_url(&self, session: &str) -> String {
+        let hosts = self.servers.iter().map(|server| format!("{}:{}", server.host, server.port));
+        let hosts = hosts.collect::<Vec<_>>().join(",");
+        let url = self.servers.first().map(|server| server.postgres_url_at(&hosts));
+        format!("{}?target_session_attrs={session}", url.unwrap_or_default())
+    }
+}
+
+impl Server {
+    /// A libpq URL of this PostgreSQL server. Its user is a superuser.
+    pub fn postgres_url(&self) -> String {
+        self.postgres_url_at(&format!("{}:{}", self.host, self.port))
+    }
+
+    fn postgres_url_at(&self, hosts: &str) -> String {
+        format!("postgresql://{}:{}@{hosts}/{}", self.user, self.password, self.database)
+    }
+
+    /// The process ID in a PostgreSQL server's `postmaster.pid`. Its agent restarts it, so `pid` can lag behind.
+    pub fn postmaster(&self) -> Option<u32> {
+        let text = std::fs::read_to_string(self.data_directory.as_ref()?.join("postmaster.pid"));
+        text.ok()?.lines().next()?.parse().ok()
+    }
 }
 
 /// A PostgreSQL replica. Its user can read, but not write.

@@ -1,0 +1,88 @@
+//! Finds and signals the processes of a data directory. An agent's `pg_ctl` starts servers that are not our children.
+
+use std::fs;
+use std::os::unix::ffi::OsStrExt;
+use std::path::Path;
+
+use rustix::process::{Pid, Signal, WaitOptions, kill_process, waitpid};
+
+/// What `/proc/PID/stat` says.
+#[derive(Debug, PartialEq, Eq)]
+struct Stat {
+    name: String,
+    parent: u32,
+    session: u32,
+}
+
+impl Stat {
+    fn read(pid: u32) -> Option<Stat> {
+        let text = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
+        let (name, rest) = text.split_once(" (")?.1.rsplit_once(") ")?;
+        let number = |index| rest.split(' ').nth(index)?.parse().ok();
+        Some(Stat { name: name.to_owned(), parent: number(1)?, session: number(3)? })
+    }
+}
+
+fn all() -> impl Iterator<Item = (u32, Stat)> {
+    let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
+    let pids = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
+    pids.filter_map(|pid| Some((pid, Stat::read(pid)?)))
+}
+
+fn as_pid(pid: u32) -> Option<Pid> {
+    Pid::from_raw(i32::try_from(pid).ok()?)
+}
+
+/// Whether `pid` is a live PostgreSQL program that works on `data`. After a crash, the number in `postmaster.pid` can
+/// belong to another process.
+pub fn works_on(pid: u32, data: &Path) -> bool {
+    const PROGRAMS: [&str; 4] = ["postgres", "pg_ctl", "pg_rewind", "pg_basebackup"];
+    if !Stat::read(pid).is_some_and(|stat| PROGRAMS.contains(&stat.name.as_str())) {
+        return false;
+    }
+    let arguments = fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
+    // A backend overwrites its arguments.
+    let directory = fs::read_link(format!("/proc/{pid}/cwd"));
+    arguments.split(|byte| *byte == 0).any(|argument| argument == data.as_os_str().as_bytes())
+        || directory.is_ok_and(|its| data.canonicalize().is_ok_and(|ours| ours == its))
+}
+
+/// Sends a signal to a process and its children.
+pub fn signal_with_children(pid: u32, signal: Signal) {
+    // Stopped, a postmaster starts no more backends.
+    send(pid, Signal::STOP);
+    for (child, _) in all().filter(|(_, stat)| stat.parent == pid) {
+        send(child, signal);
+    }
+    send(pid, signal);
+}
+
+/// Sends a signal to a process, unless it has exited.
+pub fn send(pid: u32, signal: Signal) {
+    if let Some(pid) = as_pid(pid) {
+        let _ = kill_process(pid, signal);
+    }
+}
+
+/// Kills the PostgreSQL programs that work on `data`. Returns whether there were any.
+pub fn kill_all(data: &Path) -> bool {
+    let found: Vec<u32> = all().map(|(pid, _)| pid).filter(|pid| works_on(*pid, data)).collect();
+    for pid in &found {
+        signal_with_children(*pid, Signal::KILL);
+    }
+    !found.is_empty()
+}
+
+/// Reaps the exited servers and backends that this process has inherited. Returns those that still run.
+///
+/// PostgreSQL does not start while a zombie has the number in `postmaster.pid`.
+pub fn reap_orphans() -> Vec<u32> {
+    let own = std::process::id();
+    let session = Stat::read(own).map(|stat| stat.session);
+    // Our own children stay in our session, and have their own threads that wait for them.
+    let orphans = all().filter(|(_, stat)| stat.parent == own && Some(stat.session) != session);
+    let runs = |pid: &u32| {
+        as_pid(*pid).is_some_and(|pid| matches!(waitpid(Some(pid), WaitOptions::NOHANG), Ok(None)))
+    };
+    orphans.map(|(pid, _)| pid).filter(runs).collect()
+}

@@ -1,0 +1,3 @@
+//! Clusters whose source is PostgreSQL. `tests/support/postgres_source.rs` starts them.
+
+mod playground;
