@@ -15,6 +15,11 @@ pub fn require_network_namespaces() -> Result<()> {
     require("make network namespaces", &["--net", "test", "-w", "/dev/net/tun"])
 }
 
+/// Fails unless this user can run programs as another one.
+pub fn require_other_users() -> Result<()> {
+    require("run programs as other users", &["setpriv", "--reuid=65533", "true"])
+}
+
 fn require(privilege: &str, probe: &[&str]) -> Result<()> {
     let allowed =
         Command::new("unshare").args(probe).output().is_ok_and(|done| done.status.success());

@@ -1,8 +1,16 @@
 //! `cargo xtask chaos`: faults on clusters of real servers, in full size.
 
-use anyhow::Result;
+use anyhow::{Result, bail};
 
-use crate::{cargo, servers};
+use crate::servers::versions;
+use crate::{cargo, servers, shell};
+
+/// A source other than MySQL and MariaDB.
+#[derive(Debug, Clone, Copy, clap::ValueEnum)]
+enum Server {
+    /// The distribution's PostgreSQL, and PostgreSQL 18.
+    Postgresql,
+}
 
 /// Options of `cargo xtask chaos`.
 #[derive(Debug, clap::Args)]
@@ -17,6 +25,9 @@ pub struct Args {
     /// source on each flavor.
     #[arg(long, conflicts_with_all = ["faults", "actions"])]
     postgres: bool,
+    /// Instead, run `--faults` crashes and operator actions on each of two versions of this source. Needs no root.
+    #[arg(long, value_enum, conflicts_with_all = ["postgres", "actions"])]
+    server: Option<Server>,
     /// Repeat the faults of the run that printed this seed.
     #[arg(long)]
     seed: Option<u64>,
@@ -29,20 +40,42 @@ pub struct Args {
 /// Something acknowledged was lost, doubled or torn; writes did not come back; or something could not be done.
 pub fn run(args: &Args) -> Result<()> {
     servers::install(servers::Mysql::Wanted)?;
+    if let Some(Server::Postgresql) = args.server {
+        return on_postgres(args);
+    }
     if args.postgres {
-        return plan(args, "postgres::random::", ("PLIMSOLL_TEST_KILLS", 100), "2");
+        return plan(args, "postgres::random::", ("PLIMSOLL_TEST_KILLS", 100), &[], "2");
     }
     // One cluster at a time for the actions, whose write stalls are limited.
-    plan(args, "chaos::nothing_is_lost", ("PLIMSOLL_TEST_FAULTS", args.faults), "2")?;
-    plan(args, "chaos::operator::", ("PLIMSOLL_TEST_ACTIONS", args.actions), "1")
+    plan(args, "chaos::nothing_is_lost", ("PLIMSOLL_TEST_FAULTS", args.faults), &[], "2")?;
+    plan(args, "chaos::operator::", ("PLIMSOLL_TEST_ACTIONS", args.actions), &[], "1")
 }
 
-fn plan(args: &Args, tests: &str, (variable, count): (&str, usize), threads: &str) -> Result<()> {
+fn on_postgres(args: &Args) -> Result<()> {
+    if let Some(missing) =
+        versions::install()?.iter().find(|one| one.version.flavor == "postgresql")
+    {
+        bail!("{missing}");
+    }
+    let run = |more: &[(&str, &str)]| {
+        plan(args, "postgres_source::chaos::", ("PLIMSOLL_TEST_FAULTS", args.faults), more, "1")
+    };
+    shell::in_parallel(|| run(&[]), || run(&[("PLIMSOLL_TEST_POSTGRES_VERSION", "18")]))
+}
+
+fn plan(
+    args: &Args,
+    tests: &str,
+    (variable, count): (&str, usize),
+    more: &[(&str, &str)],
+    threads: &str,
+) -> Result<()> {
     if count == 0 {
         return Ok(());
     }
     let mut variables = vec![(variable, count.to_string())];
     variables.extend(args.seed.map(|seed| ("PLIMSOLL_TEST_SEED", seed.to_string())));
+    variables.extend(more.iter().map(|(name, value)| (*name, (*value).to_owned())));
     let arguments = ["--test", "main", "--", "--test-threads", threads];
     cargo::run_tests(&variables, &arguments, &format!("servers::{tests}"))
 }

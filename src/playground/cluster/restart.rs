@@ -61,7 +61,7 @@ impl Cluster {
             let words = process.last_words();
             let error = words.lines().rfind(|line| line.contains("FATAL:")).unwrap_or_default();
             let busy = error.contains("is still in use") || error.contains("already exists");
-            if !busy || Instant::now() > until {
+            if !(busy || instance.postmaster().is_some()) || Instant::now() > until {
                 break up;
             }
             tokio::time::sleep(RETRY_PAUSE).await;

@@ -1,3 +1,10 @@
 //! Clusters whose source is PostgreSQL. `tests/support/postgres_source.rs` starts them.
 
+mod chaos;
+mod commit;
+mod failover;
+mod observe;
 mod playground;
+mod retention;
+mod socket;
+mod wal_log;

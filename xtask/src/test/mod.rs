@@ -184,5 +184,8 @@ fn on_other_versions(nextest: &Path, stages: &mut Stages) -> Result<()> {
             run_tests(nextest, &filter, &[("PLIMSOLL_TEST_VERSION", version.series)])
         })?;
     }
-    Ok(())
+    let filter = "test(/^servers::postgres_source::/) & not test(/_on_18$/)";
+    stages.run("tests on a PostgreSQL 18 source", || {
+        run_tests(nextest, filter, &[("PLIMSOLL_TEST_POSTGRES_VERSION", "18")])
+    })
 }

@@ -21,7 +21,7 @@ impl fmt::Display for Skip {
 
 /// A privilege, `unshare`'s arguments that try it, and the tests that need it. A test that is missing here fails
 /// without the privilege (`tests/support/privileges.rs`).
-const PRIVILEGES: [(&str, &[&str], &str); 2] = [
+const PRIVILEGES: [(&str, &[&str], &str); 3] = [
     (
         "mount a file system",
         &["--mount", "mount", "-t", "tmpfs", "none", "/mnt"],
@@ -31,6 +31,11 @@ const PRIVILEGES: [(&str, &[&str], &str); 2] = [
         "make network namespaces",
         &["--net", "test", "-w", "/dev/net/tun"],
         "servers::(chaos::nothing_is_lost|setup::|postgres::join::)",
+    ),
+    (
+        "run programs as other users",
+        &["setpriv", "--reuid=65533", "true"],
+        "servers::postgres_source::socket::",
     ),
 ];
 
@@ -44,7 +49,8 @@ pub fn find(unavailable: &[Unavailable], has_compose: bool) -> Vec<Skip> {
     });
     let versions = unavailable.iter().map(|missing| {
         let (flavor, series) = (missing.version.flavor, missing.version.series.replace('.', "_"));
-        let also = if flavor == "postgresql" { "|postgres::join::" } else { "" };
+        let also =
+            if flavor == "postgresql" { "|postgres::join::|postgres_source::.*_on_18" } else { "" };
         let tests = format!("servers::(versions::{flavor}_{series}{also})");
         Skip { tests, reason: missing.to_string() }
     });

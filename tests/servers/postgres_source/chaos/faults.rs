@@ -1,0 +1,223 @@
+//! Injects one fault into a whole cluster, and starts again what it has killed.
+
+use std::time::Duration;
+
+use tokio::time::sleep;
+
+use super::clients::Clients;
+use super::plan::{Fault, PARTS, Part, Role};
+use crate::servers::postgres_source::wal_log;
+use crate::support::operator::{self, SOON, order};
+use crate::support::postgres_source::Cluster;
+use crate::support::random::Choices;
+use crate::support::{Result, Signal, ensure, wait};
+
+struct Injection<'a> {
+    cluster: &'a Cluster,
+    clients: &'a Clients,
+    random: &'a mut Choices,
+    /// When the fault began.
+    primary: String,
+    standby: String,
+    killed: Vec<String>,
+}
+
+pub async fn inject(
+    fault: Fault,
+    cluster: &Cluster,
+    clients: &Clients,
+    random: &mut Choices,
+) -> Result<()> {
+    let primary = cluster.source()?.name;
+    let standby = cluster.replicas()?.swap_remove(random.pick(0..2) as usize).name;
+    println!("  the primary is {primary}, the chosen standby {standby}");
+    let mut injection =
+        Injection { cluster, clients, random, primary, standby, killed: Vec::new() };
+    Box::pin(injection.run(fault)).await?;
+    injection.start_killed().await
+}
+
+fn processes(member: &str, part: Part) -> Vec<String> {
+    let (server, agent) = (member.to_owned(), format!("{member}-agent"));
+    match part {
+        Part::Server => vec![server],
+        Part::Agent => vec![agent],
+        Part::Both => vec![agent, server],
+    }
+}
+
+impl Injection<'_> {
+    async fn run(&mut self, fault: Fault) -> Result<()> {
+        let (cluster, primary, standby) =
+            (self.cluster, self.primary.clone(), self.standby.clone());
+        match fault {
+            // It may come back before or after the failover.
+            Fault::Kill(Role::Primary, part) if self.random.pick(0..3) == 0 => {
+                self.kill(processes(&primary, part)).await?;
+                self.linger(300).await;
+                Ok(())
+            }
+            Fault::Kill(Role::Primary, part) => self.fail_over(&primary, part).await.map(drop),
+            Fault::Kill(Role::Standby, part) => self.write_without(processes(&standby, part)).await,
+            Fault::KillCoordinator => self.write_without(vec!["coordinator-1".to_owned()]).await,
+            Fault::KillWitness => self.write_without(vec!["witness-1".to_owned()]).await,
+            Fault::FreezePrimary(part) => self.freeze_primary(part).await,
+            Fault::FreezeStandby => {
+                let frozen = processes(&standby, self.part());
+                self.signal(&frozen, Signal::Stop).await?;
+                self.clients.write_more(10).await?;
+                self.linger(1000).await;
+                self.signal(&frozen, Signal::Continue).await
+            }
+            Fault::KillDuringPromotion => self.kill_during_promotion().await,
+            Fault::TwoFailovers => {
+                let second = self.fail_over(&primary, Part::Server).await?;
+                self.fail_over(&second, Part::Server).await.map(drop)
+            }
+            Fault::FailoverInsideRecord => self.fail_over_inside_record().await,
+            Fault::FailoverDuringBulkLoad => self.fail_over_during_bulk_load().await,
+            Fault::Switchover => order(cluster, &["switchover", "--to", &standby]).await.map(drop),
+            Fault::Restart(Role::Primary) => cluster.restart(&primary).await,
+            Fault::Restart(Role::Standby) => cluster.restart(&standby).await,
+            Fault::PauseAndResume => {
+                order(cluster, &["pause"]).await?;
+                self.kill(vec![primary.clone()]).await?;
+                self.linger(500).await;
+                self.start_killed().await?;
+                self.clients.write_more(5).await?;
+                let source = cluster.protected("").await?;
+                ensure!(source == primary, "{source} was promoted during a pause");
+                order(cluster, &["resume"]).await.map(drop)
+            }
+            Fault::Rebuild => {
+                order(cluster, &["member", "rebuild", &standby, "--yes"]).await.map(drop)
+            }
+            Fault::ProtectOffAndOn => {
+                order(cluster, &["protect", "off"]).await?;
+                self.clients.write_more(10).await?;
+                order(cluster, &["protect", "on"]).await.map(drop)
+            }
+            Fault::SwitchWal => {
+                let client = cluster.connect(&primary).await?;
+                Ok(client.batch_execute("SELECT pg_switch_wal(); CHECKPOINT").await?)
+            }
+        }
+    }
+
+    fn part(&mut self) -> Part {
+        PARTS[self.random.pick(0..3) as usize]
+    }
+
+    /// A part whose death is a failover without delay.
+    fn fatal_part(&mut self) -> Part {
+        [Part::Server, Part::Both][self.random.pick(0..2) as usize]
+    }
+
+    async fn linger(&mut self, most_millis: u64) {
+        sleep(Duration::from_millis(self.random.pick(0..most_millis))).await;
+    }
+
+    async fn signal(&self, names: &[String], signal: Signal) -> Result<()> {
+        for name in names {
+            self.cluster.signal(name, signal).await?;
+        }
+        Ok(())
+    }
+
+    async fn kill(&mut self, names: Vec<String>) -> Result<()> {
+        println!("  killing {names:?}");
+        self.signal(&names, Signal::Kill).await?;
+        self.killed.extend(names);
+        Ok(())
+    }
+
+    /// In a random order.
+    async fn start_killed(&mut self) -> Result<()> {
+        while !self.killed.is_empty() {
+            let name = self.killed.remove(self.random.pick(0..self.killed.len() as u64) as usize);
+            self.cluster.restart(&name).await?;
+        }
+        Ok(())
+    }
+
+    async fn write_without(&mut self, names: Vec<String>) -> Result<()> {
+        self.kill(names).await?;
+        self.clients.write_more(10).await
+    }
+
+    /// Returns the new primary.
+    async fn fail_over(&mut self, primary: &str, part: Part) -> Result<String> {
+        self.kill(processes(primary, part)).await?;
+        self.successor(primary).await
+    }
+
+    async fn successor(&self, primary: &str) -> Result<String> {
+        let successor = operator::protected(self.cluster, primary).await?;
+        self.clients.write_more(5).await?;
+        Ok(successor)
+    }
+
+    async fn freeze_primary(&mut self, part: Part) -> Result<()> {
+        let frozen = processes(&self.primary, part);
+        self.signal(&frozen, Signal::Stop).await?;
+        // A frozen server alone is given 10 s.
+        if part == Part::Server && self.random.pick(0..4) > 0 {
+            self.linger(1500).await;
+        } else {
+            self.successor(&self.primary).await?;
+        }
+        self.signal(&frozen, Signal::Continue).await
+    }
+
+    async fn kill_during_promotion(&mut self) -> Result<()> {
+        let primary = self.primary.clone();
+        self.kill(vec![primary.clone()]).await?;
+        let chosen = |now: &serde_json::Value| now["source"] != primary;
+        let status = operator::status(self.cluster, "a successor is chosen", chosen).await?;
+        let chosen = status["source"].as_str().unwrap_or_default();
+        self.linger(200).await;
+        let part = self.part();
+        self.kill(processes(chosen, part)).await?;
+        if part != Part::Agent {
+            self.successor(chosen).await?;
+        }
+        Ok(())
+    }
+
+    /// Without a COMMIT, the WAL writer flushes only whole pages, and so only the start of a long record.
+    async fn fail_over_inside_record(&mut self) -> Result<()> {
+        let clients = self.clients;
+        let paused = clients.pause_writers().await;
+        let client = self.cluster.connect(&self.primary).await?;
+        let log = self.cluster.server(&self.standby)?.agent.log;
+        let bytes = self.random.pick(20_000..300_000);
+        let record = format!("SELECT pg_logical_emit_message(true, 'chaos', repeat('x', {bytes}))");
+        client.batch_execute("BEGIN").await?;
+        // Autovacuum or a checkpoint can flush the rest.
+        wait::until("the log ends inside a WAL record", SOON, async || {
+            client.batch_execute(&record).await?;
+            let inside = async || wal_log::ends_inside_record(&log);
+            wait::until("the WAL writer flushes", Duration::from_secs(2), inside).await
+        })
+        .await?;
+        let (primary, part) = (self.primary.clone(), self.fatal_part());
+        self.kill(processes(&primary, part)).await?;
+        drop(paused);
+        self.successor(&primary).await.map(drop)
+    }
+
+    async fn fail_over_during_bulk_load(&mut self) -> Result<()> {
+        let client = self.cluster.connect(&self.primary).await?;
+        client.batch_execute("TRUNCATE bulk").await?;
+        let load =
+            "INSERT INTO bulk SELECT n, repeat(md5(n::text), 30) FROM generate_series(1, 20000) n";
+        let loading = tokio::spawn(async move { client.batch_execute(load).await });
+        self.linger(150).await;
+        let (primary, part) = (self.primary.clone(), self.fatal_part());
+        let successor = self.fail_over(&primary, part).await?;
+        let acknowledged = loading.await?.is_ok();
+        let rows = self.cluster.rows(&successor, "SELECT count(*) FROM bulk").await?;
+        ensure!(rows == ["20000"] || rows == ["0"] && !acknowledged, "the load left {rows:?} rows");
+        Ok(())
+    }
+}

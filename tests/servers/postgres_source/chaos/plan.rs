@@ -1,0 +1,82 @@
+//! The kinds of faults, and their seeded order.
+
+use crate::support::random::Choices;
+use crate::support::{Result, ensure};
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Role {
+    Primary,
+    Standby,
+}
+
+/// The processes of a member that a fault hits.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Part {
+    Server,
+    Agent,
+    Both,
+}
+
+pub const PARTS: [Part; 3] = [Part::Server, Part::Agent, Part::Both];
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Fault {
+    Kill(Role, Part),
+    /// SIGSTOP. The part of a standby is chosen at random.
+    FreezePrimary(Part),
+    FreezeStandby,
+    KillCoordinator,
+    KillWitness,
+    KillDuringPromotion,
+    TwoFailovers,
+    FailoverInsideRecord,
+    FailoverDuringBulkLoad,
+    Switchover,
+    /// A fast shutdown and a start, as `pg_ctl restart` does.
+    Restart(Role),
+    PauseAndResume,
+    Rebuild,
+    ProtectOffAndOn,
+    SwitchWal,
+}
+
+fn kinds() -> Vec<Fault> {
+    let mut all = vec![
+        Fault::FreezeStandby,
+        Fault::KillCoordinator,
+        Fault::KillWitness,
+        Fault::KillDuringPromotion,
+        Fault::TwoFailovers,
+        Fault::FailoverInsideRecord,
+        Fault::FailoverDuringBulkLoad,
+        Fault::Switchover,
+        Fault::PauseAndResume,
+        Fault::Rebuild,
+        Fault::ProtectOffAndOn,
+        Fault::SwitchWal,
+    ];
+    all.extend(PARTS.map(Fault::FreezePrimary));
+    for role in [Role::Primary, Role::Standby] {
+        all.push(Fault::Restart(role));
+        all.extend(PARTS.map(|part| Fault::Kill(role, part)));
+    }
+    all
+}
+
+/// `count` faults, by default one of each kind. No kind repeats before all have happened. `only` has the beginnings
+/// of the kinds' names, separated by commas.
+pub fn plan(random: &mut Choices, count: Option<usize>, only: Option<&str>) -> Result<Vec<Fault>> {
+    let mut kinds = kinds();
+    if let Some(only) = only {
+        kinds.retain(|kind| only.split(',').any(|name| format!("{kind:?}").starts_with(name)));
+        ensure!(!kinds.is_empty(), "no kind of fault is named {only}");
+    }
+    let (mut plan, mut round) = (Vec::new(), Vec::new());
+    while plan.len() < count.unwrap_or(kinds.len()) {
+        if round.is_empty() {
+            round.clone_from(&kinds);
+        }
+        plan.push(round.swap_remove(random.pick(0..round.len() as u64) as usize));
+    }
+    Ok(plan)
+}

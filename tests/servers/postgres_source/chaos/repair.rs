@@ -1,0 +1,75 @@
+//! Waits for the cluster to heal, and acts as its operator only where an alarm asks for one.
+
+use std::fmt;
+use std::time::Duration;
+
+use serde_json::Value;
+
+use crate::support::operator::{SOON, order};
+use crate::support::playground::Server;
+use crate::support::postgres_source::Cluster;
+use crate::support::{Context, Result, ensure, http, wait};
+
+/// What alarms have asked for.
+#[derive(Debug, Default)]
+pub struct Repairs {
+    rewinds: u32,
+    rebuilds: u32,
+}
+
+impl fmt::Display for Repairs {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "PLM572 asked for {} rewinds and {} rebuilds", self.rewinds, self.rebuilds)
+    }
+}
+
+impl Repairs {
+    /// Returns when the primary is protected, and every standby has caught up and can be promoted.
+    pub async fn until_whole(&mut self, cluster: &Cluster) -> Result<()> {
+        wait::until("the cluster is whole", SOON, async || {
+            let servers = cluster.ready()?.servers;
+            for server in &servers {
+                self.follow_alarm(cluster, server).await?;
+            }
+            let status = http::json(&cluster.coordinator()?, "/v1/status").await?;
+            let source = cluster.source()?;
+            let fit = |member: &Value| {
+                let standby = member["name"] != source.name && member["name"] != "witness-1";
+                member["live"] == true && (member["promotable"] == true || !standby)
+            };
+            let members = status["members"].as_array().context("no members")?;
+            ensure!(status["source"] == source.name, "the ready file lags: {status}");
+            ensure!(status["healthy"] == true && members.iter().all(fit), "{status}");
+            ensure!(status["protection"] == "protected", "{status}");
+            let token = http::token(&source.agent.http).await?;
+            for standby in servers.iter().filter(|server| server.name != source.name) {
+                http::json(&standby.agent.http, "/v1/role?is=replica").await?;
+                http::applied(&standby.agent.http, &token, Duration::from_secs(1)).await?;
+            }
+            Ok(())
+        })
+        .await
+    }
+
+    async fn follow_alarm(&mut self, cluster: &Cluster, server: &Server) -> Result<()> {
+        let alarms = cluster.alarms(&server.name).await?;
+        let Some(alarm) = alarms.iter().find(|alarm| alarm["code"] == "PLM572") else {
+            return Ok(());
+        };
+        let text = alarm["text"].as_str().context("an alarm without text")?;
+        println!("  {}: {text}", server.name);
+        if text.contains("plimsoll rewind") {
+            let (code, body) = http::post(&server.agent.http, "/v1/rewind", Value::Null).await?;
+            ensure!(code < 300, "POST /v1/rewind at {}: {code}: {body}", server.name);
+            self.rewinds += 1;
+        } else if text.contains("member rebuild") {
+            order(cluster, &["member", "rebuild", &server.name, "--yes"]).await?;
+            self.rebuilds += 1;
+        }
+        wait::until("the alarm ends", SOON, async || {
+            ensure!(!cluster.alarms(&server.name).await?.contains(alarm), "{alarm}");
+            Ok(())
+        })
+        .await
+    }
+}

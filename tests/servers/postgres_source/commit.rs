@@ -1,0 +1,137 @@
+//! What a COMMIT waits for, and what defeats that.
+
+use std::process::Stdio;
+
+use tokio::task::JoinHandle;
+use wal::postgres::parse_lsn;
+
+use super::wal_log;
+use crate::support::operator::{self, SOON, order};
+use crate::support::playground::exists;
+use crate::support::postgres::{expect, rows};
+use crate::support::postgres_source::{Cluster, on_postgres};
+use crate::support::{Context, Result, Signal, ensure, wait};
+
+on_postgres!(a_commit_depends_on_the_quorum_alone);
+
+async fn a_commit_depends_on_the_quorum_alone() -> Result<()> {
+    let cluster =
+        Cluster::start_with_witness(&["--postgres-option", "hot_standby_feedback=on"]).await?;
+    cluster.primary().await?.batch_execute("CREATE TABLE orders (id int)").await?;
+    feedback_reaches_the_primary(&cluster).await?;
+    a_lowered_synchronous_commit_is_reported(&cluster).await?;
+    another_client_with_our_name_is_reported(&cluster).await?;
+    // Without the witness, the standby's agent then gets WAL that is not committed.
+    order(&cluster, &["quorum", "set", "--tolerate", "2"]).await?;
+    it_waits_and_is_invisible(&cluster).await?;
+    a_fast_shutdown_ends_without_a_quorum(&cluster).await?;
+    cluster.end().await
+}
+
+/// Runs a statement at the source, and returns when its COMMIT waits for the synchronous standby.
+pub async fn waiting_commit(cluster: &Cluster, statement: &str) -> Result<JoinHandle<Result<()>>> {
+    let source = cluster.source()?.name;
+    let (client, statement) = (cluster.connect(&source).await?, statement.to_owned());
+    let pid = rows(&client, "SELECT pg_backend_pid()").await?.concat();
+    let commit = tokio::spawn(async move { Ok(client.batch_execute(&statement).await?) });
+    let waits = format!("SELECT wait_event FROM pg_stat_activity WHERE pid = {pid}");
+    cluster.shows(&source, &waits, &["SyncRep"]).await?;
+    Ok(commit)
+}
+
+async fn feedback_reaches_the_primary(cluster: &Cluster) -> Result<()> {
+    cluster.caught_up("s2").await?;
+    let (primary, reader) = (cluster.connect("s1").await?, cluster.connect("s2").await?);
+    reader.batch_execute("BEGIN ISOLATION LEVEL REPEATABLE READ").await?;
+    let xmin = rows(&reader, "SELECT pg_snapshot_xmin(pg_current_snapshot())").await?.concat();
+    primary.batch_execute("INSERT INTO orders VALUES (1)").await?;
+    let held = "SELECT xmin FROM pg_replication_slots WHERE slot_name = 'plimsoll'";
+    // A standby sends feedback once per interval.
+    let often = "ALTER SYSTEM SET wal_receiver_status_interval = 1";
+    cluster.rows("s2", often).await?;
+    cluster.rows("s2", "SELECT pg_reload_conf()").await?;
+    cluster.shows("s1", held, &[&xmin]).await?;
+    reader.batch_execute("COMMIT").await?;
+    let released = format!("SELECT xmin::text::bigint > {xmin} FROM ({held}) slot");
+    cluster.shows("s1", &released, &["t"]).await
+}
+
+async fn a_lowered_synchronous_commit_is_reported(cluster: &Cluster) -> Result<()> {
+    let client = cluster.primary().await?;
+    for (scope, words) in [
+        ("ROLE postgres", "role postgres"),
+        ("DATABASE template1", "database template1"),
+        ("SYSTEM", "synchronous_commit is off or local"),
+    ] {
+        client.batch_execute(&format!("ALTER {scope} SET synchronous_commit = local")).await?;
+        client.batch_execute("SELECT pg_reload_conf()").await?;
+        unprotected(cluster, words).await?;
+        client.batch_execute(&format!("ALTER {scope} RESET synchronous_commit")).await?;
+        client.batch_execute("SELECT pg_reload_conf()").await?;
+        cluster.protected("").await?;
+    }
+    Ok(())
+}
+
+async fn unprotected(cluster: &Cluster, words: &str) -> Result<()> {
+    let reported = |now: &serde_json::Value| {
+        let text = now.to_string();
+        now["protection"] == "unprotected" && text.contains("PLM575") && text.contains(words)
+    };
+    operator::status(cluster, words, reported).await.map(drop)
+}
+
+async fn another_client_with_our_name_is_reported(cluster: &Cluster) -> Result<()> {
+    let directory = tempfile::tempdir_in(cluster.home())?;
+    let url = format!("{}?application_name=plimsoll", cluster.source()?.postgres_url());
+    let mut command = tokio::process::Command::new(cluster.program("pg_receivewal"));
+    command.args(["--synchronous", "--dbname", &url, "--directory"]).arg(directory.path());
+    let mut receiver = command.stdin(Stdio::null()).kill_on_drop(true).spawn()?;
+    unprotected(cluster, "another replication client").await?;
+    receiver.kill().await?;
+    cluster.protected("").await.map(drop)
+}
+
+async fn it_waits_and_is_invisible(cluster: &Cluster) -> Result<()> {
+    let (query, log) = ("SELECT id FROM orders ORDER BY id", cluster.server("s2")?.agent.log);
+    cluster.caught_up("s2").await?;
+    cluster.signal("witness-1", Signal::Kill).await?;
+    let commit = waiting_commit(cluster, "INSERT INTO orders VALUES (2)").await?;
+    let flushed = cluster.rows("s1", "SELECT pg_current_wal_flush_lsn()").await?.concat();
+    let end = parse_lsn(&flushed).context("no WAL location")?;
+    wait::until("the standby's agent has the commit record", SOON, async || {
+        ensure!(wal_log::last_piece(&log)?.end() >= end, "its log ends earlier");
+        Ok(())
+    })
+    .await?;
+    operator::status(cluster, "the wait is reported", |now| now["waiting_for"][0] == "witness-1")
+        .await?;
+    for name in ["s1", "s2"] {
+        expect(&cluster.connect(name).await?, query, &["1"]).await.with_context(|| name)?;
+    }
+    let received = format!("SELECT pg_last_wal_receive_lsn() < '{flushed}'");
+    expect(&cluster.connect("s2").await?, &received, &["t"]).await?;
+    ensure!(!commit.is_finished(), "the COMMIT has returned without the quorum");
+    cluster.restart("witness-1").await?;
+    commit.await??;
+    cluster.caught_up("s2").await?;
+    expect(&cluster.connect("s2").await?, query, &["1", "2"]).await
+}
+
+async fn a_fast_shutdown_ends_without_a_quorum(cluster: &Cluster) -> Result<()> {
+    cluster.signal("witness-1", Signal::Kill).await?;
+    let commit = waiting_commit(cluster, "INSERT INTO orders VALUES (3)").await?;
+    let postmaster = cluster.pid_of("s1")?;
+    cluster.signal("s1", Signal::Terminate).await?;
+    ensure!(commit.await?.is_err(), "the shutdown let a COMMIT succeed");
+    // Sooner than wal_sender_timeout would end it.
+    wait::until("the primary has shut down", SOON / 2, async || {
+        ensure!(!exists(postmaster), "it still runs");
+        Ok(())
+    })
+    .await?;
+    operator::start(cluster, &["witness-1", "s1"]).await?;
+    cluster.primary().await?.batch_execute("INSERT INTO orders VALUES (4)").await?;
+    cluster.caught_up("s2").await?;
+    expect(&cluster.connect("s2").await?, "SELECT count(*) FROM orders", &["4"]).await
+}
