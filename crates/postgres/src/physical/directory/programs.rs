@@ -221,12 +221,15 @@ impl DataDirectory {
             .open(&path)
             .map_err(failed("open", &path))?;
         let mut command = self.command("pg_ctl", self.major())?;
-        command.args(["start", "-s", "-w", "-t2", "-D"]).arg(self.path());
+        // With -D, postmaster.opts would grow by one more -D at every start.
+        command.args(["start", "-s", "-w", "-t2"]).env("PGDATA", self.path());
         if let Some(options) = self
             .read_own(OPTIONS)
             .and_then(|text| Some(text[text.find(" \"")?..].trim().to_owned()))
         {
             command.arg("-o").arg(options);
+        } else {
+            command.arg("-D").arg(self.path());
         }
         command.stdout(log.try_clone().map_err(failed("open", &path))?).stderr(log);
         let status =
