@@ -1,6 +1,5 @@
 //! The data directories of a cluster whose source is PostgreSQL.
 
-use std::collections::BTreeSet;
 use std::fs;
 use std::os::unix::fs::symlink;
 
@@ -47,11 +46,8 @@ impl Instance {
         passwords: Passwords<'_>,
     ) -> Result<()> {
         self.copy_template("postgresql-source", Instance::initialize_primary)?;
-        // The standbys get a copy of this file, and only their own port.
-        let hosts = layout.servers.iter().map(|one| one.listen.ip().to_string());
-        let addresses = Vec::from_iter(hosts.collect::<BTreeSet<_>>()).join(",");
         let settings = [&[SETTINGS.to_owned()], layout.postgres_options.as_slice()].concat();
-        self.configure((&addresses, server.listen.port()), passwords, &settings)
+        self.configure(server.listen, passwords, &settings)
     }
 
     fn initialize_primary(&self) -> Result<()> {

@@ -75,7 +75,7 @@ impl Instance {
         settings: &[String],
     ) -> Result<()> {
         self.copy_template("postgresql", Instance::initialize)?;
-        self.configure((&listen.ip().to_string(), listen.port()), passwords, settings)
+        self.configure(listen, passwords, settings)
     }
 
     fn copy_template(&self, kind: &str, initialize: fn(&Instance) -> Result<()>) -> Result<()> {
@@ -90,7 +90,7 @@ impl Instance {
 
     fn configure(
         &self,
-        (address, port): (&str, u16),
+        listen: SocketAddrV4,
         passwords: Passwords<'_>,
         settings: &[String],
     ) -> Result<()> {
@@ -100,7 +100,7 @@ impl Instance {
             format!("ALTER ROLE {role} PASSWORD '{}'\n", password.replace('\'', "''"))
         });
         self.execute(DATABASE, &statements.concat())?;
-        let added = settings.join("\n");
+        let (address, port, added) = (listen.ip(), listen.port(), settings.join("\n"));
         let text = format!("listen_addresses = '{address}'\nport = {port}\n{SETTINGS}{added}\n");
         self.replace("postgresql.conf", &text)
     }

@@ -24,7 +24,9 @@ async fn only_the_servers_system_user_gets_wal() -> Result<()> {
     let system =
         cluster.rows("s1", "SELECT system_identifier FROM pg_control_system()").await?.concat();
     let refused = identify(owner - 1).await?;
-    ensure!(refused.contains("FATAL:  plimsoll:") && !refused.contains(&system), "{refused}");
+    ensure!(!refused.contains(&system), "{refused}");
+    let log = cluster.words("s2-agent");
+    ensure!(log.contains("from another system user was refused"), "{refused}");
     let served = identify(owner).await?;
     ensure!(served.starts_with(&system), "{served}");
     cluster.primary().await?.batch_execute("CREATE TABLE later ()").await?;

@@ -58,13 +58,13 @@ impl Repairs {
         };
         let text = alarm["text"].as_str().context("an alarm without text")?;
         println!("  {}: {text}", server.name);
-        if text.contains("plimsoll rewind") {
+        if text.contains("member rebuild") {
+            order(cluster, &["member", "rebuild", &server.name, "--yes"]).await?;
+            self.rebuilds += 1;
+        } else if text.contains("plimsoll rewind") {
             let (code, body) = http::post(&server.agent.http, "/v1/rewind", Value::Null).await?;
             ensure!(code < 300, "POST /v1/rewind at {}: {code}: {body}", server.name);
             self.rewinds += 1;
-        } else if text.contains("member rebuild") {
-            order(cluster, &["member", "rebuild", &server.name, "--yes"]).await?;
-            self.rebuilds += 1;
         }
         wait::until("the alarm ends", SOON, async || {
             ensure!(!cluster.alarms(&server.name).await?.contains(alarm), "{alarm}");
