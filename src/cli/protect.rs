@@ -23,7 +23,7 @@ const GROWTH: Duration = Duration::from_secs(10);
 /// Make COMMITs wait for the quorum (on), or only observe the source (off).
 ///
 /// Clients keep writing during the switch. On a host set up with `plimsoll init` or `join`, it also
-/// sets whether the server starts read-only, so run it as root on the source's host.
+/// sets whether a MySQL or MariaDB server starts read-only, so run it as root on the source's host.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// Whether to protect commits.
@@ -50,7 +50,10 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     let api = Api::new(args.coordinator)?;
     let on = args.switch == Switch::On;
     api.post_json::<IgnoredAny>(if on { "/v1/protect/on" } else { "/v1/protect/off" })?;
-    let starts_right = startup::follow(api.discovery.file(), &api.get_json("/v1/status")?, on);
+    let status: Status = api.get_json("/v1/status")?;
+    // The agent of a PostgreSQL source writes and removes standby.signal itself.
+    let starts_right =
+        status.log_format.is_postgres() || startup::follow(api.discovery.file(), &status, on);
     let began = Instant::now();
     loop {
         let Status { source, protection, reasons, members, .. } = api.get_json("/v1/status")?;

@@ -173,7 +173,7 @@ fn failover(status: &Status, extras: &Extras) -> Vec<(&'static str, String)> {
     vec![("mode", mode.to_owned()), ("failover", failover.to_owned())]
 }
 
-/// A second table: each member's GTID and binlog position, and whether it could be promoted.
+/// A second table: each member's GTID and position at the source, and whether it could be promoted.
 fn positions(status: &Status, extras: &Extras) -> String {
     if extras.automatic_failover.is_none() {
         return String::new();
@@ -204,7 +204,9 @@ fn positions(status: &Status, extras: &Extras) -> String {
     let [a, b, c] =
         [0, 1, 2].map(|column| rows.iter().map(|row| row[column].len()).max().unwrap_or(0));
     rows.iter().fold("\n".to_owned(), |out, [name, gtid, position, promotable]| {
-        out + &format!("{name:a$}  {gtid:b$}  {position:c$}  {promotable}\n")
+        let gtid =
+            if status.log_format.is_postgres() { String::new() } else { format!("{gtid:b$}  ") };
+        out + &format!("{name:a$}  {gtid}{position:c$}  {promotable}\n")
     })
 }
 

@@ -10,6 +10,7 @@
 
 mod ddl;
 mod peers;
+mod postgres;
 mod router;
 mod texts;
 
@@ -17,6 +18,7 @@ pub use crate::backup::fuzz as backup;
 pub use ddl::ddl;
 pub use peers::{message, packet};
 pub use plimsoll_mysql::fuzzing::{gtid_set, payload, rows, stream};
+pub use postgres::{postgres_message, postgres_standby, postgres_text, postgres_wal};
 pub use router::{answer, command};
 pub use texts::{config, invitation, promise, server_url, statement, token};
 pub use wal::fuzzing::{beginning, frame, index, parcel, record, segment};
@@ -37,7 +39,7 @@ pub fn json(bytes: &[u8]) {
 pub type Target = fn(&[u8]);
 
 /// Every target by its name, which is also that of its program, its corpus and its regressions.
-pub const TARGETS: [(&str, Target); 24] = [
+pub const TARGETS: [(&str, Target); 28] = [
     ("segment", segment),
     ("frame", frame),
     ("record", record),
@@ -62,4 +64,8 @@ pub const TARGETS: [(&str, Target); 24] = [
     ("ddl", ddl),
     ("invitation", invitation),
     ("server_url", server_url),
+    ("postgres_message", postgres_message),
+    ("postgres_wal", postgres_wal),
+    ("postgres_standby", postgres_standby),
+    ("postgres_text", postgres_text),
 ];

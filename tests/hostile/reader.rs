@@ -10,6 +10,7 @@ use rand_xoshiro::SplitMix64;
 use rand_xoshiro::rand_core::{RngCore, SeedableRng};
 use serde_json::{Value, json};
 use tempfile::TempDir;
+use wal::postgres::{Piece, timeline_of};
 use wal::{
     BinlogPosition, Body, ClusterId, Codec, Epoch, EpochStart, Error, FrameBuilder, Gtid,
     Incarnation, Log, LogOptions, LogReader, Lsn, Record, Timestamp, Transaction, TransactionClass,
@@ -54,6 +55,13 @@ fn line(epoch: Epoch, record: &Record) -> Value {
         "lsn": record.lsn, "timestamp": record.timestamp.bits(), "epoch": epoch,
     });
     let fields = match &record.body {
+        Body::Transaction(_) if Piece::of(&record.body).is_some() => wal_fields(&record.body),
+        Body::FormatDescription { position, event } if timeline_of(&position.file).is_some() => {
+            json!({
+                "kind": "TimelineSwitch", "timeline": timeline_of(&position.file), "start": position.offset,
+                "bytes": event.len(), "bytes_crc32": crc(event),
+            })
+        }
         Body::Transaction(transaction) => transaction_fields("Transaction", transaction),
         Body::ChunkEnd(transaction) => transaction_fields("ChunkEnd", transaction),
         Body::EpochStart(start) => json!({
@@ -75,6 +83,15 @@ fn line(epoch: Epoch, record: &Record) -> Value {
     let (Value::Object(line), Value::Object(fields)) = (&mut line, fields) else { unreachable!() };
     line.extend(fields);
     Value::Object(std::mem::take(line))
+}
+
+fn wal_fields(body: &Body) -> Value {
+    let piece = Piece::of(body).expect("a piece");
+    json!({
+        "kind": "Wal", "timeline": piece.timeline, "start": piece.start, "end": piece.end(),
+        "complete": piece.complete, "sent_time_us": piece.sent_micros, "crc": piece.page_crc,
+        "bytes": piece.bytes.len(), "bytes_crc32": crc(&piece.bytes),
+    })
 }
 
 fn transaction_fields(kind: &str, transaction: &Transaction) -> Value {
@@ -215,7 +232,7 @@ fn flipped(from: &Path, to: &Path, file: &str, at: usize, with: u8) -> Result<()
 
 #[test]
 fn golden_logs_are_read_alike() {
-    for log in ["v1", "v2", "v2-anew"] {
+    for log in ["v1", "v2", "v2-anew", "v3"] {
         let golden = project(&format!("wal/tests/golden/{log}"));
         let expected = ours(&golden).expect("ours reads it");
         assert!(expected.len() >= 22, "{}", expected.len());

@@ -4,6 +4,8 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use plimsoll::fuzzing::TARGETS;
+use rand_xoshiro::SplitMix64;
+use rand_xoshiro::rand_core::{RngCore, SeedableRng};
 
 fn fuzz(folder: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("fuzz").join(folder)
@@ -33,6 +35,32 @@ fn what_was_found_stays_mended() {
                 // The name of the input that fails is the last one shown.
                 println!("{}", path.display());
                 target(&bytes);
+            }
+        }
+    }
+}
+
+#[test]
+fn mutated_seeds_of_the_postgres_parsers_pass() {
+    let mut random = SplitMix64::seed_from_u64(19);
+    let mut below = |limit: usize| random.next_u64() as usize % limit;
+    let rounds = std::env::var("ROUNDS").map_or(2000, |rounds| rounds.parse().unwrap());
+    for (name, target) in TARGETS.iter().filter(|(name, _)| name.starts_with("postgres_")) {
+        for path in entries(&fuzz("corpus").join(name)) {
+            let seed = std::fs::read(&path).expect("can be read");
+            for _ in 0..rounds {
+                let mut bytes = seed.clone();
+                for _ in 0..=below(4) {
+                    let byte = [0, 0xff, below(256) as u8, seed[below(seed.len())]][below(4)];
+                    bytes
+                        .iter_mut()
+                        .skip(below(seed.len()))
+                        .take(1 << below(4))
+                        .for_each(|at| *at = byte);
+                }
+                bytes.truncate(below(4 * seed.len()));
+                let passed = std::panic::catch_unwind(|| target(&bytes)).is_ok();
+                assert!(passed, "{name}: {bytes:?}");
             }
         }
     }

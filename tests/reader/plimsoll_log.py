@@ -29,7 +29,7 @@ LIMIT_TEXT = 4_096
 FRAME_HEADER = 60
 KINDS = {
     1: "Transaction", 2: "EpochStart", 3: "FormatDescription", 4: "Heartbeat",
-    5: "Membership", 6: "Chunk", 7: "ChunkEnd",
+    5: "Membership", 6: "Chunk", 7: "ChunkEnd", 8: "Wal", 9: "TimelineSwitch",
 }
 CLASSES = {
     1: "rows", 2: "DDL", 3: "CREATE ... SELECT", 4: "XA PREPARE", 5: "XA COMMIT", 6: "XA ROLLBACK",
@@ -103,6 +103,11 @@ class Fields:
 
     def position(self):
         return {"file": self.text(), "offset": self.varint()}
+
+    def wal_location(self) -> dict[str, int]:
+        timeline = self.varint()
+        expect(1 <= timeline < 1 << 32, "a timeline from 1, of 32 bits")
+        return {"timeline": timeline, "start": self.varint()}
 
     def gtid(self):
         kind = self.u8()
@@ -220,18 +225,19 @@ class Frame:
         expect(crc32(chained) == self.chain, "the chain of what came before and this body")
         return raw
 
-    def records(self):
+    def records(self, version):
         fields, timestamp, descriptions = Fields(self.body()), 0, False
         for index in range(self.count):
             record = Fields(fields.block())
             kind, step = record.u8(), record.varint()
-            expect(kind in KINDS, "a kind from 1 to 7")
+            expect(kind in KINDS, "a kind from 1 to 9")
+            expect(kind < 8 or version >= 3, "kinds 8 and 9 only from version 3")
             expect(step > 0, "a timestamp above the one before")
             timestamp += step
             expect(timestamp < 1 << 64, "a timestamp of 64 bits")
             if index == 0:
                 expect(timestamp == self.first_timestamp, "the frame's first timestamp")
-            descriptions |= kind in (2, 3)
+            descriptions |= kind in (2, 3, 9)
             expect(kind != 2 or index == 0, "an EpochStart only as first of its frame")
             yield {"lsn": self.first_lsn + index, "timestamp": timestamp, "epoch": self.epoch,
                    "kind": KINDS[kind], **content(kind, record)}
@@ -260,7 +266,21 @@ def content(kind, record):
         return {"end": record.position(), **events(record)}
     if kind == 4:
         return {"closed_timestamp": record.number("Q")}
+    if kind == 8:
+        return wal(record)
+    if kind == 9:
+        return {**record.wal_location(), **events(record)}
     return events(record)
+
+
+def wal(record: Fields) -> dict[str, int]:
+    location = record.wal_location()
+    sent, crc, incomplete = record.number("q"), record.number("I"), record.varint()
+    rest = events(record)
+    end = location["start"] + rest["bytes"]
+    expect(incomplete <= end < 1 << 64, "WAL locations from 0, of 64 bits")
+    return {**location, "end": end, "complete": end - incomplete, "sent_time_us": sent, "crc": crc,
+            **rest}
 
 
 def events(record):
@@ -289,9 +309,9 @@ class Segment:
         fields = Fields(self.data)
         expect(fields.bytes(8) == b"PLIMSEG\n", "the magic PLIMSEG")
         self.version = fields.number("H")
-        expect(self.version in (1, 2), "version 1 or 2")
+        expect(self.version in (1, 2, 3), "version 1, 2 or 3")
         flags = fields.number("H")
-        expect(flags <= (self.version == 2), "no flags but bit 0 of version 2")
+        expect(flags <= (self.version >= 2), "no flags but bit 0, from version 2")
         self.start = fields.number("I")
         expect(84 <= self.start <= LIMIT_SEGMENT_HEADER, "a header of 84 to 65,536 bytes")
         header = Fields(fields.data[:self.start])
@@ -456,12 +476,12 @@ class Log:
 
     def next(self, segment, frame):
         lsn, epoch, chain, timestamp = self.state
-        expect(segment.version == 2 or frame.codec < 2, "no codec 2 in version 1")
+        expect(segment.version >= 2 or frame.codec < 2, "no codec 2 in version 1")
         expect(frame.first_lsn == lsn, f"LSN {lsn}")
         expect(frame.epoch == epoch, f"the segment's epoch, {epoch}")
         expect(frame.chain_before == chain, "the chain of the frame before")
         expect(frame.first_timestamp > timestamp, f"a timestamp above {timestamp}")
-        yield from frame.records()
+        yield from frame.records(segment.version)
         self.state = [lsn + frame.count, epoch, frame.chain, frame.last_timestamp]
 
 

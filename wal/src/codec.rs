@@ -2,7 +2,7 @@
 //!
 //! Little-endian; varints are LEB128. Reading never allocates and never panics: it borrows.
 
-use crate::{BinlogPosition, Gtid};
+use crate::{BinlogPosition, Gtid, postgres};
 
 /// No name or version text is longer. Bounds a segment's header, which holds some of them.
 pub(crate) const MAX_TEXT: usize = 4096;
@@ -46,7 +46,7 @@ pub(crate) trait Sink {
     }
 
     fn position(&mut self, at: Place<'_>) {
-        self.block(at.file.as_bytes());
+        at.file.with(|name| self.block(name.as_bytes()));
         self.varint(at.offset);
     }
 
@@ -95,27 +95,49 @@ impl Sink for Count {
     }
 }
 
+/// The `file` of a position.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum FileName<'a> {
+    Text(&'a str),
+    /// A PostgreSQL timeline, whose name a record need not contain.
+    Timeline(u32),
+}
+
+impl FileName<'_> {
+    /// Calls `read` with the name.
+    pub fn with<T>(self, read: impl FnOnce(&str) -> T) -> T {
+        match self {
+            FileName::Text(name) => read(name),
+            FileName::Timeline(timeline) => read(&postgres::position(timeline, 0).file),
+        }
+    }
+}
+
 /// A [`BinlogPosition`] that borrows its file name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Place<'a> {
-    pub file: &'a str,
+    pub file: FileName<'a>,
     pub offset: u64,
 }
 
 impl<'a> Place<'a> {
     pub fn of(position: &'a BinlogPosition) -> Place<'a> {
-        Place { file: &position.file, offset: position.offset }
+        let timeline = postgres::timeline_of(&position.file);
+        let file = timeline.map_or(FileName::Text(&position.file), FileName::Timeline);
+        Place { file, offset: position.offset }
     }
 
     pub fn position(self) -> BinlogPosition {
-        BinlogPosition::new(self.file, self.offset)
+        match self.file {
+            FileName::Text(name) => BinlogPosition::new(name, self.offset),
+            FileName::Timeline(timeline) => postgres::position(timeline, self.offset),
+        }
     }
 
     /// Writes itself over `kept`, whose text buffer is used again.
-    pub fn store(self, kept: &mut Option<BinlogPosition>) {
-        let kept = kept.get_or_insert_with(|| BinlogPosition::new("", 0));
+    pub fn store(self, kept: &mut BinlogPosition) {
         kept.file.clear();
-        kept.file.push_str(self.file);
+        self.file.with(|name| kept.file.push_str(name));
         kept.offset = self.offset;
     }
 }
@@ -210,7 +232,13 @@ impl<'a> Input<'a> {
     }
 
     pub fn position(&mut self, what: Bad) -> Result<Place<'a>, Bad> {
-        Ok(Place { file: self.text(what)?, offset: self.varint(what)? })
+        Ok(Place { file: FileName::Text(self.text(what)?), offset: self.varint(what)? })
+    }
+
+    pub fn wal_location(&mut self) -> Result<Place<'a>, Bad> {
+        let timeline = Some(self.varint_u32("timeline")?).filter(|timeline| *timeline > 0);
+        let file = FileName::Timeline(timeline.ok_or("timeline")?);
+        Ok(Place { file, offset: self.varint("WAL location")? })
     }
 
     pub fn gtid(&mut self) -> Result<Option<Gtid>, Bad> {

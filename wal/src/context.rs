@@ -6,7 +6,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::codec::{Bad, Input, Place, Sink};
 use crate::encoding::{Content, Head, Start};
-use crate::{BinlogPosition, Gtid, Lsn};
+use crate::segment::{FIRST_VERSION, WAL_VERSION};
+use crate::{BinlogPosition, Fault, Gtid, Lsn, postgres};
 
 /// State of the current source at a place in the log: what a shipper resumes from, without reading
 /// the log. `None` as a whole while no EpochStart is in the log.
@@ -96,6 +97,8 @@ pub(crate) struct Trace {
     end_crc: Option<u32>,
     /// Index and start of the last whole transaction.
     transaction: Option<(u32, BinlogPosition)>,
+    /// Index of the first WAL piece or timeline switch.
+    wal: Option<u32>,
 }
 
 #[derive(Debug, Clone)]
@@ -108,16 +111,39 @@ struct Reign {
 impl Trace {
     /// Takes in the frame's record number `index` (from 0).
     pub fn see(&mut self, index: u32, content: &Content<'_>) {
+        let is_wal = content.timeline().is_some();
+        self.wal = self.wal.or(is_wal.then_some(index));
         match content {
             Content::EpochStart(start) => self.see_start(index, start),
             Content::FormatDescription { position, event } => {
                 self.format = Some(index);
-                position.store(&mut self.position);
-                self.end_crc = event.last_chunk::<4>().map(|crc| u32::from_le_bytes(*crc));
+                self.reach(*position);
+                // A timeline's description has no checksum.
+                let crc = event.last_chunk::<4>().filter(|_| !is_wal);
+                self.end_crc = crc.map(|crc| u32::from_le_bytes(*crc));
             }
             Content::Transaction(head) | Content::ChunkEnd(head) => self.see_end(index, head),
             Content::Heartbeat(_) | Content::Membership(_) | Content::Chunk(_) => {}
         }
+    }
+
+    /// The segment version that a writer chooses for these records. The EpochStart of a PostgreSQL source
+    /// counts too, so that it does not get a segment to itself.
+    pub fn version(&self) -> u16 {
+        let timeline = self.position.as_ref().and_then(|at| postgres::timeline_of(&at.file));
+        if self.wal.is_some() || timeline.is_some() { WAL_VERSION } else { FIRST_VERSION }
+    }
+
+    /// Refuses a kind of record that a segment of this version cannot hold.
+    pub fn check_in(&self, version: u16) -> Result<(), Fault> {
+        match self.wal.filter(|_| version < WAL_VERSION) {
+            Some(index) => Err(Fault::Record { index, what: "kind: it needs a version 3 segment" }),
+            None => Ok(()),
+        }
+    }
+
+    fn reach(&mut self, end: Place<'_>) {
+        end.store(self.position.get_or_insert_with(|| BinlogPosition::new("", 0)));
     }
 
     fn see_start(&mut self, index: u32, start: &Start<'_>) {
@@ -132,11 +158,12 @@ impl Trace {
             gtid: start.last_gtid.clone().map(Cow::into_owned),
             end_crc: start.end_crc,
             transaction: None,
+            wal: None,
         };
     }
 
     fn see_end(&mut self, index: u32, head: &Head<'_>) {
-        head.end.store(&mut self.position);
+        self.reach(head.end);
         self.end_crc = Some(head.end_crc);
         if let Some(gtid) = head.gtid.as_deref() {
             self.gtid = Some(gtid.clone());
@@ -144,9 +171,7 @@ impl Trace {
         match &mut self.transaction {
             Some((last, start)) => {
                 *last = index;
-                start.file.clear();
-                start.file.push_str(head.start.file);
-                start.offset = head.start.offset;
+                head.start.store(start);
             }
             None => self.transaction = Some((index, head.start.position())),
         }

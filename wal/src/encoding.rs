@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use bytes::Bytes;
 
-use crate::codec::{Bad, Count, Input, MAX_TEXT, Place, Sink};
+use crate::codec::{Bad, Count, FileName, Input, MAX_TEXT, Place, Sink};
 use crate::{Body, EpochStart, Gtid, Timestamp, Transaction, TransactionClass};
 
 const TRANSACTION: u8 = 1;
@@ -14,6 +14,8 @@ const HEARTBEAT: u8 = 4;
 const MEMBERSHIP: u8 = 5;
 const CHUNK: u8 = 6;
 const CHUNK_END: u8 = 7;
+const WAL: u8 = 8;
+const TIMELINE_SWITCH: u8 = 9;
 
 /// Set in a transaction's class byte where both its positions lie in one file.
 const SAME_FILE: u8 = 0x80;
@@ -90,9 +92,21 @@ impl<'a, 'b> Encoded<'a, 'b> {
 }
 
 fn put_inner(out: &mut impl Sink, difference: u64, content: &Content<'_>) {
-    out.u8(content.kind());
+    let timeline = content.timeline();
+    out.u8(content.kind(timeline.is_some()));
     out.varint(difference);
+    if let Some(timeline) = timeline {
+        out.varint(u64::from(timeline));
+    }
     match content {
+        Content::Transaction(head) if timeline.is_some() => {
+            out.varint(head.start.offset);
+            put_events(out, head);
+        }
+        Content::FormatDescription { position, event } if timeline.is_some() => {
+            out.varint(position.offset);
+            out.put(event);
+        }
         Content::Transaction(head) | Content::ChunkEnd(head) => put_head(out, head),
         Content::EpochStart(start) => {
             out.block(start.member.as_bytes());
@@ -117,10 +131,14 @@ fn put_head(out: &mut impl Sink, head: &Head<'_>) {
     out.u8(class_code(head.class) | if same_file { SAME_FILE } else { 0 });
     out.position(head.start);
     if !same_file {
-        out.block(head.end.file.as_bytes());
+        head.end.file.with(|name| out.block(name.as_bytes()));
     }
     out.varint(head.end.offset);
     out.gtid(head.gtid.as_deref());
+    put_events(out, head);
+}
+
+fn put_events(out: &mut impl Sink, head: &Head<'_>) {
     out.put(&head.commit_micros.to_le_bytes());
     out.u32(head.end_crc);
     out.put(head.events);
@@ -189,6 +207,10 @@ fn take_content(mut inner: Input<'_>, kind: u8) -> Result<Content<'_>, Bad> {
         }
         MEMBERSHIP => Content::Membership(inner.rest()),
         CHUNK => Content::Chunk(inner.rest()),
+        WAL => Content::Transaction(take_wal(inner)?),
+        TIMELINE_SWITCH => {
+            Content::FormatDescription { position: inner.wal_location()?, event: inner.rest() }
+        }
         _ => return Err("kind"),
     })
 }
@@ -198,7 +220,7 @@ fn take_head(mut inner: Input<'_>) -> Result<Head<'_>, Bad> {
     let class = class_of(code & !SAME_FILE)?;
     let start = inner.position("start position")?;
     let same_file = code & SAME_FILE != 0;
-    let file = if same_file { start.file } else { inner.text("end position")? };
+    let file = if same_file { start.file } else { FileName::Text(inner.text("end position")?) };
     Ok(Head {
         class,
         start,
@@ -210,9 +232,52 @@ fn take_head(mut inner: Input<'_>) -> Result<Head<'_>, Bad> {
     })
 }
 
+fn take_wal(mut inner: Input<'_>) -> Result<Head<'_>, Bad> {
+    let start = inner.wal_location()?;
+    let commit_micros = inner.u64("time")?.cast_signed();
+    let end_crc = inner.u32("page checksum")?;
+    let events = inner.rest();
+    let end = Place { offset: wal_end(start.offset, events).ok_or("end of the WAL")?, ..start };
+    Ok(Head {
+        class: TransactionClass::Rows,
+        start,
+        end,
+        gtid: None,
+        commit_micros,
+        end_crc,
+        events,
+    })
+}
+
+/// Where the WAL in `events` ends. `None` if they are not those of a [`crate::postgres::Piece`].
+fn wal_end(start: u64, events: &[u8]) -> Option<u64> {
+    let mut events = Input::new(events);
+    let incomplete = events.varint("incomplete WAL record").ok()?;
+    start.checked_add(events.rest().len() as u64).filter(|end| incomplete <= *end)
+}
+
 impl<'a> Content<'a> {
-    fn kind(&self) -> u8 {
+    /// The timeline of a WAL piece or a timeline switch, the two kinds that version 3 adds.
+    pub fn timeline(&self) -> Option<u32> {
         match self {
+            Content::Transaction(head) => {
+                let FileName::Timeline(timeline) = head.start.file else { return None };
+                let end = Place { offset: wal_end(head.start.offset, head.events)?, ..head.start };
+                let plain = head.class == TransactionClass::Rows && head.gtid.is_none();
+                (plain && head.end == end).then_some(timeline)
+            }
+            Content::FormatDescription {
+                position: Place { file: FileName::Timeline(timeline), .. },
+                ..
+            } => Some(*timeline),
+            _ => None,
+        }
+    }
+
+    fn kind(&self, has_timeline: bool) -> u8 {
+        match self {
+            Content::Transaction(_) if has_timeline => WAL,
+            Content::FormatDescription { .. } if has_timeline => TIMELINE_SWITCH,
             Content::Transaction(_) => TRANSACTION,
             Content::EpochStart(_) => EPOCH_START,
             Content::FormatDescription { .. } => FORMAT_DESCRIPTION,
@@ -253,19 +318,20 @@ impl<'a> Content<'a> {
     /// Is every text in it short enough to be read again?
     pub fn texts_fit(&self) -> bool {
         let fit = |text: &str| text.len() <= MAX_TEXT;
+        let named = |at: Place<'_>| !matches!(at.file, FileName::Text(name) if !fit(name));
         match self {
             Content::Transaction(head) | Content::ChunkEnd(head) => {
                 let tag = match head.gtid.as_deref() {
                     Some(Gtid::Mysql { tag, .. }) => tag,
                     _ => "",
                 };
-                fit(head.start.file) && fit(head.end.file) && fit(tag)
+                named(head.start) && named(head.end) && fit(tag)
             }
             Content::EpochStart(start) => {
                 let texts = [start.member, start.server_uuid, start.server_version];
-                texts.into_iter().all(fit) && fit(start.position.file)
+                texts.into_iter().all(fit) && named(start.position)
             }
-            Content::FormatDescription { position, .. } => fit(position.file),
+            Content::FormatDescription { position, .. } => named(*position),
             Content::Heartbeat(_) | Content::Membership(_) | Content::Chunk(_) => true,
         }
     }

@@ -129,7 +129,19 @@ fn comes_back(
     let mut input = Input::new(&written);
     let (again, read) = take_record(&mut input, since).expect("what was written is read");
     assert!(input.is_empty() && again == timestamp);
-    assert_eq!(read.body(&written), content.clone().body(whole));
+    let body = content.clone().body(whole);
+    assert_eq!(read.body(&written), body);
+    // A writer starts from the body, and may choose another kind for it.
+    let mut rewritten = Vec::new();
+    Encoded::new(since, timestamp, &Content::of(&body)).put(&mut rewritten);
+    let rewritten = Bytes::from(rewritten);
+    let (_, read) = take_record(&mut Input::new(&rewritten), since).expect("it is read");
+    assert_eq!(read.body(&rewritten), body);
+    let piece = crate::postgres::Piece::of(&body);
+    if matches!(content, Content::Transaction(_)) && content.timeline().is_some() {
+        let piece = piece.expect("every record of kind 8 is a piece");
+        assert_eq!(crate::postgres::Piece::of(&piece.body()), Some(piece));
+    }
 }
 
 /// What the records do to the source context stands in the next segment's header, and comes back.

@@ -85,6 +85,6 @@ pub use survey::{Depth, LARGEST, Survey};
 pub use timestamp::Timestamp;
 pub use verify::{Verified, verify, verify_on, verify_with};
 
-/// The versions of the format that this build reads. It writes the last one where its caller asks for
-/// a codec that only that one has.
+/// The versions of the format that this build reads. It writes a later one only for a codec or a kind of
+/// record that needs it.
 pub const FORMATS: std::ops::RangeInclusive<u16> = segment::FIRST_VERSION..=segment::LAST_VERSION;

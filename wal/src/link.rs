@@ -21,13 +21,6 @@ pub(crate) struct Takes {
     pub version: u16,
 }
 
-impl Takes {
-    /// Does `frame` go into such a segment?
-    pub fn frame(self, frame: &FrameHeader) -> bool {
-        frame.epoch == self.epoch && frame.codec.version() <= self.version
-    }
-}
-
 impl Link {
     /// In front of a segment's first frame.
     pub fn before(header: &SegmentHeader) -> Link {

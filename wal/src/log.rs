@@ -208,9 +208,14 @@ impl Log {
         let trace = self.checker.trace(frame).map_err(Error::BadFrame)?;
         let header = frame.header();
         let end = |live: &Live| live.end + header.frame_len();
-        let fits = |live: &Live| live.takes.frame(header) && end(live) <= live.capacity;
+        let needs = header.codec.version().max(trace.version());
+        let fits = |live: &Live| {
+            live.takes.epoch == header.epoch
+                && needs <= live.takes.version
+                && end(live) <= live.capacity
+        };
         if !self.live.as_ref().is_some_and(fits) {
-            self.begin_segment(header)?;
+            self.begin_segment(header, needs)?;
         }
         self.write(frame)?;
         trace.apply(frame.header().first_lsn, &mut self.context);
@@ -249,12 +254,12 @@ impl Log {
         error
     }
 
-    /// Seals the segment being written and begins one that takes `frame`. Its version is the lowest
-    /// that does, and never falls: a segment does not end with each change of codec.
-    fn begin_segment(&mut self, frame: &FrameHeader) -> Result<(), Error> {
+    /// Seals the segment being written and begins one that takes `frame`. Its version is at least
+    /// `needs`, and never falls: a segment does not end with each change of codec.
+    fn begin_segment(&mut self, frame: &FrameHeader, needs: u16) -> Result<(), Error> {
         let (before_base, before_bytes) = self.seal()?;
         let newest = self.shared.read().segments.last().map(|newest| newest.header.version);
-        let version = newest.unwrap_or(FIRST_VERSION).max(frame.codec.version());
+        let version = newest.unwrap_or(FIRST_VERSION).max(needs);
         let last = self.link.last;
         let mut header = SegmentHeader {
             version,

@@ -2,12 +2,13 @@
 //!
 //! A run of WAL bytes travels as a [`Transaction`] whose positions name a timeline in place of a binlog file, so
 //! stamping, acknowledging and indexing treat both engines alike. A timeline's description takes the place of the
-//! format description event.
+//! format description event. On disk both have record kinds of their own (`FORMAT.md`, "PostgreSQL's WAL").
 
 use bytes::Bytes;
 
 use crate::codec::{Input, Sink};
-use crate::{BinlogPosition, Body, Transaction, TransactionClass};
+use crate::segment::WAL_VERSION;
+use crate::{BinlogPosition, Body, LogReader, Transaction, TransactionClass};
 
 /// The name of a binlog file never has a directory.
 const PREFIX: &str = "pg_wal/timeline.";
@@ -21,6 +22,15 @@ pub fn position(timeline: u32, lsn: u64) -> BinlogPosition {
 pub fn timeline_of(file: &str) -> Option<u32> {
     let digits = file.strip_prefix(PREFIX).filter(|digits| !digits.starts_with(['0', '+']))?;
     digits.parse().ok()
+}
+
+/// Whether the source of this log is PostgreSQL. `false` before the first epoch.
+pub fn holds_wal(log: &LogReader) -> bool {
+    log.view(|view| {
+        let before = view.beginning.as_ref().map(|beginning| &beginning.context().position);
+        view.segments.last().is_some_and(|newest| newest.header.version >= WAL_VERSION)
+            || before.is_some_and(|position| timeline_of(&position.file).is_some())
+    })
 }
 
 /// A WAL location as PostgreSQL writes it, such as `0/16B3748`.

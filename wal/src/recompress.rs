@@ -192,7 +192,8 @@ impl Writing {
             let frame = source.frame(offset, segment.end)?;
             let frame = frame.map_err(|fault| damaged(offset, fault))?;
             let linked = link.check_in(segment.header.takes(), frame.header());
-            let sound = linked.and_then(|()| checker.trace(&frame).map(drop));
+            let sound =
+                linked.and_then(|()| checker.trace_in(segment.header.version, &frame).map(drop));
             sound.map_err(|fault| damaged(offset, fault))?;
             let bytes = smaller.frame(&frame).map_err(|fault| damaged(offset, fault))?;
             file.write_at(bytes, self.end)?;

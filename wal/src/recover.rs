@@ -134,7 +134,7 @@ pub(crate) fn scan(disk: &Disk, segment: &Segment, up_to: Option<Lsn>) -> Result
             }
         };
         let linked = scan.link.check_in(header.takes(), frame.header());
-        match linked.and_then(|()| content.trace(&frame)) {
+        match linked.and_then(|()| content.trace_in(header.version, &frame)) {
             Ok(trace) => trace.apply(frame.header().first_lsn, &mut scan.context),
             Err(fault) => {
                 scan.stop = Stop::WrongFrame(fault);
@@ -155,6 +155,17 @@ pub(crate) struct Checker {
 }
 
 impl Checker {
+    /// As [`Checker::trace`], for a frame in a segment of this version.
+    pub fn trace_in<'a>(
+        &mut self,
+        version: u16,
+        frame: &'a Frame,
+    ) -> Result<Cow<'a, Trace>, Fault> {
+        let trace = self.trace(frame)?;
+        trace.check_in(version)?;
+        Ok(trace)
+    }
+
     /// Decompresses `frame`, checks it (chain, records), and says what it does to the context. A
     /// frame that was built in this process is known to be good.
     pub fn trace<'a>(&mut self, frame: &'a Frame) -> Result<Cow<'a, Trace>, Fault> {

@@ -98,10 +98,12 @@ impl Repair {
     /// history, or is damaged itself. [`Error::Full`]; others of the system.
     pub fn take(&mut self, frame: &Frame) -> Result<(), Error> {
         let header = frame.header();
+        let trace = self.checker.trace(frame).map_err(Error::BadFrame)?;
+        let needs = header.codec.version().max(trace.version());
         let segment = &mut self.damage.header;
         if self.damage.rebuilt && self.end == segment.len {
             // As the log chose it: the frame that begins a segment needs it, or the one before had it.
-            segment.version = segment.version.max(header.codec.version());
+            segment.version = segment.version.max(needs);
         }
         let mut takes = segment.takes();
         if let Goal::Sealed { link, .. } = self.damage.goal {
@@ -113,8 +115,8 @@ impl Repair {
             }
         }
         self.link.check_in(takes, header).map_err(Error::Refused)?;
-        self.checker.trace(frame).map_err(Error::BadFrame)?;
-        self.needs = self.needs.max(header.codec.version());
+        trace.check_in(takes.version).map_err(Error::Refused)?;
+        self.needs = self.needs.max(needs);
         let end = self.end + header.frame_len();
         self.file.write_at(frame.bytes(), self.end)?;
         self.link.pass(header);
@@ -142,6 +144,7 @@ impl Repair {
             }
             Goal::Sealed { bytes, .. } if end == bytes && needs <= damage.header.version => {}
             Goal::Sealed { sealed, .. } => {
+                damage.header.version = damage.header.version.max(needs);
                 end = written_anew(&mut damage.header, &file, (sealed, end), link.chain)?;
             }
             // Without space the next frame begins a segment.

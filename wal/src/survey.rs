@@ -112,6 +112,10 @@ fn name(codec: Codec) -> &'static str {
 
 fn kind<'a, 'b>(content: &'a Content<'b>) -> (&'static str, Option<&'a Head<'b>>) {
     match content {
+        Content::Transaction(head) if content.timeline().is_some() => ("wal", Some(head)),
+        Content::FormatDescription { .. } if content.timeline().is_some() => {
+            ("timeline_switch", None)
+        }
         Content::Transaction(head) => ("transaction", Some(head)),
         Content::ChunkEnd(head) => ("chunk_end", Some(head)),
         Content::EpochStart(_) => ("epoch_start", None),

@@ -81,6 +81,7 @@ async fn connection(incoming: Incoming, id: ConnectionId, seats: watch::Receiver
     let mut session = Session {
         member,
         id,
+        registration: None,
         sender: sender.with_deadline(SILENCE),
         view: core.watch(),
         core: core.clone(),
@@ -157,6 +158,8 @@ async fn tell_router(
 struct Session {
     member: MemberName,
     id: ConnectionId,
+    /// The last one that was accepted.
+    registration: Option<Registration>,
     sender: Sender,
     core: CoreHandle,
     board: SharedBoard,
@@ -240,13 +243,14 @@ impl Session {
         self.send(ANSWER, &Answer { id, reply }).await
     }
 
-    fn registered(&self, registration: &Registration, registered: &mut bool) {
+    fn registered(&mut self, registration: &Registration, registered: &mut bool) {
         let incarnation = registration.log.map(|log| log.incarnation);
         self.board.lock().connected(self.member.clone(), self.id, incarnation);
         if !*registered {
             info!(member = %self.member, tail = ?registration.tail, "agent registered");
         }
         *registered = true;
+        self.registration = Some(registration.clone());
     }
 
     /// The name was proven in the handshake; nobody speaks for another.
@@ -273,6 +277,11 @@ impl Session {
         let picture = self.view.borrow_and_update().clone();
         if let Some(old) = &picture.old {
             return Err(old.text.clone());
+        }
+        // It registers again, and then gets the reason.
+        let refusal = |known| super::engine::refusal(&picture.state, &picture.registered, known);
+        if let Some(why) = self.registration.as_ref().and_then(refusal) {
+            return Err(why.text);
         }
         let mut view = picture.view.clone();
         {

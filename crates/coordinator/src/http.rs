@@ -188,9 +188,10 @@ struct After {
 }
 
 async fn get_replica(api: Leading, Query(query): Query<After>) -> Response {
-    let engine = match DatabaseEngine::parse(query.engine.as_deref()) {
+    let picture = api.core.picture();
+    let engine = match DatabaseEngine::parse(query.engine.as_deref(), picture.state.log_format) {
         Ok(engine) => engine,
-        Err(unknown) => return error(StatusCode::BAD_REQUEST, Code::HTTP_REQUEST, unknown),
+        Err(why) => return error(StatusCode::BAD_REQUEST, why.code, &why.text),
     };
     let Some(after) = query.after else {
         return error(
@@ -199,7 +200,6 @@ async fn get_replica(api: Leading, Query(query): Query<After>) -> Response {
             "pass after=TOKEN, with a token from /v1/token of the source's agent",
         );
     };
-    let picture = api.core.picture();
     let token = plimsoll_node::token::Token::parse(&after, picture.state.cluster);
     let token = match token.and_then(|token| token.kept(&picture.state.given_up)) {
         Ok(token) => token,

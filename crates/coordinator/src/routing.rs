@@ -1,6 +1,7 @@
 //! `/v1/replica`: who can serve a read after a timestamp. Pure.
 
-use plimsoll_node::explain::Code;
+use plimsoll_node::cluster::LogFormat;
+use plimsoll_node::explain::{Code, Coded};
 use plimsoll_replication::report::{MemberRole, PostgresServer};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -22,14 +23,25 @@ pub enum DatabaseEngine {
 }
 
 impl DatabaseEngine {
-    /// The value of the query parameter `engine`.
-    pub(crate) fn parse(name: Option<&str>) -> Result<DatabaseEngine, &'static str> {
+    /// The engine of the source, and of every member with a server, in a cluster with this format.
+    pub(crate) fn of_source(format: LogFormat) -> DatabaseEngine {
+        if format.is_postgres() { DatabaseEngine::Postgresql } else { DatabaseEngine::Mysql }
+    }
+
+    /// The value of the query parameter `engine`. The default is the source's.
+    pub(crate) fn parse(name: Option<&str>, format: LogFormat) -> Result<DatabaseEngine, Coded> {
         match name {
-            None | Some("mysql") => Ok(DatabaseEngine::Mysql),
+            None => Ok(DatabaseEngine::of_source(format)),
             Some("postgresql") => Ok(DatabaseEngine::Postgresql),
-            Some(_) => {
-                Err("unknown engine: pass engine=postgresql, or engine=mysql for MySQL and MariaDB")
-            }
+            Some("mysql") if !format.is_postgres() => Ok(DatabaseEngine::Mysql),
+            Some("mysql") => Err(Coded::new(
+                Code::NOT_FOR_POSTGRES,
+                "a PostgreSQL source has no MySQL or MariaDB replicas: leave out the parameter engine",
+            )),
+            Some(_) => Err(Coded::new(
+                Code::HTTP_REQUEST,
+                "unknown engine: pass engine=postgresql, or engine=mysql for MySQL and MariaDB",
+            )),
         }
     }
 }
@@ -47,7 +59,7 @@ pub struct Route {
     /// `postgresql`. Left out for MySQL and MariaDB.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub engine: Option<DatabaseEngine>,
-    /// The PostgreSQL database, which has a schema for each database of the source.
+    /// The PostgreSQL database, which has a schema for each database of a MySQL or MariaDB source. Left out for a standby of a PostgreSQL source.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub database: Option<String>,
 }
@@ -61,22 +73,14 @@ impl Route {
         board: &Board,
     ) -> Option<Route> {
         let name = member.name.to_string();
-        Some(match engine {
-            DatabaseEngine::Mysql => {
-                let server = picture.registered.get(&member.name)?.server.as_ref()?;
-                Route {
-                    name,
-                    host: server.host.clone(),
-                    port: server.port,
-                    engine: None,
-                    database: None,
-                }
-            }
-            DatabaseEngine::Postgresql => {
-                let PostgresServer { host, port, database, .. } = board.postgres(member)?;
-                Route { name, host, port, engine: Some(engine), database: Some(database) }
-            }
-        })
+        let named = Some(engine).filter(|engine| *engine == DatabaseEngine::Postgresql);
+        if engine == DatabaseEngine::of_source(picture.state.log_format) {
+            let server = picture.registered.get(&member.name)?.server.as_ref()?;
+            let (host, port) = (server.host.clone(), server.port);
+            return Some(Route { name, host, port, engine: named, database: None });
+        }
+        let PostgresServer { host, port, database, .. } = named.and(board.postgres(member))?;
+        Some(Route { name, host, port, engine: named, database: Some(database) })
     }
 }
 

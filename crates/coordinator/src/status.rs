@@ -147,7 +147,7 @@ pub struct MemberStatus {
 }
 
 impl MemberStatus {
-    /// Whether it applies to PostgreSQL: its agent runs as a replica, and has registered no MySQL or MariaDB server.
+    /// Whether it applies a binlog to PostgreSQL: its agent runs as a replica, and has registered no server.
     #[doc(hidden)]
     pub fn is_postgres(&self) -> bool {
         self.role == "replica" && self.http.is_some() && self.server.is_none()
@@ -161,7 +161,7 @@ pub struct ServerStatus {
     pub host: String,
     /// TCP port.
     pub port: u16,
-    /// `mysql` or `mariadb`; omitted until the agent has reported it.
+    /// `mysql`, `mariadb` or `postgresql`; omitted until the agent has reported it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub family: Option<String>,
 }

@@ -1,6 +1,6 @@
 //! Carries out what [`Failover`](super::failover::Failover) decides, and what an operator asks of it.
 
-use plimsoll_mysql::reach::{probe_pause, reachable};
+use plimsoll_mysql::reach::{port_is_open, probe_pause, reachable};
 use plimsoll_node::cluster::MemberName;
 use plimsoll_node::explain::{Code, Coded};
 use plimsoll_node::wall_clock::Time;
@@ -44,7 +44,8 @@ impl<S: DocumentStore> Core<S> {
                             server = address,
                             "the source's agent is not reporting; asking the members to probe its server"
                         );
-                        tokio::spawn(try_port(address, self.board.clone()));
+                        let postgres = self.picture.borrow().state.log_format.is_postgres();
+                        tokio::spawn(try_port(address, postgres, self.board.clone()));
                     }
                     self.publish();
                 }
@@ -169,11 +170,12 @@ impl<S: DocumentStore> Core<S> {
     }
 }
 
-async fn try_port(address: String, board: SharedBoard) {
+async fn try_port(address: String, postgres: bool, board: SharedBoard) {
     let doubted = Instant::now();
     loop {
         let began = Instant::now();
-        let reached = reachable(&address).await;
+        let reached =
+            if postgres { port_is_open(&address).await } else { reachable(&address).await };
         {
             let mut board = board.lock();
             if board.doubted() != Some(&*address) {

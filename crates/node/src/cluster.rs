@@ -256,8 +256,8 @@ pub struct LogFormat(u16);
 impl LogFormat {
     /// What every build reads, and what is meant where nothing is said.
     pub const FIRST: LogFormat = LogFormat(*wal::FORMATS.start());
-    /// The newest that this build reads and writes.
-    pub const CURRENT: LogFormat = LogFormat(*wal::FORMATS.end());
+    /// The newest for a MySQL or MariaDB source: a new cluster starts with it, and an upgrade ends with it.
+    pub const CURRENT: LogFormat = LogFormat::ZSTD;
     /// The first with frames compressed by Zstandard.
     pub const ZSTD: LogFormat = LogFormat(2);
     /// The first with PostgreSQL's WAL. It is active only in a cluster whose source is PostgreSQL.
@@ -267,6 +267,12 @@ impl LogFormat {
     /// Its number.
     pub fn get(self) -> u16 {
         self.0
+    }
+
+    /// Whether the source of a cluster with this format is PostgreSQL.
+    #[doc(hidden)]
+    pub fn is_postgres(self) -> bool {
+        self >= LogFormat::WAL
     }
 }
 
@@ -294,7 +300,7 @@ pub struct LogFormats {
 impl LogFormats {
     /// Of this build.
     pub const OURS: LogFormats =
-        LogFormats { oldest: LogFormat::FIRST, newest: LogFormat::CURRENT };
+        LogFormats { oldest: LogFormat::FIRST, newest: LogFormat(*wal::FORMATS.end()) };
 
     /// Whether that one is among them.
     pub fn read(self, format: LogFormat) -> bool {

@@ -92,11 +92,11 @@ impl SegmentIndex {
 
     fn spot(&mut self, place: Place<'_>) -> Option<Spot> {
         // The newest file is asked for again and again.
-        let known = self.files.iter().rposition(|file| file == place.file);
+        let known = place.file.with(|name| self.files.iter().rposition(|file| file == name));
         let index = match known {
             Some(index) => index,
             None if self.files.len() < MAX_FILES => {
-                self.files.push(place.file.to_owned());
+                self.files.push(place.file.with(str::to_owned));
                 self.files.len() - 1
             }
             None => return None,

@@ -9,11 +9,14 @@ use crate::{ClusterId, Epoch, Error, Fault, Lsn, SourceContext, Timestamp};
 pub(crate) const MAGIC: &[u8; 8] = b"PLIMSEG\n";
 
 /// The version of a log's first segments. Later ones are written where a frame needs it
-/// (`Codec::version`), and behind those.
+/// (`Codec::version`, `Trace::version`), and behind those.
 pub(crate) const FIRST_VERSION: u16 = 1;
 
 /// The newest version that is read, and written.
-pub(crate) const LAST_VERSION: u16 = 2;
+pub(crate) const LAST_VERSION: u16 = 3;
+
+/// The first version with PostgreSQL's WAL.
+pub(crate) const WAL_VERSION: u16 = 3;
 
 /// The first version whose segments may be written anew.
 pub(crate) const REWRITTEN_VERSION: u16 = 2;
@@ -36,7 +39,7 @@ const MAX_LEN: u32 = 64 << 10;
 /// What a segment says about itself and about the log in front of it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct SegmentHeader {
-    /// Of the format: which codecs its frames may have.
+    /// Of the format: which codecs and kinds of record its frames may have.
     pub version: u16,
     pub cluster: ClusterId,
     /// Of every frame in it.

@@ -8,5 +8,6 @@ mod source;
 
 pub(crate) use header::{
     Before, FIRST_VERSION, LAST_VERSION, MAGIC, REWRITTEN_VERSION, Rewritten, SegmentHeader,
+    WAL_VERSION,
 };
 pub(crate) use source::Source;

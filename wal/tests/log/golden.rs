@@ -99,6 +99,33 @@ fn version_2_written_anew_is_read() {
     assert_eq!(first[8..12], [2, 0, 1, 0]);
 }
 
+#[test]
+fn version_3_is_read_and_written() {
+    let fill = |log: &mut Log| crate::postgres::fill(log, 8);
+    is_read("v3", fill);
+    let folder = Folder::new();
+    fill(&mut folder.create());
+    let files = written(&folder);
+    assert_eq!(files.len(), fs::read_dir(golden("v3")).unwrap().count());
+    for (file, bytes) in files {
+        assert!(fs::read(golden("v3").join(&file)).unwrap() == bytes, "{file} has changed");
+    }
+}
+
+#[test]
+#[ignore]
+fn bless() {
+    let folder = Folder::new();
+    crate::postgres::fill(&mut folder.create(), 8);
+    fs::create_dir_all(golden("v3")).unwrap();
+    for (file, bytes) in written(&folder) {
+        fs::write(golden("v3").join(file), bytes).unwrap();
+    }
+    let parcel =
+        folder.open().reader().parcel(lsn(9), lsn(99), 1500, 3, |_| true).unwrap().unwrap();
+    fs::write(golden("../../../fuzz/corpus/parcel/v3"), parcel.bytes()).unwrap();
+}
+
 fn is_read(version: &str, fill: fn(&mut Log)) {
     let (copy, fresh) = (Folder::new(), Folder::new());
     fs::create_dir(&copy.path).unwrap();

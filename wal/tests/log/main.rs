@@ -12,6 +12,7 @@ mod golden;
 mod hostile;
 mod model;
 mod parcel;
+mod postgres;
 mod recompress;
 mod refuse;
 mod remove;

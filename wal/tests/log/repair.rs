@@ -48,7 +48,7 @@ fn write_anew(damage: Damage, from: &LogReader) -> Result<Mended, Error> {
 }
 
 /// Mends all that is damaged; the segments that were.
-fn mend(dir: &Path, from: &Path) -> Result<Vec<String>, Error> {
+pub fn mend(dir: &Path, from: &Path) -> Result<Vec<String>, Error> {
     let mender = Mender::open(dir)?;
     let from = LogReader::open(from)?;
     let (mut mended, mut at) = (Vec::new(), Lsn::FIRST);

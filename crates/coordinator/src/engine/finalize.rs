@@ -22,7 +22,7 @@ pub enum Finalizing {
 }
 
 impl Engine {
-    /// Raises the format to the newest one of this build. All members are asked, the ones that are away
+    /// Raises the format to the newest one for a MySQL source. All members are asked, the ones that are away
     /// too: one that came back unable to read the log could not be shipped to, nor promise anything.
     pub(super) fn finalize(&mut self, asker: Asker) -> Vec<Command> {
         let (from, to) = (self.state.log_format, LogFormat::CURRENT);

@@ -34,6 +34,8 @@ impl Engine {
             return refused(asker, Coded::new(Code::DEFECT, "all 2^32 - 1 epochs are used up"));
         };
         let shipper = Shipper { epoch, grant: fresh };
+        // The source may have been chosen after it registered.
+        self.follow_source_engine();
         self.state.widen();
         self.state.granted = Some(Granted { shipper, voter, complete: false });
         let reply = Reply::Granted(self.describe(shipper));

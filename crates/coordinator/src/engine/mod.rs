@@ -5,6 +5,7 @@
 //! stops at the first that fails, so that nothing is ever told that is not durable.
 //! Invariants: I6 (the fence list), I16 (which log counts), and: epochs and the log's format only grow.
 
+mod admit;
 mod change;
 mod consumer;
 mod degrade;
@@ -24,6 +25,7 @@ use plimsoll_node::explain::Coded;
 use plimsoll_replication::report::{ConsumerAsk, Registration, Reply, View};
 use wal::{ClusterId, Incarnation, LogPoint, Lsn};
 
+pub(crate) use admit::refusal;
 pub use change::Wanted;
 pub use finalize::Finalizing;
 pub use state::{Granted, Member, Settings, State};

@@ -5,7 +5,7 @@ use plimsoll_node::explain::{Code, Coded};
 use plimsoll_replication::report::{Knowledge, Registration, Reply};
 use wal::LogPoint;
 
-use super::{Asker, Command, Engine, refused};
+use super::{Asker, Command, Engine, refusal, refused};
 
 impl Engine {
     pub(super) fn register(
@@ -33,13 +33,8 @@ impl Engine {
             );
             return refused(asker, Coded::new(Code::MEMBER_OF_OTHER_CLUSTER, text));
         }
-        let format = self.state.log_format;
-        if !registration.log_formats.read(format) {
-            let text = format!(
-                "{member} cannot read the active log format {format}: start its agent with the \
-                 same Plimsoll version as the other members"
-            );
-            return refused(asker, Coded::new(Code::LOG_FORMAT, text));
+        if let Some(why) = refusal(&self.state, &self.registered, &registration) {
+            return refused(asker, why);
         }
         // Such a rule is in every view and grant. An agent that cannot read them would be heard and do nothing: a source
         // like that is never followed.
@@ -66,6 +61,7 @@ impl Engine {
             changed |= self.note_shortened(&voter, registration.tail);
         }
         self.registered.insert(member.clone(), registration);
+        changed |= self.follow_source_engine();
         changed |= self.note_timestamps(&member);
         let mut commands = Vec::new();
         if changed {

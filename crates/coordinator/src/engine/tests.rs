@@ -7,6 +7,7 @@ use wal::{ClusterId, Epoch, Incarnation, LogPoint, Lsn};
 
 use super::*;
 
+mod admit;
 mod consumer;
 mod finalize;
 mod grow;

@@ -139,7 +139,8 @@ fn not_shut_down(cause: Cause, probes: &[&Probe], heard: bool) -> bool {
 /// Why nobody can tell that the server has stopped committing. `heard`: this coordinator has heard its agent;
 /// otherwise the server may have been freed, and written to, while the cluster was down.
 fn no_evidence(probes: &[&Probe], heard: bool) -> Option<String> {
-    let mut why = "no replica's agent has seen semi-sync hold its COMMITs".to_owned();
+    let mut why =
+        "no replica's agent has seen that its COMMITs wait for an acknowledgment".to_owned();
     for probe in probes {
         match probe {
             Probe::Holding => return None,

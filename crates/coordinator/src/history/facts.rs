@@ -135,7 +135,8 @@ impl Facts {
             }
         }
         if now.log_format != self.log_format {
-            changes.push(("upgrade", format!("the log format is now {}", now.log_format)));
+            let why = if now.log_format.is_postgres() { ", for a PostgreSQL source" } else { "" };
+            changes.push(("upgrade", format!("the log format is now {}{why}", now.log_format)));
         }
         changes
     }

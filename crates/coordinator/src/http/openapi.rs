@@ -68,14 +68,17 @@ fn monitoring(api: &mut Api) {
     parsed(api.get("/v1/replica", "replica", "Find a replica that has applied a write"))
         .query::<After>(&[
             ("after", "A token from `/v1/token` of the source's agent."),
-            ("engine", "`postgresql`, or `mysql` for MySQL and MariaDB. Default: `mysql`."),
+            (
+                "engine",
+                "`postgresql`, or `mysql` for MySQL and MariaDB. Default: the source's engine.",
+            ),
         ])
         .required("after")
         .json::<routing::Route>(200, "Successive requests rotate among the replicas that qualify.")
         .errors(&[STANDBY])
         .json::<NoRoute>(503, "Or no replica has applied the write yet.");
     parsed(api.get("/v1/throttle", "clusterThrottle", "Check whether a bulk job may continue"))
-        .details("Checks the lag of all MySQL and MariaDB replicas.")
+        .details("Checks the lag of all replicas of the source's engine.")
         .query::<MaxLag>(&[("max_lag", "The highest acceptable lag. Default: `1500ms`.")])
         .json::<Throttle>(200, "Continue.")
         .json::<Throttle>(429, "Wait.")
@@ -86,7 +89,7 @@ fn membership(api: &mut Api) {
     let add = member_change(api.post("/v1/members/{name}/add", "addMember", "Add a member"));
     parsed(add).query::<NewMember>(&[
         ("listen", "`host:port` of its agent's `listen`."),
-        ("witness", "It has no MySQL or MariaDB server: it is a witness or a PostgreSQL replica."),
+        ("witness", "It is a witness, or a PostgreSQL replica of a MySQL or MariaDB source."),
         ("domain", "Its failure domain."),
     ]);
     member_change(api.post("/v1/members/{name}/remove", "removeMember", "Remove a member"));

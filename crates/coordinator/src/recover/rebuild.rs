@@ -101,6 +101,7 @@ fn newest(told: &BTreeMap<MemberName, Told>) -> Option<View> {
     let ruled = ours().max_by_key(|view| (rule(view), view.epoch, view.revision))?;
     let timed = ours().max_by_key(|view| (time(view), view.revision))?;
     Some(View {
+        log_format: ours().map(|view| view.log_format).max()?,
         config: ruled.config.clone(),
         degraded: ruled.degraded.clone(),
         members: ruled.members.clone(),

@@ -2,7 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use plimsoll_node::cluster::{AckWhen, GrantId, LogFormats, MemberName, Rule, Shipper, Voter};
+use plimsoll_node::cluster::{
+    AckWhen, GrantId, LogFormat, LogFormats, MemberName, Rule, Shipper, Voter,
+};
 use plimsoll_replication::quorum::rule;
 use plimsoll_replication::quorum::weights::Weighing;
 use plimsoll_replication::report::{Knowledge, LogIdentity, Registration, Reply};
@@ -110,6 +112,14 @@ fn what_all_members_know_is_the_state() {
     assert_eq!(&state, known.engine.state());
     let (engine, _) = Engine::start(Some(state), &settings(), CLUSTER);
     assert_eq!(engine.store_is_old(), None);
+}
+
+#[test]
+fn the_log_format_is_the_highest_that_a_member_knows() {
+    let mut known = Known::new();
+    known.hears(3, 9);
+    known.told.get_mut(&name(3)).unwrap().view.as_mut().unwrap().log_format = LogFormat::WAL;
+    assert_eq!(known.rebuild(&[]).unwrap().log_format, LogFormat::WAL);
 }
 
 #[test]

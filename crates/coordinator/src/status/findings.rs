@@ -117,7 +117,10 @@ impl Findings {
             Some(lock) => lock,
             None if details.log_stalled => "nothing has been committed to the log for 3 s",
             None if details.dump_lost && !asynchronous => {
-                "COMMITs wait: the agent has lost its binlog connection"
+                match picture.state.log_format.is_postgres() {
+                    true => "COMMITs wait: the agent has lost its replication connection",
+                    false => "COMMITs wait: the agent has lost its binlog connection",
+                }
             }
             None => return false,
         };
@@ -237,6 +240,18 @@ impl Findings {
 
     /// The quorum policy would take such a member for one that applies and can be promoted.
     fn postgres(&mut self, picture: &Picture, board: &Board) {
+        if picture.state.log_format.is_postgres() {
+            for Member { name, .. } in
+                picture.state.members.iter().filter(|one| board.postgres(one).is_some())
+            {
+                let text = format!(
+                    "{name} has [agent.postgres], which needs a MySQL or MariaDB source, so it acts only as a \
+                     witness: a standby of a PostgreSQL source uses [agent.postgres_server]"
+                );
+                self.alarm(Code::NOT_FOR_POSTGRES, text);
+            }
+            return;
+        }
         let with_server = picture.state.members.iter().filter(|member| member.has_server);
         for Member { name, listen, .. } in with_server.filter(|one| board.postgres(one).is_some()) {
             let text = format!(

@@ -47,9 +47,9 @@ pub struct Extras {
 #[serde(default)]
 #[doc(hidden)]
 pub struct MemberExtras {
-    /// GTID of the last transaction in its server (a witness: in its log); `null` before the log has one.
+    /// GTID of the last transaction in its server (a witness: in its log); `null` before the log has one, and with a PostgreSQL source.
     pub gtid: Option<String>,
-    /// The corresponding position in the source's binlog, as `file:position`.
+    /// The corresponding position in the source's binlog, as `file:position`, or in its WAL, as `0/16B3748 on timeline 1`.
     pub position: Option<String>,
     /// It could be promoted now. `false` for the source.
     pub promotable: bool,
@@ -64,7 +64,7 @@ pub struct MemberExtras {
     pub seeding: Option<Seeding>,
     /// The kind of its server; `null` for a witness.
     pub engine: Option<DatabaseEngine>,
-    /// Present for a PostgreSQL replica, whose `server` is `null`.
+    /// Present for a PostgreSQL replica of a MySQL or MariaDB source, whose `server` is `null`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub postgres: Option<PostgresServer>,
 }
@@ -77,7 +77,8 @@ impl Extras {
         let source = board.member(&picture.state.source);
         let member = |member: &Member| {
             let (name, postgres) = (&member.name, board.postgres(member));
-            let mysql = member.has_server.then_some(DatabaseEngine::Mysql);
+            let engine =
+                member.has_server.then_some(DatabaseEngine::of_source(picture.state.log_format));
             let details = board.member(name).map(|entry| entry.details.clone()).unwrap_or_default();
             let candidate = ranking.iter().find(|candidate| candidate.member == *name);
             MemberExtras {
@@ -88,7 +89,7 @@ impl Extras {
                 findings: details.findings,
                 blocked: details.locked,
                 seeding: details.seeding,
-                engine: postgres.is_some().then_some(DatabaseEngine::Postgresql).or(mysql),
+                engine: postgres.is_some().then_some(DatabaseEngine::Postgresql).or(engine),
                 postgres,
             }
         };

@@ -28,6 +28,7 @@ export const roleName = ({ role, postgres }) => (postgres ? 'PostgreSQL replica'
 
 /** @type {(status: Status, stale: boolean) => Element} */
 export function membersView(status, stale) {
+  const wal = status.members.some(({ name, engine }) => name === status.source && engine === 'postgresql');
   /** @param {Member} member */
   const row = (member) => [
     member.name,
@@ -39,12 +40,12 @@ export function membersView(status, stale) {
     knowsLag(member) ? count(member.lag_records) : NONE,
     knowsLag(member) ? duration(member.lag_seconds) : NONE,
     duration(member.performance.flush && member.performance.flush.most_us / 1e6),
-    html('span', { class: 'mono' }, member.gtid ?? NONE),
+    html('span', { class: 'mono' }, (wal ? member.position : member.gtid) ?? NONE),
   ];
   return table(
     [
       ['Name', 'text'], ['Role', 'text'], ['State', 'text'], ['Voter', 'text'], ['Flushed LSN', 'number'],
-      ['Applied LSN', 'number'], ['Lag, records', 'number'], ['Lag, time', 'number'], ['fsync p99', 'number'], ['GTID', 'text'],
+      ['Applied LSN', 'number'], ['Lag, records', 'number'], ['Lag, time', 'number'], ['fsync p99', 'number'], [wal ? 'WAL location' : 'GTID', 'text'],
     ],
     status.members.map(row),
   );

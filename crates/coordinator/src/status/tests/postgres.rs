@@ -1,5 +1,6 @@
 //! A PostgreSQL member reports as a replica, and counts as a witness.
 
+use plimsoll_node::cluster::LogFormat;
 use plimsoll_replication::report::PostgresServer;
 
 use super::*;
@@ -53,4 +54,27 @@ fn added_with_a_server_it_raises_an_alarm_and_is_not_promoted() {
     let ranking = choose::rank(&rig.picture(), &rig.board, rig.now, 0);
     let s2 = ranking.iter().find(|candidate| candidate.member == name("s2")).unwrap();
     assert_eq!(s2.why_not.as_deref(), Some("a PostgreSQL replica is never promoted"));
+}
+
+#[test]
+fn with_a_postgres_source_standbys_are_routed_to_and_this_member_raises_an_alarm() {
+    let mut rig = Rig::well();
+    rig.applies_to_postgres("w1", 100);
+    let mut picture = rig.picture();
+    picture.state.log_format = LogFormat::WAL;
+    let engine = DatabaseEngine::parse(None, LogFormat::WAL).unwrap();
+    let found = routes(&picture, &rig.board, engine, Timestamp::from_bits(900).unwrap(), rig.now);
+    let expected =
+        serde_json::json!([{"name": "s2", "host": "s2", "port": 3306, "engine": "postgresql"}]);
+    assert_eq!(serde_json::json!(found.unwrap()), expected);
+    assert_eq!(
+        DatabaseEngine::parse(Some("mysql"), LogFormat::WAL).unwrap_err().code,
+        Code::NOT_FOR_POSTGRES
+    );
+    let status = status("orders", &picture, &rig.board, rig.now);
+    assert_eq!(
+        status.alarms.iter().map(|alarm| alarm.code).collect::<Vec<_>>(),
+        [Code::NOT_FOR_POSTGRES]
+    );
+    assert_eq!(status.log_format_available, None);
 }
