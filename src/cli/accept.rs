@@ -4,6 +4,7 @@ use std::io::Write;
 use std::process::ExitCode;
 use std::time::Duration;
 
+use plimsoll_node::explain::MysqlOnly;
 use serde::Deserialize;
 
 use super::agents::Agents;
@@ -36,7 +37,7 @@ struct Answer {
 /// # Errors
 /// The coordinator or the agent does not answer, or the member is not a replica.
 pub fn run(args: Args) -> anyhow::Result<ExitCode> {
-    let agents = Agents::of(args.coordinator, TIMEOUT)?;
+    let agents = Agents::of_mysql(MysqlOnly::Accept, args.coordinator, TIMEOUT)?;
     let member = agents.with_server(&args.replica)?;
     let Answer { before } = agents.post(member, "/v1/eligibility/accept", &())?;
     let mut out = std::io::stdout().lock();

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use plimsoll_mysql_backend::restore::Origin;
+use plimsoll_node::explain::MysqlOnly;
 use serde::Deserialize;
 use serde_json::json;
 use wal::Lsn;
@@ -64,7 +65,7 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
         (None, Origin::Backup(backup)) => json!({ "backup": backup }),
         (None, _) => json!({ "clone": true }),
     };
-    let agents = Agents::of(args.coordinator.clone(), WITHIN)?;
+    let agents = Agents::of_mysql(MysqlOnly::Adopt, args.coordinator.clone(), WITHIN)?;
     let member = agents.with_server(&args.replica)?;
     let name = &member.name;
     let Adopted { lsn, from_checkpoint } = agents

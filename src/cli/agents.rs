@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use anyhow::Context;
+use plimsoll_node::explain::MysqlOnly;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -33,6 +34,20 @@ impl Agents {
         let api = Api::new(coordinator)?;
         let (client, status) = (api.discovery.client(within)?, api.get_json("/v1/status")?);
         Ok(Agents { client, status })
+    }
+
+    /// As [`Agents::of`], for a subcommand that a PostgreSQL source does not offer.
+    ///
+    /// # Errors
+    /// The coordinator does not answer, or the source is PostgreSQL.
+    pub fn of_mysql(
+        feature: MysqlOnly,
+        coordinator: CoordinatorAddress,
+        within: Duration,
+    ) -> anyhow::Result<Agents> {
+        let agents = Agents::of(coordinator, within)?;
+        require_mysql(feature, &agents.status)?;
+        Ok(agents)
     }
 
     /// The member of that name, which has a MySQL or MariaDB server.
@@ -116,6 +131,11 @@ impl Agents {
             Err(_) => strange().into(),
         })
     }
+}
+
+/// Refuses `feature` if the source is PostgreSQL.
+pub(super) fn require_mysql(feature: MysqlOnly, status: &Status) -> Result<(), Coded> {
+    if status.log_format.is_postgres() { Err(feature.refusal()) } else { Ok(()) }
 }
 
 /// Whether the member has a MySQL or MariaDB server.

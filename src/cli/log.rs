@@ -19,6 +19,9 @@ use std::process::ExitCode;
 
 use anyhow::Context;
 use clap::{Args, Subcommand};
+use plimsoll_node::explain::MysqlOnly;
+use plimsoll_postgres::physical::timeline::Timeline;
+use wal::postgres::{self, holds_wal};
 use wal::{BinlogPosition, Find, Gtid, LogReader, Lsn, Timestamp};
 
 use self::rows::{Look, Printer};
@@ -36,7 +39,7 @@ pub struct LogArgs {
 
 #[derive(Debug, Subcommand)]
 enum Verb {
-    /// Print records and their row changes, with column names.
+    /// Print records and their row changes, with column names. WAL records are only listed.
     Dump {
         /// An agent's log directory: `log` under its data_dir.
         dir: PathBuf,
@@ -96,7 +99,7 @@ enum Verb {
     Archive(archive::Upload),
     /// Restore a log directory from object storage, for inspection or for a new member.
     Fetch(archive::Fetch),
-    /// Find a record by LSN, timestamp, GTID, binlog position, time or statement.
+    /// Find a record by LSN, timestamp, GTID, binlog position, WAL location, time or statement.
     Find {
         /// An agent's log directory: `log` under its data_dir.
         dir: PathBuf,
@@ -123,6 +126,10 @@ struct What {
     /// The transaction that contains this binlog position or ends at it.
     #[arg(long, value_name = "FILE:OFFSET", value_parser = parse_position)]
     position: Option<BinlogPosition>,
+    /// With a PostgreSQL source: the record that contains this location or ends at it, in the history of
+    /// the log's last timeline.
+    #[arg(long, value_name = "X/X", value_parser = parse_wal_location)]
+    wal_location: Option<u64>,
     /// The first transaction committed at or after this time: 2026-11-21T12:00:00Z,
     /// 2026-11-21T13:00:00+01:00, or Unix seconds.
     #[arg(long, value_name = "TIME")]
@@ -233,10 +240,18 @@ fn verify(out: &mut impl Write, dir: &Path, json: bool) -> anyhow::Result<ExitCo
 
 fn find(out: &mut impl Write, dir: &Path, what: &What, json: bool) -> anyhow::Result<ExitCode> {
     let reader = open(dir)?;
+    if holds_wal(&reader) && (what.gtid.is_some() || what.statement.is_some()) {
+        let feature = if what.gtid.is_some() { MysqlOnly::Gtid } else { MysqlOnly::Statements };
+        return Err(feature.refusal().into());
+    }
     if let Some(words) = &what.statement {
         return statements::find(out, &reader, words, json);
     }
-    let Some(lsn) = reader.find(&what.find()?)? else {
+    let found = match what.wal_location {
+        Some(location) => find_in_wal(&reader, location)?,
+        None => reader.find(&what.find()?)?,
+    };
+    let Some(lsn) = found else {
         let text = format!("no such record in the log at {}", dir.display());
         return Err(Coded::new(Code::RECORD_NOT_FOUND, text).into());
     };
@@ -249,6 +264,18 @@ fn find(out: &mut impl Write, dir: &Path, what: &What, json: bool) -> anyhow::Re
         }
     }
     Ok(ExitCode::SUCCESS)
+}
+
+fn find_in_wal(reader: &LogReader, location: u64) -> anyhow::Result<Option<Lsn>> {
+    let Some(last) = reader.written().filter(|_| holds_wal(reader)) else {
+        let text = format!(
+            "the log at {} has no WAL; for a binlog, pass --position",
+            reader.dir().display()
+        );
+        return Err(Coded::new(Code::RECORD_NOT_FOUND, text).into());
+    };
+    let found = Timeline::at(reader, last.lsn).and_then(|timeline| timeline.find(reader, location));
+    Ok(found.map_err(|error| error.coded())?)
 }
 
 impl What {
@@ -272,6 +299,11 @@ fn parse_timestamp(text: &str) -> Result<Timestamp, String> {
     let parsed = parts
         .and_then(|(counter, server)| Timestamp::new(counter.parse().ok()?, server.parse().ok()?));
     parsed.ok_or_else(|| format!("{text:?} is not a timestamp; expected COUNTER.SERVER"))
+}
+
+fn parse_wal_location(text: &str) -> Result<u64, String> {
+    postgres::parse_lsn(text)
+        .ok_or_else(|| format!("{text:?} is not a WAL location, such as 0/16B3748"))
 }
 
 fn parse_position(text: &str) -> Result<BinlogPosition, String> {

@@ -2,6 +2,7 @@
 
 mod replay;
 
+use plimsoll_node::explain::MysqlOnly;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
@@ -49,7 +50,7 @@ pub struct Args {
 /// # Errors
 /// The agent or the source does not answer; the transactions cannot be replayed or undone.
 pub fn run(args: Args) -> anyhow::Result<ExitCode> {
-    let agents = Agents::of(args.coordinator, WITHIN)?;
+    let agents = Agents::of_mysql(MysqlOnly::Rejoin, args.coordinator, WITHIN)?;
     let (member, name) = (agents.with_server(&args.replica)?, &args.replica);
     let Some(tail) = agents.post::<Option<Summary>>(member, PATH, &Request::Show)? else {
         say(format!("{name} has no transactions that wait for a decision"))?;

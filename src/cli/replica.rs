@@ -3,6 +3,7 @@
 use std::process::ExitCode;
 use std::time::Duration;
 
+use plimsoll_node::explain::MysqlOnly;
 use wal::Lsn;
 
 use super::agents::Agents;
@@ -97,7 +98,7 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
         }
         _ => None,
     };
-    let agents = Agents::of(target.coordinator.clone(), TIMEOUT)?;
+    let agents = Agents::of_mysql(MysqlOnly::Applier, target.coordinator.clone(), TIMEOUT)?;
     let member = agents.with_database(&target.name)?;
     if member.is_postgres() {
         return postgres(&args.command, member);

@@ -8,6 +8,7 @@ use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 use plimsoll_mysql_backend::restore::{
     Finished, History, LogDirectory, Plan, Point, Restore, Target,
 };
+use plimsoll_node::explain::MysqlOnly;
 use tokio::runtime::Runtime;
 use tokio_util::sync::CancellationToken;
 use wal::ClusterId;
@@ -87,6 +88,12 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     let target = Target { point, inclusive: args.until.is_some() };
     let runtime = runtime()?;
     let _entered = runtime.enter();
+    // Before the login, which would fail with a less helpful error.
+    let is_wal = |dir: &PathBuf| log::open(dir).is_ok_and(|log| wal::postgres::holds_wal(&log));
+    let is_postgres = matches!(args.server.split_once("://"), Some(("postgres" | "postgresql", _)));
+    if is_postgres || args.log.as_ref().is_some_and(is_wal) {
+        return Err(MysqlOnly::Restore.refusal().into());
+    }
     let server = runtime.block_on(Box::pin(log_in(&args)))?;
     let origin = args.position.origin()?;
     let history = history(&args, &runtime)?;

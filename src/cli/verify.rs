@@ -16,6 +16,7 @@ mod report;
 mod session;
 mod table;
 
+use plimsoll_node::explain::MysqlOnly;
 use std::io::Write as _;
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -108,6 +109,7 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     let api = Api::new(args.coordinator.clone())?;
     let client = Arc::new(api.discovery.client(member::WITHIN)?);
     let status: Status = api.get_json("/v1/status")?;
+    super::agents::require_mysql(MysqlOnly::Verify, &status)?;
     let (source, replicas) = members(&status, &args.replicas, &client)?;
     let is_postgres = |replica: &Member| {
         status.members.iter().any(|one| one.name == replica.name && one.is_postgres())

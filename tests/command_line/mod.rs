@@ -2,6 +2,7 @@
 
 mod discovery;
 mod playground;
+mod postgres_log;
 
 use std::process::{Command, Output, Stdio};
 

@@ -17,6 +17,7 @@ use std::pin::Pin;
 
 use anyhow::Context;
 use plimsoll_node::config::{RouterConfig, RouterOptions};
+use plimsoll_node::explain::MysqlOnly;
 use plimsoll_node::http::Door;
 use plimsoll_node::metrics::Exporter;
 use plimsoll_node::renewal::{Doors, Renewals};
@@ -32,7 +33,7 @@ use self::status::Watched;
 /// Runs a router until `stop`. Keys that [`RouterConfig`] has no field for keep their defaults.
 ///
 /// # Errors
-/// A port is taken, or a certificate cannot be used.
+/// A port is taken, a certificate cannot be used, or the cluster's source is PostgreSQL.
 pub async fn run(
     config: RouterConfig,
     renewals: Renewals,
@@ -69,7 +70,7 @@ async fn run_router(
 ) -> anyhow::Result<()> {
     let identity = Identity::new(&config.cluster, PeerRole::Router, "router")?;
     let fleet = Fleet::start(config.coordinators.clone(), identity.clone());
-    let query = config.query.clone();
+    let (query, postgres) = (config.query.clone(), fleet.postgres_source());
     // Both ports have the credentials of `[http]`.
     let access = options.http.as_ref().map(|(_, access)| access);
     let access = access.or(query.as_ref().map(|query| &query.access));
@@ -98,10 +99,11 @@ async fn run_router(
     info!(address = %front.address()?, "listening for MySQL clients");
     let following = tokio::spawn(doors.follow(renewals, serving.clone()));
     tokio::spawn(serving.clone().run_until_cancelled_owned(probe));
-    front.serve(stop).await;
+    let served = postgres.run_until_cancelled(Box::pin(front.serve(stop))).await;
     serving.cancel();
     while let Some(ended) = ports.join_next().await {
         ended?;
     }
-    Ok(following.await?)
+    following.await?;
+    Ok(served.ok_or_else(|| MysqlOnly::Router.refusal())?)
 }

@@ -3,6 +3,7 @@
 use std::io::{self, Write};
 
 use serde_json::{Value, json};
+use wal::postgres::{Piece, lsn_text, timeline_of};
 use wal::{Body, Epoch, EpochStart, Record, Transaction, TransactionClass};
 
 use crate::wall_clock::Time;
@@ -17,7 +18,19 @@ pub(super) fn write(
         return writeln!(out, "{}", to_json(epoch, record));
     }
     write!(out, "{}@{epoch} {} ", record.lsn, record.timestamp)?;
+    if let Some(piece) = Piece::of(&record.body) {
+        let [start, end] = [piece.start, piece.end()].map(lsn_text);
+        let (timeline, time) = (piece.timeline, Time::from_micros(piece.sent_micros));
+        return writeln!(
+            out,
+            "wal {start} to {end} on timeline {timeline} {time} {} bytes",
+            piece.bytes.len()
+        );
+    }
     match &record.body {
+        Body::FormatDescription { position, .. } if timeline_of(&position.file).is_some() => {
+            writeln!(out, "timeline-switch at {position}")
+        }
         Body::Transaction(one) => write_transaction(out, class(one.class), one),
         Body::ChunkEnd(one) => write_transaction(out, "chunk-end", one),
         Body::EpochStart(start) => writeln!(
@@ -58,18 +71,33 @@ fn class(class: TransactionClass) -> &'static str {
 
 pub(super) fn to_json(epoch: Epoch, record: &Record) -> Value {
     let (kind, body) = match &record.body {
-        Body::Transaction(one) => ("transaction", transaction_json(one)),
+        Body::Transaction(one) => match Piece::of(&record.body) {
+            Some(piece) => ("wal", wal_json(&piece)),
+            None => ("transaction", transaction_json(one)),
+        },
         Body::ChunkEnd(one) => ("chunk_end", transaction_json(one)),
         Body::EpochStart(start) => ("epoch_start", epoch_start_json(start)),
-        Body::FormatDescription { position, event } => {
-            ("format_description", json!({ "position": position, "bytes": event.len() }))
-        }
+        Body::FormatDescription { position, event } => match timeline_of(&position.file) {
+            Some(timeline) => (
+                "timeline_switch",
+                json!({ "timeline": timeline, "start": lsn_text(position.offset) }),
+            ),
+            None => ("format_description", json!({ "position": position, "bytes": event.len() })),
+        },
         Body::Heartbeat { closed } => ("heartbeat", json!({ "closed": closed.to_string() })),
         Body::Membership(bytes) => ("membership", json!({ "bytes": bytes.len() })),
         Body::Chunk(bytes) => ("chunk", json!({ "bytes": bytes.len() })),
     };
     let timestamp = record.timestamp.to_string();
     json!({ "lsn": record.lsn, "epoch": epoch, "timestamp": timestamp, "kind": kind, kind: body })
+}
+
+fn wal_json(piece: &Piece) -> Value {
+    json!({
+        "timeline": piece.timeline, "start": lsn_text(piece.start), "end": lsn_text(piece.end()),
+        "complete": lsn_text(piece.complete), "sent": Time::from_micros(piece.sent_micros).to_string(),
+        "page_crc": piece.page_crc, "bytes": piece.bytes.len(),
+    })
 }
 
 fn transaction_json(one: &Transaction) -> Value {

@@ -28,6 +28,8 @@ pub(super) struct Look {
 pub(super) struct Printer {
     look: Look,
     reader: LogReader,
+    /// The source is PostgreSQL, so there are no events to decode.
+    is_wal: bool,
     /// Of the events to come, as the records before say; `None` where they do not.
     dialect: Option<Dialect>,
     /// Transactions whose rows could not be told.
@@ -45,10 +47,11 @@ impl Printer {
             Err(wal::Error::NoFormat(_)) => None,
             Err(error) => return Err(error.into()),
         };
-        let dialect = format.map(|event| Dialect::of(&event)).transpose();
+        let is_wal = wal::postgres::holds_wal(reader);
+        let dialect = format.filter(|_| !is_wal).map(|event| Dialect::of(&event)).transpose();
         let dialect = dialect
             .context("cannot decode the format description event before the first record")?;
-        Ok(Printer { look, reader: reader.clone(), dialect, untold: 0 })
+        Ok(Printer { look, reader: reader.clone(), is_wal, dialect, untold: 0 })
     }
 
     pub fn record(
@@ -59,6 +62,7 @@ impl Printer {
     ) -> anyhow::Result<()> {
         let Look { json, heads, convert_charsets, report_statements } = self.look;
         let one = match &record.body {
+            _ if self.is_wal => return Ok(line::write(out, epoch, record, json)?),
             Body::Transaction(one) | Body::ChunkEnd(one) if !heads => one,
             body => {
                 match body {

@@ -8,6 +8,7 @@ mod feed_catalog;
 mod feed_request;
 mod feed_snapshot;
 mod metrics;
+mod mysql_only;
 mod native;
 pub(crate) mod openapi;
 mod postgres;

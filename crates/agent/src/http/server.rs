@@ -63,6 +63,7 @@ pub(crate) async fn serve(
         .route("/v1/changes", get(feed::changes))
         .route("/v1/consumers", get(feed::list))
         .route("/v1/consumers/{name}", post(feed::acknowledge).delete(feed::remove))
+        .route_layer(axum::middleware::from_fn_with_state(parts.clone(), super::mysql_only::guard))
         .fallback(async || refuse(StatusCode::NOT_FOUND, Code::HTTP_REQUEST, "no such path"))
         .with_state(parts);
     if let Err(error) = plimsoll_node::http::serve(listener, door, app, LAST_ANSWERS, stop).await {

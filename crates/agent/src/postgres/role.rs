@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use plimsoll_mysql_backend::apply::Seen;
 use plimsoll_node::config::PostgresConfig;
-use plimsoll_node::explain::{Code, Coded};
+use plimsoll_node::explain::{Code, Coded, MysqlOnly};
 use plimsoll_postgres::apply::{Applier, Inputs, Status};
 use plimsoll_postgres::store;
-use plimsoll_replication::report::{MemberRole, PostgresServer, Seeding};
+use plimsoll_replication::report::{MemberRole, PostgresServer, Seeding, View};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -35,16 +35,33 @@ pub(crate) async fn run(
     let unfit = Coded::new(Code::WRONG_MEMBER, "a PostgreSQL replica is never promoted");
     parts.shared.change(|state| state.unfit = Some(unfit));
     let status = watch::Sender::new(Status::default());
+    let mut view = parts.view.clone();
+    let ships_wal =
+        |view: &Option<View>| view.as_ref().is_some_and(|view| view.log_format.is_postgres());
     while !stop.is_cancelled() {
         status.send_modify(|status| (status.applied, status.error) = (None, None));
         let request = parts.seed.requests.pending();
         tokio::select! {
+            biased;
             () = stop.cancelled() => {}
+            true = async { view.wait_for(ships_wal).await.is_ok() } => {
+                only_keep_the_log(&parts);
+                stop.cancelled().await;
+            }
             () = parts.seed.requests.other_than(request.as_ref().map(|request| request.id)) => {}
             never = Box::pin(apply(&parts, &config, &seen, request.as_ref(), &status)) => match never {},
         }
     }
     Ok(())
+}
+
+/// The log of a PostgreSQL source has no rows to apply.
+fn only_keep_the_log(parts: &ReplicaParts) {
+    parts
+        .shared
+        .change(|state| (state.serving, state.seeding, state.postgres) = (false, None, None));
+    parts.shared.phase(MemberRole::Witness, "keeping the log");
+    parts.shared.alarm(Topic::Applier, Some(MysqlOnly::PostgresReplica.refusal()));
 }
 
 async fn apply(

@@ -240,18 +240,6 @@ impl Findings {
 
     /// The quorum policy would take such a member for one that applies and can be promoted.
     fn postgres(&mut self, picture: &Picture, board: &Board) {
-        if picture.state.log_format.is_postgres() {
-            for Member { name, .. } in
-                picture.state.members.iter().filter(|one| board.postgres(one).is_some())
-            {
-                let text = format!(
-                    "{name} has [agent.postgres], which needs a MySQL or MariaDB source, so it acts only as a \
-                     witness: a standby of a PostgreSQL source uses [agent.postgres_server]"
-                );
-                self.alarm(Code::NOT_FOR_POSTGRES, text);
-            }
-            return;
-        }
         let with_server = picture.state.members.iter().filter(|member| member.has_server);
         for Member { name, listen, .. } in with_server.filter(|one| board.postgres(one).is_some()) {
             let text = format!(

@@ -6,9 +6,11 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use plimsoll_mysql::binlog::GtidSet;
+use plimsoll_node::explain::MysqlOnly;
 use plimsoll_replication::archive::{self, Archive, Catalog};
 use plimsoll_replication::log::{PromiseFile, commit_point};
 use tokio::runtime::Handle;
+use wal::postgres::holds_wal;
 use wal::{Body, ClusterId, Disk, Incarnation, Label, Log, LogOptions, LogReader, Lsn};
 
 use super::server::Start;
@@ -89,6 +91,7 @@ impl History {
         target: &Target,
         folder: &Path,
     ) -> Result<(Committed, Option<Position>), Error> {
+        self.log.as_ref().map_or(Ok(()), |local| require_binlog(&local.reader))?;
         let local = self.log.as_ref().map(|LogDirectory { reader, committed }| {
             let through = committed.ok_or_else(|| {
                 refused(format!(
@@ -130,8 +133,9 @@ impl History {
             archive::fill(archive, &mut log, from, None, |last| {
                 enough = matches!(target.bound(&reader), Ok(Some(_)))
                     && locate(&reader, last, start).is_ok();
-                !enough
+                !enough && !holds_wal(&reader)
             })?;
+            require_binlog(&reader)?;
         }
         let mut through = log.tail().map(|tail| tail.lsn);
         if let Some(local) = self.log.as_ref().filter(|_| !enough) {
@@ -143,6 +147,10 @@ impl History {
         let position = locate(&reader, through, start)?;
         Ok((Committed { reader, through, _temporary: Some(temporary) }, position))
     }
+}
+
+fn require_binlog(log: &LogReader) -> Result<(), Error> {
+    if holds_wal(log) { Err(MysqlOnly::Restore.refusal().into()) } else { Ok(()) }
 }
 
 /// Checks that the log reaches back to the server's position. `None` if the checkpoint has that position.

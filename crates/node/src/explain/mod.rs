@@ -10,6 +10,7 @@
 
 mod code;
 mod codes;
+mod mysql_only;
 mod disk;
 
 use std::fmt;
@@ -19,6 +20,8 @@ use serde::{Deserialize, Serialize};
 
 pub use code::{BadCode, Code};
 pub use disk::of_log;
+#[doc(hidden)]
+pub use mysql_only::MysqlOnly;
 
 /// A message with its PLM code: an alarm, a rejected request or a command-line error.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema, thiserror::Error)]

@@ -96,7 +96,14 @@ mod tests {
         let shared = Arc::new(Shared { state: Mutex::new(state), changes, wanted });
         let stop = CancellationToken::new();
         tokio::spawn(run(shared.clone(), stop.clone()));
-        (Fleet { shared, _tasks: Arc::new(stop.drop_guard()) }, asked)
+        (
+            Fleet {
+                shared,
+                postgres: CancellationToken::new(),
+                _tasks: Arc::new(stop.drop_guard()),
+            },
+            asked,
+        )
     }
 
     #[tokio::test]

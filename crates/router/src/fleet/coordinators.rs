@@ -33,6 +33,8 @@ pub(super) struct Following {
     pub shared: Arc<Shared>,
     /// By member: the agent's address, and what ends its link when dropped.
     pub links: BTreeMap<MemberName, (String, DropGuard)>,
+    /// Cancelled when the source turns out to be PostgreSQL.
+    pub postgres: CancellationToken,
 }
 
 impl Following {
@@ -70,6 +72,10 @@ impl Following {
                 return Err(format!("message of unknown kind {}", message.kind));
             }
             let view: View = message.json().map_err(|error| error.to_string())?;
+            if view.log_format.is_postgres() {
+                self.postgres.cancel();
+                return Ok(());
+            }
             pause.reset();
             let (source, controls) = (view.source.clone(), Controls::of(&message)?);
             self.take(view, stop);

@@ -191,6 +191,7 @@ impl Shared {
 #[derive(Debug, Clone)]
 pub struct Fleet {
     shared: Arc<Shared>,
+    postgres: CancellationToken,
     _tasks: Arc<DropGuard>,
 }
 
@@ -207,11 +208,22 @@ impl Fleet {
             wanted: watch::Sender::default(),
         });
         let stop = CancellationToken::new();
-        let links = BTreeMap::new();
-        let following = Following { coordinators, identity, shared: shared.clone(), links };
+        let (links, postgres) = (BTreeMap::new(), CancellationToken::new());
+        let following = Following {
+            coordinators,
+            identity,
+            shared: shared.clone(),
+            links,
+            postgres: postgres.clone(),
+        };
         tokio::spawn(following.run(stop.clone()));
         tokio::spawn(closer::run(shared.clone(), stop.clone()));
-        Fleet { shared, _tasks: Arc::new(stop.drop_guard()) }
+        Fleet { shared, postgres, _tasks: Arc::new(stop.drop_guard()) }
+    }
+
+    /// Cancelled when the source turns out to be PostgreSQL. No server is ever known then.
+    pub(crate) fn postgres_source(&self) -> CancellationToken {
+        self.postgres.clone()
     }
 
     /// Who takes writes, as far as is known now.

@@ -57,7 +57,7 @@ fn added_with_a_server_it_raises_an_alarm_and_is_not_promoted() {
 }
 
 #[test]
-fn with_a_postgres_source_standbys_are_routed_to_and_this_member_raises_an_alarm() {
+fn with_a_postgres_source_standbys_are_routed_to_by_default() {
     let mut rig = Rig::well();
     rig.applies_to_postgres("w1", 100);
     let mut picture = rig.picture();
@@ -72,9 +72,5 @@ fn with_a_postgres_source_standbys_are_routed_to_and_this_member_raises_an_alarm
         Code::NOT_FOR_POSTGRES
     );
     let status = status("orders", &picture, &rig.board, rig.now);
-    assert_eq!(
-        status.alarms.iter().map(|alarm| alarm.code).collect::<Vec<_>>(),
-        [Code::NOT_FOR_POSTGRES]
-    );
     assert_eq!(status.log_format_available, None);
 }
