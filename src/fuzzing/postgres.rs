@@ -83,7 +83,7 @@ pub fn postgres_standby(mut bytes: &[u8]) {
     let history = timeline(4, vec![fork(1, 80), fork(2, 160)]);
     let mut stream = Stream::new(history.up_to(u32::from(bits % 4) + 1), at(start));
     let mut applied = None;
-    for (number, &[kind, start, length, replay]) in (1..).zip(bytes.as_chunks().0) {
+    for (number, &[kind, start, length, replay]) in (1..).zip(bytes.as_chunks::<4>().0) {
         let (Some(lsn), Some(timestamp)) = (Lsn::new(number), Timestamp::from_bits(number)) else {
             return;
         };
