@@ -112,20 +112,6 @@ fn version_3_is_read_and_written() {
     }
 }
 
-#[test]
-#[ignore]
-fn bless() {
-    let folder = Folder::new();
-    crate::postgres::fill(&mut folder.create(), 8);
-    fs::create_dir_all(golden("v3")).unwrap();
-    for (file, bytes) in written(&folder) {
-        fs::write(golden("v3").join(file), bytes).unwrap();
-    }
-    let parcel =
-        folder.open().reader().parcel(lsn(9), lsn(99), 1500, 3, |_| true).unwrap().unwrap();
-    fs::write(golden("../../../fuzz/corpus/parcel/v3"), parcel.bytes()).unwrap();
-}
-
 fn is_read(version: &str, fill: fn(&mut Log)) {
     let (copy, fresh) = (Folder::new(), Folder::new());
     fs::create_dir(&copy.path).unwrap();
