@@ -192,17 +192,15 @@ async fn a_source_that_was_told_to_start_again_is_not_given_up_meanwhile() {
     let opened =
         rejoin::source_marker::Tenure { epoch: Epoch::FIRST, server_uuid: "uuid".to_owned() };
     opened.begin(&parts.config).unwrap();
-    let (server, stop) = (parts.config.server.clone().unwrap(), CancellationToken::new());
-    let watching =
-        mysql::health::port_check::watch(server.connection, parts.shared.clone(), stop.clone());
+    let server = parts.config.server.clone().unwrap();
+    let watching = mysql::health::port_check::watch(server.connection, parts.shared.clone());
     let watching = tokio::spawn(watching);
     parts.shared.suspect();
     parts.shared.watch().wait_for(|state| state.gone).await.unwrap();
     http::rewind::rewind(axum::extract::State(parts.clone())).await;
     tokio::time::sleep(Duration::from_millis(200)).await;
     assert!(!parts.shared.now().gone, "its port still refuses");
-    stop.cancel();
-    watching.await.unwrap();
+    watching.abort();
 }
 
 #[tokio::test(flavor = "multi_thread")]

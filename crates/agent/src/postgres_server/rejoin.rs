@@ -211,7 +211,11 @@ impl Rejoin {
             directory.set_startable(true)?;
             return server.set_step(Some(Step::Stopped));
         }
-        directory.rewind(&source).await
+        // It fails only if the program could not be run.
+        directory
+            .rewind(&source)
+            .await
+            .or_else(|error| server.set_step(Some(Step::Starting)).and(Err(error)))
     }
 
     async fn rewound(&mut self) -> Result<(), Error> {

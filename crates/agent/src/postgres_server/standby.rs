@@ -15,6 +15,7 @@ use tokio_util::sync::CancellationToken;
 use super::rejoin::{Rejoin, logged};
 use super::seed;
 use super::server::Server;
+use super::stored::Tail;
 use super::verdict::{Verdict, same_number};
 use crate::replica::ReplicaParts;
 use crate::state::Topic;
@@ -166,6 +167,10 @@ impl Watcher {
         log: &Timeline,
     ) -> Result<bool, Error> {
         let Rejoin { parts, server, .. } = &self.rejoin;
+        if server.tail() == Some(Tail::Unacknowledged) && !state.names_agent() {
+            // The setting was changed while the agent was away.
+            server.set_tail(Tail::Unprotected)?;
+        }
         let streams = server.standby.borrow().timeline == Some(log.number);
         let verdict = if streams { Verdict::Follows } else { server.examine(session, log).await? };
         parts

@@ -116,7 +116,7 @@ impl Source for Simulated {
         vec![Box::pin(async move {
             progress.committed(&server.end()).await?;
             server.open(shipper.epoch.get());
-            shared.change(|state| state.serving = true);
+            shared.change(|state| (state.serving, state.cannot_start) = (true, false));
             shared.phase(MemberRole::Source, "shipping");
             Ok(())
         })]

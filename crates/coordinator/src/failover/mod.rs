@@ -2,7 +2,7 @@
 //!
 //! The steps of a change of source, each in a file: **detect** ([`detect`]) and **choose** ([`choose`])
 //! here; the successor's agent then **fences** (`ship/fence.rs`), **fetches** the greatest log
-//! (`ship/fetch.rs`), **drains** (`agent/source/drain.rs`) and **opens** (`agent/source/enable_writes.rs`); views **route**
+//! (`ship/fetch.rs`), **drains** (`agent/source/mysql/drain.rs`) and **opens** (`agent/source/mysql/enable_writes.rs`); views **route**
 //! (`coordinator/engine/view.rs`); the old source **rejoins** (`agent/rejoin/demote.rs`). A protected source that was
 //! given up too early is fenced and loses nothing; [`veto`] keeps any other from being replaced.
 
