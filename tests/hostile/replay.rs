@@ -44,11 +44,10 @@ fn what_was_found_stays_mended() {
 fn mutated_seeds_of_the_postgres_parsers_pass() {
     let mut random = SplitMix64::seed_from_u64(19);
     let mut below = |limit: usize| random.next_u64() as usize % limit;
-    let rounds = std::env::var("ROUNDS").map_or(2000, |rounds| rounds.parse().unwrap());
     for (name, target) in TARGETS.iter().filter(|(name, _)| name.starts_with("postgres_")) {
         for path in entries(&fuzz("corpus").join(name)) {
             let seed = std::fs::read(&path).expect("can be read");
-            for _ in 0..rounds {
+            for _ in 0..2000 {
                 let mut bytes = seed.clone();
                 for _ in 0..=below(4) {
                     let byte = [0, 0xff, below(256) as u8, seed[below(seed.len())]][below(4)];

@@ -5,6 +5,7 @@ mod commit;
 mod failover;
 mod observe;
 mod playground;
+mod refusals;
 mod retention;
 mod socket;
 mod wal_log;
