@@ -4,15 +4,15 @@ use std::os::unix::process::CommandExt;
 
 use anyhow::{Context, Result};
 
-use crate::servers::{self, Family};
+use crate::servers::{self, Source};
 use crate::{cargo, shell};
 
 /// Options of `cargo xtask example`.
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// Server flavor.
+    /// The source's server.
     #[arg(long, value_enum, default_value = "mariadb")]
-    server: Family,
+    server: Source,
 }
 
 /// Replaces this process, so that Ctrl-C and the exit code are the example's.
@@ -21,9 +21,7 @@ pub struct Args {
 /// The installation or the build failed.
 pub fn run(args: &Args) -> Result<()> {
     let flavor = args.server.name();
-    println!(
-        "Installing {flavor} and PostgreSQL, and building Plimsoll. The first time takes a few minutes."
-    );
+    println!("Installing the servers and building Plimsoll. The first time takes a few minutes.");
     let install_server = servers::installer(args.server)?;
     let install = || {
         install_server()?;

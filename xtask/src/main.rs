@@ -23,7 +23,7 @@ use xtask::{cargo, servers, shell};
 enum Task {
     /// Run a cluster of real servers under load, kill its processes, and check the data.
     Demo(workloads::DemoArgs),
-    /// Run two services on two routers: reads are stale without the Plimsoll-Timestamp header, and fresh with it.
+    /// Run services that write and read: reads are stale without the Plimsoll-Timestamp header, and fresh with it.
     Example(example::Args),
     /// Check format and lints, and run the tests.
     Test(test::Args),

@@ -5,15 +5,15 @@ use std::process::Command;
 
 use anyhow::{Context, Result};
 
-use crate::servers::{self, Family};
+use crate::servers::{self, Source};
 use crate::{cargo, shell};
 
 /// Options of `cargo xtask demo`.
 #[derive(Debug, clap::Args)]
 pub struct DemoArgs {
-    /// Server flavor.
+    /// The source's server.
     #[arg(long, value_enum, default_value = "mariadb")]
-    server: Family,
+    server: Source,
     /// Use an optimized build: higher commit rates, after a much longer first build.
     #[arg(long)]
     release: bool,
@@ -31,10 +31,7 @@ pub struct BenchArgs {
 /// # Errors
 /// The installation or the build failed.
 pub fn demo(args: &DemoArgs) -> Result<()> {
-    println!(
-        "Installing {} and PostgreSQL, and building Plimsoll. The first time takes a few minutes.",
-        args.server.name()
-    );
+    println!("Installing the servers and building Plimsoll. The first time takes a few minutes.");
     let install = servers::installer(args.server)?;
     shell::in_parallel(install, || build(args.release))?;
     run(args.release, &["demo", "--server", args.server.name()])

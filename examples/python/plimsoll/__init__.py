@@ -1,7 +1,20 @@
-"""Read-your-writes across Plimsoll routers, for WSGI and ASGI applications that use PyMySQL."""
+"""Read-your-writes for WSGI and ASGI applications: across routers with PyMySQL, or see `plimsoll.postgres`."""
+
+from typing import TYPE_CHECKING
 
 from .middleware import ASGIMiddleware, WSGIMiddleware
-from .mysql import Connection
 from .timestamp import HEADER, Timestamp, current
 
 __all__ = ["HEADER", "ASGIMiddleware", "Connection", "Timestamp", "WSGIMiddleware", "current"]
+
+if TYPE_CHECKING:
+    from .mysql import Connection
+else:
+
+    def __getattr__(name: str) -> object:
+        """Imports PyMySQL only for applications that use it."""
+        if name != "Connection":
+            raise AttributeError(name)
+        from .mysql import Connection
+
+        return Connection

@@ -3,6 +3,7 @@
 mod chaos;
 mod commit;
 mod failover;
+mod header;
 mod observe;
 mod playground;
 mod refusals;

@@ -41,6 +41,33 @@ impl Family {
     }
 }
 
+/// What the source of the demo or the example runs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+pub enum Source {
+    /// MariaDB
+    Mariadb,
+    /// MySQL
+    Mysql,
+    /// PostgreSQL
+    Postgresql,
+}
+
+impl Source {
+    /// `None` for PostgreSQL.
+    pub fn family(self) -> Option<Family> {
+        match self {
+            Source::Mariadb => Some(Family::Mariadb),
+            Source::Mysql => Some(Family::Mysql),
+            Source::Postgresql => None,
+        }
+    }
+
+    /// As `--server` takes it.
+    pub fn name(self) -> &'static str {
+        self.family().map_or("postgresql", Family::name)
+    }
+}
+
 /// The distribution, as far as it matters here.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Distribution {
@@ -109,15 +136,16 @@ pub fn install(mysql: Mysql) -> Result<()> {
     libraries::install(&cache_dir()?)
 }
 
-/// Installs what the build needs, and returns the installation of one flavor's server and PostgreSQL, which can run beside the build.
+/// Installs what the build needs, and returns the installation of the source's server and PostgreSQL, which can run beside the build.
 ///
 /// # Errors
 /// What could not be done, with the fix.
-pub fn installer(family: Family) -> Result<impl FnOnce() -> Result<()> + Send> {
+pub fn installer(source: Source) -> Result<impl FnOnce() -> Result<()> + Send> {
     let distribution = Distribution::of_this_machine()?;
-    let (packages, present) = match family {
-        Family::Mariadb => (&["mariadb-server", "mariadb-client"][..], true),
-        Family::Mysql => (distribution.tools_for_mysql(), mysql::place(&cache_dir()?).exists()),
+    let (packages, present) = match source {
+        Source::Postgresql => (&[][..], true),
+        Source::Mariadb => (&["mariadb-server", "mariadb-client"][..], true),
+        Source::Mysql => (distribution.tools_for_mysql(), mysql::place(&cache_dir()?).exists()),
     };
     let packages = [packages, &[POSTGRESQL]].concat();
     if !present || !apt::missing(&packages).is_empty() {
@@ -126,7 +154,7 @@ pub fn installer(family: Family) -> Result<impl FnOnce() -> Result<()> + Send> {
     install_packages(&BUILD_PACKAGES)?;
     Ok(move || {
         install_packages(&packages)?;
-        if family == Family::Mysql { distribution.install_mysql() } else { Ok(()) }
+        if source == Source::Mysql { distribution.install_mysql() } else { Ok(()) }
     })
 }
 

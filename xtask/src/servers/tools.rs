@@ -17,6 +17,7 @@ const NEXTEST: (u32, u32, u32) = (0, 9, 132);
 const RUFF: &str = "ruff==0.14.*";
 /// It imports `pkg_resources`, which later versions of setuptools lack.
 const PG_CHAMELEON: [&str; 2] = ["pg_chameleon==2.0.21", "setuptools<80"];
+const PATRONI: [&str; 2] = ["patroni[etcd3]==4.1.5", "psycopg[binary]==3.*"];
 
 /// The test runner cargo-nextest: the machine's own, or else one that this installs.
 ///
@@ -81,6 +82,16 @@ pub fn pg_chameleon() -> Result<PathBuf> {
         python_from("/usr/bin/python3", place, log, &PG_CHAMELEON)
     })?;
     Ok(cache.join("pg-chameleon"))
+}
+
+/// The program of Patroni, a peer in `bench postgres-source`.
+///
+/// # Errors
+/// The installation failed.
+pub fn patroni() -> Result<PathBuf> {
+    let cache = cache_dir()?;
+    once(&cache, "patroni", &PATRONI.join("\n"), |place, log| python(place, log, &PATRONI))?;
+    Ok(cache.join("patroni/bin/patroni"))
 }
 
 /// The machine's client for conda-forge, if it has one.

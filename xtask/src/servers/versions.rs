@@ -2,9 +2,9 @@
 //! `FLAVOR-VERSION/bin` of the servers cache, where `plimsoll playground --server-version` finds it.
 
 use std::fmt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-use anyhow::Result;
+use anyhow::{Result, bail, ensure};
 
 use super::libraries::once;
 use super::tools::{conda, conda_client};
@@ -74,6 +74,30 @@ pub fn install() -> Result<Vec<Unavailable>> {
         }
     }
     Ok(unavailable)
+}
+
+/// The directory of this PostgreSQL version's programs. Installs the newest supported version if it is asked for.
+///
+/// # Errors
+/// The version is missing, and cannot be installed.
+pub fn postgresql(series: &str) -> Result<PathBuf> {
+    let packaged = Path::new("/usr/lib/postgresql").join(series).join("bin");
+    if packaged.join("postgres").exists() {
+        return Ok(packaged);
+    }
+    let cache = cache_dir()?;
+    if series == POSTGRESQL.series
+        && let Some(needs) = POSTGRESQL.install(&cache)?
+    {
+        bail!("{}", Unavailable { version: POSTGRESQL, needs });
+    }
+    let bin = cache.join(format!("postgresql-{series}/bin"));
+    ensure!(
+        bin.exists(),
+        "PostgreSQL {series} is not installed; unpack it so that {} exists",
+        bin.display()
+    );
+    Ok(bin)
 }
 
 impl Version {

@@ -7,12 +7,13 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
-use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, OptsBuilder};
 pub use plimsoll_driver::ready::Server;
-use plimsoll_driver::{Playground, Signal, exists, send};
+use plimsoll_driver::{Playground, Signal, exists, send, send_to_postgres};
 use serde_json::Value;
 pub use xtask::servers::Family;
+
+use crate::session::Session;
 
 const LOOK_INTERVAL: Duration = Duration::from_millis(20);
 /// Of `/proc/PID/stat`; Linux tells programs 100 on every machine that it runs on here (USER_HZ).
@@ -45,6 +46,15 @@ impl Cluster {
         command.args(["playground", "--server", family.name()]).args(arguments);
         command.envs(environment.iter().cloned());
         let mut playground = Playground::spawn(&program(), command)?;
+        playground.usable().await?;
+        Ok(Cluster(playground))
+    }
+
+    /// Starts one whose source is PostgreSQL. Its files are in `TMPDIR`, like those of the peers.
+    pub async fn start_postgres(arguments: &[&str]) -> Result<Cluster> {
+        let mut command = Command::new(program());
+        command.args(["playground", "--server", "postgresql"]).args(arguments);
+        let mut playground = Playground::spawn_in(&std::env::temp_dir(), &program(), command)?;
         playground.usable().await?;
         Ok(Cluster(playground))
     }
@@ -95,7 +105,7 @@ impl Cluster {
             .pass(Some(server.password.clone()))
     }
 
-    /// A session at a server.
+    /// A session at a MySQL or MariaDB server.
     pub async fn connect(server: &Server) -> Result<Conn> {
         Conn::new(Cluster::login(server))
             .await
@@ -104,29 +114,22 @@ impl Cluster {
 
     /// Runs one statement.
     pub async fn run(server: &Server, statement: &str) -> Result<()> {
-        let mut conn = Cluster::connect(server).await?;
-        conn.query_drop(statement).await.with_context(|| statement.to_owned())?;
-        Ok(conn.disconnect().await?)
+        let mut session = Session::open(server).await?;
+        session.run(statement).await.with_context(|| statement.to_owned())?;
+        session.close().await
     }
 
     /// The single number of a query; its last column.
     pub async fn number(server: &Server, query: &str) -> Result<u64> {
-        let mut conn = Cluster::connect(server).await?;
-        let row: Option<mysql_async::Row> = conn.query_first(query).await?;
-        let row = row.with_context(|| format!("{query}: no row"))?;
-        let last = row.len().saturating_sub(1);
-        let number =
-            row.get_opt::<u64, usize>(last).with_context(|| format!("{query}: no column"))?;
-        conn.disconnect().await?;
-        number.with_context(|| format!("{query}: no number"))
+        Cluster::text(server, query).await?.parse().with_context(|| format!("{query}: no number"))
     }
 
     /// The single text of a query.
     pub async fn text(server: &Server, query: &str) -> Result<String> {
-        let mut conn = Cluster::connect(server).await?;
-        let text: Option<String> = conn.query_first(query).await?;
-        conn.disconnect().await?;
-        text.with_context(|| format!("{query}: no row"))
+        let mut session = Session::open(server).await?;
+        let text = session.text(query).await?;
+        session.close().await?;
+        Ok(text)
     }
 
     /// A token that covers everything acknowledged so far.
@@ -156,7 +159,9 @@ impl Cluster {
 
     /// Kills the server itself.
     pub fn kill_server(&self, name: &str) -> Result<()> {
-        send(self.server(name)?.pid, Signal::Kill)
+        let server = self.server(name)?;
+        let send = if server.data_directory.is_some() { send_to_postgres } else { send };
+        send(self.pid_of(name)?, Signal::Kill)
     }
 
     /// Kills the coordinator.

@@ -4,6 +4,7 @@ mod bench;
 mod cluster;
 mod demo;
 mod postgres;
+mod session;
 
 use std::process::ExitCode;
 

@@ -26,9 +26,9 @@ const WRITABLE: &str = "first write acknowledged after the death";
 /// It takes half a minute each time.
 const GROUP_KILLS: u32 = 5;
 /// Far more than it takes.
-const SOON: Duration = Duration::from_secs(120);
+pub(super) const SOON: Duration = Duration::from_secs(120);
 /// `promote_pause`: who falls sooner after the last one is given up later, by intention.
-const PAUSE: Duration = Duration::from_secs(5);
+pub(super) const PAUSE: Duration = Duration::from_secs(5);
 
 /// Measures and compares.
 ///

@@ -23,6 +23,7 @@ mod mysql_router;
 mod native;
 mod ours;
 mod postgres;
+mod postgres_source;
 mod random;
 mod ranking;
 mod reads;
@@ -81,6 +82,8 @@ enum What {
     Seed,
     /// A PostgreSQL replica's catch-up, lag, initial copy and memory; beside pg_chameleon and pgloader.
     Postgres,
+    /// A PostgreSQL source: pgbench, failover, log size and memory; beside native quorum commit and Patroni.
+    PostgresSource,
 }
 
 /// Options of `cargo xtask bench`.
@@ -91,9 +94,13 @@ pub struct Args {
     /// Server family; if not given, MariaDB, and for `log` MySQL, whose own compression it is beside.
     #[arg(long, value_enum)]
     server: Option<Family>,
-    /// How often each side is measured; what is shown is the median. `failover`: how often the source dies.
-    #[arg(long, visible_alias = "kills", default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..=99))]
-    runs: u32,
+    /// How often each side is measured; what is shown is the median. Default: 5, or 3 for `postgres-source`.
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=99))]
+    runs: Option<u32>,
+    /// How often the source is killed. `postgres-source`: 30 by default, or 2 with --quick. Elsewhere the same
+    /// as --runs.
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=99))]
+    kills: Option<u32>,
     /// `failover`: the agent dies with the server, and nobody hears of it, as when a host is lost.
     #[arg(long)]
     host: bool,
@@ -107,10 +114,13 @@ pub struct Args {
     #[arg(long)]
     targets: bool,
     /// `seed` and `postgres`: megabytes of rows to copy. Default: 2000 and 400, or 20 and 4 with --quick.
+    /// `postgres-source`: megabytes of WAL in the large transaction. Default: 2000, or 20 with --quick.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=1_000_000))]
     megabytes: Option<u64>,
     #[command(flatten)]
     apply: apply::Options,
+    #[command(flatten)]
+    postgres_source: postgres_source::Options,
 }
 
 /// What every bench needs to know.
@@ -163,14 +173,22 @@ pub fn run(args: &Args) -> Result<()> {
         "--targets is for `bench reads` and `bench router`"
     );
     ensure!(
-        args.megabytes.is_none() || matches!(args.what, What::Seed | What::Postgres),
-        "--megabytes is for `bench seed` and `bench postgres`"
+        args.megabytes.is_none()
+            || matches!(args.what, What::Seed | What::Postgres | What::PostgresSource),
+        "--megabytes is for `bench seed`, `bench postgres` and `bench postgres-source`"
+    );
+    ensure!(
+        !args.postgres_source.are_given() || args.what == What::PostgresSource,
+        "--part, --postgres-version, --scale, --seconds and --patroni-kills are for `bench postgres-source`"
     );
     let family = match (args.what, args.server) {
         (What::Router, Some(Family::Mariadb)) if args.targets => {
             bail!("MySQL Router needs MySQL: leave --server away")
         }
         (What::Router, None) if args.targets => Family::Mysql,
+        (What::PostgresSource, Some(_)) => {
+            bail!("`bench postgres-source` takes no --server; use --postgres-version")
+        }
         (What::Log, Some(Family::Mariadb)) => bail!("`bench log` needs MySQL: leave --server away"),
         (What::Log, _) => Family::Mysql,
         (_, family) => family.unwrap_or(Family::Mariadb),
@@ -179,7 +197,11 @@ pub fn run(args: &Args) -> Result<()> {
         Family::Mariadb => servers::Mysql::NotNow,
         Family::Mysql => servers::Mysql::Wanted,
     })?;
-    let bench = Bench { family, runs: args.runs, quick: args.quick, host: args.host };
+    let runs = match args.what {
+        What::PostgresSource => args.runs.unwrap_or(3),
+        _ => args.runs.or(args.kills).unwrap_or(5),
+    };
+    let bench = Bench { family, runs, quick: args.quick, host: args.host };
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
     let runtime = runtime.context("start the runtime")?;
     // On this thread: the clusters end with the thread that starts them.
@@ -214,6 +236,7 @@ async fn measure(args: &Args, bench: Bench) -> Result<Report> {
         What::Ranking => "ranking",
         What::Seed => "seed",
         What::Postgres => "postgres",
+        What::PostgresSource => "postgres-source",
     };
     let mut report = Report::new(name, bench, machine);
     match what {
@@ -236,6 +259,12 @@ async fn measure(args: &Args, bench: Bench) -> Result<Report> {
         What::Postgres => {
             let megabytes = args.megabytes.unwrap_or(bench.size(400, 4));
             Box::pin(postgres::run(bench, megabytes, &mut report)).await?;
+        }
+        What::PostgresSource => {
+            let kills = args.kills.unwrap_or(bench.size(30, 2));
+            let sizes = (kills, args.megabytes.unwrap_or(bench.size(2000, 20)));
+            Box::pin(postgres_source::run(bench, &args.postgres_source, sizes, &mut report))
+                .await?;
         }
         What::SlowMember => Box::pin(slow_member::run(bench, &mut report)).await?,
         What::CoordinatorDown => Box::pin(coordinator_down::run(bench, &mut report)).await?,

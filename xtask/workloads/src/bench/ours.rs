@@ -102,8 +102,20 @@ pub fn log_bytes(server: &Server) -> Result<u64> {
 /// # Errors
 /// It is gone.
 pub fn peak_memory(pid: u32) -> Result<f64> {
+    memory(pid, "VmHWM:")
+}
+
+/// A process's resident memory without mapped files, in MiB.
+///
+/// # Errors
+/// It is gone.
+pub fn anonymous_memory(pid: u32) -> Result<f64> {
+    memory(pid, "RssAnon:")
+}
+
+fn memory(pid: u32, field: &'static str) -> Result<f64> {
     let text = std::fs::read_to_string(format!("/proc/{pid}/status")).context("the process")?;
-    let line = text.lines().find_map(|line| line.strip_prefix("VmHWM:"));
-    let kib = line.and_then(|line| line.split_whitespace().next()).context("no VmHWM")?;
+    let line = text.lines().find_map(|line| line.strip_prefix(field));
+    let kib = line.and_then(|line| line.split_whitespace().next()).context(field)?;
     Ok(kib.parse::<f64>()? / 1024.0)
 }

@@ -65,6 +65,11 @@ impl Report {
         }
     }
 
+    /// For a benchmark whose source is neither MySQL nor MariaDB.
+    pub fn engine(&mut self, name: &'static str) {
+        self.family = name;
+    }
+
     /// As the server names itself.
     pub fn server_version(&mut self, version: String) {
         self.server_version = version;

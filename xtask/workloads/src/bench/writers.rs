@@ -7,8 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
-use mysql_async::prelude::Queryable;
-use mysql_async::{Conn, OptsBuilder};
+use mysql_async::OptsBuilder;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -16,6 +15,7 @@ use tokio::time::timeout;
 use super::ours;
 use super::report::{Aim, Report};
 use crate::cluster::{Cluster, Server};
+use crate::session::{Address, Session};
 
 const ACKNOWLEDGED: &str = "writes acknowledged";
 const LOST: &str = "acknowledged writes that are lost";
@@ -30,6 +30,8 @@ const GIVE_UP: Duration = Duration::from_secs(3);
 
 /// Between two tries; a login costs the servers more than a write.
 const AGAIN: Duration = Duration::from_millis(20);
+/// Between two searches for a PostgreSQL primary, of whichever client.
+const SEARCH_AGAIN: Duration = Duration::from_millis(10);
 const LOOK_INTERVAL: Duration = Duration::from_millis(1);
 const DRAIN_MAX: Duration = Duration::from_secs(30);
 
@@ -85,6 +87,16 @@ pub async fn create(source: &Server) -> Result<()> {
     Cluster::run(source, table).await
 }
 
+/// The same in PostgreSQL.
+///
+/// # Errors
+/// The primary refuses.
+pub async fn create_in_postgres(primary: &Address) -> Result<()> {
+    let table = "CREATE SCHEMA bench; CREATE TABLE bench.ledger (id BIGSERIAL PRIMARY KEY, \
+                 client INT NOT NULL, number INT NOT NULL)";
+    primary.open().await?.run(table).await
+}
+
 /// How applications log in through the cluster's router: as somebody whom a read-only server refuses, as it
 /// does not the playground's own account.
 ///
@@ -124,13 +136,16 @@ impl Writers {
     }
 
     /// Sets them to work. Each knows all the addresses, and begins at the first.
-    pub fn start(addresses: &[OptsBuilder]) -> Writers {
+    pub fn start(addresses: &[impl Clone + Into<Address>]) -> Writers {
+        let addresses: Vec<Address> = addresses.iter().cloned().map(Into::into).collect();
+        let searching = Arc::default();
         let (wish, wishes) = watch::channel(Wish::Write);
         let seen = Arc::new(Mutex::new(Seen::default()));
         let mut clients = JoinSet::new();
         for client in 0..CLIENTS {
-            let (addresses, seen) = (addresses.to_vec(), Arc::clone(&seen));
-            let client = Client { client, addresses, at: 0, seen };
+            let (addresses, seen) = (addresses.clone(), Arc::clone(&seen));
+            let client =
+                Client { client, addresses, at: 0, seen, searching: Arc::clone(&searching) };
             clients.spawn(client.work(wishes.clone()));
         }
         Writers { wish, seen, clients }
@@ -235,6 +250,19 @@ impl Book {
         side: &'static str,
         servers: &[Server],
     ) -> Result<()> {
+        self.check_at(report, side, &servers.iter().map(Address::of).collect::<Vec<_>>()).await
+    }
+
+    /// The same for servers outside a playground.
+    ///
+    /// # Errors
+    /// One does not answer, or has a write that nobody made.
+    pub async fn check_at(
+        &self,
+        report: &mut Report,
+        side: &'static str,
+        servers: &[Address],
+    ) -> Result<()> {
         let (mut lost, mut twice) = (0, 0);
         for server in servers {
             let found = self.find(server).await?;
@@ -256,16 +284,14 @@ impl Book {
         report.hold(TWICE, side, Aim::AtMost(0.0))
     }
 
-    async fn find(&self, server: &Server) -> Result<Found> {
-        let mut conn = Cluster::connect(server).await?;
-        let rows: Vec<(usize, usize)> =
-            conn.query("SELECT client, number FROM bench.ledger").await?;
-        conn.disconnect().await?;
+    async fn find(&self, server: &Address) -> Result<Found> {
+        let mut session = server.open().await?;
+        let rows = session.pairs("SELECT client, number FROM bench.ledger").await?;
+        session.close().await?;
         let mut there: Vec<Vec<usize>> = self.0.iter().map(|book| vec![0; book.len()]).collect();
         for (client, number) in rows {
             let times = there.get_mut(client).and_then(|book| book.get_mut(number));
-            let name = &server.name;
-            *times.with_context(|| format!("{name}: nobody made write {number} of {client}"))? += 1;
+            *times.with_context(|| format!("nobody made write {number} of {client}"))? += 1;
         }
         let mut found = Found::default();
         for (acknowledged, times) in self.0.iter().flatten().zip(there.iter().flatten()) {
@@ -278,7 +304,9 @@ impl Book {
 
 struct Client {
     client: usize,
-    addresses: Vec<OptsBuilder>,
+    addresses: Vec<Address>,
+    /// Held during a login to PostgreSQL.
+    searching: Arc<tokio::sync::Mutex<()>>,
     at: usize,
     seen: Arc<Mutex<Seen>>,
 }
@@ -305,20 +333,33 @@ impl Client {
         self.seen.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    async fn write(&self, open: &mut Option<Conn>, book: &mut Vec<bool>) -> Result<Ack> {
+    async fn log_in(&self) -> Result<Session> {
+        let address = &self.addresses[self.at % self.addresses.len()];
+        let open = async || timeout(GIVE_UP, address.open()).await.context("login")?;
+        if matches!(address, Address::Mysql(_)) {
+            return open().await;
+        }
+        // One client at a time, as in a pool: each try forks a process at every server, and eight searches at
+        // once would take the processors from the failover.
+        let _turn = self.searching.lock().await;
+        let opened = open().await;
+        if opened.is_err() {
+            tokio::time::sleep(SEARCH_AGAIN).await;
+        }
+        opened
+    }
+
+    async fn write(&self, open: &mut Option<Session>, book: &mut Vec<bool>) -> Result<Ack> {
         let conn = match open {
             Some(conn) => conn,
-            None => {
-                let address = self.addresses[self.at % self.addresses.len()].clone();
-                open.insert(timeout(GIVE_UP, Conn::new(address)).await.context("login")??)
-            }
+            None => open.insert(self.log_in().await?),
         };
         let (client, number) = (self.client, book.len());
         book.push(false);
         let insert =
             format!("INSERT INTO bench.ledger (client, number) VALUES ({client}, {number})");
         let began = Instant::now();
-        timeout(GIVE_UP, conn.query_drop(insert)).await.context("no answer")??;
+        timeout(GIVE_UP, conn.run(&insert)).await.context("no answer")??;
         book[number] = true;
         Ok(Ack { began, ended: Instant::now() })
     }

@@ -5,10 +5,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
-use mysql_async::prelude::Queryable;
 use tokio::task::JoinSet;
 
-use crate::cluster::{Cluster, Server};
+use crate::cluster::Server;
+use crate::session::{Address, Session};
+
+/// Many sessions that log in more often would take the processors from a failover.
+const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
 /// What the clients do.
 #[derive(Debug, Clone, Copy)]
@@ -73,7 +76,7 @@ async fn one_session(
     session: u64,
     done: Option<Arc<AtomicU64>>,
 ) -> Result<Vec<Duration>> {
-    let mut conn = Cluster::connect(server).await?;
+    let mut conn = Session::open(server).await?;
     let mut times = Vec::new();
     for commit in 0..work.commits_per_session {
         let first =
@@ -81,37 +84,30 @@ async fn one_session(
         let rows = (first..first + work.rows_per_commit).map(|id| format!("({id}, 'row {id}')"));
         let insert = format!("INSERT INTO demo.t VALUES {}", rows.collect::<Vec<_>>().join(","));
         let began = Instant::now();
-        conn.query_drop(insert).await.context("a COMMIT failed")?;
+        conn.run(&insert).await.context("a COMMIT failed")?;
         times.push(began.elapsed());
         if let Some(done) = &done {
             done.fetch_add(1, Ordering::Relaxed);
         }
     }
-    conn.disconnect().await?;
+    conn.close().await?;
     Ok(times)
 }
 
 /// Does the work, one row a COMMIT, through a change of the source: where an error leaves open whether a
 /// row is there, the client says so again until it hears that it is. How often that was needed.
-pub async fn insist(server: &Server, work: Work, done: Arc<AtomicU64>) -> Result<u64> {
+pub async fn insist(server: &Address, work: Work, done: Arc<AtomicU64>) -> Result<u64> {
     let mut sessions = JoinSet::new();
     for session in 0..work.sessions {
         let (server, done) = (server.clone(), Arc::clone(&done));
         sessions.spawn(async move {
             let first = work.first + session * work.commits_per_session;
-            let (mut conn, mut again) = (Cluster::connect(&server).await?, 0);
+            let (mut conn, mut again) = (None, 0);
             for id in first..first + work.commits_per_session {
-                while conn
-                    .query_drop(format!("REPLACE INTO demo.t VALUES ({id}, 'sure')"))
-                    .await
-                    .is_err()
-                {
+                while let Err(error) = upsert(&server, &mut conn, id).await {
                     again += 1;
-                    anyhow::ensure!(again < 1000, "row {id} cannot be written");
-                    tokio::time::sleep(Duration::from_millis(10)).await;
-                    if let Ok(new) = Cluster::connect(&server).await {
-                        conn = new;
-                    }
+                    anyhow::ensure!(again < 1000, "row {id} cannot be written: {error:#}");
+                    tokio::time::sleep(RETRY_PAUSE).await;
                 }
                 done.fetch_add(1, Ordering::Relaxed);
             }
@@ -123,4 +119,22 @@ pub async fn insist(server: &Server, work: Work, done: Arc<AtomicU64>) -> Result
         again += session.context("a session panicked")??;
     }
     Ok(again)
+}
+
+/// Writes a row whether or not it exists. After an error the next call logs in again.
+async fn upsert(server: &Address, open: &mut Option<Session>, id: u64) -> Result<()> {
+    let mut session = match open.take() {
+        Some(session) => session,
+        None => server.open().await?,
+    };
+    let statement = match server {
+        Address::Mysql(_) => format!("REPLACE INTO demo.t VALUES ({id}, 'sure')"),
+        // With DO NOTHING there would be no COMMIT to wait for the quorum.
+        Address::Postgres(_) => format!(
+            "INSERT INTO demo.t VALUES ({id}, 'sure') ON CONFLICT (id) DO UPDATE SET note = 'sure'"
+        ),
+    };
+    session.run(&statement).await?;
+    *open = Some(session);
+    Ok(())
 }

@@ -5,19 +5,20 @@
 mod header;
 mod load;
 mod postgres;
+mod postgres_source;
 mod screen;
 mod story;
 
 use anyhow::{Context, Result, bail};
 
-use crate::cluster::Family;
+use xtask::servers::Source;
 
 /// Options of `cargo xtask demo`.
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// Server family.
+    /// The source's server.
     #[arg(long, value_enum, default_value = "mariadb")]
-    server: Family,
+    server: Source,
 }
 
 /// Runs the demo. The launcher has installed the servers.
@@ -27,9 +28,11 @@ pub struct Args {
 pub fn run(args: &Args) -> Result<()> {
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
     let mut screen = screen::Screen::new();
-    let told =
-        runtime.context("start the runtime")?.block_on(story::tell(&mut screen, args.server));
-    told?;
+    let runtime = runtime.context("start the runtime")?;
+    match args.server.family() {
+        Some(family) => runtime.block_on(story::tell(&mut screen, family))?,
+        None => runtime.block_on(postgres_source::tell(&mut screen))?,
+    }
     match screen.failures() {
         0 => Ok(()),
         failures => bail!("{failures} of the checks above failed"),

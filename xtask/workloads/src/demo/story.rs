@@ -10,20 +10,21 @@ use super::load::{self, Work};
 use super::screen::{Screen, count, time};
 use super::{header, postgres};
 use crate::cluster::{Cluster, Family, Server};
+use crate::session::Address;
 use plimsoll_driver::Signal;
 
 /// Keys of single rows, apart from those of the loads.
 const SINGLE: u64 = 10_000_000;
-const SOON: Duration = Duration::from_secs(30);
+pub const SOON: Duration = Duration::from_secs(30);
 /// How long COMMIT must be seen to wait.
 const WAIT_SEEN: Duration = Duration::from_secs(3);
 
-struct Story<'s> {
-    screen: &'s mut Screen,
-    cluster: Cluster,
-    source: Server,
+pub struct Story<'s> {
+    pub screen: &'s mut Screen,
+    pub cluster: Cluster,
+    pub source: Server,
     /// Rows whose COMMIT has returned.
-    rows: u64,
+    pub rows: u64,
 }
 
 /// Tells it.
@@ -31,41 +32,59 @@ pub async fn tell(screen: &mut Screen, family: Family) -> Result<()> {
     screen.chapter("A cluster: a source, two replicas, a PostgreSQL replica, an agent beside each");
     let began = Instant::now();
     let cluster = Cluster::start(family, &["--routers", "2", "--postgres-replicas", "1"]).await?;
-    let source = cluster.source()?;
-    let version = Cluster::connect(&source).await?.server_version();
-    screen.say(&format!(
-        "unmodified {} {}.{}.{}; ready after {}",
-        family.name(),
-        version.0,
-        version.1,
-        version.2,
-        time(began.elapsed())
-    ));
-    for server in cluster.servers()? {
-        let (name, role) = (&server.name, &server.role);
-        let (at, agent) = (server.port, &server.agent.http);
-        screen.say(&format!("{name}  {role:<8} 127.0.0.1:{at:<6} agent http://{agent}"));
-    }
-    let replica = cluster.postgres("pg1")?;
-    let (at, agent) = (replica.port, &replica.agent.http);
-    screen.say(&format!("pg1 replica  127.0.0.1:{at:<6} agent http://{agent}  PostgreSQL"));
-    let mut story = Story { screen, cluster, source, rows: 0 };
-    story.writes().await?;
-    story.one_stopped().await?;
-    story.all_stopped().await?;
-    story.agent_killed().await?;
-    story.token_reads().await?;
+    let mut story = Story::begin(screen, cluster, family.name(), began).await?;
+    story.quorum_and_tokens().await?;
     header::show(story.screen, &story.cluster).await?;
     story
         .postgres_reads("Write to the source, read that write in PostgreSQL", SINGLE + 3_000)
         .await?;
-    story.source_killed().await?;
+    story
+        .screen
+        .chapter("Failover: the source is killed with -9 while clients write through the router");
+    let router = Server { port: story.cluster.router()?.port, ..story.source.clone() };
+    story.source_killed(&Address::of(&router)).await?;
     story.postgres_reads("PostgreSQL follows the new source", SINGLE + 4_000).await?;
-    story.all_equal().await?;
+    story.all_equal("CHECKSUM TABLE demo.t EXTENDED").await?;
+    postgres::compare(story.screen, &story.cluster, &story.source).await?;
     story.end().await
 }
 
-impl Story<'_> {
+impl<'s> Story<'s> {
+    /// Shows the members of a cluster whose start was at `began`.
+    pub async fn begin(
+        screen: &'s mut Screen,
+        cluster: Cluster,
+        engine: &str,
+        began: Instant,
+    ) -> Result<Story<'s>> {
+        let source = cluster.source()?;
+        let version = Cluster::text(&source, "SELECT version()").await?;
+        let version = version.split([' ', '-']).find(|word| word.contains('.')).unwrap_or_default();
+        screen
+            .say(&format!("unmodified {engine} {version}; ready after {}", time(began.elapsed())));
+        for server in cluster.servers()? {
+            let (name, role) = (&server.name, &server.role);
+            let (at, agent) = (server.port, &server.agent.http);
+            screen.say(&format!("{name}  {role:<8} 127.0.0.1:{at:<6} agent http://{agent}"));
+        }
+        for replica in cluster.ready()?.postgres {
+            let (name, at, agent) = (&replica.name, replica.port, &replica.agent.http);
+            screen.say(&format!(
+                "{name} replica  127.0.0.1:{at:<6} agent http://{agent}  PostgreSQL"
+            ));
+        }
+        Ok(Story { screen, cluster, source, rows: 0 })
+    }
+
+    /// The chapters that are the same for every engine.
+    pub async fn quorum_and_tokens(&mut self) -> Result<()> {
+        self.writes().await?;
+        self.one_stopped().await?;
+        self.all_stopped().await?;
+        self.agent_killed().await?;
+        self.token_reads().await
+    }
+
     async fn load(&mut self, work: Work, done: Option<Arc<AtomicU64>>) -> Result<load::Timing> {
         let timing = load::insert(&self.source, work, done).await?;
         self.rows += work.rows();
@@ -74,8 +93,8 @@ impl Story<'_> {
 
     async fn writes(&mut self) -> Result<()> {
         self.screen.chapter("50,000 rows through plain SQL");
-        Cluster::run(&self.source, "CREATE DATABASE demo").await?;
-        let create = "CREATE TABLE demo.t (id BIGINT PRIMARY KEY, note VARCHAR(60)) ENGINE=InnoDB";
+        Cluster::run(&self.source, "CREATE SCHEMA demo").await?;
+        let create = "CREATE TABLE demo.t (id BIGINT PRIMARY KEY, note VARCHAR(60))";
         Cluster::run(&self.source, create).await?;
         let work = Work { first: 0, sessions: 40, commits_per_session: 250, rows_per_commit: 5 };
         let timing = self.load(work, None).await?;
@@ -144,14 +163,17 @@ impl Story<'_> {
             let (commits, median) = (count(work.commits()), time(timing.within(0.5)));
             self.screen.say(&format!("{commits} COMMITs without s2, {median} (median)"));
         }
-        self.screen.check(holds, "COMMITs return with three of four members");
+        self.screen.check(holds, "COMMITs return without that member");
         Ok(())
     }
 
     async fn all_stopped(&mut self) -> Result<()> {
         self.screen.chapter("All replicas stop: without a quorum, COMMIT waits");
-        self.cluster.signal_agent("s3", Signal::Stop)?;
-        self.cluster.signal("pg1-agent", Signal::Stop).await?;
+        let mut others = vec!["s3".to_owned()];
+        others.extend(self.cluster.ready()?.postgres.into_iter().map(|replica| replica.name));
+        for name in &others {
+            self.cluster.signal(&format!("{name}-agent"), Signal::Stop).await?;
+        }
         let (source, id) = (self.source.clone(), SINGLE + 1_000);
         let began = Instant::now();
         let mut commit = tokio::spawn(async move {
@@ -173,14 +195,19 @@ impl Story<'_> {
         ));
 
         let back = Instant::now();
-        // The three replicas run the timestamp servers, of which a COMMIT needs two.
-        self.cluster.signal_agent("s3", Signal::Continue)?;
-        self.cluster.signal("pg1-agent", Signal::Continue).await?;
+        // The replicas run timestamp servers, of which a COMMIT needs two.
+        for name in &others {
+            self.cluster.signal(&format!("{name}-agent"), Signal::Continue).await?;
+        }
         let returned = tokio::time::timeout(SOON, commit).await;
         let returned = returned.is_ok_and(|joined| joined.is_ok_and(|done| done.is_ok()));
         self.screen.check(
             returned,
-            &format!("s3 and pg1 are back: COMMIT returned after {}", time(back.elapsed())),
+            &format!(
+                "with {} back, COMMIT returned after {}",
+                others.join(" and "),
+                time(back.elapsed())
+            ),
         );
         self.cluster.signal_agent("s2", Signal::Continue)?;
         self.rows += 1;
@@ -259,23 +286,20 @@ impl Story<'_> {
             .await
     }
 
-    async fn source_killed(&mut self) -> Result<()> {
-        self.screen.chapter(
-            "Failover: the source is killed with -9 while clients write through the router",
-        );
+    /// `writable` leads to whichever server is the source.
+    pub async fn source_killed(&mut self, writable: &Address) -> Result<()> {
         let work =
             Work { first: 300_000, sessions: 16, commits_per_session: 250, rows_per_commit: 1 };
         let old = self.source.name.clone();
-        let router = Server { port: self.cluster.router()?.port, ..self.source.clone() };
         let done = Arc::new(AtomicU64::new(0));
-        let (at, counter) = (router.clone(), Arc::clone(&done));
+        let (at, counter) = (writable.clone(), Arc::clone(&done));
         let load = tokio::spawn(async move { load::insist(&at, work, counter).await });
         reaches(&done, work.commits() / 4).await?;
         self.cluster.kill_server(&old)?;
         let killed = Instant::now();
         // What was on its way may still return. This write can only be taken by another server.
         let probe = Work { first: SINGLE + 5_000, sessions: 1, commits_per_session: 1, ..work };
-        load::insist(&router, probe, Arc::default()).await?;
+        load::insist(writable, probe, Arc::default()).await?;
         let gap = time(killed.elapsed());
         let again = tokio::time::timeout(SOON, load).await.context("COMMITs still wait")???;
         self.rows += work.rows() + probe.rows();
@@ -283,7 +307,7 @@ impl Story<'_> {
         let new = &self.source.name;
         self.screen.say(&format!("{old} was killed; {new} took the next write {gap} later"));
         self.screen.say(&format!(
-            "{} COMMITs through the same address; {again} failed during the failover and were retried",
+            "{} COMMITs with the same connection settings; {again} tries failed during the failover",
             count(work.commits())
         ));
         let back = Instant::now();
@@ -295,7 +319,8 @@ impl Story<'_> {
         Ok(())
     }
 
-    async fn all_equal(&mut self) -> Result<()> {
+    /// `checksum` is a query for that of the table.
+    pub async fn all_equal(&mut self, checksum: &str) -> Result<()> {
         self.screen.chapter("Comparing all servers");
         let token = Cluster::token(&self.source).await?;
         let (mut counts, mut sums) = (Vec::new(), Vec::new());
@@ -304,7 +329,7 @@ impl Story<'_> {
                 Cluster::applied(&server, &token, SOON).await?;
             }
             let rows = Cluster::number(&server, "SELECT COUNT(*) FROM demo.t").await?;
-            let sum = Cluster::number(&server, "CHECKSUM TABLE demo.t EXTENDED").await?;
+            let sum = Cluster::text(&server, checksum).await?;
             self.screen.say(&format!("{}  {} rows, checksum {sum}", server.name, count(rows)));
             counts.push(rows);
             sums.push(sum);
@@ -313,10 +338,10 @@ impl Story<'_> {
         let claim = format!("every server has the {} rows that were acknowledged", count(expected));
         self.screen.check(counts.iter().all(|rows| *rows == expected), &claim);
         self.screen.check(sums.windows(2).all(|two| two[0] == two[1]), "all checksums are equal");
-        postgres::compare(self.screen, &self.cluster, &self.source).await
+        Ok(())
     }
 
-    async fn end(self) -> Result<()> {
+    pub async fn end(self) -> Result<()> {
         self.screen.chapter("Shutting down");
         let clean = self.cluster.end().await.inspect_err(|error| eprintln!("{error:#}")).is_ok();
         self.screen.check(clean, "every process has ended, and nothing is left on the disk");
@@ -325,7 +350,7 @@ impl Story<'_> {
     }
 }
 
-async fn reaches(done: &AtomicU64, target: u64) -> Result<()> {
+pub async fn reaches(done: &AtomicU64, target: u64) -> Result<()> {
     let until = Instant::now() + SOON;
     while done.load(Ordering::Relaxed) < target {
         anyhow::ensure!(Instant::now() < until, "COMMITs have stalled");
