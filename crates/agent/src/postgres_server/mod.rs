@@ -2,8 +2,10 @@
 //!
 //! As the source: `primary` implements the source interface, with `promote`, `protection`, `switchover` and the slots'
 //! `upkeep`. As a replica: `feed` serves the committed log, and `standby` watches the server, after `rejoin` or `seed`
-//! if `verdict` says so. `probe` looks at another member's server. `server` and `stored` are what they share.
+//! if `verdict` says so; both wait for `copied` WAL.
+//! `probe` looks at another member's server. `server` and `stored` are what they share.
 
+mod copied;
 pub(crate) mod feed;
 pub(crate) mod primary;
 pub(crate) mod probe;

@@ -125,7 +125,8 @@ impl Primary {
         let end = LogEnd::of(parts.log.reader(), tail.lsn, context)?;
         end.timeline.system.admit(&timeline.system)?;
         let needed = timeline.system.segment_name(timeline.number, end.restart());
-        if state.in_recovery || fresh.lsn <= end.lsn || session.has_segment(&needed).await? {
+        let is_standby = state.in_recovery && server.tail().is_none();
+        if is_standby || fresh.lsn <= end.lsn || session.has_segment(&needed).await? {
             return Ok(end);
         }
         end.switches(timeline, server.member.as_str())?;
@@ -150,7 +151,12 @@ impl Source for Primary {
         let server = &self.protection.server;
         match server.step() {
             None => {}
-            Some(Step::Stopped | Step::Starting) => server.start_as_standby().await?,
+            Some(Step::Stopped) => {
+                // It may still be shutting down.
+                server.stop().await?;
+                server.start_as_standby().await?;
+            }
+            Some(Step::Starting) => server.start_as_standby().await?,
             Some(_) => {
                 return Err(
                     needs_rebuild("a rewind or a copy of this server has not finished").into()
@@ -197,6 +203,9 @@ impl Source for Primary {
             ))?,
             None => Verdict::Follows,
         };
+        if verdict == Verdict::Unlogged {
+            end.switches(&timeline, server.member.as_str())?;
+        }
         server.store(|stored| stored.wrote = wrote)?;
         // A restarted primary ships the rest of its WAL before it takes writes again.
         let ascends = state.in_recovery && !(verdict == Verdict::Latest && state.lsn > end.lsn);
@@ -291,6 +300,8 @@ impl Source for Primary {
 
     async fn epoch_ended(&mut self) {
         self.epoch = None;
+        // A server that has restarted can accept reads before it has replayed everything.
+        self.protection.parts.applied.set(None);
     }
 }
 

@@ -3,17 +3,18 @@
 use std::time::Duration;
 
 use plimsoll_postgres::physical::capture::LogEnd;
-use plimsoll_postgres::physical::session::Session;
+use plimsoll_postgres::physical::facts::State;
+use plimsoll_postgres::physical::session::{CONFLICT, Session};
 use plimsoll_postgres::physical::{Error, Kind};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use super::protection::Protection;
+use super::server::Server;
 use super::stored::Wrote;
 use super::verdict::{Verdict, same_number};
 use crate::state::Mode;
 
-/// Between checks that the server is still there.
-const POLL: Duration = Duration::from_millis(200);
+const POLL: Duration = Duration::from_millis(10);
 
 /// Refuses a server that cannot continue the log.
 pub(super) fn admit(verdict: Verdict) -> Result<Verdict, Error> {
@@ -36,17 +37,42 @@ pub(super) async fn feed(
     let server = &protection.server;
     let mut standby = server.standby.subscribe();
     let on_timeline = standby.borrow().timeline == Some(end.timeline.number);
-    if !on_timeline && admit(server.examine(session, &end.timeline).await?)? != Verdict::Follows {
-        return Ok(());
+    let verdict = if on_timeline {
+        Verdict::Follows
+    } else {
+        admit(server.examine(session, &end.timeline).await?)?
+    };
+    match verdict {
+        Verdict::Follows => {}
+        Verdict::Latest => return replays_own_wal(server, session, end).await,
+        _ => return Ok(()),
     }
     loop {
         let has_all = standby
             .wait_for(|now| now.timeline == Some(end.timeline.number) && now.flushed >= end.lsn);
-        if timeout(POLL, has_all).await.is_ok() {
+        if timeout(CONFLICT, has_all).await.is_ok() {
             return Ok(());
         }
-        session.in_recovery().await?;
+        // Only replay moves a standby to the next timeline, or starts its WAL receiver.
+        session.rows("SELECT pg_wal_replay_resume()").await?;
+        session.end_conflicts().await?;
         standby.borrow().error.clone().map_or(Ok(()), Err)?;
+    }
+}
+
+/// Waits until a restarted primary has replayed what it once sent.
+async fn replays_own_wal(server: &Server, session: &Session, end: &LogEnd) -> Result<(), Error> {
+    let refused = server.refused.subscribe();
+    loop {
+        // It asks for more only at the end of its own WAL.
+        let at_end = refused.has_changed().unwrap_or(true);
+        if State::read(session).await?.lsn >= end.complete {
+            return Ok(());
+        }
+        if at_end {
+            return Err(end.lost("its WAL ends before that"));
+        }
+        sleep(POLL).await;
     }
 }
 
@@ -59,6 +85,10 @@ pub(super) async fn promote(
     let server = &protection.server;
     let wrote = Wrote { first_timeline: logged.saturating_add(1), tail: protection.tail() };
     server.store(|stored| stored.wrote = stored.wrote.or(Some(wrote)))?;
+    if protection.mode() != Mode::Protect && !State::read(session).await?.standby_names.is_empty() {
+        // Copied from the former primary, whose native standbys do not follow this one.
+        server.set_synchronous(session, false).await?;
+    }
     session.promote().await?;
     tracing::info!("promoted the standby");
     // The promotion has removed it.

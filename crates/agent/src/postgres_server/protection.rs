@@ -122,10 +122,10 @@ impl Protection {
             {
                 return Ok(false);
             }
-            self.server.directory.set_standby_signal(true)?;
             if state.primary_conninfo != self.server.conninfo() {
                 self.server.configure(session, &self.server.standby_settings()).await?;
             }
+            self.server.directory.set_standby_signal(true)?;
             if !state.names_agent() {
                 self.server.set_synchronous(session, true).await?;
             }

@@ -12,6 +12,7 @@ use plimsoll_postgres::physical::{Error, Kind};
 use plimsoll_replication::report::MemberRole;
 use tokio::time::{Instant, sleep, timeout};
 
+use super::copied::{becomes_committed, logged};
 use super::server::Server;
 use super::stored::{Step, Tail, Wrote};
 use super::verdict::{Verdict, needs_rebuild};
@@ -20,8 +21,6 @@ use crate::replica::ReplicaParts;
 const POLL: Duration = Duration::from_millis(20);
 /// A stopped server waits this long for its successor's timeline. Then it starts, and is stopped again if need be.
 const SUCCESSOR: Duration = Duration::from_secs(10);
-/// For the log to get what a copy of the source contains.
-const LOGGED: Duration = Duration::from_secs(30);
 /// After so many refusals by `pg_rewind`, the server is not stopped again without an operator.
 const ATTEMPTS: u32 = 3;
 
@@ -32,49 +31,18 @@ pub(super) struct Rejoin {
     pub refusals: (u32, String),
 }
 
-/// The timeline of the committed log, once this member knows any.
-pub(super) async fn logged(parts: &ReplicaParts) -> Result<Timeline, Error> {
-    let visible =
-        parts.log.visible().wait_for(Option::is_some).await.ok().and_then(|visible| *visible);
-    let (log, visible) = (
-        parts.log.reader().clone(),
-        visible.ok_or_else(|| Error::new(Kind::Server, "the log has stopped"))?,
-    );
-    let read = tokio::task::spawn_blocking(move || Timeline::at(&log, visible)).await;
-    read.map_err(|error| Error::new(Kind::Server, error.to_string()))?
-}
-
-/// A copy has the source's newest WAL, which no standby may show before it is committed (I4). If the source fails
-/// first, the standby is found to have diverged.
-pub(super) async fn wait_until_logged(parts: &ReplicaParts, server: &Server) {
-    let wait = async {
-        let source = server.of_member(&parts.link.controls(), None)?;
-        let end =
-            Session::connect_to(&source, &server.config().database).await?.wal_end(true).await?;
-        loop {
-            let (timeline, log, visible) =
-                (logged(parts).await?, parts.log.reader().clone(), *parts.log.visible().borrow());
-            let superseded = wal::postgres::timeline_of(&end.file)
-                .is_some_and(|number| timeline.number > number);
-            let found = tokio::task::spawn_blocking(move || timeline.find(&log, end.offset)).await;
-            if superseded || matches!(found, Ok(Ok(Some(lsn))) if Some(lsn) <= visible) {
-                return Ok::<_, Error>(());
-            }
-            sleep(POLL).await;
-        }
-    };
-    if let Ok(Err(error)) = timeout(LOGGED, Box::pin(wait)).await {
-        tracing::debug!(%error, "cannot tell whether the copy is committed");
-    }
-}
-
 impl Rejoin {
     fn phase(&self, phase: &str) {
         self.parts.shared.phase(MemberRole::Replica, phase);
     }
 
     /// The server is a primary, and another one is the source. Stops it, unless an operator has taken it over.
-    pub async fn fence(&self, system: &System, state: &State) -> Result<(), Error> {
+    pub async fn fence(
+        &self,
+        session: &Session,
+        system: &System,
+        state: &State,
+    ) -> Result<(), Error> {
         let server = &self.server;
         match server.tail() {
             None => {
@@ -91,6 +59,8 @@ impl Rejoin {
             Some(_) => {}
         }
         if server.tail() == Some(Tail::TakenOver) {
+            // They would keep its WAL for ever.
+            session.drop_slots().await?;
             let why = "this server was promoted or released by hand and takes writes, but another one is the source. Copy \
                        out what only it has, then run `plimsoll rewind` on its host";
             return Err(Error::new(Kind::Diverged, why));
@@ -139,7 +109,7 @@ impl Rejoin {
                     self.phase("starting the server");
                     self.server.start_as_standby().await?;
                 }
-                Some(Step::Copying(_)) => {
+                Some(Step::Copying { .. }) => {
                     return Err(needs_rebuild("a copy of the source has not finished"));
                 }
                 Some(Step::Broken(why)) => return Err(needs_rebuild(&why)),
@@ -202,6 +172,10 @@ impl Rejoin {
             .step_by(log.system.segment_bytes as usize);
         let saved = directory
             .save_wal(segments.map(|lsn| log.system.segment_name(control.timeline, lsn)))?;
+        if log.system.major < 16 && control.checkpoint_timeline < control.timeline {
+            // And this server's too, which has had none since its promotion.
+            directory.checkpoint_alone().await?;
+        }
         directory.save_config(true)?;
         directory.clear_output().await?;
         tracing::info!(saved_wal = %saved.display(), "running pg_rewind");
@@ -211,11 +185,8 @@ impl Rejoin {
             directory.set_startable(true)?;
             return server.set_step(Some(Step::Stopped));
         }
-        // It fails only if the program could not be run.
-        directory
-            .rewind(&source)
-            .await
-            .or_else(|error| server.set_step(Some(Step::Starting)).and(Err(error)))
+        directory.remove_config_links()?;
+        directory.rewind(&source).await
     }
 
     async fn rewound(&mut self) -> Result<(), Error> {
@@ -223,13 +194,22 @@ impl Rejoin {
         match server.directory.rewound().await? {
             Rewound::Done => {
                 server.directory.restore_config()?;
-                wait_until_logged(&self.parts, server).await;
+                let control = server.directory.control().await?;
+                self.phase("waiting for the quorum to commit what pg_rewind has copied");
+                if !becomes_committed(&self.parts, server, (control.timeline, control.reached))
+                    .await?
+                {
+                    let why =
+                        "pg_rewind has copied from a source that failed before that was committed";
+                    return server.set_step(Some(Step::Broken(why.to_owned())));
+                }
                 server.directory.write_history(&logged(&self.parts).await?)?;
                 tracing::info!("the server is rewound");
                 server.store(|stored| (stored.wrote, stored.step) = (None, Some(Step::Starting)))
             }
             Rewound::Refused(why) => {
                 tracing::info!(why, "pg_rewind has changed nothing");
+                server.directory.restore_config()?;
                 self.refusals = (self.refusals.0 + 1, why);
                 server.set_step(Some(Step::Starting))
             }

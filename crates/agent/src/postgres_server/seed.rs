@@ -1,5 +1,6 @@
 //! Replaces the server's data with a `pg_basebackup` of another member's, on a durable request (I21).
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 use plimsoll_node::backoff::Backoff;
@@ -12,7 +13,7 @@ use plimsoll_postgres::physical::{Error, Kind};
 use plimsoll_replication::report::{MemberRole, Seeding};
 use tokio::time::{Instant, sleep};
 
-use super::rejoin::{logged, wait_until_logged};
+use super::copied::{becomes_committed, logged};
 use super::server::Server;
 use super::stored::{Step, Stored};
 use crate::replica::ReplicaParts;
@@ -87,6 +88,14 @@ struct Seed<'a> {
     progress: Seeding,
 }
 
+/// The server that is copied.
+struct Donor {
+    server: ServerConfig,
+    facts: Facts,
+    timeline: u32,
+    tablespaces: Vec<PathBuf>,
+}
+
 fn unwritable(error: std::io::Error) -> Coded {
     Coded::new(Code::SEED_INTERRUPTED, format!("cannot write to agent.data_dir: {error}"))
 }
@@ -101,24 +110,28 @@ impl Seed<'_> {
     async fn attempt(&mut self) -> Result<(), Coded> {
         let coded = |error: Error| error.coded();
         let (requests, directory) = (&self.parts.seed.requests, &self.server.directory);
-        let (donor, facts) = Box::pin(self.donor()).await.map_err(coded)?;
+        let donor = Box::pin(self.donor()).await.map_err(coded)?;
         let control = directory.control().await.ok();
-        let is_member = control.is_some_and(|control| control.system_id == facts.system.system_id);
+        let is_member =
+            control.is_some_and(|control| control.system_id == donor.facts.system.system_id);
         if !requests.pending().is_some_and(|now| now.started) {
             if is_member && !self.request.options.overwrite {
                 return requests.complete(self.request).map_err(unwritable);
             }
             self.may_overwrite().await?;
+            if !matches!(self.server.step(), Some(Step::Copying { .. })) {
+                directory.check_room(&donor.tablespaces).map_err(coded)?;
+            }
             requests.start(self.request).map_err(unwritable)?;
         }
         self.parts.shared.alarm(Topic::Applier, None);
         self.progress.error = None;
-        Box::pin(self.copy(&donor, &facts, is_member)).await.map_err(coded)?;
+        Box::pin(self.copy(&donor, is_member)).await.map_err(coded)?;
         requests.complete(self.request).map_err(unwritable)
     }
 
     /// Checks everything that the copy needs, before anything is deleted.
-    async fn donor(&mut self) -> Result<(ServerConfig, Facts), Error> {
+    async fn donor(&mut self) -> Result<Donor, Error> {
         let (server, from) = (self.server, self.request.options.from.as_ref());
         server.directory.owner()?;
         // From here on the log has the WAL that follows the copy.
@@ -143,13 +156,15 @@ impl Seed<'_> {
             return Err(Error::new(Kind::Server, "the log does not have the donor's timeline yet"));
         }
         server.directory.check_programs(facts.system.major).await?;
-        Ok((donor, facts))
+        let sql = "SELECT location FROM pg_tablespace, pg_tablespace_location(oid) location WHERE location LIKE '/%'";
+        let tablespaces = session.rows(sql).await?.iter().map(|row| text(row, 0).into()).collect();
+        Ok(Donor { server: donor, facts, timeline, tablespaces })
     }
 
     async fn may_overwrite(&self) -> Result<(), Coded> {
         let (options, directory) = (&self.request.options, &self.server.directory);
         if directory.is_empty().map_err(|error| error.coded())?
-            || matches!(self.server.step(), Some(Step::Copying(_)))
+            || matches!(self.server.step(), Some(Step::Copying { .. }))
         {
             return Ok(());
         }
@@ -178,29 +193,31 @@ impl Seed<'_> {
         Err(Coded::new(Code::SEED_HAS_DATA, why))
     }
 
-    async fn copy(
-        &mut self,
-        donor: &ServerConfig,
-        facts: &Facts,
-        is_member: bool,
-    ) -> Result<(), Error> {
-        let (server, directory) = (self.server, &self.server.directory);
+    async fn copy(&mut self, donor: &Donor, is_member: bool) -> Result<(), Error> {
+        let (server, directory, facts) = (self.server, &self.server.directory, &donor.facts);
         self.phase("preparing");
         directory.stop().await?;
         directory.clear_output().await?;
-        let wal_directory = match server.step() {
-            Some(Step::Copying(wal_directory)) => wal_directory,
+        let (wal_directory, tablespaces) = match server.step() {
+            Some(Step::Copying { wal_directory, tablespaces }) => (wal_directory, tablespaces),
             step => {
                 // An unfinished rewind has the source's configuration, and has saved the server's own.
                 if !matches!(step, Some(Step::Rewinding | Step::Broken(_))) {
                     directory.save_config(is_member)?;
                 }
-                directory.wal_directory()
+                directory.check_room(&donor.tablespaces)?;
+                (
+                    directory.wal_directory(),
+                    [directory.tablespaces(), donor.tablespaces.clone()].concat(),
+                )
             }
         };
-        let step = Some(Step::Copying(wal_directory.clone()));
+        let step = Some(Step::Copying {
+            wal_directory: wal_directory.clone(),
+            tablespaces: tablespaces.clone(),
+        });
         server.store(|stored| *stored = Stored { step, wrote: None, ..stored.clone() })?;
-        directory.wipe(wal_directory.as_deref())?;
+        directory.wipe(wal_directory.as_deref(), &tablespaces, facts.system.major)?;
         directory.set_startable(false)?;
         self.phase("copying");
         let (began, places) =
@@ -212,11 +229,14 @@ impl Seed<'_> {
             (self.progress.bytes, self.progress.bytes_total) = (bytes, total);
             self.phase("copying");
         };
-        directory.base_backup((donor, facts.system.major), places, progress).await?;
+        let end =
+            directory.base_backup((&donor.server, facts.system.major), places, progress).await?;
         self.phase("finishing");
         let has_own_config = directory.restore_config()?;
         directory.set_offline(&self.settings(facts, has_own_config))?;
-        wait_until_logged(self.parts, server).await;
+        if !becomes_committed(self.parts, server, (donor.timeline, end)).await? {
+            return Err(Error::new(Kind::Server, "a failover has removed the end of the copy"));
+        }
         server.standby.send_modify(|standby| standby.error = None);
         server.set_step(Some(Step::Starting))
     }

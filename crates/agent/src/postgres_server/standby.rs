@@ -12,7 +12,8 @@ use plimsoll_replication::report::MemberRole;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use super::rejoin::{Rejoin, logged};
+use super::copied::logged;
+use super::rejoin::Rejoin;
 use super::seed;
 use super::server::Server;
 use super::stored::Tail;
@@ -136,7 +137,7 @@ impl Watcher {
             }
             let Some(log) = log.as_ref().filter(|_| state.in_recovery) else {
                 parts.shared.change(|state| state.serving = false);
-                return self.rejoin.fence(&facts.system, &state).await;
+                return self.rejoin.fence(&session, &facts.system, &state).await;
             };
             if read.is_none_or(|at| at.elapsed() > FACTS_EVERY) {
                 (facts, read) = (Facts::read(&session).await?, Some(Instant::now()));
@@ -167,8 +168,10 @@ impl Watcher {
         log: &Timeline,
     ) -> Result<bool, Error> {
         let Rejoin { parts, server, .. } = &self.rejoin;
-        if server.tail() == Some(Tail::Unacknowledged) && !state.names_agent() {
-            // The setting was changed while the agent was away.
+        if server.tail() == Some(Tail::Unacknowledged)
+            && (!state.names_agent() || state.is_bypassed() || state.release_mark.is_some())
+        {
+            // Its settings were changed while the agent was away.
             server.set_tail(Tail::Unprotected)?;
         }
         let streams = server.standby.borrow().timeline == Some(log.number);
@@ -204,10 +207,7 @@ impl Watcher {
                 "waiting for the standby to connect",
                 standby.error.as_ref().or(Some(&silent)),
             ),
-            false => self.show(
-                "replicating natively until the log has its position",
-                standby.error.as_ref(),
-            ),
+            false => self.show("replicating natively for now", standby.error.as_ref()),
         }
         if serving {
             (self.well, self.rejoin.refusals.0) = (Instant::now(), 0);
@@ -229,7 +229,8 @@ impl Watcher {
             let found = tokio::task::spawn_blocking(move || timeline.find(&reader, start)).await;
             let servable =
                 matches!(found, Ok(Ok(Some(_)))) && server.standby.borrow().error.is_none();
-            if !servable && !state.primary_conninfo.is_empty() {
+            if !state.primary_conninfo.is_empty() && (!servable || self.may_be_synchronous().await)
+            {
                 return Ok(false);
             }
             let slot =
@@ -252,6 +253,23 @@ impl Watcher {
             session.alter_system(&[(RELEASE_MARK, None)]).await?;
         }
         Ok(true)
+    }
+
+    /// Whether the source's COMMITs may wait for this native standby. They would hang if it left.
+    async fn may_be_synchronous(&self) -> bool {
+        let Rejoin { parts, server, .. } = &self.rejoin;
+        let read = async {
+            let source = server.of_member(&parts.link.controls(), None)?;
+            State::read(&Session::connect_to(&source, &server.config().database).await?).await
+        };
+        let free = Box::pin(read)
+            .await
+            .is_ok_and(|source| source.standby_names.is_empty() || source.names_agent());
+        if !free {
+            // Each check is a login at the source.
+            sleep(PATIENCE).await;
+        }
+        !free
     }
 
     /// The slot that the standby no longer uses would keep the source's WAL for ever.

@@ -49,8 +49,8 @@ pub(crate) enum Step {
     Stopped,
     /// `pg_rewind` may have begun. The server cannot start.
     Rewinding,
-    /// The data is being replaced. `pg_wal` linked to this directory.
-    Copying(Option<PathBuf>),
+    /// The data is being replaced, also in the directory that `pg_wal` linked to, and in these tablespaces.
+    Copying { wal_directory: Option<PathBuf>, tablespaces: Vec<PathBuf> },
     /// The data is complete again, and only the start is left.
     Starting,
     /// The data is unusable, for this reason.

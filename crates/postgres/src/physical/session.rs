@@ -19,6 +19,8 @@ use crate::connect::{SETTINGS, log_in};
 const ANSWER: Duration = Duration::from_secs(5);
 /// For statements that wait for the disk.
 const SLOW: Duration = Duration::from_secs(600);
+/// A promotion waits this long for queries that block replay, rather than `max_standby_streaming_delay`.
+pub const CONFLICT: Duration = Duration::from_millis(250);
 /// The setting in which `plimsoll release` leaves its mark.
 pub const RELEASE_MARK: &str = "plimsoll.released";
 /// The smallest transaction that writes WAL and has a commit record.
@@ -214,24 +216,27 @@ impl Session {
 
     /// Promotes a standby, and returns when it takes writes. It first replays all WAL that it has.
     pub async fn promote(&self) -> Result<(), Error> {
-        /// Replay waits this long for queries that conflict with it, rather than `max_standby_streaming_delay`.
-        const CONFLICT: Duration = Duration::from_millis(250);
-        let end_conflicts = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity \
-            WHERE backend_type='client backend' AND xact_start IS NOT NULL AND pid<>pg_backend_pid() AND EXISTS(\
-              SELECT FROM pg_stat_activity WHERE backend_type='startup' \
-              AND (wait_event LIKE 'RecoveryConflict%' OR wait_event_type IN ('Lock','BufferPin')))";
         self.rows("SELECT pg_promote(false)")
             .await
             .map_err(|error| error.during("promote the standby"))?;
         let began = tokio::time::Instant::now();
         while self.in_recovery().await? {
             if began.elapsed() > CONFLICT {
-                self.rows(end_conflicts).await?;
+                self.end_conflicts().await?;
             }
             tokio::time::sleep((began.elapsed() / 20).clamp(Duration::from_millis(2), CONFLICT))
                 .await;
         }
         Ok(())
+    }
+
+    /// Ends the transactions on a standby, if any of them blocks replay.
+    pub async fn end_conflicts(&self) -> Result<(), Error> {
+        let sql = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity \
+            WHERE backend_type='client backend' AND xact_start IS NOT NULL AND pid<>pg_backend_pid() AND EXISTS(\
+              SELECT FROM pg_stat_activity WHERE backend_type='startup' \
+              AND (wait_event LIKE 'RecoveryConflict%' OR wait_event_type IN ('Lock','BufferPin')))";
+        self.rows(sql).await.map(drop)
     }
 
     /// Runs a checkpoint.

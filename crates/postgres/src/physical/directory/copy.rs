@@ -4,6 +4,7 @@
 //! still runs, and how far it got.
 
 use std::fs::{self, File, OpenOptions, TryLockError};
+use std::io::Write;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -11,6 +12,7 @@ use std::time::Duration;
 use plimsoll_node::config::{ServerConfig, TlsMode};
 use tokio::process::Command;
 use tokio::time::{sleep, timeout};
+use wal::postgres::parse_lsn;
 
 use super::files::ignore_missing;
 use super::programs::{last_lines, read_end};
@@ -68,11 +70,34 @@ pub fn parse_progress(output: &str) -> Option<(u64, u64)> {
     output.rsplit(['\n', '\r']).find_map(line)
 }
 
+/// The end of the backup, from the output of `pg_basebackup`.
+fn parse_end(output: &str) -> Option<u64> {
+    parse_lsn(output.rsplit_once("write-ahead log end point: ")?.1.split_whitespace().next()?)
+}
+
+/// How far `pg_rewind` got, by its `output`. After a reboot, that can lack its end.
+fn judge_rewind(output: &str, rebooted: bool) -> Rewound {
+    let why = last_lines(output);
+    if output.contains("on the same timeline") {
+        // It has compared nothing.
+        Rewound::Refused(why)
+    } else if output.contains("pg_rewind: Done!") || output.contains("no rewind required") {
+        Rewound::Done
+    } else if !output.contains(BEGINS) && (!rebooted || output.contains("pg_rewind: error")) {
+        Rewound::Refused(why)
+    } else {
+        Rewound::Broken(why)
+    }
+}
+
+fn boot_id() -> String {
+    fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default()
+}
+
 fn empty(directory: &Path) -> std::io::Result<()> {
     for entry in fs::read_dir(directory)? {
         let entry = entry?;
         match entry.file_type()?.is_dir() {
-            true if entry.file_name() == "lost+found" => {}
             true => fs::remove_dir_all(entry.path())?,
             false => fs::remove_file(entry.path())?,
         }
@@ -101,8 +126,9 @@ impl DataDirectory {
 
     /// Forgets the last program's output, after waiting for its end.
     pub async fn clear_output(&self) -> Result<(), Error> {
-        let file = self.lock_output().await?;
+        let mut file = self.lock_output().await?;
         file.set_len(0)
+            .and_then(|()| file.write_all(boot_id().as_bytes()))
             .and_then(|()| file.sync_all())
             .map_err(failed("write", &self.work.join(OUTPUT)))
     }
@@ -148,15 +174,8 @@ impl DataDirectory {
         let (_ended, path) = (self.lock_output().await?, self.work.join(OUTPUT));
         let output =
             String::from_utf8_lossy(&fs::read(&path).map_err(failed("read", &path))?).into_owned();
-        // After a power loss, the output can lack its end.
-        let refused = output.contains("pg_rewind: error") && !output.contains(BEGINS);
-        Ok(match last_lines(&output) {
-            _ if output.contains("pg_rewind: Done!") || output.contains("no rewind required") => {
-                Rewound::Done
-            }
-            why if refused => Rewound::Refused(why),
-            why => Rewound::Broken(why),
-        })
+        let this_boot = output.strip_prefix(&boot_id()).filter(|rest| rest.len() < output.len());
+        Ok(judge_rewind(this_boot.unwrap_or(&output), this_boot.is_none()))
     }
 
     /// Whether it has nothing but a file system's own directory.
@@ -170,20 +189,51 @@ impl DataDirectory {
         fs::read_link(self.path().join("pg_wal")).ok().map(|target| self.path().join(target))
     }
 
-    /// Deletes the data, with its tablespaces and WAL.
-    pub fn wipe(&self, wal_directory: Option<&Path>) -> Result<(), Error> {
+    /// Checks that `pg_basebackup` can fill the directory and the donor's `tablespaces` after a wipe. Removes an empty
+    /// `lost+found`, which it would refuse.
+    pub fn check_room(&self, tablespaces: &[PathBuf]) -> Result<(), Error> {
+        let own = self.tablespaces();
+        for directory in tablespaces.iter().filter(|directory| !own.contains(directory)) {
+            if fs::read_dir(directory).is_ok_and(|mut entries| entries.next().is_some()) {
+                let why = format!(
+                    "the source has a tablespace in {}, which is not empty on this host",
+                    directory.display()
+                );
+                return Err(Error::new(Kind::Unfit, why));
+            }
+        }
+        for directory in [self.path().to_owned()].into_iter().chain(self.wal_directory()) {
+            let path = directory.join("lost+found");
+            ignore_missing(fs::remove_dir(&path)).map_err(failed("remove", &path))?;
+        }
+        Ok(())
+    }
+
+    /// The directories of this server's tablespaces.
+    pub fn tablespaces(&self) -> Vec<PathBuf> {
+        let links = fs::read_dir(self.path().join("pg_tblspc")).into_iter().flatten().flatten();
+        links.filter_map(|link| fs::read_link(link.path()).ok()).collect()
+    }
+
+    /// Deletes the data, with its WAL and with what its own version and the donor's `major` have in `tablespaces`.
+    pub fn wipe(
+        &self,
+        wal_directory: Option<&Path>,
+        tablespaces: &[PathBuf],
+        major: u32,
+    ) -> Result<(), Error> {
+        let versions: Vec<String> =
+            self.major().into_iter().chain([major]).map(|major| format!("PG_{major}_")).collect();
         let wipe = || {
             // First, so that no server starts on what is left.
             ignore_missing(fs::remove_file(self.path().join("global/pg_control")))?;
-            let version = self.major().map(|major| format!("PG_{major}_"));
-            for link in fs::read_dir(self.path().join("pg_tblspc")).into_iter().flatten() {
-                for entry in fs::read_dir(link?.path()).into_iter().flatten() {
-                    let entry = entry?;
-                    if version.as_ref().is_some_and(|version| {
-                        entry.file_name().to_string_lossy().starts_with(version)
-                    }) {
-                        fs::remove_dir_all(entry.path())?;
-                    }
+            for entry in tablespaces.iter().flat_map(fs::read_dir).flatten() {
+                let entry = entry?;
+                if versions
+                    .iter()
+                    .any(|version| entry.file_name().to_string_lossy().starts_with(version))
+                {
+                    fs::remove_dir_all(entry.path())?;
                 }
             }
             wal_directory.map_or(Ok(()), |directory| ignore_missing(empty(directory)))?;
@@ -207,19 +257,21 @@ impl DataDirectory {
         Err(Error::new(Kind::Unfit, why))
     }
 
-    /// Runs `pg_basebackup` into the empty directory. `max_rate` is in bytes per second. Dropping this ends the program.
+    /// Runs `pg_basebackup` into the empty directory. `max_rate` is in bytes per second. Returns where
+    /// the backup ends in the WAL. Dropping this ends the program.
     pub async fn base_backup(
         &self,
         (source, major): (&ServerConfig, u32),
         (wal_directory, max_rate): (Option<&Path>, Option<u64>),
         mut progress: impl FnMut(u64, u64),
-    ) -> Result<(), Error> {
+    ) -> Result<u64, Error> {
         let mut command = self.copier("pg_basebackup", Some(major), source).await?;
         command.args([
             "--no-password",
             "--checkpoint=fast",
             "--wal-method=stream",
             "--no-manifest",
+            "--verbose",
             "--dbname",
         ]);
         command.arg(conninfo(source, "plimsoll_seed")).process_group(0);
@@ -243,7 +295,9 @@ impl DataDirectory {
         };
         if status.success() {
             group.0 = None;
-            return Ok(());
+            let end = parse_end(&read_end(&self.work.join(OUTPUT)));
+            return end
+                .ok_or_else(|| Error::new(Kind::Program, "pg_basebackup printed no end point"));
         }
         Err(Error::new(
             Kind::Program,
@@ -262,5 +316,25 @@ impl Drop for ProcessGroup {
             // It may have ended by itself.
             let _ = rustix::process::kill_process_group(leader, rustix::process::Signal::KILL);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_rewind_is_broken_only_if_it_may_have_changed_a_file() {
+        let kind = |output, rebooted| match judge_rewind(output, rebooted) {
+            Rewound::Done => "done",
+            Rewound::Refused(_) => "refused",
+            Rewound::Broken(_) => "broken",
+        };
+        let copying = "pg_rewind: need to copy 115 MB\n";
+        assert_eq!(kind("pg_rewind: need to copy 115 MB\npg_rewind: Done!", true), "done");
+        assert_eq!(kind(copying, false), "broken");
+        assert_eq!([false, true].map(|rebooted| kind("", rebooted)), ["refused", "broken"]);
+        let same = "pg_rewind: source and target cluster are on the same timeline\npg_rewind: no rewind required";
+        assert_eq!(kind(same, false), "refused");
     }
 }

@@ -12,7 +12,7 @@ use tokio::process::Command;
 use tokio::time::{Instant, sleep};
 use wal::postgres::parse_lsn;
 
-use super::files::OPTIONS;
+use super::config::OPTIONS;
 use super::{DataDirectory, failed};
 use crate::physical::error::{Error, Kind};
 
@@ -33,6 +33,8 @@ pub struct Control {
     pub rewindable: bool,
     /// The timeline of `reached`.
     pub timeline: u32,
+    /// The timeline of its last checkpoint.
+    pub checkpoint_timeline: u32,
     /// The start of its last checkpoint record.
     pub checkpoint: u64,
     /// Its data files reflect the WAL at least up to here.
@@ -54,6 +56,7 @@ impl Control {
                 .max(timeline("Min recovery ending loc's timeline")?),
             rewindable: field("wal_log_hints setting") == Some("on")
                 || field("Data page checksum version").is_some_and(|version| version != "0"),
+            checkpoint_timeline: timeline("Latest checkpoint's TimeLineID")?,
             checkpoint,
             reached: parse_lsn(field("Minimum recovery ending location")?)?
                 .max(checkpoint.saturating_add(1)),
@@ -203,6 +206,21 @@ impl DataDirectory {
             sleep(POLL).await;
         }
         Ok(())
+    }
+
+    /// Runs a checkpoint on the stopped server's own timeline, in single-user mode, which accepts no clients.
+    pub async fn checkpoint_alone(&self) -> Result<(), Error> {
+        let options = self.read_own(OPTIONS).unwrap_or_default();
+        let config_file = options
+            .split('"')
+            .find_map(|word| word.split_once("config_file=").or(word.split_once("config-file=")));
+        let config_file = config_file.map(|(_, path)| format!("--config_file={path}"));
+        let mut arguments = vec!["--single".as_ref(), "-D".as_ref(), self.path().as_os_str()];
+        arguments.extend(config_file.iter().map(std::ffi::OsStr::new));
+        arguments.push("template1".as_ref());
+        self.set_standby_signal(false)?;
+        let ran = self.output("postgres", self.major(), &arguments).await;
+        self.set_standby_signal(true).and(ran.map(drop))
     }
 
     /// Starts the server with the options of its last start. It may still be recovering on return.
