@@ -1,7 +1,7 @@
 //! `plimsoll playground --server postgresql`.
 
 use std::path::Path;
-use std::process::Command;
+use std::process::{Command, Stdio};
 
 use crate::support::operator::{SOON, plimsoll};
 use crate::support::playground::{PLIMSOLL, end_with_this_thread, send};
@@ -51,7 +51,7 @@ async fn a_killed_one_leaves_no_process_and_its_directory_is_reused() -> Result<
         let mut command = Command::new(PLIMSOLL);
         command.args(["playground", "--server", "postgresql", "--replicas", "1", "--dir"]);
         end_with_this_thread(command.arg(&dir).arg("--ready-file").arg(&ready));
-        let mut playground = command.spawn()?;
+        let mut playground = command.stdout(Stdio::null()).spawn()?;
         let read = async || Ok(serde_json::from_slice(&std::fs::read(&ready)?)?);
         let ready: crate::support::playground::Ready =
             wait::until("it is ready", SOON, read).await?;

@@ -38,8 +38,9 @@ async fn short_logs_serve_standbys_and_a_new_member() -> Result<()> {
     expect(&cluster.connect("s2").await?, COUNT, &["30000"]).await?;
 
     plimsoll::agent::request_seed(&cluster.dir().join("s3-agent"), true)?;
-    cluster.restart("s3-agent").await?;
-    order(&cluster, &["member", "add", "s3", "--listen", &listen]).await?;
+    // The agent is up only once the coordinator knows it.
+    let add = ["member", "add", "s3", "--listen", &listen];
+    tokio::try_join!(cluster.restart("s3-agent"), order(&cluster, &add))?;
     cluster.caught_up("s3").await?;
     operator::promotable(&cluster, "s3").await?;
     order(&cluster, &["switchover", "--to", "s3"]).await?;
