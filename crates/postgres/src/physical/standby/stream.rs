@@ -76,14 +76,14 @@ impl Stream {
     }
 
     fn wal(&mut self, piece: Piece) -> Result<Step, Error> {
-        if !self.timeline.contains(piece.timeline) || piece.start > self.next {
-            return Err(missing(self.timeline.number, self.next));
-        }
         // An ancestor can have the start of a record beyond the fork.
         let end = self
             .timeline
             .fork(piece.timeline)
             .map_or(piece.end(), |(fork, _)| fork.min(piece.end()));
+        if !self.timeline.contains(piece.timeline) || piece.start.min(end) > self.next {
+            return Err(missing(self.timeline.number, self.next));
+        }
         if end <= self.next {
             return Ok(Step::Pass);
         }
@@ -178,6 +178,15 @@ mod tests {
         let mut stream = Stream::new(second(), 0);
         assert_eq!(sent(&mut stream), ([vec![1; 200], vec![2; 48]].concat(), None));
         assert_eq!([200, 248].map(|replay| stream.applied(replay).unwrap().0.get()), [4, 5]);
+    }
+
+    #[test]
+    fn a_piece_that_begins_beyond_the_fork_is_no_gap() {
+        let bytes = vec![1; 50].into();
+        let rest =
+            Piece { timeline: 1, start: 300, complete: 200, sent_micros: 0, page_crc: 0, bytes };
+        assert_eq!(Stream::new(second(), 200).wal(rest.clone()), Ok(Step::Pass));
+        assert_eq!(Stream::new(second(), 150).wal(rest).unwrap_err().kind, Kind::Missing);
     }
 
     #[test]
