@@ -54,6 +54,7 @@ fn summary(config: &Config) -> String {
         let kind = match (&agent.server, agent.postgres()) {
             (Some(_), _) => "with a server",
             (None, Some(_)) => "PostgreSQL replica",
+            (None, None) if agent.postgres_server().is_some() => "with a PostgreSQL server",
             (None, None) => "witness",
         };
         roles.push(format!("agent {} ({kind})", agent.name));

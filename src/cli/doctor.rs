@@ -2,6 +2,7 @@
 
 mod fix;
 mod postgres;
+mod postgres_source;
 mod remote_login;
 
 use std::io::Write;
@@ -12,6 +13,7 @@ use std::time::Duration;
 use anyhow::Context;
 use serde::Serialize;
 
+use self::postgres_source::Subject;
 use super::default_config;
 use super::status::clean;
 use crate::apply;
@@ -31,19 +33,25 @@ const AGENT_CONNECT: Duration = Duration::from_secs(1);
 /// Prints one line per check, with the statements that fix a wrong setting. Changes nothing without
 /// --fix. Exits with 0 if nothing is wrong (warnings do not count), otherwise with 1.
 ///
-/// For a PostgreSQL replica it also reads the source's tables, through the running cluster, and names
-/// each column whose values will not fit. This member's agent need not run.
+/// For a PostgreSQL replica of a MySQL source it also reads the source's tables, through the running
+/// cluster, and names each column whose values will not fit. This member's agent need not run.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// Configuration file of the server's agent. Repeat it to also compare servers with each other
     /// (server_id, max_allowed_packet). Default: $PLIMSOLL_CONFIG, or /etc/plimsoll/plimsoll.toml.
     #[arg(long = "config", value_name = "FILE")]
     configs: Vec<PathBuf>,
+    /// Check a PostgreSQL server on this host before set-up. The URL is that of `plimsoll init --source`.
+    #[arg(long, value_name = "URL", conflicts_with = "configs")]
+    source: Option<String>,
+    /// With --source: file with the role's password. Default: $PLIMSOLL_PASSWORD, or a prompt.
+    #[arg(long, value_name = "FILE", requires = "source", conflicts_with = "configs")]
+    password_file: Option<PathBuf>,
     /// The role to check the server for. Default: source if the server is writable or was the
     /// cluster's last source, otherwise replica.
     #[arg(long)]
     role: Option<Role>,
-    /// Show the statements that fix the server, ask for confirmation, and run them. Adds the
+    /// Show the statements that fix the server, ask for confirmation, and run them. For MySQL, adds the
     /// matching option file lines to plimsoll-NAME.cnf beside the configuration file.
     #[arg(long)]
     fix: bool,
@@ -83,16 +91,31 @@ struct Reports {
 /// # Errors
 /// A configuration cannot be read, a server not be asked, a statement of `--fix` was refused.
 pub fn run(args: Args) -> anyhow::Result<ExitCode> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    let runtime = runtime.context("cannot start the runtime")?;
+    if let Some(url) = &args.source {
+        return runtime.block_on(Box::pin(before_setup(&args, url)));
+    }
     let files = match args.configs.as_slice() {
         [] => vec![default_config::or(None)?],
         files => files.to_vec(),
     };
     let configs = files.into_iter().map(load).collect::<anyhow::Result<Vec<_>>>()?;
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    runtime.context("cannot start the runtime")?.block_on(Box::pin(doctor(&args, &configs)))
+    runtime.block_on(Box::pin(doctor(&args, &configs)))
 }
 
-/// The file's `[agent]`, with no secret but the server's password. A PostgreSQL replica needs the cluster's too.
+async fn before_setup(args: &Args, url: &str) -> anyhow::Result<ExitCode> {
+    let subject = Box::pin(Subject::at(url, args.password_file.as_deref())).await?;
+    let mut report = Box::pin(subject.examine(args.role)).await?;
+    if args.fix && report.findings.iter().any(has_mend) {
+        Box::pin(subject.fix(args, &report)).await?;
+        report = Box::pin(subject.examine(args.role)).await?;
+    }
+    let sound = doctor::sound(&report.findings);
+    conclude(args, &Reports { sound, servers: vec![report], members: Vec::new() })
+}
+
+/// The file's `[agent]`, with no secret but the server's password. A PostgreSQL server needs the cluster's too.
 fn load(path: PathBuf) -> anyhow::Result<Config> {
     let file = ConfigFile::read(&path)?;
     let mut agent = file.agent(&[AgentPart::Server])?;
@@ -116,16 +139,23 @@ async fn doctor(args: &Args, configs: &[Config]) -> anyhow::Result<ExitCode> {
             .zip(configs)
             .filter(|(report, _)| report.findings.iter().any(has_mend))
         {
-            Box::pin(fix::fix(args, report, config))
-                .await
-                .with_context(|| format!("cannot fix {}", report.member))?;
+            let fixed = match Subject::of(config) {
+                Some(subject) => Box::pin(subject.fix(args, report)).await,
+                None => Box::pin(fix::fix(args, report, config)).await,
+            };
+            fixed.with_context(|| format!("cannot fix {}", report.member))?;
         }
         found = examine(args, configs).await?;
     }
+    conclude(args, &found)
+}
+
+/// Prints the reports, and returns the exit code.
+fn conclude(args: &Args, found: &Reports) -> anyhow::Result<ExitCode> {
     if args.json {
-        writeln!(std::io::stdout(), "{}", serde_json::to_string_pretty(&found)?)?;
+        writeln!(std::io::stdout(), "{}", serde_json::to_string_pretty(found)?)?;
     } else {
-        show(&found)?;
+        show(found)?;
     }
     Ok(if found.sound { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
@@ -160,6 +190,9 @@ fn server_of(config: &Config) -> anyhow::Result<(&str, &ServerConfig)> {
 }
 
 async fn examine_one(role: Option<Role>, config: &Config) -> anyhow::Result<Report> {
+    if let Some(subject) = Subject::of(config) {
+        return Box::pin(subject.examine(role)).await;
+    }
     if let Some((agent, database)) =
         config.agent.as_ref().and_then(|agent| Some((agent, agent.postgres()?)))
     {

@@ -1,5 +1,7 @@
 //! `plimsoll release`: the emergency exit. Makes a source writable without the rest of the cluster.
 
+mod postgres;
+
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
@@ -26,6 +28,8 @@ const BRIEFLY: Duration = Duration::from_secs(1);
 ///
 /// Turns semi-sync and read_only off, so COMMITs no longer wait for the quorum. Only the server has
 /// to be running.
+///
+/// On PostgreSQL it empties synchronous_standby_names, and promotes a source that has restarted as a standby.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// Configuration file of the source's agent. Default: $PLIMSOLL_CONFIG, or
@@ -42,8 +46,12 @@ pub struct Args {
 
 /// Releases the server. Safe to repeat.
 pub fn run(args: Args) -> anyhow::Result<ExitCode> {
-    let file = ConfigFile::read(&default_config::or(args.config)?)?;
+    let file = ConfigFile::read(&default_config::or(args.config.clone())?)?;
     let agent = file.agent(&[AgentPart::ClusterSecret, AgentPart::Server])?;
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    if let Some(server) = agent.postgres_server() {
+        return runtime.block_on(Box::pin(postgres::run(&args, &agent, server)));
+    }
     let name = &agent.name;
     let server = &agent
         .server
@@ -54,7 +62,6 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
             Coded::new(Code::WRONG_MEMBER, text)
         })?
         .connection;
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let mut session = runtime.block_on(Session::connect(server, ANSWER))?;
     say(format!(
         "Releasing {name} ({}:{}) switches semi-sync and read_only off. You give up:\n\
@@ -83,13 +90,18 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
 }
 
 async fn check_is_source(agent: &AgentConfig, session: &mut Session) -> anyhow::Result<()> {
-    let name = &agent.name;
     // Without a readable checkpoint no agent has made it a replica.
     let role = apply::read_checkpoint(session).await.ok().flatten().map(|found| found.role);
+    check_view(agent, matches!(role, Some(Role::Replica))).await
+}
+
+/// Refuses a member that is not the source. `is_replica` is what its server says.
+async fn check_view(agent: &AgentConfig, is_replica: bool) -> anyhow::Result<()> {
+    let name = &agent.name;
     let why = match view(agent).await {
         Some(View { source, .. }) if source != *name => format!("the cluster's source is {source}"),
         Some(View { handover: Some(to), .. }) => format!("a switchover to {to} may have completed"),
-        _ if matches!(role, Some(Role::Replica)) => "it is a replica".to_owned(),
+        _ if is_replica => "it is a replica".to_owned(),
         _ => return Ok(()),
     };
     let text = format!(

@@ -1,5 +1,7 @@
 //! `plimsoll rewind`: cuts the binlog of a dead source where the log says that it counts.
 
+mod postgres;
+
 use std::fs::{self, File};
 use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
@@ -9,6 +11,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, ensure};
 use bytes::Bytes;
 use serde::Deserialize;
+use serde::de::DeserializeOwned;
 use wal::BinlogPosition;
 
 use super::discovery::Discovery;
@@ -17,8 +20,9 @@ use crate::agent::RewindAnswer;
 use crate::agent::evidence::{Evidence, Findings};
 use crate::binlog::commit::commits;
 use crate::binlog::{self, FormatDescription};
+use crate::config::{AgentPart, ConfigFile};
 use crate::explain::{Code, Coded};
-use crate::http::{Answer, Client, Credentials};
+use crate::http::{Answer, Credentials};
 
 /// One request, connecting included.
 const WITHIN: Duration = Duration::from_secs(5);
@@ -35,20 +39,27 @@ const HEAD: u64 = 1024;
 /// The longest tail that is read and cut (I14).
 const TAIL_MAX: u64 = 256 << 20;
 
-/// Truncate the binlog of a crashed source before it restarts.
+/// Truncate the binlog of a crashed source before it restarts, or rewind a PostgreSQL server.
 ///
-/// Removes the transactions that reached no quorum, so that the storage engine rolls them back. It
+/// With --binlog-index, removes the transactions that reached no quorum, so that the storage engine rolls them back. It
 /// truncates only row changes in transactional tables, and only if the agent saw them waiting until
 /// the crash; otherwise it changes nothing and says why. The removed bytes are saved beside the
 /// binlog. The server must be stopped: run this from its systemd unit, with `ExecStartPre=-`.
+///
+/// For a PostgreSQL server that has diverged (PLM572), it lets the agent run pg_rewind, and waits for the
+/// result. That removes transactions which clients may have seen succeed.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// HTTP address of this server's agent. Default: `agent.http` in the configuration file.
     #[arg(long, value_name = "HOST:PORT")]
     agent: Option<String>,
-    /// The server's binlog index file, such as binlog.index in its data directory.
+    /// The server's binlog index file, such as binlog.index in its data directory. Required for MySQL
+    /// and MariaDB.
     #[arg(long, value_name = "FILE")]
-    binlog_index: PathBuf,
+    binlog_index: Option<PathBuf>,
+    /// For PostgreSQL: do not ask for confirmation.
+    #[arg(long, conflicts_with = "binlog_index")]
+    yes: bool,
     /// How long to wait for the cluster to decide on its source, in seconds or as a duration such
     /// as 5m.
     #[arg(long, default_value_t = 60, value_name = "SECONDS", value_parser = super::wait::seconds)]
@@ -70,9 +81,19 @@ struct Refusal {
 pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     let discovery = Discovery::new(&args.credentials, "--agent", args.agent.as_slice())?;
     // Never another member: only this server's agent knows where its binlog must end.
-    let addresses = args.agent.map_or_else(|| discovery.own_agent(), |agent| vec![agent]);
-    let mut addresses = addresses.iter().cycle();
+    let addresses = args.agent.clone().map_or_else(|| discovery.own_agent(), |agent| vec![agent]);
     let client = discovery.client(WITHIN)?;
+    let is_mysql = |file: &ConfigFile| {
+        file.agent(&[AgentPart::ClusterSecret]).is_ok_and(|agent| agent.postgres_server().is_none())
+    };
+    let Some(binlog_index) = args.binlog_index else {
+        if addresses.is_empty() || args.agent.is_none() && discovery.file().is_some_and(is_mysql) {
+            let text = "pass --binlog-index FILE, or run this on the host of a PostgreSQL source or standby";
+            return Err(Usage(text.to_owned()).into());
+        }
+        return postgres::run(&client, &addresses, args.yes);
+    };
+    let mut addresses = addresses.iter().cycle();
     let until = Instant::now() + Duration::from_secs(args.wait);
     let RewindAnswer { rewind, evidence } = loop {
         let agent = addresses.next().ok_or_else(|| {
@@ -82,7 +103,7 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
                  configuration file of this server's agent"
             ))
         })?;
-        match ask(&client, agent) {
+        match answer_of(agent, client.get(agent, "/v1/rewind")) {
             Ok(answer) => break answer,
             Err(error) if Instant::now() >= until => return Err(error),
             Err(_) => std::thread::sleep(EVERY),
@@ -90,14 +111,17 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     };
     let said = match rewind.end {
         None => "the binlog is unchanged".to_owned(),
-        Some(end) => cut(&args.binlog_index, &end, evidence.as_ref())?,
+        Some(end) => cut(&binlog_index, &end, evidence.as_ref())?,
     };
     writeln!(io::stdout(), "{said}")?;
     Ok(ExitCode::SUCCESS)
 }
 
-fn ask(client: &Client, agent: &str) -> anyhow::Result<RewindAnswer> {
-    let Answer { status, text } = client.get(agent, "/v1/rewind").with_context(|| {
+fn answer_of<T: DeserializeOwned>(
+    agent: &str,
+    answer: Result<Answer, crate::http::Error>,
+) -> anyhow::Result<T> {
+    let Answer { status, text } = answer.with_context(|| {
         let text = format!("cannot reach the agent at {agent} (check that it is running)");
         Coded::new(Code::PEER_UNREACHABLE, text)
     })?;

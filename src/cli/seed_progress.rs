@@ -38,10 +38,13 @@ pub(super) fn describe(seeding: &Seeding) -> String {
     let (bytes, total) = (HumanBytes(*bytes), HumanBytes(*bytes_total));
     let eta = eta_seconds
         .map(|seconds| format!(", {} left", HumanDuration(Duration::from_secs(seconds))));
-    format!(
-        "copying from {from}: {bytes} of about {total}, {tables} of {tables_total} tables{}",
-        eta.unwrap_or_default()
-    )
+    // pg_basebackup copies files.
+    let tables = if *tables_total == 0 {
+        String::new()
+    } else {
+        format!(", {tables} of {tables_total} tables")
+    };
+    format!("copying from {from}: {bytes} of about {total}{tables}{}", eta.unwrap_or_default())
 }
 
 /// Returns when the member's server is seeded and replicates. Interrupting it does not stop the seeding.

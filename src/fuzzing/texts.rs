@@ -7,6 +7,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use wal::ClusterId;
 
 use crate::cli::setup::invitation::Invitation;
+use crate::cli::setup::postgres_source::url::AdminUrl;
 use crate::cli::setup::postgres_url::PostgresUrl;
 use crate::cli::setup::url::ServerUrl;
 use crate::cluster::Shipper;
@@ -56,7 +57,10 @@ pub fn server_url(bytes: &[u8]) {
         assert!(!error.contains("hunter2"), "{error}");
     }
     drop((PostgresUrl::parse(&text), PostgresUrl::parse(&format!("postgres://u@db/{text}"))));
-    if let Err(error) = PostgresUrl::parse(&format!("postgres://u:hunter2{text}")) {
+    drop((AdminUrl::parse(&text), AdminUrl::parse(&format!("postgres://u@{text}"))));
+    let with_password = format!("postgres://u:hunter2{text}");
+    let errors = [PostgresUrl::parse(&with_password).err(), AdminUrl::parse(&with_password).err()];
+    for error in errors.into_iter().flatten() {
         assert!(!error.contains("hunter2"), "{error}");
     }
 }

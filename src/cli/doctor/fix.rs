@@ -82,7 +82,7 @@ fn announce_read_only(report: &Report) -> std::io::Result<()> {
     )
 }
 
-fn agreed(args: &Args, member: &str, statements: &[String]) -> anyhow::Result<bool> {
+pub(super) fn agreed(args: &Args, member: &str, statements: &[String]) -> anyhow::Result<bool> {
     let mut out = std::io::stderr();
     writeln!(out, "{member}: these statements fix it:")?;
     for statement in statements {

@@ -68,7 +68,7 @@ pub(super) fn with_port(host: &str, port: u16) -> String {
     if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
 }
 
-fn resolve(host: &str) -> impl Iterator<Item = IpAddr> + use<> {
+pub(super) fn resolve(host: &str) -> impl Iterator<Item = IpAddr> + use<> {
     (host, 0).to_socket_addrs().into_iter().flatten().map(|address| address.ip())
 }
 

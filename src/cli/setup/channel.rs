@@ -19,6 +19,7 @@ use super::inherited::ClusterSettings;
 use super::invitation::Invitation;
 use super::plan::SourceSettings;
 use super::postgres::ClusterFacts;
+use super::postgres_source::primary::Primary;
 use super::{invitation_refused, tls};
 use crate::cli::status::clean;
 use crate::cluster::{DomainName, MemberName};
@@ -40,11 +41,14 @@ pub(super) struct Request {
     pub key: String,
     pub name: MemberName,
     pub listen: String,
-    /// It has no MySQL or MariaDB server, and does not get the agents' password.
+    /// It has no server that can be the source, and does not get the agents' password.
     pub witness: bool,
     /// It is a PostgreSQL replica, and a `witness` to the cluster.
     #[serde(default)]
     pub postgres: bool,
+    /// It is a standby of a PostgreSQL source.
+    #[serde(default)]
+    pub standby: bool,
     pub domain: Option<DomainName>,
     /// Use the invitation: register the member and send the secrets.
     pub commit: bool,
@@ -61,6 +65,8 @@ pub(super) struct Offer {
     pub server: Option<(String, SourceSettings)>,
     /// Only for a PostgreSQL replica.
     pub postgres: Option<ClusterFacts>,
+    /// Only for a standby.
+    pub primary: Option<Primary>,
     /// TLS and the archive.
     pub settings: ClusterSettings,
     /// Only with `commit`.

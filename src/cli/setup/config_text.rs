@@ -6,7 +6,7 @@ use super::address::Address;
 use super::files::{PASSWORD, SECRET, TOKEN};
 use super::inherited::SERVER_CA;
 use crate::cluster::MemberName;
-use crate::config::{PostgresConfig, ServerConfig, TlsMode};
+use crate::config::{PostgresConfig, PostgresServerConfig, ServerConfig, TlsMode};
 
 /// A member's host.
 pub(super) struct Host<'a> {
@@ -89,12 +89,6 @@ pub(super) fn server(connection: &ServerConfig, user: &str, option_file: &Path) 
 /// `[agent.postgres]`. The CA is the copy beside the configuration.
 pub(super) fn postgres(config: &PostgresConfig) -> String {
     let PostgresConfig { connection, database, include, exclude, .. } = config;
-    let mode = match connection.tls {
-        TlsMode::Disabled => None,
-        TlsMode::VerifyCa { .. } => Some("verify-ca"),
-        TlsMode::VerifyFull { .. } => Some("verify-full"),
-    };
-    let tls = mode.map(|mode| format!("tls = \"{mode}\"\ntls_ca = \"{SERVER_CA}\"\n"));
     let tables = [("include", include), ("exclude", exclude)].map(|(key, patterns)| match patterns
         .is_empty()
     {
@@ -107,10 +101,40 @@ pub(super) fn postgres(config: &PostgresConfig) -> String {
         host = string(&connection.host),
         port = connection.port,
         database = string(database),
-        tls = tls.unwrap_or_default(),
+        tls = copied_ca(&connection.tls),
         user = string(&connection.user),
         tables = tables.concat(),
     )
+}
+
+/// `[agent.postgres_server]`. The CA is the copy beside the configuration.
+pub(super) fn postgres_server(config: &PostgresServerConfig) -> String {
+    let optional = [
+        ("bin_directory", config.bin_directory.as_deref().map(path)),
+        ("start_command", config.start_command.as_deref().map(string)),
+        ("stop_command", config.stop_command.as_deref().map(string)),
+    ];
+    let optional = optional.map(|(key, value)| value.map(|value| format!("{key} = {value}\n")));
+    format!(
+        "\n[agent.postgres_server]\nhost = {host}\nport = {port}\ndatabase = {database}\n{tls}user = {user}\n\
+         password_file = \"{PASSWORD}\"\ndata_directory = {directory}\n{optional}",
+        host = string(&config.connection.host),
+        port = config.connection.port,
+        database = string(&config.database),
+        tls = copied_ca(&config.connection.tls),
+        user = string(&config.connection.user),
+        directory = path(&config.data_directory),
+        optional = optional.into_iter().flatten().collect::<String>(),
+    )
+}
+
+fn copied_ca(tls: &TlsMode) -> String {
+    let mode = match tls {
+        TlsMode::Disabled => return String::new(),
+        TlsMode::VerifyCa { .. } => "verify-ca",
+        TlsMode::VerifyFull { .. } => "verify-full",
+    };
+    format!("tls = \"{mode}\"\ntls_ca = \"{SERVER_CA}\"\n")
 }
 
 pub(super) fn string(text: &str) -> String {

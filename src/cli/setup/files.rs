@@ -30,6 +30,7 @@ pub(super) struct Owner {
 }
 
 /// The paths of one host.
+#[derive(Clone)]
 pub(super) struct Layout {
     pub config: PathBuf,
     data: PathBuf,
@@ -57,8 +58,19 @@ impl Layout {
             let text = "--password-file names the file for the agent's own password; move it";
             return Err(host_refused(text).into());
         }
-        let service = (standard && rustix::process::geteuid().is_root()).then(service_user);
+        let service = (standard && rustix::process::geteuid().is_root())
+            .then(|| system_user(SERVICE_USER).map(|(_, owner)| owner));
         Ok(Layout { config, data, service: service.flatten() })
+    }
+
+    /// Whether root is setting up the packaged service.
+    pub fn is_packaged(&self) -> bool {
+        self.service.is_some()
+    }
+
+    /// The same paths for a service that must run as `owner`.
+    pub fn owned_by(&self, owner: Owner) -> Layout {
+        Layout { service: rustix::process::geteuid().is_root().then_some(owner), ..self.clone() }
     }
 
     pub fn agent_dir(&self) -> PathBuf {
@@ -179,11 +191,13 @@ impl Layout {
     }
 }
 
-fn service_user() -> Option<Owner> {
-    let found = Command::new("getent").args(["passwd", SERVICE_USER]).output().ok()?;
+/// The name and IDs of the user with this name or number.
+pub(super) fn system_user(key: &str) -> Option<(String, Owner)> {
+    let found = Command::new("getent").args(["passwd", key]).output().ok()?;
     let line = String::from_utf8(found.stdout).ok()?;
     let mut numbers = line.split(':').skip(2).map(str::parse);
-    Some(Owner { user: numbers.next()?.ok()?, group: numbers.next()?.ok()? })
+    let owner = Owner { user: numbers.next()?.ok()?, group: numbers.next()?.ok()? };
+    Some((line.split(':').next()?.to_owned(), owner))
 }
 
 /// An existing directory keeps its owner and mode, unless it is empty: an interrupted run may have left it.
@@ -213,6 +227,16 @@ pub(super) fn replace(
     mode: u32,
     owner: Option<Owner>,
 ) -> anyhow::Result<()> {
+    replace_bytes(path, text.as_bytes(), mode, owner)
+}
+
+/// The same for content that need not be UTF-8.
+pub(super) fn replace_bytes(
+    path: &Path,
+    content: &[u8],
+    mode: u32,
+    owner: Option<Owner>,
+) -> anyhow::Result<()> {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     let temporary = path.with_file_name(format!(".{name}.tmp"));
     let write = || {
@@ -222,7 +246,7 @@ pub(super) fn replace(
             fchown(&file, Some(user), Some(group))?;
         }
         file.set_permissions(Permissions::from_mode(mode))?;
-        file.write_all(text.as_bytes())?;
+        file.write_all(content)?;
         file.sync_all()?;
         fs::rename(&temporary, path)?;
         let directory = path.parent().filter(|parent| !parent.as_os_str().is_empty());

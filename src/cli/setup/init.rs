@@ -6,6 +6,10 @@ use super::address::Address;
 use super::config_text::{self, Host, Keys};
 use super::files::{Layout, PASSWORD, SECRET, TOKEN};
 use super::login::{Admin, is_same_server};
+use super::postgres_source::local_server::LocalServer;
+use super::postgres_source::source::{self, NewSource};
+use super::postgres_source::{self, url::AdminUrl};
+use super::postgres_url::PostgresUrl;
 use super::prepare::{Member, Preparation};
 use super::url::ServerUrl;
 use super::{HostArgs, accounts, confirm, first_port, host_refused, random_secret, server_refused};
@@ -24,6 +28,8 @@ use crate::server;
 pub struct Args {
     /// The server and an administrator's account: `mysql://USER@localhost` for the default socket,
     /// `mysql://USER@HOST:PORT`, or `mysql://USER@localhost?socket=PATH`. `mariadb://` is the same.
+    /// For PostgreSQL, a superuser: `postgres://USER@localhost` for the default socket,
+    /// `postgres://USER@HOST:PORT/DATABASE`, or `postgres://USER@localhost:PORT?host=SOCKET_DIRECTORY`.
     #[arg(long, value_name = "URL")]
     source: String,
     /// The cluster's name.
@@ -35,10 +41,22 @@ pub struct Args {
     coordinator_port: u16,
     #[command(flatten)]
     host: HostArgs,
+    #[command(flatten)]
+    postgres: postgres_source::Options,
+}
+
+enum Source {
+    Mysql(ServerUrl),
+    Postgres(AdminUrl),
 }
 
 pub fn run(args: Args) -> anyhow::Result<ExitCode> {
-    let url = ServerUrl::parse(&args.source).map_err(|why| Usage(format!("--source: {why}")))?;
+    let url = match PostgresUrl::is_meant(&args.source) {
+        true => AdminUrl::parse(&args.source).map(Source::Postgres),
+        false => ServerUrl::parse(&args.source).map(Source::Mysql),
+    };
+    let url = url.map_err(|why| Usage(format!("--source: {why}")))?;
+    args.postgres.check(matches!(url, Source::Postgres(_)), &args.host)?;
     MemberName::new(args.cluster.as_str()).map_err(|bad| Usage(format!("--cluster: {bad}")))?;
     if args.coordinator_port.abs_diff(args.host.agent_port) < 3 {
         return Err(
@@ -65,12 +83,16 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-async fn check_repeated(url: &ServerUrl, layout: &Layout) -> anyhow::Result<()> {
+async fn check_repeated(url: &Source, layout: &Layout) -> anyhow::Result<()> {
     let config = Config::load(&layout.config)?;
-    if let Some(server) = config.agent.and_then(|agent| agent.server)
-        && config.coordinator.is_some()
-        && is_same_server(url, &server.connection).await?
-    {
+    let agent = config.agent.as_ref().filter(|_| config.coordinator.is_some());
+    let mysql = agent.and_then(|agent| agent.server.as_ref());
+    let same = match (url, mysql, agent.and_then(|agent| agent.postgres_server())) {
+        (Source::Mysql(url), Some(server), _) => is_same_server(url, &server.connection).await?,
+        (Source::Postgres(url), _, Some(server)) => postgres_source::is_same_server(url, server),
+        _ => false,
+    };
+    if same {
         return Ok(());
     }
     Err(host_refused(format!(
@@ -81,10 +103,23 @@ async fn check_repeated(url: &ServerUrl, layout: &Layout) -> anyhow::Result<()> 
     .into())
 }
 
-async fn init(args: &Args, url: &ServerUrl, layout: &Layout) -> anyhow::Result<()> {
+async fn init(args: &Args, url: &Source, layout: &Layout) -> anyhow::Result<()> {
     let (cluster, name) = (args.cluster.as_str(), &args.host.member_name()?);
     let address =
         &args.host.address.as_deref().map_or_else(|| Ok(Address::detect()), Address::named)?;
+    let host = Host { cluster, name, address, agent_port: args.host.agent_port };
+    match url {
+        Source::Mysql(url) => Box::pin(init_mysql(args, url, &host, layout)).await,
+        Source::Postgres(url) => Box::pin(init_postgres(args, url, &host, layout)).await,
+    }
+}
+
+async fn init_mysql(
+    args: &Args,
+    url: &ServerUrl,
+    host: &Host<'_>,
+    layout: &Layout,
+) -> anyhow::Result<()> {
     let mut admin = Admin::log_in(url, args.host.password_file.as_deref()).await?;
     accounts::check_no_member(&mut admin.session).await?;
     if layout.secret(PASSWORD)?.is_none() {
@@ -95,11 +130,8 @@ async fn init(args: &Args, url: &ServerUrl, layout: &Layout) -> anyhow::Result<(
              that takes your writes, or switch read_only off first";
         return Err(server_refused(text).into());
     }
-    layout.check_unused(false)?;
-    address.check_ports(args.host.agent_port, 2, "--agent-port")?;
-    address.check_ports(args.coordinator_port, 3, "--coordinator-port")?;
-    say(format!("Member:  {name}, the source of the new cluster {cluster}"))?;
-    say(format!("Address: {} (other hosts connect here; --address changes it)", address.host))?;
+    check_host(args, host, layout)?;
+    let Host { cluster, name, address, .. } = *host;
     let member = Member { cluster, name, address, source: None, server_tls: false };
     let server = Preparation::inspect(&mut admin, &args.host, &member).await?;
     server.show(accounts::USER)?;
@@ -107,19 +139,62 @@ async fn init(args: &Args, url: &ServerUrl, layout: &Layout) -> anyhow::Result<(
 
     let _lock = layout.create(true)?;
     server.apply(&mut admin, &layout.config).await?;
-    layout.keep_secret(SECRET, random_secret)?;
-    layout.keep_secret(TOKEN, random_secret)?;
-    let password = layout.keep_secret(PASSWORD, accounts::new_password)?;
+    let password = keep_secrets(layout)?;
     accounts::create(&mut admin, &server.connection, (accounts::USER, &password)).await?;
     admin.session.close().await;
-    let host = Host { cluster, name, address, agent_port: args.host.agent_port };
+    let table = config_text::server(&server.connection, accounts::USER, &server.option_file.path);
+    write_config(args, host, layout, table)
+}
+
+async fn init_postgres(
+    args: &Args,
+    url: &AdminUrl,
+    host: &Host<'_>,
+    layout: &Layout,
+) -> anyhow::Result<()> {
+    let password_file = args.host.password_file.as_deref();
+    let server = LocalServer::log_in(url, password_file, &args.postgres).await?;
+    source::check(&server, layout).await?;
+    check_host(args, host, layout)?;
+    let source = NewSource::inspect(server, url, (&args.postgres, host.address), layout).await?;
+    source.plan.show()?;
+    confirm(args.host.yes, "\nMake these changes?", "--yes")?;
+
+    let layout = &source.plan.layout;
+    let _lock = layout.create(true)?;
+    source.apply().await?;
+    let table = source.finish(&keep_secrets(layout)?).await?;
+    write_config(args, host, layout, table)
+}
+
+/// Checks the directories and ports, and prints who this member is.
+fn check_host(args: &Args, host: &Host<'_>, layout: &Layout) -> anyhow::Result<()> {
+    let Host { cluster, name, address, .. } = host;
+    layout.check_unused(false)?;
+    address.check_ports(args.host.agent_port, 2, "--agent-port")?;
+    address.check_ports(args.coordinator_port, 3, "--coordinator-port")?;
+    say(format!("Member:  {name}, the source of the new cluster {cluster}"))?;
+    Ok(say(format!("Address: {} (other hosts connect here; --address changes it)", address.host))?)
+}
+
+/// Returns the agents' password.
+fn keep_secrets(layout: &Layout) -> anyhow::Result<String> {
+    layout.keep_secret(SECRET, random_secret)?;
+    layout.keep_secret(TOKEN, random_secret)?;
+    layout.keep_secret(PASSWORD, accounts::new_password)
+}
+
+/// `server` is the table for the agent's server.
+fn write_config(
+    args: &Args,
+    host: &Host<'_>,
+    layout: &Layout,
+    server: String,
+) -> anyhow::Result<()> {
+    let coordinator = host.address.with_port(args.coordinator_port);
     let text = [
-        host.agent(
-            &layout.agent_dir(),
-            &[address.with_port(args.coordinator_port)],
-            &Keys::default(),
-        ),
-        config_text::server(&server.connection, accounts::USER, &server.option_file.path),
+        host.agent(&layout.agent_dir(), &[coordinator], &Keys::default()),
+        server,
         host.coordinator(&layout.coordinator_dir(), args.coordinator_port),
     ];
     layout.write_config(&text.concat())

@@ -22,7 +22,8 @@ const VALID_MAX: Duration = Duration::from_secs(24 * 3600);
 /// Print `plimsoll join` commands for new hosts, each with a single-use invitation.
 ///
 /// Run it on the coordinator's host. Whoever has an invitation can get the cluster's secrets, so
-/// treat it as a password until it is used or has expired. A PostgreSQL replica can use either kind.
+/// treat it as a password until it is used or has expired. A PostgreSQL replica of a MySQL source can
+/// use either kind.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// How many hosts with a server to invite. Default: 1, or 0 with --witnesses.
@@ -65,6 +66,8 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     };
     let config = Config::load(file.path())?;
     check_joinable(&config, replicas == 0)?;
+    let postgres_source =
+        config.agent.as_ref().is_some_and(|agent| agent.postgres_server().is_some());
     let store = InvitationStore::new(&data_dir);
     let _lock = store.lock()?;
     if store.count() + count > OPEN_MAX {
@@ -80,13 +83,20 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     if config.cluster.tls.is_some() || config.http.is_some_and(|http| http.tls.is_some()) {
         note("The cluster uses TLS: add --cert and --key with that host's certificate.");
     }
-    if replicas > 0 {
+    if replicas > 0 && postgres_source {
+        note("On a host without a running server, give --data-directory DIR in place of --server.");
+    } else if replicas > 0 {
         note("For a PostgreSQL replica, give --server postgres://USER@HOST/DATABASE instead.");
     }
     for witness in (0..count).map(|index| index >= replicas) {
-        let invitation = Invitation { address: address.clone(), pin, secret: rand::random() };
+        let invitation =
+            Invitation { address: address.clone(), pin, secret: rand::random(), postgres_source };
         store.save(&invitation.secret, &Record { expires, witness, used_by: None })?;
-        let role = if witness { "--witness" } else { "--server mysql://root@localhost" };
+        let role = match (witness, postgres_source) {
+            (true, _) => "--witness",
+            (false, true) => "--server postgres://postgres@localhost",
+            (false, false) => "--server mysql://root@localhost",
+        };
         writeln!(std::io::stdout(), "plimsoll join {role} --invitation {}", invitation.encode())?;
     }
     Ok(ExitCode::SUCCESS)

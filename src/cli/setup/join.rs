@@ -12,19 +12,22 @@ use super::config_text::Host;
 use super::files::{JOIN_KEY, Layout, SECRET, TOKEN, cannot};
 use super::inherited::Inherited;
 use super::invitation::Invitation;
-use super::login::is_same_server;
+use super::login::{Admin, is_same_server};
 use super::postgres::{self, Database, Tables};
+use super::postgres_source::standby::{self, Candidate, Standby, Target};
+use super::postgres_source::{self, url::AdminUrl};
 use super::postgres_url::PostgresUrl;
 use super::prepare::Member;
 use super::replica::{self, Replica};
 use super::url::ServerUrl;
 use super::{HostArgs, host_refused, invitation_refused, random_secret, sha256};
+use crate::agent::SeedOptions;
 use crate::cli::failure::Usage;
 use crate::cli::output::say;
 use crate::cli::status::clean;
 use crate::cluster::DomainName;
 use crate::config::{Config, Secret, TlsMode};
-use crate::explain::Coded;
+use crate::explain::{Code, Coded};
 
 /// Add this host to a cluster, as a replica or a witness.
 ///
@@ -32,15 +35,26 @@ use crate::explain::Coded;
 /// the cluster's secrets over TLS, and writes the configuration. Once `plimsoll up` runs here, the
 /// server is seeded from the cluster, and the member becomes a voter when it has caught up.
 ///
-/// A PostgreSQL replica is only checked here. It votes like a witness, and is never promoted.
+/// If the source is PostgreSQL, an existing standby of it is kept as it is. Any other server, or an
+/// empty --data-directory, is filled with pg_basebackup.
+///
+/// A PostgreSQL replica of a MySQL source is only checked here. It votes like a witness, and is never
+/// promoted.
 #[derive(Debug, clap::Args)]
-#[command(group = clap::ArgGroup::new("role").required(true).args(["server", "witness"]))]
+#[command(group = clap::ArgGroup::new("role").required(true).args(["server", "data_directory", "witness"]))]
 pub struct Args {
-    /// The server on this host and an administrator's account, as for `plimsoll init --source`. Or
-    /// `postgres://USER@HOST:PORT/DATABASE` with the agent's own role, which needs only CREATE on the
+    /// The server on this host and an administrator's account, as for `plimsoll init --source`. For a
+    /// PostgreSQL replica of a MySQL source, `postgres://USER@HOST:PORT/DATABASE` with the agent's own role, which needs only CREATE on the
     /// database; for TLS, add `?sslmode=verify-full&sslrootcert=FILE`.
     #[arg(long, value_name = "URL")]
     server: Option<String>,
+    /// For a PostgreSQL source: create a standby in this empty or missing directory.
+    #[arg(long, value_name = "DIR", conflicts_with_all = ["overwrite", "password_file"])]
+    data_directory: Option<PathBuf>,
+    /// With --data-directory: the new standby's port. Default: 5432.
+    #[arg(long, value_name = "PORT", conflicts_with_all = ["server", "witness"],
+          value_parser = clap::value_parser!(u16).range(1..))]
+    port: Option<u16>,
     /// Join without a server, only to store the log and vote.
     #[arg(long, conflicts_with_all = ["overwrite", "password_file", "option_file"])]
     witness: bool,
@@ -62,11 +76,20 @@ pub struct Args {
     host: HostArgs,
     #[command(flatten)]
     certificates: CertificateArgs,
+    #[command(flatten)]
+    postgres: postgres_source::Options,
 }
 
 pub fn run(args: Args) -> anyhow::Result<ExitCode> {
-    let role = Role::of(&args)?;
-    let join = Join { invitation: invitation(&args)?, layout: Layout::of(&args.host)?, role, args };
+    let invitation = invitation(&args);
+    let role = match &invitation {
+        Ok(invitation) if invitation.postgres_source => Role::with_postgres_source(&args)?,
+        Err(_) if args.data_directory.is_some() => Role::Witness,
+        _ => Role::of(&args)?,
+    };
+    let invitation = invitation?;
+    args.postgres.check(matches!(role, Role::Standby(_)), &args.host)?;
+    let join = Join { invitation, layout: Layout::of(&args.host)?, role, args };
     let file = join.layout.config.display();
     if join.layout.is_configured()? {
         super::block_on(join.check_repeated())?;
@@ -78,7 +101,10 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     let seeds = match join.role {
         Role::Replica(_) => "seeds the server, and ",
         Role::Postgres(_) => "copies the tables, and ",
-        Role::Witness => "",
+        Role::Standby(_) if SeedOptions::are_pending(&join.layout.agent_dir()) => {
+            "copies the source with pg_basebackup, starts the server, and "
+        }
+        Role::Standby(_) | Role::Witness => "",
     };
     say(format!(
         "Start Plimsoll with {}. It {seeds}becomes a voter when it has caught up; `plimsoll status \
@@ -107,11 +133,37 @@ fn invitation(args: &Args) -> anyhow::Result<Invitation> {
 enum Role {
     Replica(ServerUrl),
     Postgres(PostgresUrl),
+    Standby(Target),
     Witness,
 }
 
 impl Role {
+    fn with_postgres_source(args: &Args) -> anyhow::Result<Role> {
+        let refused = |text: &str| Err(Coded::new(Code::NOT_FOR_POSTGRES, text).into());
+        if args.tables != Tables::default() {
+            return refused(
+                "--include and --exclude are not available with a PostgreSQL source, whose WAL has all tables",
+            );
+        }
+        Ok(match (args.server.as_deref(), &args.data_directory) {
+            (Some(url), _) if ServerUrl::parse(url).is_ok() => return refused(standby::NOT_MYSQL),
+            (Some(url), _) => {
+                let url = AdminUrl::parse(url).map_err(|why| Usage(format!("--server: {why}")))?;
+                Role::Standby(Target::Server(url))
+            }
+            (None, Some(directory)) => {
+                let path = std::path::absolute(directory)?;
+                Role::Standby(Target::Directory { path, port: args.port.unwrap_or(5432) })
+            }
+            (None, None) => Role::Witness,
+        })
+    }
+
     fn of(args: &Args) -> Result<Role, Usage> {
+        if args.data_directory.is_some() {
+            let text = "--data-directory is for a cluster whose source is PostgreSQL, and this invitation is not";
+            return Err(Usage(text.to_owned()));
+        }
         let role = match args.server.as_deref() {
             Some(url) if PostgresUrl::is_meant(url) => PostgresUrl::parse(url).map(Role::Postgres),
             Some(url) => ServerUrl::parse(url).map(Role::Replica),
@@ -128,6 +180,22 @@ impl Role {
         };
         Err(Usage(unused.to_owned()))
     }
+}
+
+/// The member's server, before it is compared with the cluster's.
+enum Found {
+    Mysql(Box<Admin>),
+    Database(Box<Database>),
+    Standby(Candidate),
+    Nothing,
+}
+
+/// The member's server, after the user has agreed to its changes.
+enum Confirmed {
+    Replica(Box<Replica>),
+    Database(Box<Database>),
+    Standby(Box<Standby>),
+    Witness,
 }
 
 struct Join {
@@ -152,8 +220,11 @@ impl Join {
         let agent = Config::load(&self.layout.config)?.agent;
         let database = agent.as_ref().and_then(|agent| agent.postgres());
         let server = agent.as_ref().and_then(|agent| agent.server.as_ref());
+        let standby = agent.as_ref().and_then(|agent| agent.postgres_server());
         let same = match (&self.role, server, database) {
             _ if self.earlier_key()?.is_none() => false,
+            (Role::Standby(target), ..) => standby.is_some_and(|own| target.is(own)),
+            _ if standby.is_some() => false,
             (Role::Replica(url), Some(server), _) => {
                 is_same_server(url, &server.connection).await?
             }
@@ -186,14 +257,7 @@ impl Join {
         let name = &args.host.member_name()?;
         let named = args.host.address.as_deref().map(Address::named).transpose()?;
         let domain = args.domain.clone().map(DomainName::new).transpose()?;
-        let (role, admin, database) = match &self.role {
-            Role::Replica(url) => ("replica", Some(replica::log_in(url, &args.host).await?), None),
-            Role::Postgres(url) => {
-                let database = Database::inspect(url, &args.tables, &args.host).await?;
-                ("PostgreSQL replica", None, Some(database))
-            }
-            Role::Witness => ("witness", None, None),
-        };
+        let (role, found) = Box::pin(self.find_server()).await?;
         layout.check_unused(true)?;
         let channel = Channel::open(invitation).await?;
         let address = &own_address(named, &channel)?;
@@ -202,8 +266,9 @@ impl Join {
             key: self.earlier_key()?.unwrap_or_else(random_secret),
             name: name.clone(),
             listen: address.with_port(args.host.agent_port),
-            witness: admin.is_none(),
-            postgres: database.is_some(),
+            witness: matches!(self.role, Role::Postgres(_) | Role::Witness),
+            postgres: matches!(self.role, Role::Postgres(_)),
+            standby: matches!(self.role, Role::Standby(_)),
             domain,
             commit: false,
         };
@@ -214,57 +279,106 @@ impl Join {
         let cluster = offer.cluster.as_str();
         say(format!("Member:  {name}, a {role} in the cluster {}", clean(cluster)))?;
         say(format!("Address: {} (other hosts connect here; --address changes it)", address.host))?;
-        if let Some(database) = &database {
-            let facts = offer.postgres.as_ref();
-            let old =
-                || invitation_refused("the coordinator is too old for PostgreSQL: upgrade it");
-            database.check(facts.ok_or_else(old)?, name, address)?;
-        }
-        let mut replica = None;
-        if let Some(admin) = admin {
-            let (user, source) =
-                offer.server.as_ref().context("the reply lacks the source's settings")?;
-            let server_tls = inherited.server_tls != TlsMode::Disabled;
-            let member = Member { cluster, name, address, source: Some(source), server_tls };
-            let flags = (&args.host, args.overwrite);
-            replica = Some(Replica::confirm(admin, (user, &member), flags, layout).await?);
-        }
+        let host = Host { cluster, name, address, agent_port: args.host.agent_port };
+        let mut server =
+            Box::pin(self.confirm(found, &offer, &host, &inherited.server_tls)).await?;
 
+        let layout = &match &server {
+            Confirmed::Standby(standby) => standby.plan.layout.clone(),
+            _ => layout.clone(),
+        };
         let _lock = layout.create(false)?;
-        if let Some(replica) = &mut replica {
-            replica.apply_settings(layout).await?;
+        match &mut server {
+            Confirmed::Replica(replica) => replica.apply_settings(layout).await?,
+            Confirmed::Standby(standby) => standby.apply().await?,
+            Confirmed::Database(_) | Confirmed::Witness => {}
         }
         layout.write_secret(JOIN_KEY, &format!("{} {}", self.invitation_hash(), request.key))?;
         request.commit = true;
         let offer = Channel::open(invitation).await?.ask(&request).await?;
-        let host = Host { cluster, name, address, agent_port: args.host.agent_port };
-        self.finish(&host, offer, inherited, replica, database).await
+        Box::pin(finish(&host, layout, offer, inherited, server)).await
     }
 
-    /// With the invitation used: writes what the agent needs.
-    async fn finish(
-        &self,
-        host: &Host<'_>,
-        offer: Offer,
-        inherited: Inherited,
-        replica: Option<Replica>,
-        database: Option<Database>,
-    ) -> anyhow::Result<()> {
-        let (layout, server_tls) = (&self.layout, inherited.server_tls.clone());
-        let secrets = offer.secrets.context("the reply lacks the secrets")?;
-        layout.write_secret(SECRET, &secrets.cluster)?;
-        layout.write_secret(TOKEN, &secrets.http)?;
-        let keys = inherited.write(layout, &secrets.read_token, &secrets.archive_credentials)?;
-        let mut text = host.agent(&layout.agent_dir(), &offer.coordinators, &keys);
-        if let Some(replica) = replica {
-            let password = secrets.password.context("the reply lacks the agents' password")?;
-            text += &replica.finish(&password, (&host.address.host, server_tls), layout).await?;
-        }
-        if let Some(database) = database {
-            text += &database.finish(layout)?;
-        }
-        layout.write_config(&text)
+    /// Logs in to the member's server. Also returns the role in words.
+    async fn find_server(&self) -> anyhow::Result<(&'static str, Found)> {
+        let Args { host, tables, postgres, .. } = &self.args;
+        Ok(match &self.role {
+            Role::Replica(url) => {
+                ("replica", Found::Mysql(Box::new(replica::log_in(url, host).await?)))
+            }
+            Role::Postgres(url) => {
+                let database = Database::inspect(url, tables, host).await?;
+                ("PostgreSQL replica", Found::Database(Box::new(database)))
+            }
+            Role::Standby(target) => {
+                ("standby", Found::Standby(target.open(host, postgres).await?))
+            }
+            Role::Witness => ("witness", Found::Nothing),
+        })
     }
+
+    /// Checks the server against the cluster, shows the changes and asks. `tls` is how agents connect to servers.
+    async fn confirm(
+        &self,
+        found: Found,
+        offer: &Offer,
+        host: &Host<'_>,
+        tls: &TlsMode,
+    ) -> anyhow::Result<Confirmed> {
+        let (Join { args, layout, .. }, Host { cluster, name, address, .. }) = (self, host);
+        let (flags, lacking) =
+            ((&args.host, args.overwrite), "the reply lacks the source's settings");
+        Ok(match found {
+            Found::Database(database) => {
+                let facts = offer.postgres.as_ref();
+                let old =
+                    || invitation_refused("the coordinator is too old for PostgreSQL: upgrade it");
+                database.check(facts.ok_or_else(old)?, name, address)?;
+                Confirmed::Database(database)
+            }
+            Found::Mysql(admin) => {
+                let (user, source) = offer.server.as_ref().context(lacking)?;
+                let server_tls = *tls != TlsMode::Disabled;
+                let member = Member { cluster, name, address, source: Some(source), server_tls };
+                let replica = Replica::confirm(*admin, (user, &member), flags, layout).await?;
+                Confirmed::Replica(Box::new(replica))
+            }
+            Found::Standby(candidate) => {
+                let primary = offer.primary.as_ref().context(lacking)?;
+                let standby =
+                    Standby::inspect(candidate, (primary, tls), (&args.postgres, address), layout);
+                let standby = Box::new(Box::pin(standby).await?);
+                standby.confirm(args.host.yes, args.overwrite)?;
+                Confirmed::Standby(standby)
+            }
+            Found::Nothing => Confirmed::Witness,
+        })
+    }
+}
+
+/// With the invitation used: writes what the agent needs.
+async fn finish(
+    host: &Host<'_>,
+    layout: &Layout,
+    offer: Offer,
+    inherited: Inherited,
+    server: Confirmed,
+) -> anyhow::Result<()> {
+    let server_tls = inherited.server_tls.clone();
+    let secrets = offer.secrets.context("the reply lacks the secrets")?;
+    layout.write_secret(SECRET, &secrets.cluster)?;
+    layout.write_secret(TOKEN, &secrets.http)?;
+    let keys = inherited.write(layout, &secrets.read_token, &secrets.archive_credentials)?;
+    let password = secrets.password.context("the reply lacks the agents' password");
+    let table = match server {
+        Confirmed::Replica(replica) => {
+            replica.finish(&password?, (&host.address.host, server_tls), layout).await?
+        }
+        Confirmed::Database(database) => database.finish(layout)?,
+        Confirmed::Standby(standby) => standby.finish(&password?).await?,
+        Confirmed::Witness => String::new(),
+    };
+    layout.write_config(&(host.agent(&layout.agent_dir(), &offer.coordinators, &keys) + &table))
 }
 
 /// `--address`, or else this host's address on the way to the coordinator.

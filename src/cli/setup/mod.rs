@@ -25,6 +25,7 @@ mod option_file;
 mod other_servers;
 mod plan;
 mod postgres;
+pub(crate) mod postgres_source;
 pub(crate) mod postgres_url;
 mod prepare;
 mod replica;
@@ -40,6 +41,8 @@ use anyhow::Context;
 
 use super::confirm::confirmed;
 use super::failure::Usage;
+use super::output::say;
+use super::status::clean;
 use crate::cluster::MemberName;
 use crate::explain::{Code, Coded};
 
@@ -75,6 +78,14 @@ struct HostArgs {
     /// files. Default: a new file that the server's option file includes.
     #[arg(long, value_name = "FILE")]
     option_file: Option<PathBuf>,
+}
+
+/// Prints `lines` under a heading, unless there are none.
+fn list(heading: &str, lines: &[impl AsRef<str>]) -> std::io::Result<()> {
+    if !lines.is_empty() {
+        say(format!("\n{heading}:"))?;
+    }
+    lines.iter().try_for_each(|line| say(format!("  {}", clean(line.as_ref()))))
 }
 
 /// The first of three consecutive ports.

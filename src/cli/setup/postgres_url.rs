@@ -49,7 +49,7 @@ impl PostgresUrl {
     }
 }
 
-fn tls(url: &Url) -> Result<TlsMode, String> {
+pub(super) fn tls(url: &Url) -> Result<TlsMode, String> {
     let (mut mode, mut ca) = (None, None);
     for parameter in url.query().unwrap_or_default().split('&').filter(|one| !one.is_empty()) {
         match parameter.split_once('=') {

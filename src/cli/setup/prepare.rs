@@ -11,7 +11,7 @@ use super::address::{Address, server_listens};
 use super::login::{Admin, TIMEOUT};
 use super::option_file::{self, OptionFile};
 use super::plan::{Needs, Plan, SourceSettings};
-use super::{HostArgs, files, gtid_trial, server_refused};
+use super::{HostArgs, files, gtid_trial, list, server_refused};
 use crate::cli::output::{note, say};
 use crate::cli::status::clean;
 use crate::cluster::MemberName;
@@ -195,11 +195,4 @@ async fn run(session: &mut Session, statement: &str) -> anyhow::Result<()> {
         tokio::time::sleep(GTID_PAUSE).await;
     }
     Ok(())
-}
-
-fn list(heading: &str, lines: &[impl AsRef<str>]) -> std::io::Result<()> {
-    if !lines.is_empty() {
-        say(format!("\n{heading}:"))?;
-    }
-    lines.iter().try_for_each(|line| say(format!("  {}", clean(line.as_ref()))))
 }

@@ -22,11 +22,12 @@ use super::inherited::ClusterSettings;
 use super::invitation_store::{InvitationStore, Joiner, Record};
 use super::plan::SourceSettings;
 use super::postgres::{ClusterFacts, missing_settings};
+use super::postgres_source::primary::{Primary, check_engine};
 use super::{invitation_refused, sha256, tls};
 use crate::cli::api::Api;
 use crate::cli::discovery::{Discovery, of_member};
 use crate::cli::failure::coded;
-use crate::cluster::causes;
+use crate::cluster::{causes, reachable};
 use crate::config::{self, Config, ConfigFile, Secret, ServerConfig, check_address};
 use crate::coordinator::Status;
 use crate::explain::{Code, Coded};
@@ -122,16 +123,23 @@ impl JoinService {
         let api =
             Api::with(Discovery::with_file(&credentials, ConfigFile::read(&self.config)?)?, None)?;
         let status: Status = api.get_json("/v1/status")?;
+        check_engine(&status, request)?;
         check_unique(&status, request)?;
         let mut offer = Offer {
             cluster: config.cluster.name.clone(),
             coordinators: coordinators(&config, &self.listen),
             server: None,
             postgres: request.postgres.then(|| facts_for_postgres(&config, &status)).transpose()?,
+            primary: None,
             settings: ClusterSettings::of(&config, server)?,
             secrets: None,
         };
-        if let Some(server) = server {
+        let postgres_server = config.agent.as_ref().and_then(|agent| agent.postgres_server());
+        if let Some(local) = postgres_server.filter(|_| server.is_some()) {
+            let login = source_login(&config, &local.connection, &status)?;
+            let read = Primary::read(&login, &local.database, &status);
+            offer.primary = Some(Handle::current().block_on(Box::pin(read))?);
+        } else if let Some(server) = server {
             let settings = ask_source(&config, server, &status, SourceSettings::of)?;
             offer.server = Some((server.user.clone(), settings));
         }
@@ -171,12 +179,12 @@ pub(super) fn check_joinable(
     config: &Config,
     witness: bool,
 ) -> Result<Option<&ServerConfig>, Coded> {
-    let server = config.agent.as_ref().and_then(|agent| agent.server.as_ref());
-    let server = server.map(|server| &server.connection).filter(|_| !witness);
+    let server = config.agent.as_ref().and_then(|agent| agent.server_connection());
+    let server = server.filter(|_| !witness);
     let why = if config.http.as_ref().is_none_or(|http| http.tokens.is_empty()) {
         "this cluster has no HTTP token"
     } else if !witness && server.is_none() {
-        "the coordinator's configuration has no [agent.server], so it lacks the agents' password"
+        "the coordinator's configuration has no [agent.server] or [agent.postgres_server], so it lacks the agents' password"
     } else {
         return Ok(server);
     };
@@ -224,6 +232,26 @@ fn facts_for_postgres(config: &Config, status: &Status) -> anyhow::Result<Cluste
     Ok(ClusterFacts { id: status.cluster.clone(), source: status.source.clone(), missing_settings })
 }
 
+/// The agents' login at the source's server. `local` is that at this host's.
+fn source_login(
+    config: &Config,
+    local: &ServerConfig,
+    status: &Status,
+) -> Result<ServerConfig, Coded> {
+    let is_local = config.agent.as_ref().is_some_and(|agent| agent.name.as_str() == status.source);
+    let source = status.members.iter().find(|member| member.name == status.source);
+    Ok(match source.and_then(|source| Some((source.server.as_ref()?, &source.listen))) {
+        _ if is_local => local.clone(),
+        Some((at, listen)) => ServerConfig {
+            host: reachable(&at.host, listen).to_owned(),
+            port: at.port,
+            fallback_port: None,
+            ..local.clone()
+        },
+        None => return Err(invitation_refused("the source's agent is not running: start it")),
+    })
+}
+
 /// Gives the source's flavor, version and global variables to `read`. It blocks.
 fn ask_source<T>(
     config: &Config,
@@ -231,20 +259,7 @@ fn ask_source<T>(
     status: &Status,
     read: impl FnOnce(Family, &str, &Variables) -> T,
 ) -> anyhow::Result<T> {
-    let is_local = config.agent.as_ref().is_some_and(|agent| agent.name.as_str() == status.source);
-    let source = status.members.iter().find(|member| member.name == status.source);
-    let login = match source.and_then(|source| source.server.as_ref()) {
-        _ if is_local => local.clone(),
-        Some(at) => ServerConfig {
-            host: at.host.clone(),
-            port: at.port,
-            fallback_port: None,
-            ..local.clone()
-        },
-        None => {
-            return Err(invitation_refused("the source's agent is not running: start it").into());
-        }
-    };
+    let login = source_login(config, local, status)?;
     let ask = async {
         let mut session = Session::connect(&login, TIMEOUT).await?;
         let variables = Variables::global(&mut session).await?;

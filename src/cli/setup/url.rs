@@ -34,11 +34,7 @@ impl ServerUrl {
     pub fn parse(text: &str) -> Result<ServerUrl, String> {
         let url = without_password(text, FORM)?;
         if url.scheme().starts_with("postgres") {
-            return Err(
-                "this command needs a MySQL or MariaDB server; PostgreSQL can only be a replica, \
-                 which `plimsoll join --server postgres://...` adds to a cluster"
-                    .to_owned(),
-            );
+            return Err("this command needs a MySQL or MariaDB server, not PostgreSQL".to_owned());
         }
         if !["mysql", "mariadb"].contains(&url.scheme()) || !url.has_authority() {
             return Err(format!("the URL must start with mysql:// or mariadb://; {FORM}"));
@@ -138,7 +134,7 @@ mod tests {
             ("mysql://root@localhost?password=hunter2", "--password-file"),
             ("root:hunter2@localhost", "must start with"),
             ("redis://localhost", "must start with"),
-            ("postgres://localhost/app", "PostgreSQL can only be a replica"),
+            ("postgres://localhost/app", "not PostgreSQL"),
             ("db1", "invalid URL"),
             ("mysql://localhost:70000", "invalid port"),
             ("mysql://localhost:0", "1 to 65535"),

@@ -61,6 +61,24 @@ impl Session {
         within(ANSWER, login).await.map_err(|error| error.during(action))
     }
 
+    /// Logs in through a Unix socket that is already open. Only the user and password of `login` count.
+    pub async fn connect_over(
+        socket: tokio::net::UnixStream,
+        login: &ServerConfig,
+        database: &str,
+    ) -> Result<Session, Error> {
+        let mut config = tokio_postgres::Config::new();
+        config.user(&login.user).password(login.password.reveal());
+        config.dbname(database).application_name(NAME);
+        let login = Box::pin(async {
+            let (client, connection) = config.connect_raw(socket, tokio_postgres::NoTls).await?;
+            let connection = tokio::spawn(async move { drop(connection.await) });
+            client.batch_execute(SETTINGS).await?;
+            Ok(Session { client, _connection: AbortOnDropHandle::new(connection) })
+        });
+        within(ANSWER, login).await
+    }
+
     async fn query(&self, limit: Duration, sql: &str) -> Result<Vec<Row>, Error> {
         let messages = within(limit, async { Ok(self.client.simple_query(sql).await?) }).await?;
         let row = |message| match message {

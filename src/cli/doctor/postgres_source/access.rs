@@ -1,0 +1,123 @@
+//! The findings about what the agent must reach: the data directory, PostgreSQL's programs, and each member's server.
+
+use std::path::Path;
+
+use plimsoll_postgres::physical::admin::check_logins;
+use plimsoll_postgres::physical::directory::DataDirectory;
+use plimsoll_postgres::physical::facts::Facts;
+use plimsoll_postgres::physical::session::Session;
+use plimsoll_postgres::physical::{Error, Kind};
+
+use crate::cli::api::{Api, CoordinatorAddress};
+use crate::cli::setup::postgres_source::hba;
+use crate::cli::setup::postgres_source::primary::MemberServer;
+use crate::config::{AgentConfig, PostgresServerConfig};
+use crate::coordinator::Status;
+use crate::doctor::{Finding, Verdict};
+use crate::explain::Code;
+
+pub(super) async fn directory(directory: &DataDirectory, facts: &Facts) -> Finding {
+    let check = async {
+        directory.confirm(&facts.pid_file)?;
+        directory.check_programs(facts.system.major).await?;
+        directory.control().await?;
+        let programs =
+            ["pg_ctl", "pg_rewind"].map(|name| directory.program(name, Some(facts.system.major)));
+        match programs.iter().find(|program| program.is_absolute() && !program.is_file()) {
+            Some(missing) => Err(Error::new(
+                Kind::Program,
+                format!("{} is missing: install it", missing.display()),
+            )),
+            None => Ok(()),
+        }
+    };
+    match Box::pin(check).await {
+        Ok(()) => {
+            let what = format!(
+                "the data directory {} and PostgreSQL's programs are usable",
+                directory.path().display()
+            );
+            Finding::good("data_directory", what)
+        }
+        Err(error) => {
+            Finding::new("data_directory", Verdict::Wrong, &*error.text).code(error.code())
+        }
+    }
+}
+
+pub(super) async fn hba_errors(session: &Session) -> Result<Option<Finding>, Error> {
+    let errors = session.hba_errors().await?;
+    let what = format!(
+        "pg_hba.conf has errors, so the server would not start again: {}",
+        errors.join("; ")
+    );
+    Ok((!errors.is_empty())
+        .then(|| Finding::new("pg_hba", Verdict::Wrong, what).by_hand("correct those lines")))
+}
+
+/// Logs in at the agent's own server, and at every member's as the coordinator lists them.
+pub(super) async fn logins(
+    file: &Path,
+    agent: &AgentConfig,
+    own: &PostgresServerConfig,
+    facts: &Facts,
+) -> Vec<Finding> {
+    let (host, port) = (own.connection.host.clone(), own.connection.port);
+    let mut servers = vec![MemberServer {
+        member: agent.name.to_string(),
+        host: host.clone(),
+        port,
+        is_source: false,
+    }];
+    let (coordinator, mut findings) = (CoordinatorAddress::of(file), Vec::new());
+    // The lookup blocks, and may start a runtime of its own.
+    let status =
+        tokio::task::spawn_blocking(|| Api::new(coordinator)?.get_json::<Status>("/v1/status"))
+            .await;
+    match status.map_err(anyhow::Error::new).flatten() {
+        Ok(status) => {
+            let all = MemberServer::all(&status).into_iter();
+            servers.extend(all.filter(|server| (&server.host, server.port) != (&host, port)));
+        }
+        Err(_) => findings.push(Finding::new(
+            "login",
+            Verdict::Note,
+            "no coordinator answers, so the other servers were not tried",
+        )),
+    }
+    for (index, server) in servers.iter().enumerate() {
+        let MemberServer { member, host, port, .. } = server;
+        let error = match Box::pin(check_logins(&server.login(&own.connection), &own.database))
+            .await
+        {
+            Ok(()) => {
+                let what = format!(
+                    "the agent can log in at {member} ({host}:{port}), for SQL and for replication"
+                );
+                findings.push(Finding::good("login", what));
+                continue;
+            }
+            Err(error) => error,
+        };
+        let fix = match error.kind {
+            Kind::Login => format!(
+                "on {member}, add `{}` at the top of pg_hba.conf, with the members' network, and reload the server",
+                hba::line(&own.connection, "NETWORK")
+            ),
+            _ if *member == agent.name.as_str() => format!(
+                "listen_addresses is {:?}: add {host}, and restart the server",
+                facts.get("listen_addresses")
+            ),
+            _ => format!(
+                "on {member}, check that the server runs, its listen_addresses, and the firewall"
+            ),
+        };
+        // The way to another server matters only when that is the source.
+        let is_needed = index == 0 || server.is_source && *member != agent.name.as_str();
+        let verdict = if is_needed { Verdict::Wrong } else { Verdict::Warning };
+        findings.push(
+            Finding::new("login", verdict, error.text).code(Code::POSTGRES_SERVER).by_hand(fix),
+        );
+    }
+    findings
+}

@@ -1,0 +1,93 @@
+//! `plimsoll release` for a PostgreSQL source.
+
+use std::process::ExitCode;
+use std::time::Duration;
+
+use anyhow::Context;
+use plimsoll_postgres::physical::directory::DataDirectory;
+use plimsoll_postgres::physical::facts::State;
+use plimsoll_postgres::physical::session::{RELEASE_MARK, Session};
+use plimsoll_postgres::physical::{REWIND_SLOT, SLOT};
+use tokio::time::{sleep, timeout};
+
+use super::{Args, check_view};
+use crate::cli::confirm::confirmed;
+use crate::cli::output::{note, say};
+use crate::config::{AgentConfig, PostgresServerConfig};
+use crate::explain::{Code, Coded};
+use crate::wall_clock::Time;
+
+/// The checkpointer wakes the waiting sessions, and may be busy with an fsync.
+const WAKE: Duration = Duration::from_secs(60);
+const POLL: Duration = Duration::from_millis(20);
+
+pub(super) async fn run(
+    args: &Args,
+    agent: &AgentConfig,
+    server: &PostgresServerConfig,
+) -> anyhow::Result<ExitCode> {
+    let (name, session) = (&agent.name, Session::connect(server).await?);
+    say(format!(
+        "Releasing {name} ({}:{}) empties synchronous_standby_names, and promotes the server if it has restarted \
+         as a standby. You give up:\n\
+         - quorum durability: waiting and later COMMITs succeed and exist only on this server until they are \
+         shipped;\n\
+         - automatic failover, until you run `plimsoll protect on`.\n\
+         Make sure that no other server has been promoted.",
+        server.connection.host, server.connection.port
+    ))?;
+    if !args.yes && !confirmed("Release it?")? {
+        say("nothing was changed")?;
+        return Ok(ExitCode::FAILURE);
+    }
+    // After the question: a failover may have happened while it was open.
+    let state = State::read(&session).await?;
+    if !args.force {
+        let receives = session
+            .holds("SELECT EXISTS(SELECT FROM pg_stat_wal_receiver WHERE status='streaming')");
+        // Only a source has the slots. A standby that was chosen as the next source may still lack WAL.
+        let slots =
+            format!("SELECT EXISTS(SELECT FROM pg_replication_slots WHERE slot_name='{SLOT}')");
+        let is_standby = state.in_recovery && (receives.await? || !session.holds(&slots).await?);
+        check_view(agent, is_standby).await?;
+    }
+    // One reload makes both visible, so that no agent sees the names without the mark.
+    let now = Time::now().to_string();
+    session
+        .alter_system(&[(RELEASE_MARK, Some(&now)), ("synchronous_standby_names", Some(""))])
+        .await?;
+    if state.in_recovery {
+        note(format!("promoting {name}, which first replays the WAL that it has"));
+        session.promote().await?;
+    }
+    wait_for_commits(&session).await?;
+    let directory = DataDirectory { config: server.clone(), work: agent.data_dir.clone() };
+    let pid_file = session.value("SELECT pg_read_file('postmaster.pid')").await?;
+    directory.confirm(&pid_file).and_then(|()| directory.set_standby_signal(false)).with_context(|| {
+        let text = "COMMITs no longer wait, but the server would restart read-only: remove standby.signal from its data \
+                    directory, or run this again as root on its host";
+        Coded::new(Code::RELEASE, text)
+    })?;
+    say(format!(
+        "{name} is writable, and its COMMITs do not wait. When the cluster is back, it keeps this source and catches up \
+         in observe mode.\n\
+         Until then, its replication slots keep all new WAL, up to max_slot_wal_keep_size. If the agent stays away, drop \
+         them; the standbys must then be rebuilt:\n  \
+         SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE slot_name IN ('{SLOT}', '{REWIND_SLOT}');"
+    ))?;
+    Ok(ExitCode::SUCCESS)
+}
+
+async fn wait_for_commits(session: &Session) -> anyhow::Result<()> {
+    let waits = "SELECT current_setting('synchronous_standby_names') <> '' \
+                 OR EXISTS(SELECT FROM pg_stat_activity WHERE wait_event='SyncRep')";
+    let wait = async {
+        while session.holds(waits).await? {
+            sleep(POLL).await;
+        }
+        anyhow::Ok(())
+    };
+    let text = "COMMITs still wait: the server has not applied the change. Its log says whether its configuration \
+                files have an error";
+    timeout(WAKE, wait).await.map_err(|_| Coded::new(Code::RELEASE, text))?
+}
