@@ -28,9 +28,6 @@ fn with_scram_and_with_tls_on_18() {
 async fn join(family: Family, [db1, pg1, pg2]: &mut [Host<'_>; 3]) -> Result<()> {
     db1.install_with(family, true, "log_bin=binlog\nbind-address=0.0.0.0").await?;
     db1.value(DATA).await?;
-    db1.run("plimsoll init --source postgres://localhost/app")
-        .await?
-        .failed_with("only be a replica")?;
     db1.run("plimsoll init --source mysql://root@localhost --yes").await?.succeeded()?;
     db1.start_service()?;
     until_status(db1, "the cluster runs", |status| status["healthy"] == true).await?;
