@@ -143,12 +143,6 @@ pub(super) fn has_server(member: &MemberStatus) -> bool {
     member.role != "witness" && !member.is_postgres()
 }
 
-/// Whether the cluster's source is PostgreSQL. `false` until an agent with such a server has registered.
-pub(super) fn has_postgres_source(status: &Status) -> bool {
-    let mut servers = status.members.iter().filter_map(|member| member.server.as_ref());
-    servers.any(|server| server.family.as_deref() == Some(plimsoll_postgres::physical::FAMILY))
-}
-
 /// Where the member's agent serves HTTP; `None` until it has registered.
 pub(super) fn http_address(member: &MemberStatus) -> Option<String> {
     Some(of_member(member.http.as_deref()?, &member.listen))

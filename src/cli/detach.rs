@@ -23,7 +23,7 @@ const WITHIN: Duration = Duration::from_secs(180);
 /// Hand servers back to native replication, or make a PostgreSQL replica standalone.
 ///
 /// COMMITs stop waiting for the quorum, and each replica continues from exactly its current
-/// position, by GTID. Clients keep writing. If the command fails or is interrupted, it is safe to
+/// position. Clients keep writing. If the command fails or is interrupted, it is safe to
 /// run again. `plimsoll attach` reverses it.
 ///
 /// With NAME, that PostgreSQL replica catches up and stops applying for good. Its tables get their
@@ -40,7 +40,8 @@ pub struct Args {
     /// A PostgreSQL replica.
     #[arg(conflicts_with_all = ["user", "password_file", "source", "replica", "skip_account_check"])]
     name: Option<String>,
-    /// An account on the source with the REPLICATION SLAVE privilege.
+    /// An account on the source with the REPLICATION SLAVE privilege. On PostgreSQL, a role with
+    /// REPLICATION.
     #[arg(long, value_name = "NAME", required_unless_present = "name")]
     user: Option<String>,
     /// File with the account's password.
@@ -113,9 +114,13 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     }
     if all {
         ask(source, Ask::Leave)?;
-        let next = "now stop the agents, coordinators and routers, and remove read_only from the \
-             source's option file: no agent will make it writable after a restart";
-        say(next)?;
+        say(match agents.status.log_format.is_postgres() {
+            true => "now stop the agents and coordinators",
+            false => {
+                "now stop the agents, coordinators and routers, and remove read_only from the \
+                 source's option file: no agent will make it writable after a restart"
+            }
+        })?;
     }
     Ok(ExitCode::SUCCESS)
 }

@@ -2,9 +2,12 @@
 
 use std::process::ExitCode;
 
+use super::api::Api;
 use super::changing::{Patience, change};
+use super::output::note;
 use crate::cluster::{DomainName, MemberName};
 use crate::config::check_address;
+use crate::coordinator::{MemberStatus, Status};
 use crate::explain::{Code, Coded};
 
 /// Add, remove, replace or rebuild cluster members.
@@ -38,6 +41,8 @@ enum What {
         patience: Patience,
     },
     /// Remove a member. Stop its agent afterwards.
+    ///
+    /// To keep its server as a native replica, first run `plimsoll detach --replica NAME`.
     Remove {
         /// The member's `agent.name`.
         name: String,
@@ -75,9 +80,32 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
             (name, path, patience)
         }
         What::Rebuild(args) => return super::rebuild::run(args),
-        What::Remove { name, patience } => (name, "remove".to_owned(), patience),
+        What::Remove { name, patience } => {
+            warn_of_standby(&name, &patience);
+            (name, "remove".to_owned(), patience)
+        }
         What::Replace { name, patience } => (name, "replace".to_owned(), patience),
     };
     let name = MemberName::new(name)?;
     change(name.as_str(), &format!("/v1/members/{name}/{path}"), patience)
+}
+
+/// A standby without WAL goes on answering queries with old data, and reports no error to its clients.
+fn warn_of_standby(name: &str, patience: &Patience) {
+    let status =
+        Api::new(patience.coordinator()).and_then(|api| api.get_json::<Status>("/v1/status"));
+    // The removal itself reports a coordinator that does not answer.
+    let Some(status) = status.ok().filter(|status| status.log_format.is_postgres()) else { return };
+    let is_native = |member: &MemberStatus| {
+        member.alarms.iter().any(|alarm| alarm.code == Code::NATIVE_REPLICATION)
+    };
+    let is_fed = |member: &MemberStatus| {
+        member.role == "replica" && member.server.is_some() && !is_native(member)
+    };
+    if status.members.iter().any(|member| member.name == name && is_fed(member)) {
+        note(format!(
+            "warning: the standby of {name} gets no more WAL, and goes on answering with old data. Stop it, or point its \
+             primary_conninfo at the source at once"
+        ));
+    }
 }

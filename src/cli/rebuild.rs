@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::Context;
 use serde_json::Value;
 
-use super::agents::{Agents, has_postgres_source};
+use super::agents::Agents;
 use super::api::CoordinatorAddress;
 use super::confirm::confirmed;
 use super::failure::Usage;
@@ -62,7 +62,7 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
         return Err(Coded::new(Code::SEED_REFUSED, text).into());
     }
     let donor = &agents.with_server(args.from.as_ref().unwrap_or(&agents.status.source))?.name;
-    if (member.is_postgres() || has_postgres_source(&agents.status)) && args.parallel.is_some() {
+    if (member.is_postgres() || agents.status.log_format.is_postgres()) && args.parallel.is_some() {
         let text = format!(
             "{name} is a PostgreSQL replica, for which --parallel has no effect: leave it out"
         );
@@ -102,7 +102,7 @@ fn ask(agents: &Agents, member: &MemberStatus, donor: &str) -> anyhow::Result<bo
         format!(
             "Replace the replicated tables of {name} with a new copy from {donor}? Its other tables are kept."
         )
-    } else if has_postgres_source(&agents.status) {
+    } else if agents.status.log_format.is_postgres() {
         format!(
             "Stop the server of {name}, delete all its databases and roles, and copy those of {donor}?"
         )

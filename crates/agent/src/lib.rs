@@ -75,6 +75,8 @@ pub use inquiry::{Inquiry, Readiness};
 pub use mysql::event_scheduler::scheduler_ran;
 pub use native::request::{Ask as NativeAsk, Done as NativeDone, Place as NativePlace};
 #[doc(hidden)]
+pub use postgres_server::stored::was_primary;
+#[doc(hidden)]
 pub use rejoin::{evidence, held_tail, replay};
 #[doc(hidden)]
 pub use seed::request::{SeedOptions, request_seed};

@@ -45,10 +45,9 @@ pub(super) async fn run(
     if !args.force {
         let receives = session
             .holds("SELECT EXISTS(SELECT FROM pg_stat_wal_receiver WHERE status='streaming')");
-        // Only a source has the slots. A standby that was chosen as the next source may still lack WAL.
-        let slots =
-            format!("SELECT EXISTS(SELECT FROM pg_replication_slots WHERE slot_name='{SLOT}')");
-        let is_standby = state.in_recovery && (receives.await? || !session.holds(&slots).await?);
+        // A standby that was chosen as the next source may still lack WAL.
+        let is_standby =
+            state.in_recovery && (receives.await? || !crate::agent::was_primary(&agent.data_dir));
         check_view(agent, is_standby).await?;
     }
     // One reload makes both visible, so that no agent sees the names without the mark.

@@ -56,7 +56,9 @@ pub(super) fn run(client: &Client, addresses: &[String], yes: bool) -> anyhow::R
             note(clean(&now.phase));
             last_phase.clone_from(&now.phase);
         }
-        match failure(now) {
+        // While the agent works, the old alarm stays.
+        let has_stopped = now.phase == "not replicating";
+        match failure(now).filter(|_| has_stopped) {
             Some(alarm) if before.as_ref() != Some(&alarm) || began.elapsed() > NOTICED => {
                 return Err(alarm.into());
             }

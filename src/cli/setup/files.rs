@@ -165,11 +165,12 @@ impl Layout {
         Ok(secret)
     }
 
-    /// Has the agent seed the server when it first runs. It may delete only the `confirmed` databases.
-    pub fn request_seed(&self, confirmed: Vec<String>) -> anyhow::Result<()> {
+    /// Has the agent seed the server when it first runs. It may delete only the `confirmed` databases. With
+    /// `overwrite`, it also replaces a copy of the source, and a server that it cannot log in to.
+    pub fn request_seed(&self, confirmed: Vec<String>, overwrite: bool) -> anyhow::Result<()> {
         let directory = self.agent_dir();
         let request = || {
-            SeedOptions { databases: Some(confirmed), ..SeedOptions::default() }
+            SeedOptions { databases: Some(confirmed), overwrite, ..SeedOptions::default() }
                 .request(&directory)?;
             let Some(Owner { user, group }) = self.service else { return Ok(()) };
             fs::read_dir(&directory)?

@@ -99,7 +99,7 @@ impl Replica {
             .into());
         }
         startup::set_read_only(&preparation.option_file.path, true)?;
-        layout.request_seed(confirmed)?;
+        layout.request_seed(confirmed, false)?;
         Ok(config_text::server(&connection, &user, &preparation.option_file.path))
     }
 }

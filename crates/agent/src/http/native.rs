@@ -11,11 +11,13 @@ use plimsoll_node::config::AgentServer;
 use plimsoll_node::explain::Code;
 
 use super::response::refuse;
-use crate::error::Error;
+use crate::error::{Error, Failure};
 use crate::native::account_check::can_replicate;
+use crate::native::postgres::{primary, standby};
 use crate::native::request::{Ask, Done};
 use crate::native::{NativeParts, replica, source};
 use crate::parts::Parts;
+use crate::postgres_server::server::Server;
 
 /// `POST /v1/native`.
 pub(super) async fn native(
@@ -27,42 +29,75 @@ pub(super) async fn native(
             r#"send JSON such as {"ask": "take"}, as `plimsoll detach` and `plimsoll attach` do"#;
         return refuse(StatusCode::BAD_REQUEST, Code::HTTP_REQUEST, why);
     };
-    let Some(server) = parts.config.server.clone() else {
+    if parts.config.server_connection().is_none() {
         return refuse(StatusCode::CONFLICT, Code::WRONG_MEMBER, "a witness has no server");
-    };
+    }
     // What has begun comes to its end, also where nobody waits for it any more.
-    let done = tokio::spawn(async move { Box::pin(answer(&parts.native(), &server, ask)).await });
-    match done.await.unwrap_or(Err(Error::RoleTask)) {
+    let done = tokio::spawn(async move { Box::pin(answer(&parts, ask)).await });
+    match done.await.unwrap_or(Err(Error::RoleTask.into())) {
         Ok(answer) => answer,
         Err(error) => refuse(StatusCode::CONFLICT, error.code(), causes(&error)),
     }
 }
 
-async fn answer(parts: &NativeParts, server: &AgentServer, ask: Ask) -> Result<Response, Error> {
+async fn answer(all: &Parts, ask: Ask) -> Result<Response, Failure> {
+    let parts = &all.native();
     let _turn = parts.custody.turn.lock().await;
     let name = &parts.config.name;
     let source = parts.view.borrow().as_ref().map(|view| view.source.clone());
-    let leads = source.as_ref().map(|source| source == name);
-    let done = match (ask, leads) {
-        (Ask::Place, Some(true)) => {
-            return Ok(Json(source::place(parts, server).await?).into_response());
-        }
-        (Ask::Release, Some(true)) => source::release(parts, server).await?,
-        (Ask::Leave, Some(true)) => source::leave(parts, server).await?,
-        (Ask::Take, Some(true)) => source::take(parts, server).await?,
-        (Ask::Hold, Some(true)) => source::hold(parts, server).await?,
-        (Ask::Follow { upstream, from }, Some(false)) if source.as_ref() == Some(&from.member) => {
-            replica::follow(parts, server, &upstream, from).await?
-        }
-        (Ask::Take, Some(false)) => replica::take(parts, server).await?,
-        _ => {
-            let source = source.map_or("not known yet".to_owned(), |source| source.to_string());
-            let why = format!(
-                "this step does not fit {name}, for which the source is {source}: \
-                               retry when no failover or switchover is running"
-            );
-            return Err(Error::Native { why });
-        }
+    let leads = source.as_ref() == Some(name);
+    let fits = match &ask {
+        Ask::Follow { from, .. } => !leads && source.as_ref() == Some(&from.member),
+        Ask::Take => source.is_some(),
+        Ask::Place | Ask::Release | Ask::Leave | Ask::Hold => leads,
+    };
+    if !fits {
+        let source = source.map_or("not known yet".to_owned(), |source| source.to_string());
+        let why = format!(
+            "this step does not fit {name}, for which the source is {source}: \
+             retry when no failover or switchover is running"
+        );
+        return Err(Error::Native { why }.into());
+    }
+    match (&all.postgres_server, &parts.config.server) {
+        (Some(server), _) => Box::pin(of_postgres(parts, server, ask, leads)).await,
+        (None, Some(server)) => Ok(Box::pin(of_mysql(parts, server, ask, leads)).await?),
+        (None, None) => Err(Error::RoleTask.into()),
+    }
+}
+
+async fn of_mysql(
+    parts: &NativeParts,
+    server: &AgentServer,
+    ask: Ask,
+    leads: bool,
+) -> Result<Response, Error> {
+    let done = match ask {
+        Ask::Place => return Ok(Json(source::place(parts, server).await?).into_response()),
+        Ask::Release => source::release(parts, server).await?,
+        Ask::Leave => source::leave(parts, server).await?,
+        Ask::Take if leads => source::take(parts, server).await?,
+        Ask::Hold => source::hold(parts, server).await?,
+        Ask::Follow { upstream, from } => replica::follow(parts, server, &upstream, from).await?,
+        Ask::Take => replica::take(parts, server).await?,
+    };
+    Ok(Json(Done { done }).into_response())
+}
+
+async fn of_postgres(
+    parts: &NativeParts,
+    server: &Server,
+    ask: Ask,
+    leads: bool,
+) -> Result<Response, Failure> {
+    let done = match ask {
+        Ask::Place => return Ok(Json(primary::place(parts, server).await?).into_response()),
+        Ask::Release => primary::release(parts, server).await?,
+        Ask::Leave => primary::leave(parts, server).await?,
+        Ask::Take if leads => primary::take(parts, server).await?,
+        Ask::Hold => primary::hold(parts, server).await?,
+        Ask::Follow { upstream, .. } => standby::follow(parts, server, &upstream).await?,
+        Ask::Take => standby::take(parts, server).await?,
     };
     Ok(Json(Done { done }).into_response())
 }
@@ -75,10 +110,14 @@ pub(super) async fn check(
         let why = r#"send "host", "port", "user" and "password" as JSON"#;
         return refuse(StatusCode::BAD_REQUEST, Code::HTTP_REQUEST, why);
     };
-    let Some(server) = &parts.config.server else {
-        return refuse(StatusCode::CONFLICT, Code::WRONG_MEMBER, "a witness has no server");
+    let checked = match (&parts.postgres_server, &parts.config.server) {
+        (Some(server), _) => Box::pin(standby::can_replicate(server, &upstream)).await,
+        (None, Some(server)) => Box::pin(can_replicate(&server.connection, &upstream)).await,
+        (None, None) => {
+            return refuse(StatusCode::CONFLICT, Code::WRONG_MEMBER, "a witness has no server");
+        }
     };
-    match Box::pin(can_replicate(&server.connection, &upstream)).await {
+    match checked {
         Ok(()) => {
             let done = format!("{} can replicate from {}", parts.config.name, upstream.address());
             Json(Done { done }).into_response()

@@ -11,6 +11,7 @@
 //! source is held stands in a file beside the log: nothing at the server would tell a restarted agent.
 
 pub(crate) mod account_check;
+pub(crate) mod postgres;
 pub(crate) mod replica;
 pub(crate) mod request;
 pub(crate) mod source;

@@ -31,6 +31,9 @@ const BEGINS: Duration = Duration::from_secs(30);
 /// Whoever asks waits for 10 minutes; what the log still lacks then may take as long again.
 const CATCHES_UP: Duration = Duration::from_secs(540);
 
+/// The phase of a source that the agent leaves alone.
+pub(super) const HANDED_BACK: &str = "handed back to native replication";
+
 /// Writes a transaction that changes nothing, so that the binlog ends with one.
 const MARK: &str = "CREATE DATABASE IF NOT EXISTS plimsoll";
 
@@ -63,7 +66,7 @@ pub(crate) async fn place(
 }
 
 /// How many servers must have applied a transaction before its COMMIT returns; 0 where it waits for none.
-fn appliers(parts: &NativeParts) -> usize {
+pub(super) fn appliers(parts: &NativeParts) -> usize {
     let view = parts.view.borrow();
     let view = view.as_ref().filter(|view| view.ack == AckWhen::Applied);
     let view = view.filter(|_| parts.custody.grip() == Grip::Firm);
@@ -72,7 +75,7 @@ fn appliers(parts: &NativeParts) -> usize {
 }
 
 /// Returns when the server is open and a reign ships it; one that has just begun is waited for.
-async fn is_shipped(parts: &NativeParts) -> Result<(), Error> {
+pub(super) async fn is_shipped(parts: &NativeParts) -> Result<(), Error> {
     let until = Instant::now() + BEGINS;
     loop {
         let now = parts.shared.now();
@@ -82,9 +85,7 @@ async fn is_shipped(parts: &NativeParts) -> Result<(), Error> {
         if Instant::now() >= until {
             let alarms = now.alarms.values().map(|alarm| &*alarm.text).collect::<Vec<_>>();
             let (phase, alarms) = (&now.phase, alarms.join(". "));
-            return refused(format!(
-                "the source's binlog is not being replicated ({phase}): {alarms}"
-            ));
+            return refused(format!("the source is not being replicated ({phase}): {alarms}"));
         }
         sleep(LOOK).await;
     }
@@ -107,7 +108,7 @@ async fn record_at(parts: &NativeParts, end: &BinlogPosition) -> Result<Option<w
 }
 
 /// The next reign begins, with another grip. Whoever waits for a server that is shipped waits for that one.
-fn begin_anew(parts: &NativeParts, grip: Grip) -> Result<(), Error> {
+pub(super) fn begin_anew(parts: &NativeParts, grip: Grip) -> Result<(), Error> {
     parts.custody.write(grip)?;
     parts.shared.change(|state| state.serving = false);
     parts.custody.grip.send_replace(grip);
@@ -225,17 +226,23 @@ pub(crate) async fn hold(parts: &NativeParts, server: &AgentServer) -> Result<St
         Grip::Gone => return refused(format!("{name} was detached meanwhile: retry")),
     }
     session.close().await;
+    Ok(held(parts))
+}
+
+/// The result of `hold`, in words.
+pub(super) fn held(parts: &NativeParts) -> String {
+    let name = &parts.config.name;
     if switch::mode(&parts.semi_sync) == Mode::Observe {
-        return Ok(format!(
+        return format!(
             "{name} is in observe mode: its COMMITs wait for the quorum after `plimsoll protect on`"
-        ));
+        );
     }
-    Ok(format!("the COMMITs of {name} wait for the quorum"))
+    format!("the COMMITs of {name} wait for the quorum")
 }
 
 /// The role of a source that was handed back: says so, and does nothing.
 pub(crate) async fn leave_alone(parts: NativeParts, term: CancellationToken) -> Result<(), Error> {
-    parts.shared.phase(MemberRole::Source, "handed back to native replication");
+    parts.shared.phase(MemberRole::Source, HANDED_BACK);
     let text = "the server was handed back to native replication: its COMMITs wait for no quorum. \
                 Run `plimsoll attach` to attach it again, or stop the agents";
     parts.shared.alarm(Topic::Source, Some(Coded::new(Code::HANDED_BACK, text)));

@@ -2,10 +2,11 @@
 //!
 //! As the source: `primary` implements the source interface, with `promote`, `protection`, `switchover` and the slots'
 //! `upkeep`. As a replica: `feed` serves the committed log, and `standby` watches the server, after `rejoin` or `seed`
-//! if `verdict` says so; both wait for `copied` WAL.
+//! if `verdict` says so; both wait for `copied` WAL, and `copy_config` adapts a seeded server's configuration.
 //! `probe` looks at another member's server. `server` and `stored` are what they share.
 
 mod copied;
+mod copy_config;
 pub(crate) mod feed;
 pub(crate) mod primary;
 pub(crate) mod probe;
@@ -15,7 +16,7 @@ mod rejoin;
 pub(crate) mod seed;
 pub(crate) mod server;
 pub(crate) mod standby;
-mod stored;
+pub(crate) mod stored;
 mod switchover;
 mod upkeep;
 mod verdict;

@@ -8,12 +8,13 @@ use plimsoll_node::config::ServerConfig;
 use plimsoll_node::explain::{Code, Coded};
 use plimsoll_postgres::physical::client::Client;
 use plimsoll_postgres::physical::facts::Facts;
-use plimsoll_postgres::physical::session::{RELEASE_MARK, Session, text};
+use plimsoll_postgres::physical::session::{Session, text};
 use plimsoll_postgres::physical::{Error, Kind};
 use plimsoll_replication::report::{MemberRole, Seeding};
 use tokio::time::{Instant, sleep};
 
 use super::copied::{becomes_committed, logged};
+use super::copy_config::{self, Own};
 use super::server::Server;
 use super::stored::{Step, Stored};
 use crate::replica::ReplicaParts;
@@ -26,14 +27,6 @@ const PAUSE_MAX: Duration = Duration::from_secs(15);
 const ATTEMPTS: u32 = 3;
 /// Time for the command that follows the progress to see why a request is dropped.
 const SHOW_FAILURE: Duration = Duration::from_secs(5);
-/// A standby refuses to start with lower values than its primary has.
-const LIMITS: [&str; 5] = [
-    "max_connections",
-    "max_worker_processes",
-    "max_wal_senders",
-    "max_prepared_transactions",
-    "max_locks_per_transaction",
-];
 
 /// The databases that hold a user's data.
 pub(crate) async fn databases(server: &Server) -> Result<Vec<String>, Error> {
@@ -216,7 +209,9 @@ impl Seed<'_> {
             wal_directory: wal_directory.clone(),
             tablespaces: tablespaces.clone(),
         });
-        server.store(|stored| *stored = Stored { step, wrote: None, ..stored.clone() })?;
+        server.store(|stored| {
+            *stored = Stored { step, wrote: None, detached: false, ..stored.clone() }
+        })?;
         directory.wipe(wal_directory.as_deref(), &tablespaces, facts.system.major)?;
         directory.set_startable(false)?;
         self.phase("copying");
@@ -232,35 +227,16 @@ impl Seed<'_> {
         let end =
             directory.base_backup((&donor.server, facts.system.major), places, progress).await?;
         self.phase("finishing");
-        let has_own_config = directory.restore_config()?;
-        directory.set_offline(&self.settings(facts, has_own_config))?;
+        let own = Own {
+            has_config: directory.restore_config()?,
+            is_member,
+            listen: &self.parts.config.listen,
+        };
+        Box::pin(copy_config::adapt(directory, &own, (&donor.server, facts))).await?;
         if !becomes_committed(self.parts, server, (donor.timeline, end)).await? {
             return Err(Error::new(Kind::Server, "a failover has removed the end of the copy"));
         }
         server.standby.send_modify(|standby| standby.error = None);
         server.set_step(Some(Step::Starting))
-    }
-
-    /// What differs from the donor's configuration, or must not differ from it.
-    fn settings(&self, donor: &Facts, has_own_config: bool) -> Vec<(&'static str, String)> {
-        let own = &self.server.config().connection;
-        let mut settings = vec![(RELEASE_MARK, String::new())];
-        if donor.get("data_checksums") == "off" {
-            settings.push(("wal_log_hints", "on".to_owned()));
-        }
-        if !has_own_config {
-            settings.push(("port", own.port.to_string()));
-            // With its configuration elsewhere, as on Debian, the server does not get the donor's values.
-            if !self.server.directory.path().join("postgresql.conf").exists() {
-                settings.extend(LIMITS.map(|name| (name, donor.get(name).to_owned())));
-            } else if donor.get("listen_addresses") != "*" {
-                let is_local = ["localhost", "127.0.0.1"].contains(&own.host.as_str());
-                settings.push((
-                    "listen_addresses",
-                    if is_local { own.host.clone() } else { format!("localhost,{}", own.host) },
-                ));
-            }
-        }
-        settings
     }
 }

@@ -26,7 +26,7 @@ use crate::health::doubted::at;
 use crate::state::Shared;
 
 /// The number in the name of the standby's socket.
-const SOCKET_PORT: u16 = 7432;
+pub(crate) const SOCKET_PORT: u16 = 7432;
 /// `wal_retrieve_retry_interval`, in milliseconds. With the default of 5 s, a standby would be out of service for that
 /// long after each restart of its agent.
 const RETRY_MILLIS: &str = "500";

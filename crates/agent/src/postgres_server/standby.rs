@@ -28,6 +28,13 @@ const FACTS_EVERY: Duration = Duration::from_secs(5);
 /// A server that starts or reconnects raises no alarm for so long.
 const PATIENCE: Duration = Duration::from_secs(2);
 
+/// The phase of a standby that the agent leaves alone.
+pub(crate) const DETACHED: &str = "handed back to native replication";
+/// The phase of a native standby that the source's COMMITs may wait for.
+pub(crate) const STAYS_SYNCHRONOUS: &str =
+    "replicating natively, because the source may have synchronous standbys";
+const TOO_OLD: &str = "replicating natively until the log has its position";
+
 /// Runs the replica role until `stop`.
 pub(crate) async fn run(
     parts: ReplicaParts,
@@ -40,21 +47,34 @@ pub(crate) async fn run(
     let requests = &parts.seed.requests;
     let role = async {
         loop {
-            let request = requests.pending();
+            let (request, mut stored) = (requests.pending(), server.stored.subscribe());
+            let detached = stored.borrow().detached;
+            let moved = async { drop(stored.wait_for(|now| now.detached != detached).await) };
             let work = async {
                 match &request {
                     Some(request) => Box::pin(seed::run(&parts, &server, request)).await,
+                    None if detached => leave_alone(&parts).await,
                     None => Box::pin(follow(&parts, &server)).await,
                 }
             };
             tokio::select! {
                 () = requests.other_than(request.as_ref().map(|request| request.id)) => {}
+                () = moved, if request.is_none() => parts.shared.phase(MemberRole::Replica, "connecting to the server"),
                 () = work => {}
             }
         }
     };
     stop.run_until_cancelled(role).await;
     Ok(())
+}
+
+/// Never returns.
+async fn leave_alone(parts: &ReplicaParts) {
+    parts.shared.change(|state| state.serving = false);
+    parts.shared.phase(MemberRole::Replica, DETACHED);
+    let text = "the standby was handed back to native replication: run `plimsoll attach` to attach it again, or stop its agent";
+    parts.shared.alarm(Topic::Applier, Some(Coded::new(Code::NATIVE_REPLICATION, text)));
+    std::future::pending::<()>().await;
 }
 
 async fn report_applied(parts: ReplicaParts, server: Server) {
@@ -193,7 +213,7 @@ impl Watcher {
             self.show("waiting for the new source's timeline", None);
             return Ok(rewinds);
         }
-        let taken_over = self.configure(session, (facts, state), log).await?;
+        let native = self.configure(session, (facts, state), log).await?;
         let standby = server.standby.borrow().clone();
         let serving = standby.applied.is_some() && standby.error.is_none();
         parts.shared.change(|now| now.serving = serving);
@@ -201,13 +221,13 @@ impl Watcher {
             Kind::Server,
             "the standby does not stream WAL from its agent yet; if this stays, see the server's log",
         );
-        match serving {
-            true => self.show("following", None),
-            false if taken_over => self.show(
+        match native {
+            _ if serving => self.show("following", None),
+            None => self.show(
                 "waiting for the standby to connect",
                 standby.error.as_ref().or(Some(&silent)),
             ),
-            false => self.show("replicating natively for now", standby.error.as_ref()),
+            Some(phase) => self.show(phase, standby.error.as_ref()),
         }
         if serving {
             (self.well, self.rejoin.refusals.0) = (Instant::now(), 0);
@@ -215,13 +235,14 @@ impl Watcher {
         Ok(false)
     }
 
-    /// Points the standby at the agent, and prepares it for a promotion. `false`: it stays with its native primary for now.
+    /// Points the standby at the agent, and prepares it for a promotion. Returns the phase if it stays with its native
+    /// primary for now.
     async fn configure(
         &self,
         session: &Session,
         (facts, state): (&Facts, &State),
         log: &Timeline,
-    ) -> Result<bool, Error> {
+    ) -> Result<Option<&'static str>, Error> {
         let Rejoin { parts, server, .. } = &self.rejoin;
         if state.primary_conninfo != server.conninfo() {
             let (reader, timeline, start) =
@@ -229,9 +250,11 @@ impl Watcher {
             let found = tokio::task::spawn_blocking(move || timeline.find(&reader, start)).await;
             let servable =
                 matches!(found, Ok(Ok(Some(_)))) && server.standby.borrow().error.is_none();
-            if !state.primary_conninfo.is_empty() && (!servable || self.may_be_synchronous().await)
-            {
-                return Ok(false);
+            if !servable && !state.primary_conninfo.is_empty() {
+                return Ok(Some(TOO_OLD));
+            }
+            if !state.primary_conninfo.is_empty() && self.may_be_synchronous().await {
+                return Ok(Some(STAYS_SYNCHRONOUS));
             }
             let slot =
                 Some(facts.get("primary_slot_name").to_owned()).filter(|slot| !slot.is_empty());
@@ -252,7 +275,7 @@ impl Watcher {
         if state.release_mark.is_some() {
             session.alter_system(&[(RELEASE_MARK, None)]).await?;
         }
-        Ok(true)
+        Ok(None)
     }
 
     /// Whether the source's COMMITs may wait for this native standby. They would hang if it left.

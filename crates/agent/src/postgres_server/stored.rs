@@ -1,7 +1,7 @@
 //! What the agent must remember of its server across a crash: `postgres.json` in its data directory.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
@@ -18,6 +18,14 @@ pub(crate) struct Stored {
     pub replaced: BTreeMap<String, Option<String>>,
     /// The source's slot that this standby used before the agent took over, until it is dropped.
     pub native_slot: Option<String>,
+    /// `plimsoll detach` has handed this standby back to native replication, so the agent leaves it alone.
+    pub detached: bool,
+}
+
+/// Whether the agent with this `data_dir` last knew its server as a primary.
+pub fn was_primary(data_dir: &Path) -> bool {
+    let text = std::fs::read(data_dir.join(FILE)).unwrap_or_default();
+    serde_json::from_slice::<Stored>(&text).is_ok_and(|stored| stored.wrote.is_some())
 }
 
 /// The server is or was a primary.

@@ -283,10 +283,10 @@ fn check_membership(config: &Config) -> Result<(), Problem> {
     let disagree = |what| Err(Problem::Disagree { name: agent.name.to_string(), what });
     match coordinator.members.iter().find(|member| member.name == agent.name) {
         None => disagree("is not in coordinator.members"),
-        Some(member) if member.witness && agent.server.is_some() => {
+        Some(member) if member.witness && agent.server_connection().is_some() => {
             disagree("has an [agent.server] but is listed as a witness")
         }
-        Some(member) if !member.witness && agent.server.is_none() => {
+        Some(member) if !member.witness && agent.server_connection().is_none() => {
             disagree("has no [agent.server] but is not listed as a witness")
         }
         Some(_) => Ok(()),

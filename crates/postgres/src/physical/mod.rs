@@ -19,6 +19,7 @@ pub mod standby;
 pub mod timeline;
 
 pub use error::{Error, Kind};
+pub use postgres_protocol::escape::escape_literal as literal;
 
 /// The agent's `application_name`, and so the value of `synchronous_standby_names` at a protected source.
 pub const NAME: &str = "plimsoll";

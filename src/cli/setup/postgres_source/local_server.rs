@@ -62,11 +62,6 @@ impl LocalServer {
         Ok(LocalServer { login, session, facts, state, directory })
     }
 
-    /// Whether the file of the setting `name`, such as `hba_file`, is in the data directory.
-    pub(super) fn has_inside(&self, name: &str) -> bool {
-        Path::new(self.facts.get(name)).starts_with(self.directory.path())
-    }
-
     /// Refuses a server that an agent uses.
     pub(super) async fn check_no_member(&self) -> anyhow::Result<()> {
         let sql = "SELECT EXISTS(SELECT FROM pg_stat_wal_receiver WHERE sender_host LIKE '/%' AND sender_port=7432)";

@@ -7,7 +7,6 @@ use plimsoll_postgres::physical::timeline::System;
 use serde::{Deserialize, Serialize};
 
 use super::standby::NOT_MYSQL;
-use crate::cli::agents::has_postgres_source;
 use crate::cli::setup::channel::Request;
 use crate::cluster::reachable;
 use crate::config::ServerConfig;
@@ -91,7 +90,7 @@ pub(super) fn process(facts: &Facts) -> String {
 /// Refuses a server that cannot follow the source.
 pub(in crate::cli::setup) fn check_engine(status: &Status, request: &Request) -> Result<(), Coded> {
     let is_of_mysql = request.postgres || !request.witness && !request.standby;
-    match has_postgres_source(status) && is_of_mysql {
+    match status.log_format.is_postgres() && is_of_mysql {
         true => Err(Coded::new(Code::NOT_FOR_POSTGRES, NOT_MYSQL)),
         false => Ok(()),
     }

@@ -155,9 +155,7 @@ impl Standby {
                 None
             }
             Candidate::Running(server) => {
-                if !server.has_inside("hba_file") {
-                    plan.admit_agents(server).await?;
-                }
+                plan.admit_agents(server).await?;
                 Some(user_databases(server).await?)
             }
             Candidate::Empty(..) => Some(Vec::new()),
@@ -258,9 +256,16 @@ impl Standby {
             );
             note(format!("warning: {text}"));
         }
-        match &self.replaced {
-            Some(databases) => self.plan.layout.request_seed(databases.clone())?,
-            None => Box::pin(self.plan.check_own_logins(password)).await?,
+        match (&self.replaced, &self.candidate) {
+            (None, _) => Box::pin(self.plan.check_own_logins(password)).await?,
+            (Some(databases), Candidate::Running(server)) => {
+                if !server.state.in_recovery {
+                    // So the agent sees a database that appears after the confirmation, and deletes nothing then.
+                    server.session.create_agent_role(&own.user, password).await?;
+                }
+                self.plan.layout.request_seed(databases.clone(), true)?;
+            }
+            (Some(_), Candidate::Empty(..)) => self.plan.layout.request_seed(Vec::new(), false)?,
         }
         Ok(self.plan.finish())
     }

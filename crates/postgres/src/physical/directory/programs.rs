@@ -106,6 +106,22 @@ impl DataDirectory {
         candidates.find(|path| path.is_absolute() && path.is_file()).unwrap_or_else(|| name.into())
     }
 
+    /// Whether the server last started with a configuration file from outside, as Debian's does.
+    pub fn has_config_elsewhere(&self) -> bool {
+        let options = self.read_own(OPTIONS).unwrap_or_default();
+        let named =
+            options.split_once("config_file=").or_else(|| options.split_once("config-file="));
+        match named {
+            Some((_, file)) => !Path::new(file).starts_with(self.path()),
+            // Debian's unit always names the file.
+            None => self
+                .config
+                .start_command
+                .as_ref()
+                .is_some_and(|command| command.contains("postgresql@")),
+        }
+    }
+
     /// The program, to be run as the directory's owner.
     pub(super) fn command(&self, name: &str, major: Option<u32>) -> Result<Command, Error> {
         let (user, group) = self.owner()?;

@@ -1,0 +1,98 @@
+//! Makes a copy of another server start on this host, and listen where the other members connect.
+
+use plimsoll_node::cluster::reachable;
+use plimsoll_node::config::{ServerConfig, TlsMode};
+use plimsoll_postgres::physical::Error;
+use plimsoll_postgres::physical::directory::DataDirectory;
+use plimsoll_postgres::physical::facts::Facts;
+use plimsoll_postgres::physical::session::{RELEASE_MARK, Session};
+
+/// A standby refuses to start with lower values than its primary has.
+const LIMITS: [&str; 5] = [
+    "max_connections",
+    "max_worker_processes",
+    "max_wal_senders",
+    "max_prepared_transactions",
+    "max_locks_per_transaction",
+];
+
+/// What this member had before the copy.
+pub(super) struct Own<'a> {
+    /// A `postgresql.conf` in its data directory, which is back there.
+    pub has_config: bool,
+    /// Data of this cluster, and so a `postgresql.auto.conf` that is back too.
+    pub is_member: bool,
+    /// `agent.listen`.
+    pub listen: &'a str,
+}
+
+/// Sets what differs from the donor's configuration, or must not differ from it.
+pub(super) async fn adapt(
+    directory: &DataDirectory,
+    own: &Own<'_>,
+    (donor, facts): (&ServerConfig, &Facts),
+) -> Result<(), Error> {
+    let connection = &directory.config.connection;
+    let mut settings = vec![(RELEASE_MARK, String::new())];
+    if facts.get("data_checksums") == "off" {
+        settings.push(("wal_log_hints", "on".to_owned()));
+    }
+    let is_elsewhere = directory.has_config_elsewhere();
+    if is_elsewhere {
+        settings.extend(LIMITS.map(|name| (name, facts.get(name).to_owned())));
+    } else if !directory.path().join("postgresql.conf").exists() {
+        Box::pin(fetch_files(directory, donor)).await?;
+    }
+    if !(own.has_config || own.is_member && is_elsewhere) {
+        let listen = match facts.get("listen_addresses") {
+            "*" => "*".to_owned(),
+            _ => listen_addresses(&connection.host, own.listen),
+        };
+        settings.extend([("port", connection.port.to_string()), ("listen_addresses", listen)]);
+    }
+    directory.set_offline(&settings)
+}
+
+fn listen_addresses(host: &str, agent: &str) -> String {
+    match reachable(host, agent) {
+        _ if agent.starts_with("0.0.0.0:") || agent.starts_with("[::]:") => "*".to_owned(),
+        public if public != host => format!("{host},{public}"),
+        "localhost" | "127.0.0.1" => host.to_owned(),
+        _ => format!("localhost,{host}"),
+    }
+}
+
+/// The donor keeps its configuration outside its data directory, as on Debian, so the copy has none.
+async fn fetch_files(directory: &DataDirectory, donor: &ServerConfig) -> Result<(), Error> {
+    let session = Session::connect_to(donor, &directory.config.database).await?;
+    for (name, setting) in [("pg_hba.conf", "hba_file"), ("pg_ident.conf", "ident_file")] {
+        let sql = format!("SELECT pg_read_file(current_setting('{setting}'), 0, 4194304, true)");
+        directory.write(name, session.value(&sql).await?.as_bytes())?;
+    }
+    // Its certificate is likely missing here, which keeps a server from starting.
+    let tls = if donor.tls == TlsMode::Disabled { "AND name NOT LIKE 'ssl%'" } else { "" };
+    let sql = format!(
+        r"SELECT format('%s = ''%s''', name, replace(replace(setting, '\', '\\'), '''', '''''')) FROM pg_file_settings
+          WHERE sourcefile NOT LIKE '%postgresql.auto.conf' {tls}
+          AND name NOT IN ('data_directory','hba_file','ident_file','external_pid_file') ORDER BY seqno"
+    );
+    let lines = session.column(&sql).await?.join("\n");
+    let text = format!("# The settings of the server that this one was copied from.\n{lines}\n");
+    directory.write("postgresql.conf", text.as_bytes())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_copy_listens_for_its_agent_and_for_the_others() {
+        for (host, agent, expected) in [
+            ("127.0.0.1", "127.0.0.1:7001", "127.0.0.1"),
+            ("127.0.0.1", "10.0.0.2:7001", "127.0.0.1,10.0.0.2"),
+            ("db2", "10.0.0.2:7001", "localhost,db2"),
+        ] {
+            assert_eq!(listen_addresses(host, agent), expected);
+        }
+    }
+}

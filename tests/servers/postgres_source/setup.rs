@@ -1,0 +1,188 @@
+//! A new user's path from stock PostgreSQL servers to a protected cluster, with the mistakes on the way.
+
+use std::fs;
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
+
+use super::operators;
+use super::stock::{NOBODY, Programs, Stock, URL, Writer};
+use crate::servers::setup::host::Site;
+use crate::support::{Context, Family, Result, ensure, run};
+
+#[test]
+fn from_stock_servers_to_a_protected_cluster_and_back() {
+    run(Family::Mariadb, async |_| {
+        let names = ["db1", "db2", "db3", "db4", "db5"];
+        let (site, programs) = (Site::new(&names).await?, Programs::find()?);
+        let [db1, db2, db3, db4, db5] = names.map(|name| Stock::new(name, &site, &programs));
+        let mut hosts = [db1?, db2?, db3?, db4?, db5?];
+        let done = Box::pin(whole_path(&mut hosts)).await;
+        for Stock { host, .. } in hosts.iter().filter(|_| done.is_err()) {
+            for file in ["plimsoll.log", "pg/server.log", "etc/data/agent/postgresql.log"] {
+                let log = fs::read_to_string(host.home.join(file)).unwrap_or_default();
+                let lines: Vec<&str> = log.lines().collect();
+                eprintln!(
+                    "--- {} {file}\n{}",
+                    host.name,
+                    lines[lines.len().saturating_sub(15)..].join("\n")
+                );
+            }
+        }
+        done
+    });
+}
+
+/// db2 has other data, db3 is a witness, db4 is a native standby, and db5 has no server.
+async fn whole_path([db1, db2, db3, db4, db5]: &mut [Stock<'_>; 5]) -> Result<()> {
+    tokio::try_join!(db1.install(), db2.install())?;
+    db1.sql(&[
+        "CREATE TABLE counter (id serial PRIMARY KEY)",
+        "CREATE UNLOGGED TABLE cache (id int)",
+    ])
+    .await?;
+    db2.sql(&["CREATE DATABASE old"]).await?;
+    Box::pin(init(db1)).await?;
+    Box::pin(join_other_data(db1, db2)).await?;
+    let mut writer = Writer::start(db1)?;
+    let witness = db1.ok("plimsoll invite --witnesses 1").await?;
+    db3.ok(&witness).await?;
+    db3.start_service()?;
+    Box::pin(join_native_standby(db1, db4)).await?;
+    Box::pin(join_empty_directory(db1, db5)).await?;
+    db1.until_status("all vote", |status| {
+        let members = status["members"].as_array().into_iter().flatten();
+        members.filter(|member| member["standing"] == "counts").count() == 5
+    })
+    .await?;
+    writer.reaches(db1, &[db2, db4]).await?;
+    db1.ok("plimsoll protect on").await?;
+    db4.until_sql(operators::SENDER, "7432").await?;
+    // The slot of its native replication would keep all WAL from now on.
+    db1.until_sql("SELECT count(*) FROM pg_replication_slots WHERE slot_name='native'", "0")
+        .await?;
+    ensure!(db1.sql(&["SHOW synchronous_standby_names"]).await? == "plimsoll");
+    writer.reaches(db1, &[db2, db4]).await?;
+
+    Box::pin(operators::doctor(db1, db2)).await?;
+    Box::pin(operators::rewind_and_rebuild(db1, db2)).await?;
+    let writer = Box::pin(operators::release(db1, db2, writer)).await?;
+    Box::pin(operators::detach_and_attach(db1, [db2, db4], writer)).await
+}
+
+async fn init(db1: &mut Stock<'_>) -> Result<()> {
+    let (init, hba) =
+        (format!("plimsoll init --source {URL}"), db1.host.home.join("pg/pg_hba.conf"));
+    let (rules, started) =
+        (fs::read_to_string(&hba)?, db1.sql(&["SELECT pg_postmaster_start_time()"]).await?);
+    let findings = db1.ok(&format!("plimsoll doctor --source {URL}")).await?;
+    ensure!(
+        findings.contains("ALTER SYSTEM SET wal_log_hints") && findings.contains("public.cache"),
+        "{findings}"
+    );
+    db1.run(&init.replace("nobody@", "nobody:secret@")).await?.failed_with("--password-file")?;
+    db1.run(&init.replace("nobody@", "other@")).await?.failed_with("Peer authentication failed")?;
+    let plan = db1.run(&init).await?.failed_with("PLM141")?.out;
+    for expected in [
+        "listen_addresses = '*'",
+        "max_slot_wal_keep_size = '",
+        "\"plimsoll\" samenet scram-sha-256",
+    ] {
+        ensure!(plan.contains(expected), "{plan}");
+    }
+    ensure!(fs::read_to_string(&hba)? == rules && !db1.host.home.join("etc").exists());
+    ensure!(db1.sql(&["SELECT count(*) FROM pg_roles WHERE rolname='plimsoll'"]).await? == "0");
+
+    let init = format!("{init} --yes");
+    db1.ok(&init).await?;
+    let written = (fs::read_to_string(db1.host.config())?, fs::read_to_string(&hba)?);
+    ensure!(written.1.ends_with(&rules) && hba.metadata()?.uid() == NOBODY);
+    ensure!(db1.ok(&init).await?.contains("nothing was changed"));
+    // As after an interruption.
+    fs::remove_file(db1.host.config())?;
+    db1.ok(&init).await?;
+    ensure!((fs::read_to_string(db1.host.config())?, fs::read_to_string(&hba)?) == written);
+    db1.run(&format!("{init} --config other/p.toml")).await?.failed_with("already has a role")?;
+
+    db1.start_service()?;
+    db1.until_status("one host runs", |status| {
+        status["healthy"] == true && status["mode"] == "observe"
+    })
+    .await?;
+    ensure!(db1.sql(&["SELECT pg_postmaster_start_time()"]).await? == started);
+    ensure!(db1.host.home.join("etc/data/agent/log").metadata()?.uid() == NOBODY);
+    Ok(())
+}
+
+/// The printed command for a host with a server.
+async fn invite(db1: &Stock<'_>) -> Result<String> {
+    let printed = db1.ok("plimsoll invite").await?;
+    Ok(printed.trim().replace("postgres://postgres@localhost", URL) + " --yes")
+}
+
+async fn join_other_data(db1: &Stock<'_>, db2: &mut Stock<'_>) -> Result<()> {
+    let join = invite(db1).await?;
+    db2.run(&join).await?.failed_with("listen_addresses on db1")?;
+    db1.pg_ctl("restart").await?;
+    db1.until_status("the source is back", |status| status["healthy"] == true).await?;
+    db2.run(&join.replace(URL, "mysql://root@localhost?socket=none"))
+        .await?
+        .failed_with("PLM577")?;
+    db1.run(&format!("{join} --config other/p.toml"))
+        .await?
+        .failed_with("replication slots of a Plimsoll")?;
+    let plan = db2.run(&join).await?.failed_with("--overwrite")?.out;
+    ensure!(
+        plan.contains("DELETES these databases on it: old\n")
+            && !db2.host.home.join("etc").exists(),
+        "{plan}"
+    );
+    db2.ok(&format!("{join} --overwrite")).await?;
+    ensure!(db2.ok(&join).await?.contains("nothing was changed"));
+    db2.start_service()?;
+    db2.host.logs("db2 is seeded and replicating").await?;
+    ensure!(
+        db2.sql(&["SELECT pg_is_in_recovery(), count(*) FROM pg_database WHERE datname='old'"])
+            .await?
+            == "t|0"
+    );
+    Ok(())
+}
+
+async fn join_native_standby(db1: &Stock<'_>, db4: &mut Stock<'_>) -> Result<()> {
+    let hba = db1.host.home.join("pg/pg_hba.conf");
+    fs::write(
+        &hba,
+        fs::read_to_string(&hba)? + "host replication repl 10.77.0.0/24 scram-sha-256\n",
+    )?;
+    db1.sql(&["SELECT pg_reload_conf()", "CREATE ROLE repl LOGIN REPLICATION PASSWORD 'repl'"])
+        .await?;
+    db4.install_standby(db1).await?;
+    let started = db4.sql(&["SELECT pg_postmaster_start_time()"]).await?;
+    db4.run(&format!("plimsoll init --source {URL} --yes")).await?.failed_with("is a standby")?;
+    db1.sql(&[
+        "ALTER SYSTEM SET synchronous_standby_names='FIRST 1 (gone, native)'",
+        "SELECT pg_reload_conf()",
+    ])
+    .await?;
+    ensure!(db4.ok(&invite(db1).await?).await?.contains("The standby keeps its data"));
+    db4.start_service()?;
+    // Taking it over now would make all COMMITs hang.
+    db4.host.logs("the source may have synchronous standbys").await?;
+    ensure!(db4.sql(&["SELECT pg_postmaster_start_time()"]).await? == started);
+    Ok(())
+}
+
+async fn join_empty_directory(db1: &Stock<'_>, db5: &mut Stock<'_>) -> Result<()> {
+    let target = format!("--data-directory {} --port 5440 --bin-directory", db5.data.display());
+    let join = invite(db1).await?.replace(&format!("--server {URL}"), &format!("{target} BIN"));
+    let older = db5.host.home.join("postgres");
+    fs::write(&older, "#!/bin/sh\necho 'postgres (PostgreSQL) 14.9'\n")?;
+    fs::set_permissions(&older, fs::Permissions::from_mode(0o755))?;
+    db5.run(&join.replace(" BIN ", " . ")).await?.failed_with("mixed major versions")?;
+    ensure!(!db5.data.exists());
+    db5.ok(
+        &join.replace(" BIN ", &format!(" {} ", db5.programs.bin.to_str().context("not UTF-8")?))
+    )
+    .await?;
+    db5.start_service()?;
+    db5.host.logs("db5 is seeded and replicating").await
+}

@@ -1,0 +1,239 @@
+//! A host with a PostgreSQL server as `initdb` leaves it: peer authentication, no data checksums, and only localhost.
+
+use std::fs::{self, File};
+use std::os::unix::fs::{PermissionsExt, chown};
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+
+use plimsoll::playground::postgres::Installation;
+use plimsoll_driver::{Signal, send};
+use serde_json::Value;
+
+use crate::servers::setup::host::{Host, Outcome, PATIENCE, Site, outcome};
+use crate::servers::setup::until_status;
+use crate::support::playground::PLIMSOLL;
+use crate::support::postgres::VERSION;
+use crate::support::{Context, Result, ensure, footprint, wait};
+
+/// The server's system user, and so also its superuser role.
+pub const NOBODY: u32 = 65534;
+/// That role's URL. `PGHOST` stands in for the default socket directory.
+pub const URL: &str = "postgres://nobody@localhost";
+
+/// Programs that the server's user can run.
+pub struct Programs {
+    pub bin: PathBuf,
+    plimsoll: PathBuf,
+    _copies: tempfile::TempDir,
+}
+
+impl Programs {
+    /// Copies those that are in a directory which only root may enter.
+    pub fn find() -> Result<Programs> {
+        let copies = tempfile::tempdir()?;
+        fs::set_permissions(copies.path(), fs::Permissions::from_mode(0o755))?;
+        let reachable = |path: &Path| -> Result<PathBuf> {
+            let is_open = |path: &Path| {
+                path.metadata().is_ok_and(|found| found.permissions().mode() & 1 == 1)
+            };
+            if path.ancestors().all(is_open) {
+                return Ok(path.to_owned());
+            }
+            ensure!(Command::new("cp").arg("-a").arg(path).arg(copies.path()).status()?.success());
+            Ok(copies.path().join(path.file_name().context("no name")?))
+        };
+        let postgres =
+            Installation::find(std::env::var(VERSION).ok().as_deref())?.program("postgres");
+        let bin = reachable(postgres.ancestors().nth(2).context("no prefix")?)?.join("bin");
+        Ok(Programs { bin, plimsoll: reachable(Path::new(PLIMSOLL))?, _copies: copies })
+    }
+}
+
+pub struct Stock<'a> {
+    pub host: Host<'a>,
+    pub programs: &'a Programs,
+    pub data: PathBuf,
+    service: Option<Child>,
+}
+
+impl<'a> Stock<'a> {
+    pub fn new(name: &'static str, site: &'a Site, programs: &'a Programs) -> Result<Stock<'a>> {
+        let host = Host::new(name, site)?;
+        fs::set_permissions(
+            host.home.parent().context("no site")?,
+            fs::Permissions::from_mode(0o755),
+        )?;
+        let home = host.home.join("pg");
+        fs::create_dir(&home)?;
+        chown(&home, Some(NOBODY), Some(NOBODY))?;
+        Ok(Stock { host, programs, data: home.join("data"), service: None })
+    }
+
+    /// One of PostgreSQL's programs, as the server's user.
+    pub fn program(&self, name: &str, arguments: &[&str]) -> Result<Command> {
+        let mut command = Command::new("setpriv");
+        command
+            .args([format!("--reuid={NOBODY}"), format!("--regid={NOBODY}")])
+            .arg("--clear-groups");
+        command.arg(self.programs.bin.join(name)).args(arguments);
+        let mut command = self.host.wrap(&command)?;
+        command
+            .current_dir(self.host.home.join("pg"))
+            .env("PGDATA", &self.data)
+            .env("PGHOST", self.host.home.join("pg"));
+        command.env("PGPORT", "5432").env("PGDATABASE", "postgres").env("LC_ALL", "C");
+        Ok(command)
+    }
+
+    /// Creates and starts a server. Its configuration files are outside the data directory, as Debian has them.
+    pub async fn install(&self) -> Result<()> {
+        let mut arguments =
+            vec!["--no-sync", "--auth-local=peer", "--auth-host=scram-sha-256", "--wal-segsize=1"];
+        let help = outcome(self.program("initdb", &["--help"])?).await?.out;
+        arguments.extend(Some("--no-data-checksums").filter(|option| help.contains(option)));
+        outcome(self.program("initdb", &arguments)?).await?.succeeded()?;
+        let home = self.host.home.join("pg");
+        for name in ["postgresql.conf", "pg_hba.conf", "pg_ident.conf"] {
+            fs::rename(self.data.join(name), home.join(name))?;
+        }
+        let (data, at, small) =
+            (self.data.display(), home.display(), footprint::POSTGRES.join("\n"));
+        let more = format!(
+            "data_directory='{data}'\nhba_file='{at}/pg_hba.conf'\nident_file='{at}/pg_ident.conf'\n\
+             unix_socket_directories='{at}'\n{small}\n"
+        );
+        fs::write(
+            home.join("postgresql.conf"),
+            fs::read_to_string(home.join("postgresql.conf"))? + &more,
+        )?;
+        self.pg_ctl("start").await
+    }
+
+    /// Makes this server a native standby of `primary`, with the role `repl`.
+    pub async fn install_standby(&self, primary: &Stock<'_>) -> Result<()> {
+        let (data, home) = (self.data.to_string_lossy(), self.host.home.join("pg"));
+        let source = "host=10.77.0.1 user=repl password=repl application_name=native";
+        let copy =
+            ["-d", source, "-D", &data, "-R", "-C", "-S", "native", "-c", "fast", "--no-sync"];
+        outcome(self.program("pg_basebackup", &copy)?).await?.succeeded()?;
+        for name in ["postgresql.conf", "pg_hba.conf", "pg_ident.conf"] {
+            let text = fs::read_to_string(primary.host.home.join("pg").join(name))?;
+            fs::write(
+                home.join(name),
+                text.replace(&format!("/{}/", primary.host.name), &format!("/{}/", self.host.name)),
+            )?;
+            chown(home.join(name), Some(NOBODY), Some(NOBODY))?;
+        }
+        self.pg_ctl("start").await
+    }
+
+    /// `start`, `restart` or `promote`.
+    pub async fn pg_ctl(&self, action: &str) -> Result<()> {
+        let file =
+            format!("-c config_file={}", self.host.home.join("pg/postgresql.conf").display());
+        outcome(self.program("pg_ctl", &[action, "-l", "server.log", "-o", &file])?)
+            .await?
+            .succeeded()
+            .map(drop)
+    }
+
+    /// Runs statements in the database `postgres`, each in its own transaction. Returns all that they print.
+    pub async fn sql(&self, statements: &[&str]) -> Result<String> {
+        let arguments = statements.iter().flat_map(|statement| ["-c", statement]);
+        let arguments: Vec<&str> =
+            ["-XAtq", "-vON_ERROR_STOP=1"].into_iter().chain(arguments).collect();
+        Ok(outcome(self.program("psql", &arguments)?).await?.succeeded()?.out.trim().to_owned())
+    }
+
+    pub async fn until_sql(&self, query: &str, expected: &str) -> Result<()> {
+        wait::until(&format!("{}: {query}", self.host.name), PATIENCE, async || {
+            let found = self.sql(&[query]).await?;
+            ensure!(found == expected, "{found:?} is not {expected:?}");
+            Ok(())
+        })
+        .await
+    }
+
+    fn command(&self, line: &str) -> Result<Command> {
+        let mut command = Command::new(&self.programs.plimsoll);
+        command.args(line.strip_prefix("plimsoll ").context(line.to_owned())?.split_whitespace());
+        let mut command = self.host.wrap(&command)?;
+        command.current_dir(&self.host.home).env("PLIMSOLL_CONFIG", self.host.config());
+        command.env("PGHOST", self.host.home.join("pg")).env("PGPORT", "5432");
+        Ok(command)
+    }
+
+    /// Runs a line that starts with `plimsoll`, as root.
+    pub async fn run(&self, line: &str) -> Result<Outcome> {
+        outcome(self.command(line)?).await
+    }
+
+    /// The same, which must succeed. Returns its standard output.
+    pub async fn ok(&self, line: &str) -> Result<String> {
+        Ok(self.run(line).await?.succeeded().context(line.to_owned())?.out)
+    }
+
+    pub async fn until_status(&self, what: &str, holds: impl Fn(&Value) -> bool) -> Result<()> {
+        until_status(&self.host, what, holds).await
+    }
+
+    pub fn start_service(&mut self) -> Result<()> {
+        let log =
+            File::options().create(true).append(true).open(self.host.home.join("plimsoll.log"))?;
+        let mut command = self.command("plimsoll up")?;
+        self.service =
+            Some(command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log).spawn()?);
+        Ok(())
+    }
+
+    pub async fn stop_service(&mut self) -> Result<()> {
+        let mut service = self.service.take().context("not started")?;
+        send(service.id(), Signal::Terminate)?;
+        wait::until("the service stops", PATIENCE, async || service.try_wait()?.context("it runs"))
+            .await
+            .map(drop)
+    }
+}
+
+impl Drop for Stock<'_> {
+    fn drop(&mut self) {
+        if let Some(mut service) = self.service.take() {
+            drop(service.kill());
+            drop(service.wait());
+        }
+        let pid_file = fs::read_to_string(self.data.join("postmaster.pid")).unwrap_or_default();
+        if let Some(pid) = pid_file.lines().next().and_then(|line| line.parse().ok()) {
+            drop(send(pid, Signal::Quit));
+        }
+    }
+}
+
+/// A client that inserts a row into `counter` 50 times a second, and ends at its first error.
+pub struct Writer(Child);
+
+impl Writer {
+    pub fn start(primary: &Stock<'_>) -> Result<Writer> {
+        let script = primary.host.home.join("writer.sql");
+        fs::write(&script, "INSERT INTO counter DEFAULT VALUES \\watch 0.02\n")?;
+        let mut psql = primary
+            .program("psql", &["-Xq", "-vON_ERROR_STOP=1", "-f", &script.to_string_lossy()])?;
+        Ok(Writer(psql.stdin(Stdio::null()).stdout(Stdio::null()).spawn()?))
+    }
+
+    /// Waits until a row that is committed from now on shows at each of `standbys`.
+    pub async fn reaches(&mut self, primary: &Stock<'_>, standbys: &[&Stock<'_>]) -> Result<()> {
+        let last = primary.sql(&["SELECT coalesce(max(id), 0) FROM counter"]).await?;
+        for server in [primary].iter().chain(standbys) {
+            server.until_sql(&format!("SELECT max(id) > {last} FROM counter"), "t").await?;
+        }
+        ensure!(self.0.try_wait()?.is_none(), "the writer got an error");
+        Ok(())
+    }
+}
+
+impl Drop for Writer {
+    fn drop(&mut self) {
+        drop(self.0.kill());
+        drop(self.0.wait());
+    }
+}
