@@ -47,6 +47,8 @@ pub async fn rewind_and_rebuild(db1: &Stock<'_>, db2: &mut Stock<'_>) -> Result<
     db2.stop_service().await?;
     db2.sql(&[
         "ALTER SYSTEM SET synchronous_standby_names=''",
+        // pg_rewind reads its WAL back to the last common checkpoint.
+        "ALTER SYSTEM SET wal_keep_size='64MB'",
         "SELECT pg_reload_conf()",
         "SELECT pg_promote()",
     ])
