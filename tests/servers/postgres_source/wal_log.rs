@@ -49,9 +49,9 @@ pub fn last_piece(directory: &Path) -> Result<Piece> {
     bail!("the log has no WAL")
 }
 
-/// Fails unless the log has more than a page of an unfinished WAL record.
-pub fn ends_inside_record(directory: &Path) -> Result<()> {
+/// Where the log ends. Fails unless it has more than a page of an unfinished WAL record.
+pub fn unfinished_record_end(directory: &Path) -> Result<u64> {
     let piece = last_piece(directory)?;
     ensure!(piece.end() > piece.complete + 8192, "its last record is whole");
-    Ok(())
+    Ok(piece.end())
 }

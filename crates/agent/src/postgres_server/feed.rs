@@ -41,7 +41,8 @@ pub(crate) async fn run(
     );
     let (limits, limit) = watch::channel(None);
     tokio::spawn(follow_limit(seen.visible, server.committed.subscribe(), limits));
-    let feed = Feed { log: parts.log.reader().clone(), limit, standby: server.standby.clone() };
+    let (standby, directory) = (server.standby.clone(), server.directory.clone());
+    let feed = Feed { log: parts.log.reader().clone(), limit, standby, directory };
     let serving = async {
         loop {
             let Err(error) = listen(&server, &feed).await;
@@ -149,7 +150,21 @@ async fn serve(socket: UnixStream, server: Server, feed: Feed) {
         }
     };
     feed.disconnected();
-    if let Err(error) = served {
-        tracing::debug!(%error, "the standby's connection has ended");
+    match served {
+        // On its own task, because the standby's next connection ends this one.
+        Err(error) if error.kind == Kind::TornRecord => drop(tokio::spawn(restart(server, error))),
+        Err(error) => tracing::debug!(%error, "the standby's connection has ended"),
+        Ok(()) => {}
+    }
+}
+
+/// Stops the standby. Either role then starts it again.
+async fn restart(server: Server, reason: Error) {
+    if server.step().is_some() {
+        return;
+    }
+    tracing::info!(%reason, "restarting the standby");
+    if let Err(error) = server.stop().await {
+        tracing::info!(%error, "cannot stop the standby");
     }
 }

@@ -38,6 +38,8 @@ pub enum Kind {
     Diverged,
     /// The log lacks WAL that the standby needs.
     Missing,
+    /// The standby cannot follow a new timeline until it is restarted.
+    TornRecord,
     /// One of PostgreSQL's programs, a hook or a file operation.
     Program,
     /// The log cannot be read.
@@ -74,9 +76,12 @@ impl Error {
     /// Its page.
     pub fn code(&self) -> Code {
         match self.kind {
-            Kind::Down | Kind::Timeout | Kind::Login | Kind::Server | Kind::TimelineEnded => {
-                Code::POSTGRES_SERVER
-            }
+            Kind::Down
+            | Kind::Timeout
+            | Kind::Login
+            | Kind::Server
+            | Kind::TimelineEnded
+            | Kind::TornRecord => Code::POSTGRES_SERVER,
             Kind::Unfit => Code::POSTGRES_UNFIT,
             Kind::Diverged => Code::WAL_DIVERGED,
             Kind::Missing => Code::WAL_MISSING,

@@ -3,14 +3,19 @@
 use std::time::Duration;
 
 use tokio::time::sleep;
+use tokio_postgres::Client;
 
 use super::clients::Clients;
 use super::plan::{Fault, PARTS, Part, Role};
 use crate::servers::postgres_source::wal_log;
 use crate::support::operator::{self, SOON, order};
+use crate::support::postgres::rows;
 use crate::support::postgres_source::Cluster;
 use crate::support::random::Choices;
 use crate::support::{Result, Signal, ensure, wait};
+
+/// `wal_segment_size`.
+const SEGMENT: u64 = 16 << 20;
 
 struct Injection<'a> {
     cluster: &'a Cluster,
@@ -46,6 +51,24 @@ fn processes(member: &str, part: Part) -> Vec<String> {
     }
 }
 
+async fn write_record(client: &Client, bytes: u64) -> Result<()> {
+    let record = format!("SELECT pg_logical_emit_message(true, 'chaos', repeat('x', {bytes}))");
+    Ok(client.batch_execute(&record).await?)
+}
+
+/// Writes until about `rest` bytes of a WAL segment are left. Returns how many are.
+async fn fill_segment(client: &Client, rest: u64) -> Result<u64> {
+    let query = format!("SELECT {SEGMENT} - (pg_current_wal_insert_lsn() - '0/0') % {SEGMENT}");
+    loop {
+        match rows(client, &query).await?.concat().parse::<u64>()? {
+            left @ ..10_000 => write_record(client, left).await?,
+            // Page headers take some of the room.
+            left if left > rest + 1000 => write_record(client, (left - rest) * 99 / 100).await?,
+            left => return Ok(left),
+        }
+    }
+}
+
 impl Injection<'_> {
     async fn run(&mut self, fault: Fault) -> Result<()> {
         let (cluster, primary, standby) =
@@ -74,7 +97,8 @@ impl Injection<'_> {
                 let second = self.fail_over(&primary, Part::Server).await?;
                 self.fail_over(&second, Part::Server).await.map(drop)
             }
-            Fault::FailoverInsideRecord => self.fail_over_inside_record().await,
+            Fault::FailoverInsideRecord => self.fail_over_inside_record(false).await,
+            Fault::FailoverAtSegmentEnd => self.fail_over_inside_record(true).await,
             Fault::FailoverDuringBulkLoad => self.fail_over_during_bulk_load().await,
             Fault::Switchover => order(cluster, &["switchover", "--to", &standby]).await.map(drop),
             Fault::Restart(Role::Primary) => cluster.restart(&primary).await,
@@ -185,18 +209,25 @@ impl Injection<'_> {
     }
 
     /// Without a COMMIT, the WAL writer flushes only whole pages, and so only the start of a long record.
-    async fn fail_over_inside_record(&mut self) -> Result<()> {
+    async fn fail_over_inside_record(&mut self, at_segment_end: bool) -> Result<()> {
         let clients = self.clients;
         let paused = clients.pause_writers().await;
         let client = self.cluster.connect(&self.primary).await?;
         let log = self.cluster.server(&self.standby)?.agent.log;
         let bytes = self.random.pick(20_000..300_000);
-        let record = format!("SELECT pg_logical_emit_message(true, 'chaos', repeat('x', {bytes}))");
         client.batch_execute("BEGIN").await?;
         // Autovacuum or a checkpoint can flush the rest.
         wait::until("the log ends inside a WAL record", SOON, async || {
-            client.batch_execute(&record).await?;
-            let inside = async || wal_log::ends_inside_record(&log);
+            let length = match at_segment_end {
+                true => fill_segment(&client, bytes).await? + 1000,
+                false => bytes,
+            };
+            write_record(&client, length).await?;
+            let inside = async || {
+                let end = wal_log::unfinished_record_end(&log)?;
+                ensure!(!at_segment_end || end.is_multiple_of(SEGMENT), "it ends inside a segment");
+                Ok(())
+            };
             wait::until("the WAL writer flushes", Duration::from_secs(2), inside).await
         })
         .await?;

@@ -30,6 +30,8 @@ pub enum Fault {
     KillDuringPromotion,
     TwoFailovers,
     FailoverInsideRecord,
+    /// Also inside a record.
+    FailoverAtSegmentEnd,
     FailoverDuringBulkLoad,
     Switchover,
     /// A fast shutdown and a start, as `pg_ctl restart` does.
@@ -48,6 +50,7 @@ fn kinds() -> Vec<Fault> {
         Fault::KillDuringPromotion,
         Fault::TwoFailovers,
         Fault::FailoverInsideRecord,
+        Fault::FailoverAtSegmentEnd,
         Fault::FailoverDuringBulkLoad,
         Fault::Switchover,
         Fault::PauseAndResume,

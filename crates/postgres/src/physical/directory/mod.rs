@@ -9,6 +9,7 @@ mod config;
 pub mod copy;
 pub mod files;
 pub mod programs;
+mod torn_record;
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;

@@ -1,6 +1,7 @@
 //! One connection of the standby's WAL receiver.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{BufMut, BytesMut};
@@ -14,6 +15,7 @@ use wal::{Cursor, LogReader, Lsn, Record, Timestamp};
 
 use super::stream::{Step, Stream, missing};
 use crate::physical::client::Reader;
+use crate::physical::directory::DataDirectory;
 use crate::physical::error::{Error, Kind, within};
 use crate::physical::protocol::{Command, Feedback, Streamed, put_message, put_texts};
 use crate::physical::timeline::Timeline;
@@ -55,6 +57,8 @@ pub struct Feed {
     pub limit: watch::Receiver<Option<Lsn>>,
     /// Where the standby stands.
     pub standby: watch::Sender<Standby>,
+    /// The standby's files.
+    pub directory: Arc<DataDirectory>,
 }
 
 impl Feed {
@@ -212,6 +216,8 @@ impl Connection {
                 format!("timeline {timeline} is not in the cluster's history"),
             ));
         }
+        let (directory, wanted) = (self.feed.directory.clone(), logged.up_to(timeline));
+        blocking(move || directory.check_start(&wanted, start)).await?;
         put_message(&mut self.out, b'W', |out| out.put_slice(&[0; 3]));
         let (fork, next) = match logged.fork(timeline) {
             Some(fork) if start >= fork.0 => fork,
