@@ -35,6 +35,9 @@ pub(super) fn describe(seeding: &Seeding) -> String {
     if phase != "copying" {
         return phase.clone();
     }
+    if (*bytes_total, *tables_total) == (0, 0) {
+        return format!("copying from {from}");
+    }
     let (bytes, total) = (HumanBytes(*bytes), HumanBytes(*bytes_total));
     let eta = eta_seconds
         .map(|seconds| format!(", {} left", HumanDuration(Duration::from_secs(seconds))));

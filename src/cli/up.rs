@@ -49,8 +49,15 @@ struct Launcher {
     program: PathBuf,
     config: PathBuf,
     log_json: bool,
-    /// User and group.
-    run_as: Option<(u32, u32)>,
+    run_as: Option<Account>,
+}
+
+#[derive(Clone)]
+struct Account {
+    user: u32,
+    group: u32,
+    /// As under systemd. A PostgreSQL server that the agent starts may need one to read its TLS key.
+    other_groups: Vec<u32>,
 }
 
 pub(super) fn run(args: role::Args) -> anyhow::Result<ExitCode> {
@@ -131,13 +138,24 @@ fn check_not_running(roles: &[Role], file: &Path) -> Result<(), Coded> {
 }
 
 /// Started by root, the roles run as the data directory's owner. Root's files there would lock the service out.
-fn data_owner(config: &Config) -> Option<(u32, u32)> {
+fn data_owner(config: &Config) -> Option<Account> {
     let store = config.coordinator.as_ref().and_then(|role| match &role.store {
         StoreConfig::Folder(directory) => Some(directory),
         StoreConfig::Etcd(_) => None,
     });
     let found = config.agent.as_ref().map(|agent| &agent.data_dir).or(store)?.metadata().ok()?;
-    (rustix::process::geteuid().is_root() && found.uid() != 0).then(|| (found.uid(), found.gid()))
+    (rustix::process::geteuid().is_root() && found.uid() != 0).then(|| Account {
+        user: found.uid(),
+        group: found.gid(),
+        other_groups: groups_of(found.uid()),
+    })
+}
+
+/// None for a user without a name.
+fn groups_of(user: u32) -> Vec<u32> {
+    let output = std::process::Command::new("id").args(["-G", &user.to_string()]).output();
+    let text = output.map(|output| String::from_utf8_lossy(&output.stdout).into_owned());
+    text.unwrap_or_default().split_whitespace().filter_map(|group| group.parse().ok()).collect()
 }
 
 async fn supervise(mut roles: Vec<Role>, launcher: &Launcher) -> anyhow::Result<()> {
@@ -215,15 +233,28 @@ impl Launcher {
             .args(self.log_json.then_some("--log-json"));
         // In a group of its own, Ctrl-C reaches it only through `up`, in order.
         command.stdin(Stdio::null()).process_group(0);
-        if let Some((user, group)) = self.run_as {
-            command.uid(user).gid(group);
+        let run_as = self.run_as.clone();
+        if run_as.is_some() {
+            // libpq would fail on root's ~/.postgresql.
+            command.env_remove("HOME");
         }
-        let prepare = || {
+        let prepare = move || {
+            if let Some(Account { user, group, other_groups }) = &run_as {
+                // SAFETY: they take plain numbers, and a list with its length.
+                let failed = unsafe {
+                    libc::setgroups(other_groups.len(), other_groups.as_ptr()) != 0
+                        || libc::setgid(*group) != 0
+                        || libc::setuid(*user) != 0
+                };
+                if failed {
+                    return Err(std::io::Error::last_os_error());
+                }
+            }
             // SAFETY: takes plain numbers. A SIGHUP must not end the role before it has its handler.
             unsafe { libc::signal(libc::SIGHUP, libc::SIG_IGN) };
             Ok(rustix::process::set_parent_process_death_signal(Some(Signal::TERM))?)
         };
-        // SAFETY: between fork and exec, `prepare` makes two system calls; it neither allocates nor locks.
+        // SAFETY: between fork and exec, `prepare` makes only system calls; it neither allocates nor locks.
         unsafe { command.pre_exec(prepare) };
         command.spawn()
     }

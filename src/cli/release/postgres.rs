@@ -55,6 +55,9 @@ pub(super) async fn run(
     session
         .alter_system(&[(RELEASE_MARK, Some(&now)), ("synchronous_standby_names", Some(""))])
         .await?;
+    if !state.standby_names.is_empty() && !state.names_agent() {
+        note(format!("synchronous_standby_names was {:?}", state.standby_names));
+    }
     if state.in_recovery {
         note(format!("promoting {name}, which first replays the WAL that it has"));
         session.promote().await?;

@@ -1,10 +1,13 @@
 //! `plimsoll join`: adds this host to a cluster, with an invitation.
 
+mod role;
+
 use std::path::PathBuf;
 use std::process::ExitCode;
 
 use anyhow::Context;
 
+use self::role::Role;
 use super::address::Address;
 use super::certificates::CertificateArgs;
 use super::channel::{self, Channel, Offer, Request};
@@ -14,12 +17,11 @@ use super::inherited::Inherited;
 use super::invitation::Invitation;
 use super::login::{Admin, is_same_server};
 use super::postgres::{self, Database, Tables};
-use super::postgres_source::standby::{self, Candidate, Standby, Target};
-use super::postgres_source::{self, url::AdminUrl};
-use super::postgres_url::PostgresUrl;
+use super::postgres_source;
+use super::postgres_source::standby::Standby;
+use super::postgres_source::target::Candidate;
 use super::prepare::Member;
 use super::replica::{self, Replica};
-use super::url::ServerUrl;
 use super::{HostArgs, host_refused, invitation_refused, random_secret, sha256};
 use crate::agent::SeedOptions;
 use crate::cli::failure::Usage;
@@ -27,7 +29,7 @@ use crate::cli::output::say;
 use crate::cli::status::clean;
 use crate::cluster::DomainName;
 use crate::config::{Config, Secret, TlsMode};
-use crate::explain::{Code, Coded};
+use crate::explain::Coded;
 
 /// Add this host to a cluster, as a replica or a witness.
 ///
@@ -128,58 +130,6 @@ fn invitation(args: &Args) -> anyhow::Result<Invitation> {
         })?,
     };
     Ok(Invitation::parse(&text).map_err(invitation_refused)?)
-}
-
-enum Role {
-    Replica(ServerUrl),
-    Postgres(PostgresUrl),
-    Standby(Target),
-    Witness,
-}
-
-impl Role {
-    fn with_postgres_source(args: &Args) -> anyhow::Result<Role> {
-        let refused = |text: &str| Err(Coded::new(Code::NOT_FOR_POSTGRES, text).into());
-        if args.tables != Tables::default() {
-            return refused(
-                "--include and --exclude are not available with a PostgreSQL source, whose WAL has all tables",
-            );
-        }
-        Ok(match (args.server.as_deref(), &args.data_directory) {
-            (Some(url), _) if ServerUrl::parse(url).is_ok() => return refused(standby::NOT_MYSQL),
-            (Some(url), _) => {
-                let url = AdminUrl::parse(url).map_err(|why| Usage(format!("--server: {why}")))?;
-                Role::Standby(Target::Server(url))
-            }
-            (None, Some(directory)) => {
-                let path = std::path::absolute(directory)?;
-                Role::Standby(Target::Directory { path, port: args.port.unwrap_or(5432) })
-            }
-            (None, None) => Role::Witness,
-        })
-    }
-
-    fn of(args: &Args) -> Result<Role, Usage> {
-        if args.data_directory.is_some() {
-            let text = "--data-directory is for a cluster whose source is PostgreSQL, and this invitation is not";
-            return Err(Usage(text.to_owned()));
-        }
-        let role = match args.server.as_deref() {
-            Some(url) if PostgresUrl::is_meant(url) => PostgresUrl::parse(url).map(Role::Postgres),
-            Some(url) => ServerUrl::parse(url).map(Role::Replica),
-            None => Ok(Role::Witness),
-        };
-        let unused = match role.map_err(|why| Usage(format!("--server: {why}")))? {
-            Role::Postgres(_) if args.overwrite || args.host.option_file.is_some() => {
-                "--overwrite and --option-file are not for PostgreSQL, where no table or setting is changed"
-            }
-            Role::Replica(_) | Role::Witness if args.tables != Tables::default() => {
-                "--include and --exclude are only for a PostgreSQL replica"
-            }
-            role => return Ok(role),
-        };
-        Err(Usage(unused.to_owned()))
-    }
 }
 
 /// The member's server, before it is compared with the cluster's.

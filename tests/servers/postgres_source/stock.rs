@@ -1,5 +1,6 @@
 //! A host with a PostgreSQL server as `initdb` leaves it: peer authentication, no data checksums, and only localhost.
 
+use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::os::unix::fs::{PermissionsExt, chown};
 use std::path::{Path, PathBuf};
@@ -20,32 +21,50 @@ pub const NOBODY: u32 = 65534;
 /// That role's URL. `PGHOST` stands in for the default socket directory.
 pub const URL: &str = "postgres://nobody@localhost";
 
-/// Programs that the server's user can run.
+/// PostgreSQL's programs and Plimsoll, which the server's user must be able to run.
 pub struct Programs {
     pub bin: PathBuf,
-    plimsoll: PathBuf,
-    _copies: tempfile::TempDir,
+    /// Makes them reachable in a private mount namespace, if they are below a directory that only root may enter.
+    mounts: String,
+    _stage: tempfile::TempDir,
 }
 
 impl Programs {
-    /// Copies those that are in a directory which only root may enter.
     pub fn find() -> Result<Programs> {
-        let copies = tempfile::tempdir()?;
-        fs::set_permissions(copies.path(), fs::Permissions::from_mode(0o755))?;
-        let reachable = |path: &Path| -> Result<PathBuf> {
-            let is_open = |path: &Path| {
-                path.metadata().is_ok_and(|found| found.permissions().mode() & 1 == 1)
-            };
-            if path.ancestors().all(is_open) {
-                return Ok(path.to_owned());
-            }
-            ensure!(Command::new("cp").arg("-a").arg(path).arg(copies.path()).status()?.success());
-            Ok(copies.path().join(path.file_name().context("no name")?))
-        };
         let postgres =
             Installation::find(std::env::var(VERSION).ok().as_deref())?.program("postgres");
-        let bin = reachable(postgres.ancestors().nth(2).context("no prefix")?)?.join("bin");
-        Ok(Programs { bin, plimsoll: reachable(Path::new(PLIMSOLL))?, _copies: copies })
+        let bin = postgres.parent().context("no directory")?.to_owned();
+        let (stage, mut steps) = (tempfile::tempdir()?, [const { BTreeSet::new() }; 3]);
+        let quote = |path: &Path| format!("'{}'", path.to_string_lossy().replace('\'', "'\\''"));
+        let is_closed =
+            |path: &&Path| path.metadata().is_ok_and(|found| found.permissions().mode() & 1 == 0);
+        for (index, directory) in
+            [bin.parent(), Path::new(PLIMSOLL).parent()].into_iter().flatten().enumerate()
+        {
+            let Some(closed) = directory.ancestors().filter(is_closed).last() else { continue };
+            let (kept, directory) =
+                (quote(&stage.path().join(index.to_string())), quote(directory));
+            steps[0].insert(format!("mkdir -p {kept} && mount --bind {directory} {kept} && "));
+            steps[1].insert(format!("mount -t tmpfs -o mode=755 none {} && ", quote(closed)));
+            steps[2].insert(format!("mkdir -p {directory} && mount --bind {kept} {directory} && "));
+        }
+        Ok(Programs { bin, mounts: steps.into_iter().flatten().collect(), _stage: stage })
+    }
+
+    fn command(&self, program: &str) -> Command {
+        if self.mounts.is_empty() {
+            return Command::new(program);
+        }
+        let mut command = Command::new("unshare");
+        command.args([
+            "--mount",
+            "sh",
+            "-c",
+            &format!("{}exec \"$@\"", self.mounts),
+            "sh",
+            program,
+        ]);
+        command
     }
 }
 
@@ -71,7 +90,7 @@ impl<'a> Stock<'a> {
 
     /// One of PostgreSQL's programs, as the server's user.
     pub fn program(&self, name: &str, arguments: &[&str]) -> Result<Command> {
-        let mut command = Command::new("setpriv");
+        let mut command = self.programs.command("setpriv");
         command
             .args([format!("--reuid={NOBODY}"), format!("--regid={NOBODY}")])
             .arg("--clear-groups");
@@ -155,7 +174,7 @@ impl<'a> Stock<'a> {
     }
 
     fn command(&self, line: &str) -> Result<Command> {
-        let mut command = Command::new(&self.programs.plimsoll);
+        let mut command = self.programs.command(PLIMSOLL);
         command.args(line.strip_prefix("plimsoll ").context(line.to_owned())?.split_whitespace());
         let mut command = self.host.wrap(&command)?;
         command.current_dir(&self.host.home).env("PLIMSOLL_CONFIG", self.host.config());

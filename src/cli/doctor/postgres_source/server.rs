@@ -112,7 +112,12 @@ pub(super) async fn commits(
             ));
         }
     }
-    let topic = "synchronous_standby_names";
+    findings.extend(synchronous_standbys(state));
+    Ok(findings)
+}
+
+fn synchronous_standbys(state: &State) -> Vec<Finding> {
+    let (topic, mut findings) = ("synchronous_standby_names", Vec::new());
     if !state.standby_names.is_empty() && !state.names_agent() {
         let what = format!(
             "{topic} is {:?}; `plimsoll protect on` replaces it, and COMMITs then wait for the quorum, not for those standbys",
@@ -130,7 +135,7 @@ pub(super) async fn commits(
                 .by_hand("rename it"),
         );
     }
-    Ok(findings)
+    findings
 }
 
 /// Whether WAL flows, and which slots hold it back.
