@@ -96,7 +96,8 @@ pub(super) struct Start {
     /// Add a line to every agent's [agent] table. Can be repeated.
     #[arg(long, value_name = "KEY=VALUE")]
     pub agent_option: Vec<String>,
-    /// Append a line to every PostgreSQL server's postgresql.conf. Can be repeated.
+    /// Append a line to every PostgreSQL server's postgresql.conf. Can be repeated. With a PostgreSQL
+    /// source, wal_segment_size=1MB goes to initdb instead.
     #[arg(long, value_name = "NAME=VALUE")]
     pub postgres_option: Vec<String>,
     /// Add a line to every [agent.postgres] or [agent.postgres_server] table. Can be repeated.

@@ -45,13 +45,15 @@ impl Instance {
         server: &Server,
         passwords: Passwords<'_>,
     ) -> Result<()> {
-        self.copy_template("postgresql-source", Instance::initialize_primary)?;
-        let settings = [&[SETTINGS.to_owned()], layout.postgres_options.as_slice()].concat();
+        let (megabytes, added) = segment_size(&layout.postgres_options)?;
+        let kind = format!("postgresql-source-{megabytes}");
+        self.copy_template(&kind, |template| template.initialize_primary(megabytes))?;
+        let settings = [vec![SETTINGS.to_owned()], added].concat();
         self.configure(server.listen, passwords, &settings)
     }
 
-    fn initialize_primary(&self) -> Result<()> {
-        self.initdb(&["--data-checksums"])?;
+    fn initialize_primary(&self, segment_megabytes: u32) -> Result<()> {
+        self.initdb(&["--data-checksums", &format!("--wal-segsize={segment_megabytes}")])?;
         let rules = ["all", "replication"].map(|to| format!("host {to} all all scram-sha-256\n"));
         self.replace("pg_hba.conf", &rules.concat())?;
         let roles = format!(
@@ -60,4 +62,21 @@ impl Instance {
         );
         self.execute("postgres", &roles)
     }
+}
+
+/// Only initdb can set `wal_segment_size`. Returns it in megabytes, and the other options.
+fn segment_size(options: &[String]) -> Result<(u32, Vec<String>)> {
+    let (mut megabytes, mut others) = (16, Vec::new());
+    for option in options {
+        match option.split_once('=') {
+            Some((name, value)) if name.trim() == "wal_segment_size" => {
+                let number = value.trim().strip_suffix("MB").and_then(|text| text.parse().ok());
+                megabytes = number.with_context(|| {
+                    format!("--postgres-option {option}: write the size in MB, such as 1MB")
+                })?;
+            }
+            _ => others.push(option.clone()),
+        }
+    }
+    Ok((megabytes, others))
 }

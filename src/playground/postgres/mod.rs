@@ -78,7 +78,11 @@ impl Instance {
         self.configure(listen, passwords, settings)
     }
 
-    fn copy_template(&self, kind: &str, initialize: fn(&Instance) -> Result<()>) -> Result<()> {
+    fn copy_template(
+        &self,
+        kind: &str,
+        initialize: impl FnOnce(&Instance) -> Result<()>,
+    ) -> Result<()> {
         let name = format!("{kind}-{}-{FORM}", self.installation.version);
         // What initdb writes depends on the build, and the files' owner on who ran it.
         let name = format!("{name}-{:08x}", self.installation.fingerprint());

@@ -1,6 +1,7 @@
 //! Reads what a server is like (`Facts`) and what it is doing now (`State`).
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use wal::postgres::parse_lsn;
 
@@ -9,6 +10,8 @@ use super::session::{RELEASE_MARK, Row, Session, text};
 use super::timeline::System;
 use super::{NAME, REWIND_SLOT, SLOT};
 
+/// For a WAL sender to exit on a busy host.
+const SENDER_EXIT: Duration = Duration::from_millis(100);
 const SETTINGS: &str = "'server_version','server_version_num','wal_level','max_wal_senders','max_replication_slots',\
     'hot_standby','fsync','full_page_writes','wal_log_hints','data_checksums','synchronous_commit',\
     'synchronous_standby_names','max_slot_wal_keep_size','max_wal_size','wal_segment_size','wal_block_size',\
@@ -137,6 +140,16 @@ pub struct State {
 impl State {
     /// Reads it.
     pub async fn read(session: &Session) -> Result<State, Error> {
+        let state = State::read_once(session).await?;
+        if state.impostors == 0 {
+            return Ok(state);
+        }
+        // The agent's own WAL sender releases the slot before it exits, and looks like another client until then.
+        tokio::time::sleep(SENDER_EXIT).await;
+        State::read_once(session).await
+    }
+
+    async fn read_once(session: &Session) -> Result<State, Error> {
         let local = "'off','local','false','no','0'";
         let sql = format!(
             "SELECT recovery, lsn, current_setting('synchronous_standby_names'), current_setting('primary_conninfo'), \

@@ -15,7 +15,7 @@ use crate::support::random::Choices;
 use crate::support::{Result, Signal, ensure, wait};
 
 /// `wal_segment_size`.
-const SEGMENT: u64 = 16 << 20;
+const SEGMENT: u64 = 1 << 20;
 
 struct Injection<'a> {
     cluster: &'a Cluster,
@@ -241,14 +241,14 @@ impl Injection<'_> {
         let client = self.cluster.connect(&self.primary).await?;
         client.batch_execute("TRUNCATE bulk").await?;
         let load =
-            "INSERT INTO bulk SELECT n, repeat(md5(n::text), 30) FROM generate_series(1, 20000) n";
+            "INSERT INTO bulk SELECT n, repeat(md5(n::text), 30) FROM generate_series(1, 10000) n";
         let loading = tokio::spawn(async move { client.batch_execute(load).await });
         self.linger(150).await;
         let (primary, part) = (self.primary.clone(), self.fatal_part());
         let successor = self.fail_over(&primary, part).await?;
         let acknowledged = loading.await?.is_ok();
         let rows = self.cluster.rows(&successor, "SELECT count(*) FROM bulk").await?;
-        ensure!(rows == ["20000"] || rows == ["0"] && !acknowledged, "the load left {rows:?} rows");
+        ensure!(rows == ["10000"] || rows == ["0"] && !acknowledged, "the load left {rows:?} rows");
         Ok(())
     }
 }

@@ -82,9 +82,12 @@ async fn survive(seed: u64) -> Result<()> {
 
 /// Three servers and a witness, with short timers.
 async fn start() -> Result<Cluster> {
-    let arguments =
-        ["--witnesses", "1", "--promote", "auto", "--postgres-option", "max_wal_size=128MB"];
-    let cluster = Cluster::start(&arguments).await?;
+    // Each timeline has a segment of its own, and pg_rewind copies them all.
+    let wal = ["wal_segment_size=1MB", "min_wal_size=2MB", "max_wal_size=16MB"];
+    let wal = wal.map(|option| ["--postgres-option", option]).concat();
+    let cluster =
+        Cluster::start(&[&["--witnesses", "1", "--promote", "auto"], wal.as_slice()].concat())
+            .await?;
     let timers = "promote_pause = \"100ms\"\nagent_grace = \"2s\"\nmembers = [";
     operator::edit(&cluster, "coordinator-1", "members = [", timers)?;
     cluster.restart("coordinator-1").await?;
