@@ -1,11 +1,12 @@
-//! Logs in at a source whose agent is silent, to see whether it commits without the cluster (I19).
+//! Logs in at a source whose agent is silent, to see whether it commits without the cluster (I19), and whether
+//! its slot fills its disk.
 
 use std::time::Duration;
 
 use plimsoll_node::config::ServerConfig;
-use plimsoll_postgres::physical::facts::State;
+use plimsoll_postgres::physical::facts::{Facts, State};
 use plimsoll_postgres::physical::session::Session;
-use plimsoll_postgres::physical::{Error, Kind};
+use plimsoll_postgres::physical::{Error, Kind, checks};
 use plimsoll_replication::report::Probe;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
@@ -13,6 +14,7 @@ use tokio_util::sync::CancellationToken;
 use super::server::Server;
 use crate::health::HealthParts;
 use crate::health::doubted::{self, at};
+use crate::state::{Shared, Topic};
 
 const POLL: Duration = Duration::from_millis(200);
 /// After a refused login, which the server logs.
@@ -25,9 +27,12 @@ pub(crate) async fn run(parts: HealthParts, server: Server, stop: CancellationTo
 
 async fn probe(parts: &HealthParts, own: &Server, address: String) {
     let Some(source) = at(&own.config().connection, &address) else { return };
-    let mut session = None;
+    let (mut session, mut alarm) = (None, SlotAlarm { shared: &parts.shared, raised: false });
     loop {
         let state = read(&source, &own.config().database, &mut session).await;
+        if let Some(((_, facts), state)) = session.as_ref().zip(state.as_ref().ok()) {
+            alarm.update(facts, state);
+        }
         let refused = state.as_ref().is_err_and(|error| error.kind == Kind::Login);
         let probe = match state {
             Ok(state) if state.in_recovery && state.release_mark.is_none() => Probe::ReadOnly,
@@ -45,16 +50,44 @@ async fn probe(parts: &HealthParts, own: &Server, address: String) {
     }
 }
 
+/// Raised in place of the source's agent, for as long as that is silent.
+struct SlotAlarm<'a> {
+    shared: &'a Shared,
+    raised: bool,
+}
+
+impl SlotAlarm<'_> {
+    fn update(&mut self, facts: &Facts, state: &State) {
+        let alarm = checks::retention(facts, state)
+            .map(|alarm| alarm.of("at the source, whose agent is away"));
+        if std::mem::replace(&mut self.raised, alarm.is_some()) != alarm.is_some() {
+            self.shared.alarm(Topic::Binlog, alarm);
+        }
+    }
+}
+
+impl Drop for SlotAlarm<'_> {
+    fn drop(&mut self) {
+        if self.raised {
+            self.shared.alarm(Topic::Binlog, None);
+        }
+    }
+}
+
 async fn read(
     source: &ServerConfig,
     database: &str,
-    kept: &mut Option<Session>,
+    kept: &mut Option<(Session, Facts)>,
 ) -> Result<State, Error> {
-    let session = match kept.take() {
-        Some(session) => session,
-        None => Session::connect_to(source, database).await?,
+    let (session, facts) = match kept.take() {
+        Some(kept) => kept,
+        None => {
+            let session = Session::connect_to(source, database).await?;
+            let facts = Facts::read(&session).await?;
+            (session, facts)
+        }
     };
     let state = State::read(&session).await?;
-    *kept = Some(session);
+    *kept = Some((session, facts));
     Ok(state)
 }

@@ -193,6 +193,7 @@ impl Protection {
     /// `request` is the last `plimsoll protect on`, and when it was seen until it is carried out.
     async fn poll(&self, request: &mut (u64, Option<Instant>)) -> Result<Infallible, Error> {
         let (shared, session) = (&self.parts.shared, Session::connect(self.server.config()).await?);
+        let mut stall = checks::Stall::default();
         let (mut facts, mut read) = (Facts::read(&session).await?, Instant::now());
         loop {
             let (state, controls) = (self.follow(&session).await?, self.parts.link.controls());
@@ -200,6 +201,8 @@ impl Protection {
                 (facts, read) = (Facts::read(&session).await?, Instant::now());
             }
             self.report(&facts, &state);
+            let stuck = stall.sample(&state, std::time::Instant::now());
+            shared.change(|now| now.stuck = stuck);
             if request.0 != controls.protect_requests {
                 *request = (controls.protect_requests, Some(Instant::now()));
             }

@@ -1,5 +1,7 @@
 //! Whether a server can be a member, and what lets its COMMITs return without the quorum. Pure.
 
+use std::time::{Duration, Instant};
+
 use plimsoll_node::explain::{Code, Coded};
 
 use super::NAME;
@@ -216,4 +218,46 @@ pub fn retention(facts: &Facts, state: &State) -> Option<Coded> {
         "the replication slot holds back {retained} MB of WAL that the quorum lacks: {then}"
     );
     (retained > threshold).then(|| Coded::new(Code::WAL_RETAINED, text))
+}
+
+/// Detects a primary that answers queries while its WAL disk hangs.
+#[derive(Debug, Default)]
+pub struct Stall {
+    /// The flush position at which sessions began to wait, and when.
+    since: Option<(u64, Instant)>,
+}
+
+impl Stall {
+    /// Longer than a busy disk holds up a COMMIT.
+    const LIMIT: Duration = Duration::from_secs(15);
+
+    /// Whether sessions have waited that long for WAL that is not flushed.
+    pub fn sample(&mut self, state: &State, now: Instant) -> bool {
+        let same = self.since.filter(|(lsn, _)| *lsn == state.lsn);
+        self.since =
+            (state.writes_wal && !state.in_recovery).then(|| same.unwrap_or((state.lsn, now)));
+        self.since.is_some_and(|(_, since)| now - since >= Stall::LIMIT)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_waiting_without_progress_is_a_stall() {
+        let stalls = |samples: [(u64, bool); 3]| {
+            let (mut stall, start) = (Stall::default(), Instant::now());
+            let sample = |(second, (lsn, writes_wal))| {
+                stall.sample(
+                    &State { lsn, writes_wal, ..State::default() },
+                    start + Duration::from_secs(second),
+                )
+            };
+            [0, 8, 16].into_iter().zip(samples).map(sample).collect::<Vec<_>>()
+        };
+        assert_eq!(stalls([(8, true), (8, true), (8, true)]), [false, false, true]);
+        assert_eq!(stalls([(8, true), (16, true), (16, true)]), [false; 3]);
+        assert_eq!(stalls([(8, true), (8, false), (8, true)]), [false; 3]);
+    }
 }

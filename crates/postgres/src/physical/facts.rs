@@ -135,6 +135,8 @@ pub struct State {
     pub commits_locally: bool,
     /// Roles and databases with such a `synchronous_commit` of their own, in words.
     pub overrides: String,
+    /// Sessions wait for WAL to be written or flushed.
+    pub writes_wal: bool,
 }
 
 impl State {
@@ -161,7 +163,8 @@ impl State {
                current_setting('synchronous_commit') IN ({local}), \
                (SELECT string_agg(concat_ws(' in ', 'role '||rolname, 'database '||datname), ', ') FROM pg_db_role_setting \
                  LEFT JOIN pg_roles r ON r.oid=setrole LEFT JOIN pg_database d ON d.oid=setdatabase, unnest(setconfig) setting \
-                 WHERE split_part(setting,'=',1)='synchronous_commit' AND lower(split_part(setting,'=',2)) IN ({local})) \
+                 WHERE split_part(setting,'=',1)='synchronous_commit' AND lower(split_part(setting,'=',2)) IN ({local})), \
+               EXISTS(SELECT FROM pg_stat_activity WHERE lower(wait_event) IN ('walwrite','walsync','walinitwrite','walinitsync')) \
              FROM pg_is_in_recovery() recovery, \
                LATERAL (SELECT CASE WHEN recovery THEN pg_last_wal_replay_lsn() ELSE pg_current_wal_flush_lsn() END lsn) wal"
         );
@@ -177,6 +180,7 @@ impl State {
             impostors: number(&row, 7),
             commits_locally: text(&row, 8) == "t",
             overrides: text(&row, 9).to_owned(),
+            writes_wal: text(&row, 10) == "t",
         })
     }
 
