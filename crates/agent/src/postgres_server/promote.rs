@@ -28,7 +28,7 @@ pub(super) fn admit(verdict: Verdict) -> Result<Verdict, Error> {
     }
 }
 
-/// Waits until the standby has the log's WAL on its disk. It need not have replayed it: a promotion does that first.
+/// Waits until the standby has the log's last whole WAL record on its disk. It need not have replayed it: a promotion does that first.
 pub(super) async fn feed(
     protection: &Protection,
     session: &Session,
@@ -48,8 +48,9 @@ pub(super) async fn feed(
         _ => return Ok(()),
     }
     loop {
-        let has_all = standby
-            .wait_for(|now| now.timeline == Some(end.timeline.number) && now.flushed >= end.lsn);
+        let has_all = standby.wait_for(|now| {
+            now.timeline == Some(end.timeline.number) && now.flushed >= end.complete
+        });
         if timeout(CONFLICT, has_all).await.is_ok() {
             return Ok(());
         }

@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 
+use bytes::{Bytes, BytesMut};
 use wal::postgres::{Piece, lsn_text};
 use wal::{Body, Lsn, Record, Timestamp};
 
@@ -11,6 +12,10 @@ use crate::physical::timeline::Timeline;
 
 /// A standby may receive far ahead of its replay. Beyond this many marks, every second one is dropped (I14).
 const MARKS_MAX: usize = 1 << 16;
+
+/// The start of a WAL record is held back until the log has its end, unless it is larger than this (I14). A standby that
+/// has it may need a restart if a failover cuts the record off (`directory/torn_record.rs`).
+const HOLD_MAX: usize = 4 << 20;
 
 /// A standby that has replayed up to `replay` shows everything up to this record.
 #[derive(Debug, Clone, Copy)]
@@ -34,7 +39,9 @@ pub enum Step {
 #[derive(Debug)]
 pub struct Stream {
     timeline: Timeline,
+    /// The location after the last byte that was sent or is held.
     next: u64,
+    held: BytesMut,
     /// The replay position that the last record needs. `None` before the first WAL.
     needed: Option<u64>,
     marks: VecDeque<Mark>,
@@ -43,12 +50,18 @@ pub struct Stream {
 impl Stream {
     /// The WAL of `timeline` from `start` on.
     pub fn new(timeline: Timeline, start: u64) -> Stream {
-        Stream { timeline, next: start, needed: None, marks: VecDeque::new() }
+        Stream {
+            timeline,
+            next: start,
+            held: BytesMut::new(),
+            needed: None,
+            marks: VecDeque::new(),
+        }
     }
 
     /// The location of the next byte to send.
     pub fn position(&self) -> u64 {
-        self.next
+        self.next - self.held.len() as u64
     }
 
     /// Whether the standby has records to replay.
@@ -87,9 +100,29 @@ impl Stream {
         if end <= self.next {
             return Ok(Step::Pass);
         }
-        let start = std::mem::replace(&mut self.next, end);
-        let bytes = piece.bytes.slice((start - piece.start) as usize..(end - piece.start) as usize);
-        Ok(Step::Send(Streamed::Wal { start, sent_micros: piece.sent_micros, bytes }))
+        let start = self.position();
+        let new =
+            piece.bytes.slice((self.next - piece.start) as usize..(end - piece.start) as usize);
+        self.next = end;
+        let incomplete = end.saturating_sub(piece.complete) as usize;
+        let holds = piece.timeline == self.timeline.number
+            && piece.complete >= start
+            && incomplete <= HOLD_MAX;
+        let bytes = self.release(new, if holds { incomplete } else { 0 });
+        Ok(if bytes.is_empty() {
+            Step::Pass
+        } else {
+            Step::Send(Streamed::Wal { start, sent_micros: piece.sent_micros, bytes })
+        })
+    }
+
+    /// What was held and `new`, except for the last `keep` bytes.
+    fn release(&mut self, new: Bytes, keep: usize) -> Bytes {
+        if self.held.is_empty() && keep == 0 {
+            return new;
+        }
+        self.held.extend_from_slice(&new);
+        self.held.split_to(self.held.len() - keep).freeze()
     }
 
     fn mark(&mut self, mark: Mark) {
@@ -167,7 +200,7 @@ mod tests {
     #[test]
     fn the_old_timeline_ends_at_the_fork_and_its_unfinished_record_holds_no_token_back() {
         let mut stream = Stream::new(second().up_to(1), 40);
-        assert_eq!(sent(&mut stream), (vec![1; 260], Some((200, 2))));
+        assert_eq!(sent(&mut stream), (vec![1; 160], Some((200, 2))));
         let applied =
             [99, 199, 200, 999].map(|replay| stream.applied(replay).map(|(lsn, _)| lsn.get()));
         assert_eq!(applied, [None, Some(1), Some(3), None]);
@@ -187,6 +220,21 @@ mod tests {
             Piece { timeline: 1, start: 300, complete: 200, sent_micros: 0, page_crc: 0, bytes };
         assert_eq!(Stream::new(second(), 200).wal(rest.clone()), Ok(Step::Pass));
         assert_eq!(Stream::new(second(), 150).wal(rest).unwrap_err().kind, Kind::Missing);
+    }
+
+    #[test]
+    fn the_start_of_a_record_waits_for_its_end_unless_it_is_huge() {
+        let (mut stream, mut start, huge) = (Stream::new(second().up_to(1), 0), 0, HOLD_MAX as u64);
+        let ends = [(96, 40), (200, 40), (304, 256), (huge + 512, 256), (huge + 1024, 256)];
+        let sent = ends.map(|(end, complete)| {
+            let bytes = vec![0; (end - start) as usize].into();
+            stream
+                .wal(Piece { timeline: 1, start, complete, sent_micros: 0, page_crc: 0, bytes })
+                .unwrap();
+            start = end;
+            stream.position()
+        });
+        assert_eq!(sent, [40, 40, 256, huge + 512, huge + 1024]);
     }
 
     #[test]
