@@ -52,6 +52,7 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     let opened = opens(&api, &from, &to, began, args.wait)?;
     if let Ok((status, extras)) = super::status::fetch(&api)
         && extras.mode == Mode::Observe
+        && !status.log_format.is_postgres()
     {
         super::setup::startup::follow(api.discovery.file(), &status, false);
         say(format!(

@@ -33,8 +33,11 @@ fn login(server: &Server, upstream: &Upstream) -> ServerConfig {
     }
 }
 
-/// Tries the role that `plimsoll detach` was given. Changes nothing.
+/// Tries the role that `plimsoll detach` was given, and the standby. Changes nothing.
 pub(crate) async fn can_replicate(server: &Server, upstream: &Upstream) -> Result<(), Error> {
+    if let Err(error) = Box::pin(Session::connect(server.config())).await {
+        return refused(format!("its own server does not answer: {error}"));
+    }
     match Client::connect(&login(server, upstream)).await {
         Ok(client) => client.close().await,
         Err(error) => refused(format!(

@@ -71,6 +71,17 @@ pub(super) fn last_lines(output: &str) -> String {
     lines[lines.len().saturating_sub(4)..].join("; ")
 }
 
+/// The options in a `postmaster.opts`. A relative `-D` is left out: it was relative to another working directory.
+fn start_options(text: &str) -> Option<String> {
+    let options = &text[text.find(" \"")?..];
+    let relative = options.split_once(" \"-D\" \"").filter(|(_, path)| !path.starts_with('/'));
+    let kept = match relative {
+        Some((before, path)) => format!("{before}{}", path.split_once('"')?.1),
+        None => options.to_owned(),
+    };
+    Some(kept.trim().to_owned()).filter(|kept| !kept.is_empty())
+}
+
 /// The end of a file that may be large.
 pub(super) fn read_end(path: &Path) -> String {
     use std::io::{Read, Seek, SeekFrom};
@@ -257,10 +268,7 @@ impl DataDirectory {
         let mut command = self.command("pg_ctl", self.major())?;
         // With -D, postmaster.opts would grow by one more -D at every start.
         command.args(["start", "-s", "-w", "-t2"]).env("PGDATA", self.path());
-        if let Some(options) = self
-            .read_own(OPTIONS)
-            .and_then(|text| Some(text[text.find(" \"")?..].trim().to_owned()))
-        {
+        if let Some(options) = self.read_own(OPTIONS).and_then(|text| start_options(&text)) {
             command.arg("-o").arg(options);
         } else {
             command.arg("-D").arg(self.path());
@@ -275,5 +283,22 @@ impl DataDirectory {
             Kind::Program,
             format!("the server does not start: {}", last_lines(&read_end(&path))),
         ))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_relative_data_directory_is_left_out_of_the_next_start() {
+        for (text, expected) in [
+            (r#"/bin/postgres "-D" "/srv/a b" "-p" "1""#, Some(r#""-D" "/srv/a b" "-p" "1""#)),
+            (r#"/bin/postgres "-D" "data" "-p" "1""#, Some(r#""-p" "1""#)),
+            (r#"/bin/postgres "-D" "./data""#, None),
+            ("/bin/postgres", None),
+        ] {
+            assert_eq!(start_options(&format!("{text}\n")).as_deref(), expected);
+        }
     }
 }
