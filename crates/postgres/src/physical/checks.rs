@@ -39,77 +39,35 @@ impl Problem {
     }
 }
 
+/// Whether it is wrong, the setting, the effect and the fix.
+type Check<'a> = (bool, &'static str, &'a str, &'a str);
+
 /// Everything that rules the server out, then the warnings.
 pub fn problems(facts: &Facts) -> Vec<Problem> {
-    let mut found = Vec::new();
-    let mut check = |wrong: bool, refuses: bool, topic: &'static str, effect: &str, fix: &str| {
-        if wrong {
-            let text = format!("{topic} is {:?}, {effect}", facts.get(topic));
-            found.push(Problem { topic, refuses, text, fix: fix.to_owned() });
-        }
-    };
     let is = |name: &str, value: &str| facts.get(name) == value;
     let slots = facts.other_slots as i64 + 2;
-    check(
-        facts.number("server_version_num") < OLDEST.into(),
-        true,
-        "server_version",
-        "which is too old",
-        "use PostgreSQL 15 or later",
-    );
-    check(
-        facts.alignment != 8,
-        true,
-        "server_version",
-        "on a 32-bit platform",
-        "use a 64-bit build",
-    );
-    check(
-        is("wal_level", "minimal"),
-        true,
-        "wal_level",
-        "which allows no replication",
-        "set it to replica, and restart",
-    );
-    check(
-        facts.number("max_wal_senders") < 3,
-        true,
-        "max_wal_senders",
-        "too few for the agent and pg_basebackup",
-        "set it to 10, and restart",
-    );
     let more_slots = format!("set it to at least {slots}, and restart");
-    check(
-        facts.number("max_replication_slots") < slots,
-        true,
-        "max_replication_slots",
-        "and the agent needs two slots",
-        &more_slots,
-    );
-    check(
-        is("hot_standby", "off"),
-        true,
-        "hot_standby",
-        "so the agent cannot log in after a restart",
-        "set it to on, and restart",
-    );
-    check(
-        is("allow_alter_system", "off"),
-        true,
-        "allow_alter_system",
-        "so the agent cannot set up replication",
-        "set it to on",
-    );
+    let (enable, remove) = ("set it to on, and restart", "remove it, and restart");
+    #[rustfmt::skip]
+    let mut refusals: Vec<Check> = vec![
+        (facts.number("server_version_num") < OLDEST.into(), "server_version", "which is too old", "use PostgreSQL 15 or later"),
+        (facts.alignment != 8, "server_version", "on a 32-bit platform", "use a 64-bit build"),
+        (is("wal_level", "minimal"), "wal_level", "which allows no replication", "set it to replica, and restart"),
+        (facts.number("max_wal_senders") < 3, "max_wal_senders", "too few for the agent and pg_basebackup", "set it to 10, and restart"),
+        (facts.number("max_replication_slots") < slots, "max_replication_slots", "and the agent needs two slots", &more_slots),
+        (is("hot_standby", "off"), "hot_standby", "so the agent cannot log in after a restart", enable),
+        (is("allow_alter_system", "off"), "allow_alter_system", "so the agent cannot set up replication", "set it to on"),
+        (!is("recovery_target_timeline", "latest"), "recovery_target_timeline", "so a standby would not follow a failover", remove),
+    ];
     for name in MANAGED {
         let fixed =
             facts.settings.get(name).is_some_and(|setting| setting.source == "command line");
-        check(
+        refusals.push((
             fixed,
-            true,
             name,
             "from the server's command line, which overrides ALTER SYSTEM",
             "remove it there, and restart",
-        );
+        ));
     }
     for name in [
         "recovery_target",
@@ -118,54 +76,28 @@ pub fn problems(facts: &Facts) -> Vec<Problem> {
         "recovery_target_time",
         "recovery_target_xid",
     ] {
-        check(
+        refusals.push((
             !is(name, ""),
-            true,
             name,
             "so a standby would stop before the end of the WAL",
-            "remove it, and restart",
-        );
+            remove,
+        ));
     }
-    let name = "recovery_target_timeline";
-    check(
-        !is(name, "latest"),
-        true,
-        name,
-        "so a standby would not follow a failover",
-        "remove it, and restart",
-    );
-    let rebuild =
-        "so pg_rewind cannot rejoin this server after a crash, and it would have to be rebuilt";
-    check(
-        is("wal_log_hints", "off") && is("data_checksums", "off"),
-        false,
-        "wal_log_hints",
-        &format!("without data checksums, {rebuild}"),
-        "set it to on, and restart",
-    );
-    check(
-        is("full_page_writes", "off"),
-        false,
-        "full_page_writes",
-        "so pg_rewind and pg_basebackup may refuse this server",
-        "set it to on",
-    );
-    check(
-        is("fsync", "off"),
-        false,
-        "fsync",
-        "so a power loss corrupts this server",
-        "set it to on",
-    );
+    let rebuild = "without data checksums, so pg_rewind cannot rejoin this server after a crash, and it would have to be rebuilt";
     let unbounded = "so pg_wal grows without limit while the agent is away in observe mode";
-    check(
-        is("max_slot_wal_keep_size", "-1"),
-        false,
-        "max_slot_wal_keep_size",
-        unbounded,
-        "set it to what the disk can spare",
-    );
-    found
+    #[rustfmt::skip]
+    let warnings: [Check; 4] = [
+        (is("wal_log_hints", "off") && is("data_checksums", "off"), "wal_log_hints", rebuild, enable),
+        (is("full_page_writes", "off"), "full_page_writes", "so pg_rewind and pg_basebackup may refuse this server", "set it to on"),
+        (is("fsync", "off"), "fsync", "so a power loss corrupts this server", "set it to on"),
+        (is("max_slot_wal_keep_size", "-1"), "max_slot_wal_keep_size", unbounded, "set it to what the disk can spare"),
+    ];
+    let problem = |(wrong, topic, effect, fix): Check, refuses| {
+        let text = format!("{topic} is {:?}, {effect}", facts.get(topic));
+        wrong.then(|| Problem { topic, refuses, text, fix: fix.to_owned() })
+    };
+    let refusals = refusals.into_iter().filter_map(|check| problem(check, true));
+    refusals.chain(warnings.into_iter().filter_map(|check| problem(check, false))).collect()
 }
 
 /// Refuses a server that cannot be the source.

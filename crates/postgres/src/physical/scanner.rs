@@ -120,7 +120,7 @@ impl Scanner {
                     self.unused = true;
                     return Ok(0);
                 }
-                ..RECORD_HEADER => return Err(self.invalid()),
+                1..RECORD_HEADER => return Err(self.invalid()),
                 length => {
                     (self.remaining, self.seen) = (length.next_multiple_of(ALIGNMENT), Some(0))
                 }
