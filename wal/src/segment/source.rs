@@ -11,6 +11,8 @@ use crate::{Error, Fault, Frame, FrameHeader};
 
 /// How much of a growing segment is read at once: some whole frames of the usual size.
 const READ_BYTES: u64 = 256 << 10;
+/// A sealed segment is mapped again after this much was read, so that passed pages do not stay resident.
+const REMAP_BYTES: u64 = 4 << 20;
 
 /// An open segment.
 pub(crate) struct Source {
@@ -25,7 +27,12 @@ enum Stored {
         piece: Bytes,
         at: u64,
     },
-    Map(Bytes),
+    Map {
+        file: File,
+        map: Bytes,
+        /// What was read through this map.
+        read: u64,
+    },
 }
 
 impl Source {
@@ -39,7 +46,7 @@ impl Source {
         }
         let path = segment.path.clone();
         let bytes = match segment.sealed {
-            true => Stored::Map(file.map(segment.end)?),
+            true => Stored::Map { map: file.map(segment.end)?, file, read: 0 },
             false => Stored::File { file, piece: Bytes::new(), at: 0 },
         };
         Ok((segment, Source { path, bytes }))
@@ -75,7 +82,7 @@ impl Source {
     /// `count` bytes; the caller has checked that they end at or before `limit`.
     pub fn read(&mut self, offset: u64, count: u64, limit: u64) -> Result<Bytes, Error> {
         let Stored::File { file, piece, at } = &mut self.bytes else {
-            return Ok(self.mapped(offset, count));
+            return self.mapped(offset, count);
         };
         if let Some(bytes) = slice(piece, offset.checked_sub(*at), count) {
             return Ok(bytes);
@@ -87,11 +94,13 @@ impl Source {
         Ok(slice(piece, Some(0), count).unwrap_or_default())
     }
 
-    fn mapped(&self, offset: u64, count: u64) -> Bytes {
-        match &self.bytes {
-            Stored::Map(map) => slice(map, Some(offset), count).unwrap_or_default(),
-            Stored::File { .. } => Bytes::new(),
+    fn mapped(&mut self, offset: u64, count: u64) -> Result<Bytes, Error> {
+        let Stored::Map { file, map, read } = &mut self.bytes else { return Ok(Bytes::new()) };
+        if *read >= REMAP_BYTES {
+            (*map, *read) = (file.map(map.len() as u64)?, 0);
         }
+        *read += count;
+        Ok(slice(map, Some(offset), count).unwrap_or_default())
     }
 }
 
