@@ -64,6 +64,15 @@ impl Control {
     }
 }
 
+/// The groups of `user` besides `group`, with commas. Debian's server needs `ssl-cert` to read its TLS key.
+fn other_groups(user: u32, group: u32) -> Option<String> {
+    let output = std::process::Command::new("id").args(["-G", &user.to_string()]).output().ok()?;
+    let text = String::from_utf8_lossy(&output.stdout);
+    let others: Vec<&str> =
+        text.split_whitespace().filter(|one| one.parse() != Ok(group)).collect();
+    (!others.is_empty()).then(|| others.join(","))
+}
+
 /// The last lines of a program's output, as one line.
 pub(super) fn last_lines(output: &str) -> String {
     let lines: Vec<&str> =
@@ -136,13 +145,27 @@ impl DataDirectory {
     /// The program, to be run as the directory's owner.
     pub(super) fn command(&self, name: &str, major: Option<u32>) -> Result<Command, Error> {
         let (user, group) = self.owner()?;
-        let mut command = Command::new(self.program(name, major));
+        let (program, is_root) = (self.program(name, major), rustix::process::geteuid().is_root());
+        let groups = if is_root { other_groups(user, group) } else { None };
+        let mut command =
+            Command::new(if groups.is_some() { "setpriv".as_ref() } else { &*program });
+        if let Some(groups) = groups {
+            command
+                .args([
+                    format!("--reuid={user}"),
+                    format!("--regid={group}"),
+                    format!("--groups={groups}"),
+                ])
+                .arg(program);
+        } else if is_root {
+            command.uid(user).gid(group);
+        }
         command.env_clear().envs(
             std::env::vars_os().filter(|(name, _)| INHERITED.iter().any(|kept| name == kept)),
         );
         command.current_dir("/").stdin(Stdio::null());
-        if rustix::process::geteuid().is_root() {
-            command.uid(user).gid(group).env_remove("HOME");
+        if is_root {
+            command.env_remove("HOME");
         }
         Ok(command)
     }
