@@ -112,6 +112,7 @@ async fn ask_agents(client: &mut Client, play: &Playground, token: &str) -> Resu
         (at_replica, "get /v1/role?is=replica", &none, 200),
         (at_replica, "get /v1/role", &none, 503),
         (at_source, "get /v1/rewind", &none, 200),
+        (at_replica, "post /v1/rewind", &none, 409),
         (at_source, "post /v1/rejoin", &json!({ "do": "show" }), 200),
         (at_source, "post /v1/adopt", &json!({ "at": "binlog.000001:4" }), 409),
         (at_source, "post /v1/seed", &json!({ "overwrite": true }), 409),

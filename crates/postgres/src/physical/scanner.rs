@@ -195,7 +195,7 @@ mod tests {
     #[test]
     fn record_ends_are_found_from_any_page() {
         // The second record's header straddles a page boundary, and the fourth ends on one.
-        let (wal, ends) = wal(&[8143, 25, 20_000, 4488, 51, 9000]);
+        let (wal, ends) = wal(&[8143, 25, 20_000, 4480, 51, 9000]);
         assert_eq!(ends[3] % PAGE as u64, 0);
         for first in (0..wal.len()).step_by(PAGE) {
             let mut scanner = Scanner::new(&system(), START + first as u64, 0);
