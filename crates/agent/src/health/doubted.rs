@@ -1,7 +1,6 @@
 //! At the other members: what a source does whose agent is silent (I19).
 
 use plimsoll_mysql::reach::{port_is_open, probe_pause, reachable};
-use plimsoll_node::cluster::LogFormat;
 use plimsoll_node::config::ServerConfig;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -23,7 +22,7 @@ pub(crate) async fn reach(parts: HealthParts, stop: CancellationToken) {
             }
             continue;
         };
-        let postgres = view.borrow().as_ref().is_some_and(|view| view.log_format >= LogFormat::WAL);
+        let postgres = view.borrow().as_ref().is_some_and(|view| view.log_format.is_postgres());
         let reached =
             if postgres { port_is_open(&address).await } else { reachable(&address).await };
         parts.shared.change(|state| state.reaches = Some(reached));

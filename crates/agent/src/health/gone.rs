@@ -19,9 +19,9 @@ const STARTS_WITHIN: Duration = Duration::from_secs(60);
 
 /// What a server says to whoever connects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Door {
+pub(crate) enum Port {
     /// Something: also that it is full.
-    Speaks,
+    Answers,
     /// Its port refuses: no process is behind it.
     Refuses,
     /// The kernel has taken the connection, or nobody has.
@@ -31,25 +31,25 @@ pub(crate) enum Door {
 /// Tells when the source's server is gone, and when it is back. Looks only when a connection was lost: each
 /// look is a refused login. A server that is full, slow or locked still greets; one that has not for
 /// [`SILENT_FOR`] hangs.
-pub(crate) async fn watch<F: Future<Output = Door>>(shared: &Shared, knock: impl Fn() -> F) {
+pub(crate) async fn watch<F: Future<Output = Port>>(shared: &Shared, check_port: impl Fn() -> F) {
     loop {
         shared.suspicion().await;
         flushed_to_quorum(shared).await;
         let mut silent: Option<Instant> = None;
         loop {
             let began = Instant::now();
-            let door = knock().await;
-            silent = silent.or(Some(began)).filter(|_| door == Door::Silent);
+            let port = check_port().await;
+            silent = silent.or(Some(began)).filter(|_| port == Port::Silent);
             let hangs = silent.is_some_and(|since| since.elapsed() >= SILENT_FOR);
             shared.change(|state| {
-                let refused = door == Door::Refuses;
+                let refused = port == Port::Refuses;
                 state.goes_on =
                     state.goes_on.filter(|since| refused && since.elapsed() < STARTS_WITHIN);
                 // One that hangs may go on. Where its COMMITs wait for nobody, there would be two sources.
                 let loose = state.alarms.values().any(|alarm| alarm.code == Code::HANDED_BACK);
                 state.gone = refused && state.goes_on.is_none() || hangs && !loose;
             });
-            if door == Door::Speaks {
+            if port == Port::Answers {
                 break;
             }
             tokio::time::sleep(AGAIN).await;

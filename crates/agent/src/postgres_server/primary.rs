@@ -25,7 +25,7 @@ use super::stored::{Step, Wrote};
 use super::verdict::{Verdict, judge, needs_rebuild};
 use super::{switchover, upkeep};
 use crate::error::{self, Failure};
-use crate::health::gone::{self, Door};
+use crate::health::gone::{self, Port};
 use crate::source::acknowledge::{Ack, Sending};
 use crate::source::interface::{Connection, Resumed, Source, Stream, Task};
 use crate::source::progress::{Progress, begun};
@@ -44,18 +44,18 @@ pub(crate) async fn run(
     tokio::spawn(protection.clone().watch());
     tokio::spawn(upkeep::follow_checkpoints(shared.clone(), server.clone()));
     tokio::spawn(upkeep::collect_feedback(parts.clone(), oldest));
-    tokio::spawn(async move { gone::watch(&shared, || knock(&server)).await });
+    tokio::spawn(async move { gone::watch(&shared, || check_port(&server)).await });
     let source = Primary { protection, feedback, prepared: None, epoch: None, warned: false };
     Box::pin(role::run(parts, source, stop)).await
 }
 
-async fn knock(server: &Server) -> Door {
+async fn check_port(server: &Server) -> Port {
     match Session::connect(server.config()).await.map_err(|error| error.kind) {
         // The agent itself has stopped it, or is starting it.
-        _ if server.step().is_some() => Door::Speaks,
-        Err(Kind::Down) => Door::Refuses,
-        Err(Kind::Timeout) => Door::Silent,
-        _ => Door::Speaks,
+        _ if server.step().is_some() => Port::Answers,
+        Err(Kind::Down) => Port::Refuses,
+        Err(Kind::Timeout) => Port::Silent,
+        _ => Port::Answers,
     }
 }
 

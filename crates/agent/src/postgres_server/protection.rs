@@ -53,7 +53,7 @@ impl Protection {
     }
 
     /// Before an epoch: reads how COMMITs stand. Never makes them wait.
-    pub async fn inspect(&self, session: &Session) -> Result<State, Error> {
+    pub async fn inspect(&self, session: &Session) -> Result<(), Error> {
         let (parts, shared) = (&self.parts, &self.parts.shared);
         let state = self.follow(session).await?;
         let recorded = parts.link.controls().commits_at(&parts.config.name);
@@ -64,7 +64,7 @@ impl Protection {
             now.commits = Some(if behind { Commits::Asynchronous } else { Commits::Protected });
             now.observing = behind && !state.names_agent() && (intended || now.observing);
         });
-        Ok(state)
+        Ok(())
     }
 
     /// Records what the server does now, and ends its protection in observe mode.

@@ -7,12 +7,12 @@ use plimsoll_mysql::reach::LocalProbe;
 use plimsoll_node::config::ServerConfig;
 use tokio::time::timeout;
 
-use crate::health::gone::{self, Door};
+use crate::health::gone::{self, Port};
 use crate::state::Shared;
 
 /// For a greeting.
 const ANSWER: Duration = Duration::from_secs(1);
-async fn knock(server: &ServerConfig) -> Door {
+async fn check_port(server: &ServerConfig) -> Port {
     let greeted = async {
         let probe = LocalProbe::connect(server).await?;
         probe.greeting().await?;
@@ -20,14 +20,14 @@ async fn knock(server: &ServerConfig) -> Door {
         std::io::Result::Ok(())
     };
     match timeout(ANSWER, greeted).await {
-        Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => Door::Refuses,
-        Ok(Err(error)) if error.kind() == ErrorKind::WouldBlock => Door::Silent,
-        Ok(_) => Door::Speaks,
-        Err(_) => Door::Silent,
+        Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => Port::Refuses,
+        Ok(Err(error)) if error.kind() == ErrorKind::WouldBlock => Port::Silent,
+        Ok(_) => Port::Answers,
+        Err(_) => Port::Silent,
     }
 }
 
 /// Runs until it is dropped with its role.
 pub(crate) async fn watch(server: ServerConfig, shared: Shared) {
-    gone::watch(&shared, || knock(&server)).await;
+    gone::watch(&shared, || check_port(&server)).await;
 }
