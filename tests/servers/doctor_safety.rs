@@ -123,6 +123,11 @@ async fn filters_rule_out_protection_and_promotion(family: Family) -> Result<()>
     // The application is not held up.
     sql::run(&play.source()?, &["CREATE DATABASE d"]).await?;
     crate::support::compare::caught_up(&play).await?;
+    crate::support::operator::status(&play, "s2 reports its filters", |now| {
+        let s2 = &now["members"][1];
+        s2["serving"] == true && named(&s2["alarms"].to_string())
+    })
+    .await?;
     let refused =
         verb(&play, &["switchover", "--to", "s2"]).await.err().context("s2 was promoted")?;
     ensure!(named(&refused.to_string()), "{refused}");

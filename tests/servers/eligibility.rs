@@ -103,6 +103,7 @@ async fn unseeded_replicas_are_not_promoted(family: Family) -> Result<()> {
         play.signal(name, Signal::Kill).await?;
         play.restart(name).await?;
     }
+    has_findings(&play, "s2", &["PLM534"]).await?;
     has_findings(&play, "s3", &["PLM530", "PLM534"]).await?;
     status_until(&play, "nobody is promoted", |status| {
         status["source"] == "s1"
@@ -110,6 +111,7 @@ async fn unseeded_replicas_are_not_promoted(family: Family) -> Result<()> {
     })
     .await?;
     refused(&play, &["switchover", "--to", "s3"], "never seeded").await?;
+    ensure!(!play.words("s1-agent").contains("PLM603"), "a killed agent is no protocol error");
     refused(&play, &["status"], "no: the replica lacks the source's account 'shop'@'%'").await?;
     sql::run(&s2, &[UNLOGGED, account]).await?;
     ensure!(succeeded(&play, "s1").await? == "s2", "only s2 has the data");

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use super::failover::{finish, verb};
 use crate::support::ledger::Ledger;
-use crate::support::operator::promotable;
+use crate::support::operator::{self, promotable};
 use crate::support::playground::Server;
 use crate::support::{
     Context, Family, Playground, Result, Signal, ensure, http, on_both_families, sql, wait,
@@ -54,6 +54,7 @@ async fn there_and_back(family: Family) -> Result<()> {
         play.restart(name).await?;
     }
     ledger.grows(50, SOON).await.context("its agent leaves the source alone")?;
+    operator::status(&play, "all agents have registered", operator::all_registered).await?;
     under_load(&["attach"]).await?;
     wait::until("COMMITs wait for the quorum again", SOON, async || {
         let status = http::json(&play.coordinator()?, "/v1/status").await?;

@@ -129,10 +129,12 @@ async fn a_rolling_upgrade_loses_nothing(family: Family) -> Result<()> {
     upgrade.roll(&BEFORE_SWITCHOVER).await?;
     // From an old agent to a new one and back, ordered by each version's command line.
     for (binary, to) in [(Path::new(PLIMSOLL), "s2"), (&released, "s1")] {
+        operator::promotable(&upgrade.play, to).await?;
         upgrade.order(binary, &["switchover", "--to", to]).await?;
         upgrade.works(to).await.with_context(|| format!("after the switchover to {to}"))?;
     }
     upgrade.roll(&AFTER_SWITCHOVER).await?;
+    operator::status(&upgrade.play, "all agents have registered", operator::all_registered).await?;
     upgrade.order(Path::new(PLIMSOLL), &["upgrade", "finalize", "--yes"]).await?;
     upgrade.order(&released, &["status"]).await?;
 

@@ -74,6 +74,12 @@ pub async fn promotable(play: &Playground, name: &str) -> Result<()> {
     status(play, &format!("{name} can be promoted"), any).await.map(drop)
 }
 
+/// Whether every agent has registered and reported. After a coordinator's start, each comes back in its own time.
+pub fn all_registered(status: &Value) -> bool {
+    let is_back = |one: &Value| one["live"] == true && one["http"].is_string();
+    status["members"].as_array().is_some_and(|all| all.iter().all(is_back))
+}
+
 /// Signals the processes at once, and waits until all have ended.
 pub async fn stop(play: &Playground, names: &[&str], signal: Signal) -> Result<()> {
     let pids = names.iter().map(|name| play.pid_of(name)).collect::<Result<Vec<_>>>()?;

@@ -144,8 +144,8 @@ impl Link {
         let mut receiver = receiver.with_limit(BYTES_MAX);
         let welcome = tokio::time::timeout(ANSWER_DEADLINE, receiver.next()).await;
         let welcome = welcome.map_err(|_| Error::Silent(ANSWER_DEADLINE))??;
-        let welcome = welcome.and_then(|Message { kind, body }| Welcome::decode(kind, &body));
-        self.met(welcome.ok_or_else(|| self.protocol())?)?;
+        let Message { kind, body } = welcome.ok_or_else(|| self.closed())?;
+        self.met(Welcome::decode(kind, &body).ok_or_else(|| self.protocol())?)?;
         self.serve(&mut sender, &mut receiver).await
     }
 
@@ -199,13 +199,18 @@ impl Link {
                     sender.send(TICK, &[&tick.encode()]).await?;
                 }
                 message = receiver.next() => {
-                    let Message { kind, body } = message?.ok_or_else(|| self.protocol())?;
+                    let Message { kind, body } = message?.ok_or_else(|| self.closed())?;
                     let answer = Answer::decode(kind, &body).ok_or_else(|| self.protocol())?;
                     self.deliver(&mut pending, answer)?;
                 }
                 () = &mut pending.look, if pending.looking => pending.look()?,
             }
         }
+    }
+
+    fn closed(&self) -> Error {
+        let source = std::io::Error::new(std::io::ErrorKind::UnexpectedEof, "closed by the peer");
+        wire::Error::Lost { peer: self.place.address.clone(), source }.into()
     }
 
     fn protocol(&self) -> Error {
