@@ -70,6 +70,30 @@ fn a_cluster_secret_keeps_its_value_and_matches_a_clean_copy() {
 }
 
 #[test]
+fn mistakes_beside_a_postgresql_server_are_named() {
+    let folder = tempfile::tempdir().unwrap();
+    let write = |name, text: &str| std::fs::write(folder.path().join(name), text).unwrap();
+    write("secret", SECRET);
+    write("password", "hunter2 \n");
+    let warnings = |tables: &str| {
+        let agent =
+            "[agent]\nname = 'a'\ndata_dir = 'data'\nlisten = 'a:1'\ncoordinators = ['c:1']";
+        write(
+            "p.toml",
+            &format!("[cluster]\nname = 'c'\nsecret_file = 'secret'\n{agent}\n{tables}"),
+        );
+        Config::load(&folder.path().join("p.toml")).unwrap().warnings().concat()
+    };
+    let replica = "[agent.postgres]\npassword_file = 'password'\ndatabase = 'app'\n";
+    let server = "[agent.postgres_server]\npassword_file = 'password'\ndata_directory = 'pg'\n";
+    let router = "[router]\nlisten = 'a:2'\ncoordinators = ['c:1']\nusers = [{ name = 'u', password_file = 'secret' }]";
+    assert!(warnings(replica).contains("agent.postgres ends with a space"));
+    assert!(warnings(server).contains("agent.postgres_server ends with a space"));
+    assert!(warnings(&format!("{server}{router}")).contains("remove [router]"));
+    assert!(!warnings(&format!("{replica}{router}")).contains("remove [router]"));
+}
+
+#[test]
 fn a_password_keeps_its_value_and_the_stray_character_is_named() {
     for (bytes, value, named) in [
         (&b"hunter2\r\n"[..], "hunter2", None),
