@@ -56,7 +56,7 @@ impl Agents {
     /// There is none.
     pub fn with_server(&self, name: &str) -> anyhow::Result<&MemberStatus> {
         let member = self.with_database(name)?;
-        if member.is_postgres() {
+        if member.is_postgres_replica() {
             let text = format!(
                 "{name} is a PostgreSQL replica, and this needs a member with a MySQL or MariaDB server"
             );
@@ -140,7 +140,7 @@ pub(super) fn require_mysql(feature: MysqlOnly, status: &Status) -> Result<(), C
 
 /// Whether the member has a MySQL or MariaDB server.
 pub(super) fn has_server(member: &MemberStatus) -> bool {
-    member.role != "witness" && !member.is_postgres()
+    member.role != "witness" && !member.is_postgres_replica()
 }
 
 /// Where the member's agent serves HTTP; `None` until it has registered.

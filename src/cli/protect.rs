@@ -6,6 +6,7 @@ use std::io::Write;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
+use plimsoll_postgres::physical::checks::LOCAL_COMMIT;
 use serde::de::IgnoredAny;
 
 use super::api::{Api, CoordinatorAddress};
@@ -19,6 +20,8 @@ use crate::report::Protection;
 const POLL: Duration = Duration::from_millis(50);
 /// How long members that have just joined get to become voters, before the cluster's limits are listed.
 const GROWTH: Duration = Duration::from_secs(10);
+/// A setting that was corrected just before the command is still reported for a moment.
+const REPORT_LAG: Duration = Duration::from_secs(3);
 
 /// Make COMMITs wait for the quorum (on), or only observe the source (off).
 ///
@@ -82,6 +85,11 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
             return say(&format!(
                 "protection is off: COMMITs at {source} do not wait, and there is no automatic failover. {startup}"
             ));
+        }
+        let setting = reasons.iter().find(|reason| reason.text.starts_with(LOCAL_COMMIT));
+        if let Some(Coded { code, text }) = setting.filter(|_| on && began.elapsed() > REPORT_LAG) {
+            let text = format!("the mode is stored, but {source} is not protected: {text}");
+            return Err(Coded::new(*code, text).into());
         }
         let absent = members.iter().any(|member| member.name == source && member.state == "gone");
         if absent || began.elapsed().as_secs() >= args.wait {

@@ -62,7 +62,9 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
         return Err(Coded::new(Code::SEED_REFUSED, text).into());
     }
     let donor = &agents.with_server(args.from.as_ref().unwrap_or(&agents.status.source))?.name;
-    if (member.is_postgres() || agents.status.log_format.is_postgres()) && args.parallel.is_some() {
+    if (member.is_postgres_replica() || agents.status.log_format.is_postgres())
+        && args.parallel.is_some()
+    {
         let text = format!(
             "{name} is a PostgreSQL replica, for which --parallel has no effect: leave it out"
         );
@@ -98,7 +100,7 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
 /// Whether the user confirms the rebuild.
 fn ask(agents: &Agents, member: &MemberStatus, donor: &str) -> anyhow::Result<bool> {
     let name = &member.name;
-    let question = if member.is_postgres() {
+    let question = if member.is_postgres_replica() {
         format!(
             "Replace the replicated tables of {name} with a new copy from {donor}? Its other tables are kept."
         )

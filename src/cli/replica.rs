@@ -100,7 +100,7 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     };
     let agents = Agents::of_mysql(MysqlOnly::Applier, target.coordinator.clone(), TIMEOUT)?;
     let member = agents.with_database(&target.name)?;
-    if member.is_postgres() {
+    if member.is_postgres_replica() {
         return postgres(&args.command, member);
     }
     let status = match (&args.command, &request) {

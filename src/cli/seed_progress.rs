@@ -10,7 +10,7 @@ use super::agents::Agents;
 use super::api::CoordinatorAddress;
 use super::output::note;
 use super::status::clean;
-use crate::explain::Coded;
+use crate::explain::{Code, Coded};
 use crate::report::Seeding;
 
 const POLL: Duration = Duration::from_millis(200);
@@ -19,6 +19,8 @@ const WITHIN: Duration = Duration::from_secs(5);
 const UNREACHABLE_MAX: Duration = Duration::from_secs(120);
 /// Between two lines of the same phase, without a terminal.
 const LINE_EVERY: Duration = Duration::from_secs(10);
+/// A copied PostgreSQL server first replays the WAL that came with the copy. Its agent has an alarm meanwhile.
+const POSTGRES_STARTS: Duration = Duration::from_secs(60);
 
 /// Of the agent's `/v1/status`.
 #[derive(Deserialize)]
@@ -60,7 +62,7 @@ pub(super) fn follow(coordinator: &CoordinatorAddress, name: &str) -> anyhow::Re
     let bar = ProgressBar::new(1)
         .with_style(style.progress_chars("#."))
         .with_finish(ProgressFinish::AndClear);
-    let (mut agents, mut answered) = (None, Instant::now());
+    let (mut agents, mut answered, mut copied) = (None, Instant::now(), Instant::now());
     let (mut last, mut last_line) = (Seeding::default(), Instant::now());
     loop {
         std::thread::sleep(POLL);
@@ -75,10 +77,16 @@ pub(super) fn follow(coordinator: &CoordinatorAddress, name: &str) -> anyhow::Re
                 status.alarms.remove("applier").or_else(|| status.alarms.remove("eligibility"));
             match alarm {
                 _ if status.serving => return Ok(()),
-                Some(alarm) => return Err(alarm.into()),
-                None => continue,
+                Some(alarm)
+                    if alarm.code != Code::POSTGRES_SERVER
+                        || copied.elapsed() > POSTGRES_STARTS =>
+                {
+                    return Err(alarm.into());
+                }
+                _ => continue,
             }
         };
+        copied = Instant::now();
         match &seeding.error {
             Some(error) if seeding.phase == "stopped" => return Err(error.clone().into()),
             Some(error) if seeding.error != last.error => {

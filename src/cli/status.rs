@@ -181,7 +181,7 @@ fn positions(status: &Status, extras: &Extras) -> String {
     let row = |(member, more): (&MemberStatus, &MemberExtras)| {
         let promotable = match (&more.not_promotable, &more.blocked) {
             _ if member.name == status.source || member.role == "witness" => "-".to_owned(),
-            _ if member.is_postgres() => {
+            _ if member.is_postgres_replica() => {
                 let copy = more.seeding.as_ref().map(super::seed_progress::describe);
                 let copy = copy.map(|copy| format!("; copy: {copy}")).unwrap_or_default();
                 format!("never: PostgreSQL replica{copy}")

@@ -112,7 +112,7 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     super::agents::require_mysql(MysqlOnly::Verify, &status)?;
     let (source, replicas) = members(&status, &args.replicas, &client)?;
     let is_postgres = |replica: &Member| {
-        status.members.iter().any(|one| one.name == replica.name && one.is_postgres())
+        status.members.iter().any(|one| one.name == replica.name && one.is_postgres_replica())
     };
     let (postgres, replicas): (Vec<Member>, Vec<Member>) =
         replicas.into_iter().partition(is_postgres);
@@ -242,7 +242,7 @@ fn members(
     let id = format!("{:032x}", rand::random::<u128>());
     let found = |name: &str| status.members.iter().find(|member| member.name == name);
     let member = |member: &MemberStatus| -> anyhow::Result<Member> {
-        if member.server.is_none() && !member.is_postgres() {
+        if member.server.is_none() && !member.is_postgres_replica() {
             return Err(wrong(format!("{} is a witness: it has no server to verify", member.name)));
         }
         let Some(http) = http_address(member) else {
@@ -267,7 +267,7 @@ fn members(
                     "warning: {name} has not reported yet; if it is a PostgreSQL replica, it is not verified"
                 ));
             }
-            others.filter(|one| one.server.is_some() || one.is_postgres()).collect()
+            others.filter(|one| one.server.is_some() || one.is_postgres_replica()).collect()
         }
         names => {
             let one = |name: &String| {

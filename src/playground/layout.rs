@@ -265,10 +265,9 @@ impl Agent {
     }
 }
 
-/// A socket's path has at most 107 bytes, and libpq takes a comma in it for a list of hosts.
+/// Where the standbys' sockets go if they cannot be in the agents' directories.
 fn socket_directory(dir: &Path) -> Option<PathBuf> {
-    let socket = dir.join("s1-agent/.s.PGSQL.7432");
-    let unfit = socket.as_os_str().len() > 107 || socket.to_string_lossy().contains(',');
+    let unfit = !plimsoll_postgres::physical::socket_fits(&dir.join("s1-agent"));
     unfit.then(|| PathBuf::from(format!("/tmp/plimsoll-sockets-{}", random_word())))
 }
 

@@ -57,7 +57,7 @@ impl Entry {
     }
 
     /// It reports as a replica, but only its log counts, as a witness's does.
-    pub(crate) fn is_postgres(&self) -> bool {
+    pub(crate) fn is_postgres_replica(&self) -> bool {
         self.details.postgres.is_some()
     }
 }
@@ -201,7 +201,7 @@ impl Board {
         let entry = self.members.get(member)?;
         let (_, report) = entry.report.as_ref()?;
         let flushed = report.flushed?.lsn;
-        if !has_server || entry.is_postgres() || report.role == MemberRole::Source {
+        if !has_server || entry.is_postgres_replica() || report.role == MemberRole::Source {
             return Some(flushed);
         }
         report.applied.map(|applied| flushed.min(applied.lsn))
@@ -256,7 +256,7 @@ impl Board {
             let (_, report) = entry.report.as_ref().filter(|_| entry.live(now))?;
             let has = match report.role {
                 MemberRole::Source => report.flushed.map(|point| point.lsn),
-                MemberRole::Replica if applied && !entry.is_postgres() => {
+                MemberRole::Replica if applied && !entry.is_postgres_replica() => {
                     report.applied.map(|mark| mark.lsn)
                 }
                 MemberRole::Replica | MemberRole::Witness => {

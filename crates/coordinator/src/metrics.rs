@@ -107,7 +107,7 @@ fn set_member(member: &MemberStatus) {
     gauge!(names::MEMBER_LIVE, "member" => name()).set(flag(member.live));
     gauge!(names::MEMBER_COUNTS, "member" => name()).set(flag(member.standing == "counts"));
     gauge!(names::MEMBER_SERVING, "member" => name()).set(flag(member.serving));
-    gauge!(names::MEMBER_POSTGRES, "member" => name()).set(flag(member.is_postgres()));
+    gauge!(names::MEMBER_POSTGRES, "member" => name()).set(flag(member.is_postgres_replica()));
     gauge!(names::MEMBER_WRITTEN, "member" => name()).set(number(member.written_lsn));
     gauge!(names::MEMBER_FLUSHED, "member" => name()).set(number(member.flushed_lsn));
     gauge!(names::MEMBER_APPLIED, "member" => name()).set(number(member.applied_lsn));

@@ -149,7 +149,7 @@ pub struct MemberStatus {
 impl MemberStatus {
     /// Whether it applies a binlog to PostgreSQL: its agent runs as a replica, and has registered no server.
     #[doc(hidden)]
-    pub fn is_postgres(&self) -> bool {
+    pub fn is_postgres_replica(&self) -> bool {
         self.role == "replica" && self.http.is_some() && self.server.is_none()
     }
 }

@@ -276,6 +276,10 @@ impl LogFormat {
     }
 }
 
+/// The `family` with which a member registers a PostgreSQL server.
+#[doc(hidden)]
+pub const POSTGRES_FAMILY: &str = "postgresql";
+
 impl Default for LogFormat {
     fn default() -> LogFormat {
         LogFormat::FIRST

@@ -25,7 +25,9 @@ fn registration(
     let server = config.server_connection().map(|server| ServerAddress {
         host: server.host.clone(),
         port: server.port,
-        family: config.postgres_server().map(|_| plimsoll_postgres::physical::FAMILY.to_owned()),
+        family: config
+            .postgres_server()
+            .map(|_| plimsoll_node::cluster::POSTGRES_FAMILY.to_owned()),
         uuid: None,
     });
     let known =

@@ -4,17 +4,9 @@ use plimsoll_node::cluster::reachable;
 use plimsoll_node::config::{ServerConfig, TlsMode};
 use plimsoll_postgres::physical::Error;
 use plimsoll_postgres::physical::directory::DataDirectory;
+use plimsoll_postgres::physical::directory::programs::LIMITS;
 use plimsoll_postgres::physical::facts::Facts;
 use plimsoll_postgres::physical::session::{RELEASE_MARK, Session};
-
-/// A standby refuses to start with lower values than its primary has.
-const LIMITS: [&str; 5] = [
-    "max_connections",
-    "max_worker_processes",
-    "max_wal_senders",
-    "max_prepared_transactions",
-    "max_locks_per_transaction",
-];
 
 /// What this member had before the copy.
 pub(super) struct Own<'a> {
@@ -39,7 +31,12 @@ pub(super) async fn adapt(
     }
     let is_elsewhere = directory.has_config_elsewhere();
     if is_elsewhere {
-        settings.extend(LIMITS.map(|name| (name, facts.get(name).to_owned())));
+        // Only where needed: a value in postgresql.auto.conf hides later changes to the operator's own file.
+        for (name, _) in LIMITS {
+            if directory.configured(name).await < Some(facts.number(name)) {
+                settings.push((name, facts.get(name).to_owned()));
+            }
+        }
     } else if !directory.path().join("postgresql.conf").exists() {
         Box::pin(fetch_files(directory, donor)).await?;
     }

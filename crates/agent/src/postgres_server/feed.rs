@@ -10,7 +10,7 @@ use plimsoll_mysql_backend::apply::Seen;
 use plimsoll_node::cluster::AckWhen;
 use plimsoll_postgres::physical::directory::failed;
 use plimsoll_postgres::physical::standby::connection::{self, Feed};
-use plimsoll_postgres::physical::{Error, Kind};
+use plimsoll_postgres::physical::{Error, Kind, socket_fits};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
@@ -24,8 +24,6 @@ use crate::replica::relay::Relay;
 
 /// Between attempts to listen, and checks that the socket file is still there.
 const RETRY: Duration = Duration::from_millis(500);
-/// Linux's `sun_path`, without the final NUL.
-const SOCKET_PATH_MAX: usize = 107;
 
 /// Serves until `stop`. Its tasks end with its thread.
 pub(crate) async fn run(
@@ -84,14 +82,14 @@ fn can_enter(directory: &Path, (user, group): (u32, u32)) -> bool {
 async fn bind(server: &Server) -> Result<(UnixListener, u32), Error> {
     let (path, owner, is_root) =
         (server.socket(), server.directory.owner()?, rustix::process::geteuid().is_root());
-    let problem =
-        if path.as_os_str().len() > SOCKET_PATH_MAX || path.to_string_lossy().contains(',') {
-            Some("its path is too long, or has a comma")
-        } else if is_root && !can_enter(path.parent().unwrap_or(&path), owner) {
-            Some("the server's system user cannot enter its directory")
-        } else {
-            UnixStream::connect(&path).await.is_ok().then_some("another process listens there")
-        };
+    let directory = path.parent().unwrap_or(&path);
+    let problem = if !socket_fits(directory) {
+        Some("its path is too long, or has a comma")
+    } else if is_root && !can_enter(directory, owner) {
+        Some("the server's system user cannot enter its directory")
+    } else {
+        UnixStream::connect(&path).await.is_ok().then_some("another process listens there")
+    };
     if let Some(problem) = problem {
         let why = format!(
             "the standby cannot use the socket {}: {problem}. Set agent.postgres_server.socket_directory",
@@ -115,7 +113,7 @@ async fn bind(server: &Server) -> Result<(UnixListener, u32), Error> {
 async fn listen(server: &Server, feed: &Feed) -> Result<Infallible, Error> {
     let (listener, user) = bind(server).await?;
     server.standby.send_modify(|standby| standby.error = None);
-    let mut current = None;
+    let (mut current, mut told) = (None, false);
     loop {
         let Ok(accepted) = timeout(RETRY, listener.accept()).await else {
             fs::symlink_metadata(server.socket()).map_err(failed("find", &server.socket()))?;
@@ -127,6 +125,17 @@ async fn listen(server: &Server, feed: &Feed) -> Result<Infallible, Error> {
             tracing::info!(
                 "a connection to the standby's socket from another system user was refused"
             );
+            continue;
+        }
+        // A backup that is restored on this host has the same primary_conninfo.
+        let pid = socket.peer_cred().ok().and_then(|peer| peer.pid());
+        if pid.and_then(|pid| server.directory.has_process(pid)) == Some(false) {
+            if !std::mem::replace(&mut told, true) {
+                tracing::info!(
+                    pid,
+                    "a connection to the standby's socket from another server was refused"
+                );
+            }
             continue;
         }
         // A standby has one WAL receiver, so an earlier connection is dead.

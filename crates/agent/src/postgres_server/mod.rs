@@ -3,7 +3,8 @@
 //! As the source: `primary` implements the source interface, with `promote`, `protection`, `switchover` and the slots'
 //! `upkeep`. As a replica: `feed` serves the committed log, and `standby` watches the server, after `rejoin` or `seed`
 //! if `verdict` says so; both wait for `copied` WAL, and `copy_config` adapts a seeded server's configuration.
-//! `probe` looks at another member's server. `server` and `stored` are what they share.
+//! `takeover` ends a standby's native replication. `probe` looks at another member's server.
+//! `server` and `stored` are what they share.
 
 mod copied;
 mod copy_config;
@@ -18,5 +19,6 @@ pub(crate) mod server;
 pub(crate) mod standby;
 pub(crate) mod stored;
 mod switchover;
+pub(crate) mod takeover;
 mod upkeep;
 mod verdict;

@@ -30,6 +30,7 @@ use crate::source::acknowledge::{Ack, Sending};
 use crate::source::interface::{Connection, Resumed, Source, Stream, Task};
 use crate::source::progress::{Progress, begun};
 use crate::source::{SourceParts, catch_up, role};
+use crate::state::Grip;
 
 /// Runs the source role until `stop`.
 pub(crate) async fn run(
@@ -138,7 +139,12 @@ impl Primary {
             );
             return Err(Error::new(Kind::Missing, why));
         }
-        tracing::error!(code = %Code::WAL_MISSING, from = %end.position(), "the source has removed WAL that the log lacks; its standbys must be rebuilt");
+        if parts.custody.grip() == Grip::Loose {
+            // `plimsoll attach`: the standbys have had that WAL by native replication.
+            tracing::info!(from = %end.position(), "the log goes on after a gap");
+        } else {
+            tracing::error!(code = %Code::WAL_MISSING, from = %end.position(), "the source has removed WAL that the log lacks; its standbys must be rebuilt");
+        }
         fresh.timeline.writers.extend(end.timeline.writers);
         Ok(fresh)
     }

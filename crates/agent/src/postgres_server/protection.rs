@@ -1,7 +1,8 @@
 //! Decides whether COMMITs at the primary wait for the quorum, sets the server to match, and checks it (I3, I18).
 //!
 //! A protected primary names the agent in `synchronous_standby_names`, and has a `standby.signal`, so that it takes no
-//! writes after a restart.
+//! writes after a restart. It has none while failover is paused: starting as a standby empties unlogged tables, and
+//! fails if a limit such as `max_connections` was lowered.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -43,6 +44,11 @@ impl Protection {
         )
     }
 
+    /// Whether the server is to start as a standby, once its COMMITs wait.
+    pub fn restarts_as_standby(&self) -> bool {
+        self.mode() == Mode::Protect && !self.parts.link.controls().paused
+    }
+
     /// What the server will have beyond the log, if it is replaced now.
     pub fn tail(&self) -> Tail {
         if self.parts.shared.server_may_be_ahead() {
@@ -75,8 +81,7 @@ impl Protection {
         let mode = self.mode();
         shared.change(|now| {
             let was_bypassed = std::mem::replace(&mut now.bypassed, state.is_bypassed());
-            (now.writable, now.acknowledges) = (!state.in_recovery, mode != Mode::Observe);
-            now.observing |= mode == Mode::Observe;
+            now.writable = !state.in_recovery;
             if mode == Mode::Observe || !state.names_agent() || was_bypassed {
                 now.commits = Some(Commits::Asynchronous);
             }
@@ -88,9 +93,17 @@ impl Protection {
             self.server.set_synchronous(session, false).await?;
             tracing::info!("protection is off: COMMITs do not wait for the quorum");
         }
-        if mode == Mode::Observe && !state.in_recovery && self.server.step().is_none() {
-            self.server.directory.set_standby_signal(false)?;
+        if !state.in_recovery && self.server.step().is_none() {
+            let is_armed = state.names_agent() && state.primary_conninfo == self.server.conninfo();
+            if mode == Mode::Observe || mode == Mode::Protect && is_armed {
+                self.server.directory.set_standby_signal(self.restarts_as_standby())?;
+            }
         }
+        // Last, because `plimsoll protect off` returns when it sees this.
+        shared.change(|now| {
+            now.acknowledges = mode != Mode::Observe;
+            now.observing |= mode == Mode::Observe;
+        });
         Ok(state)
     }
 
@@ -125,7 +138,7 @@ impl Protection {
             if state.primary_conninfo != self.server.conninfo() {
                 self.server.configure(session, &self.server.standby_settings()).await?;
             }
-            self.server.directory.set_standby_signal(true)?;
+            self.server.directory.set_standby_signal(self.restarts_as_standby())?;
             if !state.names_agent() {
                 self.server.set_synchronous(session, true).await?;
             }
@@ -196,6 +209,7 @@ impl Protection {
         let mut stall = checks::Stall::default();
         let (mut facts, mut read) = (Facts::read(&session).await?, Instant::now());
         loop {
+            let paused = self.parts.link.controls().paused;
             let (state, controls) = (self.follow(&session).await?, self.parts.link.controls());
             if read.elapsed() > FACTS_EVERY {
                 (facts, read) = (Facts::read(&session).await?, Instant::now());
@@ -219,14 +233,23 @@ impl Protection {
             if state.release_mark.is_some() && state.release_mark == controls.released {
                 session.alter_system(&[(RELEASE_MARK, None)]).await?;
             }
-            sleep(POLL).await;
+            // A restart may follow `plimsoll pause` at once.
+            let mut changes = self.parts.link.watch_controls();
+            if let Ok(Err(_)) = timeout(POLL, changes.wait_for(|now| now.paused != paused))
+                .await
+                .map(|seen| seen.map(drop))
+            {
+                sleep(POLL).await;
+            }
         }
     }
 
     fn report(&self, facts: &Facts, state: &State) {
         let shared = &self.parts.shared;
         let now = shared.now();
-        let expected = self.mode() == Mode::Protect && !now.observing && now.serving;
+        // Until protection has begun, the agent's name is missing for a good reason.
+        let begun = !now.observing || state.names_agent();
+        let expected = self.mode() == Mode::Protect && begun && now.serving;
         let reasons = if expected { checks::unprotected(state) } else { Vec::new() };
         let texts: Vec<&str> = reasons.iter().map(|reason| &*reason.text).collect();
         shared.alarm(

@@ -172,6 +172,7 @@ impl Rejoin {
             .step_by(log.system.segment_bytes as usize);
         let saved = directory
             .save_wal(segments.map(|lsn| log.system.segment_name(control.timeline, lsn)))?;
+        directory.save_server_log()?;
         if log.system.major < 16 && control.checkpoint_timeline < control.timeline {
             // And this server's too, which has had none since its promotion.
             directory.checkpoint_alone().await?;
@@ -185,7 +186,7 @@ impl Rejoin {
             directory.set_startable(true)?;
             return server.set_step(Some(Step::Stopped));
         }
-        directory.remove_config_links()?;
+        directory.remove_unwritable_config()?;
         directory.rewind(&source).await
     }
 

@@ -113,7 +113,9 @@ impl Seed<'_> {
             }
             self.may_overwrite().await?;
             if !matches!(self.server.step(), Some(Step::Copying { .. })) {
-                directory.check_room(&donor.tablespaces).map_err(coded)?;
+                directory
+                    .check_room(&donor.tablespaces, donor.facts.system.major)
+                    .map_err(coded)?;
             }
             requests.start(self.request).map_err(unwritable)?;
         }
@@ -198,7 +200,7 @@ impl Seed<'_> {
                 if !matches!(step, Some(Step::Rewinding | Step::Broken(_))) {
                     directory.save_config(is_member)?;
                 }
-                directory.check_room(&donor.tablespaces)?;
+                directory.check_room(&donor.tablespaces, facts.system.major)?;
                 (
                     directory.wal_directory(),
                     [directory.tablespaces(), donor.tablespaces.clone()].concat(),

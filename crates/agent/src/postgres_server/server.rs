@@ -14,7 +14,7 @@ use plimsoll_postgres::physical::facts::{Facts, State};
 use plimsoll_postgres::physical::session::Session;
 use plimsoll_postgres::physical::standby::connection::Standby;
 use plimsoll_postgres::physical::timeline::{System, Timeline};
-use plimsoll_postgres::physical::{Error, Kind, NAME};
+use plimsoll_postgres::physical::{Error, Kind, NAME, SOCKET_PORT, socket_in};
 use plimsoll_replication::report::Controls;
 use tokio::sync::{Notify, watch};
 use tokio::time::timeout;
@@ -25,8 +25,6 @@ use super::verdict::{Verdict, judge};
 use crate::health::doubted::at;
 use crate::state::Shared;
 
-/// The number in the name of the standby's socket.
-pub(crate) const SOCKET_PORT: u16 = 7432;
 /// `wal_retrieve_retry_interval`, in milliseconds. With the default of 5 s, a standby would be out of service for that
 /// long after each restart of its agent.
 const RETRY_MILLIS: &str = "500";
@@ -159,7 +157,7 @@ impl Server {
 
     /// Where the standby connects.
     pub fn socket(&self) -> PathBuf {
-        self.socket_directory.join(format!(".s.PGSQL.{SOCKET_PORT}"))
+        socket_in(&self.socket_directory)
     }
 
     /// The `primary_conninfo` that leads there.

@@ -17,6 +17,7 @@ use super::rejoin::Rejoin;
 use super::seed;
 use super::server::Server;
 use super::stored::Tail;
+use super::takeover::{Stays, drop_native_slot, take_over};
 use super::verdict::{Verdict, same_number};
 use crate::replica::ReplicaParts;
 use crate::state::Topic;
@@ -30,10 +31,6 @@ const PATIENCE: Duration = Duration::from_secs(2);
 
 /// The phase of a standby that the agent leaves alone.
 pub(crate) const DETACHED: &str = "handed back to native replication";
-/// The phase of a native standby that the source's COMMITs may wait for.
-pub(crate) const STAYS_SYNCHRONOUS: &str =
-    "replicating natively, because the source may have synchronous standbys";
-const TOO_OLD: &str = "replicating natively until the log has its position";
 
 /// Runs the replica role until `stop`.
 pub(crate) async fn run(
@@ -141,8 +138,12 @@ impl Watcher {
             self.rejoin.finish().await?;
             self.well = Instant::now();
         }
+        if matches!(server.tail(), Some(Tail::Unacknowledged)) && !server.directory.is_running() {
+            // It has none if it went down while failover was paused.
+            server.directory.set_standby_signal(true)?;
+        }
         let (session, mut facts) = server.connect().await?;
-        let (mut read, mut log) = (None::<Instant>, None);
+        let (mut read, mut log, mut paused) = (None::<Instant>, None, false);
         loop {
             let asked = Instant::now();
             let state = State::read(&session).await?;
@@ -159,15 +160,19 @@ impl Watcher {
                 parts.shared.change(|state| state.serving = false);
                 return self.rejoin.fence(&session, &facts.system, &state).await;
             };
-            if read.is_none_or(|at| at.elapsed() > FACTS_EVERY) {
+            let pauses = std::mem::replace(&mut paused, state.replay_paused) != paused;
+            if pauses || read.is_none_or(|at| at.elapsed() > FACTS_EVERY) {
                 (facts, read) = (Facts::read(&session).await?, Some(Instant::now()));
                 let unfit = checks::fit(&facts)
                     .err()
                     .map(|error| Coded::new(Code::NOT_A_SOURCE, error.text));
                 parts.shared.change(|state| state.unfit = unfit);
-                self.drop_native_slot().await;
+                if state.replay_paused {
+                    checks::limits(&facts, &server.directory.control().await?)?;
+                }
+                drop_native_slot(&parts, &server).await;
             }
-            if Box::pin(self.check(&session, (&facts, &state), log)).await? {
+            if Box::pin(self.check(&session, &state, log)).await? {
                 return server.stop().await;
             }
             // A standby that connects or leaves is reported at once.
@@ -184,7 +189,7 @@ impl Watcher {
     async fn check(
         &mut self,
         session: &Session,
-        (facts, state): (&Facts, &State),
+        state: &State,
         log: &Timeline,
     ) -> Result<bool, Error> {
         let Rejoin { parts, server, .. } = &self.rejoin;
@@ -213,7 +218,7 @@ impl Watcher {
             self.show("waiting for the new source's timeline", None);
             return Ok(rewinds);
         }
-        let native = self.configure(session, (facts, state), log).await?;
+        let native = self.configure(session, state, log).await?;
         let standby = server.standby.borrow().clone();
         let serving = standby.applied.is_some() && standby.error.is_none();
         parts.shared.change(|now| now.serving = serving);
@@ -227,7 +232,7 @@ impl Watcher {
                 "waiting for the standby to connect",
                 standby.error.as_ref().or(Some(&silent)),
             ),
-            Some(phase) => self.show(phase, standby.error.as_ref()),
+            Some(Stays { phase, alarm }) => self.show(phase, alarm.or(standby.error).as_ref()),
         }
         if serving {
             (self.well, self.rejoin.refusals.0) = (Instant::now(), 0);
@@ -235,31 +240,19 @@ impl Watcher {
         Ok(false)
     }
 
-    /// Points the standby at the agent, and prepares it for a promotion. Returns the phase if it stays with its native
+    /// Points the standby at the agent, and prepares it for a promotion. Returns why, if it stays with its native
     /// primary for now.
     async fn configure(
         &self,
         session: &Session,
-        (facts, state): (&Facts, &State),
+        state: &State,
         log: &Timeline,
-    ) -> Result<Option<&'static str>, Error> {
+    ) -> Result<Option<Stays>, Error> {
         let Rejoin { parts, server, .. } = &self.rejoin;
-        if state.primary_conninfo != server.conninfo() {
-            let (reader, timeline, start) =
-                (parts.log.reader().clone(), log.clone(), log.system.segment_start(state.lsn));
-            let found = tokio::task::spawn_blocking(move || timeline.find(&reader, start)).await;
-            let servable =
-                matches!(found, Ok(Ok(Some(_)))) && server.standby.borrow().error.is_none();
-            if !servable && !state.primary_conninfo.is_empty() {
-                return Ok(Some(TOO_OLD));
-            }
-            if !state.primary_conninfo.is_empty() && self.may_be_synchronous().await {
-                return Ok(Some(STAYS_SYNCHRONOUS));
-            }
-            let slot =
-                Some(facts.get("primary_slot_name").to_owned()).filter(|slot| !slot.is_empty());
-            server.store(|stored| stored.native_slot = slot.or(stored.native_slot.take()))?;
-            server.configure(session, &server.standby_settings()).await?;
+        if state.primary_conninfo != server.conninfo()
+            && let Some(stays) = Box::pin(take_over((parts, server), session, state, log)).await?
+        {
+            return Ok(Some(stays));
         }
         // Set beforehand, it holds the first COMMIT after a promotion.
         let controls = parts.link.controls();
@@ -276,47 +269,5 @@ impl Watcher {
             session.alter_system(&[(RELEASE_MARK, None)]).await?;
         }
         Ok(None)
-    }
-
-    /// Whether the source's COMMITs may wait for this native standby. They would hang if it left.
-    async fn may_be_synchronous(&self) -> bool {
-        let Rejoin { parts, server, .. } = &self.rejoin;
-        let read = async {
-            let source = server.of_member(&parts.link.controls(), None)?;
-            State::read(&Session::connect_to(&source, &server.config().database).await?).await
-        };
-        let free = Box::pin(read)
-            .await
-            .is_ok_and(|source| source.standby_names.is_empty() || source.names_agent());
-        if !free {
-            // Each check is a login at the source.
-            sleep(PATIENCE).await;
-        }
-        !free
-    }
-
-    /// The slot that the standby no longer uses would keep the source's WAL for ever.
-    async fn drop_native_slot(&self) {
-        let Rejoin { parts, server, .. } = &self.rejoin;
-        let Some(slot) =
-            server.stored.borrow().native_slot.clone().filter(|_| parts.shared.now().serving)
-        else {
-            return;
-        };
-        let dropping = async {
-            let source = server.of_member(&parts.link.controls(), None)?;
-            if Session::connect_to(&source, &server.config().database)
-                .await?
-                .drop_unused_slot(&slot)
-                .await?
-            {
-                tracing::info!(slot, "dropped the standby's former replication slot at the source");
-                server.store(|stored| stored.native_slot = None)?;
-            }
-            Ok::<_, Error>(())
-        };
-        if let Err(error) = Box::pin(dropping).await {
-            tracing::info!(slot, %error, "cannot drop the standby's former replication slot at the source");
-        }
     }
 }

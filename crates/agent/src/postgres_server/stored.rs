@@ -16,10 +16,17 @@ pub(crate) struct Stored {
     pub step: Option<Step>,
     /// What ALTER SYSTEM had set before the agent first changed a setting. `None`: nothing.
     pub replaced: BTreeMap<String, Option<String>>,
-    /// The source's slot that this standby used before the agent took over, until it is dropped.
-    pub native_slot: Option<String>,
+    /// The slot that this standby used before the agent took over, until it is dropped.
+    pub native_slot: Option<NativeSlot>,
     /// `plimsoll detach` has handed this standby back to native replication, so the agent leaves it alone.
     pub detached: bool,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct NativeSlot {
+    pub name: String,
+    /// `host:port` of the server that has it, if that is known. It is not the source if the standby was cascading.
+    pub upstream: Option<String>,
 }
 
 /// Whether the agent with this `data_dir` last knew its server as a primary.

@@ -5,7 +5,7 @@ use std::time::Duration;
 use plimsoll_node::cluster::Shipper;
 use plimsoll_postgres::physical::session::Session;
 use plimsoll_postgres::physical::{self, Kind};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use wal::postgres::position;
 
 use super::server::Server;
@@ -19,6 +19,10 @@ const LOGGED: Duration = Duration::from_secs(1);
 /// For the view that names the successor, which ends this role.
 const SUCCESSOR: Duration = Duration::from_secs(5);
 const POLL: Duration = Duration::from_millis(50);
+/// A shutdown that takes longer is looked at this often.
+const SLOW: Duration = Duration::from_millis(250);
+/// The shutdown checkpoint waits until logical replication clients have confirmed all changes. They get this long.
+const SUBSCRIBERS: Duration = Duration::from_secs(5);
 
 struct Shutdown {
     server: Server,
@@ -42,14 +46,49 @@ pub(super) async fn hand_over(
     }
 }
 
+impl Shutdown {
+    /// Returns when the log has the shutdown checkpoint. The server exits only after it has archived all its WAL, and
+    /// sent it to its native standbys. `decoders` are the processes that serve logical replication.
+    async fn checkpoint_is_logged(&self, mut decoders: Vec<String>) {
+        let (directory, began) = (&self.server.directory, Instant::now());
+        loop {
+            sleep(SLOW).await;
+            if let Ok(control) = directory.control().await
+                && control.shut_down
+                && self
+                    .progress
+                    .released(&position(control.timeline, control.reached))
+                    .await
+                    .is_ok()
+            {
+                return;
+            }
+            if began.elapsed() > SUBSCRIBERS {
+                decoders
+                    .drain(..)
+                    .flat_map(|pid| pid.parse())
+                    .for_each(|pid| directory.terminate(pid));
+            }
+        }
+    }
+}
+
 impl Writes for Shutdown {
     async fn close(&self) -> Result<(), Failure> {
         let (server, _watching) = (&self.server, self.progress.reached.subscribe());
         // Before anything is stopped: it proves that the programs can be run.
         server.directory.control().await?;
         // While clients still write, so that the shutdown has little left to flush.
-        Session::connect(server.config()).await?.checkpoint().await?;
-        if let Err(error) = server.stop().await {
+        let session = Session::connect(server.config()).await?;
+        session.checkpoint().await?;
+        let sql =
+            "SELECT active_pid FROM pg_replication_slots WHERE slot_type='logical' AND active";
+        let decoders = session.column(sql).await?;
+        let stopped = tokio::select! {
+            stopped = server.stop() => stopped,
+            () = Box::pin(self.checkpoint_is_logged(decoders)) => Ok(()),
+        };
+        if let Err(error) = stopped {
             if Session::connect(server.config()).await.is_ok() {
                 server.set_step(None)?;
             }

@@ -23,7 +23,7 @@ fn source_engine(
 /// `None` without a server. An agent of MySQL or MariaDB does not name its `family`.
 fn engine_of(registration: &Registration) -> Option<DatabaseEngine> {
     Some(match registration.server.as_ref()?.family.as_deref() {
-        Some("postgresql") => DatabaseEngine::Postgresql,
+        Some(plimsoll_node::cluster::POSTGRES_FAMILY) => DatabaseEngine::Postgresql,
         _ => DatabaseEngine::Mysql,
     })
 }

@@ -189,7 +189,7 @@ fn why_not(
     if let Some(old) = &picture.old {
         return Some(old.text.clone());
     }
-    if board.member(&member.name).is_some_and(Entry::is_postgres) {
+    if board.member(&member.name).is_some_and(Entry::is_postgres_replica) {
         return Some(NEVER_PROMOTED.to_owned());
     }
     if !member.has_server {
@@ -215,7 +215,7 @@ pub(super) fn not_ready(
     let Some((_, report)) = entry.and_then(|entry| entry.report.as_ref()) else {
         return Some("its agent is not reporting".to_owned());
     };
-    if entry.is_some_and(Entry::is_postgres) {
+    if entry.is_some_and(Entry::is_postgres_replica) {
         return Some(NEVER_PROMOTED.to_owned());
     }
     if let Some(finding) = entry.and_then(|entry| entry.details.findings.first()) {

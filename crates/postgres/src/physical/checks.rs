@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use plimsoll_node::explain::{Code, Coded};
 
 use super::NAME;
+use super::directory::programs::{Control, LIMITS};
 use super::error::{Error, Kind};
 use super::facts::{Facts, State};
 use crate::connect::OLDEST;
@@ -18,6 +19,13 @@ pub const MANAGED: [&str; 6] = [
     "wal_receiver_create_temp_slot",
     "wal_retrieve_retry_interval",
 ];
+
+/// How a reason begins that only an operator can remove.
+pub const LOCAL_COMMIT: &str = "synchronous_commit is off or local";
+
+/// A standby cannot drop the slots that it has synchronized, and they would keep its WAL for ever.
+const STOP_SYNCING: &str =
+    "set it to off, and remove a standby's copies of the slots with `plimsoll member rebuild`";
 
 /// Something to change.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -85,8 +93,14 @@ pub fn problems(facts: &Facts) -> Vec<Problem> {
     }
     let rebuild = "without data checksums, so pg_rewind cannot rejoin this server after a crash, and it would have to be rebuilt";
     let unbounded = "so pg_wal grows without limit while the agent is away in observe mode";
+    let (waits, syncs) = (
+        "so a standby with one of those slots stays a native standby, which Plimsoll does not promote",
+        "so this standby stays a native standby, which Plimsoll does not promote",
+    );
     #[rustfmt::skip]
-    let warnings: [Check; 4] = [
+    let warnings: [Check; 6] = [
+        (!is("synchronized_standby_slots", ""), "synchronized_standby_slots", waits, "remove the members' slots from it; logical slots then do not survive a failover"),
+        (is("sync_replication_slots", "on"), "sync_replication_slots", syncs, STOP_SYNCING),
         (is("wal_log_hints", "off") && is("data_checksums", "off"), "wal_log_hints", rebuild, enable),
         (is("full_page_writes", "off"), "full_page_writes", "so pg_rewind and pg_basebackup may refuse this server", "set it to on"),
         (is("fsync", "off"), "fsync", "so a power loss corrupts this server", "set it to on"),
@@ -107,6 +121,38 @@ pub fn fit(facts: &Facts) -> Result<(), Error> {
     if refusals.is_empty() { Ok(()) } else { Err(Error::new(Kind::Unfit, refusals.join(". "))) }
 }
 
+/// Refuses a standby with a lower limit than its primary has. It has paused its replay, and would exit if promoted.
+pub fn limits(facts: &Facts, control: &Control) -> Result<(), Error> {
+    let lower = LIMITS.iter().zip(control.limits).filter_map(|((name, _), needed)| {
+        let own = facts.number(name);
+        (own < needed).then(|| format!("{name} is {own} here, and {needed} at the primary"))
+    });
+    let lower = lower.collect::<Vec<_>>().join("; ");
+    let why = format!(
+        "the standby has paused its replay, because {lower}: raise it here, and restart the standby"
+    );
+    if lower.is_empty() { Ok(()) } else { Err(Error::new(Kind::Unfit, why)) }
+}
+
+/// Refuses to take over a native standby that is set up for logical failover slots (PostgreSQL 17 and later).
+pub fn free_of_failover_slots(standby: &Facts, source: &Facts) -> Result<(), Error> {
+    let slot = standby.get("primary_slot_name");
+    let mut awaited = source.get("synchronized_standby_slots").split(',');
+    let why = if !slot.is_empty()
+        && awaited.any(|name| name.trim().trim_matches('"').eq_ignore_ascii_case(slot))
+    {
+        format!(
+            "the source's logical replication waits for this standby's slot {slot}: remove it from \
+             synchronized_standby_slots there"
+        )
+    } else if standby.get("sync_replication_slots") == "on" {
+        format!("sync_replication_slots is on, which needs native replication: {STOP_SYNCING}")
+    } else {
+        return Ok(());
+    };
+    Err(Error::new(Kind::Unfit, why))
+}
+
 /// Why COMMITs at a source that should be protected can return without the quorum (I3).
 pub fn unprotected(state: &State) -> Vec<Coded> {
     let names = format!(
@@ -116,11 +162,9 @@ pub fn unprotected(state: &State) -> Vec<Coded> {
     let impostor = format!(
         "another replication client has the application_name {NAME:?}, and releases COMMITs: rename it"
     );
-    let default = "synchronous_commit is off or local: set it to on".to_owned();
-    let overrides = format!(
-        "synchronous_commit is off or local for {}: a failover can lose those commits",
-        state.overrides
-    );
+    let default = format!("{LOCAL_COMMIT}: set it to on");
+    let overrides =
+        format!("{LOCAL_COMMIT} for {}: a failover can lose those commits", state.overrides);
     let reasons = [
         (!state.names_agent(), names),
         (state.impostors > 0, impostor),

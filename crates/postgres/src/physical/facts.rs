@@ -19,7 +19,7 @@ const SETTINGS: &str = "'server_version','server_version_num','wal_level','max_w
     'wal_receiver_create_temp_slot','recovery_target','recovery_target_lsn','recovery_target_name',\
     'recovery_target_time','recovery_target_xid','recovery_target_timeline','recovery_min_apply_delay','data_directory',\
     'config_file','hba_file','listen_addresses','max_connections','max_worker_processes','max_prepared_transactions',\
-    'max_locks_per_transaction','idle_replication_slot_timeout'";
+    'max_locks_per_transaction','idle_replication_slot_timeout','synchronized_standby_slots','sync_replication_slots'";
 
 /// A row of `pg_settings`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -137,6 +137,8 @@ pub struct State {
     pub overrides: String,
     /// Sessions wait for WAL to be written or flushed.
     pub writes_wal: bool,
+    /// A standby has paused its replay, on request or because of its settings.
+    pub replay_paused: bool,
 }
 
 impl State {
@@ -164,7 +166,8 @@ impl State {
                (SELECT string_agg(concat_ws(' in ', 'role '||rolname, 'database '||datname), ', ') FROM pg_db_role_setting \
                  LEFT JOIN pg_roles r ON r.oid=setrole LEFT JOIN pg_database d ON d.oid=setdatabase, unnest(setconfig) setting \
                  WHERE split_part(setting,'=',1)='synchronous_commit' AND lower(split_part(setting,'=',2)) IN ({local})), \
-               EXISTS(SELECT FROM pg_stat_activity WHERE lower(wait_event) IN ('walwrite','walsync','walinitwrite','walinitsync')) \
+               EXISTS(SELECT FROM pg_stat_activity WHERE lower(wait_event) IN ('walwrite','walsync','walinitwrite','walinitsync')), \
+               EXISTS(SELECT FROM pg_stat_activity WHERE wait_event='RecoveryPause') \
              FROM pg_is_in_recovery() recovery, \
                LATERAL (SELECT CASE WHEN recovery THEN pg_last_wal_replay_lsn() ELSE pg_current_wal_flush_lsn() END lsn) wal"
         );
@@ -181,6 +184,7 @@ impl State {
             commits_locally: text(&row, 8) == "t",
             overrides: text(&row, 9).to_owned(),
             writes_wal: text(&row, 10) == "t",
+            replay_paused: text(&row, 11) == "t",
         })
     }
 

@@ -18,6 +18,8 @@ pub mod session;
 pub mod standby;
 pub mod timeline;
 
+use std::path::{Path, PathBuf};
+
 pub use error::{Error, Kind};
 pub use postgres_protocol::escape::escape_literal as literal;
 
@@ -27,5 +29,17 @@ pub const NAME: &str = "plimsoll";
 pub const SLOT: &str = "plimsoll";
 /// The slot that keeps WAL from the last checkpoint that the quorum has, which `pg_rewind` reads after a failover.
 pub const REWIND_SLOT: &str = "plimsoll_rewind";
-/// The `family` with which a member registers its server.
-pub const FAMILY: &str = "postgresql";
+/// The port in a standby's `primary_conninfo`. It is only a part of the socket's name.
+pub const SOCKET_PORT: u16 = 7432;
+
+/// The Unix socket in `directory` at which an agent listens for its standby.
+pub fn socket_in(directory: &Path) -> PathBuf {
+    directory.join(format!(".s.PGSQL.{SOCKET_PORT}"))
+}
+
+/// Whether a standby can use a socket in `directory`. Linux allows a path of 107 bytes, and libpq takes a comma for a
+/// list of hosts.
+pub fn socket_fits(directory: &Path) -> bool {
+    let socket = socket_in(directory);
+    socket.as_os_str().len() <= 107 && !socket.to_string_lossy().contains(',')
+}

@@ -200,6 +200,15 @@ impl Session {
         self.rows(&sql).await.map(drop).map_err(|error| error.during("drop the replication slots"))
     }
 
+    /// Whether the server has a slot of this name.
+    pub async fn has_slot(&self, name: &str) -> Result<bool, Error> {
+        let name = escape_literal(name);
+        self.holds(&format!(
+            "SELECT EXISTS(SELECT FROM pg_replication_slots WHERE slot_name={name})"
+        ))
+        .await
+    }
+
     /// Drops a physical slot that nobody uses. Returns whether it is gone.
     pub async fn drop_unused_slot(&self, name: &str) -> Result<bool, Error> {
         let slot = format!(

@@ -228,7 +228,7 @@ pub(super) async fn unlogged_tables(
                 let (count, names) =
                     (text(first, 1), rows.iter().map(|row| text(row, 0)).collect::<Vec<_>>());
                 let what = format!(
-                    "database {database} has unlogged tables ({count}), which are empty after a failover: {}",
+                    "database {database} has unlogged tables ({count}), which are empty after a failover, and after a restart without `plimsoll pause`: {}",
                     names.join(", ")
                 );
                 let fix = "if their rows matter, run ALTER TABLE ... SET LOGGED on the source";

@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
+use plimsoll_postgres::physical::SOCKET_PORT;
 use plimsoll_postgres::physical::directory::DataDirectory;
 use plimsoll_postgres::physical::facts::{Facts, State};
 use plimsoll_postgres::physical::session::Session;
@@ -64,11 +65,13 @@ impl LocalServer {
 
     /// Refuses a server that an agent uses.
     pub(super) async fn check_no_member(&self) -> anyhow::Result<()> {
-        let sql = "SELECT EXISTS(SELECT FROM pg_stat_wal_receiver WHERE sender_host LIKE '/%' AND sender_port=7432)";
+        let sql = format!(
+            "SELECT EXISTS(SELECT FROM pg_stat_wal_receiver WHERE sender_host LIKE '/%' AND sender_port={SOCKET_PORT})"
+        );
         let text = if self.state.slots > 0 {
             "this server has the replication slots of a Plimsoll cluster's source; name another server, or drop the \
              slots plimsoll and plimsoll_rewind if that cluster is gone"
-        } else if self.session.holds(sql).await? {
+        } else if self.session.holds(&sql).await? {
             "this server is already a standby in a Plimsoll cluster; name another server"
         } else {
             return Ok(());

@@ -22,8 +22,6 @@ use crate::cli::status::clean;
 use crate::config::{PostgresServerConfig, Secret, ServerConfig, TlsMode};
 use crate::explain::{Code, Coded};
 
-/// What is left of a Unix socket's 107 bytes after `/.s.PGSQL.7432`.
-const SOCKET_DIRECTORY_MAX: usize = 93;
 /// A reload, and a new role's way to a standby, take a moment.
 const LOGIN_ATTEMPTS: u32 = 10;
 const LOGIN_PAUSE: Duration = Duration::from_millis(200);
@@ -56,9 +54,7 @@ impl Plan {
         layout: &Layout,
     ) -> anyhow::Result<Plan> {
         let (agent_dir, directory) = (layout.agent_dir(), &config.data_directory);
-        if agent_dir.as_os_str().len() > SOCKET_DIRECTORY_MAX
-            || agent_dir.to_string_lossy().contains(',')
-        {
+        if !plimsoll_postgres::physical::socket_fits(&agent_dir) {
             let text = "has the agent's Unix socket, so its path must be short and without a comma; pass another --data-dir";
             return Err(host_refused(format!("{} {text}", agent_dir.display())).into());
         }

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use plimsoll_postgres::physical::directory::DataDirectory;
+use plimsoll_postgres::physical::directory::programs::other_version;
 
 use super::local_server::{LocalServer, agent_config};
 use super::plan::owner_of;
@@ -102,10 +103,9 @@ pub(super) fn find_programs(
     let output = output
         .map(|output| String::from_utf8_lossy(&output.stdout).into_owned())
         .unwrap_or_default();
-    let version = output.split_whitespace().nth(2).unwrap_or_default();
-    if version.split(|letter: char| !letter.is_ascii_digit()).next() == Some(&major.to_string()) {
+    let Some(version) = other_version(&output, major) else {
         return Ok(program.parent().filter(|parent| parent.is_absolute()).map(Path::to_owned));
-    }
+    };
     let found = match version {
         "" => "is not installed".to_owned(),
         _ => format!("is version {version}: mixed major versions are not supported"),

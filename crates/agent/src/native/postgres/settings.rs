@@ -2,9 +2,9 @@
 
 use plimsoll_postgres::physical::checks::MANAGED;
 use plimsoll_postgres::physical::session::{RELEASE_MARK, Session};
-use plimsoll_postgres::physical::{Error, NAME, literal};
+use plimsoll_postgres::physical::{Error, NAME, SOCKET_PORT, literal};
 
-use crate::postgres_server::server::{SOCKET_PORT, Server};
+use crate::postgres_server::server::Server;
 
 pub(super) const NAMES: &str = "synchronous_standby_names";
 

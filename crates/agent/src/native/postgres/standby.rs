@@ -16,7 +16,9 @@ use crate::error::{Error, Failure};
 use crate::native::NativeParts;
 use crate::native::request::refused;
 use crate::postgres_server::server::Server;
-use crate::postgres_server::standby::{DETACHED, STAYS_SYNCHRONOUS};
+use crate::postgres_server::standby::DETACHED;
+use crate::postgres_server::stored::NativeSlot;
+use crate::postgres_server::takeover::STAYS_SYNCHRONOUS;
 
 /// For each of three steps, within the command's 180 s.
 const STEP: Duration = Duration::from_secs(50);
@@ -111,7 +113,8 @@ async fn switch(
     let slot = settings::effective(session, &former, "primary_slot_name").await?;
     if !slot.is_empty() {
         // So the agent drops it if it feeds this standby again.
-        server.store(|stored| stored.native_slot = Some(slot.clone()))?;
+        let native = NativeSlot { name: slot.clone(), upstream: Some(upstream.address()) };
+        server.store(|stored| stored.native_slot = Some(native))?;
         let (slot, all) = (literal(&slot), "SELECT slot_name FROM pg_replication_slots");
         source.rows(&format!("SELECT pg_copy_physical_replication_slot('{bridge}', {slot}, false) WHERE {slot} NOT IN ({all})")).await?;
     }

@@ -2,7 +2,7 @@
 
 use std::fs::{self, File, Permissions};
 use std::io;
-use std::os::unix::fs::{DirBuilderExt, PermissionsExt, lchown, symlink};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt, lchown, symlink};
 use std::path::{Path, PathBuf};
 
 use super::files::{fresh_directory, ignore_missing, sync_parent};
@@ -53,10 +53,20 @@ fn own_files(root: &Path) -> io::Result<Vec<PathBuf>> {
     Ok(found)
 }
 
+/// Copies durably. The file comes back as `user`'s, and a private key of that user must not be readable by its group.
+fn copy_file(path: &Path, copy: &Path, user: u32) -> io::Result<()> {
+    fs::copy(path, copy)?;
+    let found = fs::metadata(path)?;
+    if found.uid() != user && found.mode() & 0o004 == 0 {
+        fs::set_permissions(copy, Permissions::from_mode(found.mode() & 0o700))?;
+    }
+    File::open(copy)?.sync_all()
+}
+
 impl DataDirectory {
     /// Saves the configuration. Without `all`, only the options of the server's last start.
     pub fn save_config(&self, all: bool) -> Result<(), Error> {
-        let saved = self.work.join(SAVED);
+        let (saved, user) = (self.work.join(SAVED), self.owner()?.0);
         let save = || {
             fresh_directory(&saved)?;
             for name in own_files(self.path())?.into_iter().filter(|name| all || name == OPTIONS) {
@@ -64,7 +74,7 @@ impl DataDirectory {
                 fs::create_dir_all(copy.parent().unwrap_or(&saved))?;
                 match fs::read_link(&path) {
                     Ok(target) => symlink(target, &copy)?,
-                    Err(_) => fs::copy(&path, &copy).and_then(|_| File::open(&copy)?.sync_all())?,
+                    Err(_) => copy_file(&path, &copy, user)?,
                 }
                 sync_parent(&copy)?;
             }
@@ -73,14 +83,21 @@ impl DataDirectory {
         save().map_err(failed("save the server's configuration in", &saved))
     }
 
-    /// Removes the saved symbolic links from the directory. `pg_rewind` refuses one where the source has a file.
-    pub fn remove_config_links(&self) -> Result<(), Error> {
+    /// Removes those saved files from the directory that `pg_rewind` would fail at: a symbolic link where the source has
+    /// a file, and a file that the server's user cannot write, such as a TLS key.
+    pub fn remove_unwritable_config(&self) -> Result<(), Error> {
+        let user = self.owner()?.0;
+        let is_unwritable = |path: &PathBuf| {
+            fs::symlink_metadata(path).is_ok_and(|found| {
+                found.is_symlink() || found.uid() != user || found.mode() & 0o200 == 0
+            })
+        };
         let remove = || {
             let paths =
                 own_files(&self.work.join(SAVED))?.into_iter().map(|name| self.path().join(name));
-            paths.filter(|path| path.is_symlink()).try_for_each(fs::remove_file)
+            paths.filter(is_unwritable).try_for_each(fs::remove_file)
         };
-        remove().map_err(failed("remove the links in", self.path()))
+        remove().map_err(failed("remove the read-only files in", self.path()))
     }
 
     /// Puts the saved configuration back. Returns whether it had a `postgresql.conf`.

@@ -5,7 +5,7 @@
 
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::Write;
-use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ use tokio::time::{sleep, timeout};
 use wal::postgres::parse_lsn;
 
 use super::files::ignore_missing;
-use super::programs::{last_lines, read_end};
+use super::programs::{last_lines, other_version, read_end};
 use super::{DataDirectory, failed};
 use crate::physical::error::{Error, Kind};
 
@@ -105,6 +105,20 @@ fn empty(directory: &Path) -> std::io::Result<()> {
     Ok(())
 }
 
+/// Why `pg_basebackup`, run by `user`, cannot fill the tablespace `directory` once the entries that begin with one of
+/// `wiped` are gone.
+fn obstacle(directory: &Path, wiped: &[String], user: u32) -> Option<String> {
+    let entries = fs::read_dir(directory).into_iter().flatten().flatten();
+    let mut names = entries.map(|entry| entry.file_name().to_string_lossy().into_owned());
+    if let Some(name) = names.find(|name| !wiped.iter().any(|start| name.starts_with(start))) {
+        return Some(format!("which is not empty on this host: move {name} out of it"));
+    }
+    let nearest = directory.ancestors().find_map(|path| fs::metadata(path).ok())?;
+    (nearest.uid() != user && nearest.mode() & 0o022 == 0).then(|| {
+        "which the server's system user cannot write on this host: create it, and give it to that user".to_owned()
+    })
+}
+
 impl DataDirectory {
     /// The output file, once no program writes to it.
     async fn lock_output(&self) -> Result<File, Error> {
@@ -191,14 +205,13 @@ impl DataDirectory {
 
     /// Checks that `pg_basebackup` can fill the directory and the donor's `tablespaces` after a wipe. Removes an empty
     /// `lost+found`, which it would refuse.
-    pub fn check_room(&self, tablespaces: &[PathBuf]) -> Result<(), Error> {
-        let own = self.tablespaces();
-        for directory in tablespaces.iter().filter(|directory| !own.contains(directory)) {
-            if fs::read_dir(directory).is_ok_and(|mut entries| entries.next().is_some()) {
-                let why = format!(
-                    "the source has a tablespace in {}, which is not empty on this host",
-                    directory.display()
-                );
+    pub fn check_room(&self, tablespaces: &[PathBuf], major: u32) -> Result<(), Error> {
+        let (own, user) = (self.tablespaces(), self.owner()?.0);
+        for directory in tablespaces {
+            let wiped = if own.contains(directory) { self.versions(major) } else { Vec::new() };
+            if let Some(obstacle) = obstacle(directory, &wiped, user) {
+                let why =
+                    format!("the source has a tablespace in {}, {obstacle}", directory.display());
                 return Err(Error::new(Kind::Unfit, why));
             }
         }
@@ -215,6 +228,11 @@ impl DataDirectory {
         links.filter_map(|link| fs::read_link(link.path()).ok()).collect()
     }
 
+    /// How the directories in a tablespace begin that belong to this server's version, or to the donor's `major`.
+    fn versions(&self, major: u32) -> Vec<String> {
+        self.major().into_iter().chain([major]).map(|major| format!("PG_{major}_")).collect()
+    }
+
     /// Deletes the data, with its WAL and with what its own version and the donor's `major` have in `tablespaces`.
     pub fn wipe(
         &self,
@@ -222,8 +240,7 @@ impl DataDirectory {
         tablespaces: &[PathBuf],
         major: u32,
     ) -> Result<(), Error> {
-        let versions: Vec<String> =
-            self.major().into_iter().chain([major]).map(|major| format!("PG_{major}_")).collect();
+        let versions = self.versions(major);
         let wipe = || {
             // First, so that no server starts on what is left.
             ignore_missing(fs::remove_file(self.path().join("global/pg_control")))?;
@@ -245,10 +262,7 @@ impl DataDirectory {
     /// Checks that the programs are there, in the source's version.
     pub async fn check_programs(&self, major: u32) -> Result<(), Error> {
         let output = self.output("pg_basebackup", Some(major), &["--version".as_ref()]).await?;
-        let version = output.split_whitespace().nth(2).unwrap_or_default();
-        if version.split(|one: char| !one.is_ascii_digit()).next() == Some(&major.to_string()) {
-            return Ok(());
-        }
+        let Some(version) = other_version(&output, major) else { return Ok(()) };
         let why = format!(
             "the source is PostgreSQL {major}, and {} is version {version}: mixed major versions are not supported. \
              Install PostgreSQL {major}, and set agent.postgres_server.bin_directory",
@@ -322,6 +336,22 @@ impl Drop for ProcessGroup {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_tablespace_must_be_writable_and_empty_after_the_wipe() {
+        let root = tempfile::tempdir().unwrap();
+        let (user, wiped) = (root.path().metadata().unwrap().uid(), ["PG_15_".to_owned()]);
+        fs::set_permissions(root.path(), std::os::unix::fs::PermissionsExt::from_mode(0o755))
+            .unwrap();
+        let space = root.path().join("disk/space");
+        assert_eq!(obstacle(&space, &wiped, user), None);
+        assert!(obstacle(&space, &wiped, user + 1).unwrap().contains("cannot write"));
+        fs::create_dir_all(space.join("PG_15_202209061")).unwrap();
+        assert_eq!(obstacle(&space, &wiped, user), None);
+        assert!(obstacle(&space, &[], user).unwrap().contains("move PG_15_202209061"));
+        fs::create_dir(space.join("PG_14_202107181")).unwrap();
+        assert!(obstacle(&space, &wiped, user).unwrap().contains("move PG_14_202107181"));
+    }
 
     #[test]
     fn a_rewind_is_broken_only_if_it_may_have_changed_a_file() {

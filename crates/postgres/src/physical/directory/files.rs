@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 use std::fs::{self, File, OpenOptions, Permissions};
-use std::io::{self, Write};
+use std::io::{self, Seek, SeekFrom, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt, fchown};
 use std::path::{Path, PathBuf};
 
@@ -14,6 +14,9 @@ const SIGNAL: &str = "standby.signal";
 const AUTO_CONF: &str = "postgresql.auto.conf";
 /// The WAL files that are kept of a diverged server, from the fork on.
 const DIVERGED_SEGMENTS: usize = 64;
+/// The server's newest log files that are kept, and how much of the end of each.
+const LOG_FILES: usize = 6;
+const LOG_BYTES: u64 = 16 << 20;
 
 pub(super) fn ignore_missing(result: io::Result<()>) -> io::Result<()> {
     match result {
@@ -118,6 +121,35 @@ impl DataDirectory {
         };
         save().map_err(failed("save the diverged WAL in", &saved))?;
         Ok(saved)
+    }
+
+    /// Copies the server's newest log files into the agent's `server-log`, if they are in the data directory.
+    /// `pg_rewind` replaces them with the source's, and they say why the server failed.
+    pub fn save_server_log(&self) -> Result<(), Error> {
+        // Each line has a format and a path.
+        let current = fs::read_to_string(self.path().join("current_logfiles")).unwrap_or_default();
+        let file = current.lines().find_map(|line| line.split_once(' '));
+        let directory = file.and_then(|(_, file)| Path::new(file).parent());
+        let directory = self.path().join(directory.unwrap_or("log".as_ref()));
+        if !directory.starts_with(self.path()) || directory == self.path() {
+            return Ok(());
+        }
+        let entries = fs::read_dir(directory).into_iter().flatten().flatten();
+        let mut files: Vec<_> =
+            entries.filter_map(|entry| Some((entry.metadata().ok()?, entry))).collect();
+        files.retain(|(found, _)| found.is_file());
+        files.sort_by_key(|(found, _)| found.modified().ok());
+        let saved = self.work.join("server-log");
+        let save = || {
+            fresh_directory(&saved)?;
+            for (found, entry) in files.iter().rev().take(LOG_FILES) {
+                let Ok(mut file) = File::open(entry.path()) else { continue };
+                file.seek(SeekFrom::Start(found.len().saturating_sub(LOG_BYTES)))?;
+                io::copy(&mut file, &mut File::create(saved.join(entry.file_name()))?)?;
+            }
+            Ok(())
+        };
+        save().map_err(failed("save the server's log in", &saved))
     }
 
     /// Keeps the server from starting, even after a reboot, or allows it again. PostgreSQL refuses these modes.

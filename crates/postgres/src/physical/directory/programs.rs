@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::fs::{self, OpenOptions};
-use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
 
-use rustix::process::{Pid, test_kill_process};
+use rustix::process::{Pid, Signal, kill_process, test_kill_process};
 use tokio::process::Command;
 use tokio::time::{Instant, sleep};
 use wal::postgres::parse_lsn;
@@ -21,6 +21,15 @@ const STOP: Duration = Duration::from_secs(600);
 const POLL: Duration = Duration::from_millis(10);
 /// What programs inherit. The agent's other variables can hold secrets, or redirect libpq.
 const INHERITED: [&str; 6] = ["PATH", "LANG", "LC_ALL", "TZ", "LD_LIBRARY_PATH", "HOME"];
+
+/// A standby needs at least its primary's value of each. The setting, and its name in `pg_controldata`.
+pub const LIMITS: [(&str, &str); 5] = [
+    ("max_connections", "max_connections setting"),
+    ("max_worker_processes", "max_worker_processes setting"),
+    ("max_wal_senders", "max_wal_senders setting"),
+    ("max_prepared_transactions", "max_prepared_xacts setting"),
+    ("max_locks_per_transaction", "max_locks_per_xact setting"),
+];
 
 /// What `pg_controldata` says.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -39,6 +48,8 @@ pub struct Control {
     pub checkpoint: u64,
     /// Its data files reflect the WAL at least up to here.
     pub reached: u64,
+    /// The [`LIMITS`] of the primary that wrote that WAL.
+    pub limits: [i64; 5],
 }
 
 impl Control {
@@ -60,6 +71,8 @@ impl Control {
             checkpoint,
             reached: parse_lsn(field("Minimum recovery ending location")?)?
                 .max(checkpoint.saturating_add(1)),
+            limits: LIMITS
+                .map(|(_, name)| field(name).and_then(|value| value.parse().ok()).unwrap_or(0)),
         })
     }
 }
@@ -71,6 +84,13 @@ fn other_groups(user: u32, group: u32) -> Option<String> {
     let others: Vec<&str> =
         text.split_whitespace().filter(|one| one.parse() != Ok(group)).collect();
     (!others.is_empty()).then(|| others.join(","))
+}
+
+/// The version in what a program prints for `--version`, unless it is of `major`. Empty if it prints none.
+pub fn other_version(output: &str, major: u32) -> Option<&str> {
+    let version = output.split_whitespace().nth(2).unwrap_or_default();
+    let digits = version.split(|letter: char| !letter.is_ascii_digit()).next();
+    (digits != Some(&major.to_string())).then_some(version)
 }
 
 /// The last lines of a program's output, as one line.
@@ -215,6 +235,21 @@ impl DataDirectory {
         }
     }
 
+    /// Whether the process works in the directory, as all of the server's do. `None` if that cannot be seen.
+    pub fn has_process(&self, pid: i32) -> Option<bool> {
+        let identity =
+            |path: &Path| fs::metadata(path).ok().map(|found| (found.dev(), found.ino()));
+        Some(identity(format!("/proc/{pid}/cwd").as_ref())? == identity(self.path())?)
+    }
+
+    /// Does what `pg_terminate_backend` does, for a server that accepts no more connections.
+    pub fn terminate(&self, pid: i32) {
+        if let Some(process) = Pid::from_raw(pid).filter(|_| self.has_process(pid) == Some(true)) {
+            // It may have ended just now.
+            let _ = kill_process(process, Signal::TERM);
+        }
+    }
+
     async fn hook(&self, name: &'static str, command: &str) -> Result<(), Error> {
         let environment = vec![("PGDATA", self.path().to_string_lossy().into_owned())];
         match plimsoll_node::hook::run(name, command.to_owned(), environment).await {
@@ -258,13 +293,26 @@ impl DataDirectory {
         Ok(())
     }
 
+    /// The option for the configuration file, if the server's last start had one.
+    fn config_file_option(&self) -> Option<String> {
+        let options = self.read_own(OPTIONS)?;
+        let (_, path) = options
+            .split('"')
+            .find_map(|word| word.split_once("config_file=").or(word.split_once("config-file=")))?;
+        Some(format!("--config_file={path}"))
+    }
+
+    /// The number that the configuration files of the server's last start have for `name`, if they can be read.
+    pub async fn configured(&self, name: &str) -> Option<i64> {
+        let file = self.config_file_option()?;
+        let arguments =
+            ["-C".as_ref(), name.as_ref(), "-D".as_ref(), self.path().as_os_str(), file.as_ref()];
+        self.output("postgres", self.major(), &arguments).await.ok()?.trim().parse().ok()
+    }
+
     /// Runs a checkpoint on the stopped server's own timeline, in single-user mode, which accepts no clients.
     pub async fn checkpoint_alone(&self) -> Result<(), Error> {
-        let options = self.read_own(OPTIONS).unwrap_or_default();
-        let config_file = options
-            .split('"')
-            .find_map(|word| word.split_once("config_file=").or(word.split_once("config-file=")));
-        let config_file = config_file.map(|(_, path)| format!("--config_file={path}"));
+        let config_file = self.config_file_option();
         let mut arguments = vec!["--single".as_ref(), "-D".as_ref(), self.path().as_os_str()];
         arguments.extend(config_file.iter().map(std::ffi::OsStr::new));
         arguments.push("template1".as_ref());
