@@ -1,6 +1,6 @@
 /* Preloaded into a cluster: makes one of its processes stuck for as long as a file is there.
  *
- *   $STUCK/disk-PID   no write or flush of a file returns
+ *   $STUCK/disk-PID   no write or flush of a file returns, also in its child processes
  *   $STUCK/acks-PID   semi-sync ACKs count as sent, and are not
  */
 #define _GNU_SOURCE
@@ -11,17 +11,17 @@
 #include <sys/uio.h>
 #include <unistd.h>
 
-static int is_stuck(const char *what) {
+static int is_stuck(const char *what, pid_t pid) {
     char path[4096];
     int before = errno;
-    snprintf(path, sizeof path, "%s/%s-%d", getenv("STUCK"), what, getpid());
+    snprintf(path, sizeof path, "%s/%s-%d", getenv("STUCK"), what, pid);
     int there = access(path, F_OK) == 0;
     errno = before;
     return there;
 }
 
 static void wait_for_disk(void) {
-    while (is_stuck("disk")) usleep(50000);
+    while (is_stuck("disk", getpid()) || is_stuck("disk", getppid())) usleep(50000);
 }
 
 int fsync(int fd) {
@@ -43,5 +43,5 @@ ssize_t writev(int fd, const struct iovec *parts, int count) {
     size_t length = count == 1 ? parts->iov_len : 0;
     const unsigned char *packet = length > 13 ? parts->iov_base : NULL;
     int is_ack = packet && packet[0] == length - 4 && packet[4] == 0xef;
-    return is_ack && is_stuck("acks") ? (ssize_t)length : syscall(SYS_writev, fd, parts, count);
+    return is_ack && is_stuck("acks", getpid()) ? (ssize_t)length : syscall(SYS_writev, fd, parts, count);
 }

@@ -7,16 +7,20 @@ use tokio::process::Command;
 
 use super::failover::{finish, follows, succeeded};
 use crate::support::ledger::Ledger;
+use crate::support::operator;
 use crate::support::playground::PLIMSOLL;
+use crate::support::postgres_source::{Cluster, on_postgres};
 use crate::support::{Context, Family, Playground, Result, ensure, http, on_both_families, sql};
 
 on_both_families!(a_stuck_source_is_given_up_and_a_locked_one_is_not);
+on_postgres!(a_primary_whose_wal_disk_hangs_is_replaced);
 
 const SOON: Duration = Duration::from_secs(60);
 /// Longer than it takes to find a disk that hangs.
 const LOCKED_FOR: Duration = Duration::from_secs(24);
 
-async fn a_stuck_source_is_given_up_and_a_locked_one_is_not(family: Family) -> Result<()> {
+/// `plimsoll` with the library preloaded, and the directory of its switches.
+async fn preloaded() -> Result<(std::process::Command, tempfile::TempDir)> {
     let switches = tempfile::tempdir()?;
     let library = switches.path().join("stuck.so");
     let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/servers/stuck.c");
@@ -25,6 +29,33 @@ async fn a_stuck_source_is_given_up_and_a_locked_one_is_not(family: Family) -> R
     ensure!(built.status.success(), "{}", String::from_utf8_lossy(&built.stderr));
     let mut command = std::process::Command::new(PLIMSOLL);
     command.env("LD_PRELOAD", library).env("STUCK", switches.path());
+    Ok((command, switches))
+}
+
+async fn a_primary_whose_wal_disk_hangs_is_replaced() -> Result<()> {
+    let (command, switches) = preloaded().await?;
+    let arguments = ["--replicas", "1", "--witnesses", "1", "--promote", "auto"];
+    let cluster = Cluster::start_by(command, &arguments).await?;
+    let client = cluster.primary().await?;
+    client.batch_execute("CREATE TABLE orders AS SELECT 1 AS id").await?;
+    operator::promotable(&cluster, "s2").await?;
+    let switch = switches.path().join(format!("disk-{}", cluster.pid_of("s1")?));
+    std::fs::write(&switch, "")?;
+    let commit =
+        tokio::spawn(async move { client.batch_execute("INSERT INTO orders VALUES (2)").await });
+    operator::status(&cluster, "s2 is the source", |now| now["source"] == "s2").await?;
+    cluster.shows("s2", "SELECT pg_is_in_recovery()", &["f"]).await?;
+    cluster.rows("s2", "INSERT INTO orders VALUES (3)").await?;
+    std::fs::remove_file(switch)?;
+    ensure!(commit.await?.is_err(), "a COMMIT succeeded at the former primary");
+    cluster.protected("s1").await?;
+    cluster.caught_up("s1").await?;
+    cluster.shows("s1", "SELECT id FROM orders ORDER BY id", &["1", "3"]).await?;
+    cluster.end().await
+}
+
+async fn a_stuck_source_is_given_up_and_a_locked_one_is_not(family: Family) -> Result<()> {
+    let (command, switches) = preloaded().await?;
     let play = Playground::start_on_disk(command, family, &["--promote", "auto"]).await?;
     let ledger = Ledger::start_following(&play.source()?, &play.ready()?.servers, 2).await?;
     ledger.grows(50, SOON).await?;

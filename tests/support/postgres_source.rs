@@ -44,7 +44,11 @@ impl Deref for Cluster {
 impl Cluster {
     /// By default a primary and two standbys, with manual failover. Returns when the cluster is usable.
     pub async fn start(arguments: &[&str]) -> Result<Cluster> {
-        let mut command = Command::new(PLIMSOLL);
+        Cluster::start_by(Command::new(PLIMSOLL), arguments).await
+    }
+
+    /// As [`Cluster::start`], with the environment of `command`.
+    pub async fn start_by(mut command: Command, arguments: &[&str]) -> Result<Cluster> {
         command.args(["playground", "--server", "postgresql"]);
         command.args(footprint::POSTGRES.iter().flat_map(|option| ["--postgres-option", option]));
         if !arguments.iter().any(|argument| argument.starts_with("segment =")) {
@@ -108,6 +112,13 @@ impl Cluster {
             super::postgres::expect(&connect(&config).await?, query, expected).await
         })
         .await
+    }
+
+    /// Changes a setting, and waits until the postmaster has passed it on. `value` is as SHOW prints it.
+    pub async fn set(&self, name: &str, setting: &str, value: &str) -> Result<()> {
+        self.rows(name, &format!("ALTER SYSTEM SET {setting} = '{value}'")).await?;
+        self.rows(name, "SELECT pg_reload_conf()").await?;
+        self.shows(name, &format!("SHOW {setting}"), &[value]).await
     }
 
     /// Returns when the standby has replayed everything that the source has acknowledged.

@@ -1,5 +1,8 @@
 //! Two servers and a witness: what replicates, each single failure, lagging standbys, and the old primary's return.
 
+use std::fs;
+use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
+
 use super::commit::waiting_commit;
 use crate::support::operator::{self, start};
 use crate::support::postgres::{connect, expect};
@@ -117,15 +120,36 @@ async fn objects_have_survived(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
+/// Gives each server a read-only key and a log of its own, in its data directory.
+fn add_own_files(cluster: &Cluster) -> Result<()> {
+    for name in ["s1", "s2"] {
+        let data = cluster.data(name)?;
+        fs::create_dir(data.join("log"))?;
+        for file in ["server.key", "log/today.log"] {
+            fs::write(data.join(file), name)?;
+        }
+        for file in ["server.key", "log", "log/today.log"] {
+            chown(data.join(file), Some(data.metadata()?.uid()), None)?;
+        }
+        fs::set_permissions(data.join("server.key"), fs::Permissions::from_mode(0o400))?;
+    }
+    Ok(())
+}
+
 async fn the_old_primary_rejoins(cluster: &Cluster) -> Result<()> {
+    add_own_files(cluster)?;
     cluster.restart("s1").await?;
     let write = "SET synchronous_commit = local; INSERT INTO orders VALUES (-2)";
     let refused = cluster.rows("s1", write).await.err().context("the old primary took a write")?;
     ensure!(format!("{refused:#}").contains("read-only transaction"), "{refused:#}");
     cluster.restart("s1-agent").await?;
     cluster.caught_up("s1").await?;
-    let output = std::fs::read_to_string(cluster.dir().join("s1-agent/postgres-copy.log"))?;
+    let output = fs::read_to_string(cluster.dir().join("s1-agent/postgres-copy.log"))?;
     ensure!(output.contains("pg_rewind: Done!"), "{output}");
+    let saved_log = cluster.dir().join("s1-agent/server-log/today.log");
+    for file in [cluster.data("s1")?.join("server.key"), saved_log] {
+        ensure!(fs::read_to_string(&file)? == "s1", "{file:?} is the new primary's");
+    }
     let client = cluster.connect("s1").await?;
     expect(&client, "SELECT count(*), min(id) FROM orders", &["110|1"]).await?;
     let own = "SELECT current_setting('port'), current_setting('work_mem'), pg_is_in_recovery()";

@@ -3,6 +3,8 @@
 use std::fs;
 
 use super::stock::{Stock, Writer};
+use crate::servers::setup::host::outcome;
+use crate::support::operator::all_registered;
 use crate::support::{Result, ensure};
 
 const WAITING: &str = "SELECT count(*) FROM pg_stat_activity WHERE wait_event='SyncRep'";
@@ -53,7 +55,7 @@ pub async fn rewind_and_rebuild(db1: &Stock<'_>, db2: &mut Stock<'_>) -> Result<
         "SELECT pg_promote()",
     ])
     .await?;
-    db2.sql(&["CREATE TABLE only_here ()"]).await?;
+    db2.sql(&["CREATE TABLE only_here () TABLESPACE disk"]).await?;
     db2.start_service()?;
     db1.until_status("db2 asks for an operator", |status| {
         status["members"][1]["alarms"].to_string().contains("PLM572")
@@ -69,13 +71,51 @@ pub async fn rewind_and_rebuild(db1: &Stock<'_>, db2: &mut Stock<'_>) -> Result<
     let started = db2.sql(&["SELECT pg_postmaster_start_time()"]).await?;
     ensure!(db1.ok("plimsoll member rebuild db2 --yes").await?.contains("db2 is replicating"));
     ensure!(db2.sql(&["SELECT pg_postmaster_start_time()"]).await? != started);
+    let pinned = "SELECT name FROM pg_settings WHERE name LIKE 'max%' AND sourcefile LIKE '%auto.conf' AND context='postmaster'";
+    ensure!(
+        db2.sql(&[pinned]).await? == "",
+        "the copy hides the limits of its own postgresql.conf"
+    );
+    ensure!(fs::read_link(db2.data.join("pg_wal"))? == db2.host.home.join("pg/wal"));
+    Ok(())
+}
+
+/// A backup has the member's settings. Restored on the member's host, it must not get the member's WAL.
+pub async fn restore_a_backup(db2: &Stock<'_>) -> Result<()> {
+    let home = db2.host.home.join("pg");
+    let (at, disk) = (home.display(), db2.disk.display());
+    let as_copy = async |program: &str, arguments: &[&str]| {
+        let mut command = db2.program(program, arguments)?;
+        command.env("PGDATA", home.join("copy")).env("PGPORT", "5499");
+        Ok::<_, anyhow::Error>(outcome(command).await?.succeeded()?.out)
+    };
+    let mapping = format!("--tablespace-mapping={disk}={at}/copy-disk");
+    as_copy("pg_basebackup", &["-p5432", "-Dcopy", "-cfast", "--no-sync", &mapping]).await?;
+    let options = format!("-p 5499 --config_file={at}/postgresql.conf --data_directory={at}/copy");
+    let start = ["start", "-l", "copy.log", "-o", &options];
+    let restore = async {
+        as_copy("pg_ctl", &start).await?;
+        db2.host.logs("from another server was refused").await?;
+        as_copy("pg_ctl", &["stop"]).await?;
+        let manual = include_str!("../../../docs/postgresql-setup.md");
+        let section = manual.split("## Restoring a backup").nth(1).unwrap_or_default();
+        let recipe = section.split("```").nth(1).unwrap_or_default().trim_start_matches("sh");
+        let mut shell = std::process::Command::new("sh");
+        shell.args(["-ec", recipe]).env("PGDATA", home.join("copy"));
+        outcome(shell).await?.succeeded()?;
+        as_copy("pg_ctl", &start).await?;
+        let insert = "INSERT INTO counter DEFAULT VALUES RETURNING current_setting('port')";
+        as_copy("psql", &["-XAtq", "-c", insert]).await
+    };
+    let written = restore.await;
+    drop(as_copy("pg_ctl", &["stop", "-mimmediate"]).await);
+    ensure!(written?.trim() == "5499");
     Ok(())
 }
 
 /// With the source's agent and the coordinator away: once with a COMMIT that waits, and once after a restart.
 pub async fn release(db1: &mut Stock<'_>, db2: &Stock<'_>, mut writer: Writer) -> Result<Writer> {
     db2.run("plimsoll release --yes").await?.failed_with("the cluster's source is db1")?;
-    db1.ok("plimsoll pause").await?;
     db1.stop_service().await?;
     db1.until_sql(WAITING, "1").await?;
     ensure!(db1.run("plimsoll doctor").await?.out.contains("COMMITs wait (PLM262)"));
@@ -98,7 +138,10 @@ pub async fn release(db1: &mut Stock<'_>, db2: &Stock<'_>, mut writer: Writer) -
 async fn protect_again(db1: &mut Stock<'_>, db2: &Stock<'_>, writer: &mut Writer) -> Result<()> {
     db1.start_service()?;
     db1.until_status("the cluster observes", |status| {
-        status["mode"] == "observe" && status["source"] == "db1"
+        status["mode"] == "observe"
+            && status["source"] == "db1"
+            && status["healthy"] == true
+            && all_registered(status)
     })
     .await?;
     writer.reaches(db1, &[db2]).await?;
@@ -145,6 +188,7 @@ pub async fn detach_and_attach<'a>(
     );
     ensure!(db4.sql(&[SENDER, "SHOW primary_slot_name"]).await? == "5432\nnative");
 
+    db1.until_status("all agents have registered", all_registered).await?;
     db1.ok("plimsoll attach").await?;
     writer.reaches(db1, &[db2, db4]).await?;
     db1.until_sql("SHOW synchronous_standby_names", "plimsoll").await?;

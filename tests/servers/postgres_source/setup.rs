@@ -35,7 +35,8 @@ fn from_stock_servers_to_a_protected_cluster_and_back() {
 async fn whole_path([db1, db2, db3, db4, db5]: &mut [Stock<'_>; 5]) -> Result<()> {
     tokio::try_join!(db1.install(), db2.install())?;
     db1.sql(&[
-        "CREATE TABLE counter (id serial PRIMARY KEY)",
+        &format!("CREATE TABLESPACE disk LOCATION '{}'", db1.disk.display()),
+        "CREATE TABLE counter (id serial PRIMARY KEY) TABLESPACE disk",
         "CREATE UNLOGGED TABLE cache (id int)",
     ])
     .await?;
@@ -54,6 +55,7 @@ async fn whole_path([db1, db2, db3, db4, db5]: &mut [Stock<'_>; 5]) -> Result<()
     })
     .await?;
     writer.reaches(db1, &[db2, db4]).await?;
+    ensure!(fs::read_dir(db5.host.home.join("pg/disk"))?.count() == 1, "db5 lacks the tablespace");
     db1.ok("plimsoll protect on").await?;
     db4.until_sql(operators::SENDER, "7432").await?;
     // The slot of its native replication would keep all WAL from now on.
@@ -64,6 +66,7 @@ async fn whole_path([db1, db2, db3, db4, db5]: &mut [Stock<'_>; 5]) -> Result<()
 
     Box::pin(operators::doctor(db1, db2)).await?;
     Box::pin(operators::rewind_and_rebuild(db1, db2)).await?;
+    Box::pin(operators::restore_a_backup(db2)).await?;
     let writer = Box::pin(operators::release(db1, db2, writer)).await?;
     Box::pin(operators::detach_and_attach(db1, [db2, db4], writer)).await
 }

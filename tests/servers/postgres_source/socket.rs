@@ -2,8 +2,9 @@
 
 use std::os::unix::fs::MetadataExt;
 
+use crate::support::operator::SOON;
 use crate::support::postgres_source::{Cluster, on_postgres};
-use crate::support::{Result, ensure, privileges};
+use crate::support::{Result, ensure, privileges, wait};
 
 on_postgres!(only_the_servers_system_user_gets_wal);
 
@@ -18,6 +19,7 @@ async fn only_the_servers_system_user_gets_wal() -> Result<()> {
         psql.args(["--inh-caps=+dac_override", "--ambient-caps=+dac_override"]);
         psql.arg(format!("--reuid={user}")).arg("--securebits=+no_setuid_fixup");
         psql.arg(cluster.program("psql")).args(["-XAtc", "IDENTIFY_SYSTEM"]);
+        psql.current_dir(cluster.data("s2")?);
         let done = psql.arg(format!("{socket} user=any replication=true")).output().await?;
         Ok(String::from_utf8_lossy(&[done.stdout, done.stderr].concat()).into_owned())
     };
@@ -27,8 +29,13 @@ async fn only_the_servers_system_user_gets_wal() -> Result<()> {
     ensure!(!refused.contains(&system), "{refused}");
     let log = cluster.words("s2-agent");
     ensure!(log.contains("from another system user was refused"), "{refused}");
-    let served = identify(owner).await?;
-    ensure!(served.starts_with(&system), "{served}");
+    // The standby reconnects at once, which can end this connection.
+    wait::until("the server's own user is served", SOON, async || {
+        let served = identify(owner).await?;
+        ensure!(served.starts_with(&system), "{served}");
+        Ok(())
+    })
+    .await?;
     cluster.primary().await?.batch_execute("CREATE TABLE later ()").await?;
     cluster.caught_up("s2").await?;
     cluster.end().await

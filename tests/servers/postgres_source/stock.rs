@@ -21,6 +21,10 @@ pub const NOBODY: u32 = 65534;
 /// That role's URL. `PGHOST` stands in for the default socket directory.
 pub const URL: &str = "postgres://nobody@localhost";
 
+fn quote(path: &Path) -> String {
+    format!("'{}'", path.to_string_lossy().replace('\'', "'\\''"))
+}
+
 /// PostgreSQL's programs and Plimsoll, which the server's user must be able to run.
 pub struct Programs {
     pub bin: PathBuf,
@@ -35,7 +39,6 @@ impl Programs {
             Installation::find(std::env::var(VERSION).ok().as_deref())?.program("postgres");
         let bin = postgres.parent().context("no directory")?.to_owned();
         let (stage, mut steps) = (tempfile::tempdir()?, [const { BTreeSet::new() }; 3]);
-        let quote = |path: &Path| format!("'{}'", path.to_string_lossy().replace('\'', "'\\''"));
         let is_closed =
             |path: &&Path| path.metadata().is_ok_and(|found| found.permissions().mode() & 1 == 0);
         for (index, directory) in
@@ -50,28 +53,14 @@ impl Programs {
         }
         Ok(Programs { bin, mounts: steps.into_iter().flatten().collect(), _stage: stage })
     }
-
-    fn command(&self, program: &str) -> Command {
-        if self.mounts.is_empty() {
-            return Command::new(program);
-        }
-        let mut command = Command::new("unshare");
-        command.args([
-            "--mount",
-            "sh",
-            "-c",
-            &format!("{}exec \"$@\"", self.mounts),
-            "sh",
-            program,
-        ]);
-        command
-    }
 }
 
 pub struct Stock<'a> {
     pub host: Host<'a>,
     pub programs: &'a Programs,
     pub data: PathBuf,
+    /// For tablespaces: the same path on every host, where each mounts its own `pg/disk`.
+    pub disk: PathBuf,
     service: Option<Child>,
 }
 
@@ -83,14 +72,26 @@ impl<'a> Stock<'a> {
             fs::Permissions::from_mode(0o755),
         )?;
         let home = host.home.join("pg");
-        fs::create_dir(&home)?;
-        chown(&home, Some(NOBODY), Some(NOBODY))?;
-        Ok(Stock { host, programs, data: home.join("data"), service: None })
+        let disk = host.home.with_file_name("disk");
+        for directory in [&home, &home.join("disk"), &disk] {
+            fs::create_dir_all(directory)?;
+            chown(directory, Some(NOBODY), Some(NOBODY))?;
+        }
+        Ok(Stock { host, programs, data: home.join("data"), disk, service: None })
+    }
+
+    /// `program`, with this host's mounts.
+    fn mounted(&self, program: &str) -> Command {
+        let (own, disk) = (quote(&self.host.home.join("pg/disk")), quote(&self.disk));
+        let script = format!("{}mount --bind {own} {disk} && exec \"$@\"", self.programs.mounts);
+        let mut command = Command::new("unshare");
+        command.args(["--mount", "sh", "-c", &script, "sh", program]);
+        command
     }
 
     /// One of PostgreSQL's programs, as the server's user.
     pub fn program(&self, name: &str, arguments: &[&str]) -> Result<Command> {
-        let mut command = self.programs.command("setpriv");
+        let mut command = self.mounted("setpriv");
         command
             .args([format!("--reuid={NOBODY}"), format!("--regid={NOBODY}")])
             .arg("--clear-groups");
@@ -104,10 +105,16 @@ impl<'a> Stock<'a> {
         Ok(command)
     }
 
-    /// Creates and starts a server. Its configuration files are outside the data directory, as Debian has them.
+    /// Creates and starts a server. Its configuration files are outside the data directory, as Debian has them, and so is its WAL.
     pub async fn install(&self) -> Result<()> {
-        let mut arguments =
-            vec!["--no-sync", "--auth-local=peer", "--auth-host=scram-sha-256", "--wal-segsize=1"];
+        let wal = format!("--waldir={}", self.host.home.join("pg/wal").display());
+        let mut arguments = vec![
+            "--no-sync",
+            "--auth-local=peer",
+            "--auth-host=scram-sha-256",
+            "--wal-segsize=1",
+            &wal,
+        ];
         let help = outcome(self.program("initdb", &["--help"])?).await?.out;
         arguments.extend(Some("--no-data-checksums").filter(|option| help.contains(option)));
         outcome(self.program("initdb", &arguments)?).await?.succeeded()?;
@@ -174,7 +181,7 @@ impl<'a> Stock<'a> {
     }
 
     fn command(&self, line: &str) -> Result<Command> {
-        let mut command = self.programs.command(PLIMSOLL);
+        let mut command = self.mounted(PLIMSOLL);
         command.args(line.strip_prefix("plimsoll ").context(line.to_owned())?.split_whitespace());
         let mut command = self.host.wrap(&command)?;
         command.current_dir(&self.host.home).env("PLIMSOLL_CONFIG", self.host.config());

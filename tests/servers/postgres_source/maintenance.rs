@@ -1,0 +1,85 @@
+//! Planned restarts, changed limits, and a switchover beside a slow archiver and a stuck subscriber.
+
+use std::process::Stdio;
+
+use plimsoll_driver::send;
+
+use crate::support::operator::{self, SOON, order};
+use crate::support::playground::exists;
+use crate::support::postgres_source::{Cluster, on_postgres};
+use crate::support::{Context, Result, Signal, ensure, wait};
+
+on_postgres!(restarts_and_a_switchover_cost_nothing);
+
+async fn restarts_and_a_switchover_cost_nothing() -> Result<()> {
+    let settings = ["archive_mode=on", "wal_level=logical", "wal_sender_timeout=0"];
+    let settings = settings.map(|setting| ["--postgres-option", setting]).concat();
+    let cluster = Cluster::start_with_witness(&settings).await?;
+    let tables = "CREATE UNLOGGED TABLE cache AS SELECT 7 AS id; CREATE TABLE orders ()";
+    cluster.primary().await?.batch_execute(tables).await?;
+    order(&cluster, &["pause"]).await?;
+    starts_as_standby(&cluster, false).await?;
+    restart_with_locks(&cluster, "s1", 32).await?;
+    ensure!(cluster.rows("s1", "TABLE cache").await? == ["7"], "the unlogged table was emptied");
+    write(&cluster).await?;
+    a_standby_with_a_lower_limit_is_not_promoted(&cluster).await?;
+    order(&cluster, &["resume"]).await?;
+    starts_as_standby(&cluster, true).await?;
+    a_switchover_waits_for_no_other_reader(&cluster).await?;
+    cluster.end().await
+}
+
+async fn starts_as_standby(cluster: &Cluster, expected: bool) -> Result<()> {
+    let signal = cluster.data("s1")?.join("standby.signal");
+    wait::until("standby.signal follows the pause", SOON, async || {
+        ensure!(signal.exists() == expected, "it is not {expected}");
+        Ok(())
+    })
+    .await
+}
+
+async fn restart_with_locks(cluster: &Cluster, name: &str, locks: u32) -> Result<()> {
+    cluster.rows(name, &format!("ALTER SYSTEM SET max_locks_per_transaction = {locks}")).await?;
+    cluster.restart(name).await
+}
+
+async fn write(cluster: &Cluster) -> Result<()> {
+    cluster.primary().await?.batch_execute("INSERT INTO orders DEFAULT VALUES").await?;
+    cluster.caught_up("s2").await
+}
+
+async fn a_standby_with_a_lower_limit_is_not_promoted(cluster: &Cluster) -> Result<()> {
+    restart_with_locks(cluster, "s1", 128).await?;
+    let words = "max_locks_per_transaction is 64 here, and 128 at the primary";
+    operator::alarm(cluster, "PLM571", words).await?;
+    let excluded = |now: &serde_json::Value| now["members"][1]["promotable"] == false;
+    operator::status(cluster, "s2 cannot be promoted", excluded).await?;
+    restart_with_locks(cluster, "s2", 128).await?;
+    write(cluster).await
+}
+
+async fn a_switchover_waits_for_no_other_reader(cluster: &Cluster) -> Result<()> {
+    let hold = tempfile::NamedTempFile::new()?;
+    let archive = format!("while test -e {}; do sleep 0.1; done", hold.path().display());
+    cluster.rows("s1", &format!("ALTER SYSTEM SET archive_command = '{archive}'")).await?;
+    cluster.rows("s1", "SELECT pg_reload_conf(), pg_switch_wal()").await?;
+    let mut command = tokio::process::Command::new(cluster.program("pg_recvlogical"));
+    command.args(["--slot=changes", "--create-slot", "--plugin=pgoutput", "--start", "--file=-"]);
+    command.args(["-oproto_version=1", "-opublication_names=everything", "--dbname"]);
+    command.arg(cluster.source()?.postgres_url()).stdout(Stdio::null()).kill_on_drop(true);
+    cluster.rows("s1", "CREATE PUBLICATION everything FOR ALL TABLES").await?;
+    let subscriber = command.spawn()?;
+    let state = "SELECT state FROM pg_stat_replication WHERE application_name = 'pg_recvlogical'";
+    cluster.shows("s1", state, &["streaming"]).await?;
+    send(subscriber.id().context("pg_recvlogical has ended")?, Signal::Stop)?;
+    write(cluster).await?;
+
+    let postmaster = cluster.pid_of("s1")?;
+    operator::promotable(cluster, "s2").await?;
+    order(cluster, &["switchover", "--to", "s2"]).await?;
+    cluster.rows("s2", "INSERT INTO orders DEFAULT VALUES").await?;
+    ensure!(exists(postmaster), "the former primary did not wait for its archiver");
+    drop(hold);
+    cluster.protected("s1").await?;
+    cluster.shows("s1", "SELECT count(*) FROM orders", &["4"]).await
+}
