@@ -20,7 +20,7 @@ use crate::report::Protection;
 const POLL: Duration = Duration::from_millis(50);
 /// How long members that have just joined get to become voters, before the cluster's limits are listed.
 const GROWTH: Duration = Duration::from_secs(10);
-/// A setting that was corrected just before the command is still reported for a moment.
+/// What was corrected just before a command is still reported for a moment.
 const REPORT_LAG: Duration = Duration::from_secs(3);
 
 /// Make COMMITs wait for the quorum (on), or only observe the source (off).
@@ -132,7 +132,14 @@ pub fn pause(coordinator: CoordinatorAddress) -> anyhow::Result<ExitCode> {
 
 /// Ends [`pause`].
 pub fn resume(coordinator: CoordinatorAddress) -> anyhow::Result<ExitCode> {
-    Api::new(coordinator)?.post_json::<IgnoredAny>("/v1/resume")?;
+    let (api, began) = (Api::new(coordinator)?, Instant::now());
+    // A source that has just been restarted still counts as failed, and would be replaced at once.
+    let is_down =
+        |status: Status| status.members.iter().any(|one| one.name == status.source && !one.serving);
+    while began.elapsed() < REPORT_LAG && api.get_json("/v1/status").is_ok_and(is_down) {
+        std::thread::sleep(POLL);
+    }
+    api.post_json::<IgnoredAny>("/v1/resume")?;
     say("automatic failover is no longer paused")
 }
 

@@ -47,8 +47,12 @@ async fn a_stored_cluster_resumes(family: Family) -> Result<()> {
     }
     includes(&http::json(&source.agent.http, "/v1/consumers").await?, &expected["consumers"])?;
     // Known only if source.json was read.
-    let rewind = http::json(&play.server("s1")?.agent.http, "/v1/rewind").await?;
-    ensure!(!rewind["end"].is_null(), "s1 has forgotten that it was the source: {rewind}");
+    wait::until("s1 knows that it was the source", SOON, async || {
+        let rewind = http::json(&play.server("s1")?.agent.http, "/v1/rewind").await?;
+        ensure!(!rewind["end"].is_null(), "{rewind}");
+        Ok(())
+    })
+    .await?;
 
     sql::run(&source, &["INSERT INTO shop.events VALUES (-1, 'new')"]).await?;
     http::applied(&replica.agent.http, &http::token(&source.agent.http).await?, SOON / 3).await?;

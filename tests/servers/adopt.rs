@@ -7,7 +7,7 @@ use mysql_async::prelude::Queryable;
 use serde_json::json;
 use tokio::process::Command;
 
-use crate::support::operator::{SOON, alarm, order, promotable, start, stop};
+use crate::support::operator::{SOON, alarm, not_promotable, order, promotable, start, stop};
 use crate::support::playground::Server;
 use crate::support::{
     Context, Family, Playground, Result, Signal, compare, ensure, http, on_both_families, programs,
@@ -113,6 +113,7 @@ async fn a_wrong_position_is_never_promotable(play: &Playground, family: Family)
     play.restart("s2-agent").await?;
     alarm(play, "PLM550", "not been verified").await?;
     compare::all_equal(play).await?;
+    not_promotable(play, "s2", "not been verified").await?;
     let said = order(play, &["switchover", "--to", "s2"]).await.err().context("promoted")?;
     ensure!(said.to_string().contains("not been verified"), "{said}");
     order(play, &["verify"]).await?;

@@ -103,6 +103,7 @@ async fn stopped(family: Family) -> Result<()> {
     play.signal(&first, Signal::Stop).await?;
     let second = leads(&play, &first).await?;
     wait::until("the agents have found it", SOON, all_is_well(&play)).await?;
+    crate::support::operator::promotable(&play, "s2").await?;
     verb(&play, &["switchover", "--to", "s2"]).await?;
     ledger.grows(100, SOON).await?;
     let granted = play.words(&first).matches("epoch granted").count();

@@ -10,7 +10,7 @@ use tokio::process::{Child, Command};
 
 use super::failover::{finish, verb};
 use crate::support::ledger::Ledger;
-use crate::support::operator::stop;
+use crate::support::operator::{self, stop};
 use crate::support::playground::{PLIMSOLL, send};
 use crate::support::{
     Context, Family, Playground, Result, Signal, compare, ensure, http, on_both_families, sql, wait,
@@ -158,10 +158,18 @@ async fn a_cluster_grows_and_shrinks_under_load(family: Family) -> Result<()> {
 async fn a_change_outlives_the_coordinator(play: &Playground, witness: &Witness) -> Result<()> {
     let before = status(play).await?["generation"].as_u64().context("a generation")?;
     let agents = [play.pid_of("s2-agent")?, play.pid_of("s3-agent")?, witness.pid()?];
-    // Quick: it is asked for while they still seem to be there.
-    agents.iter().try_for_each(|pid| send(*pid, Signal::Stop))?;
-    let asked = http::post(&play.coordinator()?, "/v1/quorum?tolerate=1", json!({})).await?;
-    ensure!(asked.0 == 202, "{asked:?}");
+    // It is refused once their last reports are a second old.
+    wait::until("the change begins", SOON, async || {
+        operator::status(play, "all agents report", operator::all_registered).await?;
+        agents.iter().try_for_each(|pid| send(*pid, Signal::Stop))?;
+        let asked = http::post(&play.coordinator()?, "/v1/quorum?tolerate=1", json!({})).await?;
+        if asked.0 != 202 {
+            agents.iter().try_for_each(|pid| send(*pid, Signal::Continue))?;
+        }
+        ensure!(asked.0 == 202, "{asked:?}");
+        Ok(())
+    })
+    .await?;
     play.signal("coordinator-1", Signal::Kill).await?;
     play.restart("coordinator-1").await?;
     let now = status(play).await?;
@@ -173,6 +181,14 @@ async fn a_change_outlives_the_coordinator(play: &Playground, witness: &Witness)
         Ok(())
     })
     .await
+}
+
+/// The source reports its commits a moment later.
+async fn coordinator_knows_the_last_commit(play: &Playground) -> Result<()> {
+    let agent = http::json(&play.server("s1")?.agent.http, "/v1/status").await?;
+    let released = agent["released"]["lsn"].as_u64().context("nothing is committed")?;
+    let knows = |now: &Value| now["commit_lsn"].as_u64() >= Some(released);
+    operator::status(play, "the coordinator knows the last commit", knows).await.map(drop)
 }
 
 async fn listen(play: &Playground, name: &str) -> Result<String> {
@@ -256,6 +272,7 @@ async fn those_left_out_take_over_by_force(family: Family) -> Result<()> {
     replicas_are_gone(&play).await?;
     verb(&play, &["quorum", "degrade", "--i-accept-data-loss"]).await?;
     sql::run(&s1, &["INSERT INTO k.t VALUES (2)"]).await?;
+    coordinator_knows_the_last_commit(&play).await?;
     for name in ["s1-agent", "s1"] {
         play.signal(name, Signal::Kill).await?;
     }
@@ -294,14 +311,7 @@ async fn a_person_gives_up_what_is_lost(family: Family) -> Result<()> {
     play.signal("s2-agent", Signal::Kill).await?;
     sql::run(&s1, &["INSERT INTO k.t VALUES (2)"]).await?;
     let lost = http::token(&s1.agent.http).await?;
-    let released = http::json(&s1.agent.http, "/v1/status").await?["released"]["lsn"].as_u64();
-    let released = released.context("nothing is committed")?;
-    wait::until("the coordinator has heard of it", SOON, async || {
-        let now = status(&play).await?["commit_lsn"].as_u64();
-        ensure!(now >= Some(released), "{now:?} of {released}");
-        Ok(())
-    })
-    .await?;
+    coordinator_knows_the_last_commit(&play).await?;
     let s3 = play.server("s3")?;
     wait::until("s3 has it", SOON, async || {
         ensure!(sql::number(&s3, "SELECT SUM(id) FROM k.t").await? == 3, "not yet");

@@ -157,6 +157,7 @@ async fn observes(play: &Playground, ledger: &Ledger) -> Result<()> {
         conn.query_drop(format!("INSERT INTO d.t VALUES ({id})")).await?;
         reads_own_write(play, "s1", "s2", id).await?;
     }
+    operator::promotable(play, "s3").await?;
     verify::equal(play).await?;
     ledger.during(play.signal("s1-agent", Signal::Stop)).await?;
     ledger.grows(50, SOON).await.context("with a frozen agent")?;

@@ -231,6 +231,7 @@ async fn is_excluded_until_verified(play: &Playground) -> Result<()> {
         ensure!(read.0 == 503, "{name} serves reads: {read:?}");
     }
     operator::alarm(play, "PLM537", "it's ticket 42").await?;
+    operator::not_promotable(play, "s2", "skipped the transaction at LSN").await?;
     fails(play, &["switchover", "--to", "s2"], &["skipped the transaction at LSN"]).await?;
     order(play, &["verify", "--table", "d.altered"]).await?;
     fails(play, &["verify"], &["DIFFERENT"]).await?;

@@ -74,6 +74,14 @@ pub async fn promotable(play: &Playground, name: &str) -> Result<()> {
     status(play, &format!("{name} can be promoted"), any).await.map(drop)
 }
 
+/// Waits until the coordinator would refuse a switchover to this replica with these words.
+pub async fn not_promotable(play: &Playground, name: &str, words: &str) -> Result<()> {
+    let fits =
+        |one: &Value| one["name"] == name && one["not_promotable"].to_string().contains(words);
+    let any = |now: &Value| now["members"].as_array().is_some_and(|all| all.iter().any(fits));
+    status(play, &format!("{name} cannot be promoted"), any).await.map(drop)
+}
+
 /// Whether every agent has registered and reported. After a coordinator's start, each comes back in its own time.
 pub fn all_registered(status: &Value) -> bool {
     let is_back = |one: &Value| one["live"] == true && one["http"].is_string();

@@ -62,8 +62,12 @@ fn it_follows_a_cluster_through_failures_on_mariadb() {
     run(Family::Mariadb, async |family| {
         let play = Playground::start_with(family, &["--promote", "auto"]).await?;
         let (at, mut browser) = (play.coordinator()?, Browser::start()?);
-        let printed = play.words("../playground");
-        ensure!(printed.contains(&format!("dashboard: http://{at}/")), "{printed}");
+        wait::until("the dashboard is announced", SOON, async || {
+            let printed = play.words("../playground");
+            ensure!(printed.contains(&format!("dashboard: http://{at}/")), "{printed}");
+            Ok(())
+        })
+        .await?;
         let ledger = Ledger::start_following(&play.source()?, &play.ready()?.servers, 1).await?;
         browser.step("open", &[&at]).await?;
         browser.step("healthy", &["s1"]).await?;

@@ -87,6 +87,7 @@ pub async fn switch_over(play: &Playground) -> Result<()> {
     let script = dump_own_schema(&play.server("s3")?).await?;
     sql::run(&source, &["INSERT INTO g.t VALUES (3)"]).await?;
     run(&mut sql::connect(&source).await?, &script).await?;
+    operator::promotable(play, "s2").await?;
     operator::order(play, &["switchover", "--to", "s2"]).await?;
     wait::until("s2 takes writes", SOON, async || {
         ensure!(play.source()?.name == "s2", "not yet");

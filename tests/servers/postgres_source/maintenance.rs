@@ -18,24 +18,28 @@ async fn restarts_and_a_switchover_cost_nothing() -> Result<()> {
     let tables = "CREATE UNLOGGED TABLE cache AS SELECT 7 AS id; CREATE TABLE orders ()";
     cluster.primary().await?.batch_execute(tables).await?;
     order(&cluster, &["pause"]).await?;
-    starts_as_standby(&cluster, false).await?;
+    write(&cluster).await?;
     restart_with_locks(&cluster, "s1", 32).await?;
     ensure!(cluster.rows("s1", "TABLE cache").await? == ["7"], "the unlogged table was emptied");
     write(&cluster).await?;
     a_standby_with_a_lower_limit_is_not_promoted(&cluster).await?;
+    a_crash_is_no_planned_restart(&cluster).await?;
+    cluster.protected("").await?;
     order(&cluster, &["resume"]).await?;
-    starts_as_standby(&cluster, true).await?;
     a_switchover_waits_for_no_other_reader(&cluster).await?;
     cluster.end().await
 }
 
-async fn starts_as_standby(cluster: &Cluster, expected: bool) -> Result<()> {
+/// After a crash it may have transactions that the quorum lacks, so it is promoted again, on a new timeline.
+async fn a_crash_is_no_planned_restart(cluster: &Cluster) -> Result<()> {
+    let timeline = "SELECT left(pg_walfile_name(pg_current_wal_lsn()), 8)";
+    ensure!(cluster.rows("s1", timeline).await? == ["00000001"]);
+    cluster.protected("").await?;
     let signal = cluster.data("s1")?.join("standby.signal");
-    wait::until("standby.signal follows the pause", SOON, async || {
-        ensure!(signal.exists() == expected, "it is not {expected}");
-        Ok(())
-    })
-    .await
+    wait::until("standby.signal is back", SOON, async || Ok(signal.metadata()?)).await?;
+    cluster.signal("s1", Signal::Kill).await?;
+    cluster.restart("s1").await?;
+    cluster.shows("s1", timeline, &["00000002"]).await
 }
 
 async fn restart_with_locks(cluster: &Cluster, name: &str, locks: u32) -> Result<()> {
@@ -81,5 +85,5 @@ async fn a_switchover_waits_for_no_other_reader(cluster: &Cluster) -> Result<()>
     ensure!(exists(postmaster), "the former primary did not wait for its archiver");
     drop(hold);
     cluster.protected("s1").await?;
-    cluster.shows("s1", "SELECT count(*) FROM orders", &["4"]).await
+    cluster.shows("s1", "SELECT count(*) FROM orders", &["5"]).await
 }

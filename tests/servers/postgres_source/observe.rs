@@ -1,11 +1,14 @@
 //! In observe mode the primary does not depend on Plimsoll.
 
-use crate::support::operator::{self, order};
+use crate::support::operator::{self, SOON, order};
 use crate::support::postgres::expect;
 use crate::support::postgres_source::{Cluster, on_postgres};
-use crate::support::{Context, Result, Signal, ensure};
+use crate::support::{Context, Result, Signal, ensure, wait};
 
-on_postgres!(the_primary_needs_no_agent_and_may_drop_its_wal);
+on_postgres!(
+    the_primary_needs_no_agent_and_may_drop_its_wal,
+    a_primary_that_was_set_back_needs_a_rebuild
+);
 
 const COUNT: &str = "SELECT count(*) FROM orders";
 
@@ -72,4 +75,30 @@ async fn a_rebuild_repairs_a_lost_slot(cluster: &Cluster) -> Result<()> {
     cluster.caught_up("s2").await?;
     expect(&cluster.connect("s2").await?, COUNT, &["7"]).await?;
     operator::status(cluster, "no more PLM573", |now| !alarm(now)).await.map(drop)
+}
+
+/// Its WAL ends before the fork, as that of a server that can follow does. But it is other WAL.
+async fn a_primary_that_was_set_back_needs_a_rebuild() -> Result<()> {
+    let cluster = Cluster::start_with_witness(&["--observe"]).await?;
+    let (data, snapshot) = (cluster.data("s1")?, cluster.home().join("snapshot"));
+    operator::stop(&cluster, &["s1"], Signal::Terminate).await?;
+    let copied = tokio::process::Command::new("cp").arg("-a").args([&data, &snapshot]).status();
+    ensure!(copied.await?.success(), "cannot copy {data:?}");
+    cluster.restart("s1").await?;
+    cluster.rows("s1", "CREATE TABLE orders AS SELECT generate_series(1, 20000)").await?;
+    cluster.caught_up("s2").await?;
+    operator::stop(&cluster, &["s1"], Signal::Terminate).await?;
+    std::fs::remove_dir_all(&data)?;
+    std::fs::rename(snapshot, data)?;
+    cluster.restart("s1").await?;
+    operator::alarm(&cluster, "PLM572", "has lost acknowledged WAL").await?;
+
+    operator::stop(&cluster, &["s1"], Signal::Terminate).await?;
+    let switchover = async || order(&cluster, &["switchover", "--to", "s2"]).await;
+    wait::until("s2 is promoted", SOON, switchover).await?;
+    cluster.restart("s1").await?;
+    operator::alarm(&cluster, "PLM572", "under the same timeline number").await?;
+    order(&cluster, &["member", "rebuild", "s1", "--yes"]).await?;
+    cluster.shows("s1", COUNT, &["20000"]).await?;
+    cluster.end().await
 }

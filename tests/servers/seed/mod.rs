@@ -66,7 +66,13 @@ async fn existing_data_reaches_empty_replicas_and_a_former_source(family: Family
             logs(&play, "replacing the server's data").await
         })
         .await?;
-    seeding(&play, "the request is complete", Value::is_null).await?;
+    // The coordinator may not even have heard that it began.
+    wait::until("the request is complete", SOON, async || {
+        let now = http::json(&s2.agent.http, "/v1/status").await?;
+        ensure!(now["seeding"].is_null() && now["serving"] == true, "{now}");
+        Ok(())
+    })
+    .await?;
     let only_here = "SELECT COUNT(*) FROM mysql.user WHERE User='only_here'";
     ensure!(sql::number(&s2, only_here).await? == 1, "an account was dropped without confirmation");
     sql::run(&s2, &["SET sql_log_bin=0", "DROP USER only_here"]).await?;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use plimsoll_node::cluster::{Shipper, causes};
 use plimsoll_node::explain::Code;
-use plimsoll_postgres::physical::capture::{Acknowledger, Capture, Captured, LogEnd};
+use plimsoll_postgres::physical::capture::{Acknowledger, Capture, Captured, Contents, LogEnd};
 use plimsoll_postgres::physical::client::Client;
 use plimsoll_postgres::physical::facts::{Facts, State};
 use plimsoll_postgres::physical::protocol::Feedback;
@@ -266,8 +266,16 @@ impl Source for Primary {
                 )
                 .into());
             }
-            let (capture, ack) =
-                Box::pin(stream(&server, (&control, &state), &end, feedback)).await?;
+            let streams = Box::pin(stream(&server, (&control, &state), &end, feedback)).await;
+            match &streams {
+                // It writes other WAL than the log has, on the same timeline.
+                Err(error) if error.kind == Kind::Diverged && !state.in_recovery => {
+                    server.set_overwrites(true)?
+                }
+                Err(_) => {}
+                Ok(_) => server.set_overwrites(false)?,
+            }
+            let (capture, ack) = streams?;
             Ok((capture, Some(Box::new(ack) as Box<dyn Ack>)))
         };
         Box::pin(async move { term.run_until_cancelled(open).await.ok_or(error::Error::RoleTask)? })
@@ -282,8 +290,12 @@ impl Source for Primary {
 
     fn record(&mut self, captured: Captured) -> Option<(Body, u64)> {
         self.epoch.as_mut().expect("an epoch has resumed").end.pass(&captured);
-        let commits = if let Captured::Wal(_, commits) = captured { commits } else { 0 };
-        Some((captured.body(), commits))
+        let contents =
+            if let Captured::Wal(_, contents) = captured { contents } else { Contents::default() };
+        if contents.shuts_down {
+            self.protection.server_shuts_down();
+        }
+        Some((captured.body(), contents.commits))
     }
 
     fn duties(&self, _: Shipper, _: BinlogPosition, progress: Progress) -> Vec<Task<()>> {

@@ -90,12 +90,12 @@ pub(super) async fn promote(
         // Copied from the former primary, whose native standbys do not follow this one.
         server.set_synchronous(session, false).await?;
     }
-    // The promotion fails without it, and a restart may have crossed its removal.
+    // The promotion fails without it. It is gone if the agent has read a shutdown checkpoint after the restart.
     server.directory.set_standby_signal(true)?;
     session.promote().await?;
     tracing::info!("promoted the standby");
     // The promotion has removed it.
     server.directory.set_standby_signal(
-        protection.restarts_as_standby() && !protection.parts.shared.is_asynchronous(),
+        protection.mode() == Mode::Protect && !protection.parts.shared.is_asynchronous(),
     )
 }

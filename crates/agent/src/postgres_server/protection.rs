@@ -1,8 +1,7 @@
 //! Decides whether COMMITs at the primary wait for the quorum, sets the server to match, and checks it (I3, I18).
 //!
 //! A protected primary names the agent in `synchronous_standby_names`, and has a `standby.signal`, so that it takes no
-//! writes after a restart. It has none while failover is paused: starting as a standby empties unlogged tables, and
-//! fails if a limit such as `max_connections` was lowered.
+//! writes after a restart. A clean shutdown while failover is paused is the exception.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -44,9 +43,17 @@ impl Protection {
         )
     }
 
-    /// Whether the server is to start as a standby, once its COMMITs wait.
-    pub fn restarts_as_standby(&self) -> bool {
-        self.mode() == Mode::Protect && !self.parts.link.controls().paused
+    /// Before the shutdown checkpoint is acknowledged, and so before the server can start again. During a pause it then
+    /// starts as a primary: a start as a standby empties unlogged tables, and fails if a limit was lowered.
+    pub fn server_shuts_down(&self) {
+        if self.parts.link.controls().paused && self.server.step().is_none() {
+            match self.server.directory.set_standby_signal(false) {
+                Ok(()) => tracing::info!(
+                    "the primary shuts down during a pause, and will start as the primary"
+                ),
+                Err(error) => tracing::info!(%error, "the primary will start as a standby"),
+            }
+        }
     }
 
     /// What the server will have beyond the log, if it is replaced now.
@@ -93,11 +100,8 @@ impl Protection {
             self.server.set_synchronous(session, false).await?;
             tracing::info!("protection is off: COMMITs do not wait for the quorum");
         }
-        if !state.in_recovery && self.server.step().is_none() {
-            let is_armed = state.names_agent() && state.primary_conninfo == self.server.conninfo();
-            if mode == Mode::Observe || mode == Mode::Protect && is_armed {
-                self.server.directory.set_standby_signal(self.restarts_as_standby())?;
-            }
+        if mode == Mode::Observe && !state.in_recovery && self.server.step().is_none() {
+            self.server.directory.set_standby_signal(false)?;
         }
         // Last, because `plimsoll protect off` returns when it sees this.
         shared.change(|now| {
@@ -138,7 +142,7 @@ impl Protection {
             if state.primary_conninfo != self.server.conninfo() {
                 self.server.configure(session, &self.server.standby_settings()).await?;
             }
-            self.server.directory.set_standby_signal(self.restarts_as_standby())?;
+            self.server.directory.set_standby_signal(true)?;
             if !state.names_agent() {
                 self.server.set_synchronous(session, true).await?;
             }
@@ -209,7 +213,6 @@ impl Protection {
         let mut stall = checks::Stall::default();
         let (mut facts, mut read) = (Facts::read(&session).await?, Instant::now());
         loop {
-            let paused = self.parts.link.controls().paused;
             let (state, controls) = (self.follow(&session).await?, self.parts.link.controls());
             if read.elapsed() > FACTS_EVERY {
                 (facts, read) = (Facts::read(&session).await?, Instant::now());
@@ -233,14 +236,7 @@ impl Protection {
             if state.release_mark.is_some() && state.release_mark == controls.released {
                 session.alter_system(&[(RELEASE_MARK, None)]).await?;
             }
-            // A restart may follow `plimsoll pause` at once.
-            let mut changes = self.parts.link.watch_controls();
-            if let Ok(Err(_)) = timeout(POLL, changes.wait_for(|now| now.paused != paused))
-                .await
-                .map(|seen| seen.map(drop))
-            {
-                sleep(POLL).await;
-            }
+            sleep(POLL).await;
         }
     }
 

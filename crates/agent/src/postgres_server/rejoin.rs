@@ -118,9 +118,9 @@ impl Rejoin {
     }
 
     async fn stopped(&mut self) -> Result<(), Error> {
-        let (server, began) = (self.server.clone(), Instant::now());
+        let server = self.server.clone();
         server.stop().await?;
-        let control = server.directory.control().await?;
+        let (control, began) = (server.directory.control().await?, Instant::now());
         self.phase("waiting for the new source's timeline");
         while control.shut_down && began.elapsed() < SUCCESSOR {
             let Ok(log) = timeout(SUCCESSOR, logged(&self.parts)).await else { break };

@@ -212,7 +212,8 @@ impl Seed<'_> {
             tablespaces: tablespaces.clone(),
         });
         server.store(|stored| {
-            *stored = Stored { step, wrote: None, detached: false, ..stored.clone() }
+            *stored =
+                Stored { step, wrote: None, overwrites: false, detached: false, ..stored.clone() }
         })?;
         directory.wipe(wal_directory.as_deref(), &tablespaces, facts.system.major)?;
         directory.set_startable(false)?;

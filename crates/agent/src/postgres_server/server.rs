@@ -118,6 +118,10 @@ impl Server {
         self.store(|stored| stored.wrote.iter_mut().for_each(|wrote| wrote.tail = tail))
     }
 
+    pub fn set_overwrites(&self, overwrites: bool) -> Result<(), Error> {
+        self.store(|stored| stored.overwrites = overwrites)
+    }
+
     /// The operator gives up what the server has beyond the log.
     pub fn allow_rewind(&self) -> Result<(), Error> {
         self.set_tail(Tail::GivenUp)?;
@@ -215,6 +219,9 @@ impl Server {
 
     /// Compares the place of this server with the log.
     pub(super) fn judge(&self, place: (u32, u64), log: &Timeline) -> Verdict {
+        if self.stored.borrow().overwrites {
+            return Verdict::SameNumber;
+        }
         let first_own = self.stored.borrow().wrote.map(|wrote| wrote.first_timeline);
         judge(place, first_own, self.member.as_str(), log)
     }
@@ -237,6 +244,7 @@ impl Server {
         drop(timeout(ASKS_WITHIN, refused.changed()).await.map_err(late)?);
         let verdict = self.judge(self.place(session, log).await?, log);
         if verdict == Verdict::Follows {
+            self.directory.set_standby_signal(true)?;
             self.store(|stored| stored.wrote = None)?;
         }
         Ok(verdict)

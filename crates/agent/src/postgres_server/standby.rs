@@ -39,7 +39,8 @@ pub(crate) async fn run(
     stop: CancellationToken,
 ) -> Result<(), crate::error::Error> {
     parts.shared.phase(MemberRole::Replica, "connecting to the server");
-    // It ends with this role's thread.
+    // They end with this role's thread.
+    tokio::spawn(drop_native_slot(parts.clone(), server.clone()));
     tokio::spawn(report_applied(parts.clone(), server.clone()));
     let requests = &parts.seed.requests;
     let role = async {
@@ -139,7 +140,7 @@ impl Watcher {
             self.well = Instant::now();
         }
         if matches!(server.tail(), Some(Tail::Unacknowledged)) && !server.directory.is_running() {
-            // It has none if it went down while failover was paused.
+            // It has none if it was shut down while failover was paused.
             server.directory.set_standby_signal(true)?;
         }
         let (session, mut facts) = server.connect().await?;
@@ -170,7 +171,6 @@ impl Watcher {
                 if state.replay_paused {
                     checks::limits(&facts, &server.directory.control().await?)?;
                 }
-                drop_native_slot(&parts, &server).await;
             }
             if Box::pin(self.check(&session, &state, log)).await? {
                 return server.stop().await;

@@ -12,6 +12,8 @@ pub(super) const FILE: &str = "postgres.json";
 pub(crate) struct Stored {
     /// From before a promotion until the server is known to have nothing beyond the log. It gets no WAL meanwhile.
     pub wrote: Option<Wrote>,
+    /// As a primary it had lost WAL of the log, and has written other WAL in its place. Its position then proves nothing.
+    pub overwrites: bool,
     /// What the agent has begun with the server, and must finish.
     pub step: Option<Step>,
     /// What ALTER SYSTEM had set before the agent first changed a setting. `None`: nothing.

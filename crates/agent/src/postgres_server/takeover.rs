@@ -2,21 +2,24 @@
 
 use std::time::Duration;
 
+use plimsoll_node::backoff::Backoff;
 use plimsoll_node::config::ServerConfig;
 use plimsoll_node::explain::Code;
 use plimsoll_postgres::physical::facts::{Facts, State};
 use plimsoll_postgres::physical::session::Session;
 use plimsoll_postgres::physical::timeline::Timeline;
-use plimsoll_postgres::physical::{Error, checks};
+use plimsoll_postgres::physical::{Error, Kind, checks};
 use tokio::time::sleep;
 
 use super::server::Server;
-use super::stored::NativeSlot;
+use super::stored::{NativeSlot, Stored};
 use crate::health::doubted::at;
 use crate::replica::ReplicaParts;
 
 /// Between two checks of a standby that stays native. Each is a login at the source.
 const RECHECK: Duration = Duration::from_secs(2);
+/// Between attempts to drop a slot at a server that may be gone for good.
+const RETRY_MAX: Duration = Duration::from_secs(600);
 
 /// The phase of a native standby that the source's COMMITs may wait for.
 pub(crate) const STAYS_SYNCHRONOUS: &str =
@@ -55,7 +58,11 @@ pub(super) async fn take_over(
     if !name.is_empty() {
         let sql = "SELECT sender_host||':'||sender_port FROM pg_stat_wal_receiver WHERE sender_host NOT LIKE '/%'";
         let upstream = session.column(sql).await?.pop();
-        server.store(|stored| stored.native_slot = Some(NativeSlot { name, upstream }))?;
+        server.store(|stored| {
+            let known = stored.native_slot.take().filter(|slot| slot.name == name);
+            let upstream = upstream.or(known.and_then(|slot| slot.upstream));
+            stored.native_slot = Some(NativeSlot { name, upstream });
+        })?;
     }
     server.configure(session, &server.standby_settings()).await?;
     Ok(None)
@@ -77,12 +84,31 @@ async fn is_needed_by_source(parts: &ReplicaParts, server: &Server, own: &Facts)
     }
 }
 
-/// The slot that the standby no longer uses would keep its upstream's WAL for ever.
-pub(super) async fn drop_native_slot(parts: &ReplicaParts, server: &Server) {
-    let slot = server.stored.borrow().native_slot.clone();
-    let Some(slot) = slot.filter(|_| parts.shared.now().serving) else { return };
-    if let Err(error) = Box::pin(try_drop(parts, server, &slot)).await {
-        tracing::info!(slot = slot.name, %error, "cannot drop the standby's former replication slot yet");
+/// The slot that the standby no longer uses would keep its upstream's WAL for ever. Tries until it is gone, and runs until
+/// it is dropped with its role.
+pub(super) async fn drop_native_slot(parts: ReplicaParts, server: Server) {
+    let mut pause = Backoff::new(RECHECK, RETRY_MAX);
+    loop {
+        drop(
+            server
+                .stored
+                .subscribe()
+                .wait_for(|now| now.native_slot.is_some() && !now.detached)
+                .await,
+        );
+        drop(parts.shared.watch().wait_for(|now| now.serving).await);
+        let Stored { native_slot: Some(slot), detached: false, .. } =
+            server.stored.borrow().clone()
+        else {
+            continue;
+        };
+        match Box::pin(try_drop(&parts, &server, &slot)).await {
+            Ok(()) => pause.reset(),
+            Err(error) => {
+                tracing::info!(slot = slot.name, %error, "cannot drop the standby's former replication slot yet")
+            }
+        }
+        pause.wait().await;
     }
 }
 
@@ -92,13 +118,14 @@ async fn try_drop(parts: &ReplicaParts, server: &Server, slot: &NativeSlot) -> R
     let upstream =
         slot.upstream.as_ref().and_then(|address| at(&server.config().connection, address));
     let upstream = match &upstream {
-        Some(upstream) => connect(upstream).await.ok(),
+        Some(upstream) => Some(connect(upstream).await),
         None => None,
     };
     let session = match upstream {
-        Some(session) => session,
+        Some(Ok(session)) => session,
+        Some(Err(error)) if error.kind != Kind::Login => return Err(error),
         // The upstream is most often the source, perhaps at an address that does not admit the agent.
-        None => {
+        _ => {
             let source = connect(&server.of_member(&parts.link.controls(), None)?).await?;
             if !source.has_slot(&slot.name).await? {
                 tracing::warn!(code = %Code::WAL_RETAINED, slot = slot.name, upstream = slot.upstream,
@@ -108,7 +135,8 @@ async fn try_drop(parts: &ReplicaParts, server: &Server, slot: &NativeSlot) -> R
             source
         }
     };
-    if session.drop_unused_slot(&slot.name).await? {
+    // `plimsoll detach` may have given the standby its slot back meanwhile.
+    if !server.stored.borrow().detached && session.drop_unused_slot(&slot.name).await? {
         tracing::info!(slot = slot.name, "dropped the standby's former replication slot");
         server.store(|stored| stored.native_slot = None)?;
     }

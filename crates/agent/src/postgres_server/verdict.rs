@@ -13,7 +13,7 @@ pub(super) enum Verdict {
     Unlogged,
     /// It has WAL beyond a fork.
     Diverged,
-    /// Its timeline has the number of another server's. `pg_rewind` would take the two for the same.
+    /// The cluster has other WAL under the number of its timeline. `pg_rewind` would take the two for the same.
     SameNumber,
 }
 
@@ -50,7 +50,7 @@ pub(super) fn needs_rebuild(why: &str) -> Error {
 /// For [`Verdict::SameNumber`].
 pub(super) fn same_number() -> Error {
     needs_rebuild(
-        "this server has started a timeline whose number the cluster has from another server, which pg_rewind cannot repair",
+        "this server has written other WAL than the cluster has under the same timeline number, which pg_rewind cannot repair",
     )
 }
 

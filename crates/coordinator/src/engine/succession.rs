@@ -127,7 +127,8 @@ impl Engine {
         self.state.succession =
             Some(Accession { from: from.clone(), to: to.clone(), step, at: now });
         let started = Switching::Started { from, to };
-        vec![self.save(), Command::Switching(asker, started), Command::Publish]
+        // Published first: the command reads the status as soon as it has the answer.
+        vec![self.save(), Command::Publish, Command::Switching(asker, started)]
     }
 
     /// The old source is closed and everything that it took is committed (`why_not` is `None`), or it

@@ -122,11 +122,20 @@ impl LogEnd {
     }
 }
 
+/// What the records of a piece of WAL are.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Contents {
+    /// The number of commit records.
+    pub commits: u64,
+    /// The last one is a shutdown checkpoint. The server does not exit before that is acknowledged.
+    pub shuts_down: bool,
+}
+
 /// What goes into the log next.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Captured {
-    /// WAL, and the number of commit records in it.
-    Wal(Piece, u64),
+    /// WAL, and what is in it.
+    Wal(Piece, Contents),
     /// A new timeline, and where it forks.
     Timeline(Timeline, u64),
 }
@@ -313,7 +322,13 @@ impl Capture {
         let (timeline, start) = (self.from.timeline.number, self.position.offset);
         let piece = Piece { timeline, start, complete, sent_micros, page_crc, bytes };
         self.position.offset = piece.end();
-        Ok(Some(Captured::Wal(piece, self.scanner.take_commits())))
+        Ok(Some(Captured::Wal(
+            piece,
+            Contents {
+                commits: self.scanner.take_commits(),
+                shuts_down: self.scanner.is_shut_down(),
+            },
+        )))
     }
 
     /// The next new WAL among the messages that have been read, and when it was sent.

@@ -33,6 +33,8 @@ pub struct Scanner {
     unused: bool,
     complete: u64,
     commits: u64,
+    /// The last record is a shutdown checkpoint.
+    shut_down: bool,
     page_crc: crc32fast::Hasher,
 }
 
@@ -57,6 +59,7 @@ impl Scanner {
             unused: false,
             complete,
             commits: 0,
+            shut_down: false,
             page_crc: crc32fast::Hasher::new(),
         }
     }
@@ -79,6 +82,11 @@ impl Scanner {
     /// The commit records since the last call.
     pub fn take_commits(&mut self) -> u64 {
         std::mem::take(&mut self.commits)
+    }
+
+    /// Whether the last record is a shutdown checkpoint.
+    pub fn is_shut_down(&self) -> bool {
+        self.shut_down
     }
 
     /// Takes the next bytes. They must end where a record or a page does, as a server's messages do.
@@ -130,9 +138,11 @@ impl Scanner {
         if let Some(offset) =
             self.seen.and_then(|seen| INFO.checked_sub(seen)).filter(|offset| *offset < taken)
         {
+            let kind = number(bytes, offset as usize, 2);
             // The transaction manager's COMMIT and COMMIT PREPARED.
-            self.commits +=
-                u64::from(matches!(number(bytes, offset as usize, 2) & 0xff70, 0x0100 | 0x0130));
+            self.commits += u64::from(matches!(kind & 0xff70, 0x0100 | 0x0130));
+            // XLOG_CHECKPOINT_SHUTDOWN.
+            self.shut_down = kind & 0xfff0 == 0;
         }
         self.seen = self.seen.map(|seen| seen + taken);
         self.remaining -= taken;
