@@ -7,8 +7,8 @@ use anyhow::Context;
 use plimsoll_postgres::physical::directory::DataDirectory;
 use plimsoll_postgres::physical::facts::State;
 use plimsoll_postgres::physical::session::{RELEASE_MARK, Session};
-use plimsoll_postgres::physical::{REWIND_SLOT, SLOT};
-use tokio::time::{sleep, timeout};
+use plimsoll_postgres::physical::{Kind, REWIND_SLOT, SLOT};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::{Args, check_view};
 use crate::cli::confirm::confirmed;
@@ -26,7 +26,13 @@ pub(super) async fn run(
     agent: &AgentConfig,
     server: &PostgresServerConfig,
 ) -> anyhow::Result<ExitCode> {
-    let (name, session) = (&agent.name, Session::connect(server).await?);
+    let (name, was_primary) = (&agent.name, crate::agent::was_primary(&agent.data_dir));
+    let directory = DataDirectory { config: server.clone(), work: agent.data_dir.clone() };
+    let session = match Session::connect(server).await {
+        // After a crash it may accept no logins as a standby.
+        Err(error) if error.kind == Kind::Down && was_primary && directory.is_running() => None,
+        session => Some(session?),
+    };
     say(format!(
         "Releasing {name} ({}:{}) empties synchronous_standby_names, and promotes the server if it has restarted \
          as a standby. You give up:\n\
@@ -41,13 +47,16 @@ pub(super) async fn run(
         return Ok(ExitCode::FAILURE);
     }
     // After the question: a failover may have happened while it was open.
+    let session = match session {
+        Some(session) => session,
+        None => Box::pin(promote_without_login(args, agent, &directory)).await?,
+    };
     let state = State::read(&session).await?;
     if !args.force {
         let receives = session
             .holds("SELECT EXISTS(SELECT FROM pg_stat_wal_receiver WHERE status='streaming')");
         // A standby that was chosen as the next source may still lack WAL.
-        let is_standby =
-            state.in_recovery && (receives.await? || !crate::agent::was_primary(&agent.data_dir));
+        let is_standby = state.in_recovery && (receives.await? || !was_primary);
         check_view(agent, is_standby).await?;
     }
     // One reload makes both visible, so that no agent sees the names without the mark.
@@ -63,7 +72,6 @@ pub(super) async fn run(
         session.promote().await?;
     }
     wait_for_commits(&session).await?;
-    let directory = DataDirectory { config: server.clone(), work: agent.data_dir.clone() };
     let pid_file = session.value("SELECT pg_read_file('postmaster.pid')").await?;
     directory.confirm(&pid_file).and_then(|()| directory.set_standby_signal(false)).with_context(|| {
         let text = "COMMITs no longer wait, but the server would restart read-only: remove standby.signal from its data \
@@ -78,6 +86,27 @@ pub(super) async fn run(
          SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE slot_name IN ('{SLOT}', '{REWIND_SLOT}');"
     ))?;
     Ok(ExitCode::SUCCESS)
+}
+
+async fn promote_without_login(
+    args: &Args,
+    agent: &AgentConfig,
+    directory: &DataDirectory,
+) -> anyhow::Result<Session> {
+    if !args.force {
+        check_view(agent, false).await?;
+    }
+    note(format!("{} accepts no logins; promoting it with pg_ctl", agent.name));
+    directory.promote().await.map_err(|error| {
+        Coded::new(Code::RELEASE, format!("{error}. If the server is starting or stopping, run this again when it has finished"))
+    })?;
+    let began = Instant::now();
+    loop {
+        match Session::connect(&directory.config).await {
+            Err(error) if error.kind == Kind::Down && began.elapsed() < WAKE => sleep(POLL).await,
+            session => return Ok(session?),
+        }
+    }
 }
 
 async fn wait_for_commits(session: &Session) -> anyhow::Result<()> {

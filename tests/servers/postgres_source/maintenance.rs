@@ -5,7 +5,7 @@ use std::process::Stdio;
 use plimsoll_driver::send;
 
 use crate::support::operator::{self, SOON, order};
-use crate::support::playground::exists;
+use crate::support::playground::{PLIMSOLL, exists};
 use crate::support::postgres_source::{Cluster, on_postgres};
 use crate::support::{Context, Result, Signal, ensure, wait};
 
@@ -14,7 +14,11 @@ on_postgres!(restarts_and_a_switchover_cost_nothing);
 async fn restarts_and_a_switchover_cost_nothing() -> Result<()> {
     let settings = ["archive_mode=on", "wal_level=logical", "wal_sender_timeout=0"];
     let settings = settings.map(|setting| ["--postgres-option", setting]).concat();
-    let cluster = Cluster::start_with_witness(&settings).await?;
+    // The agent starts the server again after a switchover, and must keep this.
+    let mut command = std::process::Command::new(PLIMSOLL);
+    command.env("BUCKET", "backups");
+    let members = ["--replicas", "1", "--witnesses", "1"];
+    let cluster = Cluster::start_by(command, &[&members, &settings[..]].concat()).await?;
     let tables = "CREATE UNLOGGED TABLE cache AS SELECT 7 AS id; CREATE TABLE orders ()";
     cluster.primary().await?.batch_execute(tables).await?;
     order(&cluster, &["pause"]).await?;
@@ -85,5 +89,10 @@ async fn a_switchover_waits_for_no_other_reader(cluster: &Cluster) -> Result<()>
     ensure!(exists(postmaster), "the former primary did not wait for its archiver");
     drop(hold);
     cluster.protected("s1").await?;
-    cluster.shows("s1", "SELECT count(*) FROM orders", &["5"]).await
+    cluster.shows("s1", "SELECT count(*) FROM orders", &["5"]).await?;
+    let environment =
+        "CREATE TEMP TABLE seen (value text); COPY seen FROM PROGRAM 'printenv BUCKET'; TABLE seen";
+    operator::promotable(cluster, "s1").await?;
+    order(cluster, &["switchover", "--to", "s1"]).await?;
+    cluster.shows("s1", environment, &["backups"]).await
 }

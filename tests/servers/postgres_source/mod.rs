@@ -1,7 +1,9 @@
 //! Clusters whose source is PostgreSQL. `tests/support/postgres_source.rs` starts them.
 
+mod archive;
 mod chaos;
 mod commit;
+mod crash;
 mod failover;
 mod header;
 mod maintenance;

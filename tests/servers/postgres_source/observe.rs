@@ -81,6 +81,9 @@ async fn a_rebuild_repairs_a_lost_slot(cluster: &Cluster) -> Result<()> {
 async fn a_primary_that_was_set_back_needs_a_rebuild() -> Result<()> {
     let cluster = Cluster::start_with_witness(&["--observe"]).await?;
     let (data, snapshot) = (cluster.data("s1")?, cluster.home().join("snapshot"));
+    // These are smart shutdowns, which the agents' sessions must not hold up.
+    operator::stop(&cluster, &["s2"], Signal::Terminate).await?;
+    cluster.restart("s2").await?;
     operator::stop(&cluster, &["s1"], Signal::Terminate).await?;
     let copied = tokio::process::Command::new("cp").arg("-a").args([&data, &snapshot]).status();
     ensure!(copied.await?.success(), "cannot copy {data:?}");

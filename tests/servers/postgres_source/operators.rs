@@ -14,6 +14,10 @@ pub async fn doctor(db1: &Stock<'_>, db2: &Stock<'_>) -> Result<()> {
     let findings = db2.ok("plimsoll doctor").await?;
     ensure!(findings.starts_with("db2, replica") && !findings.contains("PLM570"), "{findings}");
     ensure!(findings.contains("can log in at db5 (10.77.0.5:5440)"), "{findings}");
+    ensure!(
+        findings.contains("refused after a failover to this server: host replication repl"),
+        "{findings}"
+    );
     db1.sql(&[
         "ALTER ROLE repl IN DATABASE postgres SET synchronous_commit=off",
         "ALTER DATABASE template1 SET synchronous_commit=remote_apply",

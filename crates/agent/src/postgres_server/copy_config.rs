@@ -33,7 +33,8 @@ pub(super) async fn adapt(
     if is_elsewhere {
         // Only where needed: a value in postgresql.auto.conf hides later changes to the operator's own file.
         for (name, _) in LIMITS {
-            if directory.configured(name).await < Some(facts.number(name)) {
+            let own = directory.configured(name).await.and_then(|value| value.parse().ok());
+            if own < Some(facts.number(name)) {
                 settings.push((name, facts.get(name).to_owned()));
             }
         }

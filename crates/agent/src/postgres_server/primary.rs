@@ -18,7 +18,7 @@ use tokio_util::sync::CancellationToken;
 use wal::postgres::position;
 use wal::{BinlogPosition, Body, EpochStart, Lsn};
 
-use super::promote::{admit, feed, promote};
+use super::promote::{admit, feed, promote, restart_as_primary};
 use super::protection::Protection;
 use super::server::Server;
 use super::stored::{Step, Wrote};
@@ -169,7 +169,10 @@ impl Source for Primary {
                 );
             }
         }
-        let (session, facts) = server.connect().await?;
+        let Some((session, facts)) = server.connect_unless_closed().await? else {
+            Box::pin(restart_as_primary(&self.protection)).await?;
+            return Err(Error::new(Kind::Down, "the server is starting as the primary").into());
+        };
         let state = State::read(&session).await?;
         // Refusing a source that is protected already would leave its COMMITs waiting.
         if state.in_recovery || !state.names_agent() {

@@ -5,9 +5,11 @@ use std::time::Duration;
 use plimsoll_postgres::physical::capture::LogEnd;
 use plimsoll_postgres::physical::facts::State;
 use plimsoll_postgres::physical::session::{CONFLICT, Session};
+use plimsoll_postgres::physical::timeline::Timeline;
 use plimsoll_postgres::physical::{Error, Kind};
 use tokio::time::{sleep, timeout};
 
+use super::former_settings;
 use super::protection::Protection;
 use super::server::Server;
 use super::stored::Wrote;
@@ -90,6 +92,11 @@ pub(super) async fn promote(
         // Copied from the former primary, whose native standbys do not follow this one.
         server.set_synchronous(session, false).await?;
     }
+    let former = former_settings::former(server, session).await?;
+    let restore_command = former_settings::effective(session, &former, "restore_command").await?;
+    if !restore_command.is_empty() {
+        Box::pin(server.directory.reserve_archived_timelines(&restore_command, logged)).await?;
+    }
     // The promotion fails without it. It is gone if the agent has read a shutdown checkpoint after the restart.
     server.directory.set_standby_signal(true)?;
     session.promote().await?;
@@ -98,4 +105,21 @@ pub(super) async fn promote(
     server.directory.set_standby_signal(
         protection.mode() == Mode::Protect && !protection.parts.shared.is_asynchronous(),
     )
+}
+
+/// For a crashed source that accepts no logins as a standby. It goes on with its own timeline, and its COMMITs wait.
+pub(super) async fn restart_as_primary(protection: &Protection) -> Result<(), Error> {
+    let (server, log) = (&protection.server, &protection.parts.log);
+    let (control, tail) = (server.directory.control().await?, log.progress().borrow().flushed);
+    let logged = tail.map(|tail| Timeline::at(log.reader(), tail.lsn)).transpose()?;
+    let verdict = logged.map(|logged| server.judge((control.timeline, control.reached), &logged));
+    if !matches!(verdict, Some(Verdict::Latest | Verdict::Unlogged)) {
+        let why = "this server accepts no logins as a standby, and did not write the log's last timeline: promote another server";
+        return Err(Error::new(Kind::Unfit, why));
+    }
+    tracing::info!("the server accepts no logins as a standby; starting it as the primary");
+    server.stop().await?;
+    server.directory.set_standby_signal(false)?;
+    server.directory.start().await?;
+    server.set_step(None)
 }

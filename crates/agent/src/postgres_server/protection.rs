@@ -214,6 +214,9 @@ impl Protection {
         let (mut facts, mut read) = (Facts::read(&session).await?, Instant::now());
         loop {
             let (state, controls) = (self.follow(&session).await?, self.parts.link.controls());
+            if state.waits_for_agents {
+                return Err(session.end_for_shutdown().await);
+            }
             if read.elapsed() > FACTS_EVERY {
                 (facts, read) = (Facts::read(&session).await?, Instant::now());
             }

@@ -8,17 +8,20 @@ use plimsoll_postgres::physical::directory::programs::Control;
 use plimsoll_postgres::physical::facts::State;
 use plimsoll_postgres::physical::session::Session;
 use plimsoll_postgres::physical::timeline::{System, Timeline};
-use plimsoll_postgres::physical::{Error, Kind};
+use plimsoll_postgres::physical::{Error, Kind, NAME};
 use plimsoll_replication::report::MemberRole;
 use tokio::time::{Instant, sleep, timeout};
 
+use super::backlog;
 use super::copied::{becomes_committed, logged};
 use super::server::Server;
 use super::stored::{Step, Tail, Wrote};
-use super::verdict::{Verdict, needs_rebuild};
+use super::verdict::{Verdict, needs_rebuild, same_number};
 use crate::replica::ReplicaParts;
 
 const POLL: Duration = Duration::from_millis(20);
+/// Each look runs three programs, and the server logs a refused login.
+const CLOSED_POLL: Duration = Duration::from_millis(500);
 /// A stopped server waits this long for its successor's timeline. Then it starts, and is stopped again if need be.
 const SUCCESSOR: Duration = Duration::from_secs(10);
 /// After so many refusals by `pg_rewind`, the server is not stopped again without an operator.
@@ -29,6 +32,8 @@ pub(super) struct Rejoin {
     pub server: Server,
     /// How often `pg_rewind` has refused, and why it last did.
     pub refusals: (u32, String),
+    /// The server's last WAL as a primary has been archived, as far as possible.
+    pub archived: bool,
 }
 
 impl Rejoin {
@@ -67,6 +72,59 @@ impl Rejoin {
         }
         self.phase("stopping the former primary");
         server.stop().await
+    }
+
+    /// Before a former primary follows a successor or is rewound.
+    pub async fn archive_backlog(&mut self, log: &Timeline) -> Result<(), Error> {
+        let is_latest = log
+            .writers
+            .get(&log.number)
+            .is_some_and(|writer| writer == self.server.member.as_str());
+        if self.server.tail().is_some()
+            && !is_latest
+            && !std::mem::replace(&mut self.archived, true)
+        {
+            Box::pin(backlog::archive(&self.parts.shared, &self.server, log)).await?;
+        }
+        Ok(())
+    }
+
+    /// Whether a running former primary that cannot follow as it is should be stopped now.
+    pub async fn is_due(&self, verdict: Verdict, log: &Timeline) -> Result<bool, Error> {
+        Ok(match verdict {
+            Verdict::SameNumber => return Err(same_number()),
+            Verdict::Latest => false,
+            Verdict::Follows => true,
+            Verdict::Unlogged | Verdict::Diverged => {
+                self.rewind_source(&self.server.directory.control().await?, log).await?.is_some()
+            }
+        })
+    }
+
+    /// A former primary accepts no logins, so its files must tell. Stops it once that lets it follow.
+    pub async fn closed(&mut self) -> Result<(), Error> {
+        let server = self.server.clone();
+        let log = logged(&self.parts).await?;
+        let names = server.directory.configured("synchronous_standby_names").await;
+        let level = server.directory.configured("synchronous_commit").await;
+        let waits =
+            names.as_deref() == Some(NAME) && !matches!(level.as_deref(), Some("off" | "local"));
+        if server.tail() == Some(Tail::Unacknowledged) && !waits {
+            server.set_tail(Tail::Unprotected)?;
+        }
+        self.archive_backlog(&log).await?;
+        // Its replay can be further, so it is judged again when it has stopped.
+        let control = server.directory.control().await?;
+        let verdict = server.judge((control.timeline, control.reached), &log);
+        self.parts
+            .shared
+            .change(|now| now.former = matches!(verdict, Verdict::Latest | Verdict::Unlogged));
+        if self.is_due(verdict, &log).await? {
+            return server.stop().await;
+        }
+        self.phase("waiting for the new source's timeline");
+        sleep(CLOSED_POLL).await;
+        Ok(())
     }
 
     /// The source's server, if the server may be rewound now. `None` until `log` has the source's timeline.
@@ -125,6 +183,7 @@ impl Rejoin {
         while control.shut_down && began.elapsed() < SUCCESSOR {
             let Ok(log) = timeout(SUCCESSOR, logged(&self.parts)).await else { break };
             let log = log?;
+            self.archive_backlog(&log).await?;
             let verdict = server.judge((control.timeline, control.reached), &log);
             self.parts.shared.change(|state| {
                 state.former = matches!(verdict, Verdict::Latest | Verdict::Unlogged)

@@ -45,6 +45,8 @@ pub(crate) struct Server {
     /// An operator has asked for a rewind.
     pub retry: Arc<Notify>,
     socket_directory: PathBuf,
+    /// [`Server::refused`] when the running server began to refuse logins.
+    closed_at: watch::Sender<Option<u64>>,
 }
 
 impl Server {
@@ -72,6 +74,7 @@ impl Server {
             refused: watch::Sender::default(),
             committed: watch::Sender::default(),
             retry: Arc::default(),
+            closed_at: watch::Sender::default(),
             socket_directory: std::path::absolute(
                 server.socket_directory.as_ref().unwrap_or(&config.data_dir),
             )?,
@@ -135,6 +138,22 @@ impl Server {
         let facts = Facts::read(&session).await?;
         self.directory.confirm(&facts.pid_file)?;
         Ok((session, facts))
+    }
+
+    /// As [`Server::connect`]. `None`: a former primary has replayed all its WAL, and accepts no logins until it gets more.
+    /// PostgreSQL does that after a crash during a transaction with more than 64 subtransactions.
+    pub(super) async fn connect_unless_closed(&self) -> Result<Option<(Session, Facts)>, Error> {
+        let (asked, since) = (*self.refused.borrow(), self.closed_at.send_replace(None));
+        let error = match self.connect().await {
+            Err(error) if error.kind == Kind::Down && self.tail().is_some() => error,
+            other => return other.map(Some),
+        };
+        if !self.directory.is_running() {
+            return self.directory.unreserve_timelines().and(Err(error));
+        }
+        self.closed_at.send_replace(since.or(Some(asked)));
+        // It asks for WAL only at the end of its own, and may open just after the first time.
+        if since.is_some_and(|since| asked >= since + 2) { Ok(None) } else { Err(error) }
     }
 
     /// The timeline that the server writes or replays.
@@ -271,6 +290,7 @@ impl Server {
         if !self.directory.is_running() {
             self.directory.set_standby_signal(true)?;
             self.directory.set_offline(&self.standby_settings())?;
+            self.directory.unreserve_timelines()?;
             self.directory.set_startable(true)?;
             tracing::info!("starting the server as a standby");
             self.directory.start().await?;

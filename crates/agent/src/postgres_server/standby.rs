@@ -12,13 +12,14 @@ use plimsoll_replication::report::MemberRole;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
+use super::backlog;
 use super::copied::logged;
 use super::rejoin::Rejoin;
 use super::seed;
 use super::server::Server;
 use super::stored::Tail;
 use super::takeover::{Stays, drop_native_slot, take_over};
-use super::verdict::{Verdict, same_number};
+use super::verdict::Verdict;
 use crate::replica::ReplicaParts;
 use crate::state::Topic;
 
@@ -87,8 +88,12 @@ async fn report_applied(parts: ReplicaParts, server: Server) {
 
 /// One session after another. Never returns.
 async fn follow(parts: &ReplicaParts, server: &Server) {
-    let rejoin =
-        Rejoin { parts: parts.clone(), server: server.clone(), refusals: (0, String::new()) };
+    let rejoin = Rejoin {
+        parts: parts.clone(),
+        server: server.clone(),
+        refusals: (0, String::new()),
+        archived: false,
+    };
     let mut watcher = Watcher { rejoin, well: Instant::now() };
     let mut pause = Backoff::new(PAUSE_MIN, 4 * POLL);
     loop {
@@ -131,7 +136,7 @@ impl Watcher {
         shared.alarm(Topic::Applier, error.map(Error::coded));
     }
 
-    /// Returns `Ok` after stopping the server.
+    /// Returns `Ok` if it is to be called again at once, as after stopping the server.
     async fn session(&mut self) -> Result<(), Error> {
         let Rejoin { parts, server, .. } = &self.rejoin;
         let (parts, server) = (parts.clone(), server.clone());
@@ -143,12 +148,18 @@ impl Watcher {
             // It has none if it was shut down while failover was paused.
             server.directory.set_standby_signal(true)?;
         }
-        let (session, mut facts) = server.connect().await?;
+        let Some((session, mut facts)) = server.connect_unless_closed().await? else {
+            return Box::pin(self.rejoin.closed()).await;
+        };
         let (mut read, mut log, mut paused) = (None::<Instant>, None, false);
         loop {
             let asked = Instant::now();
             let state = State::read(&session).await?;
             parts.measured.answered(asked.elapsed());
+            if state.waits_for_agents {
+                return Err(session.end_for_shutdown().await);
+            }
+            backlog::report(&parts.shared, &server.directory);
             if server.tail().is_none() || state.in_recovery {
                 log = Some(timeout(POLL, logged(&parts)).await.ok().transpose()?).flatten().or(log);
                 let Some(log) = &log else {
@@ -192,6 +203,7 @@ impl Watcher {
         state: &State,
         log: &Timeline,
     ) -> Result<bool, Error> {
+        self.rejoin.archive_backlog(log).await?;
         let Rejoin { parts, server, .. } = &self.rejoin;
         if server.tail() == Some(Tail::Unacknowledged)
             && (!state.names_agent() || state.is_bypassed() || state.release_mark.is_some())
@@ -206,15 +218,7 @@ impl Watcher {
             .change(|now| now.former = matches!(verdict, Verdict::Latest | Verdict::Unlogged));
         if verdict != Verdict::Follows {
             parts.shared.change(|now| now.serving = false);
-            let rewinds = match verdict {
-                Verdict::SameNumber => return Err(same_number()),
-                Verdict::Latest => false,
-                _ => self
-                    .rejoin
-                    .rewind_source(&server.directory.control().await?, log)
-                    .await?
-                    .is_some(),
-            };
+            let rewinds = self.rejoin.is_due(verdict, log).await?;
             self.show("waiting for the new source's timeline", None);
             return Ok(rewinds);
         }
@@ -235,7 +239,7 @@ impl Watcher {
             Some(Stays { phase, alarm }) => self.show(phase, alarm.or(standby.error).as_ref()),
         }
         if serving {
-            (self.well, self.rejoin.refusals.0) = (Instant::now(), 0);
+            (self.well, self.rejoin.refusals.0, self.rejoin.archived) = (Instant::now(), 0, false);
         }
         Ok(false)
     }

@@ -19,7 +19,8 @@ const SETTINGS: &str = "'server_version','server_version_num','wal_level','max_w
     'wal_receiver_create_temp_slot','recovery_target','recovery_target_lsn','recovery_target_name',\
     'recovery_target_time','recovery_target_xid','recovery_target_timeline','recovery_min_apply_delay','data_directory',\
     'config_file','hba_file','listen_addresses','max_connections','max_worker_processes','max_prepared_transactions',\
-    'max_locks_per_transaction','idle_replication_slot_timeout','synchronized_standby_slots','sync_replication_slots'";
+    'max_locks_per_transaction','idle_replication_slot_timeout','synchronized_standby_slots','sync_replication_slots',\
+    'ssl','archive_mode','shared_preload_libraries'";
 
 /// A row of `pg_settings`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -139,6 +140,8 @@ pub struct State {
     pub writes_wal: bool,
     /// A standby has paused its replay, on request or because of its settings.
     pub replay_paused: bool,
+    /// A smart shutdown waits, and only for the agents' sessions.
+    pub waits_for_agents: bool,
 }
 
 impl State {
@@ -167,7 +170,9 @@ impl State {
                  LEFT JOIN pg_roles r ON r.oid=setrole LEFT JOIN pg_database d ON d.oid=setdatabase, unnest(setconfig) setting \
                  WHERE split_part(setting,'=',1)='synchronous_commit' AND lower(split_part(setting,'=',2)) IN ({local})), \
                EXISTS(SELECT FROM pg_stat_activity WHERE lower(wait_event) IN ('walwrite','walsync','walinitwrite','walinitsync')), \
-               EXISTS(SELECT FROM pg_stat_activity WHERE wait_event='RecoveryPause') \
+               EXISTS(SELECT FROM pg_stat_activity WHERE wait_event='RecoveryPause'), \
+               split_part(pg_read_file('postmaster.pid',0,8192,true), chr(10), 8) LIKE 'stopping%' AND NOT EXISTS(\
+                 SELECT FROM pg_stat_activity WHERE backend_type='client backend' AND application_name<>'{NAME}') \
              FROM pg_is_in_recovery() recovery, \
                LATERAL (SELECT CASE WHEN recovery THEN pg_last_wal_replay_lsn() ELSE pg_current_wal_flush_lsn() END lsn) wal"
         );
@@ -185,6 +190,7 @@ impl State {
             overrides: text(&row, 9).to_owned(),
             writes_wal: text(&row, 10) == "t",
             replay_paused: text(&row, 11) == "t",
+            waits_for_agents: text(&row, 12) == "t",
         })
     }
 

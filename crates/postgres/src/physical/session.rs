@@ -266,6 +266,18 @@ impl Session {
         self.rows(sql).await.map(drop)
     }
 
+    /// Ends the agents' SQL sessions, and this one last, so that a smart shutdown goes on. Returns the reason.
+    pub async fn end_for_shutdown(self) -> Error {
+        let sql = format!(
+            "SELECT pg_terminate_backend(pid) FROM pg_stat_activity \
+             WHERE backend_type='client backend' AND application_name='{NAME}' AND pid<>pg_backend_pid()"
+        );
+        self.rows(&sql)
+            .await
+            .err()
+            .unwrap_or_else(|| Error::new(Kind::Down, "the server is shutting down"))
+    }
+
     /// Runs a checkpoint.
     pub async fn checkpoint(&self) -> Result<(), Error> {
         self.query(SLOW, "CHECKPOINT")

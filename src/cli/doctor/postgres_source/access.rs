@@ -6,12 +6,12 @@ use plimsoll_postgres::physical::admin::check_logins;
 use plimsoll_postgres::physical::directory::DataDirectory;
 use plimsoll_postgres::physical::facts::Facts;
 use plimsoll_postgres::physical::session::Session;
-use plimsoll_postgres::physical::{Error, Kind};
+use plimsoll_postgres::physical::{Error, Kind, literal};
 
 use crate::cli::api::{Api, CoordinatorAddress};
 use crate::cli::setup::postgres_source::hba;
 use crate::cli::setup::postgres_source::primary::MemberServer;
-use crate::config::{AgentConfig, PostgresServerConfig};
+use crate::config::{AgentConfig, PostgresServerConfig, ServerConfig};
 use crate::coordinator::Status;
 use crate::doctor::{Finding, Verdict};
 use crate::explain::Code;
@@ -55,6 +55,58 @@ pub(super) async fn hba_errors(session: &Session) -> Result<Option<Finding>, Err
         .then(|| Finding::new("pg_hba", Verdict::Wrong, what).by_hand("correct those lines")))
 }
 
+/// Red Hat's policy for the server does not know the agent's socket.
+pub(super) fn selinux(facts: &Facts) -> Option<Finding> {
+    let read = |path: &str| std::fs::read_to_string(path).unwrap_or_default();
+    let context = read(&format!("/proc/{}/attr/current", facts.pid_file.lines().next()?));
+    let is_confined =
+        context.contains(":postgresql_t:") && read("/sys/fs/selinux/enforce").trim() == "1";
+    let what = "SELinux confines the server, and may keep it from connecting to the agent's socket as a standby";
+    let fix = "if `ausearch -m avc -c postgres` shows denials, allow them with audit2allow";
+    is_confined.then(|| Finding::new("selinux", Verdict::Warning, what).by_hand(fix))
+}
+
+/// What this standby lacks of the source's configuration, which is not replicated.
+async fn differences(
+    own: &PostgresServerConfig,
+    facts: &Facts,
+    source: &ServerConfig,
+) -> Result<Vec<Finding>, Error> {
+    let (ours, theirs) =
+        (Session::connect(own).await?, Session::connect_to(source, &own.database).await?);
+    let (of_source, mut findings) = (Facts::read(&theirs).await?, Vec::new());
+    for name in ["ssl", "archive_mode", "shared_preload_libraries"] {
+        let (here, there) = (facts.get(name), of_source.get(name));
+        if here != there {
+            let what = format!(
+                "{name} is {there:?} at the source, and would be {here:?} after a failover to this server"
+            );
+            findings.push(
+                Finding::new(name, Verdict::Warning, what)
+                    .by_hand("set it here as at the source, and restart"),
+            );
+        }
+    }
+    let sql = format!(
+        "SELECT concat_ws(' ', type, array_to_string(database, ','), array_to_string(user_name, ','), address, netmask, auth_method) \
+         FROM pg_hba_file_rules WHERE type LIKE 'host%' AND user_name <> ARRAY[{}]",
+        literal(&own.connection.user)
+    );
+    let (rules, mut missing) = (ours.column(&sql).await?, theirs.column(&sql).await?);
+    missing.retain(|rule| !rules.contains(rule));
+    if !missing.is_empty() {
+        let what = format!(
+            "pg_hba.conf lacks rules of the source's, so clients may be refused after a failover to this server: {}",
+            missing.join("; ")
+        );
+        findings.push(
+            Finding::new("pg_hba", Verdict::Warning, what)
+                .by_hand("add them, and reload the server"),
+        );
+    }
+    Ok(findings)
+}
+
 /// Logs in at the agent's own server, and at every member's as the coordinator lists them.
 pub(super) async fn logins(
     file: &Path,
@@ -95,6 +147,17 @@ pub(super) async fn logins(
                     "the agent can log in at {member} ({host}:{port}), for SQL and for replication"
                 );
                 findings.push(Finding::good("login", what));
+                if server.is_source && *member != agent.name.as_str() {
+                    let compared =
+                        Box::pin(differences(own, facts, &server.login(&own.connection))).await;
+                    findings.extend(compared.unwrap_or_else(|error| {
+                        vec![Finding::new(
+                            "settings",
+                            Verdict::Note,
+                            format!("not compared with the source's: {error}"),
+                        )]
+                    }));
+                }
                 continue;
             }
             Err(error) => error,

@@ -67,6 +67,7 @@ impl<'a> Subject<'a> {
         findings.extend(server::unlogged_tables(&session, &self.login).await?);
         findings.push(access::directory(&self.directory, &facts).await);
         findings.extend(access::hba_errors(&session).await?);
+        findings.extend(access::selinux(&facts));
         if let Some((file, agent)) = self.member {
             findings.extend(
                 Box::pin(access::logins(file, agent, &self.directory.config, &facts)).await,

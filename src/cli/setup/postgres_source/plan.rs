@@ -133,6 +133,11 @@ impl Plan {
                     .to_owned(),
             );
         }
+        if facts.get("ssl") == "on" && self.config.connection.tls == TlsMode::Disabled {
+            self.warnings.push(
+                "the server offers TLS, but the agents' SQL sessions will not use it: add ?sslmode=verify-ca&sslrootcert=FILE to the URL of `plimsoll init`".to_owned(),
+            );
+        }
         if server.directory.path().join("patroni.dynamic.json").exists() {
             self.warnings.push(
                 "Patroni has managed this server: turn it off, or two programs promote servers"

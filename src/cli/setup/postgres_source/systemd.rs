@@ -156,7 +156,7 @@ fn drop_in(unit: Option<&str>, data_directory: &Path, Owner { user, group }: Own
     let _ = writeln!(text, "[Service]\nUser={user}\nGroup={group}");
     if unit.is_none() {
         return text
-            + "# The agent starts the server itself, which must outlive it.\nKillMode=process\nProtectSystem=no\n";
+            + "# The agent starts the server itself, which must outlive it.\nKillMode=process\nOOMPolicy=continue\nProtectSystem=no\n";
     }
     let path = data_directory
         .to_string_lossy()

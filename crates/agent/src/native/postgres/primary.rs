@@ -7,11 +7,11 @@ use plimsoll_postgres::physical::session::Session;
 use plimsoll_replication::report::Commits;
 use tokio::time::{sleep, timeout};
 
-use super::settings::{self, NAMES};
 use crate::error::{Error, Failure};
 use crate::native::NativeParts;
 use crate::native::request::{Place, refused};
 use crate::native::source::{HANDED_BACK, appliers, begin_anew, held, is_shipped};
+use crate::postgres_server::former_settings::{self as settings, NAMES};
 use crate::postgres_server::server::Server;
 use crate::state::Grip;
 

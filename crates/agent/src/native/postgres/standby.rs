@@ -8,13 +8,13 @@ use plimsoll_postgres::physical::client::Client;
 use plimsoll_postgres::physical::directory::copy::{conninfo, quote};
 use plimsoll_postgres::physical::facts::State;
 use plimsoll_postgres::physical::session::Session;
-use plimsoll_postgres::physical::{NAME, literal};
+use plimsoll_postgres::physical::{Kind, NAME, literal};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::settings;
 use crate::error::{Error, Failure};
 use crate::native::NativeParts;
 use crate::native::request::refused;
+use crate::postgres_server::former_settings as settings;
 use crate::postgres_server::server::Server;
 use crate::postgres_server::standby::DETACHED;
 use crate::postgres_server::stored::NativeSlot;
@@ -40,8 +40,12 @@ pub(crate) async fn can_replicate(server: &Server, upstream: &Upstream) -> Resul
     if let Err(error) = Box::pin(Session::connect(server.config())).await {
         return refused(format!("its own server does not answer: {error}"));
     }
-    match Client::connect(&login(server, upstream)).await {
+    let login = login(server, upstream);
+    match Client::connect(&login).await {
         Ok(client) => client.close().await,
+        Err(error)
+            if error.kind == Kind::Login
+                && Box::pin(server.directory.libpq_can_replicate(&login)).await => {}
         Err(error) => refused(format!(
             "role {:?} cannot replicate: {error}. It needs REPLICATION, and a line for replication in the source's \
              pg_hba.conf; also check --password-file and --source",

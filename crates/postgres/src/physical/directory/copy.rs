@@ -192,6 +192,15 @@ impl DataDirectory {
         Ok(judge_rewind(this_boot.unwrap_or(&output), this_boot.is_none()))
     }
 
+    /// Whether libpq, as a standby uses it, can log in at `source` for replication. It tries TLS even where the agent does not.
+    pub async fn libpq_can_replicate(&self, source: &ServerConfig) -> bool {
+        let Ok(mut psql) = self.command("psql", self.major()) else { return false };
+        psql.args(["-Xwc", "IDENTIFY_SYSTEM"])
+            .arg(conninfo(source, "plimsoll_detach") + " replication=true");
+        let output = psql.env("PGPASSWORD", source.password.reveal()).output().await;
+        output.is_ok_and(|output| output.status.success())
+    }
+
     /// Whether it has nothing but a file system's own directory.
     pub fn is_empty(&self) -> Result<bool, Error> {
         let mut entries = fs::read_dir(self.path()).map_err(failed("read", self.path()))?;

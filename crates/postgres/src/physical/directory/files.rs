@@ -12,8 +12,8 @@ use crate::physical::timeline::Timeline;
 
 const SIGNAL: &str = "standby.signal";
 const AUTO_CONF: &str = "postgresql.auto.conf";
-/// The WAL files that are kept of a diverged server, from the fork on.
-const DIVERGED_SEGMENTS: usize = 64;
+/// The WAL files that are kept of a former primary.
+pub(super) const SAVED_SEGMENTS: usize = 64;
 /// The server's newest log files that are kept, and how much of the end of each.
 const LOG_FILES: usize = 6;
 const LOG_BYTES: u64 = 16 << 20;
@@ -98,7 +98,8 @@ impl DataDirectory {
 
     /// Writes the history files of `timeline`, so that the server follows it from its start.
     pub fn write_history(&self, timeline: &Timeline) -> Result<(), Error> {
-        for number in timeline.numbers().filter(|number| *number > 1) {
+        // It finds them only if no number is missing, and cannot start with an empty one as its newest.
+        for number in (2..=timeline.number).rev() {
             let name = format!("pg_wal/{number:08X}.history");
             if !self.path().join(&name).exists() {
                 self.write(name, timeline.history_file(number).as_bytes())?;
@@ -112,7 +113,7 @@ impl DataDirectory {
         let saved = self.work.join("diverged-wal");
         let save = || {
             fresh_directory(&saved)?;
-            for name in names.take(DIVERGED_SEGMENTS) {
+            for name in names.take(SAVED_SEGMENTS) {
                 ignore_missing(
                     fs::copy(self.path().join("pg_wal").join(&name), saved.join(&name)).map(drop),
                 )?;

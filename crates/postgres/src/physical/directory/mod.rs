@@ -1,10 +1,11 @@
 //! The server's data directory, and PostgreSQL's programs that work on it.
 //!
 //! `files` writes into the directory, `programs` starts and stops the server, `copy` runs `pg_rewind` and
-//! `pg_basebackup`, and `config` keeps the server's configuration across those.
+//! `pg_basebackup`, and `config` keeps the server's configuration across those. `archive` looks after its WAL archive.
 //!
 //! An agent that runs as root does all of it as the directory's owner.
 
+mod archive;
 mod config;
 pub mod copy;
 pub mod files;

@@ -1,7 +1,10 @@
 //! Finds PostgreSQL's programs, starts and stops the server, and reads its control file.
 
 use std::collections::BTreeMap;
+use std::ffi::OsStr;
 use std::fs::{self, OpenOptions};
+use std::io::Write;
+use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -21,6 +24,10 @@ const STOP: Duration = Duration::from_secs(600);
 const POLL: Duration = Duration::from_millis(10);
 /// What programs inherit. The agent's other variables can hold secrets, or redirect libpq.
 const INHERITED: [&str; 6] = ["PATH", "LANG", "LC_ALL", "TZ", "LD_LIBRARY_PATH", "HOME"];
+/// The server's environment at its last stop, in the agent's `data_dir`.
+const ENVIRONMENT: &str = "postgres-environment";
+/// What belongs to one start of the server.
+const NOT_KEPT: [&[u8]; 2] = [b"PG_GRANDPARENT_PID", b"NOTIFY_SOCKET"];
 
 /// A standby needs at least its primary's value of each. The setting, and its name in `pg_controldata`.
 pub const LIMITS: [(&str, &str); 5] = [
@@ -190,12 +197,45 @@ impl DataDirectory {
         Ok(command)
     }
 
+    /// The environment of the running server, as `/proc` has it.
+    fn environment(&self) -> Option<Vec<u8>> {
+        let pid = self.postmaster().filter(|_| self.is_running())?;
+        fs::read(format!("/proc/{}/environ", pid.as_raw_nonzero()))
+            .ok()
+            .filter(|all| !all.is_empty())
+    }
+
+    /// As [`DataDirectory::command`], with the server's own environment, which its `archive_command` may need. Not for an
+    /// agent that is root: `setpriv` would get that environment too.
+    pub(super) fn server_command(&self, name: &str) -> Result<Command, Error> {
+        let mut command = self.command(name, self.major())?;
+        let environment = self.environment().or_else(|| fs::read(self.work.join(ENVIRONMENT)).ok());
+        let environment = environment.filter(|_| !rustix::process::geteuid().is_root());
+        for variable in environment.iter().flat_map(|all| all.split(|byte| *byte == 0)) {
+            let mut parts = variable.splitn(2, |byte| *byte == b'=');
+            if let Some((name, value)) = parts.next().zip(parts.next())
+                && !name.is_empty()
+                && !NOT_KEPT.contains(&name)
+            {
+                command.env(OsStr::from_bytes(name), OsStr::from_bytes(value));
+            }
+        }
+        Ok(command)
+    }
+
+    fn save_environment(&self) -> std::io::Result<()> {
+        let Some(environment) = self.environment() else { return Ok(()) };
+        let mut options = OpenOptions::new();
+        options.write(true).create(true).truncate(true).mode(0o600);
+        options.open(self.work.join(ENVIRONMENT))?.write_all(&environment)
+    }
+
     /// Runs a short program in the C locale, and returns its output.
     pub(super) async fn output(
         &self,
         name: &str,
         major: Option<u32>,
-        arguments: &[&std::ffi::OsStr],
+        arguments: &[&OsStr],
     ) -> Result<String, Error> {
         let mut command = self.command(name, major)?;
         let output = command
@@ -221,12 +261,14 @@ impl DataDirectory {
             .ok_or_else(|| Error::new(Kind::Program, "pg_controldata printed no checkpoint"))
     }
 
+    fn postmaster(&self) -> Option<Pid> {
+        let text = fs::read_to_string(self.path().join("postmaster.pid")).ok()?;
+        Pid::from_raw(text.lines().next()?.parse::<i32>().ok().filter(|pid| *pid > 0)?)
+    }
+
     /// Whether a postmaster runs in the directory.
     pub fn is_running(&self) -> bool {
-        let text = fs::read_to_string(self.path().join("postmaster.pid")).unwrap_or_default();
-        let pid =
-            text.lines().next().and_then(|line| line.parse::<i32>().ok()).filter(|pid| *pid > 0);
-        let Some(pid) = pid.and_then(Pid::from_raw) else { return false };
+        let Some(pid) = self.postmaster() else { return false };
         // After a crash, the number can belong to a zombie or to another program.
         match fs::read_link(format!("/proc/{}/cwd", pid.as_raw_nonzero())) {
             Ok(directory) => fs::canonicalize(self.path()).is_ok_and(|ours| ours == directory),
@@ -266,6 +308,10 @@ impl DataDirectory {
         if !self.is_running() {
             return Ok(());
         }
+        // A full disk must not keep a former primary running.
+        if let Err(error) = self.save_environment() {
+            tracing::info!(%error, "cannot save the server's environment for its next start");
+        }
         let signalled = match &self.config.stop_command {
             Some(command) => self.hook("stop_command", command).await,
             None => {
@@ -293,35 +339,46 @@ impl DataDirectory {
         Ok(())
     }
 
-    /// The option for the configuration file, if the server's last start had one.
-    fn config_file_option(&self) -> Option<String> {
-        let options = self.read_own(OPTIONS)?;
-        let (_, path) = options
-            .split('"')
-            .find_map(|word| word.split_once("config_file=").or(word.split_once("config-file=")))?;
-        Some(format!("--config_file={path}"))
+    /// The value that `name` would have if the server started now, with the options of its last start.
+    pub async fn configured(&self, name: &str) -> Option<String> {
+        let options =
+            self.read_own(OPTIONS).and_then(|text| start_options(&text)).unwrap_or_default();
+        let mut command = self.command("postgres", self.major()).ok()?;
+        command.args(["-C", name]).args(
+            options
+                .strip_prefix('"')
+                .and_then(|rest| rest.strip_suffix('"'))
+                .into_iter()
+                .flat_map(|words| words.split("\" \"")),
+        );
+        let output = command.env("PGDATA", self.path()).output().await.ok()?;
+        let value = String::from_utf8_lossy(&output.stdout).trim().to_owned();
+        output.status.success().then_some(value)
     }
 
-    /// The number that the configuration files of the server's last start have for `name`, if they can be read.
-    pub async fn configured(&self, name: &str) -> Option<i64> {
-        let file = self.config_file_option()?;
+    /// Promotes a standby that accepts no logins, and returns when it is a primary.
+    pub async fn promote(&self) -> Result<(), Error> {
         let arguments =
-            ["-C".as_ref(), name.as_ref(), "-D".as_ref(), self.path().as_os_str(), file.as_ref()];
-        self.output("postgres", self.major(), &arguments).await.ok()?.trim().parse().ok()
+            ["promote".as_ref(), "-t600".as_ref(), "-D".as_ref(), self.path().as_os_str()];
+        self.output("pg_ctl", self.major(), &arguments).await.map(drop)
     }
 
     /// Runs a checkpoint on the stopped server's own timeline, in single-user mode, which accepts no clients.
     pub async fn checkpoint_alone(&self) -> Result<(), Error> {
-        let config_file = self.config_file_option();
+        let options = self.read_own(OPTIONS).unwrap_or_default();
+        let config_file = options
+            .split('"')
+            .find_map(|word| word.split_once("config_file=").or(word.split_once("config-file=")));
+        let config_file = config_file.map(|(_, path)| format!("--config_file={path}"));
         let mut arguments = vec!["--single".as_ref(), "-D".as_ref(), self.path().as_os_str()];
-        arguments.extend(config_file.iter().map(std::ffi::OsStr::new));
+        arguments.extend(config_file.iter().map(OsStr::new));
         arguments.push("template1".as_ref());
         self.set_standby_signal(false)?;
         let ran = self.output("postgres", self.major(), &arguments).await;
         self.set_standby_signal(true).and(ran.map(drop))
     }
 
-    /// Starts the server with the options of its last start. It may still be recovering on return.
+    /// Starts the server with the options and the environment of its last start. It may still be recovering on return.
     pub async fn start(&self) -> Result<(), Error> {
         if self.is_running() {
             return Ok(());
@@ -336,7 +393,7 @@ impl DataDirectory {
             .mode(0o600)
             .open(&path)
             .map_err(failed("open", &path))?;
-        let mut command = self.command("pg_ctl", self.major())?;
+        let mut command = self.server_command("pg_ctl")?;
         // With -D, postmaster.opts would grow by one more -D at every start.
         command.args(["start", "-s", "-w", "-t2"]).env("PGDATA", self.path());
         if let Some(options) = self.read_own(OPTIONS).and_then(|text| start_options(&text)) {

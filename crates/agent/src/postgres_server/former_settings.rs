@@ -4,12 +4,12 @@ use plimsoll_postgres::physical::checks::MANAGED;
 use plimsoll_postgres::physical::session::{RELEASE_MARK, Session};
 use plimsoll_postgres::physical::{Error, NAME, SOCKET_PORT, literal};
 
-use crate::postgres_server::server::Server;
+use super::server::Server;
 
-pub(super) const NAMES: &str = "synchronous_standby_names";
+pub(crate) const NAMES: &str = "synchronous_standby_names";
 
 /// What ALTER SYSTEM must set each managed setting to. `None` removes it.
-pub(super) async fn former(
+pub(crate) async fn former(
     server: &Server,
     session: &Session,
 ) -> Result<Vec<(&'static str, Option<String>)>, Error> {
@@ -29,7 +29,7 @@ pub(super) async fn former(
 }
 
 /// The value that `name` will have with these `settings`.
-pub(super) async fn effective(
+pub(crate) async fn effective(
     session: &Session,
     settings: &[(&str, Option<String>)],
     name: &str,
@@ -45,7 +45,7 @@ pub(super) async fn effective(
 }
 
 /// Sets `name` among `settings`, and makes it the last to be written.
-pub(super) fn set(
+pub(crate) fn set(
     settings: &mut Vec<(&'static str, Option<String>)>,
     name: &'static str,
     value: String,
@@ -55,7 +55,7 @@ pub(super) fn set(
 }
 
 /// Writes them, and forgets the record of the former values.
-pub(super) async fn restore(
+pub(crate) async fn restore(
     server: &Server,
     session: &Session,
     settings: &[(&str, Option<String>)],
@@ -68,7 +68,7 @@ pub(super) async fn restore(
 }
 
 /// Whether enough of the standbys in `names` stream from this primary that its COMMITs would return.
-pub(super) async fn are_streaming(session: &Session, names: &str) -> Result<bool, Error> {
+pub(crate) async fn are_streaming(session: &Session, names: &str) -> Result<bool, Error> {
     let sql = format!(
         r#"SELECT coalesce(substring(names FROM '(?i)^\s*(?:first|any)?\s*(\d{{1,9}})\s*\(')::int, 1) <= (
              SELECT count(*) FROM pg_stat_replication
