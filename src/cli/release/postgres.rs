@@ -100,6 +100,9 @@ async fn promote_without_login(
     directory.promote().await.map_err(|error| {
         Coded::new(Code::RELEASE, format!("{error}. If the server is starting or stopping, run this again when it has finished"))
     })?;
+    // As at every protected primary, in case a failover has happened meanwhile and the release is refused after all.
+    directory.set_standby_signal(true)?;
+    note(format!("{} is promoted, and its COMMITs wait until it is released", agent.name));
     let began = Instant::now();
     loop {
         match Session::connect(&directory.config).await {

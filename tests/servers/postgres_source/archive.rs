@@ -27,6 +27,8 @@ async fn the_archive_gets_no_gap_and_no_second_timeline_of_one_number() -> Resul
 
     let waiting = fail_over(&cluster, &broken, ("s1", "s2")).await?;
     fs::remove_file(&broken)?;
+    // Its archiver may have begun to wait for a minute.
+    cluster.rows("s2", "SELECT pg_reload_conf()").await?;
     cluster.restart("s1").await?;
     cluster.caught_up("s1").await?;
     ensure!(archive.path().join(&waiting).exists(), "{waiting} was not archived");

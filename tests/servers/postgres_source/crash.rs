@@ -12,27 +12,29 @@ on_postgres!(a_primary_that_stays_closed_goes_on_or_rejoins);
 const COUNT: &str = "SELECT count(*) FROM orders";
 
 async fn a_primary_that_stays_closed_goes_on_or_rejoins() -> Result<()> {
-    let cluster = Cluster::start_with_witness(&[]).await?;
+    let cluster = Cluster::start_with_witness(&["--promote", "auto"]).await?;
     cluster.primary().await?.batch_execute("CREATE TABLE orders ()").await?;
-    // It stays the source.
-    crash(&cluster, "s1", &["s1"]).await?;
+    // It stays the source, because there is no other.
+    crash(&cluster, "s1", &["s2-agent", "s1"]).await?;
     cluster.restart("s1").await?;
-    writes_reach(&cluster, "s2", "2").await?;
+    cluster.rows("s1", "INSERT INTO orders DEFAULT VALUES").await?;
+    cluster.restart("s2-agent").await?;
+    writes_reach(&cluster, "s2", "3").await?;
 
     // It is replaced.
     crash(&cluster, "s1", &["s1"]).await?;
-    order(&cluster, &["switchover", "--to", "s2"]).await?;
     cluster.protected("s1").await?;
     cluster.restart("s1").await?;
-    writes_reach(&cluster, "s1", "4").await?;
+    writes_reach(&cluster, "s1", "5").await?;
 
     // It is released while its agent is away.
+    order(&cluster, &["pause"]).await?;
     crash(&cluster, "s2", &["s2-agent", "s2"]).await?;
     let release = wait::until("s2 is released", SOON, async || release(&cluster, "s2").await);
     let ((), said) = tokio::try_join!(cluster.restart("s2"), release)?;
     ensure!(said.contains("promoting it with pg_ctl"), "{said}");
     cluster.restart("s2-agent").await?;
-    writes_reach(&cluster, "s1", "6").await?;
+    writes_reach(&cluster, "s1", "7").await?;
     cluster.end().await
 }
 
@@ -47,6 +49,9 @@ async fn crash(cluster: &Cluster, primary: &str, processes: &[&str]) -> Result<(
     cluster.rows(primary, "CHECKPOINT").await?;
     for name in processes {
         cluster.signal(name, Signal::Kill).await?;
+        if *name == "s2-agent" && primary == "s1" {
+            operator::not_promotable(cluster, "s2", "not reporting").await?;
+        }
     }
     Ok(())
 }

@@ -3,32 +3,35 @@
 use std::time::Duration;
 
 use plimsoll_node::explain::{Code, Coded};
-use plimsoll_postgres::physical::Error;
 use plimsoll_postgres::physical::directory::DataDirectory;
 use plimsoll_postgres::physical::timeline::Timeline;
+use plimsoll_postgres::physical::{Error, Kind};
 use plimsoll_replication::report::MemberRole;
 use tokio::time::sleep;
 
 use super::server::Server;
 use crate::state::{Shared, Topic};
 
-/// After so many failures in a row the rest is given up, because the cluster needs its standby back.
+/// After so many failures in a row, or one timeout, the rest is given up, because the cluster needs its standby back.
 const FAILURES: u32 = 3;
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// Archives the waiting files of this member's timelines in `log`. Those of a timeline that the log lacks could collide
-/// with the cluster's.
+/// Archives the waiting files that this member has contributed to the history in `log`. Others could collide with the
+/// cluster's, or lead a restore past the fork.
 pub(super) async fn archive(shared: &Shared, server: &Server, log: &Timeline) -> Result<(), Error> {
     let directory = &server.directory;
-    let is_own = |timeline: &u32| {
-        log.contains(*timeline)
-            && log.writers.get(timeline).is_none_or(|writer| writer == server.member.as_str())
+    let is_in_history = |(timeline, name): &(u32, String)| {
+        let is_own =
+            log.writers.get(timeline).is_none_or(|writer| writer == server.member.as_str());
+        // The successor's first segment has the WAL before the fork. A history file's name sorts before the segments.
+        let forked = log.fork(*timeline).map(|(fork, _)| log.system.segment_name(*timeline, fork));
+        is_own && forked.is_some_and(|forked| *name < forked)
     };
-    let ready = directory.ready_files().into_iter();
     let names: Vec<String> =
-        ready.filter(|(timeline, _)| is_own(timeline)).map(|(_, name)| name).collect();
+        directory.ready_files().into_iter().filter(is_in_history).map(|(_, name)| name).collect();
     // With `always`, the standby's own archiver goes on.
     if names.is_empty()
+        || server.stored.borrow().overwrites
         || directory.configured("archive_mode").await.is_some_and(|mode| mode != "on")
     {
         return Ok(());
@@ -61,14 +64,15 @@ async fn archive_each(
         }
         // One file can fail for good: the crash may have come just after it was archived.
         let mut archived = directory.archive(command, &name).await;
-        if archived.is_err() {
+        if archived.as_ref().is_err_and(|error| error.kind != Kind::Timeout) {
             sleep(PAUSE).await;
             archived = directory.archive(command, &name).await;
         }
         match archived {
             Ok(()) => failures = 0,
             Err(error) => {
-                (reason, failures) = (error.text, failures + 1);
+                failures = if error.kind == Kind::Timeout { FAILURES } else { failures + 1 };
+                reason = error.text;
                 left.push(name);
             }
         }

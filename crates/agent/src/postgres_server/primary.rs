@@ -92,7 +92,7 @@ impl Ack for Acknowledger {
 struct Primary {
     protection: Protection,
     feedback: watch::Receiver<Feedback>,
-    /// From `prepare` until `resume`.
+    /// From `prepare` until `resume`, unless the server accepts no logins as a standby.
     prepared: Option<(Session, Facts)>,
     /// From `resume` on.
     epoch: Option<Epoch>,
@@ -169,10 +169,8 @@ impl Source for Primary {
                 );
             }
         }
-        let Some((session, facts)) = server.connect_unless_closed().await? else {
-            Box::pin(restart_as_primary(&self.protection)).await?;
-            return Err(Error::new(Kind::Down, "the server is starting as the primary").into());
-        };
+        self.prepared = None;
+        let Some((session, facts)) = server.connect_unless_closed().await? else { return Ok(()) };
         let state = State::read(&session).await?;
         // Refusing a source that is protected already would leave its COMMITs waiting.
         if state.in_recovery || !state.names_agent() {
@@ -192,7 +190,10 @@ impl Source for Primary {
     }
 
     async fn resume(&mut self, log: &Standing, _: &CancellationToken) -> Result<Resumed, Failure> {
-        let (session, facts) = self.prepared.take().ok_or(error::Error::RoleTask)?;
+        let Some((session, facts)) = self.prepared.take() else {
+            Box::pin(restart_as_primary(&self.protection, log)).await?;
+            return Err(Error::new(Kind::Down, "the server is starting as the primary").into());
+        };
         let server = &self.protection.server;
         let (timeline, ()) =
             tokio::try_join!(server.timeline(&facts.system), session.create_slots())?;

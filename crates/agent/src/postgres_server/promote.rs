@@ -7,6 +7,7 @@ use plimsoll_postgres::physical::facts::State;
 use plimsoll_postgres::physical::session::{CONFLICT, Session};
 use plimsoll_postgres::physical::timeline::Timeline;
 use plimsoll_postgres::physical::{Error, Kind};
+use plimsoll_replication::log::Standing;
 use tokio::time::{sleep, timeout};
 
 use super::former_settings;
@@ -107,11 +108,18 @@ pub(super) async fn promote(
     )
 }
 
-/// For a crashed source that accepts no logins as a standby. It goes on with its own timeline, and its COMMITs wait.
-pub(super) async fn restart_as_primary(protection: &Protection) -> Result<(), Error> {
-    let (server, log) = (&protection.server, &protection.parts.log);
-    let (control, tail) = (server.directory.control().await?, log.progress().borrow().flushed);
-    let logged = tail.map(|tail| Timeline::at(log.reader(), tail.lsn)).transpose()?;
+/// For a crashed source that accepts no logins as a standby, once it has an epoch and has recovered `log`. It goes on with
+/// its own timeline, and its COMMITs wait.
+pub(super) async fn restart_as_primary(
+    protection: &Protection,
+    log: &Standing,
+) -> Result<(), Error> {
+    let (server, reader) = (&protection.server, protection.parts.log.reader());
+    if server.connect_unless_closed().await?.is_some() {
+        return Ok(());
+    }
+    let control = server.directory.control().await?;
+    let logged = log.tail.map(|tail| Timeline::at(reader, tail.lsn)).transpose()?;
     let verdict = logged.map(|logged| server.judge((control.timeline, control.reached), &logged));
     if !matches!(verdict, Some(Verdict::Latest | Verdict::Unlogged)) {
         let why = "this server accepts no logins as a standby, and did not write the log's last timeline: promote another server";

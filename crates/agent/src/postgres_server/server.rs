@@ -300,6 +300,7 @@ impl Server {
 
     /// Stops the server, which restarts as a standby whoever starts it.
     pub(super) async fn stop(&self) -> Result<(), Error> {
+        self.closed_at.send_replace(None);
         self.set_step(Some(Step::Stopped))?;
         self.directory.set_standby_signal(true)?;
         self.directory.stop().await

@@ -14,7 +14,7 @@ use super::{DataDirectory, failed};
 use crate::physical::error::{Error, Kind, within};
 
 /// For one file.
-const ARCHIVE: Duration = Duration::from_secs(120);
+const ARCHIVE: Duration = Duration::from_secs(60);
 /// A failover waits for this.
 const RESTORE: Duration = Duration::from_secs(5);
 /// Where PostgreSQL restores history files to.

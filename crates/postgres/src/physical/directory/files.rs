@@ -99,10 +99,13 @@ impl DataDirectory {
     /// Writes the history files of `timeline`, so that the server follows it from its start.
     pub fn write_history(&self, timeline: &Timeline) -> Result<(), Error> {
         // It finds them only if no number is missing, and cannot start with an empty one as its newest.
-        for number in (2..=timeline.number).rev() {
-            let name = format!("pg_wal/{number:08X}.history");
-            if !self.path().join(&name).exists() {
-                self.write(name, timeline.history_file(number).as_bytes())?;
+        let oldest = timeline.numbers().next().unwrap_or(timeline.number);
+        for number in (oldest.max(2)..=timeline.number).rev() {
+            let (name, content) =
+                (format!("pg_wal/{number:08X}.history"), timeline.history_file(number));
+            let found = fs::metadata(self.path().join(&name)).ok();
+            if found.is_none_or(|found| found.len() == 0 && !content.is_empty()) {
+                self.write(name, content.as_bytes())?;
             }
         }
         Ok(())

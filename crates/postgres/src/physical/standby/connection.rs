@@ -76,6 +76,16 @@ impl Feed {
             .ok_or_else(|| Error::new(Kind::Down, "this member knows of no committed WAL yet"))?;
         blocking(move || Timeline::at(&log, limit)).await
     }
+
+    /// The standby would fetch an empty history file for each skipped timeline number. With `archive_mode = always` it
+    /// would then archive that in place of the real one.
+    async fn fill_skipped_timelines(&self) -> Result<(), Error> {
+        let (logged, directory) = (self.timeline().await?, self.directory.clone());
+        if logged.numbers().is_sorted_by(|one, next| one + 1 == *next) {
+            return Ok(());
+        }
+        blocking(move || directory.write_history(&logged)).await
+    }
 }
 
 async fn blocking<T: Send + 'static>(
@@ -166,6 +176,7 @@ impl Connection {
             let logged = self.feed.timeline().await?;
             match command {
                 Command::IdentifySystem => {
+                    self.feed.fill_skipped_timelines().await?;
                     let (id, number) = (&logged.system.system_id, logged.number.to_string());
                     self.row(&[
                         ("systemid", id),
@@ -235,6 +246,7 @@ impl Connection {
                 self.stream(Stream::new(logged.up_to(timeline), start), timeline, records).await?
             }
         };
+        self.feed.fill_skipped_timelines().await?;
         put_message(&mut self.out, b'c', |_| {});
         self.flush().await?;
         while self.reader.next().await?.0 != b'c' {}
