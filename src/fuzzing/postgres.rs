@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use bytes::{Buf, Bytes, BytesMut};
+use plimsoll_postgres::physical::directory::control::Control;
 use plimsoll_postgres::physical::directory::copy::parse_progress;
-use plimsoll_postgres::physical::directory::programs::Control;
 use plimsoll_postgres::physical::protocol::{
     Command, Streamed, data_row, error_response, take_message,
 };

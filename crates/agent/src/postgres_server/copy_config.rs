@@ -4,7 +4,7 @@ use plimsoll_node::cluster::reachable;
 use plimsoll_node::config::{ServerConfig, TlsMode};
 use plimsoll_postgres::physical::Error;
 use plimsoll_postgres::physical::directory::DataDirectory;
-use plimsoll_postgres::physical::directory::programs::LIMITS;
+use plimsoll_postgres::physical::directory::control::LIMITS;
 use plimsoll_postgres::physical::facts::Facts;
 use plimsoll_postgres::physical::session::{RELEASE_MARK, Session};
 

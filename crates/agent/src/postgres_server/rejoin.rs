@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use plimsoll_node::config::ServerConfig;
+use plimsoll_postgres::physical::directory::control::Control;
 use plimsoll_postgres::physical::directory::copy::Rewound;
-use plimsoll_postgres::physical::directory::programs::Control;
 use plimsoll_postgres::physical::facts::State;
 use plimsoll_postgres::physical::session::Session;
 use plimsoll_postgres::physical::timeline::{System, Timeline};
@@ -32,8 +32,8 @@ pub(super) struct Rejoin {
     pub server: Server,
     /// How often `pg_rewind` has refused, and why it last did.
     pub refusals: (u32, String),
-    /// The server's last WAL as a primary has been archived, as far as possible.
-    pub archived: bool,
+    /// The log's timeline when the server's last WAL as a primary was archived, as far as possible.
+    pub archived: Option<u32>,
 }
 
 impl Rejoin {
@@ -82,7 +82,7 @@ impl Rejoin {
             .is_some_and(|writer| writer == self.server.member.as_str());
         if self.server.tail().is_some()
             && !is_latest
-            && !std::mem::replace(&mut self.archived, true)
+            && self.archived.replace(log.number) != Some(log.number)
         {
             Box::pin(backlog::archive(&self.parts.shared, &self.server, log)).await?;
         }

@@ -92,7 +92,7 @@ async fn follow(parts: &ReplicaParts, server: &Server) {
         parts: parts.clone(),
         server: server.clone(),
         refusals: (0, String::new()),
-        archived: false,
+        archived: None,
     };
     let mut watcher = Watcher { rejoin, well: Instant::now() };
     let mut pause = Backoff::new(PAUSE_MIN, 4 * POLL);
@@ -239,7 +239,7 @@ impl Watcher {
             Some(Stays { phase, alarm }) => self.show(phase, alarm.or(standby.error).as_ref()),
         }
         if serving {
-            (self.well, self.rejoin.refusals.0, self.rejoin.archived) = (Instant::now(), 0, false);
+            (self.well, self.rejoin.refusals.0) = (Instant::now(), 0);
         }
         Ok(false)
     }

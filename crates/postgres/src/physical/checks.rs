@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use plimsoll_node::explain::{Code, Coded};
 
 use super::NAME;
-use super::directory::programs::{Control, LIMITS};
+use super::directory::control::{Control, LIMITS};
 use super::error::{Error, Kind};
 use super::facts::{Facts, State};
 use crate::connect::OLDEST;

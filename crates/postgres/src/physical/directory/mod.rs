@@ -1,14 +1,17 @@
 //! The server's data directory, and PostgreSQL's programs that work on it.
 //!
-//! `files` writes into the directory, `programs` starts and stops the server, `copy` runs `pg_rewind` and
-//! `pg_basebackup`, and `config` keeps the server's configuration across those. `archive` looks after its WAL archive.
+//! `files` writes into the directory, `programs` finds and runs the programs, `postmaster` starts and stops the server, and
+//! `control` reads its control file. `copy` runs `pg_rewind` and `pg_basebackup`, `config` keeps the server's
+//! configuration across those, and `archive` looks after its WAL archive.
 //!
 //! An agent that runs as root does all of it as the directory's owner.
 
 mod archive;
 mod config;
+pub mod control;
 pub mod copy;
 pub mod files;
+mod postmaster;
 pub mod programs;
 mod torn_record;
 

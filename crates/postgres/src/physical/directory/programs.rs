@@ -1,88 +1,18 @@
-//! Finds PostgreSQL's programs, starts and stops the server, and reads its control file.
+//! Finds PostgreSQL's programs, and runs them as the server's system user.
 
-use std::collections::BTreeMap;
 use std::ffi::OsStr;
-use std::fs::{self, OpenOptions};
-use std::io::Write;
-use std::os::unix::ffi::OsStrExt;
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
+use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
-use std::time::Duration;
 
-use rustix::process::{Pid, Signal, kill_process, test_kill_process};
 use tokio::process::Command;
-use tokio::time::{Instant, sleep};
-use wal::postgres::parse_lsn;
 
 use super::config::OPTIONS;
 use super::{DataDirectory, failed};
 use crate::physical::error::{Error, Kind};
 
-/// For a shutdown checkpoint.
-const STOP: Duration = Duration::from_secs(600);
-const POLL: Duration = Duration::from_millis(10);
 /// What programs inherit. The agent's other variables can hold secrets, or redirect libpq.
 const INHERITED: [&str; 6] = ["PATH", "LANG", "LC_ALL", "TZ", "LD_LIBRARY_PATH", "HOME"];
-/// The server's environment at its last stop, in the agent's `data_dir`.
-const ENVIRONMENT: &str = "postgres-environment";
-/// What belongs to one start of the server.
-const NOT_KEPT: [&[u8]; 2] = [b"PG_GRANDPARENT_PID", b"NOTIFY_SOCKET"];
-
-/// A standby needs at least its primary's value of each. The setting, and its name in `pg_controldata`.
-pub const LIMITS: [(&str, &str); 5] = [
-    ("max_connections", "max_connections setting"),
-    ("max_worker_processes", "max_worker_processes setting"),
-    ("max_wal_senders", "max_wal_senders setting"),
-    ("max_prepared_transactions", "max_prepared_xacts setting"),
-    ("max_locks_per_transaction", "max_locks_per_xact setting"),
-];
-
-/// What `pg_controldata` says.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Control {
-    /// In decimal.
-    pub system_id: String,
-    /// It was shut down cleanly, as a primary or as a standby.
-    pub shut_down: bool,
-    /// It has data checksums or `wal_log_hints`, one of which `pg_rewind` needs.
-    pub rewindable: bool,
-    /// The timeline of `reached`.
-    pub timeline: u32,
-    /// The timeline of its last checkpoint.
-    pub checkpoint_timeline: u32,
-    /// The start of its last checkpoint record.
-    pub checkpoint: u64,
-    /// Its data files reflect the WAL at least up to here.
-    pub reached: u64,
-    /// The [`LIMITS`] of the primary that wrote that WAL.
-    pub limits: [i64; 5],
-}
-
-impl Control {
-    /// Reads the program's output in the C locale.
-    pub fn parse(output: &str) -> Option<Control> {
-        let fields: BTreeMap<&str, &str> =
-            output.lines().filter_map(|line| line.split_once(':')).collect();
-        let field = |name: &str| fields.get(name).map(|value| value.trim());
-        let timeline = |name: &str| field(name)?.parse::<u32>().ok();
-        let checkpoint = parse_lsn(field("Latest checkpoint location")?)?;
-        Some(Control {
-            system_id: field("Database system identifier")?.to_owned(),
-            shut_down: field("Database cluster state")?.starts_with("shut down"),
-            timeline: timeline("Latest checkpoint's TimeLineID")?
-                .max(timeline("Min recovery ending loc's timeline")?),
-            rewindable: field("wal_log_hints setting") == Some("on")
-                || field("Data page checksum version").is_some_and(|version| version != "0"),
-            checkpoint_timeline: timeline("Latest checkpoint's TimeLineID")?,
-            checkpoint,
-            reached: parse_lsn(field("Minimum recovery ending location")?)?
-                .max(checkpoint.saturating_add(1)),
-            limits: LIMITS
-                .map(|(_, name)| field(name).and_then(|value| value.parse().ok()).unwrap_or(0)),
-        })
-    }
-}
 
 /// The groups of `user` besides `group`, with commas. Debian's server needs `ssl-cert` to read its TLS key.
 fn other_groups(user: u32, group: u32) -> Option<String> {
@@ -105,17 +35,6 @@ pub(super) fn last_lines(output: &str) -> String {
     let lines: Vec<&str> =
         output.split(['\n', '\r']).map(str::trim).filter(|line| !line.is_empty()).collect();
     lines[lines.len().saturating_sub(4)..].join("; ")
-}
-
-/// The options in a `postmaster.opts`. A relative `-D` is left out: it was relative to another working directory.
-fn start_options(text: &str) -> Option<String> {
-    let options = &text[text.find(" \"")?..];
-    let relative = options.split_once(" \"-D\" \"").filter(|(_, path)| !path.starts_with('/'));
-    let kept = match relative {
-        Some((before, path)) => format!("{before}{}", path.split_once('"')?.1),
-        None => options.to_owned(),
-    };
-    Some(kept.trim().to_owned()).filter(|kept| !kept.is_empty())
 }
 
 /// The end of a file that may be large.
@@ -197,39 +116,6 @@ impl DataDirectory {
         Ok(command)
     }
 
-    /// The environment of the running server, as `/proc` has it.
-    fn environment(&self) -> Option<Vec<u8>> {
-        let pid = self.postmaster().filter(|_| self.is_running())?;
-        fs::read(format!("/proc/{}/environ", pid.as_raw_nonzero()))
-            .ok()
-            .filter(|all| !all.is_empty())
-    }
-
-    /// As [`DataDirectory::command`], with the server's own environment, which its `archive_command` may need. Not for an
-    /// agent that is root: `setpriv` would get that environment too.
-    pub(super) fn server_command(&self, name: &str) -> Result<Command, Error> {
-        let mut command = self.command(name, self.major())?;
-        let environment = self.environment().or_else(|| fs::read(self.work.join(ENVIRONMENT)).ok());
-        let environment = environment.filter(|_| !rustix::process::geteuid().is_root());
-        for variable in environment.iter().flat_map(|all| all.split(|byte| *byte == 0)) {
-            let mut parts = variable.splitn(2, |byte| *byte == b'=');
-            if let Some((name, value)) = parts.next().zip(parts.next())
-                && !name.is_empty()
-                && !NOT_KEPT.contains(&name)
-            {
-                command.env(OsStr::from_bytes(name), OsStr::from_bytes(value));
-            }
-        }
-        Ok(command)
-    }
-
-    fn save_environment(&self) -> std::io::Result<()> {
-        let Some(environment) = self.environment() else { return Ok(()) };
-        let mut options = OpenOptions::new();
-        options.write(true).create(true).truncate(true).mode(0o600);
-        options.open(self.work.join(ENVIRONMENT))?.write_all(&environment)
-    }
-
     /// Runs a short program in the C locale, and returns its output.
     pub(super) async fn output(
         &self,
@@ -251,182 +137,5 @@ impl DataDirectory {
             ));
         }
         Ok(String::from_utf8_lossy(&output.stdout).into_owned())
-    }
-
-    /// Reads the control file.
-    pub async fn control(&self) -> Result<Control, Error> {
-        let output =
-            self.output("pg_controldata", self.major(), &[self.path().as_os_str()]).await?;
-        Control::parse(&output)
-            .ok_or_else(|| Error::new(Kind::Program, "pg_controldata printed no checkpoint"))
-    }
-
-    fn postmaster(&self) -> Option<Pid> {
-        let text = fs::read_to_string(self.path().join("postmaster.pid")).ok()?;
-        Pid::from_raw(text.lines().next()?.parse::<i32>().ok().filter(|pid| *pid > 0)?)
-    }
-
-    /// Whether a postmaster runs in the directory.
-    pub fn is_running(&self) -> bool {
-        let Some(pid) = self.postmaster() else { return false };
-        // After a crash, the number can belong to a zombie or to another program.
-        match fs::read_link(format!("/proc/{}/cwd", pid.as_raw_nonzero())) {
-            Ok(directory) => fs::canonicalize(self.path()).is_ok_and(|ours| ours == directory),
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => false,
-            Err(_) => test_kill_process(pid).is_ok(),
-        }
-    }
-
-    /// Whether the process works in the directory, as all of the server's do. `None` if that cannot be seen.
-    pub fn has_process(&self, pid: i32) -> Option<bool> {
-        let identity =
-            |path: &Path| fs::metadata(path).ok().map(|found| (found.dev(), found.ino()));
-        Some(identity(format!("/proc/{pid}/cwd").as_ref())? == identity(self.path())?)
-    }
-
-    /// Does what `pg_terminate_backend` does, for a server that accepts no more connections.
-    pub fn terminate(&self, pid: i32) {
-        if let Some(process) = Pid::from_raw(pid).filter(|_| self.has_process(pid) == Some(true)) {
-            // It may have ended just now.
-            let _ = kill_process(process, Signal::TERM);
-        }
-    }
-
-    async fn hook(&self, name: &'static str, command: &str) -> Result<(), Error> {
-        let environment = vec![("PGDATA", self.path().to_string_lossy().into_owned())];
-        match plimsoll_node::hook::run(name, command.to_owned(), environment).await {
-            true => Ok(()),
-            false => Err(Error::new(
-                Kind::Program,
-                format!("agent.postgres_server.{name} failed; its output is in the agent's log"),
-            )),
-        }
-    }
-
-    /// Stops the server in fast mode. That ends waiting COMMITs without reporting success.
-    pub async fn stop(&self) -> Result<(), Error> {
-        if !self.is_running() {
-            return Ok(());
-        }
-        // A full disk must not keep a former primary running.
-        if let Err(error) = self.save_environment() {
-            tracing::info!(%error, "cannot save the server's environment for its next start");
-        }
-        let signalled = match &self.config.stop_command {
-            Some(command) => self.hook("stop_command", command).await,
-            None => {
-                let arguments = [
-                    "stop".as_ref(),
-                    "-W".as_ref(),
-                    "-mfast".as_ref(),
-                    "-D".as_ref(),
-                    self.path().as_os_str(),
-                ];
-                self.output("pg_ctl", self.major(), &arguments).await.map(drop)
-            }
-        };
-        let began = Instant::now();
-        while self.is_running() {
-            signalled.clone()?;
-            if began.elapsed() > STOP {
-                return Err(Error::new(
-                    Kind::Program,
-                    format!("the server has not stopped within {} s", STOP.as_secs()),
-                ));
-            }
-            sleep(POLL).await;
-        }
-        Ok(())
-    }
-
-    /// The value that `name` would have if the server started now, with the options of its last start.
-    pub async fn configured(&self, name: &str) -> Option<String> {
-        let options =
-            self.read_own(OPTIONS).and_then(|text| start_options(&text)).unwrap_or_default();
-        let mut command = self.command("postgres", self.major()).ok()?;
-        command.args(["-C", name]).args(
-            options
-                .strip_prefix('"')
-                .and_then(|rest| rest.strip_suffix('"'))
-                .into_iter()
-                .flat_map(|words| words.split("\" \"")),
-        );
-        let output = command.env("PGDATA", self.path()).output().await.ok()?;
-        let value = String::from_utf8_lossy(&output.stdout).trim().to_owned();
-        output.status.success().then_some(value)
-    }
-
-    /// Promotes a standby that accepts no logins, and returns when it is a primary.
-    pub async fn promote(&self) -> Result<(), Error> {
-        let arguments =
-            ["promote".as_ref(), "-t600".as_ref(), "-D".as_ref(), self.path().as_os_str()];
-        self.output("pg_ctl", self.major(), &arguments).await.map(drop)
-    }
-
-    /// Runs a checkpoint on the stopped server's own timeline, in single-user mode, which accepts no clients.
-    pub async fn checkpoint_alone(&self) -> Result<(), Error> {
-        let options = self.read_own(OPTIONS).unwrap_or_default();
-        let config_file = options
-            .split('"')
-            .find_map(|word| word.split_once("config_file=").or(word.split_once("config-file=")));
-        let config_file = config_file.map(|(_, path)| format!("--config_file={path}"));
-        let mut arguments = vec!["--single".as_ref(), "-D".as_ref(), self.path().as_os_str()];
-        arguments.extend(config_file.iter().map(OsStr::new));
-        arguments.push("template1".as_ref());
-        self.set_standby_signal(false)?;
-        let ran = self.output("postgres", self.major(), &arguments).await;
-        self.set_standby_signal(true).and(ran.map(drop))
-    }
-
-    /// Starts the server with the options and the environment of its last start. It may still be recovering on return.
-    pub async fn start(&self) -> Result<(), Error> {
-        if self.is_running() {
-            return Ok(());
-        }
-        if let Some(command) = &self.config.start_command {
-            return self.hook("start_command", command).await;
-        }
-        let path = self.work.join("postgresql.log");
-        let log = OpenOptions::new()
-            .create(true)
-            .append(true)
-            .mode(0o600)
-            .open(&path)
-            .map_err(failed("open", &path))?;
-        let mut command = self.server_command("pg_ctl")?;
-        // With -D, postmaster.opts would grow by one more -D at every start.
-        command.args(["start", "-s", "-w", "-t2"]).env("PGDATA", self.path());
-        if let Some(options) = self.read_own(OPTIONS).and_then(|text| start_options(&text)) {
-            command.arg("-o").arg(options);
-        } else {
-            command.arg("-D").arg(self.path());
-        }
-        command.stdout(log.try_clone().map_err(failed("open", &path))?).stderr(log);
-        let status =
-            command.status().await.map_err(failed("run", &self.program("pg_ctl", self.major())))?;
-        if status.success() || self.is_running() {
-            return Ok(());
-        }
-        Err(Error::new(
-            Kind::Program,
-            format!("the server does not start: {}", last_lines(&read_end(&path))),
-        ))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_a_relative_data_directory_is_left_out_of_the_next_start() {
-        for (text, expected) in [
-            (r#"/bin/postgres "-D" "/srv/a b" "-p" "1""#, Some(r#""-D" "/srv/a b" "-p" "1""#)),
-            (r#"/bin/postgres "-D" "data" "-p" "1""#, Some(r#""-p" "1""#)),
-            (r#"/bin/postgres "-D" "./data""#, None),
-            ("/bin/postgres", None),
-        ] {
-            assert_eq!(start_options(&format!("{text}\n")).as_deref(), expected);
-        }
     }
 }
