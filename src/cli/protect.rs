@@ -6,7 +6,7 @@ use std::io::Write;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-use plimsoll_postgres::physical::checks::LOCAL_COMMIT;
+use plimsoll_postgres::physical::checks::LASTING;
 use serde::de::IgnoredAny;
 
 use super::api::{Api, CoordinatorAddress};
@@ -86,9 +86,13 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
                 "protection is off: COMMITs at {source} do not wait, and there is no automatic failover. {startup}"
             ));
         }
-        let setting = reasons.iter().find(|reason| reason.text.starts_with(LOCAL_COMMIT));
-        if let Some(Coded { code, text }) = setting.filter(|_| on && began.elapsed() > REPORT_LAG) {
-            let text = format!("the mode is stored, but {source} is not protected: {text}");
+        let is_lasting =
+            |reason: &&Coded| LASTING.iter().any(|start| reason.text.starts_with(start));
+        if let Some(Coded { code, text }) = reasons.iter().find(is_lasting)
+            && began.elapsed() > REPORT_LAG
+        {
+            let state = if on { "is not protected" } else { "has not switched" };
+            let text = format!("the mode is stored, but {source} {state}: {text}");
             return Err(Coded::new(*code, text).into());
         }
         let absent = members.iter().any(|member| member.name == source && member.state == "gone");

@@ -117,6 +117,8 @@ fn refusal(api: &Api, status: &Status) -> String {
         super::status::fetch(api).ok()?.1.switchover_refused
     });
     super::status::clean(
-        reason.as_deref().unwrap_or("it could not be made read-only; see its agent's log"),
+        reason.as_deref().unwrap_or(
+            "it could not be made read-only, or the target failed; see `plimsoll events`",
+        ),
     )
 }

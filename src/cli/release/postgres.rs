@@ -59,6 +59,9 @@ pub(super) async fn run(
         let is_standby = state.in_recovery && (receives.await? || !was_primary);
         check_view(agent, is_standby).await?;
     }
+    if let Some(error) = session.reload_error().await? {
+        return Err(error.into());
+    }
     // One reload makes both visible, so that no agent sees the names without the mark.
     let now = Time::now().to_string();
     session

@@ -7,6 +7,7 @@ mod crash;
 mod failover;
 mod header;
 mod maintenance;
+mod mistakes;
 mod observe;
 mod operators;
 mod playground;

@@ -77,7 +77,7 @@ pub async fn rewind_and_rebuild(db1: &Stock<'_>, db2: &mut Stock<'_>) -> Result<
     ensure!(db2.sql(&["SELECT pg_postmaster_start_time()"]).await? != started);
     let pinned = "SELECT name FROM pg_settings WHERE name LIKE 'max%' AND sourcefile LIKE '%auto.conf' AND context='postmaster'";
     ensure!(
-        db2.sql(&[pinned]).await? == "",
+        db2.sql(&[pinned]).await?.is_empty(),
         "the copy hides the limits of its own postgresql.conf"
     );
     ensure!(fs::read_link(db2.data.join("pg_wal"))? == db2.host.home.join("pg/wal"));

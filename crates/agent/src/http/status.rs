@@ -114,7 +114,8 @@ pub(super) async fn role(
     let right = state.role == is.unwrap_or(MemberRole::Source)
         && (state.serves_reads() || state.observing && state.writable)
         && !state.gone
-        && !state.stuck;
+        && !state.stuck
+        && !state.shuts_down;
     let status = if right && alive { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
     (status, Json(json!({ "role": state.role, "state": state.phase }))).into_response()
 }

@@ -46,7 +46,12 @@ pub(super) async fn adapt(
             "*" => "*".to_owned(),
             _ => listen_addresses(&connection.host, own.listen),
         };
-        settings.extend([("port", connection.port.to_string()), ("listen_addresses", listen)]);
+        let address = [("port", connection.port.to_string()), ("listen_addresses", listen)];
+        if !is_elsewhere {
+            // There too, so that ALTER SYSTEM RESET ALL does not bring back the donor's.
+            directory.set_in("postgresql.conf", &address)?;
+        }
+        settings.extend(address);
     }
     directory.set_offline(&settings)
 }

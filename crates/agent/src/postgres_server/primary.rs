@@ -18,7 +18,7 @@ use tokio_util::sync::CancellationToken;
 use wal::postgres::position;
 use wal::{BinlogPosition, Body, EpochStart, Lsn};
 
-use super::promote::{admit, feed, promote, restart_as_primary};
+use super::promote::{admit, feed, open_without_login, promote};
 use super::protection::Protection;
 use super::server::Server;
 use super::stored::{Step, Wrote};
@@ -191,7 +191,7 @@ impl Source for Primary {
 
     async fn resume(&mut self, log: &Standing, _: &CancellationToken) -> Result<Resumed, Failure> {
         let Some((session, facts)) = self.prepared.take() else {
-            Box::pin(restart_as_primary(&self.protection, log)).await?;
+            Box::pin(open_without_login(&self.protection, log)).await?;
             return Err(Error::new(Kind::Down, "the server is starting as the primary").into());
         };
         let server = &self.protection.server;

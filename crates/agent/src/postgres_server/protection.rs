@@ -6,7 +6,7 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
-use plimsoll_node::explain::Coded;
+use plimsoll_node::explain::{Code, Coded};
 use plimsoll_postgres::physical::facts::{Facts, State};
 use plimsoll_postgres::physical::session::{RELEASE_MARK, Session};
 use plimsoll_postgres::physical::{Error, checks};
@@ -96,17 +96,18 @@ impl Protection {
         if shared.server_may_be_ahead() {
             self.server.set_tail(Tail::Unprotected)?;
         }
-        if mode == Mode::Observe && state.names_agent() {
+        if mode == Mode::Observe && state.names_agent() && session.reload_error().await?.is_none() {
             self.server.set_synchronous(session, false).await?;
             tracing::info!("protection is off: COMMITs do not wait for the quorum");
         }
         if mode == Mode::Observe && !state.in_recovery && self.server.step().is_none() {
             self.server.directory.set_standby_signal(false)?;
         }
-        // Last, because `plimsoll protect off` returns when it sees this.
+        // Last, and only once the server has reloaded: `plimsoll protect off` returns when it sees this.
+        let observes = mode == Mode::Observe && !state.names_agent();
         shared.change(|now| {
-            now.acknowledges = mode != Mode::Observe;
-            now.observing |= mode == Mode::Observe;
+            now.acknowledges = !observes;
+            now.observing |= observes;
         });
         Ok(state)
     }
@@ -136,6 +137,7 @@ impl Protection {
             if !shared.now().shield.attached
                 || !shared.let_go().is_fresh()
                 || self.mode() != Mode::Protect
+                || !state.names_agent() && session.reload_error().await?.is_some()
             {
                 return Ok(false);
             }
@@ -214,13 +216,15 @@ impl Protection {
         let (mut facts, mut read) = (Facts::read(&session).await?, Instant::now());
         loop {
             let (state, controls) = (self.follow(&session).await?, self.parts.link.controls());
-            if state.waits_for_agents {
+            if state.shuts_down && !session.has_clients().await? {
                 return Err(session.end_for_shutdown().await);
             }
             if read.elapsed() > FACTS_EVERY {
                 (facts, read) = (Facts::read(&session).await?, Instant::now());
             }
-            self.report(&facts, &state);
+            let is_to_switch = state.names_agent() == (self.mode() == Mode::Observe);
+            let reload_error = if is_to_switch { session.reload_error().await? } else { None };
+            self.report(&facts, &state, reload_error);
             let stuck = stall.sample(&state, std::time::Instant::now());
             shared.change(|now| now.stuck = stuck);
             if request.0 != controls.protect_requests {
@@ -243,23 +247,27 @@ impl Protection {
         }
     }
 
-    fn report(&self, facts: &Facts, state: &State) {
+    fn report(&self, facts: &Facts, state: &State, reload_error: Option<Coded>) {
         let shared = &self.parts.shared;
         let now = shared.now();
         // Until protection has begun, the agent's name is missing for a good reason.
         let begun = !now.observing || state.names_agent();
         let expected = self.mode() == Mode::Protect && begun && now.serving;
         let reasons = if expected { checks::unprotected(state) } else { Vec::new() };
+        let reasons: Vec<Coded> = reload_error.into_iter().chain(reasons).collect();
         let texts: Vec<&str> = reasons.iter().map(|reason| &*reason.text).collect();
         shared.alarm(
             Topic::Protection,
             reasons.first().map(|first| Coded::new(first.code, texts.join(". ")).of("unprotected")),
         );
+        shared.change(|now| now.shuts_down = state.shuts_down);
         let raised = now.alarms.get(&Topic::Binlog);
-        let retained = checks::retention(facts, state);
+        let text = "the server is in a smart shutdown: it refuses logins, and waits for its clients to leave";
+        let stopping = state.shuts_down.then(|| Coded::new(Code::POSTGRES_SERVER, text));
+        let alarm = stopping.or_else(|| checks::retention(facts, state));
         // The figure in the text grows all the time.
-        if raised.is_some() != retained.is_some() {
-            shared.alarm(Topic::Binlog, retained);
+        if raised.map(|raised| raised.code) != alarm.as_ref().map(|alarm| alarm.code) {
+            shared.alarm(Topic::Binlog, alarm);
         }
         shared.protect(|shield| (shield.looked, shield.reasons) = (now.serving, reasons));
     }

@@ -101,10 +101,18 @@ impl Rejoin {
         })
     }
 
-    /// A former primary accepts no logins, so its files must tell. Stops it once that lets it follow.
+    /// The server accepts no logins. A standby is then promoted only if there is no other. Of a former primary, its files
+    /// must tell: it is stopped once that lets it follow.
     pub async fn closed(&mut self) -> Result<(), Error> {
         let server = self.server.clone();
         let log = logged(&self.parts).await?;
+        if server.tail().is_none() {
+            let streams = server.standby.borrow().timeline == Some(log.number);
+            self.parts.shared.change(|now| now.former = streams);
+            self.phase("replaying WAL; the standby accepts no logins yet");
+            sleep(CLOSED_POLL).await;
+            return Ok(());
+        }
         let names = server.directory.configured("synchronous_standby_names").await;
         let level = server.directory.configured("synchronous_commit").await;
         let waits =
@@ -236,6 +244,7 @@ impl Rejoin {
             // And this server's too, which has had none since its promotion.
             directory.checkpoint_alone().await?;
         }
+        let database = session.value("SELECT current_database()").await?;
         directory.save_config(true)?;
         directory.clear_output().await?;
         tracing::info!(saved_wal = %saved.display(), "running pg_rewind");
@@ -246,7 +255,7 @@ impl Rejoin {
             return server.set_step(Some(Step::Stopped));
         }
         directory.remove_unwritable_config()?;
-        directory.rewind(&source).await
+        directory.rewind(&source, &database).await
     }
 
     async fn rewound(&mut self) -> Result<(), Error> {

@@ -17,7 +17,7 @@ use plimsoll_postgres::physical::timeline::{System, Timeline};
 use plimsoll_postgres::physical::{Error, Kind, NAME, SOCKET_PORT, socket_in};
 use plimsoll_replication::report::Controls;
 use tokio::sync::{Notify, watch};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 use wal::{Disk, Lsn};
 
 use super::stored::{FILE, Step, Stored, Tail};
@@ -30,6 +30,8 @@ use crate::state::Shared;
 const RETRY_MILLIS: &str = "500";
 /// For a standby's next attempt to connect.
 const ASKS_WITHIN: Duration = Duration::from_secs(6);
+/// For a standby that gets WAL to accept logins after its start.
+const OPENS_WITHIN: Duration = Duration::from_secs(5);
 
 /// Clones share everything.
 #[derive(Clone)]
@@ -45,8 +47,8 @@ pub(crate) struct Server {
     /// An operator has asked for a rewind.
     pub retry: Arc<Notify>,
     socket_directory: PathBuf,
-    /// [`Server::refused`] when the running server began to refuse logins.
-    closed_at: watch::Sender<Option<u64>>,
+    /// When the starting server first refused a login, and [`Server::refused`] at that time.
+    closed: watch::Sender<Option<(Instant, u64)>>,
 }
 
 impl Server {
@@ -74,7 +76,7 @@ impl Server {
             refused: watch::Sender::default(),
             committed: watch::Sender::default(),
             retry: Arc::default(),
-            closed_at: watch::Sender::default(),
+            closed: watch::Sender::default(),
             socket_directory: std::path::absolute(
                 server.socket_directory.as_ref().unwrap_or(&config.data_dir),
             )?,
@@ -140,20 +142,29 @@ impl Server {
         Ok((session, facts))
     }
 
-    /// As [`Server::connect`]. `None`: a former primary has replayed all its WAL, and accepts no logins until it gets more.
-    /// PostgreSQL does that after a crash during a transaction with more than 64 subtransactions.
+    /// As [`Server::connect`]. `None`: the server is in recovery and asks for WAL, but accepts no logins. PostgreSQL does that
+    /// if it starts during a transaction with more than 64 subtransactions, until it has replayed that one's end.
     pub(super) async fn connect_unless_closed(&self) -> Result<Option<(Session, Facts)>, Error> {
-        let (asked, since) = (*self.refused.borrow(), self.closed_at.send_replace(None));
+        let (asked, closed) = (*self.refused.borrow(), self.closed.send_replace(None));
         let error = match self.connect().await {
-            Err(error) if error.kind == Kind::Down && self.tail().is_some() => error,
+            Err(error) if error.kind == Kind::Down => error,
             other => return other.map(Some),
         };
-        if !self.directory.is_running() {
-            return self.directory.unreserve_timelines().and(Err(error));
+        let is_running = self.directory.is_running();
+        if !is_running && self.tail().is_some() {
+            self.directory.unreserve_timelines()?;
         }
-        self.closed_at.send_replace(since.or(Some(asked)));
-        // It asks for WAL only at the end of its own, and may open just after the first time.
-        if since.is_some_and(|since| asked >= since + 2) { Ok(None) } else { Err(error) }
+        if !is_running || self.directory.is_stopping() {
+            return Err(error);
+        }
+        let (since, asked_before) = closed.unwrap_or((Instant::now(), asked));
+        self.closed.send_replace(Some((since, asked_before)));
+        let stays_closed = match self.tail() {
+            // It asks for WAL only at the end of its own, and may open just after the first time.
+            Some(_) => asked >= asked_before + 2,
+            None => self.standby.borrow().timeline.is_some() && since.elapsed() > OPENS_WITHIN,
+        };
+        if stays_closed { Ok(None) } else { Err(error) }
     }
 
     /// The timeline that the server writes or replays.
@@ -300,7 +311,7 @@ impl Server {
 
     /// Stops the server, which restarts as a standby whoever starts it.
     pub(super) async fn stop(&self) -> Result<(), Error> {
-        self.closed_at.send_replace(None);
+        self.closed.send_replace(None);
         self.set_step(Some(Step::Stopped))?;
         self.directory.set_standby_signal(true)?;
         self.directory.stop().await

@@ -156,7 +156,7 @@ impl Watcher {
             let asked = Instant::now();
             let state = State::read(&session).await?;
             parts.measured.answered(asked.elapsed());
-            if state.waits_for_agents {
+            if state.shuts_down {
                 return Err(session.end_for_shutdown().await);
             }
             backlog::report(&parts.shared, &server.directory);

@@ -36,6 +36,7 @@ async fn in_one_session(shared: &Shared, server: &Server) -> Result<Infallible, 
     let (session, mut advanced) = (Session::connect(server.config()).await?, None);
     loop {
         sleep(EVERY).await;
+        session.keep_rewind_slot().await?;
         let redo =
             parse_lsn(text(&session.row("SELECT redo_lsn FROM pg_control_checkpoint()").await?, 0));
         let Some(redo) = redo.filter(|redo| advanced != Some(*redo)) else { continue };

@@ -57,6 +57,7 @@ impl Shared {
             serving: false,
             gone: false,
             stuck: false,
+            shuts_down: false,
             unfit: None,
             seeding: None,
             postgres: None,
@@ -186,7 +187,7 @@ impl Shared {
             (state.former, state.goes_on) = (false, None);
             (state.event_scheduler, state.applier_stop) = (None, None);
             (state.observing, state.commits, state.acknowledges) = (false, None, true);
-            state.bypassed = false;
+            (state.bypassed, state.shuts_down) = (false, false);
             (state.release_mark, state.cannot_start, state.writable) = (None, false, false);
         });
         self.phase(MemberRole::Replica, UNDECIDED);

@@ -32,6 +32,9 @@ pub(crate) struct AgentState {
     pub gone: bool,
     /// At the source: the server answers, and commits nothing although its quorum is there.
     pub stuck: bool,
+    /// A PostgreSQL source refuses logins, while its remaining clients still commit.
+    #[serde(skip)]
+    pub shuts_down: bool,
     /// At a replica: why its server could not be the source.
     pub unfit: Option<Coded>,
     /// Present while the server is being seeded.

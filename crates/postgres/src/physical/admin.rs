@@ -12,7 +12,7 @@ use super::session::{Session, text};
 
 /// Logs in as an agent does: once for SQL, and once for replication.
 pub async fn check_logins(server: &ServerConfig, database: &str) -> Result<(), Error> {
-    Session::connect_to(server, database).await?;
+    Session::connect_exactly(server, database).await?;
     Client::connect(server).await?.close().await;
     Ok(())
 }

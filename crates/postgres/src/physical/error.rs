@@ -8,6 +8,8 @@ use plimsoll_node::explain::{Code, Coded, of_log};
 
 /// SQLSTATE `cannot_connect_now`: the server starts, recovers from a crash or shuts down.
 const CANNOT_CONNECT_NOW: &str = "57P03";
+const INVALID_CATALOG_NAME: &str = "3D000";
+const NOT_IN_PREREQUISITE_STATE: &str = "55000";
 
 /// An error, with its cause and the fix in words.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -28,6 +30,8 @@ pub enum Kind {
     Timeout,
     /// The server refuses the login.
     Login,
+    /// The database does not exist, or accepts no connections.
+    Database,
     /// Any other failure of a connection or statement.
     Server,
     /// The server has sent all WAL of a timeline. A new connection continues on the next one.
@@ -61,6 +65,7 @@ impl Error {
     pub fn of_server(state: &str, text: String) -> Error {
         let kind = match state {
             CANNOT_CONNECT_NOW => Kind::Down,
+            INVALID_CATALOG_NAME | NOT_IN_PREREQUISITE_STATE => Kind::Database,
             _ if state.starts_with("28") => Kind::Login,
             _ => Kind::Server,
         };
@@ -79,6 +84,7 @@ impl Error {
             Kind::Down
             | Kind::Timeout
             | Kind::Login
+            | Kind::Database
             | Kind::Server
             | Kind::TimelineEnded
             | Kind::TornRecord => Code::POSTGRES_SERVER,

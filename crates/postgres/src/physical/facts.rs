@@ -140,8 +140,8 @@ pub struct State {
     pub writes_wal: bool,
     /// A standby has paused its replay, on request or because of its settings.
     pub replay_paused: bool,
-    /// A smart shutdown waits, and only for the agents' sessions.
-    pub waits_for_agents: bool,
+    /// It refuses logins, and waits for all sessions to end.
+    pub shuts_down: bool,
 }
 
 impl State {
@@ -171,8 +171,7 @@ impl State {
                  WHERE split_part(setting,'=',1)='synchronous_commit' AND lower(split_part(setting,'=',2)) IN ({local})), \
                EXISTS(SELECT FROM pg_stat_activity WHERE lower(wait_event) IN ('walwrite','walsync','walinitwrite','walinitsync')), \
                EXISTS(SELECT FROM pg_stat_activity WHERE wait_event='RecoveryPause'), \
-               split_part(pg_read_file('postmaster.pid',0,8192,true), chr(10), 8) LIKE 'stopping%' AND NOT EXISTS(\
-                 SELECT FROM pg_stat_activity WHERE backend_type='client backend' AND application_name<>'{NAME}') \
+               split_part(pg_read_file('postmaster.pid',0,8192,true), chr(10), 8) LIKE 'stopping%' \
              FROM pg_is_in_recovery() recovery, \
                LATERAL (SELECT CASE WHEN recovery THEN pg_last_wal_replay_lsn() ELSE pg_current_wal_flush_lsn() END lsn) wal"
         );
@@ -190,7 +189,7 @@ impl State {
             overrides: text(&row, 9).to_owned(),
             writes_wal: text(&row, 10) == "t",
             replay_paused: text(&row, 11) == "t",
-            waits_for_agents: text(&row, 12) == "t",
+            shuts_down: text(&row, 12) == "t",
         })
     }
 

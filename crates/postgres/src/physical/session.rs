@@ -6,12 +6,14 @@ use std::time::Duration;
 use plimsoll_mysql::protocol::tls;
 use plimsoll_node::cluster::causes;
 use plimsoll_node::config::{PostgresServerConfig, ServerConfig};
+use plimsoll_node::explain::{Code, Coded};
 use postgres_protocol::escape::escape_literal;
 use tokio_postgres::{Client, SimpleQueryMessage};
 use tokio_util::task::AbortOnDropHandle;
 use wal::BinlogPosition;
 use wal::postgres::{lsn_text, parse_lsn, position};
 
+use super::checks::NO_RELOAD;
 use super::error::{Error, Kind, within};
 use super::{NAME, REWIND_SLOT, SLOT};
 use crate::connect::{SETTINGS, log_in};
@@ -47,8 +49,23 @@ impl Session {
         Session::connect_to(&config.connection, &config.database).await
     }
 
-    /// Logs in at any server.
+    /// Logs in at any server. If `database` is gone, another one serves as well: COMMITs must not depend on it.
     pub async fn connect_to(server: &ServerConfig, database: &str) -> Result<Session, Error> {
+        let refusal = match Session::connect_exactly(server, database).await {
+            Err(error) if error.kind == Kind::Database => error,
+            session => return session,
+        };
+        let template = Session::connect_exactly(server, "template1").await.map_err(|_| refusal)?;
+        // A session in template1 blocks CREATE DATABASE.
+        let other = "SELECT datname FROM pg_database WHERE datallowconn AND datconnlimit <> -2 AND NOT datistemplate ORDER BY oid LIMIT 1";
+        match template.column(other).await?.pop() {
+            Some(other) => Session::connect_exactly(server, &other).await,
+            None => Ok(template),
+        }
+    }
+
+    /// Logs in to this database, or fails.
+    pub async fn connect_exactly(server: &ServerConfig, database: &str) -> Result<Session, Error> {
         let login = Box::pin(async {
             let tls = tls::connector(&server.tls)
                 .map_err(|error| Error::new(Kind::Unfit, causes(&error)))?;
@@ -151,6 +168,16 @@ impl Session {
         self.rows("SELECT pg_reload_conf()").await.map(drop)
     }
 
+    /// Why a reload would apply no setting at all, if that is so.
+    pub async fn reload_error(&self) -> Result<Option<Coded>, Error> {
+        let sql = "SELECT concat_ws(', ', sourcefile, 'line '||sourceline, error) FROM pg_file_settings \
+                   WHERE error IS NOT NULL AND NOT EXISTS(SELECT FROM pg_file_settings WHERE applied) ORDER BY seqno LIMIT 1";
+        let error = self.column(sql).await?.pop();
+        Ok(error.map(|error| {
+            Coded::new(Code::POSTGRES_UNFIT, format!("{NO_RELOAD} ({error}): correct that line"))
+        }))
+    }
+
     /// What ALTER SYSTEM has set.
     pub async fn altered(&self) -> Result<BTreeMap<String, String>, Error> {
         let sql = "SELECT name, setting FROM pg_file_settings WHERE sourcefile LIKE '%postgresql.auto.conf' ORDER BY seqno";
@@ -222,6 +249,15 @@ impl Session {
         self.holds(&format!("SELECT NOT EXISTS(SELECT FROM {slot})")).await
     }
 
+    /// Creates the rewind slot again while the agent streams. It is never active, so a clean-up may drop it.
+    pub async fn keep_rewind_slot(&self) -> Result<(), Error> {
+        let sql = format!(
+            "SELECT pg_create_physical_replication_slot('{REWIND_SLOT}', true) FROM pg_replication_slots \
+             WHERE slot_name='{SLOT}' AND active AND NOT EXISTS(SELECT FROM pg_replication_slots WHERE slot_name='{REWIND_SLOT}')"
+        );
+        self.rows(&sql).await.map(drop)
+    }
+
     /// Lets the server remove the WAL before `redo`, as far as `pg_rewind` is concerned.
     pub async fn advance_rewind_slot(&self, redo: u64) -> Result<(), Error> {
         let redo = lsn_text(redo);
@@ -264,6 +300,11 @@ impl Session {
               SELECT FROM pg_stat_activity WHERE backend_type='startup' \
               AND (wait_event LIKE 'RecoveryConflict%' OR wait_event_type IN ('Lock','BufferPin')))";
         self.rows(sql).await.map(drop)
+    }
+
+    /// Whether the server has other sessions than the agents'.
+    pub async fn has_clients(&self) -> Result<bool, Error> {
+        self.holds(&format!("SELECT EXISTS(SELECT FROM pg_stat_activity WHERE backend_type='client backend' AND application_name<>'{NAME}')")).await
     }
 
     /// Ends the agents' SQL sessions, and this one last, so that a smart shutdown goes on. Returns the reason.

@@ -86,7 +86,7 @@ impl Login {
     /// Opens a session in `database`.
     pub async fn open(&self, database: &str) -> Result<Session, Error> {
         let Some(path) = &self.socket else {
-            return Box::pin(Session::connect_to(&self.server, database)).await;
+            return Box::pin(Session::connect_exactly(&self.server, database)).await;
         };
         let session = async {
             let socket = connect(path, &self.server.user)?;

@@ -168,13 +168,9 @@ impl DataDirectory {
     }
 
     /// Runs `pg_rewind`, which goes on if this future is dropped. [`DataDirectory::rewound`] has the result.
-    pub async fn rewind(&self, source: &ServerConfig) -> Result<(), Error> {
+    pub async fn rewind(&self, source: &ServerConfig, database: &str) -> Result<(), Error> {
         let mut command = self.copier("pg_rewind", self.major(), source).await?;
-        let source = format!(
-            "{} dbname={}",
-            conninfo(source, "plimsoll_rewind"),
-            quote(&self.config.database)
-        );
+        let source = format!("{} dbname={}", conninfo(source, "plimsoll_rewind"), quote(database));
         command.arg("--no-ensure-shutdown").arg("--source-server").arg(source);
         command
             .status()

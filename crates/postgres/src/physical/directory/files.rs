@@ -71,17 +71,22 @@ impl DataDirectory {
 
     /// Does what ALTER SYSTEM does, for a server that is down.
     pub fn set_offline(&self, settings: &[(&str, String)]) -> Result<(), Error> {
-        let path = self.path().join(AUTO_CONF);
+        self.set_in(AUTO_CONF, settings)
+    }
+
+    /// Replaces these settings in a configuration file of the directory.
+    pub fn set_in(&self, file: &str, settings: &[(&str, String)]) -> Result<(), Error> {
+        let path = self.path().join(file);
         let old = if path.exists() {
             fs::read(&path).map_err(failed("read", &path))?
         } else {
             Vec::new()
         };
         let mut content = Vec::new();
-        for line in old.split(|byte| *byte == b'\n').filter(|line| !line.is_empty()) {
+        for line in old.split_inclusive(|byte| *byte == b'\n') {
             let name = line.split(|byte| b"= \t".contains(byte)).next().unwrap_or_default();
             if !settings.iter().any(|(ours, _)| ours.as_bytes() == name) {
-                content.extend([line, b"\n"].concat());
+                content.extend([line.strip_suffix(b"\n").unwrap_or(line), b"\n"].concat());
             }
         }
         let mut added = String::new();
@@ -93,7 +98,7 @@ impl DataDirectory {
                 value.replace('\\', "\\\\").replace('\'', "''").replace('\n', "\\n")
             );
         }
-        self.write(AUTO_CONF, &[content, added.into_bytes()].concat())
+        self.write(file, &[content, added.into_bytes()].concat())
     }
 
     /// Writes the history files of `timeline`, so that the server follows it from its start.

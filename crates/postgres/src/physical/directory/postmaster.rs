@@ -86,6 +86,12 @@ impl DataDirectory {
         }
     }
 
+    /// Whether the server has begun to shut down.
+    pub fn is_stopping(&self) -> bool {
+        let text = fs::read_to_string(self.path().join("postmaster.pid")).unwrap_or_default();
+        text.lines().nth(7).is_some_and(|status| status.trim() == "stopping")
+    }
+
     /// Whether the process works in the directory, as all of the server's do. `None` if that cannot be seen.
     pub fn has_process(&self, pid: i32) -> Option<bool> {
         let identity =

@@ -1,0 +1,63 @@
+//! What an operator does to a server without thinking of its agent.
+
+use std::fs;
+
+use crate::support::operator::{self, SOON, order};
+use crate::support::playground::send;
+use crate::support::postgres_source::{Cluster, on_postgres};
+use crate::support::{Context, Result, Signal, ensure, http, wait};
+
+on_postgres!(commits_go_on_and_status_is_true);
+
+async fn commits_go_on_and_status_is_true() -> Result<()> {
+    let cluster = Cluster::start_with_witness(&[]).await?;
+    cluster.primary().await?.batch_execute("CREATE TABLE orders ()").await?;
+    cluster.rows("s1", "SELECT pg_drop_replication_slot('plimsoll_rewind')").await?;
+    cluster.shows("s1", "SELECT count(*) FROM pg_replication_slots", &["2"]).await?;
+    a_syntax_error_is_named(&cluster).await?;
+
+    cluster.rows("s2", "ALTER SYSTEM RESET ALL").await?;
+    cluster.rows("s1", "DROP DATABASE postgres WITH (FORCE)").await?;
+    operator::start(&cluster, &["s2", "s1-agent"]).await?;
+    write(&cluster).await?;
+    cluster.shows("s2", "SELECT count(*) FROM orders", &["2"]).await?;
+    cluster.rows("s1", "CREATE DATABASE postgres").await?;
+    a_smart_shutdown_is_reported(&cluster).await?;
+    cluster.end().await
+}
+
+async fn write(cluster: &Cluster) -> Result<()> {
+    cluster.protected("").await?;
+    cluster.primary().await?.batch_execute("INSERT INTO orders DEFAULT VALUES").await?;
+    cluster.caught_up("s2").await
+}
+
+async fn a_syntax_error_is_named(cluster: &Cluster) -> Result<()> {
+    let file = cluster.data("s1")?.join("postgresql.conf");
+    let text = fs::read_to_string(&file)?;
+    for switch in ["off", "on"] {
+        fs::write(&file, format!("{text}\nwork_mem = 4 MB x\n"))?;
+        let said = order(cluster, &["protect", switch])
+            .await
+            .err()
+            .context("it has switched")?
+            .to_string();
+        ensure!(said.contains("postgresql.conf, line ") && said.contains("syntax error"), "{said}");
+        fs::write(&file, &text)?;
+        wait::until("it switches", SOON, async || order(cluster, &["protect", switch]).await)
+            .await?;
+    }
+    write(cluster).await
+}
+
+async fn a_smart_shutdown_is_reported(cluster: &Cluster) -> Result<()> {
+    operator::promotable(cluster, "s2").await?;
+    let (writer, _reader) = (cluster.connect("s1").await?, cluster.connect("s2").await?);
+    send(cluster.pid_of("s2")?, Signal::Terminate)?;
+    operator::not_promotable(cluster, "s2", "not replicating").await?;
+    send(cluster.pid_of("s1")?, Signal::Terminate)?;
+    operator::alarm(cluster, "PLM570", "smart shutdown").await?;
+    let role = http::get(&cluster.server("s1")?.agent.http, "/v1/role").await?;
+    ensure!(role.0 == 503, "{role:?}");
+    Ok(writer.batch_execute("INSERT INTO orders DEFAULT VALUES").await?)
+}
