@@ -56,6 +56,8 @@ async fn a_standby_that_stays_closed_is_promoted() -> Result<()> {
     let cluster = Cluster::start_with_witness(&["--promote", "auto"]).await?;
     cluster.primary().await?.batch_execute("CREATE TABLE orders ()").await?;
     let _batch = overflow(&cluster, "s1").await?;
+    // Its token covers the checkpoint.
+    cluster.rows("s1", "INSERT INTO orders DEFAULT VALUES").await?;
     cluster.caught_up("s2").await?;
     cluster.rows("s2", "CHECKPOINT").await?;
     let (server, agent) = (cluster.server("s1")?, cluster.pid_of("s1-agent")?);
@@ -76,7 +78,7 @@ async fn a_standby_that_stays_closed_is_promoted() -> Result<()> {
     cluster.protected("s1").await?;
     ensure!(cluster.words("s2-agent").contains("promoting it with pg_ctl"));
     operator::start(&cluster, &["s1-agent", "s1"]).await?;
-    writes_reach(&cluster, "s1", "3").await?;
+    writes_reach(&cluster, "s1", "4").await?;
     cluster.end().await
 }
 

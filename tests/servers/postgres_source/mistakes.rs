@@ -1,6 +1,7 @@
 //! What an operator does to a server without thinking of its agent.
 
 use std::fs;
+use std::io::Write;
 
 use crate::support::operator::{self, SOON, order};
 use crate::support::playground::send;
@@ -12,7 +13,9 @@ on_postgres!(commits_go_on_and_status_is_true);
 async fn commits_go_on_and_status_is_true() -> Result<()> {
     let cluster = Cluster::start_with_witness(&[]).await?;
     cluster.primary().await?.batch_execute("CREATE TABLE orders ()").await?;
-    cluster.rows("s1", "SELECT pg_drop_replication_slot('plimsoll_rewind')").await?;
+    let drop =
+        async || cluster.rows("s1", "SELECT pg_drop_replication_slot('plimsoll_rewind')").await;
+    wait::until("the slot is dropped", SOON, drop).await?;
     cluster.shows("s1", "SELECT count(*) FROM pg_replication_slots", &["2"]).await?;
     a_syntax_error_is_named(&cluster).await?;
 
@@ -33,17 +36,18 @@ async fn write(cluster: &Cluster) -> Result<()> {
 }
 
 async fn a_syntax_error_is_named(cluster: &Cluster) -> Result<()> {
-    let file = cluster.data("s1")?.join("postgresql.conf");
-    let text = fs::read_to_string(&file)?;
+    let mut file =
+        fs::File::options().append(true).open(cluster.data("s1")?.join("postgresql.conf"))?;
+    let length = file.metadata()?.len();
     for switch in ["off", "on"] {
-        fs::write(&file, format!("{text}\nwork_mem = 4 MB x\n"))?;
+        file.write_all(b"\nwork_mem = 4 MB x\n")?;
         let said = order(cluster, &["protect", switch])
             .await
             .err()
             .context("it has switched")?
             .to_string();
         ensure!(said.contains("postgresql.conf, line ") && said.contains("syntax error"), "{said}");
-        fs::write(&file, &text)?;
+        file.set_len(length)?;
         wait::until("it switches", SOON, async || order(cluster, &["protect", switch]).await)
             .await?;
     }

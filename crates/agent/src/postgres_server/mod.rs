@@ -1,6 +1,6 @@
 //! A member's server in a cluster whose source is PostgreSQL (I23).
 //!
-//! As the source: `primary` implements the source interface, with `promote`, `protection`, `switchover` and the slots'
+//! As the source: `primary` implements the source interface, with `promote` or `without_login`, `protection`, `switchover` and the slots'
 //! `upkeep`. As a replica: `feed` serves the committed log, and `standby` watches the server, after `rejoin` or `seed`
 //! if `verdict` says so; both wait for `copied` WAL, and `copy_config` adapts a seeded server's configuration.
 //! `takeover` ends a standby's native replication, and `backlog` archives a former primary's last WAL.
@@ -25,3 +25,4 @@ mod switchover;
 pub(crate) mod takeover;
 mod upkeep;
 mod verdict;
+mod without_login;

@@ -18,12 +18,12 @@ use tokio_util::sync::CancellationToken;
 use wal::postgres::position;
 use wal::{BinlogPosition, Body, EpochStart, Lsn};
 
-use super::promote::{admit, feed, open_without_login, promote};
+use super::promote::{admit, feed, promote};
 use super::protection::Protection;
 use super::server::Server;
 use super::stored::{Step, Wrote};
 use super::verdict::{Verdict, judge, needs_rebuild};
-use super::{switchover, upkeep};
+use super::{switchover, upkeep, without_login};
 use crate::error::{self, Failure};
 use crate::health::gone::{self, Port};
 use crate::source::acknowledge::{Ack, Sending};
@@ -46,7 +46,14 @@ pub(crate) async fn run(
     tokio::spawn(upkeep::follow_checkpoints(shared.clone(), server.clone()));
     tokio::spawn(upkeep::collect_feedback(parts.clone(), oldest));
     tokio::spawn(async move { gone::watch(&shared, || check_port(&server)).await });
-    let source = Primary { protection, feedback, prepared: None, epoch: None, warned: false };
+    let source = Primary {
+        protection,
+        feedback,
+        prepared: None,
+        epoch: None,
+        closed_standby: None,
+        warned: false,
+    };
     Box::pin(role::run(parts, source, stop)).await
 }
 
@@ -96,6 +103,8 @@ struct Primary {
     prepared: Option<(Session, Facts)>,
     /// From `resume` on.
     epoch: Option<Epoch>,
+    /// In its place, the log's end for a standby that accepts no logins. Such an epoch ends with its promotion.
+    closed_standby: Option<LogEnd>,
     warned: bool,
 }
 
@@ -110,6 +119,18 @@ struct Epoch {
 impl Primary {
     fn epoch(&self) -> &Epoch {
         self.epoch.as_ref().expect("an epoch has resumed")
+    }
+
+    fn start(&self, end: &LogEnd, version: &str) -> EpochStart {
+        EpochStart {
+            member: self.protection.server.member.to_string(),
+            server_uuid: end.timeline.system.system_id.clone(),
+            server_version: version.to_owned(),
+            position: end.position(),
+            last_gtid: None,
+            end_crc: end.page_crc,
+            format_description: end.timeline.encode(),
+        }
     }
 
     /// Where the log ends. A new log, and one whose next WAL the server has removed, go on at the current segment.
@@ -169,7 +190,7 @@ impl Source for Primary {
                 );
             }
         }
-        self.prepared = None;
+        (self.prepared, self.closed_standby) = (None, None);
         let Some((session, facts)) = server.connect_unless_closed().await? else { return Ok(()) };
         let state = State::read(&session).await?;
         // Refusing a source that is protected already would leave its COMMITs waiting.
@@ -191,8 +212,10 @@ impl Source for Primary {
 
     async fn resume(&mut self, log: &Standing, _: &CancellationToken) -> Result<Resumed, Failure> {
         let Some((session, facts)) = self.prepared.take() else {
-            Box::pin(open_without_login(&self.protection, log)).await?;
-            return Err(Error::new(Kind::Down, "the server is starting as the primary").into());
+            let end = Box::pin(without_login::resume(&self.protection, log)).await?;
+            let start = self.start(&end, &end.timeline.system.major.to_string());
+            self.closed_standby = Some(end);
+            return Ok(Resumed { start, ascends: true });
         };
         let server = &self.protection.server;
         let (timeline, ()) =
@@ -219,25 +242,24 @@ impl Source for Primary {
         server.store(|stored| stored.wrote = wrote)?;
         // A restarted primary ships the rest of its WAL before it takes writes again.
         let ascends = state.in_recovery && !(verdict == Verdict::Latest && state.lsn > end.lsn);
-        let start = EpochStart {
-            member: server.member.to_string(),
-            server_uuid: facts.system.system_id.clone(),
-            server_version: facts.get("server_version").to_owned(),
-            position: end.position(),
-            last_gtid: None,
-            end_crc: end.page_crc,
-            format_description: end.timeline.encode(),
-        };
+        let start = self.start(&end, facts.get("server_version"));
         self.epoch = Some(Epoch { control: Arc::new(session), end, connected_at: None });
         Ok(Resumed { start, ascends })
     }
 
     fn drain(&self, start: Lsn, committed: oneshot::Receiver<()>) -> Task<BinlogPosition> {
-        let (protection, control, end) =
-            (self.protection.clone(), self.epoch().control.clone(), self.epoch().end.clone());
+        let protection = self.protection.clone();
+        let (control, end) = match &self.closed_standby {
+            Some(end) => (None, end.clone()),
+            None => (Some(self.epoch().control.clone()), self.epoch().end.clone()),
+        };
         Box::pin(async move {
             begun(&protection.parts.log, start, committed).await?;
             protection.server.committed.send_replace(Some(start));
+            let Some(control) = control else {
+                Box::pin(without_login::promote(&protection, &end)).await?;
+                return Err(without_login::starting().into());
+            };
             feed(&protection, &control, &end).await?;
             promote(&protection, &control, end.timeline.number).await?;
             Ok(end.position())

@@ -5,9 +5,7 @@ use std::time::Duration;
 use plimsoll_postgres::physical::capture::LogEnd;
 use plimsoll_postgres::physical::facts::State;
 use plimsoll_postgres::physical::session::{CONFLICT, Session};
-use plimsoll_postgres::physical::timeline::Timeline;
 use plimsoll_postgres::physical::{Error, Kind};
-use plimsoll_replication::log::Standing;
 use tokio::time::{sleep, timeout};
 
 use super::former_settings;
@@ -18,8 +16,6 @@ use super::verdict::{Verdict, same_number};
 use crate::state::Mode;
 
 const POLL: Duration = Duration::from_millis(10);
-/// For a standby that accepts no logins to receive the rest of the log. Then a new epoch begins.
-const FED: Duration = Duration::from_secs(10);
 
 /// Refuses a server that cannot continue the log.
 pub(super) fn admit(verdict: Verdict) -> Result<Verdict, Error> {
@@ -108,62 +104,4 @@ pub(super) async fn promote(
     server.directory.set_standby_signal(
         protection.mode() == Mode::Protect && !protection.parts.shared.is_asynchronous(),
     )
-}
-
-/// Makes a server the primary that accepts no logins as a standby, once this member has an epoch and has recovered `log`.
-/// Its COMMITs wait until the next epoch.
-pub(super) async fn open_without_login(
-    protection: &Protection,
-    log: &Standing,
-) -> Result<(), Error> {
-    match protection.server.connect_unless_closed().await? {
-        Some(_) => Ok(()),
-        None if protection.server.tail().is_some() => restart_as_primary(protection, log).await,
-        None => promote_by_pg_ctl(protection, log).await,
-    }
-}
-
-/// Lets the standby have records that are not known to be committed, for as long as it lives. It shows them to nobody.
-struct Uncommitted<'a>(&'a Server);
-
-impl Drop for Uncommitted<'_> {
-    fn drop(&mut self) {
-        self.0.committed.send_replace(None);
-    }
-}
-
-async fn promote_by_pg_ctl(protection: &Protection, log: &Standing) -> Result<(), Error> {
-    let server = &protection.server;
-    let empty = || Error::new(Kind::Unfit, "the standby accepts no logins, and the log is empty");
-    let (tail, context) = log.tail.zip(log.context.as_ref()).ok_or_else(empty)?;
-    let end = LogEnd::of(protection.parts.log.reader(), tail.lsn, context)?;
-    let (_uncommitted, mut standby) = (Uncommitted(server), server.standby.subscribe());
-    server.committed.send_replace(Some(tail.lsn));
-    let has_all = standby
-        .wait_for(|now| now.timeline == Some(end.timeline.number) && now.flushed >= end.complete);
-    let late = |_| Error::new(Kind::Timeout, "the standby has not received all WAL yet");
-    drop(timeout(FED, has_all).await.map_err(late)?);
-    let wrote =
-        Wrote { first_timeline: end.timeline.number.saturating_add(1), tail: protection.tail() };
-    server.store(|stored| stored.wrote = Some(wrote))?;
-    tracing::info!("the standby accepts no logins; promoting it with pg_ctl");
-    server.directory.promote().await?;
-    server.directory.set_standby_signal(protection.mode() == Mode::Protect)
-}
-
-/// A crashed source goes on with its own timeline.
-async fn restart_as_primary(protection: &Protection, log: &Standing) -> Result<(), Error> {
-    let (server, reader) = (&protection.server, protection.parts.log.reader());
-    let control = server.directory.control().await?;
-    let logged = log.tail.map(|tail| Timeline::at(reader, tail.lsn)).transpose()?;
-    let verdict = logged.map(|logged| server.judge((control.timeline, control.reached), &logged));
-    if !matches!(verdict, Some(Verdict::Latest | Verdict::Unlogged)) {
-        let why = "this server accepts no logins as a standby, and did not write the log's last timeline: promote another server";
-        return Err(Error::new(Kind::Unfit, why));
-    }
-    tracing::info!("the server accepts no logins as a standby; starting it as the primary");
-    server.stop().await?;
-    server.directory.set_standby_signal(false)?;
-    server.directory.start().await?;
-    server.set_step(None)
 }

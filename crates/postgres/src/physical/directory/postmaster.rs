@@ -171,6 +171,12 @@ impl DataDirectory {
         output.status.success().then_some(value)
     }
 
+    /// Has a server that accepts no logins reload its configuration.
+    pub async fn reload(&self) -> Result<(), Error> {
+        let arguments = ["reload".as_ref(), "-D".as_ref(), self.path().as_os_str()];
+        self.output("pg_ctl", self.major(), &arguments).await.map(drop)
+    }
+
     /// Promotes a standby that accepts no logins, and returns when it is a primary.
     pub async fn promote(&self) -> Result<(), Error> {
         let arguments =
