@@ -76,8 +76,7 @@ fn mistakes_beside_a_postgresql_server_are_named() {
     write("secret", SECRET);
     write("password", "hunter2 \n");
     let warnings = |tables: &str| {
-        let agent =
-            "[agent]\nname = 'a'\ndata_dir = 'data'\nlisten = 'a:1'\ncoordinators = ['c:1']";
+        let agent = "[agent]\nname = 'a'\ndata_dir = 'data'\nlisten = '127.0.0.1:1'\nhttp = '127.0.0.1:3'\ncoordinators = ['c:1']";
         write(
             "p.toml",
             &format!("[cluster]\nname = 'c'\nsecret_file = 'secret'\n{agent}\n{tables}"),
@@ -86,7 +85,7 @@ fn mistakes_beside_a_postgresql_server_are_named() {
     };
     let replica = "[agent.postgres]\npassword_file = 'password'\ndatabase = 'app'\n";
     let server = "[agent.postgres_server]\npassword_file = 'password'\ndata_directory = 'pg'\n";
-    let router = "[router]\nlisten = 'a:2'\ncoordinators = ['c:1']\nusers = [{ name = 'u', password_file = 'secret' }]";
+    let router = "[router]\nlisten = '127.0.0.1:2'\ncoordinators = ['c:1']\nusers = [{ name = 'u', password_file = 'secret' }]";
     assert!(warnings(replica).contains("agent.postgres ends with a space"));
     assert!(warnings(server).contains("agent.postgres_server ends with a space"));
     assert!(warnings(&format!("{server}{router}")).contains("remove [router]"));
