@@ -79,7 +79,9 @@ fn mistakes_beside_a_postgresql_server_are_named() {
         let agent = "[agent]\nname = 'a'\ndata_dir = 'data'\nlisten = '127.0.0.1:1'\nhttp = '127.0.0.1:3'\ncoordinators = ['c:1']";
         write(
             "p.toml",
-            &format!("[cluster]\nname = 'c'\nsecret_file = 'secret'\n{agent}\n{tables}"),
+            &format!(
+                "[cluster]\nname = 'c'\nsecret_file = 'secret'\n[http]\nopen = true\n{agent}\n{tables}"
+            ),
         );
         Config::load(&folder.path().join("p.toml")).unwrap().warnings().concat()
     };
