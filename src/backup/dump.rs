@@ -60,6 +60,8 @@ struct Scanner {
     found: Found,
     lexical: Lexical,
     in_own_schema: bool,
+    /// The last INSERT was into `plimsoll.checkpoint` or `plimsoll.intent`. Its rows may be on the next lines.
+    in_state_rows: bool,
     /// MySQL 5.7's mysqldump reads the GTIDs after the data, when they may have advanced.
     gtids_are_late: bool,
 }
@@ -111,6 +113,9 @@ impl Scanner {
         let (is_position, is_gtids) = (starts(&POSITION), starts(&GTIDS));
         if !is_position && !is_gtids {
             self.note(&head.replace(['`', '"'], ""));
+            if self.in_state_rows {
+                self.state_row(&String::from_utf8_lossy(piece));
+            }
             return Ok(false);
         }
         // Only a list continues on the next line, so prose in a comment takes no other line along.
@@ -133,6 +138,22 @@ impl Scanner {
         Ok(true)
     }
 
+    /// No value before those that are read here can contain a comma or a parenthesis.
+    fn state_row(&mut self, line: &str) {
+        for row in line.split('(') {
+            let values: Vec<&str> =
+                row.split(',').take(6).map(|it| it.trim_matches('\'')).collect();
+            match values[..] {
+                ["1", "replica", cluster, _, _, lsn] => {
+                    let lsn = lsn.parse().ok().and_then(wal::Lsn::new);
+                    self.found.replica_checkpoint = lsn.map(|lsn| (cluster.to_owned(), lsn));
+                }
+                ["0", _, "logged", ..] => self.found.mid_batch = true,
+                _ => {}
+            }
+        }
+    }
+
     /// `head` is in upper case and without quotes.
     fn note(&mut self, head: &str) {
         if let Some(database) = head.strip_prefix("USE ") {
@@ -142,6 +163,8 @@ impl Scanner {
         } else if head.starts_with("INSERT ") || head.starts_with("REPLACE ") {
             let table = head.split(' ').skip_while(|word| *word != "INTO").nth(1);
             self.found.backup.has_checkpoint |= self.in_own_schema && table == Some("CHECKPOINT");
+            self.in_state_rows =
+                self.in_own_schema && matches!(table, Some("CHECKPOINT" | "INTENT"));
         }
         self.found.unfinished |=
             head.starts_with("-- MYSQL DUMP ") || head.starts_with("-- MARIADB DUMP ");

@@ -40,6 +40,10 @@ pub(crate) struct Found {
     pub backup: Backup,
     /// The tool seems to have stopped before the end.
     pub unfinished: bool,
+    /// In a dump: the cluster and LSN of a replica's `plimsoll.checkpoint`.
+    pub replica_checkpoint: Option<(String, wal::Lsn)>,
+    /// In a dump: a replica with a binlog was applying a batch, so the data may be ahead of that checkpoint.
+    pub mid_batch: bool,
 }
 
 impl Found {
@@ -87,7 +91,7 @@ pub(crate) fn read(path: &Path) -> Result<Found, Coded> {
     let found = read_any(path).and_then(|found| match found.backup == Backup::default() {
         true => Err(invalid(
             "it records none. A dump needs --master-data=2 (MariaDB) or --source-data=2 (MySQL), and \
-             the server's binlog must be on",
+             the server's binlog must be on. A dump of a replica needs the schema plimsoll",
         )),
         false => Ok(found),
     });

@@ -250,6 +250,8 @@ async fn ask(
         findings.extend(remote_login::check(&mut session, &server.user, &agent.listen).await);
     }
     session.close().await;
+    let own = config.agent.as_ref().and_then(|agent| agent.server.as_ref());
+    findings.extend(doctor::replica_binlog(&facts, own.is_some_and(|own| own.replica_binlog)));
     let will_observe =
         ConfigFile::read(&config.path).and_then(|file| file.starts_observing()).unwrap_or(false);
     if will_observe && !was_source && role == Role::Source {

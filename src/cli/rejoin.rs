@@ -10,6 +10,7 @@ use super::agents::Agents;
 use super::api::CoordinatorAddress;
 use super::confirm::confirmed;
 use super::output::say;
+use super::status::clean;
 use crate::agent::held_tail::{Request, Summary};
 use crate::agent::replay::Step;
 use crate::coordinator::MemberStatus;
@@ -38,6 +39,9 @@ pub struct Args {
     /// Undo them at the former source and let it rejoin. The cluster will not have them.
     #[arg(long)]
     drop: bool,
+    /// End the alarm PLM270, after you have checked the native replicas and CDC tools that it names.
+    #[arg(long, conflicts_with_all = ["replay", "drop"])]
+    readers_checked: bool,
     /// Do not ask for confirmation.
     #[arg(long)]
     yes: bool,
@@ -52,6 +56,13 @@ pub struct Args {
 pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     let agents = Agents::of_mysql(MysqlOnly::Rejoin, args.coordinator, WITHIN)?;
     let (member, name) = (agents.with_server(&args.replica)?, &args.replica);
+    if args.readers_checked {
+        say(match agents.post::<Vec<String>>(member, PATH, &Request::ReadersChecked)? {
+            readers if readers.is_empty() => format!("{name} has no alarm about binlog readers"),
+            readers => format!("{name} no longer warns of {}", clean(&readers.join(", "))),
+        })?;
+        return Ok(ExitCode::SUCCESS);
+    }
     let Some(tail) = agents.post::<Option<Summary>>(member, PATH, &Request::Show)? else {
         say(format!("{name} has no transactions that wait for a decision"))?;
         return Ok(ExitCode::SUCCESS);

@@ -12,13 +12,14 @@ use anyhow::{Context, ensure};
 use bytes::Bytes;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
-use wal::BinlogPosition;
+use wal::{BinlogPosition, Gtid};
 
 use super::discovery::Discovery;
 use super::failure::Usage;
 use crate::agent::RewindAnswer;
 use crate::agent::evidence::{Evidence, Findings};
-use crate::binlog::commit::commits;
+use crate::agent::held_tail::Request;
+use crate::binlog::commit::{Commit, commits};
 use crate::binlog::{self, FormatDescription};
 use crate::config::{AgentPart, ConfigFile};
 use crate::explain::{Code, Coded};
@@ -95,7 +96,7 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     };
     let mut addresses = addresses.iter().cycle();
     let until = Instant::now() + Duration::from_secs(args.wait);
-    let RewindAnswer { rewind, evidence } = loop {
+    let (agent, RewindAnswer { rewind, evidence }) = loop {
         let agent = addresses.next().ok_or_else(|| {
             let file = discovery.file_name();
             Usage(format!(
@@ -104,14 +105,20 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
             ))
         })?;
         match answer_of(agent, client.get(agent, "/v1/rewind")) {
-            Ok(answer) => break answer,
+            Ok(answer) => break (agent, answer),
             Err(error) if Instant::now() >= until => return Err(error),
             Err(_) => std::thread::sleep(EVERY),
         }
     };
+    let record = |gtids| {
+        answer_of(agent, client.post(agent, "/v1/rejoin", Some(&Request::Truncate { gtids })))
+            .context(
+                "the binlog is unchanged, because the agent has not recorded the GTIDs to remove",
+            )
+    };
     let said = match rewind.end {
         None => "the binlog is unchanged".to_owned(),
-        Some(end) => cut(&binlog_index, &end, evidence.as_ref())?,
+        Some(end) => cut(&binlog_index, &end, evidence.as_ref(), record)?,
     };
     writeln!(io::stdout(), "{said}")?;
     Ok(ExitCode::SUCCESS)
@@ -136,8 +143,13 @@ fn answer_of<T: DeserializeOwned>(
 }
 
 /// Cuts the newest file where a crash has left more in it; says what became of it. Left alone it is always
-/// safe: then the agent finds what the server has beyond the log.
-fn cut(index: &Path, end: &BinlogPosition, evidence: Option<&Evidence>) -> anyhow::Result<String> {
+/// safe: then the agent finds what the server has beyond the log. `record` gets the GTIDs first (I24).
+fn cut(
+    index: &Path,
+    end: &BinlogPosition,
+    evidence: Option<&Evidence>,
+    record: impl FnOnce(Vec<Gtid>) -> anyhow::Result<()>,
+) -> anyhow::Result<String> {
     let wrong = |text: String| Coded::new(Code::REWIND, text);
     let list =
         fs::read_to_string(index).with_context(|| format!("cannot read {}", index.display()))?;
@@ -186,6 +198,9 @@ fn cut(index: &Path, end: &BinlogPosition, evidence: Option<&Evidence>) -> anyho
              The agent will report whether the server can rejoin"
         ));
     }
+    record(
+        transactions(&head, &tail, end).into_iter().flatten().filter_map(|one| one.gtid).collect(),
+    )?;
     let kept = folder.join(format!("{name}.cut-at-{}", end.offset));
     let mut copy =
         File::create(&kept).with_context(|| format!("cannot create {}", kept.display()))?;
@@ -201,6 +216,13 @@ fn cut(index: &Path, end: &BinlogPosition, evidence: Option<&Evidence>) -> anyho
     ))
 }
 
+/// `None` unless `tail` is whole and readable.
+fn transactions(head: &Bytes, tail: &Bytes, end: &BinlogPosition) -> Option<Vec<Commit>> {
+    let format = FormatDescription::decode(&binlog::events(head).next()?.ok()?.raw).ok()?;
+    binlog::events(tail).try_for_each(|event| event?.verify(format.checksum)).ok()?;
+    binlog::begins_transaction(tail).ok()?.then(|| commits(tail, end, format.checksum).ok())?
+}
+
 /// Why `tail`, which follows `end` in a crashed file whose events begin with `head`, must not be cut.
 fn objection<'a>(
     head: &Bytes,
@@ -211,12 +233,9 @@ fn objection<'a>(
     if tail.len() as u64 > TAIL_MAX {
         return Some("it is too large to check");
     }
-    let read = || {
-        let format = FormatDescription::decode(&binlog::events(head).next()?.ok()?.raw).ok()?;
-        binlog::events(tail).try_for_each(|event| event?.verify(format.checksum)).ok()?;
-        binlog::begins_transaction(tail).ok()?.then(|| commits(tail, end, format.checksum).ok())?
+    let Some(tail) = transactions(head, tail, end) else {
+        return Some("it is incomplete or encrypted");
     };
-    let Some(tail) = read() else { return Some("it is incomplete or encrypted") };
     if !tail.iter().all(|commit| commit.two_phase) {
         return Some("it has DDL, XA, non-transactional changes or other events than plain rows");
     }
@@ -269,7 +288,8 @@ mod tests {
         let (index, newest) = (folder.path().join("binlog.index"), folder.path().join(NEWEST));
         fs::write(&index, "./binlog.000001\n./binlog.000002\n").unwrap();
         fs::write(&newest, file).unwrap();
-        let said = cut(&index, end, evidence).unwrap_or_else(|error| format!("error: {error}"));
+        let said = cut(&index, end, evidence, |_| Ok(()))
+            .unwrap_or_else(|error| format!("error: {error}"));
         let kept = fs::read(folder.path().join(format!("{NEWEST}.cut-at-{}", end.offset)));
         let (left, kept) = (fs::read(newest).unwrap(), kept.unwrap_or_default());
         assert_eq!([&left[..], &kept].concat(), file);

@@ -37,7 +37,9 @@ pub fn write(
     write_in_conf(roles::PASSWORD_FILE, &layout.agent_password)?;
     write_in_conf(roles::PLAYER_FILE, &layout.password)?;
     if let Some(installation) = installation {
-        write_in_conf(ACCOUNTS, &settings::accounts(layout))?;
+        let at_start = settings::at_start(layout, installation);
+        write_in_conf(settings::AT_START, at_start)?;
+        write_in_conf(ACCOUNTS, &(settings::accounts(layout) + at_start))?;
         for server in &layout.servers {
             create_mysql_directories(layout, server, installation)?;
             let options = settings::options(layout, server, installation);

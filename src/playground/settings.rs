@@ -7,6 +7,9 @@
 use super::installation::{Installation, ServerFamily};
 use super::layout::{AGENT_USER, Layout, Server, USER};
 
+/// The file with [`at_start`].
+pub const AT_START: &str = "start.sql";
+
 /// Same on both families.
 const COMMON: &str = "\
 # relative to the data folder, because a socket's path is short
@@ -34,7 +37,6 @@ extra-max-connections=10
 
 /// The timeouts are the largest that the families accept: never fall back to asynchronous.
 const MARIADB_SEMI_SYNC: &str = "\
-rpl_semi_sync_master_enabled=ON
 rpl_semi_sync_master_wait_point=AFTER_SYNC
 rpl_semi_sync_master_timeout=18446744073709551615
 rpl_semi_sync_master_wait_no_slave=ON
@@ -75,7 +77,11 @@ pub fn options(layout: &Layout, server: &Server, installation: &Installation) ->
     format!(
         "[mysqld]\n{needs}\ndatadir={data}\ntmpdir={temporary}\nserver-id={number}\n\
          bind-address={address}\nport={port}\n\
-         {fallback}={fallback_port}\n{COMMON}{family}{semi_sync}{open}{added}\n",
+         {fallback}={fallback_port}\n{COMMON}{family}{semi_sync}{init_file}{open}{added}\n",
+        init_file = match at_start(layout, installation) {
+            "" => String::new(),
+            _ => format!("init-file={}\n", layout.conf().join(AT_START).display()),
+        },
         semi_sync = if layout.bare || layout.observe { "" } else { semi_sync },
         open = if layout.bare && server.number == 1 { "read_only=OFF\n" } else { "" },
         needs = installation.needs.join("\n"),
@@ -86,6 +92,17 @@ pub fn options(layout: &Layout, server: &Server, installation: &Installation) ->
         port = server.listen.port(),
         fallback_port = server.fallback_port,
     )
+}
+
+/// Statements of every start. MariaDB's crash recovery logs the DDL that it completes, and would wait for an ACK before
+/// anyone can connect, so semi-sync is enabled only afterwards.
+pub fn at_start(layout: &Layout, installation: &Installation) -> &'static str {
+    match installation.family {
+        ServerFamily::Mariadb if !layout.bare && !layout.observe => {
+            "SET GLOBAL rpl_semi_sync_master_enabled=ON;\n"
+        }
+        _ => "",
+    }
 }
 
 /// Statements of the first start, one a line. Kept out of the binlog: a commit there would wait for an

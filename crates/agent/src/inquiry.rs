@@ -28,6 +28,21 @@ pub enum Inquiry {
     Ready { through: Option<Lsn> },
     /// To the member of a PostgreSQL standby. Answer: its `hot_standby_feedback`.
     Feedback,
+    /// Answer: the server's GTID state, or `null` without a server.
+    Gtids,
+    /// Answer: the names of the other clients that read the server's binlog, or `null` without a server.
+    BinlogReaders,
+}
+
+/// Asks on a connection of its own. `None` if there is no answer soon.
+pub(crate) async fn ask_once<T: DeserializeOwned>(
+    view: &watch::Receiver<Option<View>>,
+    identity: &Identity,
+    member: &MemberName,
+    inquiry: Inquiry,
+) -> Option<T> {
+    let ask = async { Peer::connect(view, identity, member).await.ok()??.ask(inquiry).await.ok() };
+    timeout(CONNECT, Box::pin(ask)).await.ok()?
 }
 
 /// A connection to another member's agent.

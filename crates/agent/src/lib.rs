@@ -145,6 +145,7 @@ async fn run_member(
         &stop,
     );
     parts.postgres_server = postgres_server::server::Server::open(&parts.config, &parts.shared)?;
+    parts.discarded.load().await?;
     eligibility::checker::start(&parts.eligibility(), &tasks, &stop)?;
     tasks.spawn(http::server::serve(http, door, parts.clone(), stop.clone()));
     tasks.spawn(peers::listener::serve(listener, parts.peers(), stop.clone()));
@@ -198,6 +199,9 @@ fn start_upkeep(parts: &Parts, tasks: &TaskTracker, stop: &CancellationToken) {
     storage::recompression::start(&parts.storage(), tasks, stop);
     storage::archive_upload::start(&parts.storage(), tasks, stop);
     tasks.spawn(rejoin::commit_watch::run(parts.rejoin(), stop.clone()));
+    tasks.spawn(
+        stop.clone().run_until_cancelled_owned(rejoin::binlog_readers::watch(parts.rejoin())),
+    );
     tasks.spawn(storage::commit_point::publish(parts.log.clone(), stop.clone()));
     let data_dir = parts.config.data_dir.clone();
     let scheduler = mysql::event_scheduler::save_changes(parts.shared.clone(), data_dir);

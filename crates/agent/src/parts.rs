@@ -27,6 +27,7 @@ use crate::native::NativeParts;
 use crate::peers::PeerParts;
 use crate::postgres_server::server::Server;
 use crate::rejoin::RejoinParts;
+use crate::rejoin::discarded::Discarded;
 use crate::rejoin::held_tail::Slot;
 use crate::replica::ReplicaParts;
 use crate::replica::pause::Hold;
@@ -61,6 +62,7 @@ pub(crate) struct Parts {
     /// Somebody has declared where the replica stands: a stopped applier begins anew.
     pub adopted: Arc<Notify>,
     pub held_tail: Slot,
+    pub discarded: Discarded,
     pub seed_requests: Requests,
     /// Whether the server is ours, or its own replication's.
     pub custody: Custody,
@@ -92,6 +94,7 @@ impl Parts {
         let shared = Shared::new(&config);
         Parts {
             catch_up: CatchUp::new(shared.clone()),
+            discarded: Discarded::new(&config.data_dir, shared.clone()),
             seed_requests: Requests::load(&config.data_dir, shared.clone()),
             shared,
             custody: Custody::new(&config),
@@ -199,6 +202,8 @@ impl Parts {
             view: self.view.clone(),
             shared: self.shared.clone(),
             held_tail: self.held_tail.clone(),
+            identity: self.identity.clone(),
+            discarded: self.discarded.clone(),
         }
     }
 

@@ -8,6 +8,8 @@ pub mod apply;
 pub mod verify;
 pub mod feed;
 #[doc(hidden)]
+pub mod gtids;
+#[doc(hidden)]
 pub mod restore;
 #[doc(hidden)]
 pub mod seed;

@@ -302,6 +302,9 @@ pub fn gtid_set(bytes: &[u8]) {
     let _ = GtidList::decode(bytes);
     let Ok(text) = std::str::from_utf8(bytes) else { return };
     if let Ok(state) = text.parse::<crate::binlog::GtidState>() {
+        let mut filled = state.gaps();
+        filled.merge(&state);
+        assert!(filled.gaps().is_empty() && state.without(&filled).is_empty());
         assert_eq!(state.to_string().parse(), Ok(state));
     }
     if let Ok(gtid) = text.parse::<Gtid>() {

@@ -2,6 +2,7 @@
 
 use std::io::{self, Write};
 
+use plimsoll_mysql_backend::gtids::record::ExecutedSet;
 use serde_json::{Value, json};
 use wal::postgres::{Piece, lsn_text, timeline_of};
 use wal::{Body, Epoch, EpochStart, Record, Transaction, TransactionClass};
@@ -26,6 +27,9 @@ pub(super) fn write(
             "wal {start} to {end} on timeline {timeline} {time} {} bytes",
             piece.bytes.len()
         );
+    }
+    if let Some(set) = ExecutedSet::of(&record.body) {
+        return writeln!(out, "executed-gtids {}", set.gtids);
     }
     match &record.body {
         Body::FormatDescription { position, .. } if timeline_of(&position.file).is_some() => {
@@ -85,7 +89,13 @@ pub(super) fn to_json(epoch: Epoch, record: &Record) -> Value {
             None => ("format_description", json!({ "position": position, "bytes": event.len() })),
         },
         Body::Heartbeat { closed } => ("heartbeat", json!({ "closed": closed.to_string() })),
-        Body::Membership(bytes) => ("membership", json!({ "bytes": bytes.len() })),
+        Body::Membership(bytes) => {
+            let mut body = json!({ "bytes": bytes.len() });
+            if let Some(set) = ExecutedSet::of(&record.body) {
+                body["executed_gtids"] = json!(set.gtids);
+            }
+            ("membership", body)
+        }
         Body::Chunk(bytes) => ("chunk", json!({ "bytes": bytes.len() })),
     };
     let timestamp = record.timestamp.to_string();

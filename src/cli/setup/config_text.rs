@@ -66,7 +66,12 @@ impl Host<'_> {
 }
 
 /// `[agent.server]`.
-pub(super) fn server(connection: &ServerConfig, user: &str, option_file: &Path) -> String {
+pub(super) fn server(
+    connection: &ServerConfig,
+    user: &str,
+    option_file: &Path,
+    replica_binlog: bool,
+) -> String {
     let socket = connection.socket().map(|socket| format!("socket = {}\n", path(socket)));
     let fallback = connection.fallback_port.map(|port| format!("fallback_port = {port}\n"));
     let tls = match &connection.tls {
@@ -76,7 +81,7 @@ pub(super) fn server(connection: &ServerConfig, user: &str, option_file: &Path) 
     };
     format!(
         "\n[agent.server]\nhost = {host}\nport = {port}\n{socket}{fallback}{tls}user = {user}\n\
-         password_file = \"{PASSWORD}\"\noption_file = {option_file}\n",
+         password_file = \"{PASSWORD}\"\noption_file = {option_file}\nreplica_binlog = {replica_binlog}\n",
         host = string(&connection.host),
         port = connection.port,
         socket = socket.unwrap_or_default(),

@@ -142,7 +142,12 @@ async fn init_mysql(
     let password = keep_secrets(layout)?;
     accounts::create(&mut admin, &server.connection, (accounts::USER, &password)).await?;
     admin.session.close().await;
-    let table = config_text::server(&server.connection, accounts::USER, &server.option_file.path);
+    let table = config_text::server(
+        &server.connection,
+        accounts::USER,
+        &server.option_file.path,
+        server.replica_binlog,
+    );
     write_config(args, host, layout, table)
 }
 

@@ -16,7 +16,7 @@ use crate::config::{Secret, ServerConfig, TlsMode};
 use crate::server::{self, Session, text};
 
 /// For a login or a statement. Listing the tables of a large server takes time.
-pub(super) const TIMEOUT: Duration = Duration::from_secs(60);
+pub(in crate::cli) const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// How often the password is asked for.
 pub(super) const PROMPTS: u32 = 3;

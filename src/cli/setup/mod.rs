@@ -78,6 +78,10 @@ struct HostArgs {
     /// files. Default: a new file that the server's option file includes.
     #[arg(long, value_name = "FILE")]
     option_file: Option<PathBuf>,
+    /// MySQL and MariaDB: whether this server writes what it applies as a replica to its binlog. Default:
+    /// true if a native replica or CDC tool reads the binlog, or the first host has it.
+    #[arg(long, value_name = "BOOL")]
+    replica_binlog: Option<bool>,
 }
 
 /// Prints `lines` under a heading, unless there are none.

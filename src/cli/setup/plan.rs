@@ -25,6 +25,9 @@ pub(super) struct SourceSettings {
     pub gtid_mode: bool,
     pub lower_case_table_names: String,
     pub max_allowed_packet: u64,
+    /// The cluster has binlog readers of its own, or is set up for them.
+    #[serde(default)]
+    pub replica_binlog: bool,
 }
 
 impl SourceSettings {
@@ -36,6 +39,7 @@ impl SourceSettings {
             gtid_mode: variables.is_on("gtid_mode"),
             lower_case_table_names: get("lower_case_table_names").to_owned(),
             max_allowed_packet: get("max_allowed_packet").parse().unwrap_or(0),
+            replica_binlog: false,
         }
     }
 

@@ -42,6 +42,7 @@ pub(super) struct Preparation {
     pub option_file: OptionFile,
     /// Without the agent's user and password.
     pub connection: ServerConfig,
+    pub replica_binlog: bool,
 }
 
 impl Preparation {
@@ -79,7 +80,10 @@ impl Preparation {
             return Err(server_refused(clean(&plan.blockers.join(". "))).into());
         }
         say(format!("Server:  {} {}", facts.family, clean(&facts.version)))?;
+        let has_readers =
+            !facts.readers.is_empty() || member.source.is_some_and(|it| it.replica_binlog);
         Ok(Preparation {
+            replica_binlog: args.replica_binlog.unwrap_or(has_readers),
             plan,
             name: member.name.as_str().to_owned(),
             option_file: OptionFile::locate(args.option_file.as_deref(), &facts.variables)?,
@@ -102,6 +106,13 @@ impl Preparation {
             self.check_restart(". If you have restarted it, it does not read that file, or a later option overrides it")?;
         }
         list("Warnings", &plan.warnings)?;
+        if self.replica_binlog {
+            say(
+                "\nAs a replica, this server will write what it applies to its binlog (replica_binlog = true), for \
+                 native replicas and CDC tools.\n  That makes it apply several times more slowly, and uses disk \
+                 space. If you will have no such readers, pass --replica-binlog false.",
+            )?;
+        }
         list("Findings", &plan.reasons)?;
         list(
             "Statements to run",

@@ -100,7 +100,12 @@ impl Replica {
         }
         startup::set_read_only(&preparation.option_file.path, true)?;
         layout.request_seed(confirmed, false)?;
-        Ok(config_text::server(&connection, &user, &preparation.option_file.path))
+        Ok(config_text::server(
+            &connection,
+            &user,
+            &preparation.option_file.path,
+            preparation.replica_binlog,
+        ))
     }
 }
 

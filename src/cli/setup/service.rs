@@ -32,7 +32,7 @@ use crate::config::{self, Config, ConfigFile, Secret, ServerConfig, check_addres
 use crate::coordinator::Status;
 use crate::explain::{Code, Coded};
 use crate::http::Credentials;
-use crate::server::{Family, Session, Variables};
+use crate::server::{Family, Session, Variables, binlog_readers};
 use crate::wire;
 
 /// Connections at a time. More wait in the kernel's queue.
@@ -140,7 +140,8 @@ impl JoinService {
             let read = Primary::read(&login, &local.database, &status);
             offer.primary = Some(Handle::current().block_on(Box::pin(read))?);
         } else if let Some(server) = server {
-            let settings = ask_source(&config, server, &status, SourceSettings::of)?;
+            let mut settings = ask_source(&config, server, &status, SourceSettings::of)?;
+            settings.replica_binlog = needs_replica_binlog(&config);
             offer.server = Some((server.user.clone(), settings));
         }
         if request.commit {
@@ -270,6 +271,22 @@ fn ask_source<T>(
     Handle::current()
         .block_on(Box::pin(ask))
         .with_context(|| format!("the coordinator cannot read the settings of {}", status.source))
+}
+
+/// Whether this host's server keeps a binlog as a replica, or has binlog readers. The agents' account may not list those
+/// of another host. It blocks.
+fn needs_replica_binlog(config: &Config) -> bool {
+    let Some(own) = config.agent.as_ref().and_then(|agent| agent.server.as_ref()) else {
+        return false;
+    };
+    let readers = async {
+        let mut session = Session::connect(&own.connection, TIMEOUT).await?;
+        let readers = binlog_readers::list(&mut session, &own.connection.user).await;
+        session.close().await;
+        readers
+    };
+    own.replica_binlog
+        || Handle::current().block_on(Box::pin(readers)).is_ok_and(|all| !all.is_empty())
 }
 
 fn secrets(config: &Config, server: Option<&ServerConfig>) -> Secrets {

@@ -197,6 +197,8 @@ impl Checker {
     }
 
     fn announce(&self) {
+        let binlog = (self.now.binlog.clone(), self.now.findings.errant.clone());
+        self.parts.eligibility.binlog.send_replace(binlog);
         let decision = self.now.findings.decide();
         self.parts.shared.alarm(Topic::Eligibility, decision.alarm());
         self.parts.shared.change(|state| state.eligibility = decision);
@@ -222,13 +224,16 @@ impl Checker {
         let source = self.parts.view.borrow().as_ref().map(|view| view.source.clone());
         let Some(source) = source else { return Ok(()) };
         if source == self.parts.config.name {
-            (self.now.binlog, self.inventory, self.session) = (None, None, None);
             let state = self.parts.shared.now();
-            self.now.findings.start = Start::Settled;
+            (self.now.findings.start, self.inventory) = (Start::Settled, None);
             if state.role == MemberRole::Source && state.serving {
-                self.now.findings = Findings::none();
+                self.now = Stored { findings: Findings::none(), binlog: None };
             }
-            return Ok(());
+            // A promotion checks the binlog itself. If it fails, the operator needs the finding.
+            if self.now.binlog.is_none() || !state.alarms.contains_key(&Topic::Source) {
+                self.session = None;
+                return Ok(());
+            }
         }
         let mut kept = self.session.take();
         // A server that has restarted must be checked before its applier starts, not a retry later.

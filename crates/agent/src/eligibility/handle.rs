@@ -3,9 +3,13 @@
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use plimsoll_mysql::server::{self, Session};
 use plimsoll_mysql_backend::apply::skip::history::SkippedTransaction;
+use plimsoll_node::config::AgentServer;
 use tokio::sync::{mpsc, oneshot, watch};
+use wal::{BinlogPosition, LogReader};
 
+use super::errant::{self, Checked};
 use super::findings::Verified;
 use super::inventory::Inventory;
 
@@ -40,6 +44,8 @@ pub(crate) struct Eligibility {
     /// Unset at a witness.
     pub(super) checker: Arc<OnceLock<mpsc::Sender<Request>>>,
     pub(super) published: watch::Sender<Option<Arc<Inventory>>>,
+    /// How far the binlog is checked, and the errant transaction that was found up to there.
+    pub(super) binlog: watch::Sender<(Option<Checked>, Option<String>)>,
 }
 
 impl Eligibility {
@@ -62,6 +68,24 @@ impl Eligibility {
     pub async fn notify(&self, event: Event) {
         if let Err(error) = self.record(event).await {
             tracing::debug!(error, "the eligibility check is not finished");
+        }
+    }
+
+    /// Describes a local write before `end`, where capture starts at a server that is being promoted. It does not wait
+    /// for the checker, which may be listing tables.
+    pub async fn local_write(
+        &self,
+        session: &mut Session,
+        log: &LogReader,
+        server: &AgentServer,
+        end: &BinlogPosition,
+    ) -> Result<Option<String>, server::Error> {
+        let known = self.binlog.borrow().clone();
+        match known {
+            (Some(from), None) if from.position < *end => {
+                errant::first(session, log, server.replica_binlog, &from, end).await
+            }
+            (_, found) => Ok(found),
         }
     }
 

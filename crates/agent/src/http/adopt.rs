@@ -122,9 +122,13 @@ async fn set_position(
         let ended = "DO GET_LOCK('plimsoll.applier', 3), RELEASE_LOCK('plimsoll.applier')";
         session.execute(ended).await.map_err(coded)?;
     }
-    let adoption = Adoption::prepare(session, reader, visible, backup).await.map_err(coded)?;
+    let mut adoption = Adoption::prepare(session, reader, visible, backup).await.map_err(coded)?;
     require_verification(parts).await?;
     parts.applied.set(None);
+    adoption
+        .correct_gtids(parts.discarded.gtids().await, server.replica_binlog)
+        .await
+        .map_err(coded)?;
     let lsn = adoption.commit(&parts.config.name).await.map_err(coded)?;
     parts.eligibility.notify(Event::Adopted).await;
     Ok((lsn, false))

@@ -169,6 +169,7 @@ fn recovery(api: &mut Api) {
         .details("Used by `plimsoll rejoin`.")
         .body::<held_tail::Request>(true)
         .json::<Option<held_tail::Summary>>(200, "")
+        .json::<Vec<String>>(200, "")
         .json::<Vec<replay::Step>>(200, "Depends on `do`.")
         .errors(&[(409, "The transactions have changed, or cannot be undone."), LOG_FAILED]);
 }
@@ -344,6 +345,11 @@ fn recovery_wording(api: &mut Api) {
             ("show", "Returns `UnreplicatedTransactions`, or `null` if there are none."),
             ("steps", "Returns the next `ReplayStep`s; none at the end."),
             ("drop", "Lets the agent undo the transactions. Returns `null`."),
+            (
+                "truncate",
+                "Records the GTIDs that `plimsoll rewind` is about to remove. Returns `null`.",
+            ),
+            ("readers_checked", "Ends the alarm PLM270. Returns the readers that it named."),
         ],
     );
     api.reword::<held_tail::Summary>(

@@ -7,9 +7,12 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use plimsoll_node::cluster::causes;
 use plimsoll_node::explain::Code;
+use serde::Serialize;
 
 use super::response::refuse;
+use crate::error::Error;
 use crate::parts::Parts;
+use crate::rejoin::binlog_readers::record_tail;
 use crate::rejoin::evidence::Evidence;
 use crate::rejoin::held_tail::{PAGE, Request, Summary};
 
@@ -39,10 +42,22 @@ pub(super) async fn answer(
         (Request::Drop { id }, Some(held)) if id == held.summary.id => {
             approve(&parts, &held.summary).await
         }
+        (Request::Truncate { gtids }, _) => {
+            let what = "the transactions that `plimsoll rewind` truncated";
+            stored(record_tail(&parts.rejoin(), &gtids, what).await)
+        }
+        (Request::ReadersChecked, _) => stored(parts.discarded.readers_checked().await),
         _ => {
             let why = "the server's transactions have changed: run `plimsoll rejoin` again";
             refuse(StatusCode::CONFLICT, Code::REJOIN_REFUSED, why)
         }
+    }
+}
+
+fn stored(result: Result<impl Serialize, Error>) -> Response {
+    match result {
+        Ok(answer) => Json(answer).into_response(),
+        Err(error) => refuse(StatusCode::INTERNAL_SERVER_ERROR, error.code(), causes(&error)),
     }
 }
 

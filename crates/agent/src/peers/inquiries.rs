@@ -2,13 +2,18 @@
 
 use std::time::Duration;
 
+use plimsoll_mysql::server::{Error, binlog_readers};
+use plimsoll_mysql_backend::gtids::server::ServerGtids;
 use plimsoll_node::wire::{self, Message, Receiver, Sender};
 use plimsoll_replication::ship::message::kind::{ANSWER, INQUIRY};
+use serde::ser::Error as _;
+use serde_json::{Value, json};
 use tokio::runtime::Handle;
 use tokio::time::timeout;
 
 use super::{PeerParts, readiness};
 use crate::inquiry::Inquiry;
+use crate::mysql::locks::yielding_session;
 
 /// The source waits this long for a new inventory before it answers that there is none.
 const LONG_POLL: Duration = Duration::from_secs(5);
@@ -41,8 +46,23 @@ async fn answer(parts: PeerParts, inquiry: Inquiry) -> serde_json::Result<Vec<u8
             serde_json::to_vec(&new.as_deref())
         }
         Inquiry::Feedback => serde_json::to_vec(&parts.shared.standby.borrow().feedback),
+        Inquiry::Gtids | Inquiry::BinlogReaders => {
+            let answer = Box::pin(ask_server(&parts, inquiry)).await;
+            serde_json::to_vec(&answer.map_err(serde_json::Error::custom)?)
+        }
         Inquiry::Ready { through } => {
             serde_json::to_vec(&Box::pin(readiness::of(&parts, through)).await)
         }
     }
+}
+
+async fn ask_server(parts: &PeerParts, inquiry: Inquiry) -> Result<Value, Error> {
+    let Some(server) = &parts.config.server else { return Ok(Value::Null) };
+    let mut session = yielding_session(&server.connection).await?;
+    let answer = match inquiry {
+        Inquiry::Gtids => json!(ServerGtids::read(&mut session).await?),
+        _ => json!(binlog_readers::list(&mut session, &server.connection.user).await?),
+    };
+    session.close().await;
+    Ok(answer)
 }

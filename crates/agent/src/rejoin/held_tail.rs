@@ -6,7 +6,7 @@ use std::sync::Arc;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
-use wal::BinlogPosition;
+use wal::{BinlogPosition, Gtid};
 
 use super::replay::Step;
 
@@ -54,4 +54,8 @@ pub enum Request {
     Steps { id: String, skip: usize },
     /// Lets the agent undo the tail.
     Drop { id: String },
+    /// `plimsoll rewind` is about to truncate these transactions.
+    Truncate { gtids: Vec<Gtid> },
+    /// Ends PLM270. Answered with the readers that it named.
+    ReadersChecked,
 }

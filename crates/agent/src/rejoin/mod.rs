@@ -2,12 +2,14 @@
 //!
 //! `fence` disconnects its clients, and `demote` compares its binlog with the log. `undo` removes extra
 //! transactions if the `evidence` shows that no client heard OK for them; otherwise they wait for an
-//! operator in `held_tail`.
+//! operator in `held_tail`. `discarded` remembers their GTIDs, and which of the `binlog_readers` may hold them.
 
 mod binlog_backup;
+pub(crate) mod binlog_readers;
 pub(crate) mod commit_watch;
 mod dead_mans_switch;
 pub(crate) mod demote;
+pub(crate) mod discarded;
 pub mod evidence;
 pub(crate) mod fence;
 pub mod held_tail;
@@ -19,10 +21,12 @@ mod undo;
 use std::sync::Arc;
 
 use plimsoll_node::config::AgentConfig;
+use plimsoll_node::wire::Identity;
 use plimsoll_replication::log::LogHandle;
 use plimsoll_replication::report::View;
 use tokio::sync::watch;
 
+use self::discarded::Discarded;
 use self::held_tail::Slot;
 use crate::state::Shared;
 
@@ -34,4 +38,6 @@ pub(crate) struct RejoinParts {
     pub view: watch::Receiver<Option<View>>,
     pub shared: Shared,
     pub held_tail: Slot,
+    pub identity: Identity,
+    pub discarded: Discarded,
 }

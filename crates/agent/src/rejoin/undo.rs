@@ -19,7 +19,7 @@ use wal::{BinlogPosition, Epoch, Gtid, LogReader};
 use super::evidence::{Evidence, Findings};
 use super::held_tail::{HeldTail, PAGE, Summary};
 use super::tail_export::{self, Special};
-use super::{RejoinParts, binlog_backup, dead_mans_switch, replay};
+use super::{RejoinParts, binlog_backup, binlog_readers, dead_mans_switch, replay};
 use crate::error::Error;
 use crate::mysql::capture::reader::Rest;
 use crate::mysql::session::{listed, prepared};
@@ -49,6 +49,7 @@ pub(crate) async fn undo(
         special.insert(table, listed);
     }
     let mut tail = FormerTail { parts, session, epoch, end, rest: Arc::new(rest), special };
+    binlog_readers::record_tail(parts, &tail.gtids(), &tail.rest.to_string()).await?;
     let doubt = tail.doubt().await?;
     let outcome = match tail.plan().await {
         Ok(undo) if doubt.is_none() => tail.take_back(server, &undo).await,

@@ -1,7 +1,11 @@
 //! One attempt to seed the server, in the order that makes a crash at any point safe (I21).
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
+use plimsoll_mysql_backend::apply::read_log;
+use plimsoll_mysql_backend::gtids::lookup;
+use plimsoll_mysql_backend::gtids::server::ServerGtids;
 use plimsoll_mysql_backend::seed::message::{Ask, Start};
 use plimsoll_mysql_backend::seed::{Download, Found, Loaders, Target};
 use plimsoll_mysql_backend::snapshot::Error;
@@ -96,6 +100,8 @@ impl Attempt<'_, '_> {
             target.check_only(&confirmed).await.map_err(coded)?;
         }
 
+        let recorded = Box::pin(self.record_own_gtids(target, found)).await;
+        recorded.map_err(|error| interrupted(causes(&error)))?;
         Box::pin(target.mark(&parts.config.name)).await.map_err(coded)?;
         parts.requests.start(self.request).map_err(unwritable)?;
         Tenure::end(&parts.config).map_err(unwritable)?;
@@ -130,6 +136,23 @@ impl Attempt<'_, '_> {
             .map_err(coded)?;
         tracing::info!(lsn = %start.lsn, seconds = began.elapsed().as_secs(), "the server is seeded");
         Ok(())
+    }
+
+    /// Seeding resets the binlog. A member must not generate the GTIDs of its tail or its local writes again (I24).
+    async fn record_own_gtids(
+        &self,
+        target: &mut Target,
+        found: Found,
+    ) -> Result<(), crate::error::Error> {
+        let parts = self.parts;
+        if found != Found::Replica && !matches!(Tenure::load(&parts.config.data_dir), Ok(Some(_))) {
+            return Ok(());
+        }
+        let mut known = read_log(parts.log.reader(), lookup::executed_at_end).await?;
+        known.merge(&parts.rejoin.discarded.gtids().await);
+        let own = ServerGtids::read(target.session()).await?.own();
+        let Some(lost) = own.not_in(&known) else { return Ok(()) };
+        parts.rejoin.discarded.add(&lost, lost.to_string(), BTreeSet::new()).await
     }
 
     /// Clients of a former source may still write there, or wait for a COMMIT that must not hear OK (I3).

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use plimsoll_mysql::binlog::MysqlGtidSet;
 use plimsoll_mysql::server::{self, Family};
+use plimsoll_mysql_backend::apply::applied_gtids;
 use plimsoll_mysql_backend::snapshot::{Catalog, Contents, Error, Later, Snapshot, prepared_at};
 use plimsoll_node::explain::Code;
 use plimsoll_replication::report::MemberRole;
@@ -61,10 +62,14 @@ async fn attempt(parts: &VerifyParts, contents: Contents) -> Result<Opened, Erro
     let executed = server::gtids_in_use(snapshot.outside()).await?;
     position::catch_up(parts, role).await?;
     let (later, gtids, prepared) = in_log(parts, move |log| {
+        let prepared = prepared(log, lsn, &listed, contents)?;
+        if let Some(gtids) = applied_gtids(log, family, lsn, prepared.values().copied())? {
+            return Ok((Later::read(log, lsn, true)?, gtids.to_string(), prepared));
+        }
         // The names first: `later` must cover all of them that follow the snapshot.
         let (names, later) = (log.names()?, Later::read(log, lsn, true)?);
         let gtids = gtid_state(family, &executed, &names, &later);
-        Ok((later, gtids, prepared(log, lsn, &listed, contents)?))
+        Ok((later, gtids, prepared))
     })
     .await?;
     later.check_catalog(family)?;
@@ -92,6 +97,8 @@ fn prepared(
     }
 }
 
+/// For a log that lacks the executed set, as while the source runs an older release.
+///
 /// What the server has `executed`, which for a replica lacks what it has applied, plus the `names` in the log, minus
 /// what came `later`. A MariaDB domain with later transactions is left out: a promotion takes it from the log. [pure]
 fn gtid_state(family: Family, executed: &str, names: &[(Gtid, Gtid)], later: &Later) -> String {

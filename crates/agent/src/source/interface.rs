@@ -82,6 +82,11 @@ pub(crate) trait Source: Send + Sync + 'static {
     /// The record for `item`, if it needs one, and the transactions that it completes. A new stream continues after it.
     fn record(&mut self, item: <Self::Stream as Stream>::Item) -> Option<(Body, u64)>;
 
+    /// A record of the source's own state, if one is due after the record `last`.
+    fn state_record(&mut self, _last: Lsn) -> Option<Body> {
+        None
+    }
+
     /// Makes the server writable, and whatever else lasts as long as the epoch. Its own changes begin at `position`.
     fn duties(
         &self,

@@ -13,6 +13,11 @@ const PAUSE: Duration = Duration::from_millis(5);
 
 /// How an engine stops writes, and allows them again.
 pub(crate) trait Writes: Sync {
+    /// Runs first, while the server still takes writes. An error refuses the switchover.
+    fn check(&self) -> impl Future<Output = Result<(), Failure>> + Send {
+        async { Ok(()) }
+    }
+
     /// Returns when the server takes no writes, and all that it took are acknowledged.
     fn close(&self) -> impl Future<Output = Result<(), Failure>> + Send;
 
@@ -64,6 +69,7 @@ pub(crate) async fn hand_over(
 
 /// On an error the server is writable.
 async fn close_if_target_is_ready(parts: &SourceParts, writes: &impl Writes) -> Result<(), String> {
+    writes.check().await.map_err(|error| causes(&error))?;
     let name = parts.view.borrow().as_ref().and_then(|view| view.handover.clone());
     let mut target = Target::prepare(parts, name.ok_or("the switchover was called off")?).await?;
     let closed = match writes.close().await {

@@ -38,14 +38,22 @@ pub(crate) enum Topic {
     Eligibility,
     /// A lock blocks writes at the replica.
     Blocked,
+    /// The source's executed GTID set may be incomplete.
+    Gtids,
+    /// A binlog reader may hold transactions that the cluster discarded.
+    Discarded,
+    /// A binlog reader gets no changes from this server.
+    BinlogReaders,
 }
 
 impl Topic {
     /// Raised by the checks of a replica.
-    pub const OF_CHECKS: [Topic; 2] = [Topic::Eligibility, Topic::Blocked];
+    pub const OF_CHECKS: [Topic; 4] =
+        [Topic::Eligibility, Topic::Blocked, Topic::Discarded, Topic::BinlogReaders];
 
     /// All others.
-    pub const ALL: [Topic; 13] = [
+    pub const ALL: [Topic; 14] = [
+        Topic::Gtids,
         Topic::Protection,
         Topic::Source,
         Topic::Binlog,
@@ -65,7 +73,8 @@ impl Topic {
     pub const OF_THE_LOG: [Topic; 4] = [Topic::Log, Topic::Room, Topic::Archive, Topic::Filters];
 
     /// Who raises them, and would clear them, lives no longer than a reign.
-    pub const OF_A_REIGN: [Topic; 7] = [
+    pub const OF_A_REIGN: [Topic; 8] = [
+        Topic::Gtids,
         Topic::Protection,
         Topic::Binlog,
         Topic::Quorum,
@@ -93,6 +102,9 @@ impl Topic {
             Topic::Filters => "filters",
             Topic::Eligibility => "eligibility",
             Topic::Blocked => "blocked",
+            Topic::Gtids => "gtids",
+            Topic::Discarded => "discarded",
+            Topic::BinlogReaders => "binlog_readers",
         }
     }
 }

@@ -6,6 +6,7 @@ use std::time::{Duration, SystemTime};
 
 use plimsoll_mysql_backend::apply;
 use plimsoll_mysql_backend::feed::{self, Unfinished};
+use plimsoll_mysql_backend::gtids::lookup::Beginning;
 use plimsoll_node::cluster::causes;
 use plimsoll_node::config::Keep;
 use plimsoll_node::explain::{Code, Coded};
@@ -15,6 +16,7 @@ use plimsoll_replication::log::reserve::Reserve;
 use plimsoll_replication::report::{Consumer, LinkState, MemberRole};
 use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
+use wal::postgres::holds_wal;
 use wal::{LogReader, Lsn};
 
 use super::StorageParts;
@@ -115,7 +117,11 @@ async fn trim(parts: &StorageParts, unfinished: &mut Unfinished) -> Result<(), C
         return Ok(());
     };
     let through = last.last;
+    let log = parts.log.reader().clone();
     let removed = blocking(move || {
+        // Neither a corrupt segment nor a full disk may keep segments from being deleted.
+        let gtids = (!holds_wal(&log)).then(|| Beginning::after(&log, through).ok()?).flatten();
+        let unsaved = gtids.filter(|gtids| gtids.store(&log).is_err());
         let removal = match mark.remove_before(through.next()) {
             Err(wal::Error::Full { .. }) if reserve.spend() => {
                 mark.remove_before(through.next())?
@@ -124,6 +130,7 @@ async fn trim(parts: &StorageParts, unfinished: &mut Unfinished) -> Result<(), C
         };
         let (segments, bytes) = (removal.segments(), removal.bytes());
         removal.finish()?;
+        unsaved.map_or(Ok(()), |gtids| gtids.store(&log))?;
         Ok::<_, wal::Error>((segments, bytes))
     });
     let (segments, bytes) = removed.await?;

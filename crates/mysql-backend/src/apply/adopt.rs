@@ -4,7 +4,7 @@ use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
 
-use plimsoll_mysql::binlog::GtidSet;
+use plimsoll_mysql::binlog::{GtidSet, GtidState};
 use plimsoll_mysql::server::{self, Session};
 use plimsoll_node::cluster::MemberName;
 use plimsoll_node::config::ServerConfig;
@@ -13,7 +13,8 @@ use wal::{BinlogPosition, LogReader, Lsn};
 use super::backup::{Backup, Owner};
 use super::locate::Position;
 use super::worker::LOCK;
-use super::{Error, checkpoint};
+use super::{Error, checkpoint, gtid_at, read_log, remove_gtids};
+use crate::gtids::lookup;
 
 const DEADLINE: Duration = Duration::from_secs(30);
 
@@ -97,6 +98,21 @@ impl Adoption {
         let found = tokio::task::spawn_blocking(move || backup.find(&log, visible, owner.as_ref()));
         let position = found.await.map_err(|_| Error::ReaderGone)??;
         Ok(Adoption { session, reader: reader.clone(), position })
+    }
+
+    /// Resets the server's binlog if it has `discarded` transactions, or ones that the applier is going to log again.
+    pub async fn correct_gtids(
+        &mut self,
+        discarded: GtidState,
+        replica_binlog: bool,
+    ) -> Result<(), Error> {
+        let (reader, lsn) = (&self.reader, self.position.lsn);
+        let mut absent = discarded.without(&read_log(reader, lookup::executed_at_end).await?);
+        if replica_binlog && let Some(next) = gtid_at(reader, lsn.next()).await? {
+            absent.add(&next);
+        }
+        self.session.execute("DELETE FROM plimsoll.xa_parked").await?;
+        remove_gtids(&mut self.session, reader, lsn, &absent).await
     }
 
     /// Writes the position into the server's checkpoint.

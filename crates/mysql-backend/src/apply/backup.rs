@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use wal::{ClusterId, LogReader, Lsn};
 
 use super::locate::{self, Position};
-use super::{At, Checkpoint, Error, Role, checkpoint};
+use super::{At, Checkpoint, Error, Role, checkpoint, logged_batch};
 
 /// No such database; no such table.
 const MISSING: [u16; 2] = [1049, 1146];
@@ -104,6 +104,8 @@ impl Backup {
 pub struct Owner {
     pub member: String,
     pub checkpoint: Checkpoint,
+    /// The data may be ahead of the checkpoint. Its server kept a binlog, so a backup's own GTIDs are right.
+    pub mid_batch: bool,
 }
 
 impl Owner {
@@ -111,7 +113,12 @@ impl Owner {
     pub async fn read(session: &mut Session) -> Result<Option<Owner>, Error> {
         let member = session.value("SELECT member FROM plimsoll.checkpoint WHERE id = 1").await;
         let Some(member) = unless_missing(member)? else { return Ok(None) };
-        Ok(checkpoint::read(session).await?.map(|checkpoint| Owner { member, checkpoint }))
+        let mid_batch = unless_missing(session.value(logged_batch::INTERRUPTED).await)?.is_some();
+        Ok(checkpoint::read(session).await?.map(|checkpoint| Owner {
+            member,
+            checkpoint,
+            mid_batch,
+        }))
     }
 
     pub fn is_source(&self) -> bool {
@@ -121,7 +128,7 @@ impl Owner {
     /// The last applied record, if this is the checkpoint of a replica of `cluster`.
     pub fn applied_in(&self, cluster: ClusterId) -> Option<Lsn> {
         let applied = self.checkpoint.clone().replica_of(cluster).ok()??;
-        Some(applied.0)
+        (!self.mid_batch).then_some(applied.0)
     }
 }
 

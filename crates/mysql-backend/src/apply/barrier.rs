@@ -11,7 +11,6 @@ use plimsoll_mysql::binlog::{Event, MariadbGtidList, QueryEvent, StatusVars};
 use plimsoll_mysql::server::{self, Family, quote_name, scheduled_events};
 use wal::TransactionClass;
 
-use super::batch::named;
 use super::ddl::charset::Charset;
 use super::ddl::grants::{self, Account, Routine};
 use super::ddl::overrides::{self, Override};
@@ -25,6 +24,7 @@ use super::statement::{Granted, Statement};
 use super::statements::StoredPrograms;
 use super::worker::Worker;
 use super::{Error, checkpoint, context, fingerprint};
+use crate::gtids::server::log_as;
 
 /// A statement with all that it ran under.
 struct Ddl<'a> {
@@ -278,7 +278,9 @@ impl Worker<'_> {
         ddl: &Ddl<'_>,
     ) -> Result<Option<server::Error>, Error> {
         let rewrite = self.enter_context(apply, ddl).await?;
-        let failed = match self.session.execute_unbounded(rewrite.apply(&ddl.statement)).await {
+        let text =
+            [rewrite::comment(&ddl.statement).as_bytes(), &rewrite.apply(&ddl.statement)].concat();
+        let failed = match self.session.execute_unbounded(text).await {
             Err(error) if error.number().is_none() => return Err(error.into()),
             done => done.err(),
         };
@@ -309,7 +311,7 @@ impl Worker<'_> {
         single_statement::check(session, &ddl.statement, &ddl.vars, &rewrite.apply(&ddl.statement))
             .await?;
         if self.parts.options.replica_binlog {
-            session.execute(named(apply.origin.gtid.as_ref()).join(";")).await?;
+            session.execute(log_as(apply.origin.gtid.as_ref()).join(";")).await?;
         } else if family == Family::Mysql {
             session.execute("SET gtid_next='AUTOMATIC'").await?;
         }
@@ -367,10 +369,19 @@ impl Worker<'_> {
         let tables = &apply.changes.tables;
         self.engines.forget();
         self.engines.learn(&mut self.session, tables.iter()).await?;
-        for table in tables.iter().filter(|table| !fresh && !self.engines.transactional(table)) {
-            // Made by this very statement: whatever is in it is a part of its rows.
+        // With a replica binlog, the rows commit before the checkpoint.
+        let mut filled = !fresh && self.logged_as(apply).is_some();
+        for table in tables.iter().filter(|_| !fresh) {
             let name = [quote_name(&table.database), quote_name(&table.table)].join(&b'.');
-            self.session.execute([b"TRUNCATE TABLE ", &name[..]].concat()).await?;
+            if !self.engines.transactional(table) {
+                // Made by this very statement: whatever is in it is a part of its rows.
+                self.session.execute([b"TRUNCATE TABLE ", &name[..]].concat()).await?;
+            }
+            let any_row = [b"SELECT 1 FROM ", &name[..], b" LIMIT 1"].concat();
+            filled = filled && self.session.value(any_row).await?.is_some();
+        }
+        if filled {
+            return self.finish(mark, apply).await;
         }
         self.rows_after_intent(mark, apply).await
     }

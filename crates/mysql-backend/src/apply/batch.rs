@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use plimsoll_mysql::server::{Family, quote_bytes};
 use plimsoll_node::cluster::ErrorClass;
-use wal::{Gtid, TransactionClass};
+use wal::TransactionClass;
 
 use super::changes::{Changes, TableName};
 use super::checkpoint::{self, Origin};
@@ -12,9 +12,9 @@ use super::ddl::default_database;
 use super::feed::{self, Apply, Work};
 use super::intent::{self, Intent};
 use super::schedule::{Item, Mark};
-use super::slices;
 use super::worker::Worker;
-use super::{Error, Format};
+use super::{Error, Format, parked, pipeline, slices};
+use crate::gtids::server::log_as;
 
 /// Ends a transaction that has no name of its own.
 const COMMIT: &str = "COMMIT";
@@ -54,7 +54,9 @@ impl Worker<'_> {
     fn goes_alone(&self, item: &Item<Work>) -> bool {
         let Some(changes) = executed(item) else { return false };
         let logs = self.parts.options.replica_binlog;
+        let pipelined = |apply: &Apply| apply.origin.gtid.is_some() && pipeline::executes(apply);
         is_xa_commit(item)
+            || logs && apply_of(item).is_some_and(|(_, apply)| !pipelined(apply))
             || changes.rolled_back
             || self.is_nontransactional(changes)
             || self.may_have_partial_sequence_rows(changes)
@@ -145,8 +147,11 @@ impl Worker<'_> {
         also: Option<&str>,
         origin: &Origin,
     ) -> Result<(), Error> {
-        if let Some(intent) = &self.intent {
-            return Err(Error::StrayIntent { intent: intent.lsn.get(), next: mark.lsn });
+        self.check_no_intent(mark)?;
+        if let [apply] = applies
+            && self.logged_as(apply).is_some()
+        {
+            return Box::pin(self.logged(mark, apply, also.is_some())).await;
         }
         let executes = |apply: &&&Apply| {
             !matches!(apply.class, TransactionClass::XaPrepare | TransactionClass::XaRollback)
@@ -166,6 +171,13 @@ impl Worker<'_> {
         self.send_in_slices(self.envelope(mark, applies, also, origin), applies).await
     }
 
+    pub fn check_no_intent(&self, next: Mark) -> Result<(), Error> {
+        match &self.intent {
+            Some(intent) => Err(Error::StrayIntent { intent: intent.lsn.get(), next: next.lsn }),
+            None => Ok(()),
+        }
+    }
+
     fn envelope(
         &self,
         mark: Mark,
@@ -181,7 +193,7 @@ impl Worker<'_> {
     }
 
     /// The packets of a transaction, and which statement of the first one is the checkpoint.
-    pub fn packets(
+    fn packets(
         &self,
         mark: Mark,
         applies: &[&Apply],
@@ -234,7 +246,7 @@ impl Worker<'_> {
         if !self.parts.options.replica_binlog {
             return (begin.collect(), COMMIT);
         }
-        let mut all = named(applies.first().and_then(|apply| apply.origin.gtid.as_ref()));
+        let mut all = log_as(applies.first().and_then(|apply| apply.origin.gtid.as_ref()));
         all.extend(begin);
         let end = match self.session.family() {
             Family::Mysql => "COMMIT;SET gtid_next='AUTOMATIC';SET sql_log_bin=0",
@@ -246,12 +258,9 @@ impl Worker<'_> {
     /// XA COMMIT: the rows that were parked, read again from the log.
     async fn xa_commit(&mut self, mark: Mark, apply: &Apply) -> Result<(), Error> {
         let xid = apply.changes.xid.clone().unwrap_or_default();
-        let sql = format!(
-            "SELECT lsn FROM plimsoll.xa_parked WHERE xid = {}",
-            quote_bytes(xid.as_bytes())
-        );
-        let lsn = self.session.value(sql).await?.and_then(|text| text.parse().ok());
-        let Some(lsn) = lsn.and_then(wal::Lsn::new) else { return Err(Error::UnknownXa { xid }) };
+        let Some(lsn) = parked::find(&mut self.session, &xid).await? else {
+            return Err(Error::UnknownXa { xid });
+        };
         let (reader, limit) = (self.parts.reader.clone(), self.limit);
         let read = tokio::task::spawn_blocking(move || feed::parked(&reader, lsn, &xid, limit));
         let (format, changes) = read.await.map_err(|_| Error::ReaderGone)??;
@@ -323,30 +332,15 @@ fn is_xa_commit(item: &Item<Work>) -> bool {
 
 /// Our own statement about an XA transaction.
 pub(super) fn own_statement(apply: &Apply) -> Option<String> {
-    let xid = || quote_bytes(apply.changes.xid.as_deref().unwrap_or_default().as_bytes());
+    let xid = apply.changes.xid.as_deref().unwrap_or_default();
     let sql = match apply.class {
         TransactionClass::XaPrepare => format!(
             "REPLACE INTO plimsoll.xa_parked (xid, lsn) VALUES ({}, {})",
-            xid(),
+            quote_bytes(xid.as_bytes()),
             apply.changes.first_chunk.unwrap_or(apply.place.lsn)
         ),
-        TransactionClass::XaCommit | TransactionClass::XaRollback => {
-            format!("DELETE FROM plimsoll.xa_parked WHERE xid = {}", xid())
-        }
+        TransactionClass::XaCommit | TransactionClass::XaRollback => parked::delete(xid),
         _ => return None,
     };
     Some(sql)
-}
-
-/// Statements that give what follows the source's name, and switch this server's binlog on.
-pub(super) fn named(gtid: Option<&Gtid>) -> Vec<String> {
-    let on = "SET sql_log_bin=1".to_owned();
-    match gtid {
-        None => vec![on],
-        Some(gtid @ Gtid::Mysql { .. }) => vec![on, format!("SET gtid_next='{gtid}'")],
-        Some(Gtid::Mariadb { domain, server, sequence }) => vec![
-            on,
-            format!("SET gtid_domain_id={domain},server_id={server},gtid_seq_no={sequence}"),
-        ],
-    }
 }

@@ -2,6 +2,7 @@
 //!
 //! The last chunk may never come, so only what a ROLLBACK undoes is executed as it arrives. A transaction with
 //! statements or non-transactional tables is applied from the log once its last chunk is committed (`replay`).
+//! So is one that goes into the replica's binlog, because its intent names the last chunk.
 
 use plimsoll_mysql::server::Family;
 use wal::TransactionClass;
@@ -31,7 +32,7 @@ impl Worker<'_> {
         }
         if begins {
             // An intent can only be that of this transaction's last chunk.
-            let executing = self.intent.is_none();
+            let executing = self.intent.is_none() && self.logged_as(apply).is_none();
             self.chunked = Chunked { changes: Changes::in_log(mark.lsn), executing };
         }
         self.rows_of_piece(apply, begins).await.map_err(|error| error.at(&apply.place))

@@ -35,6 +35,7 @@ mod intent;
 mod join;
 mod large;
 pub(crate) mod locate;
+mod logged_batch;
 mod names;
 mod nontransactional;
 mod packet;
@@ -59,7 +60,7 @@ mod undo;
 mod worker;
 
 use bytes::Bytes;
-use wal::Lsn;
+use wal::{LogReader, Lsn};
 
 #[doc(hidden)]
 pub use adopt::Adoption;
@@ -67,12 +68,17 @@ pub use adopt::{At, adopt};
 pub(crate) use checkpoint::UNFINISHED_SEED;
 pub use checkpoint::{Checkpoint, Role, mark_source, place, read as read_checkpoint};
 #[doc(hidden)]
-pub use ddl::fuzz_statement;
+pub use ddl::{fuzz_statement, rewrite::APPLIER_COMMENT};
 pub use error::{Error, Place};
 pub use feed::Seen;
+#[doc(hidden)]
+pub use names::applied_gtids;
 pub use names::name_applied;
-pub(crate) use parked::prepared_xids;
+pub(crate) use names::{add_gtids_through, remove_gtids};
+#[doc(hidden)]
+pub use parked::prepare_for_promotion;
 pub use parked::{Needs, needs, prepare_parked};
+pub(crate) use parked::{gtid_at, prepared_xids};
 pub use rest::{Rest, at_rest, leave};
 pub use schedule::Limits;
 #[doc(hidden)]
@@ -82,6 +88,17 @@ pub use undo::{Obstacle, Undo, finish_undo, undone_up_to};
 pub use worker::APPLIER_IS_FREE;
 
 use plimsoll_mysql::binlog::Checksum;
+
+/// Reads the log on a thread that may block.
+#[doc(hidden)]
+pub async fn read_log<T: Send + 'static, E: Into<Error> + Send + 'static>(
+    reader: &LogReader,
+    read: impl FnOnce(&LogReader) -> Result<T, E> + Send + 'static,
+) -> Result<T, Error> {
+    let reader = reader.clone();
+    let read = tokio::task::spawn_blocking(move || read(&reader)).await;
+    read.map_err(|_| Error::ReaderGone)?.map_err(Into::into)
+}
 
 /// A format description in force: what the session must know to understand the events behind it.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -4,23 +4,82 @@
 //! COMMIT. That XA COMMIT comes from a client once this server is the source, so the transaction must
 //! really be prepared by then: its rows are read from the log again, under its own id.
 //!
-//! It goes through this server's binlog, and so into the log, as a prepared transaction of the new
-//! epoch: a server logs an XA COMMIT only where it has logged the XA PREPARE. The other replicas then
-//! keep the newer record, which has the same rows.
+//! Native replicas have the XA PREPARE from the old source, and would stop at a second one. So MariaDB prepares it
+//! without the binlog. MySQL logs an XA COMMIT only if it has logged the XA PREPARE, so it uses the original GTID,
+//! which they skip. Only a server that has that GTID already, from a backup, logs it under a new one.
 
 use std::time::Duration;
 
 use plimsoll_mysql::server::{self, Family, Row, Session, quote_bytes};
 use plimsoll_node::config::ServerConfig;
-use wal::{LogReader, Lsn};
+use wal::{Gtid, LogReader, Lsn};
 
 use super::checkpoint::{self, Role};
 use super::ddl::overrides;
 use super::packet::{self, PacketLimit};
 use super::statements::{Preparation, StoredPrograms};
-use super::{Error, context, feed, replay};
+use super::{Error, context, feed, read_log, replay};
+use crate::gtids::lookup;
+use crate::gtids::server::{ServerGtids, gap_xid, log_as};
 
 const DEADLINE: Duration = Duration::from_secs(30);
+
+/// Prepares the parked transactions before the binlog position at which capture starts. They stay parked until
+/// [`prepare_parked`], in case the promotion fails.
+#[doc(hidden)]
+pub async fn prepare_for_promotion(
+    session: &mut Session,
+    reader: &LogReader,
+    config: &ServerConfig,
+) -> Result<(), Error> {
+    for (xid, lsn) in parked(session).await? {
+        let logging = match session.family() {
+            Family::Mariadb => "SET sql_log_bin=0".to_owned(),
+            Family::Mysql => {
+                let executed = ServerGtids::read(session).await?.executed;
+                let free = gtid_at(reader, lsn).await?.filter(|gtid| !executed.contains(gtid));
+                let Some(gtid) = free else { continue };
+                log_as(Some(&gtid)).join(";")
+            }
+        };
+        session.without_binlog().await?;
+        prepare(session, reader, config, (&xid, lsn), &logging).await?;
+    }
+    Ok(())
+}
+
+/// Rolls back what a failed promotion has prepared: the applier would wait for its locks.
+pub(super) async fn undo_promotion(session: &mut Session) -> Result<(), Error> {
+    let mut ours: Vec<String> = parked(session).await?.into_iter().map(|(xid, _)| xid).collect();
+    ours.extend((session.family() == Family::Mariadb).then(gap_xid));
+    // On MySQL, XA RECOVER needs a privilege of its own.
+    if ours.is_empty() {
+        return Ok(());
+    }
+    for xid in prepared(session).await?.iter().filter(|xid| ours.contains(xid)) {
+        session.execute(format!("XA ROLLBACK {xid}")).await?;
+    }
+    Ok(())
+}
+
+/// The first record of a parked transaction.
+pub(super) async fn find(session: &mut Session, xid: &str) -> Result<Option<Lsn>, Error> {
+    let xid = quote_bytes(xid.as_bytes());
+    let lsn =
+        session.value(format!("SELECT lsn FROM plimsoll.xa_parked WHERE xid = {xid}")).await?;
+    Ok(lsn.and_then(|text| Lsn::new(text.parse().ok()?)))
+}
+
+/// The statement that ends a transaction's parking.
+pub(super) fn delete(xid: &str) -> String {
+    format!("DELETE FROM plimsoll.xa_parked WHERE xid = {}", quote_bytes(xid.as_bytes()))
+}
+
+/// The GTID of the first transaction from `lsn` on.
+pub(crate) async fn gtid_at(reader: &LogReader, lsn: Lsn) -> Result<Option<Gtid>, Error> {
+    let found = read_log(reader, move |log| lookup::next_transaction(log, lsn)).await?;
+    Ok(found.and_then(|transaction| transaction.gtid))
+}
 
 /// Prepares what the checkpoint's server has parked. Gives how many it prepared.
 ///
@@ -39,14 +98,10 @@ pub async fn prepare_parked(reader: &LogReader, config: &ServerConfig) -> Result
     let mut done = 0;
     for (xid, lsn) in parked(&mut session).await? {
         if !prepared(&mut session).await?.contains(&xid) {
-            let prepared = Box::pin(prepare(&mut session, reader, config, &xid, lsn)).await;
-            let reverted = overrides::revert(&mut session).await;
-            prepared?;
-            reverted?;
+            prepare(&mut session, reader, config, (&xid, lsn), "SET sql_log_bin=1").await?;
             done += 1;
         }
-        let name = quote_bytes(xid.as_bytes());
-        session.execute(format!("DELETE FROM plimsoll.xa_parked WHERE xid = {name}")).await?;
+        session.execute(delete(&xid)).await?;
     }
     session.close().await;
     Ok(done)
@@ -124,8 +179,21 @@ async fn prepare(
     admin: &mut Session,
     reader: &LogReader,
     config: &ServerConfig,
-    xid: &str,
-    lsn: Lsn,
+    parked: (&str, Lsn),
+    logging: &str,
+) -> Result<(), Error> {
+    let prepared = Box::pin(prepare_with_overrides(admin, reader, config, parked, logging)).await;
+    let reverted = overrides::revert(admin).await;
+    prepared?;
+    Ok(reverted?)
+}
+
+async fn prepare_with_overrides(
+    admin: &mut Session,
+    reader: &LogReader,
+    config: &ServerConfig,
+    (xid, lsn): (&str, Lsn),
+    logging: &str,
 ) -> Result<(), Error> {
     let mut session = Session::connect(config, DEADLINE).await?;
     let limit = session.value("SELECT @@max_allowed_packet").await?.unwrap_or_default();
@@ -146,7 +214,7 @@ async fn prepare(
     if session.family() == Family::Mysql {
         session.execute("SET gtid_next='AUTOMATIC'").await?;
     }
-    session.execute(format!("XA START {xid}")).await?;
+    session.execute(format!("{logging};XA START {xid}")).await?;
     Box::pin(replay::send_all(&mut session, config, reader, &[&changes], &format, limit)).await?;
     session.execute_unbounded(format!("XA END {xid};XA PREPARE {xid}")).await?;
     session.close().await;

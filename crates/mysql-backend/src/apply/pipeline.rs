@@ -1,83 +1,135 @@
-//! Applies a batch at a replica that writes its own binlog. Each transaction keeps its GTID, so each is a server
-//! transaction with its own checkpoint update (I8).
+//! Applies transactions at a replica that writes its own binlog. Each keeps its GTID, so each is a server transaction.
+//! The checkpoint follows outside the binlog (`logged_batch`).
 //!
 //! A transaction's COMMIT travels at the head of the next one's packet, which halves the round trips. The server
 //! stops at the first statement that fails, so nothing runs after a failed COMMIT (I12). More cannot share a packet,
 //! because a BINLOG statement must be the last of its packet.
 
+use plimsoll_mysql::server::Family;
 use plimsoll_node::cluster::ErrorClass;
+use wal::{Gtid, TransactionClass};
 
-use super::Error;
+use super::batch::own_statement;
 use super::feed::Apply;
 use super::schedule::Mark;
 use super::worker::Worker;
-
-/// Begins every transaction's first packet. It is not needed while the binlog is still on.
-const BINLOG_ON: &[u8] = b"SET sql_log_bin=1;";
-/// Takes its place. It is one statement too, and no longer, so the packet's layout and size limit hold.
-const COMMIT: &[u8] = b"COMMIT;";
+use super::{Error, checkpoint, intent, logged_batch, parked, slices};
+use crate::gtids::server::log_empty;
 
 impl Worker<'_> {
-    /// Commits `applies` one by one, in order. They are row transactions on transactional tables.
+    /// The GTID under which the transaction goes into this server's binlog.
+    pub fn logged_as<'a>(&self, apply: &'a Apply) -> Option<&'a Gtid> {
+        apply.origin.gtid.as_ref().filter(|_| self.parts.options.replica_binlog)
+    }
+
+    /// Commits `applies` one by one, in order. They have GTIDs, and change rows of transactional tables.
     pub async fn pipeline(&mut self, applies: &[(Mark, &Apply)]) -> Result<(), Error> {
-        if let (Some(intent), Some((mark, _))) = (&self.intent, applies.first()) {
-            return Err(Error::StrayIntent { intent: intent.lsn.get(), next: mark.lsn });
-        }
+        let Some(&(last_mark, last)) = applies.last() else { return Ok(()) };
+        self.check_no_intent(applies[0].0)?;
+        let gtids = applies.iter().filter_map(|(_, apply)| apply.origin.gtid.clone()).collect();
+        let begun = logged_batch::begin(&mut self.session, &last_mark, &gtids).await;
+        begun.map_err(|error| joined(error, last_mark))?;
         // Executed, and waiting for its COMMIT.
         let mut open: Option<Mark> = None;
-        for (index, &(mark, apply)) in applies.iter().enumerate() {
-            let (mut packets, checkpoint_at) = self.packets(mark, &[apply], None, &apply.origin);
+        for &(mark, apply) in applies {
+            let (mut begin, end) = self.frame(&[apply]);
             if open.is_some() {
-                let first = packets.first_mut().filter(|packet| packet.starts_with(BINLOG_ON));
-                let first = first.ok_or(Error::Malformed { what: "a packet without a GTID" })?;
-                first.splice(..BINLOG_ON.len(), COMMIT.iter().copied());
+                // In place of switching the binlog on, which it still is.
+                begin[0] = "COMMIT".to_owned();
             }
-            // After a COMMIT under a GTID, MySQL needs gtid_next to be set again.
-            let next_has_gtid =
-                applies.get(index + 1).is_some_and(|(_, it)| it.origin.gtid.is_some());
-            let (_, end) = self.frame(&[apply]);
+            let begin = begin.join(";") + ";";
+            let mut packets = slices::encode(&begin, &[apply], end, self.checksum(), self.limit);
             // With temporary tables open, a failure is retried in this session, which must know what has committed.
-            let may_wait = next_has_gtid && !self.temporary.any_open();
+            let may_wait = mark.lsn < last_mark.lsn && !self.temporary.any_open();
             let stays_open = may_wait && packets.pop_if(|last| last == end.as_bytes()).is_some();
             self.prefetch.advance(mark.lsn);
-            let sent = self.send_after(open, packets, checkpoint_at).await;
-            sent.map_err(|error| match error.class() {
-                // Either transaction may have failed. Applying them singly finds out which.
-                ErrorClass::Fatal if open.is_some() => {
-                    Error::Joined { to: mark.lsn, source: Box::new(error) }
-                }
+            self.send_after(open, packets).await.map_err(|error| match error.class() {
+                ErrorClass::Fatal => joined(error, mark),
                 _ => error.at(&apply.place),
             })?;
             if !stays_open {
-                self.reached(mark);
+                self.at = Some(mark.lsn);
             }
             open = stays_open.then_some(mark);
         }
-        Ok(())
+        self.end_logged(last_mark, last, logged_batch::DELETE).await
     }
 
     /// Sends a transaction's packets, which begin with the COMMIT of `open`. That one is reported as applied at
     /// once, because the statements after it may wait for a lock.
-    async fn send_after(
-        &mut self,
-        open: Option<Mark>,
-        packets: Vec<Vec<u8>>,
-        checkpoint_at: usize,
-    ) -> Result<(), Error> {
-        let Some(open) = open else { return self.send(packets, checkpoint_at).await };
+    async fn send_after(&mut self, open: Option<Mark>, packets: Vec<Vec<u8>>) -> Result<(), Error> {
         let mut packets = packets.into_iter();
-        let (first, at, reached) = (packets.next().unwrap_or_default(), &mut self.at, self.reached);
-        let committed = || {
-            *at = Some(open.lsn);
-            reached(*at, open.timestamp);
-        };
-        let affected = self.session.execute_observed(&first, committed).await?;
-        if affected.get(checkpoint_at) != Some(&1) {
-            return Err(Error::CheckpointLost);
+        if let Some(open) = open {
+            let (first, at, reached) =
+                (packets.next().unwrap_or_default(), &mut self.at, self.reached);
+            let committed = || {
+                *at = Some(open.lsn);
+                reached(*at, open.timestamp);
+            };
+            self.session.execute_observed(&first, committed).await?;
         }
         for packet in packets {
             self.session.execute_unbounded(packet).await?;
         }
         Ok(())
+    }
+
+    /// One transaction of any kind that has a GTID. With `has_intent`, the caller's intent covers a crash.
+    pub async fn logged(
+        &mut self,
+        mark: Mark,
+        apply: &Apply,
+        has_intent: bool,
+    ) -> Result<(), Error> {
+        if self.session.family() == Family::Mysql
+            && let Some(xid) = &apply.changes.xid
+            && let Some(lsn) = parked::find(&mut self.session, xid).await?
+            && let Some(prepare) = parked::gtid_at(&self.parts.reader, lsn).await?
+        {
+            log_empty(&mut self.session, &prepare).await?;
+        }
+        if executes(apply) {
+            if !has_intent {
+                let gtids = apply.origin.gtid.iter().cloned().collect();
+                logged_batch::begin(&mut self.session, &mark, &gtids).await?;
+            }
+            let (begin, end) = self.frame(&[apply]);
+            self.session.execute_unbounded(begin.join(";")).await?;
+            self.send_all(&[&apply.changes]).await?;
+            self.session.execute_unbounded(end).await?;
+            self.at = Some(mark.lsn);
+        }
+        let delete = if has_intent { intent::DELETE } else { logged_batch::DELETE };
+        self.end_logged(mark, apply, delete).await
+    }
+
+    /// Makes sure that the binlog has the transaction's GTID, then deletes the intent and moves the checkpoint.
+    async fn end_logged(&mut self, mark: Mark, apply: &Apply, delete: &str) -> Result<(), Error> {
+        let may_lack_gtid = match self.session.family() {
+            // It logs nothing for a transaction that has changed no row.
+            Family::Mariadb => true,
+            // The GTID of an XA PREPARE stays free until the transaction ends, for a promotion (`parked`).
+            Family::Mysql => !executes(apply) && apply.class != TransactionClass::XaPrepare,
+        };
+        if let Some(gtid) = apply.origin.gtid.as_ref().filter(|_| may_lack_gtid) {
+            log_empty(&mut self.session, gtid).await?;
+        }
+        let advance = checkpoint::advance(&mark, self.format.lsn, Some(&apply.origin));
+        let parking = own_statement(apply).map_or(String::new(), |sql| sql + ";");
+        self.send(vec![format!("BEGIN;{advance};{parking}{delete};COMMIT").into_bytes()], 1).await
+    }
+}
+
+/// Whether there is anything to execute now.
+pub(super) fn executes(apply: &Apply) -> bool {
+    !matches!(apply.class, TransactionClass::XaPrepare | TransactionClass::XaRollback)
+        && (!apply.changes.parts.is_empty() || apply.changes.first_chunk.is_some())
+}
+
+/// Applying the transactions up to `mark` singly finds out which one the server has refused.
+fn joined(error: Error, mark: Mark) -> Error {
+    match error.class() {
+        ErrorClass::Fatal => Error::Joined { to: mark.lsn, source: Box::new(error) },
+        _ => error,
     }
 }

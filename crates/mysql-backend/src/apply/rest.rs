@@ -5,7 +5,7 @@ use wal::{LogReader, Lsn};
 
 use super::ddl::overrides;
 use super::worker::LOCK_SOON;
-use super::{Error, checkpoint, history, intent, parked};
+use super::{Error, checkpoint, history, intent, logged_batch, parked};
 
 /// How an applier left its server.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -27,6 +27,7 @@ pub async fn at_rest(session: &mut Session, reader: &LogReader) -> Result<Rest, 
     if session.value(LOCK_SOON).await?.as_deref() != Some("1") {
         return Err(Error::Busy);
     }
+    logged_batch::recover(session, reader).await?;
     let Some(found) = checkpoint::read(session).await? else {
         return Err(Error::Unplaced { example: "plimsoll.checkpoint is empty".to_owned() });
     };

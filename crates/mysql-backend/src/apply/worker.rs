@@ -97,6 +97,7 @@ impl Standing {
         // Also where native replication has taken over since the last applier.
         overrides::revert(&mut session).await?;
         alone(&mut session).await?;
+        super::logged_batch::recover(&mut session, &parts.reader).await?;
         let applied = match checkpoint::read(&mut session).await? {
             None => first_start(&mut session, parts).await?,
             Some(found) => found.replica_of(parts.reader.cluster())?,
@@ -108,6 +109,7 @@ impl Standing {
             Err(server::Error::Waiting { .. }) if !parts.options.replica_binlog => {}
             done => done?,
         }
+        super::parked::undo_promotion(&mut session).await?;
         session.execute(context::ROWS).await?;
         if session.family() == Family::Mysql {
             session.execute(server::session_state::MYSQL_APPLIER).await?;
@@ -138,6 +140,10 @@ impl Standing {
                 return Ok(());
             }
             history::is_ours(&parts.reader, applied).await?;
+            if parts.options.replica_binlog {
+                // It may have applied without a binlog until now, or come from a backup.
+                super::add_gtids_through(&mut self.session, &parts.reader, applied.0).await?;
+            }
         }
         if !self.sees(next, None, &mut visible, cancel).await? {
             return Ok(());

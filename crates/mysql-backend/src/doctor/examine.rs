@@ -32,6 +32,11 @@ pub async fn examine(
     } else {
         found = checks::all(&facts, &probe::inventory(session, server).await?);
         found.extend(binlog_and_filters(session, server, role).await?);
+        if role == Role::Source {
+            // A source's account need not see them.
+            let channels = server::native(session).await.unwrap_or_default();
+            found.extend(channels.iter().map(|one| checks::inbound_channel(&facts, &one.source)));
+        }
         let old = connections::with_old_format(session, &facts.variables, change).await?;
         found.extend(connections::finding(role, &old, &server.user));
     }

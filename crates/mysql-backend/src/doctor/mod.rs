@@ -30,6 +30,8 @@ mod waiting;
 #[cfg(test)]
 mod tests;
 
+#[doc(hidden)]
+pub use checks::replica_binlog;
 pub use checks::{Examined, all, members, quick};
 #[doc(hidden)]
 pub use connections::FormatChange;

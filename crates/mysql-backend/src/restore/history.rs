@@ -5,7 +5,7 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use plimsoll_mysql::binlog::GtidSet;
+use plimsoll_mysql::binlog::{GtidSet, GtidState};
 use plimsoll_node::explain::MysqlOnly;
 use plimsoll_replication::archive::{self, Archive, Catalog};
 use plimsoll_replication::log::{PromiseFile, commit_point};
@@ -15,8 +15,10 @@ use wal::{Body, ClusterId, Disk, Incarnation, Label, Log, LogOptions, LogReader,
 
 use super::server::Start;
 use super::target::refused;
-use super::{Error, Target};
+use super::{Error, Point, Target};
 use crate::apply::locate::Position;
+use crate::gtids::lookup::{back, executed_at};
+use crate::gtids::record::MAX_DISTANCE;
 
 /// A running agent notes its commit point several times within this.
 const AGENT_NOTES: Duration = Duration::from_secs(1);
@@ -83,6 +85,26 @@ impl Drop for Temporary {
 }
 
 impl History {
+    /// The GTIDs of a replica whose checkpoint is at `applied`. Records from the archive are kept under `temporary`.
+    pub fn gtids_at(
+        &self,
+        runtime: &Handle,
+        applied: Lsn,
+        temporary: &Path,
+    ) -> Result<GtidState, Error> {
+        let start = Start::Checkpoint { applied, needed: applied.next() };
+        let target = Target { point: Point::Lsn(applied), inclusive: true };
+        let folder = temporary.join(format!("plimsoll-position-{:08x}", rand::random::<u32>()));
+        let (log, _) = self.load(runtime, &start, &target, &folder)?;
+        let set = executed_at(&log.reader, applied)?.ok_or_else(|| {
+            refused(format!(
+                "the log has no GTID set for LSN {applied}: the source had GTIDs off, or its agent was \
+                 of an older release. Take a new backup"
+            ))
+        })?;
+        Ok(set.gtids)
+    }
+
     /// The log to replay from, and the backup's position in it. The archive is used only if the directory does not do.
     pub(super) fn load(
         &self,
@@ -108,6 +130,8 @@ impl History {
             (_, Some(archive)) => {
                 let catalog = runtime.block_on(archive.look_at_all())?;
                 let from = first_needed(runtime, archive, &catalog, start)?;
+                // Back to a record with the executed GTID set.
+                let from = from.map(|from| back(from, MAX_DISTANCE).max(catalog.begins(from)));
                 self.fetch((runtime, archive), from, start, target, folder)
             }
             (Some(Err(error)), None) => Err(error),

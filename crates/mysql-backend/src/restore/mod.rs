@@ -131,7 +131,8 @@ impl Restore {
                 return reached.map(|_| None);
             }
         }
-        self.server.finish().await.map(Some)
+        let applied = self.plan.last.map_or(self.start, |last| last.lsn);
+        Box::pin(self.server.finish(&self.log.reader, applied)).await.map(Some)
     }
 
     async fn replay(

@@ -6,12 +6,13 @@ use plimsoll_mysql::server::{self, Family, Session, Variables, quote, scheduled_
 use plimsoll_node::cluster::MemberName;
 use plimsoll_node::config::ServerConfig;
 use plimsoll_node::explain::{Code, Coded};
-use wal::{Body, ClusterId, Gtid, LogReader, Lsn};
+use wal::{Body, ClusterId, LogReader, Lsn};
 
 use super::{Entry, Error, Finished, Origin};
 use crate::apply::backup::{Backup, Owner, unless_missing};
 use crate::apply::locate::Position;
 use crate::apply::{self, APPLIER_IS_FREE};
+use crate::gtids::server::ServerGtids;
 
 /// A replica's agent runs this in a session that it keeps, also while its applier is stopped.
 pub const MARK_AS_MEMBER: &str = "DO GET_LOCK('plimsoll.agent', 0)";
@@ -195,22 +196,19 @@ impl Server {
             return Ok(());
         }
         let wrote_it = match (&first.gtid, self.session.family()) {
-            (Some(Gtid::Mariadb { domain, server, sequence }), Family::Mariadb) => {
-                let state = self.session.value("SELECT @@GLOBAL.gtid_binlog_state").await?;
-                state.unwrap_or_default().split(',').any(|last| {
-                    matches!(last.parse(), Ok(Gtid::Mariadb { domain: d, server: s, sequence: n })
-                        if (d, s) == (*domain, *server) && n >= *sequence)
-                })
-            }
-            (Some(gtid), Family::Mysql) => {
-                let gtid = quote(&gtid.to_string());
-                self.is(&format!("SELECT GTID_SUBSET({gtid}, @@GLOBAL.gtid_executed)")).await?
+            (Some(gtid), _) => {
+                let state = ServerGtids::read(&mut self.session).await?;
+                // An earlier restore has added the GTIDs that it replayed.
+                match unless_missing(self.session.value("SELECT 1 FROM plimsoll.restore").await)? {
+                    Some(_) => state.own().contains(gtid),
+                    None => state.executed.contains(gtid),
+                }
             }
             (None, Family::Mysql) => {
                 let uuid = self.session.value("SELECT @@server_uuid").await?.unwrap_or_default();
                 source_uuids(log)?.contains(&uuid)
             }
-            (_, Family::Mariadb) => false,
+            (None, Family::Mariadb) => false,
         };
         match wrote_it {
             false => Ok(()),
@@ -267,8 +265,8 @@ impl Server {
         Ok(())
     }
 
-    /// Puts back the settings that the applier has changed, and enables the scheduled events.
-    pub async fn finish(mut self) -> Result<Finished, Error> {
+    /// Sets the GTID state, puts back the settings that the applier has changed, and enables the scheduled events.
+    pub async fn finish(mut self, log: &LogReader, applied: Lsn) -> Result<Finished, Error> {
         // The first session has been idle for the whole replay.
         let _lock =
             std::mem::replace(&mut self.session, Session::connect(&self.config, DEADLINE).await?);
@@ -277,6 +275,10 @@ impl Server {
             let was_on = |name: &str| settings.split(',').any(|on| on == name);
             self.session.without_binlog().await?;
             self.count_tables(None).await?;
+            server::disable_semi_sync(&mut self.session).await?;
+            let next = apply::gtid_at(log, applied.next()).await?.into_iter().collect();
+            apply::remove_gtids(&mut self.session, log, applied, &next).await?;
+            apply::add_gtids_through(&mut self.session, log, applied).await?;
             scheduled_events::resume(&mut self.session).await?;
             server::set_read_only(&mut self.session, was_on("read_only")).await?;
             scheduled_events::set_scheduler(&mut self.session, was_on("event_scheduler")).await?;

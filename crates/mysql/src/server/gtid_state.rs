@@ -3,7 +3,7 @@
 use wal::{BinlogPosition, Gtid};
 
 use super::binlog_end::SYNTAX;
-use super::{Error, Family, Session, quote, semi_sync};
+use super::{Error, Family, Session, binlog_readers, quote, semi_sync};
 use crate::binlog::MysqlGtidSet;
 
 const WHAT: &str = "reset its binlog and GTIDs";
@@ -154,6 +154,8 @@ pub async fn reset_binlog(session: &mut Session, gtids: &str) -> Result<(), Erro
     done.map_err(|error| error.or_privilege(WHAT, PRIVILEGES))?;
     let set = session.execute(format!("SET GLOBAL {variable}={}", quote(gtids))).await;
     set.map_err(|error| error.or_privilege(WHAT, PRIVILEGES))?;
+    // They would wait at the end of a deleted file.
+    binlog_readers::disconnect(session).await?;
     let found = value(session, format!("SELECT @@GLOBAL.{variable}")).await?;
     let sorted = |text: &str| {
         let mut all: Vec<String> = text.split(',').map(str::to_owned).collect();

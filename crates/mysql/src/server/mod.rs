@@ -12,6 +12,8 @@
 //! Does not: read the binlog (tail), apply anything (apply), decide who is source (agent).
 
 mod binlog_end;
+#[doc(hidden)]
+pub mod binlog_readers;
 mod commit_gate;
 #[doc(hidden)]
 pub mod committed;

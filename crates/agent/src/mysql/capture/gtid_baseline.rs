@@ -7,6 +7,7 @@ use std::path::Path;
 
 use plimsoll_mysql::binlog::GtidState;
 use plimsoll_mysql::server::{self, Family, Session};
+use plimsoll_mysql_backend::gtids;
 use serde::{Deserialize, Serialize};
 use wal::{Disk, Epoch, LogReader, Lsn};
 
@@ -50,6 +51,5 @@ pub(crate) async fn server_gtids(
         Family::Mysql => "SELECT IF(@@GLOBAL.gtid_mode = 'ON', @@GLOBAL.gtid_executed, NULL)",
         Family::Mariadb => "SELECT @@GLOBAL.gtid_binlog_state",
     };
-    let Some(found) = session.value(sql).await? else { return Ok(None) };
-    found.parse().map(Some).map_err(|_| server::Error::Answer { what: "its GTID state", found })
+    session.value(sql).await?.map(gtids::server::parse).transpose()
 }

@@ -202,6 +202,10 @@ impl<S: Source> Reign<'_, S> {
                 () = self.parts.catch_up.position_wanted() => {}
                 () = tokio::time::sleep(LOOK), if self.reached.receiver_count() > 0 => {}
             }
+            let last = self.before.filter(|_| room);
+            if let Some(record) = last.and_then(|last| self.source.state_record(last.lsn)) {
+                self.ship(vec![record]).await?;
+            }
             self.tell_opener();
         }
     }

@@ -4,7 +4,7 @@
 //! of it be applied (I4).
 
 use plimsoll_mysql::server::{self, Session};
-use plimsoll_mysql_backend::apply;
+use plimsoll_mysql_backend::{apply, gtids};
 use plimsoll_node::config::AgentServer;
 use tokio::sync::{oneshot, watch};
 use wal::{BinlogPosition, Lsn};
@@ -47,8 +47,22 @@ pub(crate) async fn drain(
     let mut session = Session::connect(&server.connection, CONNECT).await?;
     // It is a replica's still: nobody's COMMIT waits there, and none of ours may.
     server::disable_semi_sync(&mut session).await?;
+    Box::pin(apply::prepare_for_promotion(&mut session, parts.log.reader(), &server.connection))
+        .await?;
     apply::name_applied(&mut session, parts.log.reader()).await?;
     let end = server::binlog_end(&mut session).await?;
+    let local = parts.eligibility.local_write(&mut session, parts.log.reader(), &server, &end);
+    if let Some(write) = local.await? {
+        let problems = format!(
+            "it has local writes that the log would lack ({write}). Promote another server, or keep the \
+             difference with `plimsoll accept --replica {}`",
+            parts.config.name
+        );
+        let (host, port) = (server.connection.host, server.connection.port);
+        return Err(Error::NotASource { host, port, problems });
+    }
+    // After `end`, so that they reach the log and the replicas' binlogs.
+    gtids::server::reserve(&mut session, &parts.rejoin.discarded.gtids().await).await?;
     session.close().await;
     tracing::info!(through = %start, position = %end, "applied the backlog");
     Ok(end)

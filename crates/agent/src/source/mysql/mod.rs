@@ -7,6 +7,7 @@
 mod drain;
 pub(crate) mod dump;
 mod enable_writes;
+mod executed;
 mod own_rows;
 mod prepare;
 mod read_only;

@@ -135,19 +135,22 @@ async fn takes_writes_itself(control: &mut Session) -> Result<(), Error> {
     if !server::is_read_only(control).await? {
         return Ok(());
     }
-    let native = match server::native(control).await {
-        // A source's account need not see it.
-        Err(server::Error::Privilege { .. }) => return Ok(()),
-        native => native?.into_iter().next(),
-    };
-    let Some(native) = native else { return Ok(()) };
+    let Some(upstream) = inbound_channel(control).await? else { return Ok(()) };
     let why = format!(
-        "the server is read-only and replicates natively from {}, so the agent does not make it \
+        "the server is read-only and replicates natively from {upstream}, so the agent does not make it \
          writable: the cluster's source must be the server that takes writes. If that is this \
-         server, run STOP REPLICA; RESET REPLICA ALL",
-        native.source
+         server, run STOP REPLICA; RESET REPLICA ALL"
     );
     Err(Error::Native { why })
+}
+
+/// The address from which the server is set up to replicate natively.
+pub(super) async fn inbound_channel(session: &mut Session) -> Result<Option<String>, Error> {
+    match server::native(session).await {
+        // A source's account need not see it.
+        Err(server::Error::Privilege { .. }) => Ok(None),
+        native => Ok(native?.into_iter().next().map(|channel| channel.source)),
+    }
 }
 
 /// Checks that the server can be a source. Does not enable semi-sync: that comes last (I18).

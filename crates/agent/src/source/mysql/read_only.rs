@@ -10,6 +10,8 @@ use plimsoll_node::backoff::Backoff;
 use plimsoll_node::cluster::causes;
 use plimsoll_node::config::ServerConfig;
 
+use super::executed::Executed;
+use super::prepare::inbound_channel;
 use crate::error::{Error, Failure};
 use crate::mysql::event_scheduler;
 use crate::mysql::session::{CONNECT, prepared};
@@ -27,9 +29,25 @@ pub(super) struct ReadOnly {
     pub parts: SourceParts,
     pub server: ServerConfig,
     pub progress: Progress,
+    pub executed: Executed,
 }
 
 impl Writes for ReadOnly {
+    async fn check(&self) -> Result<(), Failure> {
+        let mut session = Session::connect(&self.server, CLOSE_WITHIN).await?;
+        // The channel's password cannot be read, so the agent cannot move it.
+        if let Some(upstream) = inbound_channel(&mut session).await? {
+            let why = format!(
+                "it replicates natively from {upstream}, and that channel would stay behind. Remove it with \
+                 STOP REPLICA; RESET REPLICA ALL, switch over, and set it up on the new source"
+            );
+            return Err(Error::Native { why }.into());
+        }
+        self.executed.learn_purged(&mut session).await?;
+        session.close().await;
+        Ok(())
+    }
+
     async fn close(&self) -> Result<(), Failure> {
         let ReadOnly { parts, server, .. } = self;
         // Keeps the position current from now on.

@@ -1,4 +1,4 @@
-//! Saves the source's GTID baseline at intervals (`mysql/capture/gtid_baseline.rs`).
+//! Saves the source's GTID baseline at intervals (`mysql/capture/gtid_baseline.rs`), and adds it to the cluster's set.
 
 use std::time::Duration;
 
@@ -7,6 +7,7 @@ use plimsoll_node::cluster::causes;
 use tokio::sync::{mpsc, watch};
 use wal::{Disk, Epoch, Lsn};
 
+use super::executed::Executed;
 use crate::error::Error;
 use crate::mysql::capture::gtid_baseline::{Baseline, FILE, server_gtids};
 use crate::mysql::capture::reader::Reader;
@@ -25,6 +26,7 @@ pub(crate) struct Saver {
     pub epoch: Epoch,
     pub reached: watch::Sender<Reached>,
     pub counter: mpsc::Sender<FromStamper>,
+    pub executed: Executed,
 }
 
 impl Saver {
@@ -46,8 +48,9 @@ impl Saver {
         let captured = now.as_ref().map(|(at, _)| at.clone());
         self.committed(now).await?;
         let mut session = Session::connect(&self.reader.server.connection, CONNECT).await?;
+        let before = self.executed.lock().set();
         // In this order, all of the GTIDs lie before the position.
-        let gtids = server_gtids(&mut session).await?.map(|gtids| gtids.to_string());
+        let gtids = server_gtids(&mut session).await?;
         let end = server::binlog_end(&mut session).await?;
         session.close().await;
         if Some(&end) < captured.as_ref() {
@@ -57,6 +60,10 @@ impl Saver {
         let read = |reached: &Reached| reached.as_ref().is_some_and(|(at, _)| *at >= end);
         let found = reached.wait_for(read).await.map_err(|_| Error::RoleTask)?.clone();
         drop(reached);
+        if let Some(gtids) = &gtids {
+            self.executed.lock().learn(gtids, before.as_ref());
+        }
+        let gtids = gtids.map(|gtids| gtids.to_string());
         let lsn = self.committed(found).await?;
         let baseline =
             Baseline { server_uuid: self.reader.uuid.clone(), epoch: self.epoch, lsn, gtids };

@@ -14,6 +14,7 @@ use wal::{BinlogPosition, Body, Lsn};
 
 use super::drain::drain;
 use super::dump::{Dump, connection};
+use super::executed::Executed;
 use super::prepare::{self, Prepared};
 use super::read_only::ReadOnly;
 use super::save_baseline::Saver;
@@ -48,6 +49,7 @@ pub(crate) async fn run(
         guarding: None,
         prepared: None,
         dump: None,
+        executed: Executed::default(),
     };
     Box::pin(role::run(parts, source, stop)).await
 }
@@ -63,6 +65,7 @@ struct Mysql {
     prepared: Option<Prepared>,
     /// From `resume` on.
     dump: Option<Dump>,
+    executed: Executed,
 }
 
 fn task(work: impl Future<Output = Result<(), Error>> + Send + 'static) -> Task<()> {
@@ -112,6 +115,7 @@ impl Source for Mysql {
             Box::pin(prepare::resume_at(&self.parts, &mut control, &self.server, prepared, log))
                 .await?;
         self.dump = Some(dump);
+        self.executed = Executed::load(self.parts.log.reader(), log.tail).await;
         let (server, shared) = (self.server.connection.clone(), self.parts.shared.clone());
         self.guarding =
             self.guard.take().map(|guard| tokio::spawn(guard.run(server, shared, term.clone())));
@@ -151,7 +155,12 @@ impl Source for Mysql {
     }
 
     fn record(&mut self, tailed: Tailed) -> Option<(Body, u64)> {
-        self.dump.as_mut().expect("an epoch has resumed").record(tailed)
+        let record = self.dump.as_mut().expect("an epoch has resumed").record(tailed);
+        record.inspect(|(body, _)| self.executed.lock().count(body))
+    }
+
+    fn state_record(&mut self, last: Lsn) -> Option<Body> {
+        self.executed.lock().due(last)
     }
 
     fn duties(
@@ -172,6 +181,7 @@ impl Source for Mysql {
                 binlog_end(asked.clone(), kept)
             })),
             task(publish(publishing, server.clone())),
+            task(self.executed.clone().recover(parts.clone(), server.clone())),
             task(enable_writes::open(
                 parts.clone(),
                 server,
@@ -181,10 +191,8 @@ impl Source for Mysql {
             )),
         ];
         if let Some(Dump { reader, .. }) = &self.dump {
-            duties.push(task(
-                Saver { parts: parts.clone(), reader: reader.clone(), epoch, reached, counter }
-                    .run(),
-            ));
+            let (parts, reader, executed) = (parts.clone(), reader.clone(), self.executed.clone());
+            duties.push(task(Saver { parts, reader, epoch, reached, counter, executed }.run()));
         }
         duties
     }
@@ -194,6 +202,7 @@ impl Source for Mysql {
             parts: self.parts.clone(),
             server: self.server.connection.clone(),
             progress,
+            executed: self.executed.clone(),
         };
         let parts = self.parts.clone();
         task(

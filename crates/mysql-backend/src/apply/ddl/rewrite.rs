@@ -51,6 +51,19 @@ pub(crate) fn is_drop(statement: &Statement<'_>) -> bool {
     statement.does(&["DROP"], &DROPPED)
 }
 
+/// Tells the applier's statements from local writes in a replica's binlog.
+#[doc(hidden)]
+pub const APPLIER_COMMENT: &str = "/* plimsoll applier */ ";
+
+/// What to put before the text. When MariaDB's crash recovery completes one of these statements, it logs the text under
+/// the server's own GTID, whatever `sql_log_bin` was.
+pub(crate) fn comment(statement: &Statement<'_>) -> &'static str {
+    let recovered = statement.does(&["ALTER"], &["TABLE"])
+        || statement.does(&["CREATE", "DROP"], &["INDEX"])
+        || statement.does(&["DROP"], &["TRIGGER"]);
+    if recovered && statement.family == Family::Mariadb { APPLIER_COMMENT } else { "" }
+}
+
 impl Rewrite {
     /// The text to run.
     pub fn apply(&self, statement: &Statement<'_>) -> Vec<u8> {

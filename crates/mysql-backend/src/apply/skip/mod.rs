@@ -14,7 +14,7 @@ mod stop;
 
 use std::time::Duration;
 
-use plimsoll_mysql::server::{self, Family, Session, quote_bytes};
+use plimsoll_mysql::server::{self, Family, Session};
 use plimsoll_node::config::ServerConfig;
 use plimsoll_node::explain::{Code, Coded};
 use schemars::JsonSchema;
@@ -26,10 +26,11 @@ use self::history::SkippedTransaction;
 pub use self::preview::FailedTransaction;
 pub(super) use self::rejected::{check_intent, settle};
 pub use self::stop::Stop;
-use super::batch::named;
 use super::checkpoint::{self, Origin};
+use super::logged_batch;
 use super::worker::LOCK_SOON;
 use super::{Error, intent, parked};
+use crate::gtids::server::log_empty;
 
 /// Longer than the wait for the applier's lock.
 const DEADLINE: Duration = Duration::from_secs(30);
@@ -167,18 +168,9 @@ async fn commit(
 ) -> Result<SkippedTransaction, Error> {
     let origin = extent.transaction.as_ref();
     let origin = origin.map(|one| Origin { gtid: one.gtid.clone(), end: one.end.clone() });
-    let mut sql = Vec::new();
-    if let Some(gtid) = origin.as_ref().and_then(|origin| origin.gtid.as_ref())
-        && replica_binlog
-        && !is_logged(session, gtid).await?
-    {
-        sql = named(Some(gtid));
-    }
-    sql.extend(["BEGIN".to_owned(), intent::DELETE.to_owned(), insert]);
-    if let Some(xid) = &extent.ends_xa {
-        let xid = quote_bytes(xid.as_bytes());
-        sql.push(format!("DELETE FROM plimsoll.xa_parked WHERE xid = {xid}"));
-    }
+    let mut sql =
+        ["BEGIN", intent::DELETE, logged_batch::DELETE, &insert].map(str::to_owned).to_vec();
+    sql.extend(extent.ends_xa.as_deref().map(parked::delete));
     sql.push(checkpoint::advance(&extent.last, extent.format.lsn, origin.as_ref()));
     if session.execute(sql.join(";")).await?.last() != Some(&1) {
         return Err(Error::CheckpointLost);
@@ -186,6 +178,9 @@ async fn commit(
     let inserted = history::latest(session).await?.into_iter().next();
     let inserted = inserted.ok_or(Error::BadRow { table: "skipped", found: String::new() })?;
     session.execute("COMMIT").await?;
+    if let Some(gtid) = origin.and_then(|origin| origin.gtid).filter(|_| replica_binlog) {
+        log_empty(session, &gtid).await?;
+    }
     Ok(inserted)
 }
 

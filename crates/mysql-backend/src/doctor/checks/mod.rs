@@ -12,7 +12,9 @@ use super::facts::{Facts, Inventory, Role};
 use super::finding::Finding;
 
 pub use members::{Examined, members};
+pub use readers::replica_binlog;
 pub(super) use readers::semi_sync;
+pub(super) use replica::inbound_channel;
 pub(super) use server::binlog_number;
 pub(super) use settings::demanded;
 

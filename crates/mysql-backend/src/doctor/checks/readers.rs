@@ -1,9 +1,9 @@
 //! Who else reads the source's binlog, and whose ACK can let COMMITs go (I3).
 
-use plimsoll_mysql::server::{SemiSync, Variables};
+use plimsoll_mysql::server::{Family, SemiSync, Variables};
 use plimsoll_node::explain::Code;
 
-use super::super::facts::{Facts, Reader};
+use super::super::facts::{Facts, Reader, Role};
 use super::super::finding::{Finding, Verdict};
 
 /// Whether COMMITs wait, and for us alone. `own_clients`: how many acknowledging replicas are ours.
@@ -77,18 +77,48 @@ pub(in super::super) fn semi_sync(
 /// Native asynchronous replicas and readers of changes.
 pub(super) fn asynchronous(facts: &Facts) -> Finding {
     let topic = "other_readers";
-    let others: Vec<&Reader> = facts.readers.iter().filter(|reader| !reader.ours).collect();
-    if others.is_empty() {
+    let names = outside_readers(facts);
+    if names.is_empty() {
         return Finding::good(topic, "no other client reads the binlog");
     }
-    let names: Vec<String> =
-        others.iter().map(|reader| format!("{}@{}", reader.user, reader.host)).collect();
     let what = format!(
         "other clients read the binlog, {}: {}. They see a transaction before the quorum has it, \
          and keep it even if a failover discards it",
         names.len(),
         names.join(", ")
     );
-    let way_out = "point them at a replica of the cluster instead";
+    let way_out = "point them at a replica with replica_binlog = true instead";
     Finding::new(topic, Verdict::Warning, what).by_hand(way_out)
+}
+
+fn outside_readers(facts: &Facts) -> Vec<String> {
+    let name = |reader: &Reader| format!("{}@{}", reader.user, reader.host);
+    facts.readers.iter().filter(|reader| !reader.ours).map(name).collect()
+}
+
+/// What `agent.server.replica_binlog` means for the server's binlog readers and backups.
+#[doc(hidden)]
+pub fn replica_binlog(facts: &Facts, on: bool) -> Vec<Finding> {
+    let warning = |what: &str| Finding::new("replica_binlog", Verdict::Warning, what);
+    let (mut found, readers) = (Vec::new(), outside_readers(facts).join(", "));
+    if on && facts.family == Family::Mysql && !facts.variables.is_on("gtid_mode") {
+        let what = "without GTIDs, a replica's binlog includes its updates of plimsoll.checkpoint";
+        found.push(
+            warning(what)
+                .by_hand("give its native replicas replicate-wild-ignore-table=plimsoll.%"),
+        );
+    }
+    if !on && !readers.is_empty() {
+        let what =
+            format!("while this server is a replica, its binlog readers get no changes: {readers}");
+        let fix =
+            "set replica_binlog = true on every member, which makes replicas apply more slowly";
+        found.push(warning(&what).code(Code::READER_LEFT).by_hand(fix));
+    }
+    if !on && facts.role == Role::Replica {
+        let what = "a backup of this replica records a binlog position and GTIDs that are older than its data";
+        let fix = "include the schema plimsoll and run `plimsoll backup-position`, or set replica_binlog = true";
+        found.push(warning(what).code(Code::REPLICA_BACKUP_GTIDS).by_hand(fix));
+    }
+    found
 }

@@ -15,6 +15,25 @@ pub(super) fn replica(facts: &Facts, inventory: &Inventory) -> Vec<Finding> {
     found
 }
 
+/// Native replication into the source, from `upstream`.
+pub(in super::super) fn inbound_channel(facts: &Facts, upstream: &str) -> Finding {
+    let topic = "inbound_replication";
+    let logged =
+        ["log_replica_updates", "log_slave_updates"].map(|name| facts.variables.is_on(name));
+    if !logged.contains(&true) {
+        let what = format!(
+            "the source replicates natively from {upstream} without log_slave_updates: no replica gets those changes"
+        );
+        return Finding::new(topic, Verdict::Wrong, what)
+            .by_hand("add log_slave_updates to the option file, and restart the server");
+    }
+    let what = format!(
+        "the source replicates natively from {upstream}: a switchover is refused, and a failover does not move the channel"
+    );
+    Finding::new(topic, Verdict::Warning, what)
+        .by_hand("after a failover, set the channel up on the new source, and remove it here")
+}
+
 /// They write while the server is closed: after a restart of the source, and at a replica.
 fn privileged_events(inventory: &Inventory) -> Finding {
     let topic = "privileged_events";

@@ -1,0 +1,139 @@
+//! Remembers the transactions that this member's server had and the cluster discarded (I24).
+//!
+//! Native replicas and CDC tools get a transaction before the quorum does, so they may still hold one. Its GTID must
+//! never name another transaction, and an alarm names those readers until an operator has checked them. A source
+//! cannot see what a reader holds. The record is in `data_dir`, so it outlives a rebuild of the server.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use anyhow::Context;
+use plimsoll_mysql::binlog::GtidState;
+use plimsoll_node::blocking::blocking;
+use plimsoll_node::explain::{Code, Coded};
+use serde::{Deserialize, Serialize};
+use tokio::sync::Mutex;
+use wal::Disk;
+
+use crate::error::Error;
+use crate::state::{Shared, Topic};
+
+const FILE: &str = "discarded-gtids.json";
+/// Readers and tails that are remembered and named (I14).
+const NAMED: usize = 32;
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+struct Stored {
+    gtids: GtidState,
+    /// Who has read the server's binlog lately.
+    readers: BTreeSet<String>,
+    /// The latest tail. One that is held is found again at each start.
+    last_tail: String,
+    /// The tails that `suspects` may hold.
+    tails: BTreeSet<String>,
+    suspects: BTreeSet<String>,
+}
+
+/// Clones share the record.
+#[derive(Clone)]
+pub(crate) struct Discarded {
+    path: PathBuf,
+    shared: Shared,
+    stored: Arc<Mutex<Stored>>,
+}
+
+impl Discarded {
+    pub fn new(data_dir: &Path, shared: Shared) -> Discarded {
+        Discarded { path: data_dir.join(FILE), shared, stored: Arc::default() }
+    }
+
+    /// At the agent's start.
+    pub async fn load(&self) -> anyhow::Result<()> {
+        let Some(json) = Disk::system().read(&self.path)? else { return Ok(()) };
+        let mut stored = self.stored.lock().await;
+        *stored = serde_json::from_slice(&json).with_context(|| {
+            format!("cannot read {:?}; delete it, and see `plimsoll explain PLM270`", self.path)
+        })?;
+        self.announce(&stored);
+        Ok(())
+    }
+
+    pub async fn gtids(&self) -> GtidState {
+        self.stored.lock().await.gtids.clone()
+    }
+
+    pub async fn readers(&self) -> BTreeSet<String> {
+        self.stored.lock().await.readers.clone()
+    }
+
+    pub async fn set_readers(&self, readers: BTreeSet<String>) -> Result<(), Error> {
+        self.change(|stored| stored.readers = readers.into_iter().take(NAMED).collect()).await
+    }
+
+    /// Before the server loses a tail, which `tail` describes. `readers` may hold it, besides the remembered ones.
+    pub async fn add(
+        &self,
+        gtids: &GtidState,
+        tail: String,
+        mut readers: BTreeSet<String>,
+    ) -> Result<(), Error> {
+        self.change(|stored| {
+            stored.gtids.merge(gtids);
+            readers.extend(stored.readers.iter().cloned());
+            if stored.last_tail != tail && !readers.is_empty() {
+                stored.suspects.extend(readers);
+                stored.tails.insert(tail.clone());
+                stored.last_tail = tail;
+            }
+        })
+        .await
+    }
+
+    /// Ends the alarm. Returns the readers that it named.
+    pub async fn readers_checked(&self) -> Result<BTreeSet<String>, Error> {
+        self.change(|stored| {
+            stored.tails.clear();
+            std::mem::take(&mut stored.suspects)
+        })
+        .await
+    }
+
+    /// Durable on return.
+    async fn change<T>(&self, change: impl FnOnce(&mut Stored) -> T) -> Result<T, Error> {
+        let mut stored = self.stored.lock().await;
+        let mut new = stored.clone();
+        let result = change(&mut new);
+        if new != *stored {
+            let (path, json) = (self.path.clone(), serde_json::to_vec(&new).expect("plain data"));
+            let written = blocking(move || Disk::system().replace(&path, &json)).await;
+            let written = written.map_err(|_| Error::RoleTask)?;
+            written.map_err(|error| Error::Tenure(std::io::Error::other(error)))?;
+            *stored = new;
+            self.announce(&stored);
+        }
+        Ok(result)
+    }
+
+    fn announce(&self, stored: &Stored) {
+        let alarm = (!stored.suspects.is_empty()).then(|| {
+            let text = format!(
+                "these binlog readers may hold transactions that the cluster does not have: {}. Check \
+                 them for {}, then run `plimsoll rejoin --replica {} --readers-checked`",
+                list(&stored.suspects),
+                list(&stored.tails),
+                self.shared.now().name
+            );
+            Coded::new(Code::READER_AHEAD, text)
+        });
+        self.shared.alarm(Topic::Discarded, alarm);
+    }
+}
+
+/// For an alarm.
+pub(crate) fn list(names: &BTreeSet<String>) -> String {
+    let first = names.iter().take(NAMED).map(|name| format!("{name:.200}"));
+    let more = (names.len() > NAMED).then(|| format!("and {} more", names.len() - NAMED));
+    first.chain(more).collect::<Vec<_>>().join(", ")
+}

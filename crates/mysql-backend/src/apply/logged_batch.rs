@@ -1,0 +1,130 @@
+//! The intent row of a batch that a replica writes to its own binlog (I8).
+//!
+//! Such a transaction cannot update the checkpoint: the update would be in the binlog, and stop every native replica
+//! that reads it. The server commits a GTID together with its rows, so while this row exists, the server's GTID state
+//! says how far the batch has got.
+
+use plimsoll_mysql::binlog::GtidState;
+use plimsoll_mysql::changes;
+use plimsoll_mysql::server::{Family, Session, text};
+use wal::{Gtid, LogReader, Lsn, Timestamp, TransactionClass};
+
+use super::checkpoint::{self, Origin};
+use super::schedule::Mark;
+use super::{Error, Format, history, parked, read_log};
+use crate::gtids::lookup;
+use crate::gtids::server::ServerGtids;
+
+/// Belongs in the transaction that moves the checkpoint past the batch.
+pub const DELETE: &str = "DELETE FROM plimsoll.intent WHERE id=0";
+/// Gives a row if the checkpoint may be older than the data, and no applier is there to correct it.
+pub const INTERRUPTED: &str =
+    "SELECT 1 FROM plimsoll.intent WHERE id=0 AND IS_FREE_LOCK('plimsoll.applier')";
+
+/// Writes the row for a batch that ends at `last`. Its fingerprint is that record's timestamp, and whether the server
+/// has the checkpoint's GTID.
+pub async fn begin(session: &mut Session, last: &Mark, gtids: &GtidState) -> Result<(), Error> {
+    let (has_gtid, all_new) = match session.family() {
+        Family::Mariadb => ("FIND_IN_SET(gtid,@@GLOBAL.gtid_binlog_state)>0", String::new()),
+        // MySQL would skip a transaction whose GTID it has, without an error.
+        Family::Mysql => (
+            "GTID_SUBSET(gtid,@@GLOBAL.gtid_executed)",
+            format!(" AND GTID_SUBSET('{gtids}',GTID_SUBTRACT('{gtids}',@@GLOBAL.gtid_executed))"),
+        ),
+    };
+    let sql = format!(
+        "REPLACE INTO plimsoll.intent SELECT 0,{},'logged',CONCAT('{} ',IFNULL({has_gtid},0)) \
+         FROM plimsoll.checkpoint WHERE id=1{all_new}",
+        last.lsn,
+        last.timestamp.bits()
+    );
+    match session.execute_unbounded(sql).await?[..] {
+        [rows] if rows > 0 => Ok(()),
+        _ => Err(Error::CheckpointLost),
+    }
+}
+
+/// Moves the checkpoint to where an interrupted batch has got. The session holds the applier's lock.
+///
+/// # Errors
+/// [`Error::Unplaced`] for a backup that was taken during a batch, and restored without its GTID state.
+pub async fn recover(session: &mut Session, reader: &LogReader) -> Result<(), Error> {
+    let sql = format!(
+        "SELECT c.lsn, c.gtid, i.lsn, i.fingerprint FROM plimsoll.checkpoint c, plimsoll.intent i \
+         WHERE c.id=1 AND i.id=0 AND c.role='replica' AND c.cluster='{}'",
+        reader.cluster()
+    );
+    let row = session.row(sql).await?;
+    if row.is_empty() {
+        return Ok(());
+    }
+    let batch = Batch::parse([0, 1, 2, 3].map(|column| text(&row, column)));
+    let batch =
+        batch.ok_or_else(|| Error::BadRow { table: "intent", found: format!("{row:?}") })?;
+    if let Some(first) = reader.first_lsn().filter(|first| *first > batch.first) {
+        return Err(Error::LogGone { needed: batch.first, first });
+    }
+    let written = reader.written().ok_or(Error::Busy)?.lsn;
+    if written < batch.last.0 {
+        // The log is still being fetched.
+        history::may_be_ours(reader, written, batch.last).await?;
+        return Err(Error::Busy);
+    }
+    history::is_ours(reader, batch.last).await?;
+    let executed = ServerGtids::read(session).await?.executed;
+    let advance = read_log(reader, move |log| batch.advance(log, &executed)).await?;
+    session.execute(format!("SET sql_log_bin=0;BEGIN;{advance}{DELETE};COMMIT")).await?;
+    Ok(())
+}
+
+struct Batch {
+    first: Lsn,
+    last: (Lsn, Timestamp),
+    /// The server had this GTID when the batch began.
+    before: Option<Gtid>,
+}
+
+impl Batch {
+    fn parse([applied, gtid, last, fingerprint]: [String; 4]) -> Option<Batch> {
+        let (timestamp, had_gtid) = fingerprint.split_once(' ')?;
+        Some(Batch {
+            first: Lsn::after(applied.parse().ok().and_then(Lsn::new)),
+            last: (Lsn::new(last.parse().ok()?)?, Timestamp::from_bits(timestamp.parse().ok()?)?),
+            before: gtid.parse().ok().filter(|_| had_gtid == "1"),
+        })
+    }
+
+    /// The statements that move the checkpoint to the last transaction in `executed`.
+    fn advance(&self, log: &LogReader, executed: &GtidState) -> Result<String, Error> {
+        let has = |gtid: &Option<Gtid>| gtid.as_ref().is_some_and(|gtid| executed.contains(gtid));
+        let after = lookup::next_transaction(log, self.last.0.next())?.and_then(|one| one.gtid);
+        if has(&after) || self.before.is_some() && !has(&self.before) {
+            let example = "a backup of a busy replica, without its GTID state".to_owned();
+            return Err(Error::Unplaced { example });
+        }
+        let mut reached = None;
+        for record in lookup::records(log, self.first, self.last.0)? {
+            let record = record?;
+            match lookup::transaction(&record) {
+                Some(one) if has(&one.gtid) => {
+                    reached = Some((record.lsn, record.timestamp, one.clone()));
+                }
+                _ => {}
+            }
+        }
+        let Some((lsn, timestamp, transaction)) = reached else { return Ok(String::new()) };
+        let epoch = log.point_at(lsn)?.ok_or(Error::ReaderGone)?.epoch;
+        let (format_lsn, event) = log.format_at(lsn)?;
+        let origin = Origin { gtid: transaction.gtid.clone(), end: transaction.end.clone() };
+        let mut sql =
+            checkpoint::advance(&Mark { lsn, timestamp, epoch }, format_lsn, Some(&origin));
+        // It is always a batch of its own.
+        if transaction.class == TransactionClass::XaCommit {
+            let xid = changes::xid(&transaction, Format::new(format_lsn, event)?.checksum);
+            let xid =
+                xid.ok().flatten().ok_or(Error::Malformed { what: "XA COMMIT without an XID" })?;
+            sql = format!("{sql};{}", parked::delete(&xid));
+        }
+        Ok(sql + ";")
+    }
+}

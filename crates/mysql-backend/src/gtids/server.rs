@@ -1,0 +1,150 @@
+//! Reads and extends a server's GTID state. Whatever writes to the binlog here needs semi-sync to be off.
+
+use plimsoll_mysql::binlog::{GtidState, MysqlGtidSet, xid_text};
+use plimsoll_mysql::server::{Error, Family, Session, binlog_readers, text};
+use serde::{Deserialize, Serialize};
+use wal::Gtid;
+
+/// MariaDB logs no empty transaction. This changes nothing on any server.
+const NO_OP: &str = "DROP TABLE IF EXISTS plimsoll.no_op";
+/// `gtid_strict_mode` refuses a sequence number that a local statement has used.
+const OUT_OF_ORDER: u16 = 1950;
+/// Each empty transaction costs an fsync before the new source opens.
+const EMPTY_TRANSACTIONS_MAX: u64 = 10_000;
+
+/// A server's GTID state.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct ServerGtids {
+    /// `server_uuid` (MySQL) or `server_id` (MariaDB).
+    pub origin: String,
+    pub executed: GtidState,
+}
+
+impl ServerGtids {
+    pub async fn read(session: &mut Session) -> Result<ServerGtids, Error> {
+        let sql = match session.family() {
+            Family::Mysql => "SELECT @@GLOBAL.server_uuid, @@GLOBAL.gtid_executed",
+            Family::Mariadb => "SELECT @@GLOBAL.server_id, @@GLOBAL.gtid_binlog_state",
+        };
+        let row = session.row(sql).await?;
+        Ok(ServerGtids { origin: text(&row, 0), executed: parse(text(&row, 1))? })
+    }
+
+    /// Those that it generated itself.
+    pub fn own(&self) -> GtidState {
+        self.executed.generated_by(&self.origin)
+    }
+}
+
+/// Parses a server's answer.
+pub fn parse(found: String) -> Result<GtidState, Error> {
+    found.parse().map_err(|_| Error::Answer { what: "its GTID state", found })
+}
+
+/// Statements that switch the binlog on, and give the next transaction this GTID.
+pub(crate) fn log_as(gtid: Option<&Gtid>) -> Vec<String> {
+    let on = "SET sql_log_bin=1".to_owned();
+    match gtid {
+        None => vec![on],
+        Some(gtid @ Gtid::Mysql { .. }) => vec![on, format!("SET gtid_next='{gtid}'")],
+        Some(Gtid::Mariadb { domain, server, sequence }) => vec![
+            on,
+            format!("SET gtid_domain_id={domain},server_id={server},gtid_seq_no={sequence}"),
+        ],
+    }
+}
+
+/// Logs a transaction without changes under `gtid`, unless the server has that GTID. Leaves the session's binlog off.
+pub(crate) async fn log_empty(session: &mut Session, gtid: &Gtid) -> Result<(), Error> {
+    let empty = match session.family() {
+        // The server skips a GTID that it has.
+        Family::Mysql => "BEGIN;COMMIT;SET gtid_next='AUTOMATIC'",
+        Family::Mariadb if ServerGtids::read(session).await?.executed.contains(gtid) => {
+            return Ok(());
+        }
+        Family::Mariadb => NO_OP,
+    };
+    log(session, gtid, empty).await.map(drop)
+}
+
+/// `false` if the server refuses the GTID as out of order.
+async fn log(session: &mut Session, gtid: &Gtid, sql: &str) -> Result<bool, Error> {
+    let sql = format!("{};{sql};SET sql_log_bin=0", log_as(Some(gtid)).join(";"));
+    match session.execute_unbounded(sql).await {
+        Err(error) if error.number() == Some(OUT_OF_ORDER) => {
+            session.without_binlog().await.map(|()| false)
+        }
+        done => done.map(|_| true),
+    }
+}
+
+/// Adds GTIDs whose transactions the server has applied, but not logged. A replica that lacks one of them gets an
+/// error from this server.
+pub async fn add_unlogged(session: &mut Session, applied: &GtidState) -> Result<(), Error> {
+    let executed = ServerGtids::read(session).await?.executed;
+    let missing = applied.mysql().subtract(executed.mysql());
+    if !missing.is_empty() {
+        add_purged(session, &missing).await?;
+        binlog_readers::disconnect(session).await?;
+    }
+    for last in applied.domains().iter().filter(|last| !executed.contains(last)) {
+        mark_gap(session, &last).await?;
+    }
+    Ok(())
+}
+
+/// MySQL accepts only GTIDs that it does not have.
+pub async fn add_purged(session: &mut Session, gtids: &MysqlGtidSet) -> Result<(), Error> {
+    session.execute(format!("SET GLOBAL gtid_purged='+{gtids}'")).await.map(drop)
+}
+
+/// The XID of [`mark_gap`].
+pub(crate) fn gap_xid() -> String {
+    xid_text(b"plimsoll-binlog-gap", b"", 1)
+}
+
+/// MariaDB has no `gtid_purged`, and lets a replica pass over missing transactions without an error. So the last
+/// missing GTID is logged as the XA ROLLBACK of a transaction that no other server knows. A replica that has this GTID
+/// starts after it. Any other stops with error 1397: replication filters do not apply to XA statements.
+async fn mark_gap(session: &mut Session, last: &Gtid) -> Result<(), Error> {
+    let xid = gap_xid();
+    // With `pseudo_slave_mode`, XA PREPARE detaches the transaction, so that the session can switch its binlog on.
+    let prepare = format!(
+        "SET sql_log_bin=0,pseudo_slave_mode=1;XA START {xid};REPLACE INTO plimsoll.xa_parked VALUES ('',0);\
+         XA END {xid};XA PREPARE {xid};SET pseudo_slave_mode=0"
+    );
+    session.execute(prepare).await?;
+    let rollback = format!("XA ROLLBACK {xid}");
+    if !log(session, last, &rollback).await? {
+        session.execute(rollback).await?;
+    }
+    Ok(())
+}
+
+/// Keeps a server that is about to take writes from generating any of `issued` again.
+///
+/// MySQL always generates the lowest free number, so each one is logged as an empty transaction. MariaDB continues
+/// after the highest.
+pub async fn reserve(session: &mut Session, issued: &GtidState) -> Result<(), Error> {
+    if issued.is_empty() {
+        return Ok(());
+    }
+    let server = ServerGtids::read(session).await?;
+    let free = issued.generated_by(&server.origin).without(&server.executed);
+    if free.mysql().count() > EMPTY_TRANSACTIONS_MAX {
+        return add_unlogged(session, &free).await;
+    }
+    for (uuid, tag, intervals) in free.mysql().iter() {
+        for number in intervals.iter().flat_map(|part| part.start..part.end) {
+            log_empty(session, &Gtid::Mysql { uuid: *uuid, tag: tag.to_owned(), number }).await?;
+        }
+    }
+    let reached = server.executed.domains();
+    for mut gtid in free.domains().iter().filter(|gtid| !reached.contains(gtid)) {
+        if let Gtid::Mariadb { sequence, .. } = &mut gtid {
+            *sequence = sequence.saturating_add(1);
+        }
+        log_empty(session, &gtid).await?;
+    }
+    Ok(())
+}

@@ -1,0 +1,75 @@
+//! The native replicas and CDC tools that read a server's binlog.
+
+use std::collections::BTreeSet;
+
+use super::{Error, Family, Row, Session, text};
+
+/// Columns: connection id, user, host without the port, and whether the user is this session's.
+const DUMP_THREADS: &str = "SELECT ID, USER, REGEXP_REPLACE(HOST, ':[0-9]+$', ''), \
+    USER = SUBSTRING_INDEX(USER(), '@', 1) \
+    FROM information_schema.PROCESSLIST WHERE COMMAND LIKE 'Binlog Dump%'";
+
+/// Names each reader that is not an agent. `agent` is the agents' account.
+pub async fn list(session: &mut Session, agent: &str) -> Result<BTreeSet<String>, Error> {
+    let threads = session.rows(DUMP_THREADS).await?;
+    let show = match session.family() {
+        _ if threads.is_empty() => return Ok(BTreeSet::new()),
+        Family::Mysql => "SHOW REPLICAS",
+        Family::Mariadb => "SHOW SLAVE HOSTS",
+    };
+    Ok(names(&threads, &unless_refused(session.rows(show).await)?, agent))
+}
+
+/// A native replica registers its `server_id`, host and port. Agents and most CDC tools register no port.
+fn names(threads: &[Row], registered: &[Row], agent: &str) -> BTreeSet<String> {
+    let replica = |row: &Row| match [0, 1, 2].map(|column| text(row, column)) {
+        [_, _, port] if port == "0" => None,
+        [id, host, port] if host.is_empty() => Some(format!("server_id {id} (port {port})")),
+        [id, host, port] => Some(format!("server_id {id} ({}:{port})", host.escape_debug())),
+    };
+    let mut names: BTreeSet<String> = registered.iter().filter_map(replica).collect();
+    let others: Vec<&Row> = threads.iter().filter(|row| text(row, 1) != agent).collect();
+    // Nothing tells which thread belongs to which registration.
+    if others.len() > names.len() {
+        let account = |row: &&Row| format!("{}@{}", text(row, 1), text(row, 2));
+        names.extend(others.iter().map(|row| account(row).escape_debug().to_string()));
+    }
+    names
+}
+
+/// Makes the readers of other accounts reconnect. A server checks a reader's position only when it connects.
+pub async fn disconnect(session: &mut Session) -> Result<(), Error> {
+    for row in session.rows(DUMP_THREADS).await? {
+        if let (Ok(id), "0") = (text(&row, 0).parse::<u64>(), &*text(&row, 3)) {
+            unless_refused(session.execute(format!("KILL CONNECTION {id}")).await)?;
+        }
+    }
+    Ok(())
+}
+
+/// The account may lack the privilege, and a thread may have ended.
+fn unless_refused<T: Default>(result: Result<T, Error>) -> Result<T, Error> {
+    match result {
+        Err(error) if error.number().is_some() => Ok(T::default()),
+        result => result,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn rows(lines: &[&str]) -> Vec<Row> {
+        lines.iter().map(|line| line.split('|').map(|cell| Some(cell.into())).collect()).collect()
+    }
+
+    #[test]
+    fn replicas_are_named_by_server_id_and_other_readers_by_account() {
+        let registered = rows(&["4001||0", "900|dr|3306"]);
+        let threads = rows(&["1|plimsoll|localhost", "2|repl|dr", "3|cdc\x1b|kafka"]);
+        let found = |count| Vec::from_iter(names(&threads[..count], &registered, "plimsoll"));
+        assert_eq!(found(2), ["server_id 900 (dr:3306)"]);
+        assert_eq!(found(3), ["cdc\\u{1b}@kafka", "repl@dr", "server_id 900 (dr:3306)"]);
+        assert!(names(&threads[..1], &registered[..1], "plimsoll").is_empty());
+    }
+}
