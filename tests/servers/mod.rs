@@ -25,6 +25,7 @@ mod fleet;
 mod former;
 mod full;
 mod gtid_mode;
+mod gtids;
 mod hostile;
 mod interrupted_switchover;
 mod joined;

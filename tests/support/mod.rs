@@ -5,6 +5,7 @@ pub mod compare;
 pub mod footprint;
 pub mod http;
 pub mod ledger;
+pub mod native_replica;
 pub mod network;
 pub mod operator;
 pub mod pace;

@@ -87,8 +87,12 @@ pub async fn add_unlogged(session: &mut Session, applied: &GtidState) -> Result<
         add_purged(session, &missing).await?;
         binlog_readers::disconnect(session).await?;
     }
-    for last in applied.domains().iter().filter(|last| !executed.contains(last)) {
-        mark_gap(session, &last).await?;
+    let (reached, ends) = (executed.domains(), applied.domains());
+    for gtid in applied.without(&executed).mariadb() {
+        // Replicas ask for a domain's last GTID. An earlier one must not be logged after later ones.
+        if !reached.contains(&gtid) || ends.iter().any(|end| end == gtid) {
+            mark_gap(session, &gtid).await?;
+        }
     }
     Ok(())
 }

@@ -123,7 +123,7 @@ impl GtidState {
     }
 
     /// In ascending order within each domain: `gtid_binlog_state` takes the last one as the domain's position.
-    fn mariadb(&self) -> impl Iterator<Item = Gtid> + use<> {
+    pub fn mariadb(&self) -> impl Iterator<Item = Gtid> + use<> {
         let entries = self.mariadb.iter();
         let mut all: Vec<_> =
             entries.map(|(&(domain, server), &sequence)| (domain, sequence, server)).collect();

@@ -1,0 +1,178 @@
+//! A native replica across changes of the source: it stays equal, stops with an error, or is named in an alarm.
+
+use super::{IDS, insert, no_alarm, promote, with_native_replica};
+use crate::servers::failover::follows;
+use crate::support::native_replica::{NativeReplica, change_source};
+use crate::support::operator::{self, SOON, alarm, order, start, stop};
+use crate::support::{
+    Context, Family, Playground, Result, Signal, compare, ensure, on_both_families, programs, sql,
+    wait,
+};
+
+on_both_families!(
+    without_a_replica_binlog_nothing_is_missed_silently,
+    with_a_replica_binlog_it_can_read_any_server,
+    discarded_gtids_are_reported_and_not_used_again,
+);
+
+async fn without_a_replica_binlog_nothing_is_missed_silently(family: Family) -> Result<()> {
+    let (play, native) = with_native_replica(family).await?;
+    let s1 = play.source()?;
+    sql::run(&s1, &[&change_source(&native.server, family)]).await?;
+    operator::promotable(&play, "s2").await?;
+    let refused = order(&play, &["switchover", "--to", "s2"])
+        .await
+        .err()
+        .context("the inbound channel stayed behind")?;
+    ensure!(refused.to_string().contains("replicates natively from"), "{refused}");
+    sql::run(&s1, &["RESET REPLICA ALL"]).await?;
+
+    // It is left at the former source.
+    let s2 = promote(&play, "s2").await?;
+    insert(&s2, [1]).await?;
+    alarm(&play, "PLM271", "server_id 900").await?;
+    let config = operator::config(&play, "s1-agent");
+    let said = operator::plimsoll(&["doctor", "--config", &config.to_string_lossy()]).await?;
+    ensure!(said.contains("PLM271") && said.contains("PLM273"), "{said}");
+    // That server's binlog then continues after a gap.
+    promote(&play, "s1").await?;
+    insert(&s1, [2]).await?;
+    stops_at_the_gap(&native, family, &[]).await?;
+    no_alarm(&play, "PLM271").await?;
+    for (server, rows) in [(&s2, &[1][..]), (&s1, &[1, 2])] {
+        native.follow(server).await?;
+        native.shows(IDS, rows).await?;
+    }
+
+    // It lags at a switchover, and has a replication filter.
+    native.stop().await?;
+    if family == Family::Mariadb {
+        sql::run(&native.server, &["SET GLOBAL replicate_do_db='d'"]).await?;
+    }
+    insert(&s1, [3, 4]).await?;
+    insert(&promote(&play, "s2").await?, [5]).await?;
+    native.follow(&s2).await?;
+    stops_at_the_gap(&native, family, &[1, 2]).await?;
+    native.follow(&s1).await?;
+    native.shows(IDS, &[1, 2, 3, 4]).await?;
+    open_xa_survives_a_failover(&play, &native, "s1").await?;
+    tokio::try_join!(native.play.end(), play.end()).map(drop)
+}
+
+async fn stops_at_the_gap(native: &NativeReplica, family: Family, rows: &[u64]) -> Result<()> {
+    let error = native.stopped().await?;
+    ensure!(error.contains(if family == Family::Mysql { "1236" } else { "XAER_NOTA" }), "{error}");
+    ensure!(sql::rows::<u64>(&native.server, IDS).await? == rows, "it has passed the gap");
+    Ok(())
+}
+
+async fn open_xa_survives_a_failover(
+    play: &Playground,
+    native: &NativeReplica,
+    next: &str,
+) -> Result<()> {
+    const NEW: &str = "SELECT id FROM d.t WHERE id > 9000 ORDER BY id";
+    let old = play.source()?;
+    native.follow(&old).await?;
+    for id in [9001, 9002] {
+        let xa = format!(
+            "XA START 'x{id}'; INSERT INTO d.t VALUES ({id}); XA END 'x{id}'; XA PREPARE 'x{id}'"
+        );
+        sql::run(&old, &xa.split(';').collect::<Vec<_>>()).await?;
+    }
+    insert(&old, [9003]).await?;
+    native.shows(NEW, &[9003]).await?;
+    compare::caught_up(play).await?;
+    play.signal(&old.name, Signal::Kill).await?;
+    let new = promote(play, next).await?;
+    native.follow(&new).await?;
+    sql::run(&new, &["XA ROLLBACK 'x9002'", "XA COMMIT 'x9001'"]).await?;
+    native.shows(NEW, &[9001, 9003]).await?;
+    ensure!(sql::rows::<u64>(&new, NEW).await? == [9001, 9003]);
+    Ok(())
+}
+
+async fn with_a_replica_binlog_it_can_read_any_server(family: Family) -> Result<()> {
+    let (play, native) = with_native_replica(family).await?;
+    // The table was created without one.
+    for agent in ["s1-agent", "s2-agent"] {
+        operator::edit(&play, agent, "[agent.server]", "[agent.server]\nreplica_binlog = true")?;
+        play.restart(agent).await?;
+    }
+    let (s1, s2) = (play.server("s1")?, promote(&play, "s2").await?);
+    let xa = [
+        "XA START 'a'",
+        "INSERT INTO d.t VALUES (1)",
+        "XA END 'a'",
+        "XA PREPARE 'a'",
+        "XA COMMIT 'a'",
+    ];
+    sql::run(&s2, &xa).await?;
+    sql::run(&s2, &["CREATE TABLE d.gate (id INT PRIMARY KEY)", "ALTER TABLE d.gate COMMENT 'x'"])
+        .await?;
+    native.shows(IDS, &[1]).await?;
+
+    // A lock stops the applier within a batch, and the server crashes there.
+    compare::caught_up(&play).await?;
+    play.signal("s1-agent", Signal::Kill).await?;
+    let mut lock = sql::connect(&s1).await?;
+    mysql_async::prelude::Queryable::query_drop(
+        &mut lock,
+        "BEGIN; SELECT * FROM d.gate FOR UPDATE",
+    )
+    .await?;
+    insert(&s2, 2..=5).await?;
+    sql::run(&s2, &["INSERT INTO d.gate VALUES (1)"]).await?;
+    insert(&s2, 6..=8).await?;
+    play.restart("s1-agent").await?;
+    native.shows(IDS, &[1, 2, 3, 4, 5]).await?;
+    play.signal("s1", Signal::Kill).await?;
+    play.restart("s1").await?;
+    compare::all_equal(&play).await?;
+    native.shows(IDS, &Vec::from_iter(1..=8)).await?;
+
+    // A backup of the replica records the source's GTIDs.
+    let dump = std::fs::read_to_string(programs::dump(&play, family, &s1, &["d"]).await?)?;
+    let gtids = sql::gtids(&s2, family).await?;
+    ensure!(dump.replace('\n', "").contains(&format!("'{gtids}'")), "no {gtids} in {dump}");
+    open_xa_survives_a_failover(&play, &native, "s1").await?;
+    tokio::try_join!(native.play.end(), play.end()).map(drop)
+}
+
+async fn discarded_gtids_are_reported_and_not_used_again(family: Family) -> Result<()> {
+    let (play, native) = with_native_replica(family).await?;
+    let s1 = play.source()?;
+    let seen = s1.agent.log.with_file_name("discarded-gtids.json");
+    wait::until("the agent has seen the reader", SOON, async || Ok(std::fs::metadata(&seen)?))
+        .await?;
+    play.signal("s1-agent", Signal::Stop).await?;
+    let writer = s1.clone();
+    let in_flight = tokio::spawn(async move { insert(&writer, [1]).await });
+    native.shows(IDS, &[1]).await?;
+    let position = match family {
+        Family::Mariadb => "SELECT @@gtid_slave_pos",
+        Family::Mysql => "SELECT @@gtid_executed",
+    };
+    native.stop().await?;
+    let held = sql::rows::<String>(&native.server, position).await?.concat();
+    stop(&play, &["s1", "s1-agent"], Signal::Kill).await?;
+    ensure!(in_flight.await?.is_err(), "the commit was acknowledged");
+    promote(&play, "s2").await?;
+    start(&play, &["s1", "s1-agent"]).await?;
+    alarm(&play, "PLM270", "server_id 900").await?;
+
+    // The record outlives the server's data and the agent.
+    order(&play, &["member", "rebuild", "s1", "--yes"]).await?;
+    play.restart("s1-agent").await?;
+    follows(&play, "s1").await?;
+    insert(&promote(&play, "s1").await?, [2]).await?;
+    ensure!(sql::gtids(&s1, family).await? != held, "{held} names a second transaction");
+    native.follow(&s1).await?;
+    native.shows(IDS, &[1, 2]).await?;
+    alarm(&play, "PLM270", "--readers-checked").await?;
+    let said = order(&play, &["rejoin", "--replica", "s1", "--readers-checked"]).await?;
+    ensure!(said.contains("server_id 900"), "{said}");
+    no_alarm(&play, "PLM270").await?;
+    compare::all_equal(&play).await?;
+    tokio::try_join!(native.play.end(), play.end()).map(drop)
+}
