@@ -31,6 +31,9 @@ CREATE TABLE IF NOT EXISTS plimsoll.checkpoint (
 -- fingerprint  a digest of the definitions or row counts before the change, which shows after a crash
 --              whether it ran. Or 'n: committed': the DDL has run. Or 'rejected': the server refused
 --              the rows partway, and the applier waits for `plimsoll replica retry` or `skip`
+-- Row 0, of kind logged, exists while a replica writes a batch to its own binlog: the server's GTIDs may
+-- then be ahead of the checkpoint, up to lsn. Its fingerprint is that record's timestamp, a space, and
+-- 1 if the server has the checkpoint's GTID.
 -- A row with a higher id is an override that the agent must revert (docs/security.md).
 CREATE TABLE IF NOT EXISTS plimsoll.intent (
   id TINYINT UNSIGNED NOT NULL PRIMARY KEY,

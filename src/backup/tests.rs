@@ -103,6 +103,22 @@ fn a_bad_dump_is_refused_with_the_cause() {
 }
 
 #[test]
+fn a_dump_gives_the_row_of_a_replicas_checkpoint() {
+    for (insert, lsn, mid_batch) in [
+        ("`checkpoint` VALUES\r\n(1,'replica','c1','s2',3,77,9);", Some(77), false),
+        ("`checkpoint` (`id`, `role`) VALUES (1,'replica','c1','s2',NULL,77,9);", Some(77), false),
+        ("`checkpoint` VALUES (1,'source','c1','s2',3,NULL,NULL);", None, false),
+        ("`skipped` VALUES (1,'replica','c1','s2',3,77,9);", None, false),
+        ("`intent` VALUES\n(0,80,'logged','9 1');", None, true),
+    ] {
+        let found =
+            dump::scan(format!("USE `plimsoll`;\nINSERT INTO {insert}\n").as_bytes()).unwrap();
+        let wanted = lsn.and_then(wal::Lsn::new).map(|lsn| ("c1".to_owned(), lsn));
+        assert_eq!((found.replica_checkpoint, found.mid_batch), (wanted, mid_batch), "{insert}");
+    }
+}
+
+#[test]
 fn a_dump_shows_whether_it_is_whole_and_has_a_checkpoint() {
     let scan = |text: String| dump::scan(text.as_bytes()).unwrap();
     let head = "-- MySQL dump 10.13\n";

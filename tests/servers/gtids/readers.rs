@@ -1,5 +1,7 @@
 //! A native replica across changes of the source: it stays equal, stops with an error, or is named in an alarm.
 
+use mysql_async::prelude::Queryable;
+
 use super::{IDS, insert, no_alarm, promote, with_native_replica};
 use crate::servers::failover::follows;
 use crate::support::native_replica::{NativeReplica, change_source};
@@ -47,7 +49,11 @@ async fn without_a_replica_binlog_nothing_is_missed_silently(family: Family) -> 
     // It lags at a switchover, and has a replication filter.
     native.stop().await?;
     if family == Family::Mariadb {
-        sql::run(&native.server, &["SET GLOBAL replicate_do_db='d'"]).await?;
+        sql::run(
+            &native.server,
+            &["SET GLOBAL replicate_wild_do_table='d.%', GLOBAL replicate_ignore_db='other'"],
+        )
+        .await?;
     }
     insert(&s1, [3, 4]).await?;
     insert(&promote(&play, "s2").await?, [5]).await?;
@@ -61,7 +67,7 @@ async fn without_a_replica_binlog_nothing_is_missed_silently(family: Family) -> 
 
 async fn stops_at_the_gap(native: &NativeReplica, family: Family, rows: &[u64]) -> Result<()> {
     let error = native.stopped().await?;
-    ensure!(error.contains(if family == Family::Mysql { "1236" } else { "XAER_NOTA" }), "{error}");
+    ensure!(error.contains(if family == Family::Mysql { "1236" } else { "PLM271" }), "{error}");
     ensure!(sql::rows::<u64>(&native.server, IDS).await? == rows, "it has passed the gap");
     Ok(())
 }
@@ -132,7 +138,8 @@ async fn with_a_replica_binlog_it_can_read_any_server(family: Family) -> Result<
     native.shows(IDS, &Vec::from_iter(1..=8)).await?;
 
     // A backup of the replica records the source's GTIDs.
-    let dump = std::fs::read_to_string(programs::dump(&play, family, &s1, &["d"]).await?)?;
+    let dump =
+        std::fs::read_to_string(programs::dump(&play, family, &play.server("s1")?, &["d"]).await?)?;
     let gtids = sql::gtids(&s2, family).await?;
     ensure!(dump.replace('\n', "").contains(&format!("'{gtids}'")), "no {gtids} in {dump}");
     open_xa_survives_a_failover(&play, &native, "s1").await?;

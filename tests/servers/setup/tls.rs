@@ -57,7 +57,7 @@ async fn join(family: Family, [db1, db2]: &mut [Host<'_>; 2]) -> Result<()> {
     )?;
     db1.value(super::writer::EXISTING_DATA).await?;
     db2.value("CREATE DATABASE old; CREATE TABLE old.t (id INT PRIMARY KEY)").await?;
-    db1.run("plimsoll init --source mysql://root@localhost --yes").await?.succeeded()?;
+    init_beside_a_binlog_reader(db1).await?;
     let archive = secure(db1, &ca)?;
     db1.start_service()?;
     until_status(db1, "the cluster runs", |status| status["healthy"] == true).await?;
@@ -79,6 +79,7 @@ async fn join(family: Family, [db1, db2]: &mut [Host<'_>; 2]) -> Result<()> {
     db2.run(&format!("{join} --cert own.pem --key own.key")).await?.succeeded()?;
     let written = super::files(db2, "etc")?;
     let config = &written["plimsoll.toml"].1;
+    ensure!(config.contains("replica_binlog = true"), "{config}");
     ensure!(config.contains(&archive) && config.contains("verify-ca"), "{config}");
     ensure!(config.contains("read_token_file") && written["http-read-token"].1 == READ_TOKEN);
     ensure!(config.contains("credentials_file") && written["archive-credentials"].1 == CREDENTIALS);
@@ -86,6 +87,21 @@ async fn join(family: Family, [db1, db2]: &mut [Host<'_>; 2]) -> Result<()> {
         ensure!(*mode == 0o600 && (name.ends_with("key") || !text.contains("PRIVATE")), "{name}");
     }
     only_listed_databases_are_deleted(db1, db2).await
+}
+
+/// Replicas then keep a binlog, also those that join after the reader has gone.
+async fn init_beside_a_binlog_reader(db1: &Host<'_>) -> Result<()> {
+    let mut reader = tokio::process::Command::new("mariadb-binlog");
+    reader.args(["--no-defaults", "--read-from-remote-server", "--stop-never", "--user=root"]);
+    reader.arg("--socket").arg(db1.socket()).arg("binlog.000001");
+    let _reader = reader.stdout(Stdio::null()).kill_on_drop(true).spawn()?;
+    let dump = "SELECT ID FROM information_schema.PROCESSLIST WHERE COMMAND = 'Binlog Dump'";
+    let id: u64 =
+        wait::until("it reads", PATIENCE, async || Ok(db1.value(dump).await?.parse()?)).await?;
+    let said =
+        db1.run("plimsoll init --source mysql://root@localhost --yes").await?.succeeded()?.out;
+    ensure!(said.contains("replica_binlog = true") && said.contains("more slowly"), "{said}");
+    db1.value(&format!("KILL {id}")).await.map(drop)
 }
 
 /// Edits the configuration as docs/security.md says. Returns the archive's line.

@@ -31,7 +31,8 @@ pub(super) async fn accept(State(parts): State<Parts>) -> Response {
 /// Answers with the findings before and after the event.
 async fn record(parts: &Parts, event: Event) -> Response {
     let state = parts.shared.now();
-    let being_promoted = state.role == MemberRole::Source && state.in_doubt().is_some();
+    let being_promoted =
+        state.role == MemberRole::Source && !state.serving && !state.eligibility.reasons.is_empty();
     if state.role != MemberRole::Replica && !being_promoted {
         let why = format!("{} is not a replica", state.name);
         return refuse(StatusCode::CONFLICT, Code::WRONG_MEMBER, why);

@@ -20,7 +20,7 @@ use super::packet::{self, PacketLimit};
 use super::statements::{Preparation, StoredPrograms};
 use super::{Error, context, feed, read_log, replay};
 use crate::gtids::lookup;
-use crate::gtids::server::{ServerGtids, gap_xid, log_as};
+use crate::gtids::server::{ServerGtids, log_as};
 
 const DEADLINE: Duration = Duration::from_secs(30);
 
@@ -50,8 +50,7 @@ pub async fn prepare_for_promotion(
 
 /// Rolls back what a failed promotion has prepared: the applier would wait for its locks.
 pub(super) async fn undo_promotion(session: &mut Session) -> Result<(), Error> {
-    let mut ours: Vec<String> = parked(session).await?.into_iter().map(|(xid, _)| xid).collect();
-    ours.extend((session.family() == Family::Mariadb).then(gap_xid));
+    let ours: Vec<String> = parked(session).await?.into_iter().map(|(xid, _)| xid).collect();
     // On MySQL, XA RECOVER needs a privilege of its own.
     if ours.is_empty() {
         return Ok(());

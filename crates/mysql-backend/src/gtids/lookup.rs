@@ -132,3 +132,69 @@ pub(crate) fn records(
 pub(crate) fn back(lsn: Lsn, count: u64) -> Lsn {
     Lsn::new(lsn.get().saturating_sub(count)).unwrap_or(Lsn::FIRST)
 }
+
+#[cfg(test)]
+mod tests {
+    use plimsoll_replication::log::fixtures::{self, End};
+    use plimsoll_replication::stamp::Stamper;
+    use wal::{
+        BinlogPosition, ClusterId, Epoch, Gtid, Incarnation, Log, LogOptions, Timestamp,
+        TransactionClass,
+    };
+
+    use super::super::record::Tracker;
+    use super::*;
+
+    /// Three origins, with a gap after every thousand numbers.
+    fn body(index: u64) -> Body {
+        let number = 1 + index / 3 + index / 3000;
+        Body::Transaction(Transaction {
+            class: TransactionClass::Rows,
+            start: BinlogPosition::new("bin.000001", 4 + index),
+            end: BinlogPosition::new("bin.000001", 5 + index),
+            gtid: Some(Gtid::Mysql { uuid: [(index % 3) as u8; 16], tag: String::new(), number }),
+            commit_micros: 0,
+            end_crc: 0,
+            events: vec![1; 40].into(),
+        })
+    }
+
+    #[test]
+    fn the_set_is_exact_at_every_retained_record() {
+        let folder = tempfile::tempdir().unwrap();
+        let (cluster, incarnation) =
+            (ClusterId::from_bytes([1; 16]), Incarnation::from_bytes([2; 16]));
+        let options = LogOptions { segment_bytes: 1 << 16 };
+        let mut log =
+            Log::create(&folder.path().join("log"), cluster, incarnation, options).unwrap();
+        let mut end = End { point: None, chain: log.chain() };
+        log.append(&fixtures::frame(1, &mut end, 1)).unwrap();
+        let mut stamper = Stamper::new(Epoch::FIRST, end.point, end.chain, None);
+        let mut wanted: GtidState = "3e11fa47-71ca-11e1-9e33-c80aa9429562:1-9".parse().unwrap();
+        let (mut tracker, mut sets) = (Tracker::new(None, true), Vec::new());
+        tracker.learn(&wanted, None);
+        for index in 0..5000 {
+            let last = log.tail().unwrap().lsn;
+            let body = tracker.due(last).unwrap_or_else(|| body(index));
+            tracker.count(&body);
+            if let Body::Transaction(one) = &body {
+                wanted.add(one.gtid.as_ref().unwrap());
+            }
+            let timestamp = Timestamp::new(1000 + index, 0).unwrap();
+            log.append(&stamper.stamp(vec![body], [timestamp]).unwrap()[0].frame).unwrap();
+            sets.push((last.next(), wanted.clone()));
+        }
+        let reader = log.reader();
+        assert_eq!(executed_at(&reader, Lsn::FIRST).unwrap(), None);
+        assert!(reader.segments().len() > 5);
+        for segment in &reader.segments()[1..] {
+            let through = back(segment.base_lsn, 1);
+            Beginning::after(&reader, through).unwrap().unwrap().store(&reader).unwrap();
+            log.remover().remove_before(segment.base_lsn).unwrap().finish().unwrap();
+            for (lsn, set) in sets.iter().filter(|(lsn, _)| *lsn >= through).step_by(397) {
+                assert_eq!(&executed_at(&reader, *lsn).unwrap().unwrap().gtids, set, "LSN {lsn}");
+            }
+            assert_eq!(executed_at(&reader, back(through, 1)).unwrap(), None);
+        }
+    }
+}

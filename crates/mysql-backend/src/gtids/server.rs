@@ -1,9 +1,12 @@
 //! Reads and extends a server's GTID state. Whatever writes to the binlog here needs semi-sync to be off.
 
-use plimsoll_mysql::binlog::{GtidState, MysqlGtidSet, xid_text};
+use plimsoll_mysql::binlog::{GtidState, MysqlGtidSet};
 use plimsoll_mysql::server::{Error, Family, Session, binlog_readers, text};
+use plimsoll_node::explain::Code;
 use serde::{Deserialize, Serialize};
 use wal::Gtid;
+
+use crate::apply::APPLIER_COMMENT;
 
 /// MariaDB logs no empty transaction. This changes nothing on any server.
 const NO_OP: &str = "DROP TABLE IF EXISTS plimsoll.no_op";
@@ -64,17 +67,15 @@ pub(crate) async fn log_empty(session: &mut Session, gtid: &Gtid) -> Result<(), 
         }
         Family::Mariadb => NO_OP,
     };
-    log(session, gtid, empty).await.map(drop)
+    log(session, gtid, empty).await
 }
 
-/// `false` if the server refuses the GTID as out of order.
-async fn log(session: &mut Session, gtid: &Gtid, sql: &str) -> Result<bool, Error> {
+/// Logs nothing if the server refuses the GTID as out of order.
+async fn log(session: &mut Session, gtid: &Gtid, sql: &str) -> Result<(), Error> {
     let sql = format!("{};{sql};SET sql_log_bin=0", log_as(Some(gtid)).join(";"));
     match session.execute_unbounded(sql).await {
-        Err(error) if error.number() == Some(OUT_OF_ORDER) => {
-            session.without_binlog().await.map(|()| false)
-        }
-        done => done.map(|_| true),
+        Err(error) if error.number() == Some(OUT_OF_ORDER) => session.without_binlog().await,
+        done => done.map(drop),
     }
 }
 
@@ -102,27 +103,26 @@ pub async fn add_purged(session: &mut Session, gtids: &MysqlGtidSet) -> Result<(
     session.execute(format!("SET GLOBAL gtid_purged='+{gtids}'")).await.map(drop)
 }
 
-/// The XID of [`mark_gap`].
-pub(crate) fn gap_xid() -> String {
-    xid_text(b"plimsoll-binlog-gap", b"", 1)
-}
-
-/// MariaDB has no `gtid_purged`, and lets a replica pass over missing transactions without an error. So the last
-/// missing GTID is logged as the XA ROLLBACK of a transaction that no other server knows. A replica that has this GTID
-/// starts after it. Any other stops with error 1397: replication filters do not apply to XA statements.
+/// MariaDB has no `gtid_purged`, and lets a replica pass over missing transactions without an error. So the last missing
+/// GTID is logged with a statement that fails on every other server. A replica that has this GTID starts after it, and
+/// any other stops there. Table filters do not apply to a statement about a procedure.
 async fn mark_gap(session: &mut Session, last: &Gtid) -> Result<(), Error> {
-    let xid = gap_xid();
-    // With `pseudo_slave_mode`, XA PREPARE detaches the transaction, so that the session can switch its binlog on.
-    let prepare = format!(
-        "SET sql_log_bin=0,pseudo_slave_mode=1;XA START {xid};REPLACE INTO plimsoll.xa_parked VALUES ('',0);\
-         XA END {xid};XA PREPARE {xid};SET pseudo_slave_mode=0"
+    let create =
+        "SET sql_log_bin=0;USE plimsoll;CREATE OR REPLACE PROCEDURE binlog_gap() BEGIN END";
+    match session.execute_unbounded(create).await {
+        // As before mariadb-upgrade has run. That must not prevent a failover.
+        Err(error) if error.number().is_some() => {
+            tracing::warn!(code = %Code::READER_LEFT, %error, "cannot mark the gap in the binlog");
+            return log_empty(session, last).await;
+        }
+        created => created?,
+    };
+    let marker = format!(
+        "{APPLIER_COMMENT}ALTER PROCEDURE binlog_gap COMMENT 'PLM271: this binlog lacks transactions up to \
+         {last}. Do not skip this error'"
     );
-    session.execute(prepare).await?;
-    let rollback = format!("XA ROLLBACK {xid}");
-    if !log(session, last, &rollback).await? {
-        session.execute(rollback).await?;
-    }
-    Ok(())
+    log(session, last, &marker).await?;
+    session.execute_unbounded("DROP PROCEDURE binlog_gap").await.map(drop)
 }
 
 /// Keeps a server that is about to take writes from generating any of `issued` again.
