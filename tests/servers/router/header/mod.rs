@@ -25,9 +25,10 @@ use crate::support::{Context, Family, Playground, Result, ensure, http, on_both_
 
 on_both_families!(middleware_carries_tokens_between_routers);
 
-const SCHEMA: [&str; 4] = [
+const SCHEMA: [&str; 5] = [
     "CREATE DATABASE h",
     "CREATE TABLE h.t (id INT PRIMARY KEY)",
+    "CREATE TABLE h.item (id INT PRIMARY KEY, v VARCHAR(20))",
     "CREATE PROCEDURE h.insert_and_select (id INT) BEGIN SELECT 7; INSERT INTO h.t VALUES (id); END",
     "CREATE PROCEDURE h.insert_and_fail (id INT) \
      BEGIN INSERT INTO h.t VALUES (id); SIGNAL SQLSTATE '45000'; END",
@@ -51,6 +52,7 @@ async fn middleware_carries_tokens_between_routers(family: Family) -> Result<()>
     http::applied(&replica.agent.http, &applied[SCHEMA.len() - 1], Duration::from_secs(25)).await?;
     let mut lock = sql::connect(&replica).await?;
     lock.query_drop("LOCK TABLES h.t READ").await?;
+    the_sqlalchemy_recipe_keeps_transactions(&routers).await?;
 
     let (_wsgi, wsgi) =
         start(python("tests/servers/router/header/service.py", "wsgi")?, &routers[0]).await?;
@@ -88,6 +90,17 @@ async fn the_example_shows_stale_reads_only_without_the_header(play: &Playground
     let fresh = "  0 of 10 reads were stale";
     ensure!(without.contains("reads were stale") && !without.contains(fresh), "{output}");
     ensure!(with.matches(fresh).count() == 2 && with.ends_with("exit status: 0"), "{output}");
+    Ok(())
+}
+
+async fn the_sqlalchemy_recipe_keeps_transactions(routers: &[Router]) -> Result<()> {
+    let mut command = with_libraries(cache()?.join("orm/bin/python"))?;
+    command.arg("tests/servers/router/header/sqlalchemy_recipe.py");
+    for Router { user, password, host, port, .. } in routers {
+        command.arg(format!("mysql+pymysql://{user}:{password}@{host}:{port}/h"));
+    }
+    let output = run(command, b"").await?;
+    ensure!(output.ends_with("exit status: 0"), "{output}");
     Ok(())
 }
 
