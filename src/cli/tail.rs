@@ -60,8 +60,8 @@ pub struct Args {
     /// snapshot resumes instead.
     #[arg(long, conflicts_with = "from")]
     snapshot: bool,
-    /// Only these tables: `db.table` or `db.*`, separated by commas. DDL statements are always
-    /// included. Default: all.
+    /// Only these tables: `db.table` or `db.*`, separated by commas. Account statements and the DDL
+    /// of other tables are left out. Default: all.
     #[arg(long, value_name = "TABLES", value_parser = tables)]
     tables: Option<String>,
     /// Output format.

@@ -2,6 +2,7 @@
 
 mod charsets;
 mod consumers;
+mod credentials;
 mod feed;
 mod model;
 mod random_columns;

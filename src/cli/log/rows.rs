@@ -150,6 +150,7 @@ fn texts(out: &mut impl Write, changes: Changes) -> io::Result<Result<(), Error>
             Ok(Change::Row(row)) => write_row(out, &row)?,
             Ok(Change::Statement { database, text, event }) => {
                 let kind = if is_dml(&text, &event) { "statement" } else { "ddl" };
+                let text = crate::changes::credentials::hide(&text, &event);
                 writeln!(out, "  {kind} {database:?} {}", serde_json::json!(text))?;
             }
             Err(error) => return Ok(Err(error)),

@@ -65,6 +65,7 @@ async fn rollbacks_are_left_out_and_statements_reported(family: Family) -> Resul
     }
     dml_ends_the_feed(&source).await?;
     dml_is_reported(&source, family).await?;
+    super::credentials::are_hidden_and_statements_filtered(&source).await?;
     let dump = ["log", "dump", "--json", &source.agent.log.to_string_lossy()];
     let error = operator::plimsoll(&dump).await.err().context("log dump has no error")?;
     ensure!(error.to_string().contains("the statement-format change"), "{error}");

@@ -55,6 +55,7 @@ mod slices;
 #[doc(hidden)]
 pub mod statement;
 mod statements;
+mod subject;
 mod undo;
 mod worker;
 

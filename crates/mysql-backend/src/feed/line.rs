@@ -27,7 +27,7 @@ pub(super) fn format(
     let unsaid = |what| Error::Unsaid { lsn: envelope.lsn, what };
     let said = match &one.change {
         Change::Statement { text, event, .. } if is_dml(text, event) => {
-            line["statement"] = json!(text);
+            line["statement"] = json!(changes::credentials::hide(text, event));
             let comment = format!("not applied: {}", describe(envelope, &excerpt(text)));
             speaker.not_applied(&comment, event, text, dialect).map_err(unsaid)?
         }

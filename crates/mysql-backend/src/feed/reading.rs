@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use plimsoll_mysql::binlog::begins_transaction;
-use plimsoll_mysql::changes::{self, Changes, Dialect, Envelope, numbered};
+use plimsoll_mysql::changes::{self, Changes, Dialect, Envelope, numbered_where};
 use plimsoll_node::token::Token;
 use plimsoll_replication::archive::{self, Archive};
 use tokio::runtime::Handle;
@@ -437,7 +437,7 @@ impl Reading {
             Language::Json => changes.convert_charsets(self.convert_charsets),
             Language::Sql(_) => changes.verbatim(),
         };
-        for one in numbered(changes, |table| self.tables.wants(table)) {
+        for one in numbered_where(changes, |change| self.tables.wants_change(change)) {
             let one = one.map_err(wrong)?;
             if one.index == 0 {
                 self.monitor.silence();

@@ -4,7 +4,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use plimsoll_mysql::changes::statement::excerpt;
-use plimsoll_mysql::changes::{Change, Changes, Dialect};
+use plimsoll_mysql::changes::{Change, Changes, Dialect, credentials};
 use plimsoll_node::explain::{Code, Coded};
 use plimsoll_node::token::{self, Token};
 use plimsoll_node::wall_clock::Time;
@@ -221,7 +221,7 @@ fn entries(
     }))
 }
 
-/// The text of a DDL or account statement. `None` for other records, and for one that cannot be decoded.
+/// The text of a DDL or account statement, without credentials. `None` for other records, and for one that cannot be decoded.
 pub fn statement(reader: &LogReader, record: &Record) -> Option<String> {
     let Body::Transaction(one) = &record.body else { return None };
     if !matches!(one.class, TransactionClass::Ddl | TransactionClass::CreateSelect) {
@@ -229,7 +229,9 @@ pub fn statement(reader: &LogReader, record: &Record) -> Option<String> {
     }
     let dialect = Dialect::of(&reader.format_at(record.lsn).ok()?.1).ok()?;
     Changes::of(one, dialect).ok()?.report_statements(true).find_map(|change| match change {
-        Ok(Change::Statement { text, .. }) => Some(text),
+        Ok(Change::Statement { text, event, .. }) => {
+            Some(credentials::hide(&text, &event).into_owned())
+        }
         _ => None,
     })
 }

@@ -1,5 +1,6 @@
 //! What a consumer reads: one JSON object for each change.
 
+use std::borrow::Cow;
 use std::fmt::{self, Display, Formatter};
 
 use plimsoll_node::wall_clock::Time;
@@ -70,7 +71,7 @@ pub struct Line<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     default_database: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    statement: Option<&'a str>,
+    statement: Option<Cow<'a, str>>,
 }
 
 #[derive(Debug, Clone, Copy, Serialize)]
@@ -120,7 +121,7 @@ impl<'a> Line<'a> {
                     line.op = Op::Statement;
                 }
                 line.default_database = Some(database);
-                line.statement = Some(text);
+                line.statement = Some(super::credentials::hide(text, event));
             }
         }
         line
@@ -150,10 +151,18 @@ pub fn numbered<W>(changes: Changes, mut wanted: W) -> impl Iterator<Item = Resu
 where
     W: FnMut(&Table) -> bool,
 {
-    let wanted = move |change: &Result<Change, Error>| match change {
-        Ok(Change::Row(row)) => wanted(&row.table),
-        Ok(Change::Statement { .. }) | Err(_) => true,
-    };
+    numbered_where(changes, move |change| match change {
+        Change::Row(row) => wanted(&row.table),
+        Change::Statement { .. } => true,
+    })
+}
+
+/// As [`numbered`], but `wanted` also chooses among the statements.
+pub fn numbered_where(
+    changes: Changes,
+    mut wanted: impl FnMut(&Change) -> bool,
+) -> impl Iterator<Item = Result<Numbered, Error>> {
+    let wanted = move |change: &Result<Change, Error>| change.as_ref().map_or(true, &mut wanted);
     let mut changes = changes.filter(wanted).peekable();
     let mut index = 0..;
     std::iter::from_fn(move || {

@@ -17,6 +17,8 @@
 mod compressed;
 mod charset;
 mod charset_tables;
+#[doc(hidden)]
+pub mod credentials;
 mod error;
 #[doc(hidden)]
 pub mod json;
@@ -43,6 +45,8 @@ pub use error::Error;
 pub use json::{DECIMAL, Difference, Json};
 #[doc(hidden)]
 pub use legacy_charset::decode_legacy;
+#[doc(hidden)]
+pub use line::numbered_where;
 pub use line::{Envelope, Line, Numbered, numbered};
 #[doc(hidden)]
 pub use row_hash::DeclaredColumns;

@@ -50,17 +50,19 @@ pub fn tokens(lexer: Lexer<'_>) -> impl Iterator<Item = Token<'_>> + Clone {
 /// sent it. That includes a temporary table, whose query may call a stored function, even through a view.
 /// `text` is the statement of `event`, converted to Unicode.
 pub fn is_dml(text: &str, event: &Event) -> bool {
+    let (session, family) = unicode_session(event);
+    changes_rows(Lexer::in_session(text.as_bytes(), &session, family))
+}
+
+/// The settings and flavor under which the statement of `event` is read, once it is converted to Unicode.
+pub fn unicode_session(event: &Event) -> (StatusVars<'static>, Family) {
     // A checksum would only lengthen the event's own text, which is not used.
     let body = query_body(event, Checksum::None).ok().flatten().unwrap_or_default();
     let session = QueryEvent::decode(&body).and_then(|query| query.session()).unwrap_or_default();
     // MySQL logs this variable with every statement.
     let is_mysql = session.default_collation_for_utf8mb4.is_some();
     let family = if is_mysql { Family::Mysql } else { Family::Mariadb };
-    changes_rows(Lexer::in_session(
-        text.as_bytes(),
-        &StatusVars { charset: None, ..session },
-        family,
-    ))
+    (StatusVars { sql_mode: session.sql_mode, ..StatusVars::default() }, family)
 }
 
 /// As [`is_dml`], for the statement that `lexer` is about to read.
@@ -100,8 +102,9 @@ fn has_query<'a>(tokens: impl Iterator<Item = Token<'a>>) -> bool {
     false
 }
 
-/// The start of a statement, quoted and on one line.
+/// The start of a statement, quoted, on one line and without credentials.
 pub fn excerpt(text: &str) -> String {
+    let text = super::credentials::hide_with(text, Lexer::logged(text.as_bytes()));
     let mut rest = text.chars();
     let start: String = rest.by_ref().take(EXCERPT_CHARS).collect();
     format!("{start:?}{}", if rest.next().is_some() { "…" } else { "" })

@@ -14,6 +14,8 @@ mod role_mappings;
 pub(super) mod single_statement;
 
 use plimsoll_mysql::binlog::{QueryCharset, StatusVars};
+use plimsoll_mysql::changes::credentials;
+use plimsoll_mysql::lexer::Lexer;
 use plimsoll_mysql::server::Family;
 
 use super::statement::Statement;
@@ -35,6 +37,9 @@ pub fn fuzz_statement(bits: u8, sql: &[u8]) {
     let _ = single_statement::check_dml(sql, &session, family);
     let statement = Statement::new(sql, &session, family);
     let _ = (statement.object_text(), statement.granted(), statement.names().count());
+    let _ = statement.concerns(|_, _| false);
+    let text = String::from_utf8_lossy(sql);
+    credentials::hide_with(&text, Lexer::in_session(text.as_bytes(), &session, family));
     let _ = first_release::names(sql);
     let _ = own_schema::substitute(&statement, b"plimsoll");
     let _ = own_schema::renames_own_table(&statement, b"plimsoll");

@@ -3,6 +3,9 @@
 //! It hides everything after the keyword that introduces a credential. It does not parse quotes, so no
 //! `sql_mode` or character set can mislead it; at worst it hides too much.
 
+use plimsoll_mysql::changes::credentials;
+use plimsoll_mysql::lexer::Lexer;
+
 const HIDDEN: &str = "<hidden>";
 
 /// The statement up to its first credential; `None` if it has none.
@@ -21,7 +24,9 @@ pub(super) fn hide_credentials(sql: &str) -> Option<String> {
         }
         (set, server) = (is("SET"), server || is("SERVER"));
     }
-    None
+    // Connection strings in table options.
+    let shown = credentials::hide_with(sql, Lexer::logged(sql.as_bytes()));
+    (shown != sql).then(|| shown.into_owned())
 }
 
 /// A syntax error's message without the part of the statement that it quotes.

@@ -1,7 +1,7 @@
 //! Statements of the source, in the session that they ran in.
 
 use plimsoll_mysql::binlog::{self, Event, QueryEvent, QueryRole, StatusVars};
-use plimsoll_mysql::changes::{Dialect, charset_of_collation};
+use plimsoll_mysql::changes::{Dialect, charset_of_collation, credentials};
 use plimsoll_mysql::server::{Family, quote_name};
 
 use super::{SESSION, Said, Unsaid};
@@ -29,8 +29,9 @@ pub fn say(event: &Event, dialect: Dialect, without_triggers: bool) -> Result<Sa
     }
     let vars = query.session().map_err(unreadable)?;
     let head = || {
-        let head = query.text.get(..80).unwrap_or(query.text);
-        String::from_utf8_lossy(head).replace(['\n', '\r'], " ")
+        let text = String::from_utf8_lossy(query.text);
+        let head: String = credentials::hide(&text, event).chars().take(80).collect();
+        head.replace(['\n', '\r'], " ")
     };
     let statement = Statement::new(query.text, &vars, family);
     if statement.is_about_triggers() {
