@@ -15,6 +15,8 @@ The [router](#router), the [agent](#agent) and the [coordinator](#coordinator) e
 Every route except `/healthz`, `/readyz` and the dashboard's files needs the [credentials](security.md) in `[http]`, usually `Authorization: Bearer TOKEN`,
 and can answer 400 (invalid request), 401 (missing or wrong token), 403 (read-only token, or a cross-site request) or 408 (the body arrived too slowly) with an
 [Error](#error). A request body can have up to 2 MiB. Later versions may add routes, fields and values.
+
+Every route answers 400 to a query parameter that is not listed here. A route without a request body accepts only an empty one, `null` or `{}`.
 ";
 
 /// The introduction covers this description, and the statuses 401, 403 and 408.

@@ -74,11 +74,12 @@ impl Client {
 #[test]
 fn responses_match_the_description_on_mariadb() {
     crate::support::run(Family::Mariadb, async |family| {
-        let play = Playground::start(family).await?;
+        let play = Playground::start_with(family, &["--routers", "1"]).await?;
         let write = ["CREATE DATABASE d", "CREATE TABLE d.t (i INT KEY)", "INSERT d.t VALUES (7)"];
         sql::run(&play.source()?, &write).await?;
         let token = http::token(&play.source()?.agent.http).await?;
         operator::protected(&play, "").await?;
+        unknown_input_is_refused(&play).await?;
 
         let mut agent = Client::new(plimsoll::agent::describe());
         ask_agents(&mut agent, &play, &token).await?;
@@ -89,6 +90,36 @@ fn responses_match_the_description_on_mariadb() {
         coordinator.validate()?;
         play.end().await
     });
+}
+
+async fn unknown_input_is_refused(play: &Playground) -> Result<()> {
+    let router = play.router()?;
+    for (at, document) in [
+        (play.coordinator()?, plimsoll::coordinator::describe()),
+        (play.server("s2")?.agent.http, plimsoll::agent::describe()),
+        (router.http, plimsoll::router::query::describe()),
+    ] {
+        let mut client = Client::new(document.clone());
+        for (method, path, operation) in operations(&document) {
+            let mut refuses = |query: &str, body: Value, words: &str| {
+                let answer = client.expect(&at, &format!("{method} {path}{query}"), &body, 400)?;
+                ensure!(answer["error"].to_string().contains(words), "{method} {path}: {answer}");
+                Ok(())
+            };
+            refuses("?misspelled=s2", Value::Null, "misspelled")?;
+            let schema = &operation["requestBody"]["content"]["application/json"]["schema"];
+            let fields = schema["$ref"].as_str().and_then(|name| document.pointer(&name[1..]));
+            if method == "post" && schema.is_null() {
+                refuses("", json!({ "to": "s2" }), "unexpected request body")?;
+            } else if fields.is_some_and(|fields| fields["additionalProperties"] == false) {
+                refuses("", json!({ "misspelled": 1 }), "misspelled")?;
+            }
+        }
+    }
+    for (path, status) in [("/v1/status?misspelled", 400), ("/v1/status?", 200)] {
+        ensure!(http::head(&router.monitoring, path).await? == status, "HEAD {path}");
+    }
+    Ok(())
 }
 
 async fn ask_agents(client: &mut Client, play: &Playground, token: &str) -> Result<()> {

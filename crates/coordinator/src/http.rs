@@ -163,6 +163,7 @@ pub(super) async fn serve(
         .fallback(|| async { error(StatusCode::NOT_FOUND, Code::HTTP_REQUEST, "no such path") })
         .layer(DefaultBodyLimit::max(BODY_BYTES))
         .with_state(Arc::new(api));
+    let router = plimsoll_node::http::refuse_unknown_input(router, &openapi::describe());
     plimsoll_node::http::serve(listener, door, router, LAST_ANSWERS, stop).await
 }
 

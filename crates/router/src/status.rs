@@ -71,6 +71,7 @@ impl Port {
         /// How long requests in progress may take when the router stops.
         const GRACE: Duration = Duration::from_secs(2);
         let routes = routes.route("/healthz", get(async || "ok\n"));
+        let routes = plimsoll_node::http::refuse_unknown_input(routes, &crate::query::describe());
         let served = plimsoll_node::http::serve(self.listener, self.door, routes, GRACE, stop);
         if let Err(error) = served.await {
             tracing::error!(code = %Code::ACCEPT_FAILED, error = %error, "the HTTP server has stopped");

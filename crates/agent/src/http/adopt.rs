@@ -49,10 +49,11 @@ pub(super) async fn adopt(
     asked: Result<Json<Adopt>, JsonRejection>,
 ) -> Response {
     let one = |it: &Adopt| [it.at.is_some(), it.backup.is_some(), it.clone].map(u8::from);
+    let cause = asked.as_ref().err().map(|error| format!(": {error}")).unwrap_or_default();
     let Some(Json(adopt)) = asked.ok().filter(|asked| one(asked).iter().sum::<u8>() == 1) else {
         let why =
             r#"send {"at": "GTID set or FILE:POS"}, {"backup": {...}} or {"clone": true} as JSON"#;
-        return refuse(StatusCode::BAD_REQUEST, Code::HTTP_REQUEST, why);
+        return refuse(StatusCode::BAD_REQUEST, Code::HTTP_REQUEST, format!("{why}{cause}"));
     };
     let Some(server) = &parts.config.server else {
         return refuse(StatusCode::CONFLICT, Code::WRONG_MEMBER, "a witness has no server");

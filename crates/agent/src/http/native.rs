@@ -106,9 +106,12 @@ pub(super) async fn check(
     State(parts): State<Parts>,
     asked: Result<Json<Upstream>, JsonRejection>,
 ) -> Response {
-    let Ok(Json(upstream)) = asked else {
-        let why = r#"send "host", "port", "user" and "password" as JSON"#;
-        return refuse(StatusCode::BAD_REQUEST, Code::HTTP_REQUEST, why);
+    let upstream = match asked {
+        Ok(Json(upstream)) => upstream,
+        Err(error) => {
+            let why = format!(r#"send "host", "port", "user" and "password" as JSON: {error}"#);
+            return refuse(StatusCode::BAD_REQUEST, Code::HTTP_REQUEST, why);
+        }
     };
     let checked = match (&parts.postgres_server, &parts.config.server) {
         (Some(server), _) => Box::pin(standby::can_replicate(server, &upstream)).await,

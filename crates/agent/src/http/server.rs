@@ -66,6 +66,7 @@ pub(crate) async fn serve(
         .route_layer(axum::middleware::from_fn_with_state(parts.clone(), super::mysql_only::guard))
         .fallback(async || refuse(StatusCode::NOT_FOUND, Code::HTTP_REQUEST, "no such path"))
         .with_state(parts);
+    let app = plimsoll_node::http::refuse_unknown_input(app, &super::openapi::describe());
     if let Err(error) = plimsoll_node::http::serve(listener, door, app, LAST_ANSWERS, stop).await {
         tracing::error!(code = %Code::ACCEPT_FAILED, error = %error, "the HTTP server has stopped");
     }

@@ -12,6 +12,7 @@
 mod access;
 mod client;
 mod cross_site;
+mod described;
 mod error;
 mod listener;
 mod read_only;
@@ -25,6 +26,8 @@ mod tests;
 pub use access::Access;
 pub use access::Door;
 pub use client::{Answer, Client, Credentials, Stream, client_tls};
+#[doc(hidden)]
+pub use described::refuse_unknown_input;
 pub use error::Error;
 pub use listener::BoundedListener;
 pub use serve::{Busy, serve};

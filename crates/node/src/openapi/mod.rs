@@ -86,6 +86,7 @@ impl Api {
     pub fn open(&mut self, path: &'static str, id: &str, summary: &str) -> Route<'_> {
         self.route("get", path, id, summary)
             .details("Needs no credentials.")
+            .errors(&[(400, "Invalid request.")])
             .set("security", json!([]))
     }
 

@@ -162,7 +162,7 @@ impl Http {
     /// Answers until `stop`.
     pub async fn serve(self, stop: CancellationToken) {
         let Http { api, more, listener, door } = self;
-        let routes = api.routes(more);
+        let routes = plimsoll_node::http::refuse_unknown_input(api.routes(more), &describe());
         let served = plimsoll_node::http::serve(listener, door, routes, LAST_ANSWERS, stop.clone());
         let (served, ()) = tokio::join!(served, api.tend(stop));
         if let Err(error) = served {
