@@ -28,6 +28,11 @@ pub struct Args {
     /// Instead, run `--faults` crashes and operator actions on each of two versions of this source. Needs no root.
     #[arg(long, value_enum, conflicts_with_all = ["postgres", "actions"])]
     server: Option<Server>,
+    /// Instead, run this many switchovers, crashes, rebuilds and restarts on each flavor (default: 300), with constant
+    /// retention and a native replica as the oracle for GTIDs. Needs no root.
+    #[arg(long, value_name = "ACTIONS", num_args = 0..=1, default_missing_value = "300")]
+    #[arg(conflicts_with_all = ["faults", "actions", "postgres", "server"])]
+    aging: Option<usize>,
     /// Repeat the faults of the run that printed this seed.
     #[arg(long)]
     seed: Option<u64>,
@@ -42,6 +47,9 @@ pub fn run(args: &Args) -> Result<()> {
     servers::install(servers::Mysql::Wanted)?;
     if let Some(Server::Postgresql) = args.server {
         return on_postgres(args);
+    }
+    if let Some(actions) = args.aging {
+        return plan(args, "chaos::aging::", ("PLIMSOLL_TEST_AGING", actions), &[], "2");
     }
     if args.postgres {
         return plan(args, "postgres::random::", ("PLIMSOLL_TEST_KILLS", 100), &[], "2");
