@@ -19,13 +19,21 @@ const SILENCE: Duration = Duration::from_secs(10);
 pub(crate) const OLDEST: i32 = 150_000;
 
 /// Values are read and written as text, in these formats. Users' objects cannot hide the system's.
-pub(crate) const SETTINGS: &str = "SET search_path=pg_catalog; SET TimeZone='UTC'; SET DateStyle='ISO, YMD'; \
+/// The statements share one transaction, which has begun with the default isolation level.
+pub(crate) const SETTINGS: &str = "SET statement_timeout=0; SET transaction_isolation='read committed'; \
+    SET exit_on_error=off; SET quote_all_identifiers=off; SET array_nulls=on; SET transform_null_equals=off; \
+    SET search_path=pg_catalog; SET TimeZone='UTC'; SET DateStyle='ISO, YMD'; \
     SET IntervalStyle=postgres; SET extra_float_digits=3; SET bytea_output=hex; SET standard_conforming_strings=on; \
     SET client_min_messages=error; SET row_security=off; SET jit=off; \
     SET default_transaction_isolation='read committed'; SET default_transaction_read_only=off; \
     SET tcp_keepalives_idle=10; SET tcp_keepalives_interval=5; SET tcp_keepalives_count=3; \
-    SELECT set_config(name,'0',false) FROM pg_settings WHERE name IN ('statement_timeout','lock_timeout',\
+    SELECT set_config(name,'0',false) FROM pg_settings WHERE name IN ('force_parallel_mode','debug_parallel_query','lock_timeout',\
     'transaction_timeout','idle_in_transaction_session_timeout','idle_session_timeout')";
+
+/// Startup options at the servers of a PostgreSQL source, also for `pg_rewind` and `pg_basebackup`. They override
+/// defaults that can fail the very first statement. A PostgreSQL replica gets none, because poolers refuse them.
+pub(crate) const OPTIONS: &str = "-c role=none -c default_transaction_isolation=read\\ committed \
+    -c statement_timeout=0 -c idle_session_timeout=0";
 
 /// A session. Dropping it closes the connection at once.
 #[derive(Debug)]
@@ -58,7 +66,7 @@ impl Session {
         let server = &config.connection;
         let tls = tls::connector(&server.tls).map_err(|error| Error::Refused(causes(&error)))?;
         let (client, connection) =
-            log_in(server, &config.database, tls.as_ref().map(|tls| &**tls.config())).await?;
+            log_in(server, &config.database, None, tls.as_ref().map(|tls| &**tls.config())).await?;
         client.batch_execute(SETTINGS).await?;
         let version = check(&client, &config.database).await?;
         Ok(Session { client, version, _connection: connection })
@@ -69,11 +77,15 @@ impl Session {
 pub(crate) async fn log_in(
     server: &ServerConfig,
     database: &str,
+    options: Option<&str>,
     tls: Option<&rustls::ClientConfig>,
 ) -> Result<(Client, AbortOnDropHandle<()>), tokio_postgres::Error> {
     let mut login = Config::new();
     login.host(&server.host).port(server.port).dbname(database);
     login.user(&server.user).password(server.password.reveal()).application_name("plimsoll");
+    if let Some(options) = options {
+        login.options(options);
+    }
     login.keepalives_idle(SILENCE).keepalives_interval(SILENCE / 2).keepalives_retries(3);
     let (client, connection) = match tls {
         Some(tls) => {

@@ -4,6 +4,7 @@ mod archive;
 mod chaos;
 mod commit;
 mod crash;
+mod defaults;
 mod failover;
 mod header;
 mod maintenance;

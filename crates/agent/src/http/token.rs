@@ -25,7 +25,7 @@ use crate::peers::routers;
 const WAIT_MAX: Duration = Duration::from_secs(60);
 const WAIT_DEFAULT: Duration = Duration::from_secs(1);
 
-/// In observe mode, how long a token waits for the log to catch up with the source.
+/// How long a token waits for the log to catch up with the source.
 const CATCH_UP: Duration = Duration::from_secs(5);
 
 #[derive(Deserialize, JsonSchema)]
@@ -51,9 +51,9 @@ pub(super) async fn token(
             return refuse(StatusCode::BAD_REQUEST, Code::HTTP_REQUEST, why);
         }
     }
-    if tokio::time::timeout(CATCH_UP, parts.catch_up.wait()).await.is_err() {
-        let why = "no token: COMMITs do not wait for the quorum, and the log has not caught up with the \
-                   source; see `plimsoll status`";
+    if tokio::time::timeout(CATCH_UP, catch_up(&parts)).await.is_err() {
+        let why = "no token: the log has not caught up with the source, which may have COMMITs that did not \
+                   wait for the quorum; see `plimsoll status`";
         return refuse(StatusCode::SERVICE_UNAVAILABLE, Code::NO_TOKEN, why);
     }
     let released = parts.shared.let_go().released;
@@ -74,6 +74,16 @@ pub(super) async fn token(
             );
             refuse(StatusCode::SERVICE_UNAVAILABLE, Code::NO_TOKEN, why)
         }
+    }
+}
+
+/// Any PostgreSQL session can switch `synchronous_commit` off unnoticed, so that source is always asked.
+async fn catch_up(parts: &Parts) {
+    let is_source = parts.shared.let_go().released.is_some();
+    if is_source && parts.config.postgres_server().is_some() {
+        parts.catch_up.wait_always().await;
+    } else {
+        parts.catch_up.wait().await;
     }
 }
 

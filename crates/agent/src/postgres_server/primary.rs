@@ -112,8 +112,8 @@ struct Epoch {
     /// While it answers, the server has not restarted (I17).
     control: Arc<Session>,
     end: LogEnd,
-    /// Where the last stream began.
-    connected_at: Option<BinlogPosition>,
+    /// Where the last stream began, and whether it was passive.
+    connected_at: Option<(BinlogPosition, bool)>,
 }
 
 impl Primary {
@@ -279,7 +279,9 @@ impl Source for Primary {
             (self.protection.server.clone(), self.feedback.clone(), term.clone());
         let epoch = self.epoch.as_mut().expect("an epoch has resumed");
         let (control, end) = (epoch.control.clone(), epoch.end.clone());
-        let stalled = epoch.connected_at.replace(end.position()) == Some(end.position());
+        let passive = self.protection.parts.shared.now().passive_stream;
+        let start = (end.position(), passive);
+        let stalled = epoch.connected_at.replace(start.clone()) == Some(start);
         let open = async move {
             released.await.map_err(|_| error::Error::RoleTask)?;
             // A switchover has stopped the server, and decides how the epoch ends.
@@ -292,7 +294,8 @@ impl Source for Primary {
                 )
                 .into());
             }
-            let streams = Box::pin(stream(&server, (&control, &state), &end, feedback)).await;
+            let streams =
+                Box::pin(stream(&server, (&control, &state), &end, feedback, passive)).await;
             match &streams {
                 // It writes other WAL than the log has, on the same timeline.
                 Err(error) if error.kind == Kind::Diverged && !state.in_recovery => {
@@ -312,6 +315,12 @@ impl Source for Primary {
             Ok(capture) => tracing::info!(position = %capture.position(), "reading the WAL"),
             Err(error) => tracing::info!(reason = causes(error), "the WAL stream has ended"),
         }
+    }
+
+    fn must_reconnect(&self) -> bool {
+        let wanted = self.protection.parts.shared.watch().borrow().passive_stream;
+        let stream = self.epoch.as_ref().and_then(|epoch| epoch.connected_at.as_ref());
+        stream.is_some_and(|(_, passive)| *passive != wanted)
     }
 
     fn record(&mut self, captured: Captured) -> Option<(Body, u64)> {
@@ -354,6 +363,7 @@ async fn stream(
     (control, state): (&Session, &State),
     end: &LogEnd,
     feedback: watch::Receiver<Feedback>,
+    passive: bool,
 ) -> Result<(Capture, Acknowledger), Error> {
     let (mut client, ()) =
         tokio::try_join!(Client::connect(&server.config().connection), control.free_slot())?;
@@ -361,8 +371,11 @@ async fn stream(
     if timeline.number == end.timeline.number && state.lsn < end.lsn {
         return Err(end.lost("its WAL ends before that"));
     }
-    Capture::start(client, (timeline, !state.in_recovery), (end, server.member.as_str()), feedback)
-        .await
+    if passive {
+        control.clear_slot_feedback().await?;
+    }
+    let from = (end, server.member.as_str());
+    Capture::start(client, (timeline, !state.in_recovery), from, feedback, passive).await
 }
 
 async fn wal_end(
@@ -373,7 +386,7 @@ async fn wal_end(
         Some(session) => session,
         None => Session::connect(protection.server.config()).await?,
     };
-    let end = session.wal_end(protection.parts.shared.now().bypassed).await?;
+    let end = session.wal_end(session.has_unflushed_wal().await?).await?;
     Ok((session, end))
 }
 

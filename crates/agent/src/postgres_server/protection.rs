@@ -89,6 +89,7 @@ impl Protection {
         shared.change(|now| {
             let was_bypassed = std::mem::replace(&mut now.bypassed, state.is_bypassed());
             now.writable = !state.in_recovery;
+            now.passive_stream = mode != Mode::Protect && state.has_wildcard();
             if mode == Mode::Observe || !state.names_agent() || was_bypassed {
                 now.commits = Some(Commits::Asynchronous);
             }
@@ -135,6 +136,7 @@ impl Protection {
             let state = State::read(session).await?;
             shared.change(|now| now.release_mark.clone_from(&state.release_mark));
             if !shared.now().shield.attached
+                || shared.now().passive_stream
                 || !shared.let_go().is_fresh()
                 || self.mode() != Mode::Protect
                 || !state.names_agent() && session.reload_error().await?.is_some()

@@ -5,9 +5,9 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use plimsoll_node::cluster::MemberName;
-use plimsoll_postgres::physical::Error;
 use plimsoll_postgres::physical::protocol::Feedback;
 use plimsoll_postgres::physical::session::{Session, text};
+use plimsoll_postgres::physical::{Error, REWIND_SLOT, SLOT};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
@@ -37,6 +37,9 @@ async fn in_one_session(shared: &Shared, server: &Server) -> Result<Infallible, 
     loop {
         sleep(EVERY).await;
         session.keep_rewind_slot().await?;
+        if shared.now().passive_stream {
+            advance_unused_slot(shared, &session).await?;
+        }
         let redo =
             parse_lsn(text(&session.row("SELECT redo_lsn FROM pg_control_checkpoint()").await?, 0));
         let Some(redo) = redo.filter(|redo| advanced != Some(*redo)) else { continue };
@@ -45,8 +48,20 @@ async fn in_one_session(shared: &Shared, server: &Server) -> Result<Infallible, 
             sleep(EVERY).await;
             session.in_recovery().await?;
         }
-        session.advance_rewind_slot(redo).await?;
+        session.advance_slot(REWIND_SLOT, redo).await?;
         advanced = Some(redo);
+    }
+}
+
+/// A passive stream does not move the agent's slot.
+async fn advance_unused_slot(shared: &Shared, session: &Session) -> Result<(), Error> {
+    let (timeline, acknowledged) =
+        (session.wal_end(false).await?.file, shared.let_go().acknowledged.clone());
+    match acknowledged {
+        Some(position) if position.file == timeline => {
+            session.advance_slot(SLOT, position.offset).await
+        }
+        _ => Ok(()),
     }
 }
 

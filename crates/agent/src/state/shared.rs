@@ -74,6 +74,7 @@ impl Shared {
             writable: false,
             commits: None,
             acknowledges: true,
+            passive_stream: false,
             release_mark: None,
             cannot_start: false,
         });

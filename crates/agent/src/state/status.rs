@@ -81,6 +81,9 @@ pub(crate) struct AgentState {
     /// At the source: the shipper is to connect as a semi-synchronous replica.
     #[serde(skip)]
     pub acknowledges: bool,
+    /// At an unprotected PostgreSQL source: the WAL stream must not match the `*` in `synchronous_standby_names`.
+    #[serde(skip)]
+    pub passive_stream: bool,
     /// At the source: the mark of `plimsoll release`, as last read.
     #[serde(skip)]
     pub release_mark: Option<String>,

@@ -157,6 +157,7 @@ impl Captured {
 struct Reporter {
     writer: Writer,
     flushed: u64,
+    passive: bool,
     buffer: BytesMut,
 }
 
@@ -168,7 +169,10 @@ impl Reporter {
     }
 
     async fn status(&mut self, reply: bool) -> Result<(), Error> {
-        self.send(Streamed::Status { flushed: self.flushed, applied: self.flushed, reply }).await
+        // Without a flush position, a server that shuts down waits for the written one.
+        let flushed = if self.passive { 0 } else { self.flushed };
+        self.send(Streamed::Status { written: self.flushed, flushed, applied: flushed, reply })
+            .await
     }
 }
 
@@ -215,17 +219,22 @@ pub struct Capture {
 
 impl Capture {
     /// Streams from `end`. `server` is the timeline that `client` has found at the server of `member`.
+    ///
+    /// A `passive` stream reports no flush position, so it releases no COMMIT. It cannot advance the slot either, and
+    /// leaves that free for the caller to advance.
     pub async fn start(
         client: Client,
         (server, is_primary): (Timeline, bool),
         (end, member): (&LogEnd, &str),
         feedback: watch::Receiver<Feedback>,
+        passive: bool,
     ) -> Result<(Capture, Acknowledger), Error> {
         let (switches, mut from) = (end.switches(&server, member)?, end.clone());
         switches.iter().for_each(|switch| from.pass(switch));
-        let (reader, writer) = client.stream(from.timeline.number, from.restart()).await?;
+        let (reader, writer) =
+            client.stream(from.timeline.number, from.restart(), !passive).await?;
         let reporter =
-            Arc::new(Mutex::new(Reporter { writer, flushed: 0, buffer: BytesMut::new() }));
+            Arc::new(Mutex::new(Reporter { writer, flushed: 0, passive, buffer: BytesMut::new() }));
         let acknowledger = Acknowledger {
             reporter: Arc::downgrade(&reporter),
             timeline: is_primary.then_some(server),

@@ -123,7 +123,9 @@ impl Client {
         // With a known timeout, a request for a status means that the server is shutting down.
         let settings =
             [("replication", "true"), ("application_name", NAME), ("wal_sender_timeout", "60s")];
-        let settings = settings.into_iter().chain([("user", &*server.user)]);
+        let settings = settings
+            .into_iter()
+            .chain([("user", &*server.user), ("options", crate::connect::OPTIONS)]);
         self.send(|out| frontend::startup_message(settings, out)).await?;
         let password = server.password.reveal().as_bytes();
         let mut scram: Option<ScramSha256> = None;
@@ -201,11 +203,15 @@ impl Client {
     }
 
     /// Starts to stream from the slot. The location is no acknowledgement.
-    pub async fn stream(mut self, timeline: u32, start: u64) -> Result<(Reader, Writer), Error> {
-        let command = format!(
-            "START_REPLICATION SLOT {SLOT} PHYSICAL {} TIMELINE {timeline}",
-            lsn_text(start)
-        );
+    pub async fn stream(
+        mut self,
+        timeline: u32,
+        start: u64,
+        with_slot: bool,
+    ) -> Result<(Reader, Writer), Error> {
+        let slot = if with_slot { format!("SLOT {SLOT} ") } else { String::new() };
+        let command =
+            format!("START_REPLICATION {slot}PHYSICAL {} TIMELINE {timeline}", lsn_text(start));
         self.send(|out| frontend::query(&command, out)).await?;
         match within(ANSWER, self.reader.next()).await? {
             (b'W', _) => Ok((self.reader, self.writer)),

@@ -198,6 +198,11 @@ impl State {
         self.standby_names == NAME
     }
 
+    /// Whether any replication client can become a synchronous standby, including the agent.
+    pub fn has_wildcard(&self) -> bool {
+        self.standby_names.contains('*')
+    }
+
     /// Whether COMMITs can return without the agent although it is named.
     pub fn is_bypassed(&self) -> bool {
         self.impostors > 0 || self.commits_locally

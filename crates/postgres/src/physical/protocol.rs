@@ -110,7 +110,9 @@ pub enum Streamed {
     },
     /// From the receiver.
     Status {
-        /// Also sent as the written location, which releases `synchronous_commit = remote_write`.
+        /// Releases `synchronous_commit = remote_write`.
+        written: u64,
+        /// A receiver that sends 0 is never a synchronous standby.
         flushed: u64,
         /// Replayed.
         applied: u64,
@@ -155,7 +157,12 @@ impl Streamed {
             _ => {
                 let applied = body.get_u64();
                 body.advance(8);
-                Streamed::Status { flushed: second, applied, reply: body.get_u8() != 0 }
+                Streamed::Status {
+                    written: first,
+                    flushed: second,
+                    applied,
+                    reply: body.get_u8() != 0,
+                }
             }
         })
     }
@@ -182,8 +189,8 @@ impl Streamed {
             Streamed::Keepalive { end, reply } => {
                 put(b'k', &[end, time(now_micros())], &[reply.into()])
             }
-            Streamed::Status { flushed, applied, reply } => {
-                put(b'r', &[flushed, flushed, applied, time(now_micros())], &[reply.into()]);
+            Streamed::Status { written, flushed, applied, reply } => {
+                put(b'r', &[written, flushed, applied, time(now_micros())], &[reply.into()]);
             }
             Streamed::Feedback(Feedback { xmin, catalog_xmin }) => {
                 put(b'h', &[time(now_micros()), xid(xmin), xid(catalog_xmin)], &[]);
@@ -239,7 +246,7 @@ mod tests {
                 bytes: Bytes::new(),
             },
             Streamed::Keepalive { end: 9, reply: true },
-            Streamed::Status { flushed: 16, applied: 8, reply: false },
+            Streamed::Status { written: 24, flushed: 16, applied: 8, reply: false },
             Streamed::Feedback(Feedback { xmin: Some(3 << 32 | 750), catalog_xmin: None }),
         ];
         for message in messages {

@@ -16,7 +16,7 @@ use wal::postgres::{lsn_text, parse_lsn, position};
 use super::checks::NO_RELOAD;
 use super::error::{Error, Kind, within};
 use super::{NAME, REWIND_SLOT, SLOT};
-use crate::connect::{SETTINGS, log_in};
+use crate::connect::{OPTIONS, SETTINGS, log_in};
 
 const ANSWER: Duration = Duration::from_secs(5);
 /// For statements that wait for the disk.
@@ -70,7 +70,8 @@ impl Session {
             let tls = tls::connector(&server.tls)
                 .map_err(|error| Error::new(Kind::Unfit, causes(&error)))?;
             let (client, connection) =
-                log_in(server, database, tls.as_ref().map(|tls| &**tls.config())).await?;
+                log_in(server, database, Some(OPTIONS), tls.as_ref().map(|tls| &**tls.config()))
+                    .await?;
             client.batch_execute(SETTINGS).await?;
             Ok(Session { client, _connection: connection })
         });
@@ -86,7 +87,7 @@ impl Session {
     ) -> Result<Session, Error> {
         let mut config = tokio_postgres::Config::new();
         config.user(&login.user).password(login.password.reveal());
-        config.dbname(database).application_name(NAME);
+        config.dbname(database).application_name(NAME).options(OPTIONS);
         let login = Box::pin(async {
             let (client, connection) = config.connect_raw(socket, tokio_postgres::NoTls).await?;
             let connection = tokio::spawn(async move { drop(connection.await) });
@@ -142,6 +143,11 @@ impl Session {
         found
             .map(|(timeline, lsn)| position(timeline, lsn))
             .ok_or_else(|| Error::protocol("no WAL location"))
+    }
+
+    /// Whether a primary has WAL that is not flushed yet, such as a commit with `synchronous_commit = off`.
+    pub async fn has_unflushed_wal(&self) -> Result<bool, Error> {
+        self.holds("SELECT pg_current_wal_insert_lsn() > pg_current_wal_flush_lsn()").await
     }
 
     /// Commits a transaction that waits for the synchronous standby, if the server makes any wait.
@@ -258,12 +264,23 @@ impl Session {
         self.rows(&sql).await.map(drop)
     }
 
-    /// Lets the server remove the WAL before `redo`, as far as `pg_rewind` is concerned.
-    pub async fn advance_rewind_slot(&self, redo: u64) -> Result<(), Error> {
-        let redo = lsn_text(redo);
+    /// Replaces the agent's slot if it has standby feedback, which would block VACUUM while no stream updates it.
+    /// The rewind slot keeps the WAL meanwhile.
+    pub async fn clear_slot_feedback(&self) -> Result<(), Error> {
         let sql = format!(
-            "SELECT pg_replication_slot_advance(slot_name,'{redo}') FROM pg_replication_slots \
-             WHERE slot_name='{REWIND_SLOT}' AND restart_lsn <= '{redo}'"
+            "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots \
+             WHERE slot_name='{SLOT}' AND coalesce(xmin, catalog_xmin) IS NOT NULL"
+        );
+        self.rows(&sql).await?;
+        self.create_slots().await
+    }
+
+    /// Lets an inactive slot release the WAL before `lsn`.
+    pub async fn advance_slot(&self, slot: &str, lsn: u64) -> Result<(), Error> {
+        let (slot, lsn) = (escape_literal(slot), lsn_text(lsn));
+        let sql = format!(
+            "SELECT pg_replication_slot_advance(slot_name,'{lsn}') FROM pg_replication_slots \
+             WHERE slot_name={slot} AND NOT active AND restart_lsn <= '{lsn}'"
         );
         self.rows(&sql).await.map(drop)
     }

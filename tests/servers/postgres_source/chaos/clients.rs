@@ -192,6 +192,12 @@ impl Shared {
         Some(())
     }
 
+    /// Pauses with the writers, because a token flushes the primary's WAL.
+    async fn token(&self, issuer: usize) -> Option<String> {
+        let _writing = self.writing.read().await;
+        patiently(http::token(&self.servers[issuer].agent.http)).await
+    }
+
     async fn read(self: Arc<Self>, server: Server) {
         loop {
             // The session ends with its server.
@@ -217,7 +223,7 @@ impl Shared {
                 self.ledger().shown.extend(shown);
             }
             let before: BTreeSet<i64> = self.ledger().latest.into_iter().flatten().collect();
-            let Some(token) = patiently(http::token(&self.servers[issuer].agent.http)).await else {
+            let Some(token) = self.token(issuer).await else {
                 issuer = (issuer + 1) % self.servers.len();
                 continue;
             };

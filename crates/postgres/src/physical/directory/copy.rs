@@ -161,6 +161,7 @@ impl DataDirectory {
         command
             .env("LC_ALL", "C")
             .env("PGPASSWORD", source.password.reveal())
+            .env("PGOPTIONS", crate::connect::OPTIONS)
             .arg("--progress")
             .arg("-D")
             .arg(self.path());
