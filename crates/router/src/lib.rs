@@ -10,6 +10,8 @@ pub mod level;
 pub mod mysql;
 pub mod query;
 mod release_probe;
+mod unreplicated;
+mod defaults;
 pub mod statement;
 mod status;
 

@@ -5,6 +5,7 @@ mod cancel;
 pub mod changes;
 pub mod clients;
 mod commits;
+mod defaults;
 mod header;
 mod held_state;
 mod drivers;
@@ -18,8 +19,10 @@ mod pools;
 mod read_only;
 mod own_statements;
 mod raw_client;
+mod replication;
 mod server_oracle;
 mod sqlx;
+mod switchover;
 pub mod tls;
 mod tokens;
 

@@ -5,8 +5,8 @@
 use std::time::Duration;
 
 use plimsoll_node::freshness::message::{
-    self, CommitMode, Description, NAMES_MAX, Server, Standing, decode_find, decode_number,
-    encode_answer, encode_names, kind,
+    self, Announcement, CommitMode, Description, NAMES_MAX, Server, Standing, decode_find,
+    decode_number, encode_answer, encode_names, kind,
 };
 use plimsoll_node::wire::{Connection, Error, Message, Sender};
 use plimsoll_replication::log::LogHandle;
@@ -20,7 +20,7 @@ use super::confirm::Confirming;
 use super::read_index::ReadIndex;
 use super::throttle::Throttle;
 use super::visibility_requests::VisibilityRequests;
-use crate::state::Shared;
+use crate::state::{PausedRouter, Shared};
 
 /// A sign of life.
 const ALIVE: Duration = Duration::from_millis(250);
@@ -50,7 +50,9 @@ pub(super) async fn serve(
     let mut shows = parts.freshness.shown.watch();
     let mut acknowledged = parts.applied.watch();
     let mut state = parts.shared.watch();
+    let mut pause = parts.shared.router_pause.watch();
     let mut telling = Telling {
+        paused: parts.shared.router_pause.router(peer.clone()),
         to,
         peer,
         at,
@@ -67,7 +69,9 @@ pub(super) async fn serve(
     loop {
         shows.borrow_and_update();
         let source = state.borrow_and_update().role == MemberRole::Source;
-        telling.changes(&parts).await?;
+        // Before the standing, which must not be older than the end of a pause.
+        let number = *pause.borrow_and_update();
+        telling.changes(&parts, number).await?;
         let (held, alive) = (throttle.sent(Instant::now()), Instant::now() + ALIVE);
         loop {
             let changed = async {
@@ -77,6 +81,7 @@ pub(super) async fn serve(
                 tokio::select! {
                     _ = shows.changed() => {}
                     _ = state.changed() => {}
+                    _ = pause.changed() => {}
                 }
             };
             tokio::select! {
@@ -106,8 +111,9 @@ struct Telling {
     named: u64,
     said: Option<Standing>,
     at: Server,
-    /// As last sent.
-    mode: Option<CommitMode>,
+    /// As last sent, with the number of the pause.
+    mode: Option<(CommitMode, u64)>,
+    paused: PausedRouter,
     confirming: Confirming,
     read_index: ReadIndex,
     visibility: VisibilityRequests,
@@ -140,13 +146,14 @@ impl Telling {
     }
 
     /// The standing comes last: the router interprets it by the other two.
-    async fn changes(&mut self, parts: &PeerParts) -> Result<(), Error> {
+    async fn changes(&mut self, parts: &PeerParts, pause: u64) -> Result<(), Error> {
         let standing = standing(parts, 0);
-        let commits = Some(commit_mode(parts));
-        if self.mode != commits {
-            (self.mode, self.said) = (commits, None);
+        let commits = commit_mode(parts);
+        if self.mode != Some((commits, pause)) {
+            (self.mode, self.said) = (Some((commits, pause)), None);
+            let description = Description { server: self.at.clone(), commits: Some(commits) };
             self.to
-                .send_json(kind::SERVER, &Description { server: self.at.clone(), commits })
+                .send_json(kind::SERVER, &Announcement { description, pause: Some(pause) })
                 .await?;
         }
         self.commits(parts).await?;
@@ -191,6 +198,9 @@ impl Telling {
                     let found = find(&parts.log, &parts.shared, gtid).await;
                     (kind::FOUND, number, found.map(|(_, timestamp)| timestamp))
                 });
+            }
+            (kind::PAUSING | kind::PAUSED, Some(number), _) => {
+                self.paused.replied(number, which == kind::PAUSED);
             }
             (kind::SHOW, Some(timestamp), _) => {
                 if let Some(timestamp) = Timestamp::from_bits(timestamp).filter(|_| source)

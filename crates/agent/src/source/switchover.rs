@@ -35,6 +35,7 @@ pub(crate) async fn hand_over(
     parts.link.details(|details| details.switchover_refused = None);
     let mut why_not = close_if_target_is_ready(parts, writes).await.err();
     if let Some(why) = &why_not {
+        parts.shared.router_pause.end();
         tracing::info!(why, "the switchover is refused; this server stays the source");
         parts.link.details(|details| details.switchover_refused = Some(why.clone()));
     }
@@ -42,6 +43,7 @@ pub(crate) async fn hand_over(
         let answer = tokio::select! {
             biased;
             () = writes.reopened(), if why_not.is_none() => {
+                parts.shared.router_pause.end();
                 why_not = Some("it was made writable again meanwhile".to_owned());
                 continue;
             }
@@ -56,6 +58,7 @@ pub(crate) async fn hand_over(
             Err(error) => {
                 tracing::info!(error = causes(&error), "the switchover was called off");
                 writes.open_again().await;
+                parts.shared.router_pause.end();
                 return Ok(false);
             }
         }
@@ -66,6 +69,7 @@ pub(crate) async fn hand_over(
 async fn close_if_target_is_ready(parts: &SourceParts, writes: &impl Writes) -> Result<(), String> {
     let name = parts.view.borrow().as_ref().and_then(|view| view.handover.clone());
     let mut target = Target::prepare(parts, name.ok_or("the switchover was called off")?).await?;
+    parts.shared.router_pause.begin().await?;
     let closed = match writes.close().await {
         Ok(()) => target.confirm(parts).await,
         Err(error) => Err(format!("it could not be made read-only: {}", causes(&error))),

@@ -11,6 +11,7 @@ mod lag;
 mod measured;
 mod mode;
 mod readers;
+mod router_pause;
 mod shared;
 mod status;
 
@@ -25,5 +26,6 @@ pub(crate) use lag::Committed;
 pub(crate) use measured::Measured;
 pub(crate) use mode::Mode;
 pub(crate) use readers::Readers;
+pub(crate) use router_pause::PausedRouter;
 pub(crate) use shared::Shared;
 pub(crate) use status::{AgentState, Shield};

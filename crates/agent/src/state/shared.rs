@@ -14,6 +14,7 @@ use super::acknowledged::LetGo;
 use super::alarm::Topic;
 use super::eligibility::Decision;
 use super::readers::Readers;
+use super::router_pause::RouterPause;
 use super::status::{AgentState, Shield};
 
 /// The phase of a member that has not been told its role.
@@ -27,6 +28,7 @@ pub(crate) struct Shared {
     damage: Arc<Notify>,
     suspicion: Arc<Notify>,
     pub readers: Readers,
+    pub router_pause: RouterPause,
     /// The first record that the applier may still read, where that is not the one after the applied record.
     pub applier_needs: watch::Sender<Option<wal::Lsn>>,
     /// In a cluster whose source is PostgreSQL: what this member's standby has reported.
@@ -84,6 +86,7 @@ impl Shared {
             damage,
             suspicion,
             readers,
+            router_pause: RouterPause::default(),
             applier_needs: watch::Sender::new(None),
             standby: watch::Sender::default(),
         }
@@ -172,6 +175,8 @@ impl Shared {
             state.waiting_for.clear();
             state.peers.clear();
         });
+        // Only now: a router resumes when a source is serving without a pause.
+        self.router_pause.end();
     }
 
     /// Takes back all that a role has told: its tasks have ended, and the next one begins with nothing.

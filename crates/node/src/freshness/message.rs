@@ -40,9 +40,26 @@ pub mod kind {
     /// A number: does the quorum have all that the server has committed? Answered by [`FOUND`].
     #[doc(hidden)]
     pub const CONFIRM: u8 = 105;
+    /// The number of a pause: the router admits no new writes, and waits for those in progress.
+    #[doc(hidden)]
+    pub const PAUSING: u8 = 106;
+    /// The number of a pause: the router has no write in progress.
+    #[doc(hidden)]
+    pub const PAUSED: u8 = 107;
 }
 
 /// The body of [`kind::SERVER`]. Sent again whenever it changes.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[doc(hidden)]
+pub struct Announcement {
+    #[serde(flatten)]
+    pub description: Description,
+    /// The number of the switchover for which routers hold back writes, or 0. `None` from an older agent.
+    #[serde(default)]
+    pub pause: Option<u64>,
+}
+
+/// A member's server, and how it commits.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[doc(hidden)]
 pub struct Description {

@@ -1,13 +1,14 @@
 //! The connection to one agent: what it says goes into the picture, what is asked goes out.
 
 use std::collections::BTreeMap;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use plimsoll_node::backoff::Backoff;
 use plimsoll_node::cluster::MemberName;
 use plimsoll_node::freshness::message::{
-    self, Standing, decode_answer, decode_names, encode_find, kind,
+    self, Announcement, Standing, decode_answer, decode_names, encode_find, kind,
 };
 use plimsoll_node::wire::{self, Identity, Message, PeerRole};
 use tokio::sync::{mpsc, oneshot};
@@ -16,6 +17,7 @@ use tokio_util::sync::CancellationToken;
 use wal::{Gtid, Timestamp};
 
 use super::Shared;
+use super::gate::Gate;
 use super::picture::FRESH_FOR;
 
 /// A handshake that takes longer is tried anew.
@@ -56,6 +58,40 @@ enum Waiting {
     Timestamp(oneshot::Sender<Option<Timestamp>>),
 }
 
+/// The agent's request to hold back writes, on one connection.
+#[derive(Default)]
+struct Pause {
+    gate: Gate,
+    /// 0 if there is no pause, and `None` from an older agent.
+    number: Option<u64>,
+    /// Ends with the last write.
+    draining: Option<Pin<Box<dyn Future<Output = ()> + Send>>>,
+}
+
+impl Pause {
+    fn announced(&mut self, number: Option<u64>) {
+        if std::mem::replace(&mut self.number, number) != number {
+            self.gate.finish_draining();
+            self.draining = self.is_on().then(|| Box::pin(self.gate.pause()) as _);
+        }
+    }
+
+    fn is_on(&self) -> bool {
+        self.number.is_some_and(|number| number != 0)
+    }
+
+    /// Cancel-safe. `None` if it is not draining.
+    async fn drained(&mut self) -> Option<()> {
+        self.draining.as_mut()?.await;
+        self.draining.take().map(drop)
+    }
+
+    /// The kind and number of the message that tells the agent this state.
+    fn reply(&self) -> Option<(u8, u64)> {
+        Some((if self.draining.is_some() { kind::PAUSING } else { kind::PAUSED }, self.number?))
+    }
+}
+
 impl Link {
     /// Connects again and again, until `stop`.
     pub async fn run(mut self, stop: CancellationToken) {
@@ -82,14 +118,30 @@ impl Link {
         let mut waiting = BTreeMap::new();
         let mut number = 0;
         let mut silent_at = Instant::now() + FRESH_FOR;
+        let gate = self
+            .shared
+            .state()
+            .picture
+            .servers
+            .get(&self.name)
+            .map(|known| known.server.gate.clone());
+        let (mut writes, mut replied) =
+            (Pause { gate: gate.unwrap_or_default(), ..Pause::default() }, None);
         loop {
+            if let Some((which, number)) = writes.reply().filter(|reply| replied != Some(*reply)) {
+                replied = Some((which, number));
+                to.send(which, &[&number.to_le_bytes()])
+                    .await
+                    .map_err(|error| error.to_string())?;
+            }
             tokio::select! {
+                Some(()) = writes.drained() => {}
                 message = from.next() => {
                     let message = message.map_err(|error| error.to_string())?;
                     let message = message.ok_or("the agent closed the connection")?;
                     silent_at = Instant::now() + FRESH_FOR;
                     pause.reset();
-                    self.hear(message, &mut waiting)?;
+                    self.hear(message, &mut waiting, &mut writes)?;
                 }
                 Some(ask) = self.asks.recv() => {
                     number += 1;
@@ -101,17 +153,28 @@ impl Link {
         }
     }
 
-    fn hear(&self, message: Message, waiting: &mut BTreeMap<u64, Waiting>) -> Result<(), String> {
+    fn hear(
+        &self,
+        message: Message,
+        waiting: &mut BTreeMap<u64, Waiting>,
+        writes: &mut Pause,
+    ) -> Result<(), String> {
         let Message { kind: which, body } = &message;
         let bad = || format!("invalid message of kind {which}");
         match *which {
             kind::SERVER => {
-                let server = message.json().map_err(|error| error.to_string())?;
-                self.shared.change(|state, _| state.picture.described(&self.name, &server));
+                let Announcement { description, pause } =
+                    message.json().map_err(|error| error.to_string())?;
+                writes.announced(pause);
+                self.shared.change(|state, _| state.picture.described(&self.name, &description));
             }
             kind::STANDING => {
                 let standing = Standing::decode(body.clone()).ok_or_else(bad)?;
                 self.shared.said(&self.name, standing);
+                // A former source stays closed until it is the source again.
+                if standing.source && standing.serving && !writes.is_on() && writes.gate.open() {
+                    self.shared.change(|_, _| ());
+                }
                 if let Some(Waiting::Standing(asker)) = waiting.remove(&standing.answers) {
                     // Gone: it gave up waiting. Likewise below.
                     let _ = asker.send(standing);

@@ -60,6 +60,7 @@ mod confirm;
 mod coordinators;
 mod delay;
 mod error;
+mod gate;
 mod known;
 mod names;
 mod observed;
@@ -85,6 +86,7 @@ use wal::{Gtid, Timestamp};
 #[doc(hidden)]
 pub use confirm::Commit;
 pub use error::Unserved;
+pub(crate) use gate::{Intent, Permit};
 pub use reading::Reading;
 pub(crate) use route::Requirement;
 pub use search::Need;
@@ -169,7 +171,15 @@ impl Shared {
     }
 
     fn lost(&self, name: &MemberName) {
-        self.change(|state, _| state.picture.lost(name));
+        self.change(|state, _| {
+            state.picture.lost(name);
+            let Some(known) = state.picture.servers.get(name) else { return };
+            known.server.gate.finish_draining();
+            // In observe mode writes must not depend on the agent.
+            if state.picture.observed.source() == Some(name) {
+                known.server.gate.open();
+            }
+        });
     }
 
     fn shipper(&self, now: Instant) -> Option<Arc<Server>> {
@@ -258,6 +268,9 @@ impl Fleet {
 
     /// That server was found writable, in observe mode or released.
     pub(crate) fn use_without_agent(&self, target: &Target) {
+        if let Some(gate) = self.gate(target) {
+            gate.open();
+        }
         self.shared.change(|state, _| state.picture.observed.probed(&target.name));
     }
 

@@ -11,6 +11,7 @@ use tokio::time::Instant;
 use wal::Timestamp;
 
 use super::agents::Ask;
+use super::gate::Gate;
 
 /// Idle sessions that may keep their connection to one replica.
 const SPARE_CONNECTIONS: usize = 16;
@@ -36,6 +37,7 @@ pub(super) struct Server {
     pub has_unconfirmed: AtomicBool,
     /// Places for the connections of idle sessions.
     pub spare: Arc<Semaphore>,
+    pub gate: Gate,
     /// Reads under way.
     busy: AtomicU32,
     /// What a read took lately, in nanoseconds: an average in which each counts an eighth.
@@ -49,6 +51,7 @@ impl Server {
             asks,
             has_unconfirmed: AtomicBool::new(false),
             spare: Arc::new(Semaphore::new(SPARE_CONNECTIONS)),
+            gate: Gate::default(),
             busy: AtomicU32::new(0),
             took: AtomicU64::new(0),
         }

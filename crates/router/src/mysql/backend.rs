@@ -6,6 +6,7 @@ use mysql_common::constants::CapabilityFlags;
 use plimsoll_mysql::protocol::Error;
 use plimsoll_mysql::protocol::login::{Connection, Greeting, Manner};
 use plimsoll_mysql::protocol::packets::refused;
+use plimsoll_mysql::server::Family;
 use plimsoll_node::config::{ServerConfig, TlsMode};
 use tokio::time::timeout;
 
@@ -21,6 +22,7 @@ use super::state::query;
 use super::statements::ConnectionNumber;
 use super::tracking;
 use super::users::User;
+use crate::defaults::{Dialect, Scope, Variables};
 use crate::fleet::Target;
 use crate::statement::changes::Counts;
 
@@ -50,6 +52,8 @@ pub struct Backend {
     pub gtids_unsure: bool,
     /// The locks that it holds, by which KILL finds it.
     pub markers: Markers,
+    /// Its variables after the login or reset, until they are compared with the session's defaults.
+    pub initial: Option<Variables>,
     deprecates_eof: bool,
 }
 
@@ -100,10 +104,11 @@ impl Backend {
                 tracking_unsure: false,
                 gtids_unsure: false,
                 markers: Markers::default(),
+                initial: None,
                 deprecates_eof: capabilities.contains(CapabilityFlags::CLIENT_DEPRECATE_EOF),
             };
             let attributes = capabilities.contains(CapabilityFlags::CLIENT_QUERY_ATTRIBUTES);
-            let outcome = backend.track(attributes).await?;
+            let outcome = backend.begin(&backend.first(false, attributes), attributes).await?;
             backend.tracks = !outcome.variables.is_empty();
             Ok((backend, outcome))
         };
@@ -138,7 +143,7 @@ impl Backend {
         let mut commands = vec![vec![RESET_CONNECTION], track, say_mode, say_charset];
         commands
             .extend(markers.map(|(all, user)| query(all.statement(user).as_bytes(), attributes)));
-        let outcome = self.run(&commands).await?;
+        let outcome = self.begin(&commands, attributes).await?;
         // `run` has counted the DO as a SET.
         self.counts.sets = self.counts.sets.saturating_sub(u64::from(markers.is_some()));
         Ok(outcome)
@@ -149,16 +154,31 @@ impl Backend {
         [track.as_str(), SAY_MODE].map(|sql| query(sql.as_bytes(), attributes))
     }
 
-    /// Has it name its transactions again, after the client has set who knows what.
-    ///
-    /// # Errors
-    /// As [`Backend::run`].
-    pub async fn track(&mut self, attributes: bool) -> Result<Outcome, Error> {
-        let commands = self.first(false, attributes);
-        self.run(&commands).await
+    pub fn dialect(&self) -> Dialect {
+        let family = if self.greeting.is_mariadb() { Family::Mariadb } else { Family::Mysql };
+        let version = self.greeting.version_as_sent().trim_start_matches("5.5.5-");
+        let mut numbers = version.split(['.', '-']).map(str::parse);
+        let mut next = || numbers.next().and_then(Result::ok).unwrap_or(0);
+        Dialect { family, version: (next(), next(), next()) }
     }
 
-    /// As [`Backend::track`], followed by the client's own `SET session_track_…`. A server does not report all
+    /// Runs the first commands of a session, and reads [`Backend::initial`] in the same round trip.
+    async fn begin(&mut self, commands: &[Vec<u8>], attributes: bool) -> Result<Outcome, Error> {
+        let select = query(self.dialect().query(Scope::Session).as_bytes(), attributes);
+        // The ping sets ROW_COUNT() to 0 again.
+        self.send(commands.iter().chain([&select, &vec![PING]])).await?;
+        let outcome = self.hear_all(commands).await?;
+        self.initial = match self.rows().await {
+            Ok(rows) => rows.value().map(Variables::read),
+            // An account with an expired password can only change that.
+            Err(Error::Server { .. }) => None,
+            Err(lost) => return Err(lost),
+        };
+        self.hear(Expected::One, &mut Outcome::default()).await?;
+        Ok(outcome)
+    }
+
+    /// Restores session tracking, followed by the client's own `SET session_track_…`. A server does not report all
     /// variables that were set together with those, so it reports `sql_mode` and the character set again.
     ///
     /// # Errors
@@ -181,12 +201,20 @@ impl Backend {
     /// # Errors
     /// The first that fails, once all were answered; or the connection is lost.
     pub async fn run(&mut self, commands: &[Vec<u8>]) -> Result<Outcome, Error> {
-        let (mut outcome, mut failed) = (Outcome::default(), None);
+        self.send(commands.iter()).await?;
+        self.hear_all(commands).await
+    }
+
+    async fn send(&mut self, commands: impl Iterator<Item = &Vec<u8>>) -> Result<(), Error> {
         for command in commands {
             self.pipe.put(&Command::of(command).bytes);
         }
         let io = |source| Error::Io { during: "setting the session up", source };
-        self.pipe.flush().await.map_err(io)?;
+        self.pipe.flush().await.map_err(io)
+    }
+
+    async fn hear_all(&mut self, commands: &[Vec<u8>]) -> Result<Outcome, Error> {
+        let (mut outcome, mut failed) = (Outcome::default(), None);
         for command in commands {
             let error = self.hear(Expected::of(command), &mut outcome).await?;
             self.counts.sets += u64::from(error.is_none() && self.counts_as_set(command));
@@ -221,10 +249,13 @@ impl Backend {
     /// # Errors
     /// The server's, or the connection is lost.
     pub async fn select(&mut self, sql: &str, attributes: bool) -> Result<Rows, Error> {
+        self.send([query(sql.as_bytes(), attributes)].iter()).await?;
+        self.rows().await
+    }
+
+    async fn rows(&mut self) -> Result<Rows, Error> {
         let during = "inspecting session state";
-        self.pipe.put(&Command::of(&query(sql.as_bytes(), attributes)).bytes);
         let io = |source| Error::Io { during, source };
-        self.pipe.flush().await.map_err(io)?;
         let mut answer = Answer::new(Expected::Results, self.deprecates_eof);
         let mut rows = Rows::default();
         while !answer.is_over() {
@@ -262,7 +293,7 @@ impl Backend {
             match stop.kind {
                 Kind::Ok => outcome.note(&OkPacket::read(&stop.packet)?),
                 Kind::Failed => failed = refused(&stop.packet, "setting the session up"),
-                Kind::End(_) | Kind::Prepared(_) | Kind::WantsFile => {}
+                Kind::End(_) | Kind::Prepared(_) | Kind::WantsFile | Kind::Row => {}
             }
         }
         Ok(failed)
@@ -281,7 +312,7 @@ impl Backend {
             match stop.kind {
                 Kind::Prepared(here) => id = Some(here),
                 Kind::Failed => return Err(refused(&stop.packet, during).unwrap_or(STRANGE)),
-                Kind::Ok | Kind::End(_) | Kind::WantsFile => {}
+                Kind::Ok | Kind::End(_) | Kind::WantsFile | Kind::Row => {}
             }
         }
         id.ok_or(STRANGE)

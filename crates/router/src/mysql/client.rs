@@ -12,7 +12,9 @@ use super::door::{Guest, NONCE};
 use super::exchange::Outcome;
 use super::ok::Wants;
 use super::pipe::Pipe;
+use super::replication::Guard;
 use super::sessions::Seat;
+use super::tracking::EXTRA;
 use super::users::User;
 use crate::fleet::{Fleet, Target};
 
@@ -28,6 +30,9 @@ pub struct Client {
     /// The scramble of its login.
     pub nonce: [u8; NONCE],
     pub wants: Wants,
+    /// The variables that the servers report only for the router, beyond those in `wants`.
+    pub hidden: Vec<&'static str>,
+    pub guard: Guard,
     pub fleet: Fleet,
     /// The last command that was given to a server ended with an error.
     pub failed: bool,
@@ -52,6 +57,8 @@ impl Client {
             manner,
             nonce,
             wants,
+            hidden: Vec::new(),
+            guard: Guard::default(),
             fleet,
             failed: false,
             activity,
@@ -71,6 +78,7 @@ impl Client {
     pub fn reset_wants(&mut self) {
         let changes = self.manner.capabilities.contains(CapabilityFlags::CLIENT_SESSION_TRACK);
         self.wants = Wants { changes, charset: true, database: true, ..Wants::default() };
+        self.hidden = EXTRA.into();
     }
 
     /// An OK takes the place of EOFs.

@@ -11,6 +11,9 @@ use crate::fleet::Unserved;
 use crate::level::BadWish;
 use crate::status::count;
 
+/// Marks an error in a server's form as PLM851.
+pub(super) const GUARDING_REPLICATION: &str = "checking a statement";
+
 /// Why a command, or a whole session, gets an error of the router's. What servers answer is passed on as
 /// it is.
 #[derive(Debug, thiserror::Error)]
@@ -184,6 +187,10 @@ impl Error {
             Error::Server { source: protocol::Error::Server { during: "KILL", .. }, .. } => {
                 Code::ROUTER_KILL
             }
+            Error::Server {
+                source: protocol::Error::Server { during: GUARDING_REPLICATION, .. },
+                ..
+            } => Code::ROUTER_UNREPLICATED,
             Error::Server { .. } => Code::ROUTER_SERVER,
             Error::Uncertain { .. } => Code::ROUTER_UNCERTAIN,
             Error::RolledBack { .. } => Code::ROUTER_ROLLED_BACK,

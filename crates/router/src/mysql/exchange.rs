@@ -14,10 +14,13 @@ use super::client::Client;
 use super::command::{self, Command, Side};
 use super::commits::Effect;
 use super::ok::{Change, LAST_GTID, OkPacket, Status};
+use super::process_list::LoginIds;
 use super::relay::{Broken, Kind, Relay, Source, Stop};
+use super::replication;
 use super::statements::rename;
 use super::tracking::TIMESTAMP;
 use crate::fleet::Commit;
+use crate::unreplicated;
 
 /// What a command has led to, as far as the session must know.
 #[derive(Debug, Default)]
@@ -86,6 +89,8 @@ pub struct Exchange<'a> {
     pub effect: Option<Effect>,
     /// A transaction was open before the current result.
     pub in_transaction: bool,
+    /// For the rows of a process list.
+    pub login_ids: Option<LoginIds>,
 }
 
 impl Exchange<'_> {
@@ -102,7 +107,8 @@ impl Exchange<'_> {
                 return Box::pin(self.not_sent(command, error)).await;
             }
         };
-        let relay = Relay::new(self.expected, self.client.deprecates_eof());
+        let relay = Relay::new(self.expected, self.client.deprecates_eof())
+            .stopping_at_rows(self.login_ids.is_some());
         let activity = self.client.activity.clone();
         let mut relay =
             relay.of_source(self.source).of_session(&activity).after_extra_frame(extra_frame);
@@ -166,6 +172,13 @@ impl Exchange<'_> {
                 let ok = OkPacket::read(&packet).map_err(broken)?;
                 let earlier = outcome.gtid.take();
                 outcome.note(&ok);
+                if self.client.guard.is_bypassed(&outcome.variables) {
+                    self.client
+                        .pipe
+                        .put_packet(sequence, &replication::error(unreplicated::report()).packet());
+                    drop(self.client.pipe.flush().await);
+                    return Err(Failure::Client);
+                }
                 let tracked =
                     self.server.tracks && !self.server.tracking_unsure && !self.server.gtids_unsure;
                 self.confirm(outcome.gtid.as_deref(), tracked, ok.status, sequence).await?;
@@ -173,8 +186,20 @@ impl Exchange<'_> {
                 let mut told = BytesMut::new();
                 let token = self.client.token_of(outcome, &self.server.target).await;
                 let more = token.iter().map(|token| (TIMESTAMP, token.as_str()));
-                ok.write(&mut told, self.client.wants, &more.collect::<Vec<_>>());
+                ok.write_without(
+                    &mut told,
+                    self.client.wants,
+                    &more.collect::<Vec<_>>(),
+                    &self.client.hidden,
+                );
                 packet = told;
+            }
+            Kind::Row => {
+                packet = self
+                    .login_ids
+                    .as_ref()
+                    .and_then(|ids| ids.translate(&packet))
+                    .unwrap_or(packet);
             }
             // An EOF packet has no room for a GTID.
             Kind::End(status) => self.confirm(None, false, status, sequence).await?,

@@ -2,8 +2,26 @@
 
 use super::held::{Ended, Held};
 use super::literal::Rows;
-use crate::statement::Facts;
+use super::process_list::LoginIds;
+use crate::defaults::{Dialect, Variables};
 use crate::statement::changes::{Context, changes};
+use crate::statement::replication::{Edits, check};
+use crate::statement::{Facts, Impact, is_process_list};
+
+/// The bytes as a packet that may bypass replication, and as the body of a procedure.
+fn replication(sql: &[u8], facts: &Facts) {
+    let _ = (Impact::of(sql, facts), is_process_list(sql, facts));
+    for prefix in [&b""[..], b"SET sql_log_bin=", b"SET GLOBAL gtid_purged="] {
+        let mut sql = [prefix, sql].concat();
+        if let Ok(findings) = check(&sql, facts, Some(b"d"), Edits::InDump) {
+            findings.edit(&mut sql);
+        }
+    }
+    let row = [None, Some(Vec::new()), Some([b"CREATE PROCEDURE p() ", sql].concat())];
+    for procedure in check(b"CALL d.p", facts, None, Edits::Impossible).unwrap_or_default().calls {
+        drop(procedure.check(&row, facts.family));
+    }
+}
 
 /// The bytes as SQL that changes a session, and as the server's answer to a query about that.
 pub fn session_state(bytes: &[u8], facts: &Facts) {
@@ -13,6 +31,10 @@ pub fn session_state(bytes: &[u8], facts: &Facts) {
         held.apply(changes(bytes, &context), Ended { failed, leaves_state: false });
         assert!(held.binds() || !held.pins_reads(), "what pins reads is lost with the connection");
     }
+    replication(bytes, facts);
+    let dialect = Dialect { family: facts.family, version: (8, 0, 0) };
+    drop(Variables::read(bytes).statement(&Variables::read(b"time_zone=;system_zone="), dialect));
+    drop(LoginIds([(0, 1)].into()).translate(bytes));
     let mut rows = Rows::default();
     for column in bytes.rchunks(6).take(4) {
         rows.add_column(column);

@@ -28,7 +28,7 @@ const NO_SUCH_VARIABLE: [u16; 2] = [1193, 1238];
 const INVALID_LOCK_NAME: [u16; 3] = [1059, 3057, 4163];
 
 /// The connection is gone.
-struct Lost;
+pub(super) struct Lost;
 
 /// The rows, or the number of the server's error.
 type Answer = Result<Rows, u16>;
@@ -109,7 +109,7 @@ impl Session {
         self.facts.pinned = self.held.pins_reads();
     }
 
-    async fn select(&mut self, sql: &str) -> Result<Answer, Lost> {
+    pub(super) async fn select(&mut self, sql: &str) -> Result<Answer, Lost> {
         let (shared, attributes) = (self.shared.clone(), self.client.has_attributes());
         let backend = self.source_backend().ok_or(Lost)?;
         let target = backend.target.clone();

@@ -14,6 +14,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::cancel::{Cancels, announce};
+use super::catalog::{Catalogs, close_idle};
 use super::client::Client;
 use super::door::{Door, Refused};
 use super::error::Error;
@@ -67,6 +68,7 @@ impl Front {
         let (sessions, face) = (Arc::default(), Mutex::default());
         let shared = Arc::new(Shared {
             cancels: Cancels::default(),
+            catalogs: Catalogs::default(),
             transactions_on_replicas: options.transactions_on_replicas.unwrap_or(true),
             config,
             fleet,
@@ -96,6 +98,7 @@ impl Front {
     pub async fn serve(self, stop: CancellationToken) {
         let tasks = TaskTracker::new();
         tasks.spawn(stop.clone().run_until_cancelled_owned(announce(self.shared.clone())));
+        tasks.spawn(stop.clone().run_until_cancelled_owned(close_idle(self.shared.clone())));
         let logins = Arc::new(Semaphore::new(LOGINS));
         loop {
             let place = logins.clone().acquire_owned();

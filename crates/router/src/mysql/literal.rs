@@ -52,7 +52,12 @@ impl Rows {
 
     /// The first value of the first row, if it is a number.
     pub fn number(&self) -> Option<u64> {
-        number(self.rows.first()?.first()?.as_deref()?)
+        number(self.value()?)
+    }
+
+    /// The first value of the first row.
+    pub fn value(&self) -> Option<&[u8]> {
+        self.rows.first()?.first()?.as_deref()
     }
 
     /// A literal for the variable whose [`columns_for`] came at `index` in the query. `None` if it is too long,

@@ -15,12 +15,14 @@
 //! Does not: judge SQL (`statement`), know who is fresh (`fleet`), or change an answer but for what the
 //! client did not ask to be told.
 
+mod admission;
 #[doc(hidden)]
 pub mod answer;
 #[doc(hidden)]
 pub mod attributes;
 mod backend;
 mod cancel;
+mod catalog;
 mod client;
 mod command;
 mod commits;
@@ -48,12 +50,15 @@ mod parse_context;
 mod pipe;
 mod places;
 mod prepared;
+mod process_list;
 mod read_only;
 mod readers;
 mod reads;
 mod record;
 mod relay;
+mod replication;
 mod session;
+mod session_defaults;
 mod sessions;
 mod source_connection;
 mod state;
@@ -89,6 +94,7 @@ struct Shared {
     tls: Option<Tls>,
     sessions: Arc<Sessions>,
     cancels: cancel::Cancels,
+    catalogs: catalog::Catalogs,
     /// As of which server the router shows itself.
     face: Mutex<Option<(Target, Arc<Face>)>>,
 }

@@ -201,10 +201,24 @@ impl<'a> OkPacket<'a> {
 
     /// Appends it as the client should see it, with `more` as further changed variables.
     pub fn write(&self, to: &mut BytesMut, wants: Wants, more: &[(&str, &str)]) {
+        self.write_without(to, wants, more, &[]);
+    }
+
+    /// As [`OkPacket::write`], without the `hidden` variables.
+    pub(super) fn write_without(
+        &self,
+        to: &mut BytesMut,
+        wants: Wants,
+        more: &[(&str, &str)],
+        hidden: &[&str],
+    ) {
+        let is_hidden = |name| hidden.iter().any(|one| one.as_bytes() == name);
         let mut changes = BytesMut::new();
         if wants.changes {
             for (raw, change) in entries(self.changes) {
-                if wants.include(change) {
+                if wants.include(change)
+                    && !matches!(change, Change::Variable(name, _) if is_hidden(name))
+                {
                     changes.extend_from_slice(raw);
                 }
             }

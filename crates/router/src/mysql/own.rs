@@ -1,11 +1,13 @@
 //! What the router answers by itself: `SHOW PLIMSOLL …`, `SET plimsoll_…`, KILL, and new beginnings.
 
 use std::pin::Pin;
+use std::time::Duration;
 
 use bytes::BytesMut;
 use mysql_common::constants::CapabilityFlags;
 
 use super::answer::Expected;
+use super::catalog::CACHED_FOR;
 use super::command::Command;
 use super::door::{Door, Refused};
 use super::error::Error;
@@ -13,6 +15,7 @@ use super::ok::Status;
 use super::own_sql::{Assignments, KillMode, Request};
 use super::parameters::Value;
 use super::places::Errand;
+use super::replication::Guard;
 use super::session::{Session, Stopped};
 use super::state::query;
 use super::table::{self, Protocol};
@@ -160,20 +163,23 @@ impl Session {
 
     /// `COM_RESET_CONNECTION`: a pool hands the connection on.
     pub(super) async fn reset(&mut self, command: &Command) -> Result<(), Stopped> {
+        let status = self.shared.face().await?.status;
+        self.state.reset();
+        self.begin_anew(status);
+        self.take_defaults(CACHED_FOR).await;
         let mut kept = Vec::new();
         for mut backend in std::mem::take(&mut self.backends) {
             let markers =
                 Some((self.client.ids.markers_for(&backend), self.client.user.name.as_str()));
             let reset = backend.reset_and_mark(markers, self.client.has_attributes()).await;
-            if let Ok(outcome) = reset {
+            if let Ok(mut outcome) = reset
+                && self.apply_defaults(&mut backend, &mut outcome).await.is_ok()
+            {
                 self.note_variables(&outcome);
                 kept.push(backend);
             }
         }
         self.backends = kept;
-        self.state.reset();
-        let status = self.shared.face().await?.status;
-        self.begin_anew(status);
         self.reads.limit_given(&self.shared.fleet).await;
         self.say_ok(command);
         Ok(())
@@ -193,6 +199,7 @@ impl Session {
         self.read_only.reset();
         self.reads.reset(self.shared.levels.of(&self.client.user.name));
         self.client.reset_wants();
+        self.client.guard = Guard::default();
     }
 
     /// `COM_CHANGE_USER`: a login on a connection that is there.
@@ -216,7 +223,7 @@ impl Session {
             }
         };
         let sequence = guest.sequence.wrapping_add(1);
-        let packet = table::logged_in(face.status, &guest.message, &guest.manner);
+        let message = guest.message.clone();
         self.backends.clear();
         self.state.change_user(guest.manner.database.clone());
         if face.is_mariadb() {
@@ -228,6 +235,8 @@ impl Session {
         self.begin_anew(face.status);
         self.reads.limit_given(&shared.fleet).await;
         self.facts = face.facts(&self.client.manner);
+        self.take_defaults(Duration::ZERO).await;
+        let packet = table::logged_in(self.status, &message, &self.client.manner);
         self.client.pipe.put_packet(sequence, &packet);
         Ok(())
     }

@@ -2,13 +2,14 @@
 //! where the last one ran; and what happens when a connection is lost.
 //!
 //! What certainly did not run is given again, as long as nothing is lost with the connection. What may
-//! have run is an error that says so, unless it is a read that has certainly written nothing: it ran in a session
-//! that can only read, or names no table.
+//! have run is an error that says so, unless it has certainly written nothing: it ran in a session
+//! that can only read, or its text says so (`admission`).
 
 use std::pin::pin;
 use std::time::Duration;
 
 use plimsoll_mysql::protocol;
+use plimsoll_mysql::server::Family;
 use plimsoll_node::cluster::ErrorClass;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -19,13 +20,14 @@ use super::commits::Effect;
 use super::error::Error;
 use super::exchange::{Exchange, Failure, Outcome};
 use super::prepared::of_statement;
+use super::readers::ATTEMPTS;
 use super::session::{Session, Stopped};
 use super::source_connection::{keeping_alive, pick};
 use super::state::query;
 use super::statements::{ConnectionNumber, Execution};
 use crate::fleet::{Need, Seen, Target};
 use crate::level::Wish;
-use crate::statement::{Place, Trace, Transaction, is_refused_whole, stays_in_transaction};
+use crate::statement::{Impact, Place, Trace, Transaction, is_refused_whole, stays_in_transaction};
 
 /// Between two tries to reach a server that should be there.
 const PAUSE: Duration = Duration::from_millis(20);
@@ -84,10 +86,17 @@ impl Session {
         errand: &Errand,
     ) -> Result<Outcome, Stopped> {
         self.join_source().await?;
-        let deadline = self.deadline(&Wish::default());
+        let (mut deadline, mut lost) = (self.deadline(&Wish::default()), 0);
         loop {
+            self.release_permit();
             let target = self.go_home(deadline).await?;
             let bound = self.facts.transaction != Transaction::None;
+            if !self.admit(&target, command, errand, deadline).await? {
+                if bound {
+                    return Err(self.abandon_transaction(&target).await);
+                }
+                continue;
+            }
             let server = target.name.to_string();
             match self.give(&target, command, errand).await {
                 Ok(outcome) => {
@@ -110,11 +119,7 @@ impl Session {
                     }
                     // Unlike a procedure, a bulk execution commits nothing within a transaction.
                     if bound && stop.is_closed() && (errand.trace != Trace::Unknown || !once) {
-                        // What it has written can never be committed there: it ends with the connection.
-                        Box::pin(self.inspect_former_source()).await;
-                        self.forget(&target);
-                        self.end_transaction();
-                        return Err(Error::RolledBack { server }.into());
+                        return Err(self.abandon_transaction(&target).await);
                     }
                     let outcome = self.pass_refusal(&stop);
                     return Ok(self.answered_at_home(&target, errand, outcome).await);
@@ -129,23 +134,51 @@ impl Session {
                         return Err(Error::Server { server, source }.into());
                     }
                 }
-                Err(Failure::Lost { next, .. }) => {
+                Err(Failure::Lost { next, silent }) => {
                     // What else was lost is told when it is looked for.
                     self.forget(&target);
-                    let open = (bound || !self.facts.autocommit) && command.held;
-                    let undone =
-                        open && self.sql(command, errand, stays_in_transaction) == Some(true);
-                    self.end_transaction();
-                    let next = next.ok_or(Stopped::Gone)?;
-                    if undone {
-                        return Err(Stopped::Told(Error::RolledBack { server }, Some(next)));
+                    lost += 1;
+                    if !(silent && lost < ATTEMPTS && self.is_repeatable(command, errand)) {
+                        return Err(self.lost_at_home(&target, command, errand, next));
                     }
-                    // Whoever looks whether it has run should see it.
-                    self.reads.saw_at_source(self.shared.fleet.may_have_written(&target));
-                    return Err(Stopped::Told(Error::Uncertain { server }, Some(next)));
+                    deadline = self.deadline(&Wish::default());
                 }
             }
         }
+    }
+
+    /// The transaction can never commit on this former source. It ends with its connection.
+    async fn abandon_transaction(&mut self, target: &Target) -> Stopped {
+        Box::pin(self.inspect_former_source()).await;
+        self.forget(target);
+        self.end_transaction();
+        Error::RolledBack { server: target.name.to_string() }.into()
+    }
+
+    /// The error for a command that may have run. `next` is as in [`Failure::Lost`].
+    fn lost_at_home(
+        &mut self,
+        target: &Target,
+        command: &Command,
+        errand: &Errand,
+        next: Option<u8>,
+    ) -> Stopped {
+        let open = self.facts.transaction != Transaction::None || !self.facts.autocommit;
+        let undone = open
+            && command.held
+            && (self.sql(command, errand, stays_in_transaction) == Some(true)
+                || self.impact(command, errand) == Impact::default());
+        self.end_transaction();
+        let server = target.name.to_string();
+        if next.is_none() {
+            return Stopped::Gone;
+        }
+        if undone {
+            return Stopped::Told(Error::RolledBack { server }, next);
+        }
+        // A read that checks whether it has run must see it.
+        self.reads.saw_at_source(self.shared.fleet.may_have_written(target));
+        Stopped::Told(Error::Uncertain { server }, next)
     }
 
     /// Notes what the source has answered, and asks it what an error leaves open.
@@ -162,8 +195,11 @@ impl Session {
             || !self.facts.autocommit;
         if outcome.failed.is_some() && open {
             self.ask_what_changed(target, &mut outcome).await;
+            self.client.guard.unreported |=
+                errand.trace >= Trace::Unknown && self.facts.family == Family::Mariadb;
         }
         self.reads.saw_at_source(self.shared.fleet.saw(target));
+        self.client.guard.bypassed |= self.client.guard.is_bypassed(&outcome.variables);
         self.absorb(target, errand, &outcome);
         outcome
     }
@@ -351,15 +387,18 @@ impl Session {
         errand: &Errand,
     ) -> Result<Outcome, Failure> {
         let needed = self.needed_source();
+        let at_home = self.home.as_ref().is_some_and(|(home, _)| home == target);
+        // SET @id = next_id() may write, too.
+        let waits = errand.may_write
+            || errand.trace != Trace::None
+            || at_home && needed.is_none() && self.impact(command, errand).is_repeatable();
+        let login_ids = if at_home { self.login_ids(target, command, errand) } else { None };
         let (server, idle_source) = pick(&mut self.backends, target, needed);
         let Some(server) = server else {
             let source = protocol::Error::Closed { during: "connecting" };
             return Err(Failure::NotRun(source));
         };
         let (client, new_id) = (&mut self.client, self.statements.next_id());
-        let at_home = self.home.as_ref().is_some_and(|(home, _)| home == target);
-        // SET @id = next_id() may write, too.
-        let waits = errand.may_write || errand.trace != Trace::None;
         let source = (at_home && waits).then_some((&self.shared.fleet, target));
         let mut own = match errand.statement {
             Some(id) => {
@@ -381,6 +420,7 @@ impl Session {
             source,
             effect,
             in_transaction,
+            login_ids,
         };
         let outcome = {
             let running = pin!(exchange.run(own.as_mut().unwrap_or(command)));
@@ -414,6 +454,11 @@ impl Session {
         target: &Target,
         to_read: bool,
     ) -> Result<ConnectionNumber, protocol::Error> {
+        if to_read && self.state.refused_defaults.contains(&target.name) {
+            return Err(protocol::Error::Malformed {
+                what: "the source's defaults for this replica",
+            });
+        }
         if !self.is_alive(target) {
             self.forget(target);
             self.opened += 1;
@@ -438,6 +483,7 @@ impl Session {
                 outcome =
                     reset.await.map_err(|_| protocol::Error::Closed { during: "logging in" })??;
             }
+            Box::pin(self.apply_defaults(&mut backend, &mut outcome)).await?;
             self.note_variables(&outcome);
             self.backends.push(backend);
         }

@@ -14,7 +14,7 @@ use crate::level::Wish;
 use crate::statement::cannot_write;
 
 /// A read that loses this many connections fails. It may itself be the cause.
-const ATTEMPTS: u32 = 3;
+pub(super) const ATTEMPTS: u32 = 3;
 
 impl Session {
     /// Runs a read at a server that is fresh enough.
@@ -45,6 +45,10 @@ impl Session {
             self.leave_former_source(&reading).await?;
             // Also at the source, until the session writes: then what is lost can be read again.
             let to_read = !reading.source || self.home.is_none();
+            if !to_read && fleet.is_paused(&target) {
+                // A view may call a function that writes.
+                return self.at_home(command, errand).await;
+            }
             if let Err(error) = self.connect(&target, to_read).await {
                 if is_refusal(&error) || error.class() == ErrorClass::Fatal {
                     // It may not know the database or the account yet.

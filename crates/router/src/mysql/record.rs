@@ -159,6 +159,9 @@ impl Session {
     /// Keeps settings for the session's other connections. `false` if there are none, or no room.
     pub(super) fn replay_later(&mut self, mut settings: Vec<Setting>) -> bool {
         let mariadb = self.facts.family == Family::Mariadb;
+        if let Some(hidden) = tracking::hidden(&settings) {
+            self.client.hidden = hidden;
+        }
         tracking::adjust(&mut settings, &mut self.client.wants, mariadb);
         if settings.is_empty() {
             return false;

@@ -37,6 +37,7 @@ pub struct Relay<'a> {
     status: Option<Status>,
     /// The server's sequence numbers are one ahead of those that the client expects.
     extra_frame: bool,
+    stops_at_rows: bool,
 }
 
 /// A packet that is not passed on by itself.
@@ -73,6 +74,8 @@ pub enum Kind {
     End(Status),
     /// A statement was prepared, under this id.
     Prepared(u32),
+    /// A row, after [`Relay::stopping_at_rows`].
+    Row,
     /// The server waits for a file's contents.
     WantsFile,
     /// An error packet: the end of the answer.
@@ -109,6 +112,7 @@ impl<'a> Relay<'a> {
             sequence: 0,
             status: None,
             extra_frame: false,
+            stops_at_rows: false,
         }
     }
 
@@ -125,6 +129,11 @@ impl<'a> Relay<'a> {
     /// The answer is given up when a KILL of this session cannot end the command at the server.
     pub fn of_session(self, activity: &'a Activity) -> Relay<'a> {
         Relay { activity: Some(activity), ..self }
+    }
+
+    /// Whether the caller gets each row of up to 1 MiB.
+    pub fn stopping_at_rows(self, stops_at_rows: bool) -> Relay<'a> {
+        Relay { stops_at_rows, ..self }
     }
 
     /// Something was passed on: the command cannot be repeated.
@@ -179,6 +188,8 @@ impl<'a> Relay<'a> {
                 head.sequence = head.sequence.wrapping_sub(1);
                 server.received_mut()[run + HEAD - 1] = head.sequence;
             }
+            let at_row =
+                self.stops_at_rows && self.answer.is_at_rows() && head.len <= LOOKED_AT_MAX;
             if !self.continues && self.answer.wants(head.len, first.unwrap_or_default()) {
                 self.pass(server, client, std::mem::take(&mut run)).await?;
                 if let Some(stop) = self.look(server, client, head.len).await? {
@@ -187,6 +198,11 @@ impl<'a> Relay<'a> {
                 run = HEAD + head.len;
                 self.sequence = head.sequence;
                 continue;
+            }
+            if at_row && !self.continues {
+                self.pass(server, client, run).await?;
+                server.until(HEAD + head.len).await.map_err(lost)?;
+                return Ok(Some(self.stop(Kind::Row, server, head.len)));
             }
             self.sequence = head.sequence;
             (self.left, self.continues) = (head.len, head.len == MAX_FRAME);
@@ -228,10 +244,14 @@ impl<'a> Relay<'a> {
             Seen::WantsFile => Kind::WantsFile,
             Seen::Failed => Kind::Failed,
         };
+        Ok(Some(self.stop(kind, server, len)))
+    }
+
+    fn stop(&mut self, kind: Kind, server: &mut Pipe, len: usize) -> Stop {
         let mut packet = server.take(HEAD + len);
         self.sequence = packet[HEAD - 1];
         self.begun = true;
-        Ok(Some(Stop { kind, sequence: self.sequence, packet: packet.split_off(HEAD) }))
+        Stop { kind, sequence: self.sequence, packet: packet.split_off(HEAD) }
     }
 
     async fn need_more(

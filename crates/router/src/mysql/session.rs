@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, timeout};
 
+use super::admission::Admission;
 use super::answer::Expected;
 use super::backend::Backend;
 use super::client::Client;
@@ -23,6 +24,7 @@ use super::{Shared, attributes, table};
 use crate::fleet::{Need, Target, Unserved};
 use crate::level::Wish;
 use crate::statement::{Facts, Place, Trace, Transaction, Verdict, Why, classify, is_local};
+use crate::unreplicated;
 
 /// Why a command is not carried out.
 #[derive(Debug)]
@@ -66,6 +68,7 @@ pub struct Session {
     pub(super) status: Status,
     /// The state that only the source connection has.
     pub(super) held: Held,
+    pub(super) admission: Admission,
     /// When the source connection last got a command.
     pub(super) source_used: Instant,
     /// `SET TRANSACTION` was said: statements go to the source until a transaction has used it.
@@ -93,17 +96,19 @@ impl Session {
             facts,
             status,
             held: Held::default(),
+            admission: Admission::default(),
             source_used: Instant::now(),
             next_at_home: false,
             last_insert_id: None,
         }
     }
 
-    /// A login that names a database ends with an error if there is none.
+    /// Takes the source's defaults. A login that names a database ends with an error if there is none.
     ///
     /// # Errors
     /// The server's, or nobody serves.
     pub async fn begin(&mut self) -> Result<(), Error> {
+        self.take_defaults(Duration::ZERO).await;
         if self.state.database().is_none() {
             return Ok(());
         }
@@ -119,8 +124,9 @@ impl Session {
     /// # Errors
     /// Its connection broke.
     pub async fn run(mut self) -> io::Result<()> {
-        let idle = self.shared.config.idle;
         loop {
+            let idle =
+                self.shared.config.idle.min(self.state.wait_timeout.unwrap_or(Duration::MAX));
             self.client.pipe.rest();
             for backend in &mut self.backends {
                 backend.pipe.rest();
@@ -138,7 +144,12 @@ impl Session {
                 return Ok(());
             }
             self.client.activity.begin();
-            match Box::pin(self.carry_out(&mut command)).await {
+            let done = Box::pin(self.carry_out(&mut command)).await;
+            self.release_permit();
+            if std::mem::take(&mut self.client.guard.changes_server) {
+                self.shared.catalogs.invalidate();
+            }
+            match done {
                 Ok(()) => self.client.pipe.flush().await?,
                 Err(Stopped::Gone) => return Ok(()),
                 Err(Stopped::Told(error, sequence)) => {
@@ -154,6 +165,10 @@ impl Session {
                         self.reads.limit_given(&self.shared.fleet).await;
                     }
                 }
+            }
+            if self.client.guard.bypassed {
+                unreplicated::report();
+                return Ok(());
             }
             self.settle_read_only().await;
             self.keep_source_alive().await;
@@ -171,6 +186,10 @@ impl Session {
         if let Err(error) = self.check_source(number).await {
             self.skip_statement_command(command);
             return Err(error.into());
+        }
+        if let Err(stopped) = self.guard_replication(command).await {
+            self.skip_statement_command(command);
+            return Err(stopped);
         }
         if let Some(request) = self.own_request(command) {
             return Box::pin(self.run_own(command, request)).await;
@@ -293,12 +312,12 @@ impl Session {
     }
 
     /// What the SQL of a command is, if it has any.
-    pub(super) fn sql(
+    pub(super) fn sql<T>(
         &mut self,
         command: &Command,
         errand: &Errand,
-        is: fn(&[u8], &Facts) -> bool,
-    ) -> Option<bool> {
+        is: fn(&[u8], &Facts) -> T,
+    ) -> Option<T> {
         if let Some(id) = errand.statement {
             return self.statements.get(id, "").ok().map(|known| is(&known.sql, &self.facts));
         }

@@ -108,6 +108,10 @@ impl Sessions {
         self.lock().get(&id).cloned()
     }
 
+    pub(super) fn all(&self) -> Vec<Entry> {
+        self.lock().values().cloned().collect()
+    }
+
     /// The sessions of a user that pass a test.
     pub(super) fn find(&self, user: &str, test: impl Fn(&Activity) -> bool) -> Vec<Entry> {
         let all = self.lock();

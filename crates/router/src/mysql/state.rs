@@ -1,6 +1,13 @@
 //! What a session has set, to be repeated on each connection before the session uses it. [pure]
 
+use std::sync::Arc;
+use std::time::Duration;
+
+use plimsoll_node::cluster::MemberName;
+
 use super::parse_context::{CHARSET_SETTINGS, EXPRESSION_SETTINGS, ParseContext};
+use super::session_defaults::Defaults;
+use crate::defaults::{Variables, literal};
 use crate::statement::Setting;
 
 /// Settings in the order in which they were last said, and the default database.
@@ -20,6 +27,11 @@ pub struct State {
     /// As the servers last reported them.
     sql_mode: Option<String>,
     charset: Option<String>,
+    pub wait_timeout: Option<Duration>,
+    /// The source's, when the session began or was reset.
+    pub defaults: Option<Arc<Defaults>>,
+    /// The replicas that cannot take them.
+    pub refused_defaults: Vec<MemberName>,
 }
 
 /// Servers have some hundred variables, whose values are short.
@@ -66,6 +78,11 @@ impl State {
         self.was_reset
     }
 
+    /// The variables before the session has set any.
+    pub fn initial(&self) -> Option<&Variables> {
+        self.defaults.as_deref().map(|all| if self.was_reset { &all.global } else { &all.login })
+    }
+
     /// The default database.
     pub fn database(&self) -> Option<&[u8]> {
         self.database.1.as_deref()
@@ -103,6 +120,7 @@ impl State {
         match name {
             "sql_mode" => self.sql_mode = Some(value.to_owned()),
             "character_set_client" => self.charset = Some(value.to_owned()),
+            "wait_timeout" => self.wait_timeout = value.parse().ok().map(Duration::from_secs),
             _ => {}
         }
     }
@@ -113,12 +131,15 @@ impl State {
             let chosen = self.settings().filter(|setting| names.contains(&setting.name.as_str()));
             chosen.flat_map(|one| [b",", &one.sql[..]].concat()).collect()
         };
+        let initial =
+            |name: &&str| Some(format!(",{name}={}", literal(self.initial()?.get(name)?)));
+        let initial: String = EXPRESSION_SETTINGS.iter().filter_map(initial).collect();
         ParseContext {
             database: self.database.1.clone(),
             sql_mode: self.sql_mode.clone(),
             charset: self.charset.clone(),
             charset_settings: list(&CHARSET_SETTINGS),
-            expression_settings: list(&EXPRESSION_SETTINGS),
+            expression_settings: [initial.into_bytes(), list(&EXPRESSION_SETTINGS)].concat(),
         }
     }
 

@@ -8,12 +8,14 @@ use crate::statement::Setting;
 
 /// What the reading of SQL and the session's token depend on.
 const NEEDED: [&str; 3] = ["character_set_client", "sql_mode", "last_gtid"];
+/// Also tracked: to notice writes that bypass the binary log, and to end idle sessions.
+pub const EXTRA: [&str; 2] = ["sql_log_bin", "wait_timeout"];
 /// The token of what the session has written.
 pub const TIMESTAMP: &str = "plimsoll_timestamp";
 
 /// The names that a family's servers know.
 fn needed(mariadb: bool) -> impl Iterator<Item = &'static str> {
-    NEEDED.into_iter().filter(move |name| mariadb || *name != "last_gtid")
+    NEEDED.into_iter().chain(EXTRA).filter(move |name| mariadb || *name != "last_gtid")
 }
 
 /// What a session's connection is told first: to say what the router needs, beside what it says by itself.
@@ -68,6 +70,15 @@ pub fn adjust(settings: &mut [Setting], wants: &mut Wants, mariadb: bool) -> boo
         adjusted = true;
     }
     adjusted
+}
+
+/// Which of [`EXTRA`] the client does not track itself, if these settings say so.
+pub fn hidden(settings: &[Setting]) -> Option<Vec<&'static str>> {
+    let list = settings.iter().rfind(|one| one.name == "session_track_system_variables")?;
+    let list = String::from_utf8_lossy(&list.sql).to_ascii_lowercase();
+    let tracks =
+        |name: &str| list.split([',', ' ', '=', '\'', '"']).any(|one| one == name || one == "*");
+    Some(EXTRA.into_iter().filter(|name| !tracks(name)).collect())
 }
 
 fn is_off(value: &str) -> bool {
@@ -128,7 +139,8 @@ mod tests {
         );
         let variables = "session_track_system_variables";
         let (sql, wants) = adjusted(variables, "'time_zone, plimsoll_timestamp'", true);
-        let expected = "time_zone,character_set_client,sql_mode,last_gtid'";
+        let expected =
+            "time_zone,character_set_client,sql_mode,last_gtid,sql_log_bin,wait_timeout'";
         assert_eq!(sql, format!("{variables}='{expected}"));
         assert_eq!(wants, Wants { changes: true, timestamp: true, ..Wants::default() });
         let (sql, wants) = adjusted(variables, "'*'", false);

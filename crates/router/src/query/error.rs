@@ -38,7 +38,7 @@ pub enum Error {
     #[error(transparent)]
     Unserved(#[from] Unserved),
     /// The server's own words.
-    #[error("the server returned error {number} ({state}): {message}")]
+    #[error("{}", server_message(*.number, .state, .message))]
     Server {
         /// Its error number.
         number: u16,
@@ -112,6 +112,19 @@ pub enum Error {
 /// Deadlock; lock wait timeout: it may work the next time.
 const PASSING: [u16; 2] = [1213, 1205];
 
+/// The router's refusal has the form of a server's error.
+fn is_unreplicated(number: u16, message: &str) -> bool {
+    number == crate::unreplicated::NUMBER
+        && message.ends_with(&format!("({})", Code::ROUTER_UNREPLICATED))
+}
+
+fn server_message(number: u16, state: &str, message: &str) -> String {
+    if is_unreplicated(number, message) {
+        return message.to_owned();
+    }
+    format!("the server returned error {number} ({state}): {message}")
+}
+
 impl Error {
     /// What the driver says. A broken connection is [`Error::Connection`].
     pub fn driver(error: mysql_async::Error) -> Error {
@@ -141,6 +154,9 @@ impl Error {
             Error::Token(error) => error.code(),
             Error::Statement(_) => Code::QUERY_STATEMENT,
             Error::Unserved(error) => error.code(),
+            Error::Server { number, message, .. } if is_unreplicated(*number, message) => {
+                Code::ROUTER_UNREPLICATED
+            }
             Error::Server { .. } => Code::QUERY_SERVER,
             Error::Connection(_) | Error::Full { .. } => Code::QUERY_CONNECTION,
             Error::Unknown { .. } => Code::QUERY_UNKNOWN,

@@ -14,6 +14,7 @@
 
 mod answer;
 mod ask;
+mod defaults;
 mod durable;
 mod error;
 mod limits;
@@ -21,6 +22,7 @@ mod once;
 mod openapi;
 mod pools;
 mod run;
+mod source;
 mod transactions;
 mod value;
 
@@ -131,6 +133,7 @@ impl Api {
 
     /// Ends idle transactions, and removes stored answers that are old, until `stop`.
     async fn tend(&self, stop: CancellationToken) {
+        tokio::spawn(stop.clone().run_until_cancelled_owned(self.clone().follow_defaults()));
         let (mut tick, mut forget_at) = (interval(TICK), Instant::now() + FORGET);
         while stop.run_until_cancelled(tick.tick()).await.is_some() {
             self.transactions.expire();
@@ -145,7 +148,8 @@ impl Api {
     }
 
     async fn forget(&self) -> Result<(), Error> {
-        let (_, mut conn) = self.at_source(Instant::now() + self.config.max_wait).await?;
+        let (_, mut conn, _permit) =
+            self.admitted(true, Instant::now() + self.config.max_wait).await?;
         once::forget(&mut conn, self.config.keep_answers.as_secs()).await
     }
 }

@@ -1,7 +1,7 @@
 //! Connections to the servers: a bounded pool for each.
 
 use std::collections::HashMap;
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use mysql_async::{Conn, Pool, PoolConstraints, PoolOpts};
@@ -11,6 +11,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::Error;
 use super::limits::ROW_MAX;
+use crate::defaults::Variables;
 use crate::fleet::Target;
 
 /// A connection that nobody has used for so long is closed.
@@ -28,17 +29,52 @@ pub enum Access {
     Read,
     /// It may write, too.
     Write,
+    /// It reads the global variables.
+    Defaults,
 }
 
-/// Two pools at most for each server that was ever needed: as many as the cluster has had members.
+/// The SET that a server's connections for reads need, and the source's values.
+pub type Defaults = (Option<String>, Variables);
+
+/// Three pools at most for each server that was ever needed: as many as the cluster has had members.
 pub struct Pools {
     config: QueryConfig,
     pools: Mutex<HashMap<(Target, Access), Pool>>,
+    /// With the time of the server's last read.
+    defaults: Mutex<HashMap<Target, (Instant, Defaults)>>,
 }
 
 impl Pools {
     pub fn new(config: QueryConfig) -> Pools {
-        Pools { config, pools: Mutex::default() }
+        Pools { config, pools: Mutex::default(), defaults: Mutex::default() }
+    }
+
+    fn defaults(&self) -> MutexGuard<'_, HashMap<Target, (Instant, Defaults)>> {
+        self.defaults.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Notes a read. Returns whether the server's defaults are being followed.
+    pub fn note_read(&self, target: &Target) -> bool {
+        self.defaults().get_mut(target).map(|(read, _)| *read = Instant::now()).is_some()
+    }
+
+    /// The servers whose defaults are being followed.
+    pub fn read_lately(&self) -> Vec<Target> {
+        let mut all = self.defaults();
+        all.retain(|_, (read, _)| read.elapsed() < IDLE);
+        all.keys().cloned().collect()
+    }
+
+    /// Replaces the server's connections for reads if their defaults have changed.
+    pub fn set_defaults(&self, target: &Target, defaults: Option<Defaults>) {
+        let mut pools = self.pools.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.defaults();
+        let (_, known) =
+            all.entry(target.clone()).or_insert_with(|| (Instant::now(), Defaults::default()));
+        if let Some(defaults) = defaults.filter(|defaults| defaults != known) {
+            *known = defaults;
+            pools.remove(&(target.clone(), Access::Read));
+        }
     }
 
     /// A connection in the state that every request finds: UTC, utf8mb4, a strict `sql_mode` that does not
@@ -68,7 +104,8 @@ impl Pools {
     }
 
     fn open(&self, target: &Target, access: Access) -> Pool {
-        let most = PoolConstraints::new(0, self.config.connections).unwrap_or_default();
+        let most = if access == Access::Defaults { 1 } else { self.config.connections };
+        let most = PoolConstraints::new(0, most).unwrap_or_default();
         let pool = PoolOpts::new()
             .with_constraints(most)
             .with_inactive_connection_ttl(IDLE)
@@ -77,17 +114,20 @@ impl Pools {
             .with_reset_connection(false);
         let server = self.config.server(target.host.clone(), target.port);
         let setup = session_state::application(
-            access == Access::Read,
+            access != Access::Write,
             self.config.max_statement,
             SERVER_IDLE,
         );
+        let defaults = self.defaults().get(target).and_then(|(_, (set, _))| set.clone());
         let options = options(&server, target.port)
             .db_name(self.config.database.clone())
             .pool_opts(pool)
             .stmt_cache_size(STATEMENTS)
             .max_allowed_packet(Some(ROW_MAX))
             .wait_timeout(Some(SERVER_IDLE))
-            .setup(vec![setup]);
+            .setup(
+                [setup].into_iter().chain(defaults.filter(|_| access == Access::Read)).collect(),
+            );
         Pool::new(options)
     }
 }

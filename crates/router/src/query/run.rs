@@ -12,11 +12,12 @@ use super::answer::Page;
 use super::ask::{Ask, Key};
 use super::once::{self, ANSWER_MAX, Claim};
 use super::pools::Access;
+use super::source::unreplicated;
 use super::transactions::{Home, Open};
 use super::{Api, Error, limits};
 use crate::fleet::{Commit, Need, Reading, Requirement, Seen, Target};
 use crate::level::{BadWish, Level, Wish};
-use crate::statement::{Facts, Place, classify};
+use crate::statement::{Facts, Impact, Place, calls_nothing, classify};
 
 /// Between tries while servers change their roles.
 const PAUSE: Duration = Duration::from_millis(50);
@@ -60,6 +61,7 @@ impl Api {
             return self.in_transaction(name, ask, &verdict.place, page).await;
         }
         let deadline = Instant::now() + wish.max_wait.unwrap_or(self.config.max_wait);
+        self.guard_replication(ask, &facts, deadline).await?;
         match (verdict.place, &ask.key) {
             (Place::Read, _) => self.read(ask, &wish, page, deadline).await,
             (Place::Source { .. }, None) => self.write(ask, page, deadline).await,
@@ -126,6 +128,9 @@ impl Api {
     ) -> Result<(Reading, Conn), Error> {
         loop {
             let reading = self.reader(wish, deadline).await?;
+            if !self.pools.note_read(&reading.target) {
+                self.compare_defaults(&reading.target).await;
+            }
             match self.pools.get(&reading.target, Access::Read, deadline).await {
                 Err(Error::Connection(_)) if Instant::now() < deadline => reading.failed(),
                 conn => return Ok((reading, conn?)),
@@ -187,13 +192,24 @@ impl Api {
         page: &mut Page,
         deadline: Instant,
     ) -> Result<Option<Token>, Error> {
+        let facts = Facts::new(self.family().await?);
+        let (impact, mut lost) = (Impact::of(ask.sql.as_bytes(), &facts), 0);
         loop {
-            let (target, mut conn) = self.at_source(deadline).await?;
+            let (target, mut conn, _permit) = self.admitted(impact.writes, deadline).await?;
             // It may leave anything.
             conn.reset_connection(true);
             page.begin(&target.name, None);
             let writing = async {
                 run(&mut conn, ask, page).await?;
+                if impact.writes && !calls_nothing(ask.sql.as_bytes(), &facts) {
+                    let logs = conn
+                        .query_first("SELECT @@sql_log_bin + 0")
+                        .await
+                        .map_err(Error::driver)?;
+                    if logs == Some(0) {
+                        return Err(unreplicated(crate::unreplicated::report()));
+                    }
+                }
                 self.durable(&mut conn, &target).await
             };
             let done = tokio::select! {
@@ -211,6 +227,12 @@ impl Api {
                         && Instant::now() < deadline =>
                 {
                     // It was the source a moment ago; nothing was changed.
+                    sleep(PAUSE).await;
+                }
+                Err(Error::Connection(_) | Error::Unknown { .. })
+                    if impact.is_repeatable() && !page.has_begun() && lost + 1 < ATTEMPTS =>
+                {
+                    lost += 1;
                     sleep(PAUSE).await;
                 }
                 Err(Error::Connection(_)) => {
@@ -242,7 +264,7 @@ impl Api {
         deadline: Instant,
     ) -> Result<Option<Token>, Error> {
         loop {
-            let (target, mut conn) = self.at_source(deadline).await?;
+            let (target, mut conn, _permit) = self.admitted(true, deadline).await?;
             page.begin(&target.name, None);
             let done = tokio::select! {
                 done = self.once(&mut conn, &target, ask, key) => done,
@@ -286,7 +308,19 @@ impl Api {
             _ => return Err(Error::Statement(NEEDS_SESSION)),
         }
         page.begin(&open.target().name, None);
-        let why = match run(&mut open.conn, ask, page).await {
+        let running = async {
+            let writes = Impact::of(ask.sql.as_bytes(), &Facts::new(self.family().await?)).writes;
+            let _permit = match &open.home {
+                Home::Source(target) if writes => {
+                    Some(self.admit_transaction(target).await.map_err(Error::RolledBack)?)
+                }
+                _ => None,
+            };
+            open.has_written |= writes;
+            run(&mut open.conn, ask, page).await
+        };
+        let why = match running.await {
+            Err(Error::RolledBack(why)) => why,
             Err(Error::Server { number, message, .. }) if ROLLED_BACK.contains(&number) => message,
             Err(error @ (Error::Connection(_) | Error::Gone)) => error.to_string(),
             // What it has read may be its own: there is a token when it is committed.
@@ -310,16 +344,16 @@ impl Api {
         self.transactions.room()?;
         self.after(wish)?;
         let deadline = Instant::now() + wish.max_wait.unwrap_or(self.config.max_wait);
-        let (mut conn, home, sql) = if read_only {
+        let (mut conn, home, permit, sql) = if read_only {
             let (reading, conn) = self.connected_reader(wish, deadline).await?;
-            (conn, Home::Reader(reading), "START TRANSACTION READ ONLY")
+            (conn, Home::Reader(reading), None, "START TRANSACTION READ ONLY")
         } else {
-            let (target, conn) = self.at_source(deadline).await?;
-            (conn, Home::Source(target), "START TRANSACTION")
+            let (target, conn, permit) = self.admitted(false, deadline).await?;
+            (conn, Home::Source(target), Some(permit), "START TRANSACTION")
         };
         conn.reset_connection(true);
         conn.query_drop(sql).await.map_err(Error::driver)?;
-        let open = Open::new(conn, home);
+        let open = Open::new(conn, home, permit);
         let target = open.target().clone();
         Ok((self.transactions.add(open)?, target))
     }
@@ -340,8 +374,14 @@ impl Api {
             (turn, _) => turn?,
         };
         let gone = || Error::NoTransaction(name.to_owned());
-        let Open { mut conn, home, .. } =
+        let Open { mut conn, home, has_written, permit: _open, .. } =
             self.transactions.remove(name, &mut turn).ok_or_else(gone)?;
+        let _permit = match &home {
+            Home::Source(target) if has_written || key.is_some() => {
+                Some(self.admit_transaction(target).await.map_err(Error::RolledBack)?)
+            }
+            _ => None,
+        };
         let committing = async {
             if let (Some(key), Home::Source(_)) = (key, &home) {
                 once::note(&mut conn, key).await?;

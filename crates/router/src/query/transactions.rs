@@ -9,7 +9,7 @@ use tokio::sync::{Mutex as Turn, OwnedMutexGuard};
 use tokio::time::Instant;
 
 use super::Error;
-use crate::fleet::{Reading, Target};
+use crate::fleet::{Permit, Reading, Target};
 
 /// Where a transaction lives.
 pub enum Home {
@@ -23,14 +23,17 @@ pub enum Home {
 pub struct Open {
     pub conn: Conn,
     pub home: Home,
+    /// A switchover gives the transaction a moment to end.
+    pub permit: Option<Permit>,
+    pub has_written: bool,
     used: Instant,
 }
 
 impl Open {
     /// `conn` has just begun it.
-    pub fn new(mut conn: Conn, home: Home) -> Open {
+    pub fn new(mut conn: Conn, home: Home, permit: Option<Permit>) -> Open {
         conn.reset_connection(true);
-        Open { conn, home, used: Instant::now() }
+        Open { conn, home, permit, has_written: false, used: Instant::now() }
     }
 
     /// The server.

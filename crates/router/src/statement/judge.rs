@@ -22,9 +22,9 @@ const PLAIN: [&str; 35] = [
 /// Statements whose effect only others of their kind see.
 const KEPT: [&str; 4] = ["DEALLOCATE", "HANDLER", "PREPARE", "XA"];
 /// Texts that hold statements of their own, with `;` between.
-const PROGRAMS: [&str; 5] = ["EVENT", "FUNCTION", "PACKAGE", "PROCEDURE", "TRIGGER"];
+pub const PROGRAMS: [&str; 5] = ["EVENT", "FUNCTION", "PACKAGE", "PROCEDURE", "TRIGGER"];
 /// What else is created and altered: those words may be names behind these.
-const OBJECTS: [&str; 9] =
+pub const OBJECTS: [&str; 9] =
     ["DATABASE", "INDEX", "ROLE", "SCHEMA", "SEQUENCE", "SERVER", "TABLE", "USER", "VIEW"];
 
 /// Whether a packet, whatever it does, leaves the transaction open that it runs in, so that what it did can

@@ -17,9 +17,12 @@
 pub(crate) mod changes;
 mod expressions;
 mod facts;
+mod impact;
 mod judge;
 #[doc(hidden)]
 pub mod read_only;
+pub(crate) mod replication;
+mod scanner;
 mod set;
 #[cfg(test)]
 mod tests;
@@ -32,6 +35,7 @@ use std::fmt;
 
 pub(crate) use expressions::hex_literal;
 pub use facts::{Charset, Facts, SqlMode, Transaction, is_local};
+pub(crate) use impact::{Impact, is_process_list};
 pub use judge::{calls_nothing, cannot_write, is_one_set, is_refused_whole, stays_in_transaction};
 pub(crate) use set::plain_name;
 pub(crate) use user_variables::reads_unknown_variable;

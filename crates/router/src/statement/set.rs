@@ -158,7 +158,7 @@ pub fn assignments<'a>(tokens: &mut Tokens<'a>, facts: &Facts) -> Vec<(Assignmen
     }
 }
 
-const GLOBAL: [&str; 3] = ["GLOBAL", "PERSIST", "PERSIST_ONLY"];
+pub const GLOBAL: [&str; 3] = ["GLOBAL", "PERSIST", "PERSIST_ONLY"];
 const SESSION: [&str; 2] = ["SESSION", "LOCAL"];
 
 /// Reads one assignment, up to its comma or the end.

@@ -113,6 +113,13 @@ impl Activity {
         self.state().source.as_ref() == Some(thread)
     }
 
+    /// Its thread on this source, unless the client knows that from `CONNECTION_ID()` and may look for it.
+    pub fn unlearned_thread(&self, source: &Target) -> Option<u32> {
+        let state = self.state();
+        let (target, thread) = state.source.as_ref()?;
+        (target == source && state.learned != Some(*thread)).then_some(*thread)
+    }
+
     pub fn has_learned(&self, thread: u32) -> bool {
         self.state().learned == Some(thread)
     }

@@ -2,6 +2,7 @@
 
 use super::Open;
 use super::source::{ROLLBACK, set_isolation};
+use crate::defaults::ISOLATION;
 use crate::level::Wish;
 use crate::mysql::command::Command;
 use crate::mysql::error::Error;
@@ -38,7 +39,11 @@ impl Session {
         };
         let all = own.or(next).or(self.session_characteristics());
         // SERIALIZABLE takes row locks, which would block the applier.
-        let suits = all.read_only == Some(true) && all.isolation != Some(Isolation::Serializable);
+        let by_default =
+            self.state.initial().and_then(|all| all.get(ISOLATION)) == Some("SERIALIZABLE");
+        let serializable =
+            all.isolation.map_or(by_default, |level| level == Isolation::Serializable);
+        let suits = all.read_only == Some(true) && !serializable;
         let allowed = self.shared.transactions_on_replicas && !self.read_only.avoids_replicas;
         if !suits || !allowed || self.is_pinned().await {
             return Ok(None);

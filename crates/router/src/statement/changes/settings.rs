@@ -1,6 +1,7 @@
 //! The effects of SET.
 
 use super::{Change, Reader, Resource, StoredCode};
+use crate::defaults::affects_results;
 use crate::statement::Setting;
 use crate::statement::set::{
     AT_SOURCE, Assignment, Value, assignments, characteristic, is_off, plain_name,
@@ -106,6 +107,13 @@ fn session(name: String, value: Value<'_>, sql: &[u8]) -> Change {
     let key = characteristic(&name).unwrap_or(&name);
     match value {
         _ if !replayable => Change::Hold(Resource::Setting(name)),
+        // It means the source's default. Drivers reset sql_select_limit around reads, which must not need the source.
+        _ if is("DEFAULT")
+            && affects_results(key)
+            && !["sql_select_limit", "sql_auto_is_null"].contains(&key) =>
+        {
+            computed(key)
+        }
         Some(_) if !FLAG_SETS.contains(&key) => constant(key, sql),
         _ => computed(key),
     }
