@@ -122,11 +122,7 @@ async fn with_a_replica_binlog_it_can_read_any_server(family: Family) -> Result<
     compare::caught_up(&play).await?;
     play.signal("s1-agent", Signal::Kill).await?;
     let mut lock = sql::connect(&s1).await?;
-    mysql_async::prelude::Queryable::query_drop(
-        &mut lock,
-        "BEGIN; SELECT * FROM d.gate FOR UPDATE",
-    )
-    .await?;
+    lock.query_drop("BEGIN; SELECT * FROM d.gate FOR UPDATE").await?;
     insert(&s2, 2..=5).await?;
     sql::run(&s2, &["INSERT INTO d.gate VALUES (1)"]).await?;
     insert(&s2, 6..=8).await?;
@@ -141,7 +137,7 @@ async fn with_a_replica_binlog_it_can_read_any_server(family: Family) -> Result<
     let dump =
         std::fs::read_to_string(programs::dump(&play, family, &play.server("s1")?, &["d"]).await?)?;
     let gtids = sql::gtids(&s2, family).await?;
-    ensure!(dump.replace('\n', "").contains(&format!("'{gtids}'")), "no {gtids} in {dump}");
+    ensure!(dump.replace(['\n', '+'], "").contains(&format!("'{gtids}'")), "no {gtids} in {dump}");
     open_xa_survives_a_failover(&play, &native, "s1").await?;
     tokio::try_join!(native.play.end(), play.end()).map(drop)
 }

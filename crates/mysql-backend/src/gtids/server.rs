@@ -6,8 +6,6 @@ use plimsoll_node::explain::Code;
 use serde::{Deserialize, Serialize};
 use wal::Gtid;
 
-use crate::apply::APPLIER_COMMENT;
-
 /// MariaDB logs no empty transaction. This changes nothing on any server.
 const NO_OP: &str = "DROP TABLE IF EXISTS plimsoll.no_op";
 /// `gtid_strict_mode` refuses a sequence number that a local statement has used.
@@ -105,10 +103,13 @@ pub async fn add_purged(session: &mut Session, gtids: &MysqlGtidSet) -> Result<(
 
 /// MariaDB has no `gtid_purged`, and lets a replica pass over missing transactions without an error. So the last missing
 /// GTID is logged with a statement that fails on every other server. A replica that has this GTID starts after it, and
-/// any other stops there. Table filters do not apply to a statement about a procedure.
+/// any other stops there.
+///
+/// It is a function call, because table filters do not apply to one. DDL would not do: a replica whose own GTID is in the
+/// gap advances its position before it runs that.
 async fn mark_gap(session: &mut Session, last: &Gtid) -> Result<(), Error> {
-    let create =
-        "SET sql_log_bin=0;USE plimsoll;CREATE OR REPLACE PROCEDURE binlog_gap() BEGIN END";
+    let create = "SET sql_log_bin=0;USE plimsoll;CREATE OR REPLACE FUNCTION binlog_gap(message TEXT) RETURNS INT \
+                  DETERMINISTIC BEGIN UPDATE plimsoll.checkpoint SET id=id; RETURN 0; END";
     match session.execute_unbounded(create).await {
         // As before mariadb-upgrade has run. That must not prevent a failover.
         Err(error) if error.number().is_some() => {
@@ -118,11 +119,11 @@ async fn mark_gap(session: &mut Session, last: &Gtid) -> Result<(), Error> {
         created => created?,
     };
     let marker = format!(
-        "{APPLIER_COMMENT}ALTER PROCEDURE binlog_gap COMMENT 'PLM271: this binlog lacks transactions up to \
-         {last}. Do not skip this error'"
+        "SET TRANSACTION ISOLATION LEVEL REPEATABLE READ;SET STATEMENT binlog_format=STATEMENT FOR \
+         DO binlog_gap('PLM271: this binlog lacks transactions up to {last}. Do not skip this error')"
     );
     log(session, last, &marker).await?;
-    session.execute_unbounded("DROP PROCEDURE binlog_gap").await.map(drop)
+    session.execute_unbounded("DROP FUNCTION binlog_gap").await.map(drop)
 }
 
 /// Keeps a server that is about to take writes from generating any of `issued` again.
