@@ -14,7 +14,7 @@ pub enum Outcome {
     EqualAtNewSource,
     /// Replication has stopped with an error.
     Stopped,
-    /// It has an undone transaction, and PLM541 names it.
+    /// It has an undone transaction, and PLM270 names it.
     Named,
 }
 
@@ -119,7 +119,7 @@ impl Neighbor {
         let (missing, extra) = (&wanted - &found, &found - &wanted);
         let (alarms, id) = (&cluster::status(cluster).await?["alarms"], self.server_id);
         let mut undone =
-            alarms.as_array().into_iter().flatten().filter(|one| one["code"] == "PLM541");
+            alarms.as_array().into_iter().flatten().filter(|one| one["code"] == "PLM270");
         if !extra.is_empty()
             && undone.any(|one| one["text"].to_string().contains(&format!("server_id {id}")))
         {
