@@ -32,8 +32,9 @@ CREATE TABLE IF NOT EXISTS plimsoll.checkpoint (
 --              whether it ran. Or 'n: committed': the DDL has run. Or 'rejected': the server refused
 --              the rows partway, and the applier waits for `plimsoll replica retry` or `skip`
 -- Row 0, of kind logged, exists while a replica writes a batch to its own binlog: the server's GTIDs may
--- then be ahead of the checkpoint, up to lsn. Its fingerprint is that record's timestamp, a space, and
--- 1 if the server has the checkpoint's GTID.
+-- then be ahead of the checkpoint, up to lsn. Its fingerprint has three words: that record's timestamp,
+-- 1 if the server has the checkpoint's GTID, and how far its GTIDs can be trusted. That is 'durable',
+-- 'repeated' if a GTID is not new, or the Unix time if a later restart may have lost rows or GTIDs.
 -- A row with a higher id is an override that the agent must revert (docs/security.md).
 CREATE TABLE IF NOT EXISTS plimsoll.intent (
   id TINYINT UNSIGNED NOT NULL PRIMARY KEY,

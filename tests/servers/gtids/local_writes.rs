@@ -19,6 +19,8 @@ async fn a_write_during_the_promotion_is_not_hidden(family: Family) -> Result<()
     let play = cluster(family, &[]).await?;
     let (s1, s2) = (play.server("s1")?, play.server("s2")?);
     sql::run(&s1, &["CREATE TABLE d.gate (id INT)"]).await?;
+    sql::run(&s1, &["XA START 'x'", "INSERT INTO d.t VALUES (2)", "XA END 'x'", "XA PREPARE 'x'"])
+        .await?;
     compare::caught_up(&play).await?;
     let mut lock = sql::connect(&s2).await?;
     lock.query_drop("BEGIN; SELECT * FROM d.gate").await?;
@@ -38,6 +40,14 @@ async fn a_write_during_the_promotion_is_not_hidden(family: Family) -> Result<()
     ensure!(sql::number(&s2, "SELECT @@read_only").await? == 1, "it was opened");
     order(&play, &["accept", "--replica", "s2"]).await?;
     is_source(&play, "s2").await?;
+    // No attempt at the promotion has logged the open transaction under a new GTID.
+    let events: Vec<mysql_async::Row> = sql::rows(&s2, "SHOW BINLOG EVENTS").await?;
+    let prepares = events
+        .iter()
+        .filter(|row| row.get::<String, _>(2).is_some_and(|kind| kind == "XA_prepare"));
+    ensure!(prepares.count() == usize::from(family == Family::Mysql), "{events:?}");
+    sql::run(&s2, &["XA COMMIT 'x'"]).await?;
+    ensure!(sql::rows::<u64>(&s2, IDS).await? == [1, 2]);
     play.end().await
 }
 

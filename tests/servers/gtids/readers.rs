@@ -105,6 +105,11 @@ async fn with_a_replica_binlog_it_can_read_any_server(family: Family) -> Result<
         operator::edit(&play, agent, "[agent.server]", "[agent.server]\nreplica_binlog = true")?;
         play.restart(agent).await?;
     }
+    insert(&play.source()?, [0]).await?;
+    sql::run(&play.source()?, &["DELETE FROM d.t"]).await?;
+    compare::caught_up(&play).await?;
+    // This takes a GTID that the log never has.
+    sql::run(&play.server("s2")?, &["ANALYZE TABLE d.t"]).await?;
     let (s1, s2) = (play.server("s1")?, promote(&play, "s2").await?);
     let xa = [
         "XA START 'a'",
@@ -125,12 +130,18 @@ async fn with_a_replica_binlog_it_can_read_any_server(family: Family) -> Result<
     lock.query_drop("BEGIN; SELECT * FROM d.gate FOR UPDATE").await?;
     insert(&s2, 2..=5).await?;
     sql::run(&s2, &["INSERT INTO d.gate VALUES (1)"]).await?;
+    if family == Family::Mariadb {
+        // As in a replayed binlog: an old sequence number must not pass for progress.
+        sql::run(&s2, &["SET gtid_seq_no=1", "INSERT INTO d.gate VALUES (2)"]).await?;
+    }
     insert(&s2, 6..=8).await?;
     play.restart("s1-agent").await?;
     native.shows(IDS, &[1, 2, 3, 4, 5]).await?;
+    native.stop().await?;
     play.signal("s1", Signal::Kill).await?;
     play.restart("s1").await?;
     compare::all_equal(&play).await?;
+    native.follow(&s1).await?;
     native.shows(IDS, &Vec::from_iter(1..=8)).await?;
 
     // A backup of the replica records the source's GTIDs.

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use plimsoll_mysql::server::{Error, binlog_readers};
+use plimsoll_mysql_backend::gtids::recovery::Replica;
 use plimsoll_mysql_backend::gtids::server::ServerGtids;
 use plimsoll_node::wire::{self, Message, Receiver, Sender};
 use plimsoll_replication::ship::message::kind::{ANSWER, INQUIRY};
@@ -13,6 +14,7 @@ use tokio::time::timeout;
 
 use super::{PeerParts, readiness};
 use crate::inquiry::Inquiry;
+use crate::mysql::capture::gtid_baseline;
 use crate::mysql::locks::yielding_session;
 
 /// The source waits this long for a new inventory before it answers that there is none.
@@ -60,7 +62,10 @@ async fn ask_server(parts: &PeerParts, inquiry: Inquiry) -> Result<Value, Error>
     let Some(server) = &parts.config.server else { return Ok(Value::Null) };
     let mut session = yielding_session(&server.connection).await?;
     let answer = match inquiry {
-        Inquiry::Gtids => json!(ServerGtids::read(&mut session).await?),
+        Inquiry::Gtids => {
+            let was_source = parts.config.data_dir.join(gtid_baseline::FILE).exists();
+            json!(Replica { gtids: ServerGtids::read(&mut session).await?, was_source })
+        }
         _ => json!(binlog_readers::list(&mut session, &server.connection.user).await?),
     };
     session.close().await;

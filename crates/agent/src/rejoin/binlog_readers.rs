@@ -100,5 +100,5 @@ pub(crate) async fn record_tail(
         _ => set.to_string(),
     };
     // A reader that connected just before the crash was not seen here, but will have moved on.
-    parts.discarded.add(&set, tail, at_source(parts).await).await
+    parts.discarded.add(&set, Some(tail), at_source(parts).await).await
 }

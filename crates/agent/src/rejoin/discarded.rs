@@ -72,17 +72,18 @@ impl Discarded {
         self.change(|stored| stored.readers = readers.into_iter().take(NAMED).collect()).await
     }
 
-    /// Before the server loses a tail, which `tail` describes. `readers` may hold it, besides the remembered ones.
+    /// Before the server loses `gtids`. `tail` describes them for the alarm: `readers` may hold them, besides the remembered ones.
     pub async fn add(
         &self,
         gtids: &GtidState,
-        tail: String,
+        tail: Option<String>,
         mut readers: BTreeSet<String>,
     ) -> Result<(), Error> {
         self.change(|stored| {
             stored.gtids.merge(gtids);
             readers.extend(stored.readers.iter().cloned());
-            if stored.last_tail != tail && !readers.is_empty() {
+            if let Some(tail) = tail.filter(|tail| stored.last_tail != *tail && !readers.is_empty())
+            {
                 stored.suspects.extend(readers);
                 stored.tails.insert(tail.clone());
                 stored.last_tail = tail;

@@ -149,10 +149,12 @@ impl Attempt<'_, '_> {
             return Ok(());
         }
         let mut known = read_log(parts.log.reader(), lookup::executed_at_end).await?;
-        known.merge(&parts.rejoin.discarded.gtids().await);
+        known.gtids.merge(&parts.rejoin.discarded.gtids().await);
         let own = ServerGtids::read(target.session()).await?.own();
-        let Some(lost) = own.not_in(&known) else { return Ok(()) };
-        parts.rejoin.discarded.add(&lost, lost.to_string(), BTreeSet::new()).await
+        let Some(lost) = own.not_in(&known.gtids) else { return Ok(()) };
+        // Against an incomplete set, committed transactions look the same.
+        let tail = (!known.recovering).then(|| lost.to_string());
+        parts.rejoin.discarded.add(&lost, tail, BTreeSet::new()).await
     }
 
     /// Clients of a former source may still write there, or wait for a COMMIT that must not hear OK (I3).

@@ -107,7 +107,7 @@ impl Adoption {
         replica_binlog: bool,
     ) -> Result<(), Error> {
         let (reader, lsn) = (&self.reader, self.position.lsn);
-        let mut absent = discarded.without(&read_log(reader, lookup::executed_at_end).await?);
+        let mut absent = discarded.without(&read_log(reader, lookup::executed_at_end).await?.gtids);
         if replica_binlog && let Some(next) = gtid_at(reader, lsn.next()).await? {
             absent.add(&next);
         }

@@ -24,7 +24,7 @@ use super::statement::{Granted, Statement};
 use super::statements::StoredPrograms;
 use super::worker::Worker;
 use super::{Error, checkpoint, context, fingerprint};
-use crate::gtids::server::log_as;
+use crate::gtids::server::{log_as, log_empty};
 
 /// A statement with all that it ran under.
 struct Ddl<'a> {
@@ -335,6 +335,12 @@ impl Worker<'_> {
 
     /// The end of the intent and the checkpoint, after what could not share their transaction.
     pub async fn finish(&mut self, mark: Mark, apply: &Apply) -> Result<(), Error> {
+        // DDL that crash recovery has completed is logged under the server's own GTID.
+        if let Some(gtid) =
+            self.logged_as(apply).filter(|_| self.session.family() == Family::Mariadb)
+        {
+            log_empty(&mut self.session, gtid).await?;
+        }
         let advance = checkpoint::advance(&mark, self.format.lsn, Some(&apply.origin));
         let sql = format!("BEGIN;{};{advance};COMMIT", intent::DELETE);
         let affected = self.session.execute_unbounded(sql).await?;

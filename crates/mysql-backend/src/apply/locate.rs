@@ -230,6 +230,9 @@ impl<'a> Search<'a> {
                     record.lsn
                 )));
             }
+            // A MySQL replica with a binlog logs that GTID only when the transaction ends.
+            (false, None)
+                if transaction.class == TransactionClass::XaPrepare && self.found.is_some() => {}
             (false, None) => {
                 self.lacking = Some(name.to_string());
                 self.at_the_beginning(name, set);

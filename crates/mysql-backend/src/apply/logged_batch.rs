@@ -4,10 +4,12 @@
 //! that reads it. The server commits a GTID together with its rows, so while this row exists, the server's GTID state
 //! says how far the batch has got.
 
+use std::collections::HashSet;
+
 use plimsoll_mysql::binlog::GtidState;
 use plimsoll_mysql::changes;
 use plimsoll_mysql::server::{Family, Session, text};
-use wal::{Gtid, LogReader, Lsn, Timestamp, TransactionClass};
+use wal::{Gtid, LogReader, Lsn, Timestamp, Transaction, TransactionClass};
 
 use super::checkpoint::{self, Origin};
 use super::schedule::Mark;
@@ -21,20 +23,26 @@ pub const DELETE: &str = "DELETE FROM plimsoll.intent WHERE id=0";
 pub const INTERRUPTED: &str =
     "SELECT 1 FROM plimsoll.intent WHERE id=0 AND IS_FREE_LOCK('plimsoll.applier')";
 
-/// Writes the row for a batch that ends at `last`. Its fingerprint is that record's timestamp, and whether the server
-/// has the checkpoint's GTID.
-pub async fn begin(session: &mut Session, last: &Mark, gtids: &GtidState) -> Result<(), Error> {
-    let (has_gtid, all_new) = match session.family() {
-        Family::Mariadb => ("FIND_IN_SET(gtid,@@GLOBAL.gtid_binlog_state)>0", String::new()),
-        // MySQL would skip a transaction whose GTID it has, without an error.
-        Family::Mysql => (
-            "GTID_SUBSET(gtid,@@GLOBAL.gtid_executed)",
-            format!(" AND GTID_SUBSET('{gtids}',GTID_SUBTRACT('{gtids}',@@GLOBAL.gtid_executed))"),
-        ),
+/// Writes the row for a batch that ends at `last`. `schemas/checkpoint.sql` describes its fingerprint.
+pub async fn begin(session: &mut Session, last: &Mark, gtids: &[&Gtid]) -> Result<(), Error> {
+    let executed = ServerGtids::read(session).await?.executed;
+    let distinct: HashSet<_> = gtids.iter().filter(|gtid| !shows(&executed, gtid)).collect();
+    let all_new = distinct.len() == gtids.len();
+    let has_gtid = match session.family() {
+        Family::Mariadb => "FIND_IN_SET(gtid,@@GLOBAL.gtid_binlog_state)>0",
+        Family::Mysql if all_new => "GTID_SUBSET(gtid,@@GLOBAL.gtid_executed)",
+        // It would skip such a transaction without an error.
+        Family::Mysql => return Err(Error::CheckpointLost),
+    };
+    let trust = match all_new {
+        true => {
+            "IF(@@sync_binlog=1 AND @@innodb_flush_log_at_trx_commit=1,'durable',UNIX_TIMESTAMP())"
+        }
+        false => "'repeated'",
     };
     let sql = format!(
-        "REPLACE INTO plimsoll.intent SELECT 0,{},'logged',CONCAT('{} ',IFNULL({has_gtid},0)) \
-         FROM plimsoll.checkpoint WHERE id=1{all_new}",
+        "REPLACE INTO plimsoll.intent SELECT 0,{},'logged',CONCAT_WS(' ','{}',IFNULL({has_gtid},0),{trust}) \
+         FROM plimsoll.checkpoint WHERE id=1",
         last.lsn,
         last.timestamp.bits()
     );
@@ -44,10 +52,25 @@ pub async fn begin(session: &mut Session, last: &Mark, gtids: &GtidState) -> Res
     }
 }
 
+/// MariaDB's state has only the latest GTID of each domain and server, and sequence numbers can go back.
+fn shows(executed: &GtidState, gtid: &Gtid) -> bool {
+    executed.mysql().contains(gtid) || executed.mariadb().any(|latest| latest == *gtid)
+}
+
+/// Whether the server's GTIDs agree with its rows. Without an fsync of both, a crash may have lost either.
+async fn is_reliable(session: &mut Session, trust: &str) -> Result<bool, Error> {
+    let Ok(began) = trust.parse::<u64>() else { return Ok(trust == "durable") };
+    let now =
+        session.value("SELECT UNIX_TIMESTAMP()").await?.and_then(|now| now.parse::<u64>().ok());
+    let uptime = text(&session.row("SHOW GLOBAL STATUS LIKE 'Uptime'").await?, 1).parse().ok();
+    Ok(now.zip(uptime).is_some_and(|(now, uptime)| now.saturating_sub(uptime) <= began))
+}
+
 /// Moves the checkpoint to where an interrupted batch has got. The session holds the applier's lock.
 ///
 /// # Errors
-/// [`Error::Unplaced`] for a backup that was taken during a batch, and restored without its GTID state.
+/// [`Error::Unplaced`] for a backup that was taken during a batch, and restored without its GTID state, or if
+/// that state is not reliable.
 pub async fn recover(session: &mut Session, reader: &LogReader) -> Result<(), Error> {
     let sql = format!(
         "SELECT c.lsn, c.gtid, i.lsn, i.fingerprint FROM plimsoll.checkpoint c, plimsoll.intent i \
@@ -71,6 +94,11 @@ pub async fn recover(session: &mut Session, reader: &LogReader) -> Result<(), Er
         return Err(Error::Busy);
     }
     history::is_ours(reader, batch.last).await?;
+    if !is_reliable(session, &batch.trust).await? {
+        let example = "a batch that was interrupted by a restart while sync_binlog or \
+                       innodb_flush_log_at_trx_commit was not 1, or that repeats a GTID";
+        return Err(Error::Unplaced { example: example.to_owned() });
+    }
     let executed = ServerGtids::read(session).await?.executed;
     let advance = read_log(reader, move |log| batch.advance(log, &executed)).await?;
     session.execute(format!("SET sql_log_bin=0;BEGIN;{advance}{DELETE};COMMIT")).await?;
@@ -82,35 +110,43 @@ struct Batch {
     last: (Lsn, Timestamp),
     /// The server had this GTID when the batch began.
     before: Option<Gtid>,
+    trust: String,
 }
 
 impl Batch {
     fn parse([applied, gtid, last, fingerprint]: [String; 4]) -> Option<Batch> {
-        let (timestamp, had_gtid) = fingerprint.split_once(' ')?;
+        let [timestamp, had_gtid, trust] = fingerprint.split(' ').collect::<Vec<_>>()[..] else {
+            return None;
+        };
         Some(Batch {
             first: Lsn::after(applied.parse().ok().and_then(Lsn::new)),
             last: (Lsn::new(last.parse().ok()?)?, Timestamp::from_bits(timestamp.parse().ok()?)?),
             before: gtid.parse().ok().filter(|_| had_gtid == "1"),
+            trust: trust.to_owned(),
         })
     }
 
     /// The statements that move the checkpoint to the last transaction in `executed`.
     fn advance(&self, log: &LogReader, executed: &GtidState) -> Result<String, Error> {
-        let has = |gtid: &Option<Gtid>| gtid.as_ref().is_some_and(|gtid| executed.contains(gtid));
-        let after = lookup::next_transaction(log, self.last.0.next())?.and_then(|one| one.gtid);
-        if has(&after) || self.before.is_some() && !has(&self.before) {
-            let example = "a backup of a busy replica, without its GTID state".to_owned();
-            return Err(Error::Unplaced { example });
-        }
-        let mut reached = None;
+        let (mut reached, mut seen) = (None, GtidState::from_iter(self.before.clone()));
         for record in lookup::records(log, self.first, self.last.0)? {
             let record = record?;
-            match lookup::transaction(&record) {
-                Some(one) if has(&one.gtid) => {
-                    reached = Some((record.lsn, record.timestamp, one.clone()));
-                }
-                _ => {}
+            let Some(one @ Transaction { gtid: Some(gtid), .. }) = lookup::transaction(&record)
+            else {
+                continue;
+            };
+            seen.add(gtid);
+            if shows(executed, gtid) {
+                reached = Some((record.lsn, record.timestamp, one.clone()));
             }
+        }
+        let after = lookup::next_transaction(log, self.last.0.next())?.and_then(|one| one.gtid);
+        let ahead = after.is_some_and(|gtid| executed.contains(&gtid) && !seen.contains(&gtid));
+        let behind =
+            reached.is_none() && self.before.as_ref().is_some_and(|gtid| !executed.contains(gtid));
+        if ahead || behind {
+            let example = "a backup of a busy replica, without its GTID state".to_owned();
+            return Err(Error::Unplaced { example });
         }
         let Some((lsn, timestamp, transaction)) = reached else { return Ok(String::new()) };
         let epoch = log.point_at(lsn)?.ok_or(Error::ReaderGone)?.epoch;

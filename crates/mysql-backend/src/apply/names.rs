@@ -4,6 +4,7 @@ use plimsoll_mysql::binlog::GtidState;
 use plimsoll_mysql::server::{Family, Session, reset_binlog};
 use wal::{LogReader, Lsn};
 
+use super::backup::unless_missing;
 use super::{Error, parked, read_log};
 use crate::gtids::{lookup, server};
 
@@ -14,7 +15,31 @@ use crate::gtids::{lookup, server};
 /// [`Error::Server`]; [`Error::Log`].
 pub async fn name_applied(session: &mut Session, reader: &LogReader) -> Result<(), Error> {
     let executed = read_log(reader, lookup::executed_at_end).await?;
-    Ok(server::add_unlogged(session, &executed).await?)
+    add(session, reader, &executed.gtids).await?;
+    if executed.recovering {
+        // A rebuilt server would fill the gaps in its own numbers with new transactions.
+        let gaps = server::ServerGtids::read(session).await?.own().gaps();
+        server::add_unlogged(session, &gaps).await?;
+    }
+    Ok(())
+}
+
+async fn add(session: &mut Session, reader: &LogReader, applied: &GtidState) -> Result<(), Error> {
+    let executed = server::ServerGtids::read(session).await?.executed;
+    let missing = server::missing(applied, &executed);
+    if missing.is_empty() {
+        return Ok(());
+    }
+    // A server that logs what it applies lacks only GTIDs that the log never had, such as that of a FLUSH on a server
+    // before its promotion. Those must not stop its native replicas.
+    let last = session.value("SELECT gtid FROM plimsoll.checkpoint").await;
+    let last = unless_missing(last)?.and_then(|gtid| gtid.parse().ok());
+    if last.is_some_and(|last| executed.contains(&last))
+        && missing.without(&read_log(reader, lookup::retained).await?) == missing
+    {
+        return Ok(server::add_empty(session, &missing).await?);
+    }
+    Ok(server::add_unlogged(session, &missing).await?)
 }
 
 /// The same for a server that has applied the log up to `lsn`, if the log has the set.
@@ -24,7 +49,7 @@ pub(crate) async fn add_gtids_through(
     lsn: Lsn,
 ) -> Result<(), Error> {
     let Some(applied) = gtids_through(session, reader, lsn).await? else { return Ok(()) };
-    Ok(server::add_unlogged(session, &applied).await?)
+    add(session, reader, &applied).await
 }
 
 /// A dump that is loaded over a server's data leaves its binlog as it was. This resets that binlog to `lsn` if it has

@@ -32,7 +32,8 @@ pub async fn prepare_for_promotion(
     reader: &LogReader,
     config: &ServerConfig,
 ) -> Result<(), Error> {
-    for (xid, lsn) in parked(session).await? {
+    let done = prepared_and_parked(session).await?;
+    for (xid, lsn) in parked(session).await?.into_iter().filter(|(xid, _)| !done.contains(xid)) {
         let logging = match session.family() {
             Family::Mariadb => "SET sql_log_bin=0".to_owned(),
             Family::Mysql => {
@@ -50,15 +51,30 @@ pub async fn prepare_for_promotion(
 
 /// Rolls back what a failed promotion has prepared: the applier would wait for its locks.
 pub(super) async fn undo_promotion(session: &mut Session) -> Result<(), Error> {
-    let ours: Vec<String> = parked(session).await?.into_iter().map(|(xid, _)| xid).collect();
-    // On MySQL, XA RECOVER needs a privilege of its own.
-    if ours.is_empty() {
-        return Ok(());
-    }
-    for xid in prepared(session).await?.iter().filter(|xid| ours.contains(xid)) {
+    for xid in prepared_and_parked(session).await? {
         session.execute(format!("XA ROLLBACK {xid}")).await?;
     }
     Ok(())
+}
+
+/// Whether an earlier attempt at a promotion has applied the whole log, and prepared transactions. An applier would roll
+/// those back, and MySQL cannot log them under their GTIDs a second time.
+#[doc(hidden)]
+pub async fn is_prepared_for_promotion(
+    session: &mut Session,
+    reader: &LogReader,
+    applied: Lsn,
+) -> Result<bool, Error> {
+    let next = move |log: &LogReader| lookup::next_transaction(log, applied.next());
+    Ok(!prepared_and_parked(session).await?.is_empty() && read_log(reader, next).await?.is_none())
+}
+
+async fn prepared_and_parked(session: &mut Session) -> Result<Vec<String>, Error> {
+    let parked = parked(session).await?;
+    // On MySQL, XA RECOVER needs a privilege of its own.
+    let mut both = if parked.is_empty() { Vec::new() } else { prepared(session).await? };
+    both.retain(|xid| parked.iter().any(|(parked, _)| parked == xid));
+    Ok(both)
 }
 
 /// The first record of a parked transaction.

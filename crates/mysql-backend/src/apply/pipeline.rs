@@ -26,7 +26,8 @@ impl Worker<'_> {
     pub async fn pipeline(&mut self, applies: &[(Mark, &Apply)]) -> Result<(), Error> {
         let Some(&(last_mark, last)) = applies.last() else { return Ok(()) };
         self.check_no_intent(applies[0].0)?;
-        let gtids = applies.iter().filter_map(|(_, apply)| apply.origin.gtid.clone()).collect();
+        let gtids: Vec<&Gtid> =
+            applies.iter().filter_map(|(_, apply)| apply.origin.gtid.as_ref()).collect();
         let begun = logged_batch::begin(&mut self.session, &last_mark, &gtids).await;
         begun.map_err(|error| joined(error, last_mark))?;
         // Executed, and waiting for its COMMIT.
@@ -90,7 +91,7 @@ impl Worker<'_> {
         }
         if executes(apply) {
             if !has_intent {
-                let gtids = apply.origin.gtid.iter().cloned().collect();
+                let gtids = Vec::from_iter(&apply.origin.gtid);
                 logged_batch::begin(&mut self.session, &mark, &gtids).await?;
             }
             let (begin, end) = self.frame(&[apply]);

@@ -1,10 +1,11 @@
 //! Derives the executed set at any record of a log. All functions here block.
 
 use plimsoll_mysql::binlog::GtidState;
+use plimsoll_replication::stamp;
 use serde::{Deserialize, Serialize};
 use wal::{Body, Disk, Error, LogReader, Lsn, Record, Transaction};
 
-use super::record::{ExecutedSet, MAX_DISTANCE};
+use super::record::{ExecutedSet, MAX_BYTES, MAX_DISTANCE};
 
 /// In the log's directory.
 const FILE: &str = "gtids.json";
@@ -56,10 +57,13 @@ fn search(log: &LogReader, first: Lsn, lsn: Lsn) -> Result<Option<ExecutedSet>, 
     // `later` has the transactions from `read_from` up to `lsn`.
     let (mut found, mut later) = (None, GtidState::default());
     let (mut read_from, mut step) = (lsn.next(), FIRST_STEP);
-    while found.is_none() && read_from > floor {
+    let (mut bytes, mut largest) = (0, 0);
+    while found.is_none() && read_from > floor && bytes - largest <= MAX_BYTES {
         let (from, mut since) = (floor.max(back(read_from, step)), GtidState::default());
         for record in records(log, from, back(read_from, 1))? {
             let record = record?;
+            let size = stamp::size(&record.body);
+            (bytes, largest) = (bytes + size, size.max(largest));
             if let Some(set) = ExecutedSet::of(&record.body) {
                 (found, since) = (Some(set), GtidState::default());
             } else if let Some(gtid) = transaction(&record).and_then(|one| one.gtid.as_ref()) {
@@ -78,11 +82,15 @@ fn search(log: &LogReader, first: Lsn, lsn: Lsn) -> Result<Option<ExecutedSet>, 
 }
 
 /// The set at the end of the log. If the log does not have it, the GTIDs of the retained segments.
-pub fn executed_at_end(log: &LogReader) -> Result<GtidState, Error> {
-    let found = log.written().map(|last| executed_at(log, last.lsn)).transpose()?;
-    if let Some(set) = found.flatten() {
-        return Ok(set.gtids);
+pub fn executed_at_end(log: &LogReader) -> Result<ExecutedSet, Error> {
+    match log.written().map(|last| executed_at(log, last.lsn)).transpose()?.flatten() {
+        Some(set) => Ok(set),
+        None => Ok(ExecutedSet { gtids: retained(log)?, recovering: true }),
     }
+}
+
+/// The GTIDs of the transactions in the log, and any gaps within a segment.
+pub(crate) fn retained(log: &LogReader) -> Result<GtidState, Error> {
     let mut retained = GtidState::default();
     log.names()?.iter().for_each(|(first, last)| retained.add_span(first, last));
     Ok(retained)

@@ -11,6 +11,8 @@ const INTERVAL: u64 = 2048;
 const INTERVAL_BYTES: usize = 4 << 20;
 /// A record follows a whole batch, so two are at most this far apart.
 pub const MAX_DISTANCE: u64 = 2 * INTERVAL;
+/// The same in bytes, apart from one record of any size.
+pub const MAX_BYTES: usize = 2 * INTERVAL_BYTES;
 
 /// The set after a record. It is stored as JSON in a record of kind 5, which older releases ignore.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

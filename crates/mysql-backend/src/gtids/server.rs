@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use wal::Gtid;
 
 /// MariaDB logs no empty transaction. This changes nothing on any server.
-const NO_OP: &str = "DROP TABLE IF EXISTS plimsoll.no_op";
+pub(super) const NO_OP: &str = "DROP TABLE IF EXISTS plimsoll.no_op";
 /// `gtid_strict_mode` refuses a sequence number that a local statement has used.
 const OUT_OF_ORDER: u16 = 1950;
 /// Each empty transaction costs an fsync before the new source opens.
@@ -77,21 +77,40 @@ async fn log(session: &mut Session, gtid: &Gtid, sql: &str) -> Result<(), Error>
     }
 }
 
-/// Adds GTIDs whose transactions the server has applied, but not logged. A replica that lacks one of them gets an
-/// error from this server.
-pub async fn add_unlogged(session: &mut Session, applied: &GtidState) -> Result<(), Error> {
-    let executed = ServerGtids::read(session).await?.executed;
-    let missing = applied.mysql().subtract(executed.mysql());
-    if !missing.is_empty() {
-        add_purged(session, &missing).await?;
+/// What a server that has `executed` needs of `applied`.
+pub(crate) fn missing(applied: &GtidState, executed: &GtidState) -> GtidState {
+    let all = applied.without(executed);
+    let (reached, ends) = (executed.domains(), applied.domains());
+    // MariaDB's replicas ask for a domain's last GTID. An earlier one must not be logged after later ones.
+    let passed = |gtid: &Gtid| reached.contains(gtid) && ends.iter().all(|end| end != *gtid);
+    all.without(&all.mariadb().filter(passed).collect())
+}
+
+/// Adds missing GTIDs whose transactions the server has applied, but not logged. A replica that lacks one of them gets
+/// an error from this server.
+pub(crate) async fn add_unlogged(session: &mut Session, missing: &GtidState) -> Result<(), Error> {
+    if !missing.mysql().is_empty() {
+        add_purged(session, missing.mysql()).await?;
         binlog_readers::disconnect(session).await?;
     }
-    let (reached, ends) = (executed.domains(), applied.domains());
-    for gtid in applied.without(&executed).mariadb() {
-        // Replicas ask for a domain's last GTID. An earlier one must not be logged after later ones.
-        if !reached.contains(&gtid) || ends.iter().any(|end| end == gtid) {
-            mark_gap(session, &gtid).await?;
+    for gtid in missing.mariadb() {
+        mark_gap(session, &gtid).await?;
+    }
+    Ok(())
+}
+
+/// Adds missing GTIDs as transactions without changes, unless they are too many.
+pub(crate) async fn add_empty(session: &mut Session, missing: &GtidState) -> Result<(), Error> {
+    if missing.mysql().count() > EMPTY_TRANSACTIONS_MAX {
+        return add_unlogged(session, missing).await;
+    }
+    for (uuid, tag, intervals) in missing.mysql().iter() {
+        for number in intervals.iter().flat_map(|part| part.start..part.end) {
+            log_empty(session, &Gtid::Mysql { uuid: *uuid, tag: tag.to_owned(), number }).await?;
         }
+    }
+    for gtid in missing.mariadb() {
+        log_empty(session, &gtid).await?;
     }
     Ok(())
 }
@@ -136,14 +155,7 @@ pub async fn reserve(session: &mut Session, issued: &GtidState) -> Result<(), Er
     }
     let server = ServerGtids::read(session).await?;
     let free = issued.generated_by(&server.origin).without(&server.executed);
-    if free.mysql().count() > EMPTY_TRANSACTIONS_MAX {
-        return add_unlogged(session, &free).await;
-    }
-    for (uuid, tag, intervals) in free.mysql().iter() {
-        for number in intervals.iter().flat_map(|part| part.start..part.end) {
-            log_empty(session, &Gtid::Mysql { uuid: *uuid, tag: tag.to_owned(), number }).await?;
-        }
-    }
+    add_empty(session, &free.mysql().clone().into()).await?;
     let reached = server.executed.domains();
     for mut gtid in free.domains().iter().filter(|gtid| !reached.contains(gtid)) {
         if let Gtid::Mariadb { sequence, .. } = &mut gtid {

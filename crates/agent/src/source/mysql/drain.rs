@@ -36,6 +36,12 @@ pub(crate) async fn drain(
     let mut session = Session::connect(&server.connection, CONNECT).await?;
     // The epoch has only begun: who has as much already has it from another history.
     let found = apply::read_checkpoint(&mut session).await?.and_then(|found| found.applied);
+    let is_retry = match found {
+        Some((lsn, _)) => {
+            apply::is_prepared_for_promotion(&mut session, parts.log.reader(), lsn).await?
+        }
+        None => false,
+    };
     // A long backlog would outlast the server's wait_timeout.
     session.close().await;
     if let Some((lsn, timestamp)) = found.filter(|(lsn, _)| *lsn >= start) {
@@ -43,7 +49,9 @@ pub(crate) async fn drain(
         let logged = format!("the start of an epoch at record {start}");
         return Err(apply::Error::GivenUp { has, logged }.into());
     }
-    apply_through(&parts.config.name, &parts.log, &server, start).await?;
+    if !is_retry {
+        apply_through(&parts.config.name, &parts.log, &server, start).await?;
+    }
     let mut session = Session::connect(&server.connection, CONNECT).await?;
     // It is a replica's still: nobody's COMMIT waits there, and none of ours may.
     server::disable_semi_sync(&mut session).await?;

@@ -6,9 +6,10 @@ use std::time::Duration;
 
 use plimsoll_mysql::server::{Family, Session};
 use plimsoll_mysql_backend::apply::read_log;
+use plimsoll_mysql_backend::gtids::lookup;
 use plimsoll_mysql_backend::gtids::record::Tracker;
+use plimsoll_mysql_backend::gtids::recovery::{self, Replica};
 use plimsoll_mysql_backend::gtids::server::{self, ServerGtids};
-use plimsoll_mysql_backend::gtids::{lookup, recovery};
 use plimsoll_node::cluster::{MemberName, causes};
 use plimsoll_node::config::ServerConfig;
 use plimsoll_node::explain::{Code, Coded};
@@ -72,7 +73,7 @@ impl Executed {
                 return Ok(());
             }
             let all_answered = ask_members(&parts, &mut replicas).await;
-            let replicas: Vec<ServerGtids> = replicas.values().flatten().cloned().collect();
+            let replicas: Vec<Replica> = replicas.values().flatten().cloned().collect();
             match self.complete(&server, &replicas).await {
                 Ok(alarm) => {
                     self.lock().change(|set| set.recovering = alarm.is_some() || !all_answered);
@@ -92,11 +93,11 @@ impl Executed {
     async fn complete(
         &self,
         server: &ServerConfig,
-        replicas: &[ServerGtids],
+        replicas: &[Replica],
     ) -> Result<Option<Coded>, Error> {
         let mut session = yielding_session(server).await?;
         self.learn_purged(&mut session).await?;
-        let mut cluster = self.lock().set().unwrap_or_default().gtids;
+        let cluster = self.lock().set().unwrap_or_default().gtids;
         let source = ServerGtids::read(&mut session).await?;
         let missing = recovery::missing(&cluster, &source.origin, replicas);
         let purged = missing.certain.mysql().subtract(source.executed.mysql());
@@ -106,27 +107,20 @@ impl Executed {
         }
         session.close().await;
         self.lock().change(|set| set.gtids.merge(&missing.certain));
-        cluster.merge(&missing.certain);
-        let domains = cluster.domains_not_in(&source.executed);
-        let text = match missing.uncertain {
-            _ if !domains.is_empty() => format!(
-                "the source's GTID state lacks the domains of {domains}: the next switchover restores them"
-            ),
-            uncertain if uncertain.is_empty() => return Ok(None),
-            uncertain => format!(
-                "the source's gtid_executed may be incomplete. If the cluster has these transactions, run \
-                 at the source: SET GLOBAL gtid_purged='+{:.2000}'",
-                uncertain.to_string()
-            ),
-        };
-        Ok(Some(Coded::new(Code::GTIDS_INCOMPLETE, text)))
+        Ok(missing.statement().map(|sql| {
+            let text = format!(
+                "the source's GTID set may be incomplete. If the cluster has these transactions, run at the \
+                 source: {sql:.4000}"
+            );
+            Coded::new(Code::GTIDS_INCOMPLETE, text)
+        }))
     }
 }
 
 /// Updates each other member's last answer; `None` is that of a member without a server. Returns whether all have one.
 async fn ask_members(
     parts: &SourceParts,
-    answers: &mut BTreeMap<MemberName, Option<ServerGtids>>,
+    answers: &mut BTreeMap<MemberName, Option<Replica>>,
 ) -> bool {
     let view = parts.view.borrow().clone();
     let members = view.into_iter().flat_map(|view| view.members).map(|one| one.member);
