@@ -51,10 +51,7 @@ fn every_form_of_set_is_replayed_read_back_or_held() {
         ("SET tx_isolation=1", "transaction_isolation: tx_isolation=1"),
         ("SET @@tx_isolation=1", "NextTransaction"),
         ("SET @@local.tx_read_only=@a", "transaction_read_only?"),
-        (
-            "SET NAMES utf8mb4, time_zone=DEFAULT",
-            "names: NAMES utf8mb4 | time_zone: time_zone=DEFAULT",
-        ),
+        ("SET NAMES utf8mb4, time_zone=DEFAULT", "names: NAMES utf8mb4 | time_zone?"),
         ("SET CHARACTER SET utf8", "names?"),
         ("SET optimizer_switch='mrr=off'", "optimizer_switch?"),
         ("SET a='\u{e9}', b='\\n', c=?, d=1+1", "a? | b? | c? | d?"),
