@@ -4,7 +4,12 @@ use std::time::Duration;
 
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Row, Value};
+use mysql_common::constants::StatusFlags;
+use mysql_common::io::ParseBuf;
+use mysql_common::packets::HandshakePacket;
 use serde_json::json;
+use tokio::io::AsyncReadExt;
+use tokio::net::TcpStream;
 
 use super::tokens::status;
 use super::{connect, options};
@@ -18,7 +23,41 @@ const READ: &str = "SELECT FROM_UNIXTIME(86400), 1 / 3, MONTHNAME('2020-03-01'),
 pub async fn check(play: &Playground, family: Family) -> Result<()> {
     the_process_list_has_the_login_id(play).await?;
     sessions_have_the_defaults_of_their_login(play, family).await?;
+    the_greeting_has_the_default_autocommit(play).await?;
+    pings_keep_a_snapshot(play).await?;
     wait_timeout_ends_a_session(play).await
+}
+
+/// PyMySQL believes it, and would never commit.
+async fn the_greeting_has_the_default_autocommit(play: &Playground) -> Result<()> {
+    let router = play.router()?;
+    for on in [false, true] {
+        sql::run(&play.source()?, &[&format!("SET GLOBAL autocommit={on}")]).await?;
+        let mut socket = TcpStream::connect((router.host.as_str(), router.port)).await?;
+        let mut packet = vec![0; socket.read_u32_le().await? as usize];
+        socket.read_exact(&mut packet).await?;
+        let status = ParseBuf(&packet).parse::<HandshakePacket>(())?.status_flags();
+        ensure!(status.contains(StatusFlags::SERVER_STATUS_AUTOCOMMIT) == on, "{status:?}");
+    }
+    Ok(())
+}
+
+async fn pings_keep_a_snapshot(play: &Playground) -> Result<()> {
+    let mut conn = connect(&play.router()?).await?;
+    conn.query_drop("SET wait_timeout=4").await?;
+    wait::until("a transaction runs on the replica", PATIENCE, async || {
+        for sql in ["COMMIT", "START TRANSACTION READ ONLY", READ] {
+            conn.query_drop(sql).await?;
+        }
+        ensure!(status(&mut conn, "last_statement_at").await? == "s2", "at the source");
+        Ok(())
+    })
+    .await?;
+    for _ in 0..25 {
+        tokio::time::sleep(Duration::from_millis(200)).await;
+        conn.ping().await?;
+    }
+    read(&mut conn).await.map(drop)
 }
 
 async fn read(conn: &mut Conn) -> Result<Vec<Value>> {

@@ -76,11 +76,11 @@ impl Door<'_> {
     ///
     /// # Errors
     /// [`Refused`].
-    pub async fn admit(&self, pipe: &mut Pipe) -> Result<Guest, Refused> {
+    pub async fn admit(&self, pipe: &mut Pipe, status: StatusFlags) -> Result<Guest, Refused> {
         let nonce = nonce();
         let mut offered = self.face.capabilities();
         offered.set(CapabilityFlags::CLIENT_SSL, self.tls.is_some());
-        pipe.put_packet(0, &self.greeting(&nonce, offered));
+        pipe.put_packet(0, &self.greeting(&nonce, offered, status));
         pipe.flush().await?;
         let (mut sequence, mut packet) = self.packet(pipe).await?;
         if packet.len() == SSL_REQUEST && flags(&packet).contains(CapabilityFlags::CLIENT_SSL) {
@@ -152,7 +152,12 @@ impl Door<'_> {
         })
     }
 
-    fn greeting(&self, nonce: &[u8; NONCE], offered: CapabilityFlags) -> Vec<u8> {
+    fn greeting(
+        &self,
+        nonce: &[u8; NONCE],
+        offered: CapabilityFlags,
+        status: StatusFlags,
+    ) -> Vec<u8> {
         let (start, end) = nonce.split_first_chunk::<8>().expect("a nonce is longer");
         let greeting = HandshakePacket::new(
             10,
@@ -162,7 +167,7 @@ impl Door<'_> {
             Some([end, &[0]].concat()),
             offered,
             self.face.collation(),
-            StatusFlags::SERVER_STATUS_AUTOCOMMIT,
+            status,
             Some(self.face.plugin()),
         );
         let greeting = greeting.with_mariadb_ext_capabilities(self.face.mariadb_capabilities());

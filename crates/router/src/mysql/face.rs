@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use mysql_common::collations::{Collation, CollationId};
-use mysql_common::constants::{CapabilityFlags, MariadbCapabilities};
+use mysql_common::constants::{CapabilityFlags, MariadbCapabilities, StatusFlags};
 use plimsoll_mysql::protocol;
 use plimsoll_mysql::protocol::login::{Greeting, Manner};
 use plimsoll_mysql::server::Family;
@@ -17,6 +17,7 @@ use super::backend::Backend;
 use super::error::Error;
 use super::ok::Status;
 use super::statements::ConnectionNumber;
+use super::users::User;
 use crate::fleet::{Need, Seen, Target};
 use crate::statement::{Facts, is_local};
 
@@ -32,6 +33,8 @@ pub struct Face {
     /// What a session begins with.
     sql_mode: String,
     pub status: Status,
+    /// One who can log in there.
+    user: User,
 }
 
 /// A login waits for it.
@@ -55,7 +58,10 @@ pub async fn learn(shared: &Shared, source: Option<Target>) -> Result<(Target, F
                 let mode = outcome.variables.into_iter().find(|(name, _)| name == "sql_mode");
                 let sql_mode = mode.map(|(_, value)| value).unwrap_or_default();
                 let status = outcome.status.unwrap_or(Status::FRESH).lasting();
-                return Ok((target, Face { greeting: backend.greeting, sql_mode, status }));
+                return Ok((
+                    target,
+                    Face { greeting: backend.greeting, sql_mode, status, user: user.clone() },
+                ));
             }
             Err(error) => {
                 tracing::warn!(
@@ -75,6 +81,24 @@ pub async fn learn(shared: &Shared, source: Option<Target>) -> Result<(Target, F
 }
 
 impl Face {
+    /// The source's global settings, for a greeting. Drivers set autocommit only if this differs from what they want.
+    pub async fn greeting_status(&self, shared: &Shared) -> StatusFlags {
+        let catalog = shared.catalogs.of(&self.user);
+        let defaults = catalog.defaults(shared, &self.user, Duration::ZERO).await;
+        let Some(defaults) = defaults else {
+            return StatusFlags::from_bits_truncate(self.status.0);
+        };
+        let global = |name| defaults.global.get(name).unwrap_or_default();
+        let mut status = StatusFlags::empty();
+        status.set(
+            StatusFlags::SERVER_STATUS_AUTOCOMMIT,
+            !["0", "OFF"].contains(&global("autocommit")),
+        );
+        let no_escapes = global("sql_mode").contains("NO_BACKSLASH_ESCAPES");
+        status.set(StatusFlags::SERVER_STATUS_NO_BACKSLASH_ESCAPES, no_escapes);
+        status
+    }
+
     /// What the reading of a new session's SQL depends on.
     pub fn facts(&self, manner: &Manner) -> Facts {
         let mut facts = Facts::new(if self.is_mariadb() { Family::Mariadb } else { Family::Mysql });

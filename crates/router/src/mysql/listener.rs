@@ -9,7 +9,7 @@ use plimsoll_node::config::{RouterConfig, RouterOptions};
 use plimsoll_node::explain::Code;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Mutex, Semaphore};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -167,7 +167,8 @@ async fn enter(
     };
     let (id, from) = (seat.id, from.ip());
     let door = Door { face: &face, users: &shared.users, tls: shared.tls.as_ref(), id, from };
-    let guest = match door.admit(&mut pipe).await {
+    let connected = Instant::now();
+    let guest = match door.admit(&mut pipe, face.greeting_status(shared).await).await {
         Ok(guest) => guest,
         Err(Refused::Gone(error)) => return Err(error),
         Err(Refused::Told(sequence, error)) => {
@@ -183,7 +184,7 @@ async fn enter(
     let facts = face.facts(&guest.manner);
     let client = Client::new(pipe, seat, from, guest, shared.fleet.clone());
     let mut session = Session::new(shared.clone(), client, facts, face.status);
-    let told = match session.begin().await {
+    let told = match session.begin(connected.elapsed()).await {
         Ok(()) => table::logged_in(session.status, &message, &session.client.manner),
         Err(error) => error.packet(),
     };

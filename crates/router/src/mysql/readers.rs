@@ -42,6 +42,7 @@ impl Session {
                 return self.at_home(command, errand).await;
             };
             let target = reading.target.clone();
+            let failed = |source| Error::Server { server: target.name.to_string(), source }.into();
             self.leave_former_source(&reading).await?;
             // Also at the source, until the session writes: then what is lost can be read again.
             let to_read = !reading.source || self.home.is_none();
@@ -59,10 +60,7 @@ impl Session {
                     continue;
                 }
                 lost += 1;
-                if lost < ATTEMPTS {
-                    continue;
-                }
-                return Err(Error::Server { server: target.name.to_string(), source: error }.into());
+                if lost < ATTEMPTS { continue } else { return Err(failed(error)) }
             }
             match self.give(&target, command, errand).await {
                 Ok(outcome) => {
@@ -75,13 +73,12 @@ impl Session {
                 Err(Failure::Refused(_) | Failure::Unprepared(_)) => {
                     return self.at_home(command, errand).await;
                 }
-                Err(Failure::NotRun(_)) if command.held && lost + 1 < ATTEMPTS => {
-                    self.forget(&target);
-                    lost += 1;
-                }
                 Err(Failure::NotRun(source)) => {
                     self.forget(&target);
-                    return Err(Error::Server { server: target.name.to_string(), source }.into());
+                    lost += 1;
+                    if !command.held || lost >= ATTEMPTS {
+                        return Err(failed(source));
+                    }
                 }
                 Err(Failure::Lost { next, silent }) => {
                     let harmless = self.wrote_nothing(&target, command, errand);

@@ -103,12 +103,12 @@ impl Session {
         }
     }
 
-    /// Takes the source's defaults. A login that names a database ends with an error if there is none.
+    /// Takes the source's defaults, at most `age` old. A login that names a database ends with an error if there is none.
     ///
     /// # Errors
     /// The server's, or nobody serves.
-    pub async fn begin(&mut self) -> Result<(), Error> {
-        self.take_defaults(Duration::ZERO).await;
+    pub async fn begin(&mut self, age: Duration) -> Result<(), Error> {
+        self.take_defaults(age).await;
         if self.state.database().is_none() {
             return Ok(());
         }
@@ -197,6 +197,12 @@ impl Session {
         match number {
             command::QUERY => self.query(command).await,
             command::PING => {
+                let snapshot = self.read_only.connection();
+                if let Some(replica) =
+                    self.backends.iter_mut().find(|one| Some(one.number) == snapshot)
+                {
+                    Box::pin(replica.keep_alive()).await;
+                }
                 self.say_ok(command);
                 Ok(())
             }

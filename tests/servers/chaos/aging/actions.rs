@@ -118,7 +118,7 @@ impl Run {
         tokio::spawn(async move { sql::run(&at, &[&writers::insert(entry)]).await });
         wait::until("the neighbor has the waiting commit", SOON, async || {
             ensure!(
-                sql::number(&self.neighbor.server, &writers::count(entry)).await? == 1,
+                sql::number(&self.neighbor.native.server, &writers::count(entry)).await? == 1,
                 "not yet"
             );
             Ok(())

@@ -1,11 +1,10 @@
 //! A native replica outside the cluster, which follows the current source by GTID.
 
-use mysql_async::Row;
-
 use super::{cluster, writers};
+use crate::support::native_replica::NativeReplica;
 use crate::support::operator::SOON;
 use crate::support::playground::Server;
-use crate::support::{Context, Family, Playground, Result, bail, ensure, programs, sql, wait};
+use crate::support::{Family, Playground, Result, bail, ensure, programs, sql, wait};
 
 /// The acceptable states after an action.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -19,9 +18,8 @@ pub enum Outcome {
 }
 
 pub struct Neighbor {
-    play: Playground,
+    pub native: NativeReplica,
     family: Family,
-    pub server: Server,
     /// A new one after each seeding, so that an old alarm excuses nothing.
     server_id: u32,
     source: String,
@@ -31,12 +29,9 @@ pub struct Neighbor {
 
 impl Neighbor {
     pub async fn start(family: Family) -> Result<Neighbor> {
-        let play = Playground::start_with(family, &["--bare", "--replicas", "0"]).await?;
-        let server = Server { name: "neighbor".to_owned(), ..play.source()? };
         Ok(Neighbor {
-            play,
+            native: NativeReplica::start(family).await?,
             family,
-            server,
             server_id: 90_000,
             source: String::new(),
             moved: false,
@@ -44,26 +39,18 @@ impl Neighbor {
     }
 
     pub async fn end(self) -> Result<()> {
-        self.play.end().await
+        self.native.play.end().await
     }
 
     /// Loads a dump of the source, whose writers must be paused, and replicates from there.
     pub async fn seed(&mut self, source: &Server) -> Result<()> {
-        let dump =
-            programs::dump(&self.play, self.family, source, &["aging", "--hex-blob"]).await?;
-        let gtids = sql::gtids(source, self.family).await?;
-        let (reset, position) = match self.family {
-            Family::Mariadb => ("RESET MASTER", "gtid_slave_pos"),
-            Family::Mysql if sql::version(source).await? < (8, 2) => {
-                ("RESET MASTER", "gtid_purged")
-            }
-            Family::Mysql => ("RESET BINARY LOGS AND GTIDS", "gtid_purged"),
-        };
+        let dump = programs::dump(&self.native.play, self.family, source, &["aging", "--hex-blob"])
+            .await?;
+        self.native.set_position(&sql::gtids(source, self.family).await?).await?;
         self.server_id += 1;
-        let id = format!("SET GLOBAL server_id = {}", self.server_id);
-        let position = format!("SET GLOBAL {position} = '{gtids}'");
-        sql::run(&self.server, &["STOP REPLICA", "RESET REPLICA", reset, &id, &position]).await?;
-        programs::load(&self.server, &dump).await?;
+        sql::run(&self.native.server, &[&format!("SET GLOBAL server_id = {}", self.server_id)])
+            .await?;
+        programs::load(&self.native.server, &dump).await?;
         self.connect(source).await
     }
 
@@ -77,21 +64,8 @@ impl Neighbor {
     }
 
     async fn connect(&mut self, source: &Server) -> Result<()> {
-        let (statement, word, by_gtid) = match self.family {
-            Family::Mariadb => ("CHANGE MASTER TO", "MASTER", "MASTER_USE_GTID=slave_pos"),
-            Family::Mysql => (
-                "CHANGE REPLICATION SOURCE TO",
-                "SOURCE",
-                "SOURCE_AUTO_POSITION=1, GET_SOURCE_PUBLIC_KEY=1",
-            ),
-        };
-        let Server { name, host, port, user, password, .. } = source;
-        let change = format!(
-            "{statement} {word}_HOST='{host}', {word}_PORT={port}, {word}_USER='{user}', \
-             {word}_PASSWORD='{password}', {word}_CONNECT_RETRY=1, {by_gtid}"
-        );
-        self.source.clone_from(name);
-        sql::run(&self.server, &["STOP REPLICA", &change, "START REPLICA"]).await
+        self.source.clone_from(&source.name);
+        self.native.follow(source).await
     }
 
     /// Waits for an acceptable state. Unless the neighbor is equal, it is then seeded again.
@@ -107,12 +81,12 @@ impl Neighbor {
     }
 
     async fn outcome(&self, cluster: &Playground, source: &Server) -> Result<Outcome> {
-        if let Some(error) = self.error().await? {
+        if let Some(error) = self.native.error().await? {
             println!("  the neighbor has stopped: {error}");
             return Ok(Outcome::Stopped);
         }
         let (wanted, found) =
-            (writers::entries(source).await?, writers::entries(&self.server).await?);
+            (writers::entries(source).await?, writers::entries(&self.native.server).await?);
         if wanted == found {
             return Ok(if self.moved { Outcome::EqualAtNewSource } else { Outcome::Equal });
         }
@@ -128,19 +102,5 @@ impl Neighbor {
         bail!(
             "server_id {id} lacks the entries {missing:?}, and has the undone {extra:?}; alarms: {alarms}"
         )
-    }
-
-    /// The error of a replication thread that has ended. One that keeps reconnecting has not stopped.
-    async fn error(&self) -> Result<Option<String>> {
-        let row: Row =
-            sql::rows(&self.server, "SHOW REPLICA STATUS").await?.pop().context("no channel")?;
-        let field = |name: String| row.get::<String, _>(name.as_str()).unwrap_or_default();
-        let word = if self.family == Family::Mariadb { "Slave" } else { "Replica" };
-        let ended = ["IO", "SQL"]
-            .into_iter()
-            .filter(|thread| field(format!("{word}_{thread}_Running")) == "No");
-        Ok(ended
-            .map(|thread| field(format!("Last_{thread}_Error")))
-            .find(|error| !error.is_empty()))
     }
 }

@@ -11,11 +11,10 @@ pub const RESETS_BINLOG: &str = "it deletes binary logs or GTID history that rep
 const OWN_GTIDS: &str =
     "the source must assign every GTID; remove the assignment, as mysqlbinlog --skip-gtids does";
 const GTID_STATE: &str = "the source would claim transactions that the cluster has not executed; \
-    dump without GTIDs (--set-gtid-purged=OFF, or no --master-data)";
+    dump without GTIDs (MySQL: --set-gtid-purged=OFF; MariaDB: --master-data=2)";
 const SEMI_SYNC: &str =
     "the agent manages semi-sync; use `plimsoll protect off` or `plimsoll protect on`";
-const REQUIRED: &str =
-    "replication depends on this setting; `plimsoll doctor` shows the required value";
+const REQUIRED: &str = "replication depends on this setting; only the value that `plimsoll doctor` shows is accepted, as a literal";
 const REPLACES_DATA: &str =
     "it replaces the source's data without the binary log; load a dump instead";
 
