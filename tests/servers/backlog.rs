@@ -209,7 +209,9 @@ async fn pipeline(play: &Playground, family: Family) -> Result<()> {
     let mut gate = sql::connect(&replica).await?;
     gate.query_drop("SET sql_log_bin = 0; BEGIN; INSERT INTO b.gate VALUES (20, -1)").await?;
     backlog(play, &inserts.iter().map(String::as_str).collect::<Vec<_>>()).await?;
-    reported_while_blocked(&replica).await?;
+    let event = gtids_in_binlog(&source, family).await?.swap_remove(before + 17);
+    let row_19 = event.split([' ', '\'']).find_map(|word| word.parse().ok()).context("no GTID")?;
+    reported_while_blocked(&replica, row_19).await?;
     gate.query_drop("ROLLBACK").await?;
     wait::until("the applier stops at the conflict", SOON, async || {
         ensure!(play.words("s2-agent").contains("the applier has stopped"), "not yet");
@@ -222,15 +224,17 @@ async fn pipeline(play: &Playground, family: Family) -> Result<()> {
     sql::run(&replica, &["SET sql_log_bin = 0", "DELETE FROM b.gate WHERE id = 30"]).await?;
     play.restart("s2-agent").await?;
     compare::all_equal(play).await?;
-    let expected = gtids_in_binlog(&source, family).await?.split_off(before);
+    // MariaDB's gap marker has the last GTID that was applied without a binlog.
+    let marker = usize::from(family == Family::Mariadb);
+    let expected = gtids_in_binlog(&source, family).await?.split_off(before - marker);
     let found = gtids_in_binlog(&replica, family).await?;
-    ensure!(expected.len() == inserts.len(), "the source logged {expected:?}");
+    ensure!(expected.len() == marker + inserts.len(), "the source logged {expected:?}");
     ensure!(found == expected, "the replica logged {found:?}, the source {expected:?}");
     Ok(())
 }
 
 /// Row 19 commits in the packet that then waits for row 20. It must be reported without waiting for that.
-async fn reported_while_blocked(replica: &Server) -> Result<()> {
+async fn reported_while_blocked(replica: &Server, row_19: wal::Gtid) -> Result<()> {
     wait::until("the row before the locked one is applied", SOON, async || {
         ensure!(
             sql::number(replica, "SELECT COUNT(*) FROM b.gate WHERE id = 19").await? == 1,
@@ -239,7 +243,8 @@ async fn reported_while_blocked(replica: &Server) -> Result<()> {
         Ok(())
     })
     .await?;
-    let committed = sql::number(replica, "SELECT lsn FROM plimsoll.checkpoint").await?;
+    let log = wal::LogReader::open(&replica.agent.log)?;
+    let committed = log.find(&wal::Find::Gtid(row_19))?.context("row 19 is not in the log")?.get();
     // Less than the applier's lock wait timeout, after which a new session would report it anyway.
     wait::until("the agent reports it as applied", Duration::from_secs(40), async || {
         let status = http::json(&replica.agent.http, "/v1/status").await?;

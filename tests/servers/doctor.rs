@@ -83,9 +83,11 @@ async fn found(play: &Playground, server: &str) -> Result<(i32, Vec<(String, Str
 
 async fn a_sound_cluster_is_good(family: Family) -> Result<()> {
     let play = Playground::start(family).await?;
-    for server in ["s1", "s2"] {
+    // A replica without a binlog warns of its backups' GTIDs.
+    for (server, warnings) in [("s1", &[][..]), ("s2", &["replica_binlog"])] {
         let (code, wrong) = found(&play, server).await?;
-        ensure!(code == 0 && wrong.is_empty(), "{server}: {wrong:#?}");
+        let topics: Vec<&str> = wrong.iter().map(|(topic, ..)| &**topic).collect();
+        ensure!(code == 0 && topics == warnings, "{server}: {wrong:#?}");
     }
     let (code, text) = run(&play, &["s1", "s2", "s3"], &[]).await?;
     ensure!(code == 0, "{text}");
@@ -424,7 +426,10 @@ async fn a_foreign_acker_is_unprotected_until_it_is_gone(family: Family) -> Resu
     unprotected(&source, "2 semi-sync replicas are attached").await?;
     let (code, told) = found(&play, "s1").await?;
     let topics: Vec<&str> = told.iter().map(|(topic, ..)| &**topic).collect();
-    ensure!(code == 1 && topics == ["semi_sync", "other_readers"], "exit {code}: {told:#?}");
+    ensure!(
+        code == 1 && topics == ["semi_sync", "other_readers", "replica_binlog"],
+        "exit {code}: {told:#?}"
+    );
     sql::run(&native, &[stop]).await?;
     // MySQL notices that it is gone when it has something to send.
     wait::until("the source is protected again", SOON, async || {

@@ -14,7 +14,8 @@ use crate::support::{
 on_both_families!(
     without_a_replica_binlog_nothing_is_missed_silently,
     with_a_replica_binlog_it_can_read_any_server,
-    discarded_gtids_are_reported_and_not_used_again,
+    discarded_gtids_are_reported_and_not_used_again;
+    mariadb: strict_mode_keeps_every_domain_and_marks_gaps
 );
 
 async fn without_a_replica_binlog_nothing_is_missed_silently(family: Family) -> Result<()> {
@@ -65,6 +66,35 @@ async fn without_a_replica_binlog_nothing_is_missed_silently(family: Family) -> 
     tokio::try_join!(native.play.end(), play.end()).map(drop)
 }
 
+async fn strict_mode_keeps_every_domain_and_marks_gaps(family: Family) -> Result<()> {
+    let (play, native) = with_native_replica(family).await?;
+    let (s1, s2) = (play.server("s1")?, play.server("s2")?);
+    for server in [&s1, &s2, &native.server] {
+        sql::run(server, &["SET GLOBAL gtid_strict_mode=1"]).await?;
+    }
+    sql::run(&s1, &["SET gtid_domain_id=6", "INSERT INTO d.t VALUES (1)"]).await?;
+    native.shows(IDS, &[1]).await?;
+    native.stop().await?;
+    let before = sql::gtids(&s1, family).await?;
+    let after = sql::gtids(&promote(&play, "s2").await?, family).await?;
+    ensure!(after == before, "{after} is not {before}");
+
+    // The replica's sequence number passes the source's.
+    follows(&play, "s1").await?;
+    insert(&s2, [2]).await?;
+    let last = sql::rows::<String>(&s2, "SELECT @@gtid_binlog_pos").await?.concat();
+    sql::run(&s1, &["FLUSH PRIVILEGES"; 5]).await?;
+    insert(&promote(&play, "s1").await?, [3]).await?;
+    let state = sql::rows::<String>(&s1, "SELECT @@gtid_binlog_state").await?.concat();
+    ensure!(last.split(',').all(|gtid| state.contains(gtid)), "{state} lacks {last}");
+    ensure!(sql::number(&s1, "SELECT @@gtid_strict_mode").await? == 1);
+    for (server, rows) in [(&s2, &[1, 2][..]), (&s1, &[1, 2, 3])] {
+        native.follow(server).await?;
+        native.shows(IDS, rows).await?;
+    }
+    tokio::try_join!(native.play.end(), play.end()).map(drop)
+}
+
 async fn stops_at_the_gap(native: &NativeReplica, family: Family, rows: &[u64]) -> Result<()> {
     let error = native.stopped().await?;
     ensure!(error.contains(if family == Family::Mysql { "1236" } else { "PLM271" }), "{error}");
@@ -95,6 +125,11 @@ async fn open_xa_survives_a_failover(
     sql::run(&new, &["XA ROLLBACK 'x9002'", "XA COMMIT 'x9001'"]).await?;
     native.shows(NEW, &[9001, 9003]).await?;
     ensure!(sql::rows::<u64>(&new, NEW).await? == [9001, 9003]);
+    // Both are still prepared there.
+    play.restart(&old.name).await?;
+    follows(play, &old.name).await?;
+    compare::all_equal(play).await?;
+    ensure!(sql::rows::<mysql_async::Row>(&old, "XA RECOVER").await?.is_empty());
     Ok(())
 }
 

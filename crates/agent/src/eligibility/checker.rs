@@ -206,7 +206,9 @@ impl Checker {
 
     async fn store(&mut self) -> Result<(), String> {
         let (stored, at) = &self.stored;
-        let own = |state: &Stored| state.binlog.as_ref().map(|checked| checked.own_gtids.clone());
+        let own = |state: &Stored| {
+            state.binlog.as_ref().map(|checked| (checked.own_gtids.clone(), checked.replica_binlog))
+        };
         let urgent = stored.findings != self.now.findings
             || self.now.findings.errant.is_none() && own(stored) != own(&self.now);
         if !urgent && (stored.binlog == self.now.binlog || at.elapsed() < STORE_POSITION) {
@@ -271,6 +273,7 @@ impl Checker {
 
     async fn check_binlog(&mut self, session: &mut Session) -> Result<(), Error> {
         if let Some(checked) = &self.now.binlog
+            && checked.replica_binlog == self.server.replica_binlog
             && checked.position == server::binlog_end(session).await?
         {
             return Ok(());
@@ -292,7 +295,7 @@ impl Checker {
                 *undisturbed = false;
             }
         }
-        self.now.binlog = Some(Checked { position, own_gtids });
+        self.now.binlog = Some(Checked { position, own_gtids, replica_binlog });
         Ok(())
     }
 

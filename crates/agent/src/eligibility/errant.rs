@@ -18,6 +18,9 @@ pub(super) struct Checked {
     pub position: BinlogPosition,
     /// [`own_gtids`], read before `position`.
     pub own_gtids: String,
+    /// The applier was writing to the binlog.
+    #[serde(default)]
+    pub replica_binlog: bool,
 }
 
 /// The GTIDs that the server has generated itself, including those that are still committing.
@@ -55,6 +58,7 @@ pub(super) async fn first(
     end: &BinlogPosition,
 ) -> Result<Option<String>, Error> {
     let own = own_gtids(session).await?;
+    let replica_binlog = replica_binlog || from.replica_binlog;
     // A binlog that has shrunk was reset. One that the applier writes is too large to read without cause.
     if *end < from.position || replica_binlog && own == from.own_gtids {
         return Ok(None);

@@ -78,7 +78,9 @@ pub(crate) async fn rejoin(
         let rest = reader.rest(&from).await?;
         if !rest.is_empty() {
             Box::pin(undo(parts, server, (began, position), rest)).await?;
-        } else if let Some(what) = prepared(&mut session).await? {
+        } else if let Some(what) = prepared(&mut session).await?
+            && !apply::park_prepared(&mut session, parts.log.reader(), end.last.0).await?
+        {
             let why = "only XA COMMIT or XA ROLLBACK on this server can end it".to_owned();
             return Err(Error::Ahead { end: position.clone(), what, why });
         }

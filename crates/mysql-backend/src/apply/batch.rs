@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use plimsoll_mysql::server::{Family, quote_bytes};
+use plimsoll_mysql::server::Family;
 use plimsoll_node::cluster::ErrorClass;
 use wal::TransactionClass;
 
@@ -334,11 +334,9 @@ fn is_xa_commit(item: &Item<Work>) -> bool {
 pub(super) fn own_statement(apply: &Apply) -> Option<String> {
     let xid = apply.changes.xid.as_deref().unwrap_or_default();
     let sql = match apply.class {
-        TransactionClass::XaPrepare => format!(
-            "REPLACE INTO plimsoll.xa_parked (xid, lsn) VALUES ({}, {})",
-            quote_bytes(xid.as_bytes()),
-            apply.changes.first_chunk.unwrap_or(apply.place.lsn)
-        ),
+        TransactionClass::XaPrepare => {
+            parked::insert(xid, apply.changes.first_chunk.unwrap_or(apply.place.lsn))
+        }
         TransactionClass::XaCommit | TransactionClass::XaRollback => parked::delete(xid),
         _ => return None,
     };

@@ -140,7 +140,8 @@ pub enum Error {
     /// The server replicates by itself.
     #[error(
         "native replication from {from} is configured on this server: run `plimsoll attach` to \
-         take over from its current position"
+         take over from its current position. If this is a former source's channel from outside the \
+         cluster, move the channel to the new source instead"
     )]
     Native {
         /// `host:port`.

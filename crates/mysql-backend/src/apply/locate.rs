@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use plimsoll_mysql::binlog::GtidSet;
-use plimsoll_mysql::server::{Session, quote_bytes};
+use plimsoll_mysql::server::Session;
 use plimsoll_node::cluster::MemberName;
 use wal::{
     BinlogPosition, Body, ClusterId, Epoch, Gtid, LogReader, Lsn, Record, SourceContext, Timestamp,
@@ -36,9 +36,7 @@ impl Position {
         session.without_binlog().await?;
         session.execute("DELETE FROM plimsoll.xa_parked").await?;
         for (xid, lsn) in &self.parked {
-            let xid = quote_bytes(xid.as_bytes());
-            let sql = format!("INSERT INTO plimsoll.xa_parked (xid, lsn) VALUES ({xid}, {lsn})");
-            session.execute(sql).await?;
+            session.execute(super::parked::insert(xid, *lsn)).await?;
         }
         checkpoint::place(session, cluster, member, Some((self.lsn, self.timestamp))).await
     }

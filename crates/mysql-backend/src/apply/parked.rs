@@ -6,7 +6,7 @@
 //!
 //! Native replicas have the XA PREPARE from the old source, and would stop at a second one. So MariaDB prepares it
 //! without the binlog. MySQL logs an XA COMMIT only if it has logged the XA PREPARE, so it uses the original GTID,
-//! which they skip. Only a server that has that GTID already, from a backup, logs it under a new one.
+//! which they skip. Only a server that has that GTID already, such as a former source, logs it under a new one.
 
 use std::time::Duration;
 
@@ -21,6 +21,7 @@ use super::statements::{Preparation, StoredPrograms};
 use super::{Error, context, feed, read_log, replay};
 use crate::gtids::lookup;
 use crate::gtids::server::{ServerGtids, log_as};
+use crate::snapshot::prepared_at;
 
 const DEADLINE: Duration = Duration::from_secs(30);
 
@@ -49,8 +50,31 @@ pub async fn prepare_for_promotion(
     Ok(())
 }
 
-/// Rolls back what a failed promotion has prepared: the applier would wait for its locks.
-pub(super) async fn undo_promotion(session: &mut Session) -> Result<(), Error> {
+/// Parks the XA transactions that are prepared at a former source, which has the log up to `last`. Returns false, and
+/// changes nothing, unless the log has each of them as open there.
+#[doc(hidden)]
+pub async fn park_prepared(
+    session: &mut Session,
+    reader: &LogReader,
+    last: Lsn,
+) -> Result<bool, Error> {
+    let xids = prepared(session).await?;
+    let find = move |log: &LogReader| {
+        let open = prepared_at(log, last, &xids).unwrap_or_default();
+        let each = xids.iter().map(|xid| Some(insert(xid, *open.get(xid)?)));
+        Ok::<Option<Vec<String>>, Error>(each.collect())
+    };
+    let inserts = read_log(reader, find).await?.unwrap_or_default();
+    session.without_binlog().await?;
+    for sql in &inserts {
+        session.execute(sql).await?;
+    }
+    Ok(!inserts.is_empty())
+}
+
+/// Rolls back parked transactions that are also prepared, at a former source or after a failed promotion. The applier
+/// would wait for their locks.
+pub(super) async fn roll_back_prepared(session: &mut Session) -> Result<(), Error> {
     for xid in prepared_and_parked(session).await? {
         session.execute(format!("XA ROLLBACK {xid}")).await?;
     }
@@ -83,6 +107,12 @@ pub(super) async fn find(session: &mut Session, xid: &str) -> Result<Option<Lsn>
     let lsn =
         session.value(format!("SELECT lsn FROM plimsoll.xa_parked WHERE xid = {xid}")).await?;
     Ok(lsn.and_then(|text| Lsn::new(text.parse().ok()?)))
+}
+
+/// The statement that parks a transaction whose first record is `lsn`.
+pub(super) fn insert(xid: &str, lsn: Lsn) -> String {
+    let xid = quote_bytes(xid.as_bytes());
+    format!("REPLACE INTO plimsoll.xa_parked (xid, lsn) VALUES ({xid}, {lsn})")
 }
 
 /// The statement that ends a transaction's parking.

@@ -109,7 +109,7 @@ impl Standing {
             Err(server::Error::Waiting { .. }) if !parts.options.replica_binlog => {}
             done => done?,
         }
-        super::parked::undo_promotion(&mut session).await?;
+        super::parked::roll_back_prepared(&mut session).await?;
         session.execute(context::ROWS).await?;
         if session.family() == Family::Mysql {
             session.execute(server::session_state::MYSQL_APPLIER).await?;

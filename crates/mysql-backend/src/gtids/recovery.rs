@@ -28,7 +28,7 @@ impl Missing {
     pub fn statement(&self) -> Option<String> {
         match self.uncertain.domains().iter().next() {
             Some(Gtid::Mariadb { domain, server, sequence }) => Some(format!(
-                "SET gtid_domain_id={domain}, server_id={server}, gtid_seq_no={sequence}; {NO_OP}"
+                "SET gtid_domain_id={domain}, server_id={server}; SET gtid_seq_no={sequence}; {NO_OP}"
             )),
             _ if self.uncertain.is_empty() => None,
             _ => Some(format!("SET GLOBAL gtid_purged='+{}'", self.uncertain)),

@@ -50,7 +50,9 @@ pub(crate) fn log_as(gtid: Option<&Gtid>) -> Vec<String> {
         Some(gtid @ Gtid::Mysql { .. }) => vec![on, format!("SET gtid_next='{gtid}'")],
         Some(Gtid::Mariadb { domain, server, sequence }) => vec![
             on,
-            format!("SET gtid_domain_id={domain},server_id={server},gtid_seq_no={sequence}"),
+            format!("SET gtid_domain_id={domain},server_id={server}"),
+            // `gtid_strict_mode` checks this against the domain that was set before the statement.
+            format!("SET gtid_seq_no={sequence}"),
         ],
     }
 }
@@ -65,16 +67,14 @@ pub(crate) async fn log_empty(session: &mut Session, gtid: &Gtid) -> Result<(), 
         }
         Family::Mariadb => NO_OP,
     };
-    log(session, gtid, empty).await
-}
-
-/// Logs nothing if the server refuses the GTID as out of order.
-async fn log(session: &mut Session, gtid: &Gtid, sql: &str) -> Result<(), Error> {
-    let sql = format!("{};{sql};SET sql_log_bin=0", log_as(Some(gtid)).join(";"));
-    match session.execute_unbounded(sql).await {
+    match session.execute_unbounded(logged(gtid, empty)).await {
         Err(error) if error.number() == Some(OUT_OF_ORDER) => session.without_binlog().await,
         done => done.map(drop),
     }
+}
+
+fn logged(gtid: &Gtid, sql: &str) -> String {
+    format!("{};{sql};SET sql_log_bin=0", log_as(Some(gtid)).join(";"))
 }
 
 /// What a server that has `executed` needs of `applied`.
@@ -141,7 +141,19 @@ async fn mark_gap(session: &mut Session, last: &Gtid) -> Result<(), Error> {
         "SET TRANSACTION ISOLATION LEVEL REPEATABLE READ;SET STATEMENT binlog_format=STATEMENT FOR \
          DO binlog_gap('PLM271: this binlog lacks transactions up to {last}. Do not skip this error')"
     );
-    log(session, last, &marker).await?;
+    let marker = logged(last, &marker);
+    match session.execute_unbounded(&marker).await {
+        // Without the marker, replicas would pass the gap.
+        Err(error) if error.number() == Some(OUT_OF_ORDER) => {
+            const STRICT: &str = "SET GLOBAL gtid_strict_mode";
+            let done = session.execute_unbounded(format!("{STRICT}=0;{marker};{STRICT}=1")).await;
+            if done.is_err() {
+                session.execute(format!("{STRICT}=1")).await?;
+            }
+            done?
+        }
+        done => done?,
+    };
     session.execute_unbounded("DROP FUNCTION binlog_gap").await.map(drop)
 }
 

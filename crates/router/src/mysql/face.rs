@@ -82,7 +82,7 @@ pub async fn learn(shared: &Shared, source: Option<Target>) -> Result<(Target, F
 
 impl Face {
     /// The source's global settings, for a greeting. Drivers set autocommit only if this differs from what they want.
-    pub async fn greeting_status(&self, shared: &Shared) -> StatusFlags {
+    pub(super) async fn greeting_status(&self, shared: &Shared) -> StatusFlags {
         let catalog = shared.catalogs.of(&self.user);
         let defaults = catalog.defaults(shared, &self.user, Duration::ZERO).await;
         let Some(defaults) = defaults else {

@@ -23,7 +23,7 @@ pub enum Action {
 }
 
 /// With two servers, the one that was rebuilt or has rejoined is always the next source.
-const SHORT: [Action; 8] = [
+const SHORT: [Action; 9] = [
     Action::Switchover,
     Action::Rebuild,
     Action::CrashWithTail,
@@ -32,6 +32,7 @@ const SHORT: [Action; 8] = [
     Action::Crash,
     Action::Rebuild,
     Action::Switchover,
+    Action::ToggleReplicaBinlog,
 ];
 const WEIGHTS: [(Action, usize); 8] = [
     (Action::Switchover, 8),

@@ -69,6 +69,7 @@ impl Guard {
 
     async fn look(&mut self, shared: &Shared) -> Result<(), Error> {
         let observing = shared.now().observing;
+        let serving = shared.now().serving;
         let variables = Variables::global(&mut self.session).await?;
         let status = Variables::semi_sync_status(&mut self.session).await?;
         if shared.now().observing != observing {
@@ -87,6 +88,11 @@ impl Guard {
             now: Instant::now(),
             observing,
         });
+        let off = told.reasons.iter().any(|reason| reason.code == Code::UNPROTECTED_OFF);
+        if off && !serving && variables.is_on("read_only") {
+            // A new source gets semi-sync before it takes writes.
+            return Ok(());
+        }
         let (file, sample) =
             (shared.let_go().file.take(), Sample::new(&status, let_go.acknowledged));
         match observing || file.switched_off {
