@@ -6,6 +6,11 @@ use plimsoll_node::explain::Code;
 pub const NUMBER: u16 = 1235;
 pub const STATE: &str = "42000";
 
+/// `text` with the error code that identifies it.
+pub fn message(text: impl std::fmt::Display) -> String {
+    format!("{text} ({})", Code::ROUTER_UNREPLICATED)
+}
+
 /// Logs that a statement has changed `sql_log_bin`. Returns the message for its client.
 pub fn report() -> &'static str {
     tracing::error!(code = %Code::ROUTER_UNREPLICATED, "a client's statement changed sql_log_bin; its writes may not be replicated");

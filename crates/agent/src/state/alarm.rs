@@ -47,7 +47,7 @@ pub(crate) enum Topic {
 }
 
 impl Topic {
-    /// Raised by the checks of a replica.
+    /// Raised by the checks of a replica and of binlog readers.
     pub const OF_CHECKS: [Topic; 4] =
         [Topic::Eligibility, Topic::Blocked, Topic::Discarded, Topic::BinlogReaders];
 

@@ -94,9 +94,9 @@ impl Adoption {
             return Err(follows(&mut session).await?);
         }
         server::create_schema(&mut session).await?;
-        let (owner, log) = (Owner::read(&mut session).await?, reader.clone());
-        let found = tokio::task::spawn_blocking(move || backup.find(&log, visible, owner.as_ref()));
-        let position = found.await.map_err(|_| Error::ReaderGone)??;
+        let owner = Owner::read(&mut session).await?;
+        let position =
+            read_log(reader, move |log| backup.find(log, visible, owner.as_ref())).await?;
         Ok(Adoption { session, reader: reader.clone(), position })
     }
 

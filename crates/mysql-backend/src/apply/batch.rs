@@ -13,7 +13,7 @@ use super::feed::{self, Apply, Work};
 use super::intent::{self, Intent};
 use super::schedule::{Item, Mark};
 use super::worker::Worker;
-use super::{Error, Format, parked, pipeline, slices};
+use super::{Error, Format, parked, pipeline, read_log, slices};
 use crate::gtids::server::log_as;
 
 /// Ends a transaction that has no name of its own.
@@ -261,9 +261,9 @@ impl Worker<'_> {
         let Some(lsn) = parked::find(&mut self.session, &xid).await? else {
             return Err(Error::UnknownXa { xid });
         };
-        let (reader, limit) = (self.parts.reader.clone(), self.limit);
-        let read = tokio::task::spawn_blocking(move || feed::parked(&reader, lsn, &xid, limit));
-        let (format, changes) = read.await.map_err(|_| Error::ReaderGone)??;
+        let limit = self.limit;
+        let (format, changes) =
+            read_log(&self.parts.reader, move |log| feed::parked(log, lsn, &xid, limit)).await?;
         let changes = Changes { xid: apply.changes.xid.clone(), ..Changes::clone(&changes) };
         let apply = Apply { changes, ..apply.clone() };
         self.engines.learn(&mut self.session, apply.changes.tables.iter()).await?;

@@ -1,10 +1,9 @@
 //! Whether a server has this log's transactions, or others in their places.
 
 use plimsoll_mysql::binlog::GtidSet;
-use tokio::task::spawn_blocking;
 use wal::{Gtid, LogReader, Lsn, Timestamp};
 
-use super::Error;
+use super::{Error, read_log};
 
 /// The record that the checkpoint names must stand in the log, which must be known to be committed up to there. Where a
 /// person had the cluster go on without this member, others took the places of records that only a few had: nothing else
@@ -19,9 +18,8 @@ pub(super) async fn is_ours(
     if reader.first_lsn().is_some_and(|first| lsn < first) {
         return Ok(());
     }
-    let reader = reader.clone();
-    let found = spawn_blocking(move || reader.record_at(lsn)).await;
-    let found = found.map_err(|_| Error::ReaderGone)??.map(|record| record.timestamp);
+    let found =
+        read_log(reader, move |log| log.record_at(lsn)).await?.map(|record| record.timestamp);
     if found == Some(timestamp) {
         return Ok(());
     }
@@ -40,9 +38,8 @@ pub(super) async fn may_be_ours(
     now: Lsn,
     (lsn, timestamp): (Lsn, Timestamp),
 ) -> Result<(), Error> {
-    let reader = reader.clone();
-    let found = spawn_blocking(move || reader.record_at(now)).await;
-    let found = found.map_err(|_| Error::ReaderGone)??.map(|record| record.timestamp);
+    let found =
+        read_log(reader, move |log| log.record_at(now)).await?.map(|record| record.timestamp);
     match found.filter(|found| *found >= timestamp) {
         None => Ok(()),
         Some(found) => Err(Error::GivenUp {

@@ -246,9 +246,8 @@ async fn prepare_with_overrides(
         what: "@@max_allowed_packet",
         found: limit.clone(),
     })?;
-    let (log, limit, id) = (reader.clone(), PacketLimit::new(limit), xid.to_owned());
-    let read = tokio::task::spawn_blocking(move || feed::parked(&log, lsn, &id, limit));
-    let (format, changes) = read.await.map_err(|_| Error::ReaderGone)??;
+    let (limit, id) = (PacketLimit::new(limit), xid.to_owned());
+    let (format, changes) = read_log(reader, move |log| feed::parked(log, lsn, &id, limit)).await?;
     if let Some(needed) =
         Preparation::of(admin, &mut StoredPrograms::default(), &[&changes]).await?
     {

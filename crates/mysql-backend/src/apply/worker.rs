@@ -151,9 +151,7 @@ impl Standing {
         if let Some(first) = parts.reader.first_lsn().filter(|&first| first > next) {
             return Err(Error::LogGone { needed: next, first });
         }
-        let reader = parts.reader.clone();
-        let found = tokio::task::spawn_blocking(move || reader.format_at(next)).await;
-        let (lsn, event) = found.map_err(|_| Error::ReaderGone)??;
+        let (lsn, event) = super::read_log(&parts.reader, move |log| log.format_at(next)).await?;
         let format = Format::new(lsn, event)?;
         let mut worker = Worker {
             parts,

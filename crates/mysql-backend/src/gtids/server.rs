@@ -177,3 +177,27 @@ pub async fn reserve(session: &mut Session, issued: &GtidState) -> Result<(), Er
     }
     Ok(())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn needs(applied: &str, executed: &str) -> String {
+        missing(&applied.parse().unwrap(), &executed.parse().unwrap()).to_string()
+    }
+
+    #[test]
+    fn a_server_gets_only_what_it_lacks() {
+        let set = |numbers: &str| format!("3e11fa47-71ca-11e1-9e33-c80aa9429562:{numbers}");
+        assert_eq!(needs(&set("1-90"), &set("1-35")), set("36-90"));
+    }
+
+    #[test]
+    fn each_domain_needs_its_last_gtid() {
+        let applied = "0-1-40,0-2-50,7-1-9";
+        assert_eq!(needs(applied, "0-1-40,7-1-9"), "0-2-50");
+        // Local statements with higher sequence numbers do not stand in for it.
+        assert_eq!(needs(applied, "0-3-51,7-3-12"), "0-2-50,7-1-9");
+        assert_eq!(needs(applied, applied), "");
+    }
+}

@@ -202,7 +202,7 @@ impl Client {
             .checked()
     }
 
-    /// Starts to stream from the slot. The location is no acknowledgement.
+    /// Starts to stream, from the slot if `with_slot`. The location is no acknowledgement.
     pub async fn stream(
         mut self,
         timeline: u32,

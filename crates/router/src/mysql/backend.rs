@@ -156,8 +156,7 @@ impl Backend {
 
     pub fn dialect(&self) -> Dialect {
         let family = if self.greeting.is_mariadb() { Family::Mariadb } else { Family::Mysql };
-        let version = self.greeting.version_as_sent().trim_start_matches("5.5.5-");
-        let mut numbers = version.split(['.', '-']).map(str::parse);
+        let mut numbers = self.greeting.version().split(['.', '-']).map(str::parse);
         let mut next = || numbers.next().and_then(Result::ok).unwrap_or(0);
         Dialect { family, version: (next(), next(), next()) }
     }

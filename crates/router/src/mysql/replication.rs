@@ -1,7 +1,6 @@
 //! Keeps a client's command from bypassing or breaking replication.
 
 use plimsoll_mysql::protocol;
-use plimsoll_node::explain::Code;
 
 use super::command::{Command, QUERY, REFRESH, STMT_EXECUTE, STMT_PREPARE};
 use super::error::{Error, GUARDING_REPLICATION};
@@ -45,7 +44,7 @@ impl Guard {
 
 /// The error for a [`Refusal`], or for [`unreplicated::report`].
 pub fn error(text: impl std::fmt::Display) -> Error {
-    let message = format!("{text} ({})", Code::ROUTER_UNREPLICATED);
+    let message = unreplicated::message(text);
     let (code, state) = (unreplicated::NUMBER, unreplicated::STATE.to_owned());
     let source = protocol::Error::Server { during: GUARDING_REPLICATION, code, state, message };
     Error::Server { server: "the router".to_owned(), source }

@@ -114,8 +114,7 @@ const PASSING: [u16; 2] = [1213, 1205];
 
 /// The router's refusal has the form of a server's error.
 fn is_unreplicated(number: u16, message: &str) -> bool {
-    number == crate::unreplicated::NUMBER
-        && message.ends_with(&format!("({})", Code::ROUTER_UNREPLICATED))
+    number == crate::unreplicated::NUMBER && message.ends_with(&crate::unreplicated::message(""))
 }
 
 fn server_message(number: u16, state: &str, message: &str) -> String {

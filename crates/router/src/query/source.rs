@@ -2,7 +2,6 @@
 
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Row};
-use plimsoll_node::explain::Code;
 use tokio::time::Instant;
 
 use super::ask::Ask;
@@ -15,7 +14,7 @@ use crate::unreplicated;
 
 /// The error for a statement that would bypass replication, or has.
 pub(super) fn unreplicated(text: impl std::fmt::Display) -> Error {
-    let message = format!("{text} ({})", Code::ROUTER_UNREPLICATED);
+    let message = unreplicated::message(text);
     Error::Server { number: unreplicated::NUMBER, state: unreplicated::STATE.to_owned(), message }
 }
 

@@ -94,7 +94,8 @@ impl Neighbor {
         let (alarms, id) = (&cluster::status(cluster).await?["alarms"], self.server_id);
         let mut undone =
             alarms.as_array().into_iter().flatten().filter(|one| one["code"] == "PLM270");
-        if !extra.is_empty()
+        // The alarm excuses extra rows, not missing ones.
+        if missing.is_empty()
             && undone.any(|one| one["text"].to_string().contains(&format!("server_id {id}")))
         {
             return Ok(Outcome::Named);

@@ -54,10 +54,10 @@ pub(in crate::apply) async fn check_intent(
     reader: &LogReader,
 ) -> Result<(), Error> {
     let Some(found) = found.filter(|found| found.before == MARK) else { return Ok(()) };
-    let (reader, lsn) = (reader.clone(), found.lsn);
-    let record = spawn_blocking(move || reader.record_at(lsn)).await;
+    let lsn = found.lsn;
     // A log that lacks the record is still being fetched. The next session looks again.
-    let record = record.map_err(|_| Error::ReaderGone)??.ok_or(Error::Busy)?;
+    let record =
+        crate::apply::read_log(reader, move |log| log.record_at(lsn)).await?.ok_or(Error::Busy)?;
     let (gtid, position) = match record.body {
         Body::Transaction(one) | Body::ChunkEnd(one) => (one.gtid, Some(one.start)),
         _ => (None, None),
