@@ -173,7 +173,7 @@ fn failover(status: &Status, extras: &Extras) -> Vec<(&'static str, String)> {
     vec![("mode", mode.to_owned()), ("failover", failover.to_owned())]
 }
 
-/// A second table: each member's GTID and position at the source, and whether it could be promoted.
+/// A second table: each member's version, GTID and position at the source, and whether it could be promoted.
 fn positions(status: &Status, extras: &Extras) -> String {
     if extras.automatic_failover.is_none() {
         return String::new();
@@ -197,16 +197,17 @@ fn positions(status: &Status, extras: &Extras) -> String {
         };
         let [gtid, position] =
             [&more.gtid, &more.position].map(|text| text.as_deref().unwrap_or("-"));
-        [member.name.as_str(), gtid, position, &promotable].map(clean)
+        let version = more.version.as_deref().unwrap_or("unknown");
+        [member.name.as_str(), version, gtid, position, &promotable].map(clean)
     };
-    let mut rows = vec![["MEMBER", "GTID", "SOURCE POSITION", "PROMOTABLE"].map(str::to_owned)];
+    let mut rows = vec![["MEMBER", "VERSION", "GTID", "SOURCE POSITION", "PROMOTABLE"].map(str::to_owned)];
     rows.extend(status.members.iter().zip(&extras.members).map(row));
-    let [a, b, c] =
-        [0, 1, 2].map(|column| rows.iter().map(|row| row[column].len()).max().unwrap_or(0));
-    rows.iter().fold("\n".to_owned(), |out, [name, gtid, position, promotable]| {
+    let [a, b, c, d] =
+        [0, 1, 2, 3].map(|column| rows.iter().map(|row| row[column].len()).max().unwrap_or(0));
+    rows.iter().fold("\n".to_owned(), |out, [name, version, gtid, position, promotable]| {
         let gtid =
-            if status.log_format.is_postgres() { String::new() } else { format!("{gtid:b$}  ") };
-        out + &format!("{name:a$}  {gtid}{position:c$}  {promotable}\n")
+            if status.log_format.is_postgres() { String::new() } else { format!("{gtid:c$}  ") };
+        out + &format!("{name:a$}  {version:b$}  {gtid}{position:d$}  {promotable}\n")
     })
 }
 
@@ -455,6 +456,13 @@ s3      witness  yes          -        -        -    -      -  -               d
             let text = render(&example(), &extras, false);
             assert!(text.contains("no automatic failover") && text.contains(fix), "{text}");
         }
+    }
+
+    #[test]
+    fn a_member_that_reports_no_version_shows_as_unknown() {
+        let body = r#"{"automatic_failover": true, "members": [{"version": "0.2.0"}, {}]}"#;
+        let text = positions(&example(), &serde_json::from_str(body).unwrap());
+        assert!(text.contains("\ns1      0.2.0    -") && text.contains("\ns2      unknown  -"), "{text}");
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! Today's processes start on the release's data directories, beside real servers restored from its dumps.
+//! Today's processes start on a release's data directories, beside real servers restored from its dumps.
 //!
 //! The dumps lie behind the end of the log and hold a prepared XA transaction. The source's server is
 //! gone, so the replicas can get the rest only from the old log, starting at their old checkpoints.
@@ -7,22 +7,56 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 
-use super::fixture::{AGENTS, Fixture, includes};
+use super::fixture::{AGENTS, FIRST, Fixture, SECOND, includes};
 use crate::support::operator::{self, SOON};
+use crate::support::postgres::Role;
 use crate::support::{
     Context, Family, Playground, Result, Signal, ensure, http, on_both_families, sql, wait,
 };
 
-on_both_families!(a_stored_cluster_resumes);
+on_both_families!(a_cluster_of_543ad4d_resumes, a_cluster_of_4017f12_resumes);
 
 const REPLICAS: [&str; 2] = ["s2", "s3"];
 /// Status fields whose keys are data, such as member names.
 const MAPS: [&str; 3] = ["alarms", "peers", "trips_us"];
 
-async fn a_stored_cluster_resumes(family: Family) -> Result<()> {
-    let fixture = Fixture::unpack(family)?;
+async fn a_cluster_of_543ad4d_resumes(family: Family) -> Result<()> {
+    Box::pin(resume(family, Fixture::unpack(FIRST, family)?)).await?.end().await
+}
+
+async fn a_cluster_of_4017f12_resumes(family: Family) -> Result<()> {
+    let play = Box::pin(resume(family, Fixture::unpack(SECOND, family)?)).await?;
+    if family == Family::Mariadb {
+        postgres_resumes(&play).await?;
+    }
+    play.end().await
+}
+
+/// The PostgreSQL replica applies the rest of the log exactly once. A new copy would lose the row that `restore` marks.
+async fn postgres_resumes(play: &Playground) -> Result<()> {
+    let source = play.server("s2")?;
+    let (token, agent) = (http::token(&source.agent.http).await?, play.pg1().agent()?);
+    let applied = async || http::applied(&agent, &token, SOON / 6).await;
+    wait::until("pg1 catches up", SOON, applied).await?;
+    for query in [
+        "SELECT CONCAT(id, ' ', total) FROM shop.orders ORDER BY id",
+        "SELECT CONCAT(number, kind) FROM shop.events WHERE kind <> 'mark' ORDER BY number, kind",
+    ] {
+        let (now, expected) = (play.pg1().rows(query).await?, sql::rows::<String>(&source, query).await?);
+        ensure!(now == expected, "pg1: {query}: {now:?}, not {expected:?}");
+    }
+    let marks = play.pg1().rows("SELECT 1 FROM shop.events WHERE kind = 'mark'").await?;
+    ensure!(marks.len() == 1, "pg1 was copied again");
+    Ok(())
+}
+
+async fn resume(family: Family, fixture: Fixture) -> Result<Playground> {
     let expected = &fixture.expected;
-    let play = Playground::start_with(family, &["--witnesses", "1", "--routers", "1"]).await?;
+    let mut options = vec!["--witnesses", "1", "--routers", "1"];
+    if fixture.path("pg1.sql").exists() {
+        options.extend(["--postgres-replicas", "1"]);
+    }
+    let play = Playground::start_with(family, &options).await?;
     restore(&play, &fixture).await?;
     // Before any write: only the timestamp servers' files say how far they had come.
     timestamps_are_above(&play, &expected["highest_timestamp"]).await?;
@@ -68,12 +102,14 @@ async fn a_stored_cluster_resumes(family: Family) -> Result<()> {
         has_fields(&status, &expected["status"][role])
             .with_context(|| format!("{role}: {status}"))?;
     }
-    play.end().await
+    Ok(play)
 }
 
 /// Replaces the state of a new playground with the fixture's. Only the addresses stay.
 async fn restore(play: &Playground, fixture: &Fixture) -> Result<()> {
-    let processes = [&["coordinator-1"], &AGENTS[..]].concat();
+    let postgres = std::fs::read_to_string(fixture.path("pg1.sql")).ok();
+    let mut processes = [&["coordinator-1"], &AGENTS[..]].concat();
+    processes.extend(postgres.is_some().then_some("pg1-agent"));
     operator::stop(play, &[&processes[..], &["router-1", "s1"]].concat(), Signal::Kill).await?;
     for name in &processes {
         std::fs::remove_dir_all(play.dir().join(name))?;
@@ -83,6 +119,11 @@ async fn restore(play: &Playground, fixture: &Fixture) -> Result<()> {
     for name in REPLICAS {
         let dump = std::fs::read_to_string(fixture.path(&format!("{name}.sql")))?;
         sql::run(&play.server(name)?, &dump.lines().collect::<Vec<_>>()).await?;
+    }
+    if let Some(dump) = postgres {
+        let mark = "INSERT INTO shop.events (number, kind) VALUES (0, 'mark')";
+        let all = format!("DROP SCHEMA IF EXISTS plimsoll CASCADE; {dump} {mark}");
+        play.pg1().connect(Role::Superuser).await?.batch_execute(&all).await?;
     }
     operator::start(play, &processes).await
 }

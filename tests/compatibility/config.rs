@@ -1,4 +1,4 @@
-//! Configuration files of the release load, and their values and defaults mean the same.
+//! Configuration files of the releases load, and their values and defaults mean the same.
 
 use std::process::Command;
 use std::time::Duration;
@@ -6,7 +6,7 @@ use std::time::Duration;
 use plimsoll::cluster::AckWhen;
 use plimsoll::config::{Config, Keep, Promote, StartAt, StoreConfig, TlsMode};
 
-use super::fixture::released;
+use super::fixture::{FIRST, SECOND, released};
 use crate::support::playground::PLIMSOLL;
 
 const MIB: u64 = 1 << 20;
@@ -14,18 +14,22 @@ const MINUTE: Duration = Duration::from_secs(60);
 const HOUR: Duration = Duration::from_secs(3600);
 
 fn load(name: &str) -> Config {
-    Config::load(&released("config").join(name)).expect("the released file loads")
+    Config::load(&released(FIRST, "config").join(name)).expect("the released file loads")
 }
 
 #[test]
 fn config_check_accepts_every_file() {
     let variables = ["CLUSTER_SECRET", "HTTP_TOKEN", "PASSWORD"];
-    for name in ["example.toml", "defaults.toml", "files.toml", "environment.toml"] {
+    let files = [FIRST, SECOND].map(|release| released(release, "config").read_dir().unwrap());
+    let files = files.into_iter().flatten().map(|entry| entry.unwrap().path());
+    let files: Vec<_> = files.filter(|file| file.extension() == Some("toml".as_ref())).collect();
+    assert_eq!(files.len(), 10);
+    for file in files {
         let mut check = Command::new(PLIMSOLL);
-        check.args(["config", "check"]).arg(released("config").join(name));
+        check.args(["config", "check"]).arg(&file);
         let done =
             check.envs(variables.map(|name| (name, "from-the-environment"))).output().unwrap();
-        assert!(done.status.success(), "{name}: {}", String::from_utf8_lossy(&done.stderr));
+        assert!(done.status.success(), "{file:?}: {}", String::from_utf8_lossy(&done.stderr));
     }
 }
 
@@ -54,7 +58,7 @@ fn values_and_units_mean_the_same() {
     assert_eq!(server.start, StartAt::Position(wal::BinlogPosition::new("binlog.000007", 4)));
     assert_eq!(server.heartbeat, Duration::from_millis(250));
     assert_eq!(server.max_transaction_bytes, 32 * MIB);
-    let ca = released("config/server-ca.pem");
+    let ca = released(FIRST, "config/server-ca.pem");
     assert_eq!(server.connection.tls, TlsMode::VerifyFull { ca: ca.clone() });
 
     let coordinator = config.coordinator.unwrap();
@@ -76,7 +80,7 @@ fn values_and_units_mean_the_same() {
 fn defaults_are_the_same() {
     let config = load("defaults.toml");
     let agent = config.agent.unwrap();
-    assert_eq!(agent.log_dir(), released("config/s1/log"));
+    assert_eq!(agent.log_dir(), released(FIRST, "config/s1/log"));
     assert_eq!((agent.segment_bytes, agent.recompress_after), (64 * MIB, Some(HOUR)));
     assert_eq!(agent.keep, Keep { age: None, bytes: None, free: None });
     let server = agent.server.unwrap();

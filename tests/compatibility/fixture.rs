@@ -1,19 +1,24 @@
-//! Unpacks what a cluster of the release stored, and compares results with those recorded from it.
+//! Unpacks what a cluster of a release stored, and compares results with those recorded from it.
 
+use std::fmt::Display;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::support::{Context, Family, Result, bail, ensure};
+use crate::support::{Context, Result, bail, ensure};
 
 /// The agents whose data directories were kept.
 pub const AGENTS: [&str; 4] = ["s1-agent", "s2-agent", "s3-agent", "witness-1"];
 
-/// A committed file of the release.
-pub fn released(name: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/compatibility/543ad4d").join(name)
+/// The releases, by their directories.
+pub const FIRST: &str = "543ad4d";
+pub const SECOND: &str = "4017f12";
+
+/// A committed file of a release.
+pub fn released(release: &str, name: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/compatibility").join(release).join(name)
 }
 
 /// A private copy of a stopped cluster's files.
@@ -24,8 +29,8 @@ pub struct Fixture {
 }
 
 impl Fixture {
-    pub fn unpack(family: Family) -> Result<Fixture> {
-        let (dir, archive) = (tempfile::tempdir()?, released(&format!("{family}.tar.xz")));
+    pub fn unpack(release: &str, source: impl Display) -> Result<Fixture> {
+        let (dir, archive) = (tempfile::tempdir()?, released(release, &format!("{source}.tar.xz")));
         let tar = Command::new("tar").arg("-xJf").arg(&archive).arg("-C").arg(dir.path()).status();
         let unpacked = tar.context("run tar")?.success();
         ensure!(unpacked, "cannot unpack {}; is xz installed?", archive.display());

@@ -1,4 +1,4 @@
-//! Each file that the release wrote is read completely. No server is needed.
+//! Each file that a release wrote is read completely. No server is needed.
 
 use std::path::Path;
 use std::process::Command;
@@ -9,13 +9,14 @@ use plimsoll::report::View;
 use plimsoll::token::Token;
 use serde_json::{Value, json};
 
-use super::fixture::{AGENTS, Fixture, includes};
+use super::fixture::{AGENTS, FIRST, Fixture, SECOND, includes};
 use crate::support::playground::PLIMSOLL;
-use crate::support::{Context, Family, Result, ensure};
+use crate::support::{Context, Result, ensure};
 
-fn on_both_fixtures(check: impl Fn(&Fixture) -> Result<()>) -> Result<()> {
-    for family in [Family::Mariadb, Family::Mysql] {
-        check(&Fixture::unpack(family)?).with_context(|| family.to_string())?;
+fn on_each_fixture(check: impl Fn(&Fixture) -> Result<()>) -> Result<()> {
+    let mysql = [FIRST, SECOND].map(|release| [(release, "mariadb"), (release, "mysql")]);
+    for (release, source) in mysql.into_iter().flatten().chain([(SECOND, "postgresql")]) {
+        check(&Fixture::unpack(release, source)?).with_context(|| format!("{release} {source}"))?;
     }
     Ok(())
 }
@@ -36,7 +37,7 @@ fn read_json(file: &Path) -> Result<Value> {
 
 #[test]
 fn logs_have_the_same_segments_records_and_rows() -> Result<()> {
-    on_both_fixtures(|fixture| {
+    on_each_fixture(|fixture| {
         for agent in AGENTS {
             for command in ["verify", "stat", "ls", "dump"] {
                 let now = log(fixture, &[command, &format!("{agent}/log")])?;
@@ -50,7 +51,7 @@ fn logs_have_the_same_segments_records_and_rows() -> Result<()> {
 
 #[test]
 fn the_archive_gives_the_same_records_and_rows() -> Result<()> {
-    on_both_fixtures(|fixture| {
+    on_each_fixture(|fixture| {
         let url = format!("file://{}", fixture.path("archive").display());
         log(fixture, &["fetch", "--archive", &url, "fetched"])?;
         includes(&log(fixture, &["dump", "fetched"])?, &fixture.expected["archive"])
@@ -60,7 +61,7 @@ fn the_archive_gives_the_same_records_and_rows() -> Result<()> {
 #[test]
 fn the_coordinator_store_loses_no_field() -> Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().build()?;
-    on_both_fixtures(|fixture| {
+    on_each_fixture(|fixture| {
         let store = EmbeddedStore::open(&fixture.path("coordinator-1"))?;
         let (revision, state) = runtime.block_on(store.load())?.context("the store is empty")?;
         includes(&json!({ "revision": revision, "state": state }), &fixture.expected["store"])
@@ -70,7 +71,7 @@ fn the_coordinator_store_loses_no_field() -> Result<()> {
 /// An agent ignores a view that it cannot parse, so a running cluster would not show the loss.
 #[test]
 fn promises_and_views_lose_no_field() -> Result<()> {
-    on_both_fixtures(|fixture| {
+    on_each_fixture(|fixture| {
         for agent in AGENTS {
             let dir = fixture.path(agent);
             let promised = PromiseFile::new(&wal::Disk::system(), &dir.join("log")).load()?;
@@ -85,7 +86,7 @@ fn promises_and_views_lose_no_field() -> Result<()> {
 
 #[test]
 fn tokens_name_the_same_epochs_and_records() -> Result<()> {
-    on_both_fixtures(|fixture| {
+    on_each_fixture(|fixture| {
         let reader = wal::LogReader::open(&fixture.path("s1-agent/log"))?;
         let mut epochs = Vec::new();
         for text in fixture.tokens()? {
@@ -103,8 +104,9 @@ fn tokens_name_the_same_epochs_and_records() -> Result<()> {
 
 #[test]
 fn the_configuration_files_of_the_cluster_load() -> Result<()> {
-    on_both_fixtures(|fixture| {
-        for process in AGENTS.iter().chain(&["coordinator-1", "router-1"]) {
+    on_each_fixture(|fixture| {
+        let router = fixture.expected["routes"].get("router").map(|_| "router-1");
+        for process in AGENTS.into_iter().chain(["coordinator-1"]).chain(router) {
             plimsoll::config::Config::load(&fixture.path(&format!("conf/{process}.toml")))?;
         }
         Ok(())

@@ -65,7 +65,8 @@ async fn segments_go_and_whoever_needs_them_is_named(family: Family) -> Result<(
 
     // A member that is away holds what it lacks, at the others too, and is named.
     play.signal("s3-agent", Signal::Stop).await?;
-    let began = first(&source).await?;
+    let status = http::json(&source.agent.http, "/v1/status").await?;
+    let last = status["written"]["lsn"].as_u64().context("the log is empty")?;
     for _ in 0..3 {
         write(&source).await?;
     }
@@ -80,10 +81,11 @@ async fn segments_go_and_whoever_needs_them_is_named(family: Family) -> Result<(
             Ok(())
         })
         .await?;
+        let begins = first(server).await?;
+        ensure!(begins <= last + 1, "{} begins at {begins}; s3 has at most {last}", server.name);
     }
     let held = first(&source).await?;
     play.signal("s3-agent", Signal::Continue).await?;
-    ensure!(held >= began, "the log begins at {held} and no longer at {began}");
     for server in [&source, &s2, &s3] {
         begins_behind(server, held + 20).await?;
     }

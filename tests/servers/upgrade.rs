@@ -1,4 +1,4 @@
-//! A cluster of the released binary is upgraded one process at a time, under load, in the order of
+//! A cluster of a released binary is upgraded one process at a time, under load, in the order of
 //! docs/compatibility.md. Run by `cargo xtask test --upgrade`, which builds that binary.
 
 use std::os::unix::fs::MetadataExt;
@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use mysql_async::prelude::Queryable;
+use serde_json::Value;
 use tempfile::TempDir;
 
 use super::failover::{finish, follows};
@@ -135,6 +136,11 @@ async fn a_rolling_upgrade_loses_nothing(family: Family) -> Result<()> {
     }
     upgrade.roll(&AFTER_SWITCHOVER).await?;
     operator::status(&upgrade.play, "all agents have registered", operator::all_registered).await?;
+    operator::status(&upgrade.play, "all agents report this version", |status| {
+        let is_current = |member: &Value| member["version"] == env!("CARGO_PKG_VERSION");
+        status["members"].as_array().is_some_and(|members| members.iter().all(is_current))
+    })
+    .await?;
     upgrade.order(Path::new(PLIMSOLL), &["upgrade", "finalize", "--yes"]).await?;
     upgrade.order(&released, &["status"]).await?;
 

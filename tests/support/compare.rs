@@ -20,15 +20,16 @@ const CATCH_UP_TRIES: usize = 6;
 pub async fn caught_up(play: &Playground) -> Result<()> {
     let source = play.source()?;
     let token = http::token(&source.agent.http).await?;
-    for replica in play.replicas()? {
-        let mut outcome = Ok(());
-        for _ in 0..CATCH_UP_TRIES {
-            outcome = http::applied(&replica.agent.http, &token, CATCH_UP_MAX).await;
-            if outcome.is_ok() {
-                break;
+    let path = format!("/v1/wait?after={token}&timeout={}s", CATCH_UP_MAX.as_secs());
+    for Server { name, agent, .. } in play.replicas()? {
+        for attempt in 1..=CATCH_UP_TRIES {
+            match http::get(&agent.http, &path).await.with_context(|| name.clone())? {
+                (200, _) => break,
+                // The wait timed out while the replica served no reads yet, or was behind.
+                (503 | 504, _) if attempt < CATCH_UP_TRIES => {}
+                (status, body) => bail!("{name} does not catch up: {status} {body}"),
             }
         }
-        outcome.with_context(|| format!("{} catches up", replica.name))?;
     }
     Ok(())
 }

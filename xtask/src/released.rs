@@ -1,4 +1,4 @@
-//! Builds the `plimsoll` binary of the first release, from which the upgrade tests start.
+//! Builds the `plimsoll` binary of a release, from which the upgrade tests start.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -8,40 +8,40 @@ use anyhow::{Context, Result, ensure};
 
 use crate::cargo;
 
-/// The first release.
-const COMMIT: &str = "543ad4d";
+/// The commit of each release, oldest first.
+pub const RELEASES: [&str; 2] = ["543ad4d", "4017f12"];
 
 /// Returns the path of the released binary, building it on the first call.
 ///
 /// # Errors
 /// Git or the commit is missing, or the build fails.
-pub fn build() -> Result<PathBuf> {
+pub fn build(commit: &str) -> Result<PathBuf> {
     let target = cargo::target_dir()?;
-    let dir = target.join("released").join(COMMIT);
+    let dir = target.join("released").join(commit);
     let binary = dir.join("plimsoll");
     if binary.exists() {
         return Ok(binary);
     }
-    println!("building release {COMMIT}; later runs reuse {}", binary.display());
+    println!("building release {commit}; later runs reuse {}", binary.display());
     let (source, output) = (dir.join("source"), dir.join("output"));
-    extract(&source)?;
+    extract(commit, &source)?;
     let manifest = source.join("Cargo.toml");
     let current = fs::read_to_string(cargo::workspace().join("Cargo.toml"))?;
     fs::write(&manifest, with_profiles_of(&current, &fs::read_to_string(&manifest)?))?;
-    compile(&manifest, &target, &output)?;
+    compile(commit, &manifest, &target, &output)?;
     fs::rename(output.join("debug/plimsoll"), &binary).context("move the released binary")?;
     Ok(binary)
 }
 
-fn extract(source: &Path) -> Result<()> {
+fn extract(commit: &str, source: &Path) -> Result<()> {
     fs::create_dir_all(source).with_context(|| format!("create {}", source.display()))?;
     let archive = source.with_extension("tar");
     let mut git = Command::new("git");
-    git.current_dir(cargo::workspace()).args(["archive", "--output"]).arg(&archive).arg(COMMIT);
+    git.current_dir(cargo::workspace()).args(["archive", "--output"]).arg(&archive).arg(commit);
     let done = git.output().context("cannot run git, which the upgrade tests need; install it")?;
     ensure!(
         done.status.success(),
-        "cannot read commit {COMMIT}: {}\nThe upgrade tests need a git clone with full history. \
+        "cannot read commit {commit}: {}\nThe upgrade tests need a git clone with full history. \
          In a shallow clone, run `git fetch --unshallow`.",
         String::from_utf8_lossy(&done.stderr).trim()
     );
@@ -50,7 +50,7 @@ fn extract(source: &Path) -> Result<()> {
     Ok(fs::remove_file(archive)?)
 }
 
-/// The manifest `released` with the `[profile.*]` tables of `current`. The release optimizes every
+/// The manifest `released` with the `[profile.*]` tables of `current`. The first release optimizes every
 /// dependency, which takes far longer and shares nothing with the current build.
 fn with_profiles_of(current: &str, released: &str) -> String {
     let tables = |manifest: &str, profiles: bool| -> String {
@@ -68,21 +68,24 @@ fn with_profiles_of(current: &str, released: &str) -> String {
 
 /// Reuses the dependencies compiled in `target`, and puts the binary under `output`, so that
 /// `target/debug/plimsoll` stays the current one.
-fn compile(manifest: &Path, target: &Path, output: &Path) -> Result<()> {
+fn compile(commit: &str, manifest: &Path, target: &Path, output: &Path) -> Result<()> {
     let mut command = cargo::command();
     command.env("CARGO_BUILD_BUILD_DIR", target);
     // There are no examples. Asking for them selects the dependency features of a test build.
     command.args(["build", "--locked", "--workspace", "--bin", "plimsoll", "--examples"]);
     command.arg("--manifest-path").arg(manifest).arg("--target-dir").arg(output);
-    // Cargo names compiled files by package, version, relative path and profile. A setting that the
-    // current build never uses keeps it from mistaking the release's crates for its own.
-    for package in ["plimsoll", "plimsoll-wal"] {
-        for setting in ["codegen-units=17", "incremental=false"] {
+    // Cargo names compiled files by package, version, relative path and profile. A setting that no other
+    // build uses keeps it from mistaking one release's crates for another's, or for the current ones.
+    let units = 17 + RELEASES.iter().take_while(|earlier| **earlier != commit).count();
+    let lock = fs::read_to_string(manifest.with_file_name("Cargo.lock"))?;
+    let names = lock.lines().filter_map(|line| line.strip_prefix("name = \"")?.strip_suffix('"'));
+    for package in names.filter(|name| name.starts_with("plimsoll")) {
+        for setting in [&format!("codegen-units={units}"), "incremental=false"] {
             command.arg("--config").arg(format!("profile.dev.package.{package}.{setting}"));
         }
     }
     let status = command.status().context("cannot start cargo")?;
-    ensure!(status.success(), "building release {COMMIT} failed: cargo ended with {status}");
+    ensure!(status.success(), "building release {commit} failed: cargo ended with {status}");
     Ok(())
 }
 

@@ -102,3 +102,28 @@ fn unexpired(path: &Path) -> Option<Record> {
     }
     Some(record)
 }
+
+#[cfg(test)]
+mod tests {
+    use std::process::Command;
+
+    use super::super::invitation::Invitation;
+    use super::*;
+
+    #[test]
+    fn an_invitation_of_release_4017f12_is_still_open() {
+        let dir = tempfile::tempdir().unwrap();
+        let archive =
+            concat!(env!("CARGO_MANIFEST_DIR"), "/tests/compatibility/4017f12/postgresql.tar.xz");
+        let tar = Command::new("tar").args(["-xJf", archive, "-C"]).arg(dir.path()).status();
+        assert!(tar.unwrap().success());
+        let expected = fs::read(dir.path().join("expected.json")).unwrap();
+        let expected: serde_json::Value = serde_json::from_slice(&expected).unwrap();
+        let invitation = Invitation::parse(expected["invitation"].as_str().unwrap()).unwrap();
+        let store = InvitationStore::new(&dir.path().join("coordinator-1"));
+        assert_eq!(invitation.address, "127.0.0.1:7102");
+        assert_eq!(store.pin().unwrap(), invitation.pin);
+        let record = store.find(&invitation.secret).unwrap();
+        assert!(record.witness && record.used_by.is_none());
+    }
+}

@@ -27,11 +27,20 @@ SAMPLES = {
     "TIMESTAMP": ["7.1"],
     "TOKEN|earliest|latest": ["aYBlseQAAAAMAAAAAEtaHAn3hhcw", "earliest", "latest"],
     "URL": ["file:///archive"],
+    "DATABASE.TABLE": ["shop.orders"],
+    "DURATION": ["5s"],
+    "HOST": ["db1.example"],
+    "MEMBER": ["s1"],
+    "NETWORK": ["10.0.0.0/24"],
+    "POINT": ["2026-11-21T12:00:00Z", "0-1-7"],
+    "SIZE": ["50MiB"],
+    "X/X": ["0/16B3748"],
     "DIR": ["dir"],
     "FILE": ["file"],
 }
 # Required in a way that the usage line does not show.
 ALSO_REQUIRED = {"log fetch": "--archive file:///archive", "tail": "--from latest"}
+POSITIONAL = {"completions": "bash", "protect": "on"}
 # Optional positional arguments.
 OTHER_LINES = ["coordinator recover --config=file --lost=s1 --lost=s2", "explain PLM101"]
 
@@ -65,7 +74,7 @@ def describe(binary, command):
         usage = re.sub(r"<(--[\w-]+(?: <[^>]+>)?)\|.*?>>", r"\1", usage)
         usage = re.sub(r"\[\S*\](\.\.\.)?", "", usage)
         usage = re.sub(r"(--[\w-]+) <[^>]+>", lambda flag: options[flag[1]][0], usage)
-        usage = re.sub(r"<([^>]+)>", lambda name: samples(name[1])[0], usage)
+        usage = re.sub(r"<([^>]+)>", lambda name: POSITIONAL.get(command) or samples(name[1])[0], usage)
         print(" ".join(f"{command} {usage} {ALSO_REQUIRED.get(command, '')}".split()))
         for line in (line for flag, lines in options.items() if flag != "--help" for line in lines):
             ask(binary, f"{command} {line}")

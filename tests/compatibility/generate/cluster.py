@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Runs a cluster of a released binary and archives what it stored. See ../README.md.
 
-usage: cluster.py BINARY mariadb|mysql OUTPUT_DIR
+usage: cluster.py BINARY mariadb|mysql OUTPUT_DIR [PLAYGROUND_FLAG ...]
 """
 
 import json
@@ -79,14 +79,23 @@ def methods(address, path):
     raise AssertionError(f"PATCH {path} was accepted")
 
 
+def paths(role: str, address: str) -> list[str]:
+    """The first release's paths, and those in the OpenAPI document that later releases serve."""
+    try:
+        described = http(address, "/v1/openapi.json")["paths"]
+    except urllib.error.HTTPError:
+        described = {}
+    return sorted({*PATHS[role].split(), *(re.sub(r"\{\w+\}", "x", path) for path in described)})
+
+
 class Cluster:
-    def __init__(self, binary, flavor, home):
+    def __init__(self, binary, flavor, home, flags):
         self.binary, self.flavor, self.home, self.dir = binary, flavor, home, home / "cluster"
         self.orders, self.tokens = 0, []
         options = ['segment = "64KiB"', 'recompress_after = "1s"', f'archive = "file://{home}/archive"']
         (home / "archive").mkdir()
         self.process = subprocess.Popen(
-            [binary, "playground", "--server", flavor, "--witnesses", "2", "--routers", "1", "--keep"]
+            [binary, "playground", "--server", flavor, "--keep", *flags]
             + ["--promote", "manual", "--dir", self.dir, "--ready-file", home / "ready.json"]
             + [f"--agent-option={option}" for option in options]
         )
@@ -146,6 +155,14 @@ class Cluster:
                     lines.append(f"INSERT INTO {table} VALUES ({row})")
         return "".join(f"{line};\n" for line in lines)
 
+    def dump_postgres(self, server: dict) -> str:
+        """The database of a PostgreSQL replica that has applied the last write, as plain statements."""
+        wait = f"/v1/wait?after={self.tokens[-1]}&timeout=5s"
+        until("PostgreSQL applies", lambda: http(server["agent"]["http"], wait))
+        password = (self.dir / "conf/postgres-password").read_text()
+        text = run("pg_dump", "--inserts", f"postgres://postgres:{password}@{server['host']}:{server['port']}/app")
+        return re.sub(r"(?m)^\\.*\n", "", text)
+
     def stop(self, pid, how):
         os.kill(pid, how)
         until(f"process {pid} ends", lambda: not Path(f"/proc/{pid}").exists())
@@ -175,6 +192,8 @@ def make_history(cluster, stored):
     cluster.write("s1")
     for name in ["s2", "s3"]:
         (stored / f"{name}.sql").write_text(cluster.dump(name))
+    for server in cluster.ready().get("postgres", []):
+        (stored / f"{server['name']}.sql").write_text(cluster.dump_postgres(server))
     cluster.sql("s1", "XA COMMIT 'x'; CREATE INDEX by_kind ON shop.events (kind);")
     cluster.write("s1")
     return {"key": KEY, "request": KEYED_WRITE, "answer": answer}
@@ -193,7 +212,7 @@ def observe(cluster):
         "rows": {query: cluster.sql("s1", query).splitlines() for query in ROWS},
         "consumers": http(cluster.agent("s2"), "/v1/consumers"),
         "status": {role: http(address, "/v1/status") for role, address in addresses.items()},
-        "routes": {role: {path: methods(addresses[role], path) for path in paths.split()} for role, paths in PATHS.items()},
+        "routes": {role: {path: methods(at, path) for path in paths(role, at)} for role, at in addresses.items()},
     }
 
 
@@ -212,12 +231,14 @@ def describe_log(binary, parent, log):
     return {name: [json.loads(line) for line in output.splitlines()] for name, output in outputs.items()}
 
 
-def main(released, flavor, output):
+def main(released, flavor, output, *flags):
     with tempfile.TemporaryDirectory(prefix="plimsoll-") as home:
         home = Path(home)
+        # PostgreSQL does not run as root.
+        home.chmod(0o755)
         binary, stored = Path(shutil.copy(released, home / "plimsoll")), home / "stored"
         stored.mkdir()
-        cluster = Cluster(binary, flavor, home)
+        cluster = Cluster(binary, flavor, home, ["--witnesses", "2", "--routers", "1", *flags])
         try:
             ready = until("the playground starts", cluster.ready)
             expected = {"keyed_write": make_history(cluster, stored), **observe(cluster)}
@@ -232,7 +253,7 @@ def main(released, flavor, output):
         finally:
             cluster.process.terminate()
             cluster.process.wait()
-        for name in [*AGENTS, "coordinator-1"]:
+        for name in [*AGENTS, "coordinator-1", *(f"{server['name']}-agent" for server in ready.get("postgres", []))]:
             shutil.copytree(cluster.dir / name, stored / name)
         shutil.copytree(cluster.dir / "conf", stored / "conf", ignore=shutil.ignore_patterns("*.cnf", "*.sql"))
         shutil.copytree(home / "archive", stored / "archive")

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Checks that a released binary accepts the configuration files, and that they use all its keys. See ../README.md.
 
-usage: config.py BINARY CONFIG_DIR
+usage: config.py BINARY CONFIG_DIR [CONFIG_DIR_OF_AN_EARLIER_RELEASE ...]
 """
 
 import json
@@ -31,11 +31,11 @@ def used(value, path=""):
         yield from used(inner, f"{path}.{key}")
 
 
-def main(binary, directory):
+def main(binary, directory, *earlier):
     schema = json.loads(subprocess.check_output([binary, "config", "schema"]))
     missing = set(offered(schema, schema))
     (Path(directory) / "example.toml").write_bytes(subprocess.check_output([binary, "config", "example"]))
-    for file in Path(directory).glob("*.toml"):
+    for file in (file for each in [directory, *earlier] for file in Path(each).glob("*.toml")):
         subprocess.run([binary, "config", "check", file], env=ENVIRONMENT, check=True)
         missing -= set(used(tomllib.loads(file.read_text())))
     assert not missing, f"no file uses {sorted(missing)}"

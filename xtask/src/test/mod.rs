@@ -36,9 +36,10 @@ pub struct Args {
     /// Without this, each version gets one short test.
     #[arg(long, conflicts_with_all = ["quick", "areas", "server"])]
     all_versions: bool,
-    /// Run only the rolling upgrade from the first release, which is built from the git history.
-    #[arg(long, conflicts_with_all = ["quick", "areas", "all_versions"])]
-    upgrade: bool,
+    /// Run only the rolling upgrade from each release, or from the one named. Releases are built from the git history.
+    #[arg(long, value_name = "RELEASE", num_args = 0..=1, value_parser = released::RELEASES)]
+    #[arg(conflicts_with_all = ["quick", "areas", "all_versions"])]
+    upgrade: Option<Option<String>>,
     /// Run only the router's driver tests, with the PHP, Java and Go drivers, which this installs.
     #[arg(long, conflicts_with_all = ["quick", "areas", "all_versions", "upgrade"])]
     drivers: bool,
@@ -60,7 +61,7 @@ pub fn run(args: &Args) -> Result<()> {
 
 fn run_stages(args: &Args, stages: &mut Stages) -> Result<()> {
     let selection = Selection::new(&args.areas, args.server, &selection::packages()?)?;
-    let lints = args.areas.is_empty() && !args.upgrade && !args.drivers;
+    let lints = args.areas.is_empty() && args.upgrade.is_none() && !args.drivers;
     if lints {
         stages.run("format", || cargo::run(&["fmt", "--all", "--check"]))?;
     }
@@ -76,13 +77,8 @@ fn run_stages(args: &Args, stages: &mut Stages) -> Result<()> {
         stages.run("mypy, eslint and tsc", script_checks::run)?;
         stages.run("fuzz/ and bench/ compile", check_other_workspaces)?;
     }
-    if args.upgrade {
-        let released = stages.run("build the release", released::build)?;
-        let released = released.to_str().context("the target directory's name is not UTF-8")?;
-        let filter = format!("{} & {UPGRADE}", selection.filter(&[]));
-        return stages.run("upgrade tests", || {
-            run_tests(&nextest, &filter, &[("PLIMSOLL_RELEASED", released)])
-        });
+    if let Some(only) = &args.upgrade {
+        return test_upgrades(&nextest, &selection, only.as_deref(), stages);
     }
     if args.drivers {
         return test_drivers(&nextest, &selection, stages);
@@ -106,6 +102,23 @@ fn run_stages(args: &Args, stages: &mut Stages) -> Result<()> {
     }
     done?;
     if args.all_versions { on_other_versions(&nextest, stages) } else { Ok(()) }
+}
+
+fn test_upgrades(
+    nextest: &Path,
+    selection: &Selection,
+    only: Option<&str>,
+    stages: &mut Stages,
+) -> Result<()> {
+    let filter = format!("{} & {UPGRADE}", selection.filter(&[]));
+    for commit in released::RELEASES.into_iter().filter(|one| only.is_none_or(|only| only == *one)) {
+        let binary = stages.run(&format!("build release {commit}"), || released::build(commit))?;
+        let binary = binary.to_str().context("the target directory's name is not UTF-8")?;
+        stages.run(&format!("upgrade from {commit}"), || {
+            run_tests(nextest, &filter, &[("PLIMSOLL_RELEASED", binary)])
+        })?;
+    }
+    Ok(())
 }
 
 fn test_drivers(nextest: &Path, selection: &Selection, stages: &mut Stages) -> Result<()> {

@@ -47,6 +47,8 @@ pub struct Extras {
 #[serde(default)]
 #[doc(hidden)]
 pub struct MemberExtras {
+    /// The Plimsoll version that its agent last reported; `null` before a report, and for an agent older than 0.2.0.
+    pub version: Option<String>,
     /// GTID of the last transaction in its server (a witness: in its log); `null` before the log has one, and with a PostgreSQL source.
     pub gtid: Option<String>,
     /// The corresponding position in the source's binlog, as `file:position`, or in its WAL, as `0/16B3748 on timeline 1`.
@@ -82,6 +84,7 @@ impl Extras {
             let details = board.member(name).map(|entry| entry.details.clone()).unwrap_or_default();
             let candidate = ranking.iter().find(|candidate| candidate.member == *name);
             MemberExtras {
+                version: details.version,
                 gtid: details.gtid,
                 position: details.position,
                 promotable: candidate.is_some_and(|candidate| candidate.why_not.is_none()),

@@ -10,6 +10,8 @@ use super::Report;
 #[serde(default)]
 #[doc(hidden)]
 pub struct Details {
+    /// The agent's Plimsoll version. Agents before 0.2.0 send none.
+    pub version: Option<String>,
     /// At the source, once the agent has looked at its server.
     pub commits: Option<Commits>,
     /// At the source: the mark that `plimsoll release` left on its server.

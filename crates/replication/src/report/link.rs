@@ -78,7 +78,8 @@ impl CoordinatorLink {
         let (registration_sender, registration) = watch::channel(registration);
         let (view, view_receiver) = watch::channel(None);
         let (state, state_receiver) = watch::channel(LinkState::Connecting { why: String::new() });
-        let (details_sender, details) = watch::channel(Details::default());
+        let version = Some(env!("CARGO_PKG_VERSION").to_owned());
+        let (details_sender, details) = watch::channel(Details { version, ..Details::default() });
         let (controls, controls_receiver) = watch::channel(Controls::default());
         let handle = Handle {
             member,
