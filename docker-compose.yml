@@ -1,5 +1,5 @@
 # A trial cluster on one machine: a MariaDB source, two replicas, a PostgreSQL replica, an agent for each,
-# a coordinator and a router. Needs Compose 2.23.1 or later. See docs/install.md.
+# a coordinator and a router. Needs Compose 2.23.1 or later. See docs/start/install.md.
 #
 #   docker compose up --build
 #   mariadb -h 127.0.0.1 -P 6446 -uapp -papp app      # through the router

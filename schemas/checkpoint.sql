@@ -35,7 +35,7 @@ CREATE TABLE IF NOT EXISTS plimsoll.checkpoint (
 -- then be ahead of the checkpoint, up to lsn. Its fingerprint has three words: that record's timestamp,
 -- 1 if the server has the checkpoint's GTID, and how far its GTIDs can be trusted. That is 'durable',
 -- 'repeated' if a GTID is not new, or the Unix time if a later restart may have lost rows or GTIDs.
--- A row with a higher id is an override that the agent must revert (docs/security.md).
+-- A row with a higher id is an override that the agent must revert (docs/operate/security.md).
 CREATE TABLE IF NOT EXISTS plimsoll.intent (
   id TINYINT UNSIGNED NOT NULL PRIMARY KEY,
   lsn BIGINT UNSIGNED NOT NULL,
@@ -114,7 +114,7 @@ CREATE TABLE IF NOT EXISTS plimsoll.temporary_tables (
 ) ENGINE=InnoDB;
 
 -- At a source that sends nothing, written every few seconds: whether the server can still commit (id 1).
--- With id 2, `writes` is the id of the last commit watch that this server outlived (docs/rejoin.md).
+-- With id 2, `writes` is the id of the last commit watch that this server outlived (docs/operate/rejoin.md).
 CREATE TABLE IF NOT EXISTS plimsoll.canary (
   id TINYINT UNSIGNED NOT NULL PRIMARY KEY,
   writes BIGINT UNSIGNED NOT NULL

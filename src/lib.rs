@@ -1,7 +1,7 @@
 //! Plimsoll: a replication log shipper beside an unmodified MySQL or MariaDB source.
 //!
 //! This crate holds the command line and the playground, and re-exports the public API of the crates in
-//! `crates/`. ARCHITECTURE.md has the data flow, the invariants I1-I22 and the layering.
+//! `crates/`. ARCHITECTURE.md has the data flow, the invariants and the layering.
 
 pub use plimsoll_node::{
     backoff, certificate, cluster, config, explain, freshness, http, lag, metrics, renewal, token,

@@ -1,5 +1,5 @@
 //! Integration tests. `servers` starts real MariaDB and MySQL servers, which `cargo xtask servers`
-//! installs; so does `compatibility::cluster`. docs/testing.md says how to select tests and repeat a failure.
+//! installs; so does `compatibility::cluster`. docs/internals/testing.md says how to select tests and repeat a failure.
 
 mod support;
 

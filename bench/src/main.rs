@@ -1,5 +1,5 @@
 //! One side of one measurement of the log, in a process of its own: what it used and what it did, as a
-//! line of JSON. `cargo xtask bench log` runs the sides in turns; `docs/benchmarks.md` has the method.
+//! line of JSON. `cargo xtask bench log` runs the sides in turns; `docs/reference/benchmarks.md` has the method.
 
 mod append;
 mod binlog;

@@ -23,4 +23,4 @@ find bin lib share -type f | while read -r file; do
     esac
     mv -f "$new" "$prefix/$file"
 done
-echo "Installed $prefix/bin/plimsoll. To run it as a service, see $prefix/share/doc/plimsoll/docs/install.md."
+echo "Installed $prefix/bin/plimsoll. To run it as a service, see $prefix/share/doc/plimsoll/docs/start/install.md."

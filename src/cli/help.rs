@@ -1,4 +1,4 @@
-//! The closing sections of `plimsoll --help`, which docs/cli.md also shows.
+//! The closing sections of `plimsoll --help`, which docs/reference/cli.md also shows.
 
 pub(super) const EXIT_CODES: [(u8, &str); 3] = [
     (0, "Success."),

@@ -1,4 +1,4 @@
-//! `plimsoll reference`: generates docs/cli.md, docs/configuration.md and docs/errors.md.
+//! `plimsoll reference`: generates cli.md, configuration.md and errors.md in docs/reference.
 
 use std::io::Write;
 use std::process::ExitCode;
@@ -37,7 +37,7 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
 
 fn errors() -> String {
     let mut page = "# Error codes\n\n\
-        <!-- Generated: plimsoll reference errors > docs/errors.md -->\n\n\
+        <!-- Generated: plimsoll reference errors > docs/reference/errors.md -->\n\n\
         Every error, alarm and WARN or ERROR log line has a code, which keeps its meaning in all \
         later versions.\n`plimsoll explain CODE` prints the same page as the links below.\n"
         .to_owned();
@@ -45,7 +45,7 @@ fn errors() -> String {
         let (code, title) = line.trim_start().split_once("  ").unwrap_or((line, ""));
         page += &match line.starts_with(' ') {
             true => format!(
-                "| [{code}](../crates/node/src/explain/pages/{code}.md) | {} |\n",
+                "| [{code}](../../crates/node/src/explain/pages/{code}.md) | {} |\n",
                 cell(title)
             ),
             false => format!("\n## {code}: {title}\n\n| Code | Meaning |\n|---|---|\n"),
@@ -57,9 +57,10 @@ fn errors() -> String {
 fn cli() -> String {
     let mut root = Cli::command().disable_help_subcommand(true);
     root.build();
-    let mut page = "# Command line\n\n<!-- Generated: plimsoll reference cli > docs/cli.md -->\n\n\
+    let mut page =
+        "# Command line\n\n<!-- Generated: plimsoll reference cli > docs/reference/cli.md -->\n\n\
         | Subcommand | Purpose |\n|---|---|\n"
-        .to_owned();
+            .to_owned();
     for command in visible(&root) {
         let (name, about) = (command.get_name(), command.get_about().unwrap_or_default());
         page += &format!("| [`{name}`](#plimsoll-{name}) | {} |\n", cell(&about.to_string()));
@@ -148,20 +149,20 @@ mod tests {
     use super::*;
 
     fn docs() -> PathBuf {
-        Path::new(env!("CARGO_MANIFEST_DIR")).join("docs")
+        Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/reference")
     }
 
     #[test]
     fn the_command_line_page_is_current() {
         let stored = std::fs::read_to_string(docs().join("cli.md")).unwrap();
-        assert!(stored == cli(), "run: plimsoll reference cli > docs/cli.md");
+        assert!(stored == cli(), "run: plimsoll reference cli > docs/reference/cli.md");
     }
 
     #[test]
     fn the_error_page_is_current_and_links_every_page() {
         let stored = std::fs::read_to_string(docs().join("errors.md")).unwrap();
-        assert!(stored == errors(), "run: plimsoll reference errors > docs/errors.md");
-        let pages = "../crates/node/src/explain/pages";
+        assert!(stored == errors(), "run: plimsoll reference errors > docs/reference/errors.md");
+        let pages = "../../crates/node/src/explain/pages";
         for file in std::fs::read_dir(docs().join(pages)).unwrap() {
             let link = format!("({pages}/{})", file.unwrap().file_name().display());
             assert!(stored.contains(&link), "{link}");

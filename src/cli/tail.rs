@@ -42,7 +42,7 @@ const LINE_MAX: u64 = 4 << 30;
 ///
 /// Prints changes in commit order (schemas/change.md) and acknowledges them. A named consumer
 /// resumes after its last acknowledgement. With --format sql, the output is a script for the
-/// `mysql` or `mariadb` client that keeps another server in sync (docs/tail-sql.md).
+/// `mysql` or `mariadb` client that keeps another server in sync (docs/applications/change-feed.md).
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// HTTP address of any member's agent. Several, separated by commas, are tried in turn.

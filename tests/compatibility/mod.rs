@@ -1,4 +1,4 @@
-//! What release 543ad4d stored or offered still works (docs/compatibility.md). README.md describes the fixtures.
+//! What release 543ad4d stored or offered still works (docs/reference/compatibility.md). README.md describes the fixtures.
 
 #[rustfmt::skip]
 #[path = "543ad4d/api.rs"]

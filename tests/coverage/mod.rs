@@ -1,5 +1,5 @@
 //! What is replicated and what stops (I9): one table, from which the tests on real servers run
-//! (`servers::coverage`) and `docs/coverage.md` is rendered.
+//! (`servers::coverage`) and `docs/reference/coverage.md` is rendered.
 //!
 //! A [`Case`] is SQL for a source, the event and column types that its binlog must then hold, and the
 //! outcome at the replicas. [`events`] and [`columns`] say the same of every event and column type;

@@ -106,7 +106,7 @@ pub const CASES: &[Case] = &[
             "XA COMMIT 'definer'",
         ],
     )
-    .remark("the agent [grants the privilege for a moment](security.md#definers)"),
+    .remark("the agent [grants the privilege for a moment](../operate/security.md#definers)"),
     Case::applied(
         "LOAD DATA in statement format",
         BOTH,
@@ -127,7 +127,7 @@ pub const CASES: &[Case] = &[
         ],
     )
     .events(&[E::BEGIN_LOAD_QUERY, E::APPEND_BLOCK, E::EXECUTE_LOAD_QUERY])
-    .remark("as `LOAD DATA LOCAL`; see [statement format](capture.md#statement-format)"),
+    .remark("as `LOAD DATA LOCAL`; see [statement format](../engines/mysql.md#statement-format)"),
     Case::applied(
         "LOAD DATA that fails at its first row",
         BOTH,

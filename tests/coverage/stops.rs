@@ -21,5 +21,5 @@ pub const CASES: &[Case] = &[
             "INSERT INTO t VALUES (1)",
         ],
     )
-    .remark("see [statement format](capture.md#statement-format)"),
+    .remark("see [statement format](../engines/mysql.md#statement-format)"),
 ];

@@ -106,7 +106,7 @@ pub const CASES: &[Case] = &[
             "DELETE FROM m WHERE id = 2",
         ],
     )
-    .remark("each transaction is applied alone, after an intent record is written; a crash during it [can stop the replica](capture.md#non-transactional-tables)"),
+    .remark("each transaction is applied alone, after an intent record is written; a crash during it [can stop the replica](../engines/mysql.md#non-transactional-tables)"),
     Case::applied(
         "ARCHIVE and BLACKHOLE",
         MYSQL,

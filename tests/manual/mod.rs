@@ -15,7 +15,13 @@ fn pages() -> Vec<PathBuf> {
     let folders = [
         "",
         "docs",
+        "docs/applications",
+        "docs/concepts",
+        "docs/engines",
         "docs/internals",
+        "docs/operate",
+        "docs/reference",
+        "docs/start",
         "examples",
         "schemas",
         "wal",

@@ -1,4 +1,4 @@
-//! `schemas/openapi.json` and `docs/http-api.md` are generated from each role's `openapi.rs`, and list
+//! `schemas/openapi.json` and `docs/reference/http-api.md` are generated from each role's `openapi.rs`, and list
 //! exactly the routes that are served. `servers::openapi` validates real responses.
 
 mod merge;
@@ -54,7 +54,7 @@ fn generated_schema_is_current() -> Result<()> {
 #[test]
 fn generated_page_is_current() -> Result<()> {
     let roles = roles();
-    is_current("docs/http-api.md", &page::render(&roles, &merge::all(&roles)?))
+    is_current("docs/reference/http-api.md", &page::render(&roles, &merge::all(&roles)?))
 }
 
 /// The routes in a crate's `.route(...)` calls. Axum cannot list a router's routes.

@@ -1,4 +1,4 @@
-//! Renders the OpenAPI documents as `docs/http-api.md`.
+//! Renders the OpenAPI documents as `docs/reference/http-api.md`.
 
 use serde_json::Value;
 
@@ -10,9 +10,9 @@ const INTRODUCTION: &str = "\
 <!-- Generated: PLIMSOLL_BLESS=1 cargo test --test main openapi::generated -->
 
 The [router](#router), the [agent](#agent) and the [coordinator](#coordinator) each have their own HTTP port.
-[schemas/openapi.json](../schemas/openapi.json) describes the same routes as OpenAPI 3.1.
+[schemas/openapi.json](../../schemas/openapi.json) describes the same routes as OpenAPI 3.1.
 
-Every route except `/healthz`, `/readyz` and the dashboard's files needs the [credentials](security.md) in `[http]`, usually `Authorization: Bearer TOKEN`,
+Every route except `/healthz`, `/readyz` and the dashboard's files needs the [credentials](../operate/security.md) in `[http]`, usually `Authorization: Bearer TOKEN`,
 and can answer 400 (invalid request), 401 (missing or wrong token), 403 (read-only token, or a cross-site request) or 408 (the body arrived too slowly) with an
 [Error](#error). A request body can have up to 2 MiB. Later versions may add routes, fields and values.
 

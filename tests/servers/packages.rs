@@ -20,9 +20,9 @@ const INSTALLED: [&str; 13] = [
     "share/doc/plimsoll/LICENSE-APACHE",
     "share/doc/plimsoll/LICENSE-MIT",
     "share/doc/plimsoll/THIRD-PARTY-LICENSES",
-    "share/doc/plimsoll/docs/compatibility.md",
-    "share/doc/plimsoll/docs/install.md",
-    "share/doc/plimsoll/docs/runbook.md",
+    "share/doc/plimsoll/docs/reference/compatibility.md",
+    "share/doc/plimsoll/docs/start/install.md",
+    "share/doc/plimsoll/docs/operate/runbook.md",
 ];
 
 #[test]

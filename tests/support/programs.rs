@@ -44,7 +44,7 @@ pub async fn run(command: &mut Command) -> Result<String> {
     Ok(said)
 }
 
-/// Dumps the databases as docs/backup-restore.md says, into a file of the playground.
+/// Dumps the databases as docs/operate/backup-restore.md says, into a file of the playground.
 pub async fn dump(
     play: &Playground,
     family: Family,

@@ -19,7 +19,7 @@ pub enum Codec {
     Zstd,
 }
 
-/// Level 1 is as small as level 3 to within a tenth, in two thirds of its time (`docs/benchmarks.md`
+/// Level 1 is as small as level 3 to within a tenth, in two thirds of its time (`docs/reference/benchmarks.md`
 /// names the data).
 const ZSTD_LEVEL: i32 = 1;
 

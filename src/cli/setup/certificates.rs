@@ -54,7 +54,7 @@ impl CertificateArgs {
             _ => return Ok(()),
         };
         let text = format!(
-            "the cluster has no TLS that would use {flag}; leave it out, or configure TLS first (docs/security.md)"
+            "the cluster has no TLS that would use {flag}; leave it out, or configure TLS first (docs/operate/security.md)"
         );
         Err(invitation_refused(text).into())
     }

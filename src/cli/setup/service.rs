@@ -189,7 +189,7 @@ pub(super) fn check_joinable(
     } else {
         return Ok(server);
     };
-    Err(invitation_refused(format!("{why}; add the member by hand (docs/manual-setup.md)")))
+    Err(invitation_refused(format!("{why}; add the member by hand (docs/start/manual-setup.md)")))
 }
 
 /// A name or address may be taken only by an earlier attempt to add the same member, whose agent never ran.

@@ -1,4 +1,4 @@
-//! The commands of docs/getting-started.md, which the test must run in order and to the end.
+//! The commands of docs/start/mysql.md, which the test must run in order and to the end.
 
 use super::host::Host;
 use crate::support::{Context, Result, ensure};
@@ -12,7 +12,7 @@ pub struct Page {
 
 impl Page {
     pub fn read() -> Result<Page> {
-        let blocks = include_str!("../../../docs/getting-started.md").split("```sh\n").skip(1);
+        let blocks = include_str!("../../../docs/start/mysql.md").split("```sh\n").skip(1);
         let lines = blocks.flat_map(|block| block.lines().take_while(|line| *line != "```"));
         let step = |line: &'static str| {
             let (command, host) = line.strip_prefix("sudo ")?.split_once("# on ")?;

@@ -104,7 +104,7 @@ async fn init_beside_a_binlog_reader(db1: &Host<'_>) -> Result<()> {
     db1.value(&format!("KILL {id}")).await.map(drop)
 }
 
-/// Edits the configuration as docs/security.md says. Returns the archive's line.
+/// Edits the configuration as docs/operate/security.md says. Returns the archive's line.
 fn secure(db1: &Host, ca: &Authority) -> Result<String> {
     fs::write(db1.home.join("ca.pem"), &ca.pem)?;
     fs::write(db1.home.join("etc/reader"), READ_TOKEN)?;

@@ -1,4 +1,4 @@
-//! `cargo xtask dist`: builds a tarball and a `.deb`. docs/install.md says what they contain.
+//! `cargo xtask dist`: builds a tarball and a `.deb`. docs/start/install.md says what they contain.
 
 mod deb;
 mod files;

@@ -174,7 +174,7 @@ pub(crate) async fn take(parts: &NativeParts, server: &AgentServer) -> Result<St
                 "{name} replicates natively from {}: another server became the source after \
                  `plimsoll detach`, and this cluster's log lacks its transactions. Make {name} \
                  the source again first, or create a new cluster there with new data directories \
-                 (docs/getting-started.md)",
+                 (docs/start/mysql.md)",
                 native.source
             ));
         }
@@ -190,7 +190,7 @@ pub(crate) async fn take(parts: &NativeParts, server: &AgentServer) -> Result<St
             parts.custody.take(Grip::Gone)?;
             return refused(format!(
                 "{error}. {name} stays detached. If its binlog was purged past the end of the \
-                 log, create a new cluster with new data directories (docs/getting-started.md)"
+                 log, create a new cluster with new data directories (docs/start/mysql.md)"
             ));
         }
     }

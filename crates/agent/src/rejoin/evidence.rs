@@ -1,7 +1,7 @@
 //! The evidence that no client heard OK for a former source's tail, and the decision drawn from it.
 //!
 //! The tail is what the server's binlog has after the end of its last epoch in the log. `commit_watch` and
-//! `fence` gather the evidence; rejoin and `plimsoll rewind` judge it. `docs/rejoin.md` says what it proves.
+//! `fence` gather the evidence; rejoin and `plimsoll rewind` judge it. `docs/operate/rejoin.md` says what it proves.
 
 use std::path::Path;
 use std::sync::{Mutex, PoisonError};

@@ -66,7 +66,7 @@ pub use start::StartAt;
 pub use units::size;
 pub use units::{duration, duration_text};
 
-/// The commented example: what `plimsoll config example` prints and docs/configuration.md shows.
+/// The commented example: what `plimsoll config example` prints and docs/reference/configuration.md shows.
 pub const EXAMPLE: &str = include_str!("example.toml");
 
 /// A validated file: the roles that it has a table for.

@@ -1,6 +1,6 @@
 //! The file as it is written: keys, their kinds and defaults. Nothing here is checked beyond that.
 //!
-//! The doc comments become the JSON schema and docs/configuration.md. A default goes last: "Default: 1."
+//! The doc comments become the JSON schema and docs/reference/configuration.md. A default goes last: "Default: 1."
 
 use std::path::PathBuf;
 use std::time::Duration;

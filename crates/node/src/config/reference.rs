@@ -1,4 +1,4 @@
-//! Generates docs/configuration.md from the JSON schema.
+//! Generates docs/reference/configuration.md from the JSON schema.
 
 use serde_json::Value;
 

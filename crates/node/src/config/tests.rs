@@ -279,9 +279,12 @@ fn a_witness_needs_no_server() {
 
 #[test]
 fn the_reference_on_disk_is_the_one_of_the_code() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/configuration.md");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference/configuration.md");
     let stored = std::fs::read_to_string(path).unwrap();
-    assert!(stored == reference(), "run: plimsoll reference config > docs/configuration.md");
+    assert!(
+        stored == reference(),
+        "run: plimsoll reference config > docs/reference/configuration.md"
+    );
     assert!(stored.contains(&format!("```toml\n{EXAMPLE}```")));
     let schema: serde_json::Value = serde_json::from_str(&schema()).unwrap();
     let tables = schema["$defs"].as_object().unwrap().values();

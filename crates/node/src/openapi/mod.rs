@@ -1,7 +1,7 @@
 //! Builds the OpenAPI description of one role's HTTP routes from their request and response types.
 //!
 //! Each role has an `openapi.rs` that lists its routes. `tests/openapi` merges the three descriptions
-//! into `schemas/openapi.json` and `docs/http-api.md`, and compares them with the routes that are served.
+//! into `schemas/openapi.json` and `docs/reference/http-api.md`, and compares them with the routes that are served.
 
 mod route;
 mod wording;

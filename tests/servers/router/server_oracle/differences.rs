@@ -1,5 +1,5 @@
 //! What may differ between the router's reply and the server's. Each [`Difference`] is a row of the table
-//! "Differences from a server" in `docs/router.md`. Everything else must be equal, packet by packet.
+//! "Differences from a server" in `docs/applications/router.md`. Everything else must be equal, packet by packet.
 
 use mysql_common::constants::MariadbCapabilities;
 

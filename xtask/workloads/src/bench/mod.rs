@@ -5,7 +5,7 @@
 //! that it did the work: the replicas equal the source at the end.
 //!
 //! Does not: compare with figures of another run or another machine, nor fail because an aim is
-//! missed. Method and limits of each bench: `docs/benchmarks.md`.
+//! missed. Method and limits of each bench: `docs/reference/benchmarks.md`.
 
 mod apply;
 mod capture;

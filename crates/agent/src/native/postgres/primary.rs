@@ -128,7 +128,7 @@ pub(crate) async fn take(parts: &NativeParts, server: &Server) -> Result<String,
             if Session::connect(server.config()).await?.in_recovery().await? {
                 refused::<()>(format!(
                     "{name} is a standby: another server became the primary after `plimsoll detach`. Create a new cluster \
-                     there, with new data directories for the agents (docs/postgresql-setup.md)"
+                     there, with new data directories for the agents (docs/start/postgresql.md)"
                 ))?;
             }
             begin_anew(parts, Grip::Loose)?;

@@ -1,4 +1,4 @@
-// The coordinator's HTTP API. docs/http-api.md describes the types; only the fields used here are listed.
+// The coordinator's HTTP API. docs/reference/http-api.md describes the types; only the fields used here are listed.
 
 /** @typedef {{code: string, text: string}} Coded */
 /**
