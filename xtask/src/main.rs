@@ -1,5 +1,6 @@
 //! `cargo xtask`: installs what a fresh machine lacks, then builds, tests, demonstrates or measures Plimsoll.
 
+mod audit;
 mod chaos;
 mod differential;
 mod dist;
@@ -27,6 +28,8 @@ enum Task {
     Example(example::Args),
     /// Check format and lints, and run the tests.
     Test(test::Args),
+    /// Check the dependencies' licenses, sources and security advisories with cargo-deny.
+    Audit(audit::Args),
     /// Build a .deb and a tarball in target/dist.
     Dist(dist::Args),
     /// Install every supported server version and the tests' client libraries, without containers.
@@ -53,6 +56,7 @@ fn main() -> ExitCode {
         Task::Demo(args) => workloads::demo(&args),
         Task::Example(args) => example::run(&args),
         Task::Test(args) => test::run(&args),
+        Task::Audit(args) => audit::run(&args),
         Task::Dist(args) => dist::run(&args),
         Task::Servers => servers::install(servers::Mysql::Wanted)
             .and_then(|()| servers::tools::compose())

@@ -14,6 +14,8 @@ use crate::shell::{output_of, run_quietly};
 const CONDA_CLIENTS: [&str; 3] = ["micromamba", "mamba", "conda"];
 /// The version that is installed, and the oldest that is used if the machine has one.
 const NEXTEST: (u32, u32, u32) = (0, 9, 132);
+const CARGO_DENY: &str = "0.19.0";
+const ACTIONLINT: &str = "actionlint=1.7.12";
 const RUFF: &str = "ruff==0.14.*";
 /// It imports `pkg_resources`, which later versions of setuptools lack.
 const PG_CHAMELEON: [&str; 2] = ["pg_chameleon==2.0.21", "setuptools<80"];
@@ -31,19 +33,47 @@ pub fn nextest() -> Result<PathBuf> {
     if found.is_some_and(|version| version >= NEXTEST) {
         return Ok(PathBuf::from("cargo-nextest"));
     }
-    let (cache, version) = (cache_dir()?, format!("{}.{}.{}", NEXTEST.0, NEXTEST.1, NEXTEST.2));
-    once(&cache, "nextest", &version, |place, log| {
+    cargo_plugin("nextest", &format!("{}.{}.{}", NEXTEST.0, NEXTEST.1, NEXTEST.2))
+}
+
+/// The dependency checker cargo-deny, in the version that `.config/deny.toml` is written for.
+///
+/// # Errors
+/// The installation failed.
+pub fn cargo_deny() -> Result<PathBuf> {
+    cargo_plugin("deny", CARGO_DENY)
+}
+
+/// Installs `cargo-NAME` from conda-forge, or else builds it from crates.io.
+fn cargo_plugin(name: &str, version: &str) -> Result<PathBuf> {
+    let (cache, package) = (cache_dir()?, format!("cargo-{name}"));
+    std::fs::create_dir_all(&cache).with_context(|| format!("cannot make {}", cache.display()))?;
+    once(&cache, name, version, |place, log| {
         if let Some(client) = conda_client() {
-            return conda(client, &format!("cargo-nextest={version}"), place, log);
+            return conda(client, &format!("{package}={version}"), place, log);
         }
         let mut install = cargo::command();
         // Outside the workspace, whose compiler flags are not meant for it.
-        install.current_dir(&cache).args(["install", "cargo-nextest", "--locked", "--debug"]);
-        install.args(["--version", &version, "--root"]).arg(place);
+        install.current_dir(&cache).args(["install", package.as_str(), "--locked", "--debug"]);
+        install.args(["--version", version, "--root"]).arg(place);
         run_quietly(install.env("CARGO_PROFILE_DEV_DEBUG", "false"), log)
-            .context("cannot build cargo-nextest")
+            .with_context(|| format!("cannot build {package}"))
     })?;
-    Ok(cache.join("nextest/bin/cargo-nextest"))
+    Ok(cache.join(name).join("bin").join(package))
+}
+
+/// The workflow linter actionlint. `None` if the machine has neither it nor a client for conda-forge.
+///
+/// # Errors
+/// The installation failed.
+pub fn actionlint() -> Result<Option<PathBuf>> {
+    if output_of("actionlint", &["--version"]).is_some() {
+        return Ok(Some(PathBuf::from("actionlint")));
+    }
+    let Some(client) = conda_client() else { return Ok(None) };
+    let cache = cache_dir()?;
+    once(&cache, "actionlint", ACTIONLINT, |place, log| conda(client, ACTIONLINT, place, log))?;
+    Ok(Some(cache.join("actionlint/bin/actionlint")))
 }
 
 /// Installs Docker Compose for the tests of docker-compose.yml, unless Docker has its plugin.

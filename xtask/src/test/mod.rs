@@ -73,6 +73,7 @@ fn run_stages(args: &Args, stages: &mut Stages) -> Result<()> {
         let clippy = ["clippy", "--workspace", "--all-targets", "--", "-D", "warnings"];
         stages.run("clippy", || cargo::run(&clippy))?;
         stages.run("ruff and shellcheck", lint_scripts)?;
+        stages.run("actionlint", lint_workflow)?;
         stages.run("mypy, eslint and tsc", script_checks::run)?;
         stages.run("fuzz/ and bench/ compile", check_other_workspaces)?;
     }
@@ -145,6 +146,18 @@ fn lint_scripts() -> Result<()> {
             status.with_context(|| format!("cannot start {}; install it", linter.display()))?;
         ensure!(status.success(), "{} found problems", linter.display());
     }
+    Ok(())
+}
+
+fn lint_workflow() -> Result<()> {
+    let Some(actionlint) = servers::tools::actionlint()? else {
+        println!("SKIPPED: actionlint: put it, or micromamba, mamba or conda, on PATH");
+        ensure!(!in_ci(), "with CI set, no check may be skipped");
+        return Ok(());
+    };
+    let status = cargo::in_workspace(actionlint).arg(".github/workflows/ci.yml").status();
+    let status = status.context("cannot start actionlint")?;
+    ensure!(status.success(), "actionlint found problems");
     Ok(())
 }
 
