@@ -5,7 +5,6 @@ use std::io;
 use std::process::ExitCode;
 
 use plimsoll_mysql_backend::restore;
-use plimsoll_postgres::physical;
 use tokio::task::JoinError;
 
 use crate::cluster::{BadName, causes};
@@ -52,7 +51,7 @@ fn code(error: &(dyn Error + 'static)) -> Option<Code> {
         doctor::Error => doctor::Error::code,
         http::Error => http::Error::code,
         log::Error => log::Error::code,
-        physical::Error => physical::Error::code,
+        plimsoll_postgres::Error => plimsoll_postgres::Error::code,
         report::Error => report::Error::code,
         restore::Error => restore::Error::code,
         server::Error => server::Error::code,

@@ -20,7 +20,7 @@ use std::process::ExitCode;
 use anyhow::Context;
 use clap::{Args, Subcommand};
 use plimsoll_node::explain::MysqlOnly;
-use plimsoll_postgres::physical::timeline::Timeline;
+use plimsoll_postgres::timeline::Timeline;
 use wal::postgres::{self, holds_wal};
 use wal::{BinlogPosition, Find, Gtid, LogReader, Lsn, Timestamp};
 

@@ -6,7 +6,7 @@ use std::io::Write;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-use plimsoll_postgres::physical::checks::LASTING;
+use plimsoll_postgres::checks::LASTING;
 use serde::de::IgnoredAny;
 
 use super::api::{Api, CoordinatorAddress};

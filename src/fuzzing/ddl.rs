@@ -1,7 +1,7 @@
 //! The DDL that a PostgreSQL replica follows.
 
 use plimsoll_mysql::binlog::{QueryCharset, StatusVars};
-use plimsoll_postgres::schema::{Origin, Schema, Statement, follow, read_definition};
+use plimsoll_mysql_to_postgres::schema::{Origin, Schema, Statement, follow, read_definition};
 
 /// Statements with NUL between them. The first byte's bits choose the flavor and the session.
 pub fn ddl(bytes: &[u8]) {

@@ -32,7 +32,7 @@ pub fn event(bytes: &[u8]) {
 /// A JSON document, in the binlog's form and as the text that `verify` compares.
 pub fn json(bytes: &[u8]) {
     plimsoll_mysql::fuzzing::json(bytes);
-    drop(plimsoll_postgres::verify::json::canonical(bytes));
+    drop(plimsoll_mysql_to_postgres::verify::json::canonical(bytes));
 }
 
 /// Takes hostile bytes.

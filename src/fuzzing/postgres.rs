@@ -3,14 +3,12 @@
 use std::collections::BTreeMap;
 
 use bytes::{Buf, Bytes, BytesMut};
-use plimsoll_postgres::physical::directory::control::Control;
-use plimsoll_postgres::physical::directory::copy::parse_progress;
-use plimsoll_postgres::physical::protocol::{
-    Command, Streamed, data_row, error_response, take_message,
-};
-use plimsoll_postgres::physical::scanner::Scanner;
-use plimsoll_postgres::physical::standby::stream::{Step, Stream};
-use plimsoll_postgres::physical::timeline::{Ancestor, System, Timeline, parse_history};
+use plimsoll_postgres::directory::control::Control;
+use plimsoll_postgres::directory::copy::parse_progress;
+use plimsoll_postgres::protocol::{Command, Streamed, data_row, error_response, take_message};
+use plimsoll_postgres::scanner::Scanner;
+use plimsoll_postgres::standby::stream::{Step, Stream};
+use plimsoll_postgres::timeline::{Ancestor, System, Timeline, parse_history};
 use wal::postgres::{Piece, lsn_text, parse_lsn, position, timeline_of};
 use wal::{Body, Lsn, Record, Timestamp};
 

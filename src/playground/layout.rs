@@ -267,7 +267,7 @@ impl Agent {
 
 /// Where the standbys' sockets go if they cannot be in the agents' directories.
 fn socket_directory(dir: &Path) -> Option<PathBuf> {
-    let unfit = !plimsoll_postgres::physical::socket_fits(&dir.join("s1-agent"));
+    let unfit = !plimsoll_postgres::socket_fits(&dir.join("s1-agent"));
     unfit.then(|| PathBuf::from(format!("/tmp/plimsoll-sockets-{}", random_word())))
 }
 

@@ -5,7 +5,6 @@ use plimsoll_mysql::tail;
 use plimsoll_mysql_backend::apply;
 use plimsoll_node::cluster::ErrorClass;
 use plimsoll_node::explain::Code;
-use plimsoll_postgres::physical;
 use plimsoll_replication::log;
 use plimsoll_replication::report;
 use plimsoll_replication::ship;
@@ -206,7 +205,7 @@ pub(crate) enum Failure {
     #[error(transparent)]
     Agent(Error),
     #[error(transparent)]
-    Postgres(#[from] physical::Error),
+    Postgres(#[from] plimsoll_postgres::Error),
 }
 
 impl<E: Into<Error>> From<E> for Failure {

@@ -7,13 +7,14 @@ pub mod backoff;
 #[doc(hidden)]
 pub mod blocking;
 pub mod certificate;
-#[doc(hidden)]
-pub mod chain_only;
+mod chain_only;
 pub mod cluster;
 pub mod explain;
 pub mod config;
 pub mod lag;
 pub mod metrics;
+#[doc(hidden)]
+pub mod server_tls;
 mod text_file;
 pub mod token;
 pub mod wall_clock;

@@ -1,142 +1,149 @@
-//! Why the replica cannot go on.
+//! Why physical replication cannot go on.
 
-use plimsoll_mysql_backend::feed;
+use std::error::Error as _;
+use std::io;
+
 use plimsoll_node::cluster::{ErrorClass, causes};
-use plimsoll_node::explain::{Code, Coded};
+use plimsoll_node::explain::{Code, Coded, of_log};
 
-use crate::schema::TableName;
+/// SQLSTATE `cannot_connect_now`: the server starts, recovers from a crash or shuts down.
+const CANNOT_CONNECT_NOW: &str = "57P03";
+const INVALID_CATALOG_NAME: &str = "3D000";
+const NOT_IN_PREREQUISITE_STATE: &str = "55000";
 
-/// Why the replica cannot go on. Its code says whether it tries again.
-#[derive(Debug, thiserror::Error)]
-pub enum Error {
-    /// A statement or the connection has failed.
-    #[error("{text}")]
-    Server {
-        /// With PostgreSQL's detail.
-        text: String,
-        /// The SQLSTATE. Empty if the server gave none.
-        state: String,
-    },
-    /// A value that its column cannot hold.
-    #[error("{0}")]
-    Value(String),
-    /// The replica lacks rows, or has others.
-    #[error("{0}; run `plimsoll member rebuild` for this member")]
-    Diverged(String),
-    /// An object that is not ours is in the way.
-    #[error("{0}")]
-    Blocked(String),
-    /// It cannot work until an operator changes something.
-    #[error("{0}")]
-    Refused(String),
-    /// The snapshot has not arrived.
-    #[error("{}", .0.text)]
-    Copy(Coded),
-    /// The log has another record at the checkpoint's LSN.
-    #[error("the replica has applied transactions that a forced failover has lost")]
-    OtherHistory,
-    /// The log.
-    #[error("{}", causes(.0))]
-    Log(feed::Error),
+/// An error, with its cause and the fix in words.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{text}")]
+pub struct Error {
+    /// What callers decide by.
+    pub kind: Kind,
+    /// For the operator.
+    pub text: String,
 }
 
-impl From<tokio_postgres::Error> for Error {
-    fn from(error: tokio_postgres::Error) -> Error {
-        let Some(server) = error.as_db_error() else {
-            return Error::Server { text: causes(&error), state: String::new() };
-        };
-        let hint = server.hint().filter(|hint| !hint.contains("CASCADE"));
-        let more = server
-            .detail()
-            .into_iter()
-            .chain(hint)
-            .map(|more| format!(" ({})", more.replace('\n', "; ")));
-        let text = format!("{}{}", server.message(), more.collect::<String>());
-        let state = server.code().code().to_owned();
-        // A limit, such as the size of a row or the number of columns.
-        let fix =
-            if state.starts_with("54") { "; add the table to agent.postgres.exclude" } else { "" };
-        Error::Server { text: text + fix, state }
-    }
-}
-
-impl From<feed::Error> for Error {
-    fn from(error: feed::Error) -> Error {
-        Error::Log(error)
-    }
-}
-
-impl From<wal::Error> for Error {
-    fn from(error: wal::Error) -> Error {
-        Error::Log(error.into())
-    }
-}
-
-impl From<Coded> for Error {
-    fn from(error: Coded) -> Error {
-        Error::Copy(error)
-    }
+/// The kinds of [`Error`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Kind {
+    /// The server's port refuses connections, or the server is starting or shutting down.
+    Down,
+    /// No answer in time.
+    Timeout,
+    /// The server refuses the login.
+    Login,
+    /// The database does not exist, or accepts no connections.
+    Database,
+    /// Any other failure of a connection or statement.
+    Server,
+    /// The server has sent all WAL of a timeline. A new connection continues on the next one.
+    TimelineEnded,
+    /// The server cannot be a member until an operator changes something.
+    Unfit,
+    /// The server's WAL is not the log's.
+    Diverged,
+    /// The log lacks WAL that the standby needs.
+    Missing,
+    /// The standby cannot follow a new timeline until it is restarted.
+    TornRecord,
+    /// One of PostgreSQL's programs, a hook or a file operation.
+    Program,
+    /// The log cannot be read.
+    Log(Code),
 }
 
 impl Error {
-    /// Puts what was being done before a server's message.
-    #[must_use]
-    pub fn during(self, action: impl std::fmt::Display) -> Error {
-        match self {
-            Error::Server { text, state } => {
-                Error::Server { text: format!("cannot {action}: {text}"), state }
-            }
-            other => other,
-        }
+    /// Of this kind.
+    pub fn new(kind: Kind, text: impl Into<String>) -> Error {
+        Error { kind, text: text.into() }
     }
 
-    /// Two rows of the source have the same key in PostgreSQL.
-    pub(crate) fn same_key(table: &TableName, detail: &str) -> Error {
-        Error::Value(format!(
-            "table {table} has two keys that are equal in PostgreSQL{detail}; store the key's text columns as \"bytea\" \
-             under [agent.postgres.types], or add the table to agent.postgres.exclude, and restart the agent"
-        ))
+    /// The peer sent something that the protocol does not allow.
+    pub fn protocol(what: impl std::fmt::Display) -> Error {
+        Error::new(Kind::Server, format!("replication protocol violation: {what}"))
+    }
+
+    /// An error that the server sent.
+    pub fn of_server(state: &str, text: String) -> Error {
+        let kind = match state {
+            CANNOT_CONNECT_NOW => Kind::Down,
+            INVALID_CATALOG_NAME | NOT_IN_PREREQUISITE_STATE => Kind::Database,
+            _ if state.starts_with("28") => Kind::Login,
+            _ => Kind::Server,
+        };
+        Error { kind, text }
+    }
+
+    /// Puts what was being done before the message.
+    #[must_use]
+    pub fn during(self, action: impl std::fmt::Display) -> Error {
+        Error { text: format!("cannot {action}: {}", self.text), ..self }
     }
 
     /// Its page.
     pub fn code(&self) -> Code {
-        match self {
-            Error::Server { state, .. } => {
-                match (state.get(..2).unwrap_or_default(), state.as_str()) {
-                    // A constraint; a missing table or column.
-                    ("23", _) | (_, "42P01" | "42703") => Code::POSTGRES_DIVERGED,
-                    // A data exception; a limit, such as the size of a row.
-                    ("22" | "54", _) => Code::POSTGRES_VALUE,
-                    // Dependent objects; a lock timeout; a deadlock.
-                    (_, "2BP01" | "0A000" | "55P03" | "40P01") => Code::POSTGRES_BLOCKED,
-                    // The login; an unknown database; a privilege; a name that is taken.
-                    ("28" | "3D", _) | (_, "42501" | "42P07" | "42710") => Code::POSTGRES_REFUSED,
-                    _ => Code::POSTGRES_UNAVAILABLE,
-                }
-            }
-            Error::Value(_) => Code::POSTGRES_VALUE,
-            Error::Diverged(_) => Code::POSTGRES_DIVERGED,
-            Error::Blocked(_) => Code::POSTGRES_BLOCKED,
-            Error::Refused(_) => Code::POSTGRES_REFUSED,
-            Error::OtherHistory => Code::POSTGRES_COPYING,
-            Error::Copy(coded) => coded.code,
-            Error::Log(error) => error.code(),
+        match self.kind {
+            Kind::Down
+            | Kind::Timeout
+            | Kind::Login
+            | Kind::Database
+            | Kind::Server
+            | Kind::TimelineEnded
+            | Kind::TornRecord => Code::POSTGRES_SERVER,
+            Kind::Unfit => Code::POSTGRES_UNFIT,
+            Kind::Diverged => Code::WAL_DIVERGED,
+            Kind::Missing => Code::WAL_MISSING,
+            Kind::Program => Code::POSTGRES_PROGRAM,
+            Kind::Log(code) => code,
         }
     }
 
-    /// Whether another attempt can succeed.
+    /// `Fatal` if the cause is on this host and does not pass by itself.
     pub fn class(&self) -> ErrorClass {
-        match self {
-            Error::Log(error) => error.class(),
-            _ if [Code::POSTGRES_VALUE, Code::POSTGRES_DIVERGED].contains(&self.code()) => {
-                ErrorClass::Fatal
-            }
-            _ => ErrorClass::Retry,
+        match self.code() {
+            Code::POSTGRES_SERVER => ErrorClass::Reconnect,
+            _ => ErrorClass::Fatal,
         }
     }
 
     /// Its code and text.
     pub fn coded(&self) -> Coded {
-        Coded::new(self.code(), self.to_string())
+        Coded::new(self.code(), self.text.clone())
     }
+}
+
+impl From<io::Error> for Error {
+    fn from(error: io::Error) -> Error {
+        let refused = error.kind() == io::ErrorKind::ConnectionRefused;
+        Error::new(if refused { Kind::Down } else { Kind::Server }, error.to_string())
+    }
+}
+
+impl From<tokio_postgres::Error> for Error {
+    fn from(error: tokio_postgres::Error) -> Error {
+        if let Some(server) = error.as_db_error() {
+            let more =
+                server.detail().into_iter().chain(server.hint()).map(|more| format!(" ({more})"));
+            return Error::of_server(
+                server.code().code(),
+                format!("{}{}", server.message(), more.collect::<String>()),
+            );
+        }
+        let cause = error.source().and_then(|cause| cause.downcast_ref::<io::Error>());
+        let refused = cause.is_some_and(|cause| cause.kind() == io::ErrorKind::ConnectionRefused);
+        Error::new(if refused { Kind::Down } else { Kind::Server }, causes(&error))
+    }
+}
+
+impl From<wal::Error> for Error {
+    fn from(error: wal::Error) -> Error {
+        Error::new(Kind::Log(of_log(&error)), causes(&error))
+    }
+}
+
+/// Fails with [`Kind::Timeout`] if `work` takes longer than `limit`.
+pub(super) async fn within<T>(
+    limit: std::time::Duration,
+    work: impl Future<Output = Result<T, Error>>,
+) -> Result<T, Error> {
+    let late = |_| Error::new(Kind::Timeout, format!("no answer within {} s", limit.as_secs()));
+    tokio::time::timeout(limit, work).await.map_err(late)?
 }

@@ -1,23 +1,47 @@
-//! What an agent does with PostgreSQL. Not part of the public API.
+//! Physical replication of a PostgreSQL source through the log (I23). Not part of the public API.
 //!
-//! `physical` replicates a PostgreSQL source (I23). The rest applies the log of a MySQL or MariaDB source (I22).
-//!
-//! `schema` follows the source's table definitions, and `layout` decides the PostgreSQL table for each. `convert` turns
-//! values into that table's types. `apply` copies tables and applies transactions, and `store` keeps the definitions and
-//! the checkpoint in the same database. `doctor`, `verify` and `detach` serve the commands of those names.
+//! `capture` reads WAL from the primary over a `client` connection, and `scanner` finds the ends of its records.
+//! `standby` serves the committed log to a hot standby. `timeline` describes the history that the log follows.
+//! `session`, `facts` and `checks` read and set the server's state, and `directory` runs PostgreSQL's programs on its
+//! data directory. `admin` serves set-up and `plimsoll doctor`.
 #![doc(hidden)]
 
-pub mod apply;
-pub mod connect;
-pub mod convert;
-pub mod detach;
-pub mod doctor;
+pub mod admin;
+pub mod capture;
+pub mod checks;
+pub mod client;
+pub mod directory;
 mod error;
-pub mod layout;
-pub mod member;
-pub mod physical;
-pub mod schema;
-pub mod store;
-pub mod verify;
+pub mod facts;
+pub mod login;
+pub mod protocol;
+pub mod scanner;
+pub mod session;
+pub mod standby;
+pub mod timeline;
 
-pub use error::Error;
+use std::path::{Path, PathBuf};
+
+pub use error::{Error, Kind};
+pub use postgres_protocol::escape::escape_literal as literal;
+
+/// The agent's `application_name`, and so the value of `synchronous_standby_names` at a protected source.
+pub const NAME: &str = "plimsoll";
+/// The slot that keeps WAL until the quorum has it.
+pub const SLOT: &str = "plimsoll";
+/// The slot that keeps WAL from the last checkpoint that the quorum has, which `pg_rewind` reads after a failover.
+pub const REWIND_SLOT: &str = "plimsoll_rewind";
+/// The port in a standby's `primary_conninfo`. It is only a part of the socket's name.
+pub const SOCKET_PORT: u16 = 7432;
+
+/// The Unix socket in `directory` at which an agent listens for its standby.
+pub fn socket_in(directory: &Path) -> PathBuf {
+    directory.join(format!(".s.PGSQL.{SOCKET_PORT}"))
+}
+
+/// Whether a standby can use a socket in `directory`. Linux allows a path of 107 bytes, and libpq takes a comma for a
+/// list of hosts.
+pub fn socket_fits(directory: &Path) -> bool {
+    let socket = socket_in(directory);
+    socket.as_os_str().len() <= 107 && !socket.to_string_lossy().contains(',')
+}

@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::Context;
-use plimsoll_postgres::detach::{Coverage, Report, Request};
+use plimsoll_mysql_to_postgres::detach::{Coverage, Report, Request};
 
 use crate::cli::agents::Agents;
 use crate::cli::api::CoordinatorAddress;

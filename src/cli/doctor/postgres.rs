@@ -1,7 +1,7 @@
 //! Finds what `plimsoll doctor` needs to check a PostgreSQL member.
 
 use anyhow::Context;
-use plimsoll_postgres::doctor::{Source, examine};
+use plimsoll_mysql_to_postgres::doctor::{Source, examine};
 
 use crate::cli::api::{Api, CoordinatorAddress};
 use crate::cli::output::note;

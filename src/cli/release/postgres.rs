@@ -4,10 +4,10 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::Context;
-use plimsoll_postgres::physical::directory::DataDirectory;
-use plimsoll_postgres::physical::facts::State;
-use plimsoll_postgres::physical::session::{RELEASE_MARK, Session};
-use plimsoll_postgres::physical::{Kind, REWIND_SLOT, SLOT};
+use plimsoll_postgres::directory::DataDirectory;
+use plimsoll_postgres::facts::State;
+use plimsoll_postgres::session::{RELEASE_MARK, Session};
+use plimsoll_postgres::{Kind, REWIND_SLOT, SLOT};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{Args, check_view};

@@ -2,8 +2,8 @@
 
 use anyhow::Context;
 use plimsoll_mysql_backend::feed::snapshot::export::REQUIRED;
-use plimsoll_postgres::connect::Session;
-use plimsoll_postgres::store::{self, Owner};
+use plimsoll_mysql_to_postgres::connect::Session;
+use plimsoll_mysql_to_postgres::store::{self, Owner};
 use serde::{Deserialize, Serialize};
 
 use super::address::{Address, local_ip};
@@ -207,7 +207,7 @@ async fn log_in(config: &mut PostgresConfig, args: &HostArgs) -> anyhow::Result<
             Ok(session) => return Ok(session),
             Err(error) => error,
         };
-        if !matches!(&error, plimsoll_postgres::Error::Server { state, .. } if state == INVALID_PASSWORD)
+        if !matches!(&error, plimsoll_mysql_to_postgres::Error::Server { state, .. } if state == INVALID_PASSWORD)
         {
             return Err(refused(&error));
         }
@@ -224,6 +224,6 @@ async fn log_in(config: &mut PostgresConfig, args: &HostArgs) -> anyhow::Result<
     }
 }
 
-fn refused(error: &plimsoll_postgres::Error) -> anyhow::Error {
+fn refused(error: &plimsoll_mysql_to_postgres::Error) -> anyhow::Error {
     server_refused(clean(&error.to_string())).into()
 }

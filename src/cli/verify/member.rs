@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use plimsoll_postgres::verify as postgres;
+use plimsoll_mysql_to_postgres::verify as postgres;
 use serde::de::DeserializeOwned;
 
 use crate::agent::Verified;

@@ -1,6 +1,8 @@
 //! A PostgreSQL replica. Its agent reads both sides and compares them, in one request.
 
-use plimsoll_postgres::verify::{Definition, Difference, Outcome, Report as Compared, Request};
+use plimsoll_mysql_to_postgres::verify::{
+    Definition, Difference, Outcome, Report as Compared, Request,
+};
 
 use super::Args;
 use super::ledger::{Found, Verdict};

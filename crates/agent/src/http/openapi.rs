@@ -235,13 +235,13 @@ fn verification(api: &mut Api) {
         "Compare a PostgreSQL replica with the source",
     )
     .details("Used by `plimsoll verify`. Responds when the comparison has ended.")
-    .body::<plimsoll_postgres::verify::Request>(true)
-    .json::<plimsoll_postgres::verify::Report>(200, "The result.")
+    .body::<plimsoll_mysql_to_postgres::verify::Request>(true)
+    .json::<plimsoll_mysql_to_postgres::verify::Report>(200, "The result.")
     .errors(&errors);
     api.post("/v1/postgres/detach", "detachPostgres", "Make a PostgreSQL replica standalone")
         .details("Used by `plimsoll detach NAME`. It cannot be undone, and is safe to repeat.")
-        .body::<plimsoll_postgres::detach::Request>(true)
-        .json::<plimsoll_postgres::detach::Report>(200, "The database is detached.")
+        .body::<plimsoll_mysql_to_postgres::detach::Request>(true)
+        .json::<plimsoll_mysql_to_postgres::detach::Report>(200, "The database is detached.")
         .errors(&errors);
     let errors = [(409, "This member is not a replica."), (503, "The result was not stored.")];
     api.post("/v1/eligibility/verified", "verified", "Record the result of `plimsoll verify`")

@@ -7,11 +7,11 @@ use axum::extract::State;
 use axum::extract::rejection::JsonRejection;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
+use plimsoll_mysql_to_postgres::member::Member;
+use plimsoll_mysql_to_postgres::verify::Limit;
+use plimsoll_mysql_to_postgres::{detach, verify};
 use plimsoll_node::cluster::causes;
 use plimsoll_node::explain::{Code, Coded};
-use plimsoll_postgres::member::Member;
-use plimsoll_postgres::verify::Limit;
-use plimsoll_postgres::{detach, verify};
 
 use super::response::refuse;
 use crate::parts::Parts;

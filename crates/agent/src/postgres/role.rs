@@ -4,10 +4,10 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use plimsoll_mysql_backend::apply::Seen;
+use plimsoll_mysql_to_postgres::apply::{Applier, Inputs, Status};
+use plimsoll_mysql_to_postgres::store;
 use plimsoll_node::config::PostgresConfig;
 use plimsoll_node::explain::{Code, Coded, MysqlOnly};
-use plimsoll_postgres::apply::{Applier, Inputs, Status};
-use plimsoll_postgres::store;
 use plimsoll_replication::report::{MemberRole, PostgresServer, Seeding, View};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use plimsoll_node::explain::{Code, Coded};
-use plimsoll_postgres::physical::directory::DataDirectory;
-use plimsoll_postgres::physical::timeline::Timeline;
-use plimsoll_postgres::physical::{Error, Kind};
+use plimsoll_postgres::directory::DataDirectory;
+use plimsoll_postgres::timeline::Timeline;
+use plimsoll_postgres::{Error, Kind};
 use plimsoll_replication::report::MemberRole;
 use tokio::time::sleep;
 

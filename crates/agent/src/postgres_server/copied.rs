@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use plimsoll_postgres::physical::session::Session;
-use plimsoll_postgres::physical::timeline::Timeline;
-use plimsoll_postgres::physical::{Error, Kind};
+use plimsoll_postgres::session::Session;
+use plimsoll_postgres::timeline::Timeline;
+use plimsoll_postgres::{Error, Kind};
 use tokio::time::{Instant, sleep};
 
 use super::server::Server;

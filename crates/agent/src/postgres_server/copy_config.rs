@@ -2,11 +2,11 @@
 
 use plimsoll_node::cluster::reachable;
 use plimsoll_node::config::{ServerConfig, TlsMode};
-use plimsoll_postgres::physical::Error;
-use plimsoll_postgres::physical::directory::DataDirectory;
-use plimsoll_postgres::physical::directory::control::LIMITS;
-use plimsoll_postgres::physical::facts::Facts;
-use plimsoll_postgres::physical::session::{RELEASE_MARK, Session};
+use plimsoll_postgres::Error;
+use plimsoll_postgres::directory::DataDirectory;
+use plimsoll_postgres::directory::control::LIMITS;
+use plimsoll_postgres::facts::Facts;
+use plimsoll_postgres::session::{RELEASE_MARK, Session};
 
 /// What this member had before the copy.
 pub(super) struct Own<'a> {

@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use plimsoll_mysql_backend::apply::Seen;
 use plimsoll_node::cluster::AckWhen;
-use plimsoll_postgres::physical::directory::failed;
-use plimsoll_postgres::physical::standby::connection::{self, Feed};
-use plimsoll_postgres::physical::{Error, Kind, socket_fits};
+use plimsoll_postgres::directory::failed;
+use plimsoll_postgres::standby::connection::{self, Feed};
+use plimsoll_postgres::{Error, Kind, socket_fits};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};

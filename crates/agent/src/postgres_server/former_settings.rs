@@ -1,8 +1,8 @@
 //! The values that a server's settings had before the agent changed them.
 
-use plimsoll_postgres::physical::checks::MANAGED;
-use plimsoll_postgres::physical::session::{RELEASE_MARK, Session};
-use plimsoll_postgres::physical::{Error, NAME, SOCKET_PORT, literal};
+use plimsoll_postgres::checks::MANAGED;
+use plimsoll_postgres::session::{RELEASE_MARK, Session};
+use plimsoll_postgres::{Error, NAME, SOCKET_PORT, literal};
 
 use super::server::Server;
 

@@ -4,9 +4,9 @@
 use std::time::Duration;
 
 use plimsoll_node::config::ServerConfig;
-use plimsoll_postgres::physical::facts::{Facts, State};
-use plimsoll_postgres::physical::session::Session;
-use plimsoll_postgres::physical::{Error, Kind, checks};
+use plimsoll_postgres::facts::{Facts, State};
+use plimsoll_postgres::session::Session;
+use plimsoll_postgres::{Error, Kind, checks};
 use plimsoll_replication::report::Probe;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use plimsoll_postgres::physical::capture::LogEnd;
-use plimsoll_postgres::physical::facts::State;
-use plimsoll_postgres::physical::session::{CONFLICT, Session};
-use plimsoll_postgres::physical::{Error, Kind};
+use plimsoll_postgres::capture::LogEnd;
+use plimsoll_postgres::facts::State;
+use plimsoll_postgres::session::{CONFLICT, Session};
+use plimsoll_postgres::{Error, Kind};
 use tokio::time::{sleep, timeout};
 
 use super::former_settings;

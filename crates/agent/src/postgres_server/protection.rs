@@ -7,9 +7,9 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use plimsoll_node::explain::{Code, Coded};
-use plimsoll_postgres::physical::facts::{Facts, State};
-use plimsoll_postgres::physical::session::{RELEASE_MARK, Session};
-use plimsoll_postgres::physical::{Error, checks};
+use plimsoll_postgres::facts::{Facts, State};
+use plimsoll_postgres::session::{RELEASE_MARK, Session};
+use plimsoll_postgres::{Error, checks};
 use plimsoll_replication::report::Commits;
 use tokio::time::{Instant, sleep, timeout};
 

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use plimsoll_node::config::ServerConfig;
-use plimsoll_postgres::physical::directory::control::Control;
-use plimsoll_postgres::physical::directory::copy::Rewound;
-use plimsoll_postgres::physical::facts::State;
-use plimsoll_postgres::physical::session::Session;
-use plimsoll_postgres::physical::timeline::{System, Timeline};
-use plimsoll_postgres::physical::{Error, Kind, NAME};
+use plimsoll_postgres::directory::control::Control;
+use plimsoll_postgres::directory::copy::Rewound;
+use plimsoll_postgres::facts::State;
+use plimsoll_postgres::session::Session;
+use plimsoll_postgres::timeline::{System, Timeline};
+use plimsoll_postgres::{Error, Kind, NAME};
 use plimsoll_replication::report::MemberRole;
 use tokio::time::{Instant, sleep, timeout};
 

@@ -6,10 +6,10 @@ use std::time::Duration;
 use plimsoll_node::backoff::Backoff;
 use plimsoll_node::config::ServerConfig;
 use plimsoll_node::explain::{Code, Coded};
-use plimsoll_postgres::physical::client::Client;
-use plimsoll_postgres::physical::facts::Facts;
-use plimsoll_postgres::physical::session::{Session, text};
-use plimsoll_postgres::physical::{Error, Kind};
+use plimsoll_postgres::client::Client;
+use plimsoll_postgres::facts::Facts;
+use plimsoll_postgres::session::{Session, text};
+use plimsoll_postgres::{Error, Kind};
 use plimsoll_replication::report::{MemberRole, Seeding};
 use tokio::time::{Instant, sleep};
 

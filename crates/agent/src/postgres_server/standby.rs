@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use plimsoll_node::backoff::Backoff;
 use plimsoll_node::explain::{Code, Coded};
-use plimsoll_postgres::physical::facts::{Facts, State};
-use plimsoll_postgres::physical::session::{RELEASE_MARK, Session};
-use plimsoll_postgres::physical::timeline::Timeline;
-use plimsoll_postgres::physical::{Error, Kind, checks};
+use plimsoll_postgres::facts::{Facts, State};
+use plimsoll_postgres::session::{RELEASE_MARK, Session};
+use plimsoll_postgres::timeline::Timeline;
+use plimsoll_postgres::{Error, Kind, checks};
 use plimsoll_replication::report::MemberRole;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;

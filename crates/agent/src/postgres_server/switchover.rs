@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use plimsoll_node::cluster::Shipper;
-use plimsoll_postgres::physical::session::Session;
-use plimsoll_postgres::physical::{self, Kind};
+use plimsoll_postgres::Kind;
+use plimsoll_postgres::session::Session;
 use tokio::time::{Instant, sleep, timeout};
 use wal::postgres::position;
 
@@ -101,10 +101,11 @@ impl Writes for Shutdown {
                 tracing::info!(lsn = %lsn?, "the primary is shut down, and all its WAL is acknowledged");
                 Ok(())
             }
-            _ => {
-                Err(physical::Error::new(Kind::Server, "the log lacks its shutdown checkpoint")
-                    .into())
-            }
+            _ => Err(plimsoll_postgres::Error::new(
+                Kind::Server,
+                "the log lacks its shutdown checkpoint",
+            )
+            .into()),
         }
     }
 

@@ -5,10 +5,10 @@ use std::time::Duration;
 use plimsoll_node::backoff::Backoff;
 use plimsoll_node::config::ServerConfig;
 use plimsoll_node::explain::Code;
-use plimsoll_postgres::physical::facts::{Facts, State};
-use plimsoll_postgres::physical::session::Session;
-use plimsoll_postgres::physical::timeline::Timeline;
-use plimsoll_postgres::physical::{Error, Kind, checks};
+use plimsoll_postgres::facts::{Facts, State};
+use plimsoll_postgres::session::Session;
+use plimsoll_postgres::timeline::Timeline;
+use plimsoll_postgres::{Error, Kind, checks};
 use tokio::time::sleep;
 
 use super::server::Server;

@@ -5,9 +5,9 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use plimsoll_node::cluster::MemberName;
-use plimsoll_postgres::physical::protocol::Feedback;
-use plimsoll_postgres::physical::session::{Session, text};
-use plimsoll_postgres::physical::{Error, REWIND_SLOT, SLOT};
+use plimsoll_postgres::protocol::Feedback;
+use plimsoll_postgres::session::{Session, text};
+use plimsoll_postgres::{Error, REWIND_SLOT, SLOT};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};

@@ -1,7 +1,7 @@
 //! Compares a server's place in the WAL with the log's history. Pure.
 
-use plimsoll_postgres::physical::timeline::Timeline;
-use plimsoll_postgres::physical::{Error, Kind};
+use plimsoll_postgres::timeline::Timeline;
+use plimsoll_postgres::{Error, Kind};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Verdict {
@@ -56,7 +56,7 @@ pub(super) fn same_number() -> Error {
 
 #[cfg(test)]
 mod tests {
-    use plimsoll_postgres::physical::timeline::{Ancestor, System};
+    use plimsoll_postgres::timeline::{Ancestor, System};
 
     use super::Verdict::*;
     use super::*;

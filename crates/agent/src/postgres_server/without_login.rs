@@ -5,8 +5,8 @@
 
 use std::time::Duration;
 
-use plimsoll_postgres::physical::capture::LogEnd;
-use plimsoll_postgres::physical::{Error, Kind, NAME};
+use plimsoll_postgres::capture::LogEnd;
+use plimsoll_postgres::{Error, Kind, NAME};
 use plimsoll_replication::log::Standing;
 use tokio::time::timeout;
 

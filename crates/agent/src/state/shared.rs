@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use plimsoll_node::cluster::MemberName;
 use plimsoll_node::config::AgentConfig;
 use plimsoll_node::explain::Coded;
-use plimsoll_postgres::physical::standby::connection::Standby;
+use plimsoll_postgres::standby::connection::Standby;
 use plimsoll_replication::report::{Commits, MemberRole};
 use tokio::sync::{Notify, watch};
 

@@ -10,7 +10,7 @@ use plimsoll_mysql_backend::gtids::lookup::Beginning;
 use plimsoll_node::cluster::causes;
 use plimsoll_node::config::Keep;
 use plimsoll_node::explain::{Code, Coded};
-use plimsoll_postgres::physical::timeline::Timeline;
+use plimsoll_postgres::timeline::Timeline;
 use plimsoll_replication::log::commit_mark::CommitMark;
 use plimsoll_replication::log::reserve::Reserve;
 use plimsoll_replication::report::{Consumer, LinkState, MemberRole};

@@ -2,11 +2,11 @@
 
 use std::path::Path;
 
-use plimsoll_postgres::physical::admin::check_logins;
-use plimsoll_postgres::physical::directory::DataDirectory;
-use plimsoll_postgres::physical::facts::Facts;
-use plimsoll_postgres::physical::session::Session;
-use plimsoll_postgres::physical::{Error, Kind, literal};
+use plimsoll_postgres::admin::check_logins;
+use plimsoll_postgres::directory::DataDirectory;
+use plimsoll_postgres::facts::Facts;
+use plimsoll_postgres::session::Session;
+use plimsoll_postgres::{Error, Kind, literal};
 
 use crate::cli::api::{Api, CoordinatorAddress};
 use crate::cli::setup::postgres_source::hba;

@@ -7,8 +7,8 @@ mod server;
 
 use std::path::Path;
 
-use plimsoll_postgres::physical::directory::DataDirectory;
-use plimsoll_postgres::physical::facts::{Facts, State};
+use plimsoll_postgres::directory::DataDirectory;
+use plimsoll_postgres::facts::{Facts, State};
 
 use super::{Args, Report, fix};
 use crate::cli::failure::Usage;

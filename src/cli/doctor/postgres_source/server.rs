@@ -1,8 +1,8 @@
 //! The findings that SQL shows: settings, COMMITs that bypass the quorum, slots and unlogged tables.
 
-use plimsoll_postgres::physical::facts::{Facts, State};
-use plimsoll_postgres::physical::session::{Session, text};
-use plimsoll_postgres::physical::{Error, NAME, REWIND_SLOT, SLOT, checks};
+use plimsoll_postgres::facts::{Facts, State};
+use plimsoll_postgres::session::{Session, text};
+use plimsoll_postgres::{Error, NAME, REWIND_SLOT, SLOT, checks};
 
 use crate::cli::setup::postgres_source::local_server::{Login, MAJORS};
 use crate::cli::setup::postgres_source::settings::Change;

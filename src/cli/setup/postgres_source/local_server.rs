@@ -3,10 +3,10 @@
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
-use plimsoll_postgres::physical::SOCKET_PORT;
-use plimsoll_postgres::physical::directory::DataDirectory;
-use plimsoll_postgres::physical::facts::{Facts, State};
-use plimsoll_postgres::physical::session::Session;
+use plimsoll_postgres::SOCKET_PORT;
+use plimsoll_postgres::directory::DataDirectory;
+use plimsoll_postgres::facts::{Facts, State};
+use plimsoll_postgres::session::Session;
 
 use super::Options;
 pub(in crate::cli) use super::login::Login;

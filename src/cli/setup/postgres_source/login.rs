@@ -4,8 +4,8 @@ use std::os::unix::fs::MetadataExt;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 
-use plimsoll_postgres::physical::session::Session;
-use plimsoll_postgres::physical::{Error, Kind};
+use plimsoll_postgres::session::Session;
+use plimsoll_postgres::{Error, Kind};
 
 use super::url::{AdminUrl, Endpoint};
 use crate::cli::output::note;

@@ -6,9 +6,9 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::Context;
-use plimsoll_postgres::physical::admin::check_logins;
-use plimsoll_postgres::physical::directory::DataDirectory;
-use plimsoll_postgres::physical::{Error, Kind, checks};
+use plimsoll_postgres::admin::check_logins;
+use plimsoll_postgres::directory::DataDirectory;
+use plimsoll_postgres::{Error, Kind, checks};
 
 use super::local_server::{LocalServer, listens};
 use super::settings::Change;
@@ -54,7 +54,7 @@ impl Plan {
         layout: &Layout,
     ) -> anyhow::Result<Plan> {
         let (agent_dir, directory) = (layout.agent_dir(), &config.data_directory);
-        if !plimsoll_postgres::physical::socket_fits(&agent_dir) {
+        if !plimsoll_postgres::socket_fits(&agent_dir) {
             let text = "has the agent's Unix socket, so its path must be short and without a comma; pass another --data-dir";
             return Err(host_refused(format!("{} {text}", agent_dir.display())).into());
         }

@@ -1,9 +1,9 @@
 //! What the coordinator sends a joining standby.
 
 use anyhow::Context;
-use plimsoll_postgres::physical::facts::Facts;
-use plimsoll_postgres::physical::session::Session;
-use plimsoll_postgres::physical::timeline::System;
+use plimsoll_postgres::facts::Facts;
+use plimsoll_postgres::session::Session;
+use plimsoll_postgres::timeline::System;
 use serde::{Deserialize, Serialize};
 
 use super::standby::NOT_MYSQL;

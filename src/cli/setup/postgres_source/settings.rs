@@ -1,6 +1,6 @@
-//! The ALTER SYSTEM statements that fix what `physical::checks` finds. [pure]
+//! The ALTER SYSTEM statements that fix what `plimsoll_postgres::checks` finds. [pure]
 
-use plimsoll_postgres::physical::facts::Facts;
+use plimsoll_postgres::facts::Facts;
 
 /// A new value for a setting.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -1,7 +1,7 @@
 //! The part of `plimsoll init` that concerns a PostgreSQL server.
 
 use anyhow::Context;
-use plimsoll_postgres::physical::checks;
+use plimsoll_postgres::checks;
 
 use super::Options;
 use super::local_server::LocalServer;
@@ -78,7 +78,7 @@ impl NewSource {
             ));
         }
         let mut protected = state.clone();
-        plimsoll_postgres::physical::NAME.clone_into(&mut protected.standby_names);
+        plimsoll_postgres::NAME.clone_into(&mut protected.standby_names);
         plan.warnings.extend(checks::unprotected(&protected).into_iter().map(|reason| reason.text));
         say(describe(&server))?;
         Ok(NewSource { server, plan, ca })

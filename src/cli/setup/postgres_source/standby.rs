@@ -1,10 +1,10 @@
 //! The part of `plimsoll join` that concerns a standby of a PostgreSQL source.
 
 use anyhow::Context;
-use plimsoll_postgres::physical::admin::check_logins;
-use plimsoll_postgres::physical::client::Client;
-use plimsoll_postgres::physical::timeline::System;
-use plimsoll_postgres::physical::{Error, Kind};
+use plimsoll_postgres::admin::check_logins;
+use plimsoll_postgres::client::Client;
+use plimsoll_postgres::timeline::System;
+use plimsoll_postgres::{Error, Kind};
 
 use super::local_server::LocalServer;
 use super::plan::{Plan, owner_of};

@@ -6,8 +6,8 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt, chown};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use plimsoll_postgres::physical::directory::DataDirectory;
-use plimsoll_postgres::physical::directory::programs::other_version;
+use plimsoll_postgres::directory::DataDirectory;
+use plimsoll_postgres::directory::programs::other_version;
 
 use super::local_server::{LocalServer, agent_config};
 use super::plan::owner_of;

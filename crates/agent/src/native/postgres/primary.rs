@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use plimsoll_postgres::physical::facts::State;
-use plimsoll_postgres::physical::session::Session;
+use plimsoll_postgres::facts::State;
+use plimsoll_postgres::session::Session;
 use plimsoll_replication::report::Commits;
 use tokio::time::{sleep, timeout};
 

@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use plimsoll_mysql::server::Upstream;
 use plimsoll_node::config::{Secret, ServerConfig};
-use plimsoll_postgres::physical::client::Client;
-use plimsoll_postgres::physical::directory::copy::{conninfo, quote};
-use plimsoll_postgres::physical::facts::State;
-use plimsoll_postgres::physical::session::Session;
-use plimsoll_postgres::physical::{Kind, NAME, literal};
+use plimsoll_postgres::client::Client;
+use plimsoll_postgres::directory::copy::{conninfo, quote};
+use plimsoll_postgres::facts::State;
+use plimsoll_postgres::session::Session;
+use plimsoll_postgres::{Kind, NAME, literal};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::error::{Error, Failure};

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
-use plimsoll_mysql::protocol::tls;
 use plimsoll_node::cluster::causes;
 use plimsoll_node::config::ServerConfig;
+use plimsoll_node::server_tls;
 use postgres_protocol::authentication::md5_hash;
 use postgres_protocol::authentication::sasl::{ChannelBinding, SCRAM_SHA_256, ScramSha256};
 use postgres_protocol::message::frontend;
@@ -89,8 +89,8 @@ impl Client {
     }
 
     async fn open(server: &ServerConfig) -> Result<Client, Error> {
-        let tls =
-            tls::connector(&server.tls).map_err(|error| Error::new(Kind::Unfit, causes(&error)))?;
+        let tls = server_tls::connector(&server.tls)
+            .map_err(|error| Error::new(Kind::Unfit, causes(&error)))?;
         let mut stream = TcpStream::connect((&*server.host, server.port)).await?;
         stream.set_nodelay(true)?;
         let Some(tls) = tls else {
@@ -125,7 +125,7 @@ impl Client {
             [("replication", "true"), ("application_name", NAME), ("wal_sender_timeout", "60s")];
         let settings = settings
             .into_iter()
-            .chain([("user", &*server.user), ("options", crate::connect::OPTIONS)]);
+            .chain([("user", &*server.user), ("options", crate::login::OPTIONS)]);
         self.send(|out| frontend::startup_message(settings, out)).await?;
         let password = server.password.reveal().as_bytes();
         let mut scram: Option<ScramSha256> = None;

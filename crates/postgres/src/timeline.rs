@@ -204,7 +204,7 @@ impl Timeline {
 pub(super) mod tests {
     use super::*;
 
-    pub(in crate::physical) fn system() -> System {
+    pub(crate) fn system() -> System {
         System { system_id: "7".to_owned(), major: 18, segment_bytes: 1 << 20, page_bytes: 8192 }
     }
 

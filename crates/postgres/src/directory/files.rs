@@ -7,8 +7,8 @@ use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt, fchown};
 use std::path::{Path, PathBuf};
 
 use super::{DataDirectory, failed};
-use crate::physical::error::Error;
-use crate::physical::timeline::Timeline;
+use crate::error::Error;
+use crate::timeline::Timeline;
 
 const SIGNAL: &str = "standby.signal";
 const AUTO_CONF: &str = "postgresql.auto.conf";

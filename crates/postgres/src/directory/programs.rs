@@ -9,7 +9,7 @@ use tokio::process::Command;
 
 use super::config::OPTIONS;
 use super::{DataDirectory, failed};
-use crate::physical::error::{Error, Kind};
+use crate::error::{Error, Kind};
 
 /// What programs inherit. The agent's other variables can hold secrets, or redirect libpq.
 const INHERITED: [&str; 6] = ["PATH", "LANG", "LC_ALL", "TZ", "LD_LIBRARY_PATH", "HOME"];

@@ -8,7 +8,7 @@ use super::NAME;
 use super::directory::control::{Control, LIMITS};
 use super::error::{Error, Kind};
 use super::facts::{Facts, State};
-use crate::connect::OLDEST;
+use crate::login::OLDEST;
 
 /// The settings that the agent writes with ALTER SYSTEM.
 pub const MANAGED: [&str; 6] = [

@@ -9,8 +9,8 @@ use std::io::{self, Read, Seek, SeekFrom};
 use std::os::unix::fs::MetadataExt;
 
 use super::{DataDirectory, failed};
-use crate::physical::error::{Error, Kind};
-use crate::physical::timeline::Timeline;
+use crate::error::{Error, Kind};
+use crate::timeline::Timeline;
 
 impl DataDirectory {
     /// The standby asks for `timeline` from `start` on. If that skips the fork, zeroes the older timelines' WAL beyond

@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep};
 use super::config::OPTIONS;
 use super::programs::{last_lines, read_end};
 use super::{DataDirectory, failed};
-use crate::physical::error::{Error, Kind};
+use crate::error::{Error, Kind};
 
 /// For a shutdown checkpoint.
 const STOP: Duration = Duration::from_secs(600);

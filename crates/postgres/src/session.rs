@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use plimsoll_mysql::protocol::tls;
 use plimsoll_node::cluster::causes;
 use plimsoll_node::config::{PostgresServerConfig, ServerConfig};
 use plimsoll_node::explain::{Code, Coded};
+use plimsoll_node::server_tls;
 use postgres_protocol::escape::escape_literal;
 use tokio_postgres::{Client, SimpleQueryMessage};
 use tokio_util::task::AbortOnDropHandle;
@@ -16,7 +16,7 @@ use wal::postgres::{lsn_text, parse_lsn, position};
 use super::checks::NO_RELOAD;
 use super::error::{Error, Kind, within};
 use super::{NAME, REWIND_SLOT, SLOT};
-use crate::connect::{OPTIONS, SETTINGS, log_in};
+use crate::login::{OPTIONS, SETTINGS, log_in};
 
 const ANSWER: Duration = Duration::from_secs(5);
 /// For statements that wait for the disk.
@@ -67,7 +67,7 @@ impl Session {
     /// Logs in to this database, or fails.
     pub async fn connect_exactly(server: &ServerConfig, database: &str) -> Result<Session, Error> {
         let login = Box::pin(async {
-            let tls = tls::connector(&server.tls)
+            let tls = server_tls::connector(&server.tls)
                 .map_err(|error| Error::new(Kind::Unfit, causes(&error)))?;
             let (client, connection) =
                 log_in(server, database, Some(OPTIONS), tls.as_ref().map(|tls| &**tls.config()))

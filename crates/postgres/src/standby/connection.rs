@@ -14,11 +14,11 @@ use wal::postgres::lsn_text;
 use wal::{Cursor, LogReader, Lsn, Record, Timestamp};
 
 use super::stream::{Step, Stream, missing};
-use crate::physical::client::Reader;
-use crate::physical::directory::DataDirectory;
-use crate::physical::error::{Error, Kind, within};
-use crate::physical::protocol::{Command, Feedback, Streamed, put_message, put_texts};
-use crate::physical::timeline::Timeline;
+use crate::client::Reader;
+use crate::directory::DataDirectory;
+use crate::error::{Error, Kind, within};
+use crate::protocol::{Command, Feedback, Streamed, put_message, put_texts};
+use crate::timeline::Timeline;
 
 /// PostgreSQL's own limit for a startup packet.
 const STARTUP_MAX: u32 = 10_000;

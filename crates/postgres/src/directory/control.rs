@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use wal::postgres::parse_lsn;
 
 use super::DataDirectory;
-use crate::physical::error::{Error, Kind};
+use crate::error::{Error, Kind};
 
 /// A standby needs at least its primary's value of each. The setting, and its name in `pg_controldata`.
 pub const LIMITS: [(&str, &str); 5] = [

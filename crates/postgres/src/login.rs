@@ -1,26 +1,21 @@
-//! Opens a session with known settings, whatever the server, database and role have as defaults.
+//! Logs in, with the settings that every session needs whatever the server, database and role have as defaults.
 
-use std::ops::Deref;
 use std::time::Duration;
 
-use plimsoll_mysql::protocol::tls;
-use plimsoll_node::cluster::causes;
-use plimsoll_node::config::{PostgresConfig, ServerConfig};
+use plimsoll_node::config::ServerConfig;
 use tokio_postgres::config::SslMode;
 use tokio_postgres::{Client, Config, NoTls};
 use tokio_postgres_rustls::MakeRustlsConnect;
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::Error;
-
-const CONNECT: Duration = Duration::from_secs(10);
 /// A server whose host has answered nothing for so long is gone.
 const SILENCE: Duration = Duration::from_secs(10);
-pub(crate) const OLDEST: i32 = 150_000;
+/// The oldest supported `server_version_num`.
+pub const OLDEST: i32 = 150_000;
 
 /// Values are read and written as text, in these formats. Users' objects cannot hide the system's.
 /// The statements share one transaction, which has begun with the default isolation level.
-pub(crate) const SETTINGS: &str = "SET statement_timeout=0; SET transaction_isolation='read committed'; \
+pub const SETTINGS: &str = "SET statement_timeout=0; SET transaction_isolation='read committed'; \
     SET exit_on_error=off; SET quote_all_identifiers=off; SET array_nulls=on; SET transform_null_equals=off; \
     SET search_path=pg_catalog; SET TimeZone='UTC'; SET DateStyle='ISO, YMD'; \
     SET IntervalStyle=postgres; SET extra_float_digits=3; SET bytea_output=hex; SET standard_conforming_strings=on; \
@@ -35,46 +30,8 @@ pub(crate) const SETTINGS: &str = "SET statement_timeout=0; SET transaction_isol
 pub(crate) const OPTIONS: &str = "-c role=none -c default_transaction_isolation=read\\ committed \
     -c statement_timeout=0 -c idle_session_timeout=0";
 
-/// A session. Dropping it closes the connection at once.
-#[derive(Debug)]
-pub struct Session {
-    client: Client,
-    /// Such as `15.8`.
-    pub version: String,
-    _connection: AbortOnDropHandle<()>,
-}
-
-impl Deref for Session {
-    type Target = Client;
-
-    fn deref(&self) -> &Client {
-        &self.client
-    }
-}
-
-impl Session {
-    /// Logs in, and checks that the database can be a replica.
-    pub async fn connect(config: &PostgresConfig) -> Result<Session, Error> {
-        let server = &config.connection;
-        let action = format!("connect to PostgreSQL at {}:{}", server.host, server.port);
-        let opened = tokio::time::timeout(CONNECT, Box::pin(Session::open(config))).await;
-        let late = |_| Error::Server { text: "timed out".to_owned(), state: String::new() };
-        opened.map_err(late).flatten().map_err(|error| error.during(action))
-    }
-
-    async fn open(config: &PostgresConfig) -> Result<Session, Error> {
-        let server = &config.connection;
-        let tls = tls::connector(&server.tls).map_err(|error| Error::Refused(causes(&error)))?;
-        let (client, connection) =
-            log_in(server, &config.database, None, tls.as_ref().map(|tls| &**tls.config())).await?;
-        client.batch_execute(SETTINGS).await?;
-        let version = check(&client, &config.database).await?;
-        Ok(Session { client, version, _connection: connection })
-    }
-}
-
 /// Returns the client, and the task that runs its connection.
-pub(crate) async fn log_in(
+pub async fn log_in(
     server: &ServerConfig,
     database: &str,
     options: Option<&str>,
@@ -99,24 +56,4 @@ pub(crate) async fn log_in(
         }
     };
     Ok((client, AbortOnDropHandle::new(connection)))
-}
-
-/// Returns the server's version.
-async fn check(client: &Client, database: &str) -> Result<String, Error> {
-    let facts = "SELECT current_setting('server_version_num')::int, split_part(current_setting('server_version'),' ',1), \
-                 current_setting('server_encoding'), pg_is_in_recovery()";
-    let row = client.query_one(facts, &[]).await?;
-    let (version, encoding): (String, String) = (row.try_get(1)?, row.try_get(2)?);
-    let why = if row.try_get::<_, i32>(0)? < OLDEST {
-        format!("PostgreSQL {version} is too old: use version 15 or later")
-    } else if encoding != "UTF8" {
-        format!(
-            "database {database} has the encoding {encoding}: create it with ENCODING 'UTF8' TEMPLATE template0"
-        )
-    } else if row.try_get(3)? {
-        "this PostgreSQL server is a standby: connect to its primary".to_owned()
-    } else {
-        return Ok(version);
-    };
-    Err(Error::Refused(why))
 }

@@ -6,9 +6,9 @@ use bytes::{Bytes, BytesMut};
 use wal::postgres::{Piece, lsn_text};
 use wal::{Body, Lsn, Record, Timestamp};
 
-use crate::physical::error::{Error, Kind};
-use crate::physical::protocol::Streamed;
-use crate::physical::timeline::Timeline;
+use crate::error::{Error, Kind};
+use crate::protocol::Streamed;
+use crate::timeline::Timeline;
 
 /// A standby may receive far ahead of its replay. Beyond this many marks, every second one is dropped (I14).
 const MARKS_MAX: usize = 1 << 16;
@@ -153,9 +153,9 @@ pub(super) fn missing(timeline: u32, lsn: u64) -> Error {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::physical::capture::Captured;
-    use crate::physical::timeline::Ancestor;
-    use crate::physical::timeline::tests::system;
+    use crate::capture::Captured;
+    use crate::timeline::Ancestor;
+    use crate::timeline::tests::system;
 
     fn second() -> Timeline {
         let ancestors = vec![Ancestor { timeline: 1, end: 200, reason: String::new() }];

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use super::files::{fresh_directory, ignore_missing, sync_parent};
 use super::{DataDirectory, failed};
-use crate::physical::error::Error;
+use crate::error::Error;
 
 const SAVED: &str = "postgres-config";
 /// The options of the server's last start.

@@ -17,7 +17,7 @@ use wal::postgres::parse_lsn;
 use super::files::ignore_missing;
 use super::programs::{last_lines, other_version, read_end};
 use super::{DataDirectory, failed};
-use crate::physical::error::{Error, Kind};
+use crate::error::{Error, Kind};
 
 const POLL: Duration = Duration::from_millis(250);
 const OUTPUT: &str = "postgres-copy.log";
@@ -161,7 +161,7 @@ impl DataDirectory {
         command
             .env("LC_ALL", "C")
             .env("PGPASSWORD", source.password.reveal())
-            .env("PGOPTIONS", crate::connect::OPTIONS)
+            .env("PGOPTIONS", crate::login::OPTIONS)
             .arg("--progress")
             .arg("-D")
             .arg(self.path());

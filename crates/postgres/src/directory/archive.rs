@@ -11,7 +11,7 @@ use std::time::Duration;
 use super::files::{SAVED_SEGMENTS, ignore_missing};
 use super::programs::last_lines;
 use super::{DataDirectory, failed};
-use crate::physical::error::{Error, Kind, within};
+use crate::error::{Error, Kind, within};
 
 /// For one file.
 const ARCHIVE: Duration = Duration::from_secs(60);

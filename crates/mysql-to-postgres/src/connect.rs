@@ -1,0 +1,74 @@
+//! Opens a session with known settings, whatever the server, database and role have as defaults.
+
+use std::ops::Deref;
+use std::time::Duration;
+
+use plimsoll_node::cluster::causes;
+use plimsoll_node::config::PostgresConfig;
+use plimsoll_node::server_tls;
+use plimsoll_postgres::login::{OLDEST, SETTINGS, log_in};
+use tokio_postgres::Client;
+use tokio_util::task::AbortOnDropHandle;
+
+use crate::Error;
+
+const CONNECT: Duration = Duration::from_secs(10);
+
+/// A session. Dropping it closes the connection at once.
+#[derive(Debug)]
+pub struct Session {
+    client: Client,
+    /// Such as `15.8`.
+    pub version: String,
+    _connection: AbortOnDropHandle<()>,
+}
+
+impl Deref for Session {
+    type Target = Client;
+
+    fn deref(&self) -> &Client {
+        &self.client
+    }
+}
+
+impl Session {
+    /// Logs in, and checks that the database can be a replica.
+    pub async fn connect(config: &PostgresConfig) -> Result<Session, Error> {
+        let server = &config.connection;
+        let action = format!("connect to PostgreSQL at {}:{}", server.host, server.port);
+        let opened = tokio::time::timeout(CONNECT, Box::pin(Session::open(config))).await;
+        let late = |_| Error::Server { text: "timed out".to_owned(), state: String::new() };
+        opened.map_err(late).flatten().map_err(|error| error.during(action))
+    }
+
+    async fn open(config: &PostgresConfig) -> Result<Session, Error> {
+        let server = &config.connection;
+        let tls =
+            server_tls::connector(&server.tls).map_err(|error| Error::Refused(causes(&error)))?;
+        let (client, connection) =
+            log_in(server, &config.database, None, tls.as_ref().map(|tls| &**tls.config())).await?;
+        client.batch_execute(SETTINGS).await?;
+        let version = check(&client, &config.database).await?;
+        Ok(Session { client, version, _connection: connection })
+    }
+}
+
+/// Returns the server's version.
+async fn check(client: &Client, database: &str) -> Result<String, Error> {
+    let facts = "SELECT current_setting('server_version_num')::int, split_part(current_setting('server_version'),' ',1), \
+                 current_setting('server_encoding'), pg_is_in_recovery()";
+    let row = client.query_one(facts, &[]).await?;
+    let (version, encoding): (String, String) = (row.try_get(1)?, row.try_get(2)?);
+    let why = if row.try_get::<_, i32>(0)? < OLDEST {
+        format!("PostgreSQL {version} is too old: use version 15 or later")
+    } else if encoding != "UTF8" {
+        format!(
+            "database {database} has the encoding {encoding}: create it with ENCODING 'UTF8' TEMPLATE template0"
+        )
+    } else if row.try_get(3)? {
+        "this PostgreSQL server is a standby: connect to its primary".to_owned()
+    } else {
+        return Ok(version);
+    };
+    Err(Error::Refused(why))
+}
