@@ -7,58 +7,31 @@
 //!
 //! Does not: decide anything. What a verb does stands in its part.
 
-mod accept;
-mod adopt;
-mod agents;
-mod api;
-mod attach;
-mod backup_position;
-mod changing;
-mod completions;
-mod config;
-mod confirm;
-mod default_config;
-mod detach;
-mod discovery;
-mod doctor;
-mod events;
-mod explain;
-mod failure;
-mod help;
-mod log;
-mod man;
-pub(crate) mod log_filter;
-mod measure;
-mod member;
-pub(crate) mod output;
-mod promote;
-mod protect;
-mod quorum;
-mod rebuild;
-mod recover;
-mod reference;
-mod rejoin;
-mod release;
-mod replica;
-mod restore;
-mod rewind;
-mod role;
-mod seed_progress;
 pub(crate) mod setup;
-mod status;
-mod switchover;
-mod tail;
-mod timestamp;
-mod up;
-mod upgrade;
-mod verify;
-mod wait;
+pub(crate) mod terminal;
+mod source;
+mod recovery;
+mod migration;
+mod membership;
+mod manual;
+mod inspect;
+pub(crate) mod daemon;
+mod client;
 
 use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
 
-use self::failure::{Usage, coded, printed};
+use self::client::api;
+use self::daemon::{coordinator, role, up};
+use self::inspect::{config, doctor, events, log, status, tail, verify};
+use self::manual::{completions, explain, help, man, reference};
+use self::membership::{member, quorum, timestamp, upgrade};
+use self::migration::{attach, detach};
+use self::recovery::{accept, adopt, rejoin, replica, restore, rewind};
+use self::source::{promote, protect, release, switchover};
+use self::terminal::failure::{Usage, coded, printed};
+use self::terminal::output;
 use crate::config::Config;
 use crate::explain::{Code, Coded};
 use crate::{agent, playground, router};
@@ -85,7 +58,7 @@ enum Command {
     Up(role::Args),
     /// Run an agent, beside a server or as a witness.
     Agent(role::Args),
-    Coordinator(recover::CoordinatorArgs),
+    Coordinator(coordinator::CoordinatorArgs),
     /// Run a router, which presents the cluster to applications as one server.
     Router(role::Args),
     Playground(playground::Args),
@@ -157,7 +130,7 @@ fn carry_out(command: Command) -> anyhow::Result<ExitCode> {
         Command::Agent(args) => {
             role::run(args, |file| Config::load(file)?.into_agent(), agent::run)
         }
-        Command::Coordinator(args) => recover::run(args),
+        Command::Coordinator(args) => coordinator::run(args),
         Command::Playground(args) => playground::run(args),
         Command::Doctor(args) => printed(doctor::run(args)),
         Command::Status(args) => printed(status::run(args)),

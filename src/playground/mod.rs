@@ -63,7 +63,7 @@ pub fn run(args: Args) -> Result<ExitCode> {
         }
         None => {
             if let Err(refusal) = args.start.check() {
-                crate::cli::output::note(format!("plimsoll: {refusal}"));
+                crate::cli::terminal::output::note(format!("plimsoll: {refusal}"));
                 return Ok(ExitCode::from(2));
             }
             let ended = runtime.block_on(Box::pin(cluster::run(args.start)));

@@ -21,7 +21,7 @@ use super::plan::SourceSettings;
 use super::postgres::ClusterFacts;
 use super::postgres_source::primary::Primary;
 use super::{invitation_refused, tls};
-use crate::cli::status::clean;
+use crate::cli::inspect::status::clean;
 use crate::cluster::{DomainName, MemberName};
 use crate::explain::Coded;
 

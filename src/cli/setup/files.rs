@@ -10,7 +10,7 @@ use anyhow::Context;
 
 use super::{HostArgs, host_refused, inherited};
 use crate::agent::SeedOptions;
-use crate::cli::default_config;
+use crate::cli::terminal::default_config;
 use crate::config::{Config, Secret};
 
 pub(super) const SECRET: &str = "secret";

@@ -5,8 +5,8 @@ use serde::{Deserialize, Serialize};
 use super::certificates::{CertificateArgs, Identity, read_ca};
 use super::config_text::{Keys, string};
 use super::files::Layout;
-use crate::cli::output::note;
-use crate::cli::status::clean;
+use crate::cli::inspect::status::clean;
+use crate::cli::terminal::output::note;
 use crate::config::{Config, ServerConfig, TlsMode};
 
 const CLUSTER_FILES: [&str; 2] = ["tls-cluster.pem", "tls-cluster.key"];

@@ -13,8 +13,8 @@ use super::postgres_url::PostgresUrl;
 use super::prepare::{Member, Preparation};
 use super::url::ServerUrl;
 use super::{HostArgs, accounts, confirm, first_port, host_refused, random_secret, server_refused};
-use crate::cli::failure::Usage;
-use crate::cli::output::say;
+use crate::cli::terminal::failure::Usage;
+use crate::cli::terminal::output::say;
 use crate::cluster::MemberName;
 use crate::config::Config;
 use crate::server;
@@ -74,7 +74,8 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     let start = layout.start_command();
     say(format!("Start Plimsoll with {start}. Then add hosts with `plimsoll invite`."))?;
     if let Some(coordinator) = Config::load(&layout.config)?.coordinator {
-        let (url, token) = (crate::cli::up::dashboard(&coordinator), layout.beside_config(TOKEN));
+        let (url, token) =
+            (crate::cli::daemon::up::dashboard(&coordinator), layout.beside_config(TOKEN));
         say(format!(
             "The dashboard is then at {url}. Sign in with the token in {}.",
             token.display()

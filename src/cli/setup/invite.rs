@@ -9,9 +9,9 @@ use super::invitation::Invitation;
 use super::invitation_refused;
 use super::invitation_store::{InvitationStore, Record};
 use super::service::check_joinable;
-use crate::cli::default_config;
-use crate::cli::failure::Usage;
-use crate::cli::output::note;
+use crate::cli::terminal::default_config;
+use crate::cli::terminal::failure::Usage;
+use crate::cli::terminal::output::note;
 use crate::config::{self, Config, ConfigFile};
 use crate::wall_clock::Time;
 

@@ -10,8 +10,8 @@ use super::address::local_ip;
 use super::files::cannot;
 use super::server_refused;
 use super::url::{Endpoint, ServerUrl};
-use crate::cli::output::note;
-use crate::cli::status::clean;
+use crate::cli::inspect::status::clean;
+use crate::cli::terminal::output::note;
 use crate::config::{Secret, ServerConfig, TlsMode};
 use crate::server::{self, Session, text};
 

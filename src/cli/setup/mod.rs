@@ -39,10 +39,10 @@ use std::path::PathBuf;
 
 use anyhow::Context;
 
-use super::confirm::confirmed;
-use super::failure::Usage;
-use super::output::say;
-use super::status::clean;
+use super::inspect::status::clean;
+use super::terminal::confirm::confirmed;
+use super::terminal::failure::Usage;
+use super::terminal::output::say;
 use crate::cluster::MemberName;
 use crate::explain::{Code, Coded};
 

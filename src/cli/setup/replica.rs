@@ -8,8 +8,8 @@ use super::login::{Admin, TIMEOUT};
 use super::prepare::{Member, Preparation};
 use super::url::ServerUrl;
 use super::{HostArgs, accounts, config_text, confirm, server_refused, startup};
-use crate::cli::output::say;
-use crate::cli::status::clean;
+use crate::cli::inspect::status::clean;
+use crate::cli::terminal::output::say;
 use crate::config::{Secret, ServerConfig, TlsMode};
 use crate::server::{self, Session};
 

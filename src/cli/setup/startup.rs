@@ -6,7 +6,7 @@
 use std::path::Path;
 
 use super::option_file;
-use crate::cli::output::note;
+use crate::cli::terminal::output::note;
 use crate::cluster::causes;
 use crate::config::ConfigFile;
 use crate::coordinator::Status;

@@ -1,13 +1,13 @@
 //! The kind of member that the command line of `plimsoll join` asks for.
 
 use super::Args;
-use crate::cli::failure::Usage;
 use crate::cli::setup::postgres::Tables;
 use crate::cli::setup::postgres_source::standby;
 use crate::cli::setup::postgres_source::target::Target;
 use crate::cli::setup::postgres_source::url::AdminUrl;
 use crate::cli::setup::postgres_url::PostgresUrl;
 use crate::cli::setup::url::ServerUrl;
+use crate::cli::terminal::failure::Usage;
 use crate::explain::{Code, Coded};
 
 pub(super) enum Role {

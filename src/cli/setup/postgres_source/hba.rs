@@ -8,9 +8,9 @@ use std::path::PathBuf;
 use anyhow::Context;
 
 use super::local_server::LocalServer;
+use crate::cli::inspect::status::clean;
 use crate::cli::setup::files::{Owner, cannot, replace_bytes};
 use crate::cli::setup::{list, server_refused};
-use crate::cli::status::clean;
 use crate::config::{ServerConfig, TlsMode};
 
 const COMMENT: &str = "# Plimsoll's agents. The first matching line counts, so keep these on top.";

@@ -11,10 +11,10 @@ use plimsoll_postgres::session::Session;
 use super::Options;
 pub(in crate::cli) use super::login::Login;
 use super::url::AdminUrl;
+use crate::cli::inspect::status::clean;
 use crate::cli::setup::accounts::USER;
 use crate::cli::setup::address::resolve;
 use crate::cli::setup::server_refused;
-use crate::cli::status::clean;
 use crate::config::{PostgresServerConfig, Secret, ServerConfig, TlsMode};
 
 /// The major versions whose WAL and protocol are known.

@@ -8,11 +8,11 @@ use plimsoll_postgres::session::Session;
 use plimsoll_postgres::{Error, Kind};
 
 use super::url::{AdminUrl, Endpoint};
-use crate::cli::output::note;
+use crate::cli::inspect::status::clean;
 use crate::cli::setup::address::local_ip;
 use crate::cli::setup::login::{PROMPTS, ask_password, given_password, password_hint};
 use crate::cli::setup::server_refused;
-use crate::cli::status::clean;
+use crate::cli::terminal::output::note;
 use crate::config::{PostgresServerConfig, ServerConfig};
 
 /// Where the packages put the socket. PostgreSQL's own default, /tmp, is open to every user, so it must be named.

@@ -20,7 +20,7 @@ use std::path::PathBuf;
 
 pub(super) use self::login::is_same_server;
 use super::HostArgs;
-use crate::cli::failure::Usage;
+use crate::cli::terminal::failure::Usage;
 
 /// The options of `init` and `join` for a server that can be a PostgreSQL source.
 #[derive(Debug, Default, PartialEq, Eq, clap::Args)]

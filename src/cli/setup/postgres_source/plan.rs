@@ -14,11 +14,11 @@ use super::local_server::{LocalServer, listens};
 use super::settings::Change;
 use super::systemd::{self, Service};
 use super::{Options, hba};
-use crate::cli::output::note;
+use crate::cli::inspect::status::clean;
 use crate::cli::setup::address::Address;
 use crate::cli::setup::files::{Layout, Owner};
 use crate::cli::setup::{config_text, host_refused, list, server_refused};
-use crate::cli::status::clean;
+use crate::cli::terminal::output::note;
 use crate::config::{PostgresServerConfig, Secret, ServerConfig, TlsMode};
 use crate::explain::{Code, Coded};
 

@@ -7,14 +7,14 @@ use super::Options;
 use super::local_server::LocalServer;
 use super::plan::{Plan, owner_of};
 use super::url::AdminUrl;
-use crate::cli::output::say;
+use crate::cli::inspect::status::clean;
 use crate::cli::setup::accounts::USER;
 use crate::cli::setup::address::Address;
 use crate::cli::setup::certificates::read_ca;
 use crate::cli::setup::files::{Layout, PASSWORD};
 use crate::cli::setup::inherited::SERVER_CA;
 use crate::cli::setup::server_refused;
-use crate::cli::status::clean;
+use crate::cli::terminal::output::say;
 use crate::config::TlsMode;
 
 /// Refuses a server that cannot be a new cluster's source.

@@ -12,11 +12,11 @@ use super::primary::{MemberServer, Primary, process};
 use super::source::describe;
 use super::target::{Candidate, create, find_programs};
 use super::{Options, hba};
-use crate::cli::output::{note, say};
+use crate::cli::inspect::status::clean;
 use crate::cli::setup::address::Address;
 use crate::cli::setup::files::{Layout, PASSWORD, cannot};
 use crate::cli::setup::{confirm, host_refused, random_secret, server_refused};
-use crate::cli::status::clean;
+use crate::cli::terminal::output::{note, say};
 use crate::config::{PostgresServerConfig, ServerConfig, TlsMode};
 
 pub(in crate::cli::setup) const NOT_MYSQL: &str = "this cluster's source is PostgreSQL, so a MySQL or MariaDB server, or a \

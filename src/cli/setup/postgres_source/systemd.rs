@@ -10,9 +10,9 @@ use std::process::{Command, Stdio};
 
 use anyhow::Context;
 
+use crate::cli::inspect::status::clean;
 use crate::cli::setup::files::{Owner, cannot, replace, system_user};
 use crate::cli::setup::{host_refused, list};
-use crate::cli::status::clean;
 
 /// Exists while systemd is the service manager.
 const RUNNING: &str = "/run/systemd/system";

@@ -13,9 +13,9 @@ use super::local_server::{LocalServer, agent_config};
 use super::plan::owner_of;
 use super::url::AdminUrl;
 use super::{Options, is_same_server};
+use crate::cli::inspect::status::clean;
 use crate::cli::setup::files::{Owner, system_user};
 use crate::cli::setup::{HostArgs, host_refused, server_refused};
-use crate::cli::status::clean;
 use crate::config::PostgresServerConfig;
 
 /// What the command line names.

@@ -1,0 +1,149 @@
+//! The members' agents, as the verbs that ask them one by one use them.
+
+use std::time::Duration;
+
+use anyhow::Context;
+use plimsoll_node::explain::MysqlOnly;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use super::api::{Api, CoordinatorAddress};
+use super::discovery::of_member;
+use crate::coordinator::{MemberStatus, Status};
+use crate::explain::{Code, Coded};
+use crate::http::{Answer, Client};
+
+/// Who they are, as the coordinator says.
+pub(crate) struct Agents {
+    client: Client,
+    pub status: Status,
+}
+
+#[derive(Deserialize)]
+struct Refusal {
+    error: String,
+    code: Code,
+}
+
+impl Agents {
+    /// Each request may take `within`.
+    ///
+    /// # Errors
+    /// The coordinator does not answer.
+    pub fn of(coordinator: CoordinatorAddress, within: Duration) -> anyhow::Result<Agents> {
+        let api = Api::new(coordinator)?;
+        let (client, status) = (api.discovery.client(within)?, api.get_json("/v1/status")?);
+        Ok(Agents { client, status })
+    }
+
+    /// As [`Agents::of`], for a subcommand that a PostgreSQL source does not offer.
+    ///
+    /// # Errors
+    /// The coordinator does not answer, or the source is PostgreSQL.
+    pub fn of_mysql(
+        feature: MysqlOnly,
+        coordinator: CoordinatorAddress,
+        within: Duration,
+    ) -> anyhow::Result<Agents> {
+        let agents = Agents::of(coordinator, within)?;
+        require_mysql(feature, &agents.status)?;
+        Ok(agents)
+    }
+
+    /// The member of that name, which has a MySQL or MariaDB server.
+    ///
+    /// # Errors
+    /// There is none.
+    pub fn with_server(&self, name: &str) -> anyhow::Result<&MemberStatus> {
+        let member = self.with_database(name)?;
+        if member.is_postgres_replica() {
+            let text = format!(
+                "{name} is a PostgreSQL replica, and this needs a member with a MySQL or MariaDB server"
+            );
+            return Err(Coded::new(Code::WRONG_MEMBER, text).into());
+        }
+        Ok(member)
+    }
+
+    /// The member of that name, which has a server of any engine.
+    ///
+    /// # Errors
+    /// There is none.
+    pub fn with_database(&self, name: &str) -> anyhow::Result<&MemberStatus> {
+        let wrong = |text: String| Coded::new(Code::WRONG_MEMBER, text);
+        let member = self.status.members.iter().find(|member| member.name == name);
+        let member = member.ok_or_else(|| {
+            wrong(format!("there is no member {name}; `plimsoll status` lists the members"))
+        })?;
+        if member.role == "witness" {
+            return Err(wrong(format!("{name} is a witness: it has no server")).into());
+        }
+        Ok(member)
+    }
+
+    /// Posts `body`, and decodes the answer.
+    ///
+    /// # Errors
+    /// The agent does not answer, or refuses.
+    pub fn post<T: DeserializeOwned>(
+        &self,
+        member: &MemberStatus,
+        path: &str,
+        body: &impl Serialize,
+    ) -> anyhow::Result<T> {
+        Agents::request(member, |http| self.client.post(http, path, Some(body)))
+    }
+
+    /// Gets `path`, and decodes the answer.
+    ///
+    /// # Errors
+    /// The agent does not answer, or refuses.
+    pub fn get<T: DeserializeOwned>(&self, member: &MemberStatus, path: &str) -> anyhow::Result<T> {
+        Agents::request(member, |http| self.client.get(http, path))
+    }
+
+    fn request<T: DeserializeOwned>(
+        member: &MemberStatus,
+        send: impl FnOnce(&str) -> Result<Answer, crate::http::Error>,
+    ) -> anyhow::Result<T> {
+        let name = &member.name;
+        let http = http_address(member).ok_or_else(|| {
+            let text = format!("the agent of {name} has not registered yet: start it first");
+            Coded::new(Code::WRONG_MEMBER, text)
+        })?;
+        let answer = send(&http).map_err(anyhow::Error::new);
+        let Answer { status, text } = answer.with_context(|| {
+            let text =
+                format!("cannot reach the agent of {name} at {http} (check that it is running)");
+            Coded::new(Code::PEER_UNREACHABLE, text)
+        })?;
+        let strange = || {
+            Coded::new(
+                Code::NOT_A_COORDINATOR,
+                format!("unexpected response from the agent at {http}: {status}: {text}"),
+            )
+        };
+        if status == 200 {
+            return serde_json::from_str(&text).with_context(strange);
+        }
+        Err(match serde_json::from_str(&text) {
+            Ok(Refusal { error, code }) => Coded::new(code, error).into(),
+            Err(_) => strange().into(),
+        })
+    }
+}
+
+/// Refuses `feature` if the source is PostgreSQL.
+pub(crate) fn require_mysql(feature: MysqlOnly, status: &Status) -> Result<(), Coded> {
+    if status.log_format.is_postgres() { Err(feature.refusal()) } else { Ok(()) }
+}
+
+/// Whether the member has a MySQL or MariaDB server.
+pub(crate) fn has_server(member: &MemberStatus) -> bool {
+    member.role != "witness" && !member.is_postgres_replica()
+}
+
+/// Where the member's agent serves HTTP; `None` until it has registered.
+pub(crate) fn http_address(member: &MemberStatus) -> Option<String> {
+    Some(of_member(member.http.as_deref()?, &member.listen))
+}

@@ -1,0 +1,117 @@
+//! What the long-running roles have in common: configuration, log, signals, the runtime.
+
+use std::future::Future;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use std::sync::Arc;
+
+use anyhow::Context;
+use tokio::signal::unix::{SignalKind, signal};
+use tokio_util::sync::CancellationToken;
+use tracing_subscriber::EnvFilter;
+
+use crate::cluster::causes;
+use crate::config::{Config, Error};
+use crate::explain::{Code, Coded};
+use crate::renewal::{Renewals, Renewer};
+
+/// Where a role's options come from.
+#[derive(Debug, clap::Args)]
+pub struct Args {
+    /// The configuration file. Default: $PLIMSOLL_CONFIG, or /etc/plimsoll/plimsoll.toml.
+    #[arg(long, value_name = "FILE")]
+    pub(super) config: Option<PathBuf>,
+    /// Write the log as JSON lines. PLIMSOLL_LOG filters it (default: info).
+    #[arg(long)]
+    pub(super) log_json: bool,
+}
+
+/// Loads the role's configuration and runs `role` until it ends or a signal cancels
+/// its token.
+///
+/// # Errors
+/// The configuration's, or the role's.
+pub fn run<C, R, F>(
+    args: Args,
+    load: fn(&Path) -> Result<C, Error>,
+    role: R,
+) -> anyhow::Result<ExitCode>
+where
+    R: FnOnce(C, Renewals, CancellationToken) -> F,
+    F: Future<Output = anyhow::Result<()>>,
+{
+    let file = crate::cli::terminal::default_config::or(args.config)?;
+    let config = load(&file)?;
+    start_log(args.log_json)?;
+    for problem in Config::load(&file).iter().flat_map(Config::warnings) {
+        tracing::warn!(code = %Code::CONFIG_SECRET, problem, "a secret has a stray character");
+    }
+    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
+    let runtime = runtime.context("cannot start the runtime")?;
+    runtime.block_on(async {
+        let stop = CancellationToken::new();
+        let signals = cancel_on_signal(stop.clone())?;
+        let (renewer, renewals) = Renewals::channel();
+        let hangups = renew_on_hangup(file, renewer)?;
+        let ended = Box::pin(role(config, renewals, stop)).await;
+        signals.abort();
+        hangups.abort();
+        ended
+    })?;
+    Ok(ExitCode::SUCCESS)
+}
+
+pub(super) fn start_log(json: bool) -> anyhow::Result<()> {
+    let filter = match std::env::var("PLIMSOLL_LOG") {
+        Ok(text) => EnvFilter::try_new(super::log_filter::translate(&text))
+            .map_err(anyhow::Error::new)
+            .with_context(|| {
+                let text = format!("PLIMSOLL_LOG={text:?}: write a level or target=level,...");
+                Coded::new(Code::LOG_FILTER, text)
+            })?,
+        Err(_) => EnvFilter::new("info"),
+    };
+    let builder = tracing_subscriber::fmt().with_env_filter(filter).with_writer(io::stderr);
+    let builder = builder.with_ansi(io::IsTerminal::is_terminal(&io::stderr()));
+    // Otherwise a failed write, as to a closed pipe, is reported with `eprintln!`, which panics.
+    let builder = builder.log_internal_errors(false);
+    if json {
+        builder.json().init()
+    } else {
+        builder.init()
+    }
+    Ok(())
+}
+
+/// At each SIGHUP the file is read again; one that cannot be used changes nothing.
+fn renew_on_hangup(file: PathBuf, renewer: Renewer) -> anyhow::Result<tokio::task::JoinHandle<()>> {
+    let mut hangup = signal(SignalKind::hangup()).context("cannot listen for SIGHUP")?;
+    Ok(tokio::spawn(async move {
+        while hangup.recv().await.is_some() {
+            match Config::load(&file) {
+                Ok(config) => drop(renewer.send_replace(Some(Arc::new(config)))),
+                Err(error) => tracing::error!(
+                    code = %Code::NOT_RENEWED,
+                    error = causes(&error),
+                    "SIGHUP: the configuration cannot be used; the previous settings stay active"
+                ),
+            }
+        }
+    }))
+}
+
+/// The first SIGINT or SIGTERM cancels; a role that does not end then can still be killed.
+pub(crate) fn cancel_on_signal(
+    stop: CancellationToken,
+) -> anyhow::Result<tokio::task::JoinHandle<()>> {
+    let mut interrupt = signal(SignalKind::interrupt()).context("cannot listen for SIGINT")?;
+    let mut terminate = signal(SignalKind::terminate()).context("cannot listen for SIGTERM")?;
+    Ok(tokio::spawn(async move {
+        tokio::select! {
+            _ = interrupt.recv() => tracing::info!(signal = "SIGINT", "stopping"),
+            _ = terminate.recv() => tracing::info!(signal = "SIGTERM", "stopping"),
+        }
+        stop.cancel();
+    }))
+}

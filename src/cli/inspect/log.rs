@@ -1,0 +1,317 @@
+//! `plimsoll log`: looks at a log folder, also beside the agent that writes it.
+//!
+//! In: a folder. Out: text or JSON lines. Opens without the writer's lock and changes nothing;
+//! `repair` and `fetch` alone take the lock, and other members' or archived records.
+//! Exit codes: 0, what was asked for is there and sound; 1, it is not; 2, the question is none.
+//! Does not follow a growing log.
+
+pub(crate) mod archive;
+mod line;
+mod progress;
+mod statements;
+mod survey;
+mod repair;
+mod rows;
+
+use std::io::{self, BufWriter, Write};
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+
+use anyhow::Context;
+use clap::{Args, Subcommand};
+use plimsoll_node::explain::MysqlOnly;
+use plimsoll_postgres::timeline::Timeline;
+use wal::postgres::{self, holds_wal};
+use wal::{BinlogPosition, Find, Gtid, LogReader, Lsn, Timestamp};
+
+use self::rows::{Look, Printer};
+use crate::explain::{Code, Coded};
+use crate::wall_clock::Time;
+
+/// Inspect, repair or archive an agent's log.
+///
+/// `dump`, `ls`, `stat`, `verify` and `find` only read, and are safe while the agent runs.
+#[derive(Debug, Args)]
+pub struct LogArgs {
+    #[command(subcommand)]
+    verb: Verb,
+}
+
+#[derive(Debug, Subcommand)]
+enum Verb {
+    /// Print records and their row changes, with column names. WAL records are only listed.
+    Dump {
+        /// An agent's log directory: `log` under its data_dir.
+        dir: PathBuf,
+        /// First record to print. Default: the oldest.
+        #[arg(long, value_name = "LSN", value_parser = parse_lsn)]
+        from: Option<Lsn>,
+        /// Maximum number of records to print. Default: all.
+        #[arg(long, value_name = "N")]
+        limit: Option<u64>,
+        /// Print one JSON object per line: changes as in schemas/change.md, other records as they
+        /// are.
+        #[arg(long)]
+        json: bool,
+        /// Print only the record headers, without row changes.
+        #[arg(long)]
+        heads: bool,
+        /// Print text in sjis, gbk, cp1251 and other legacy character sets as strings instead of
+        /// base64.
+        #[arg(long)]
+        convert_charsets: bool,
+        /// With --json: print DML in statement format as a line with the op `statement`, instead of
+        /// an error.
+        #[arg(long)]
+        report_statements: bool,
+    },
+    /// List the segments with their LSNs, times, sizes, codecs and indexes.
+    Ls {
+        /// An agent's log directory: `log` under its data_dir.
+        dir: PathBuf,
+        /// Print one JSON object per line.
+        #[arg(long)]
+        json: bool,
+    },
+    /// Summarize the log: its cluster, epochs and contents.
+    Stat {
+        /// An agent's log directory: `log` under its data_dir.
+        dir: PathBuf,
+        /// Print JSON.
+        #[arg(long)]
+        json: bool,
+    },
+    /// Verify all checksums, and report the segment and offset of the first corruption.
+    Verify {
+        /// An agent's log directory: `log` under its data_dir.
+        dir: PathBuf,
+        /// Print JSON.
+        #[arg(long)]
+        json: bool,
+    },
+    /// Rebuild corrupt segments from other members or the archive.
+    ///
+    /// Stop the agent first. A running agent repairs its log automatically.
+    Repair(repair::Args),
+    /// Upload sealed segments to object storage.
+    ///
+    /// A running agent with `agent.archive` does this automatically.
+    Archive(archive::Upload),
+    /// Restore a log directory from object storage, for inspection or for a new member.
+    Fetch(archive::Fetch),
+    /// Find a record by LSN, timestamp, GTID, binlog position, WAL location, time or statement.
+    Find {
+        /// An agent's log directory: `log` under its data_dir.
+        dir: PathBuf,
+        #[command(flatten)]
+        what: What,
+        /// Print JSON.
+        #[arg(long)]
+        json: bool,
+    },
+}
+
+#[derive(Debug, Args)]
+#[group(required = true, multiple = false)]
+struct What {
+    /// The record with this LSN.
+    #[arg(long, value_name = "LSN", value_parser = parse_lsn)]
+    lsn: Option<Lsn>,
+    /// The first record at or after this logical timestamp: COUNTER.SERVER.
+    #[arg(long, value_name = "TIMESTAMP", value_parser = parse_timestamp)]
+    timestamp: Option<Timestamp>,
+    /// The transaction with this GTID: UUID[:TAG]:NUMBER or DOMAIN-SERVER-SEQUENCE.
+    #[arg(long, value_name = "GTID")]
+    gtid: Option<Gtid>,
+    /// The transaction that contains this binlog position or ends at it.
+    #[arg(long, value_name = "FILE:OFFSET", value_parser = parse_position)]
+    position: Option<BinlogPosition>,
+    /// With a PostgreSQL source: the record that contains this location or ends at it, in the history of
+    /// the log's last timeline.
+    #[arg(long, value_name = "X/X", value_parser = parse_wal_location)]
+    wal_location: Option<u64>,
+    /// The first transaction committed at or after this time: 2026-11-21T12:00:00Z,
+    /// 2026-11-21T13:00:00+01:00, or Unix seconds.
+    #[arg(long, value_name = "TIME")]
+    time: Option<Time>,
+    /// Every DDL or account statement that contains these words, in any case: 'drop table'.
+    #[arg(long, value_name = "TEXT")]
+    statement: Option<String>,
+}
+
+/// Runs a verb. Damage, and a record that is not found, are failures.
+///
+/// # Errors
+/// What could not be read, and what to do.
+pub fn run(args: LogArgs) -> anyhow::Result<ExitCode> {
+    let mut out = BufWriter::new(io::stdout().lock());
+    let done = match args.verb {
+        Verb::Dump { dir, from, limit, json, heads, convert_charsets, report_statements } => dump(
+            &mut out,
+            &dir,
+            from,
+            limit,
+            Look { json, heads, convert_charsets, report_statements },
+        ),
+        Verb::Ls { dir, json } => survey::ls(&mut out, &open(&dir)?, json),
+        Verb::Stat { dir, json } => survey::stat(&mut out, &open(&dir)?, json),
+        Verb::Verify { dir, json } => verify(&mut out, &dir, json),
+        Verb::Repair(args) => {
+            repair::run(&mut out, &args).and_then(|()| verify(&mut out, args.dir(), false))
+        }
+        Verb::Archive(args) => archive::upload(&mut out, &args),
+        Verb::Fetch(args) => {
+            archive::fetch(&args).and_then(|()| verify(&mut out, args.dir(), args.json))
+        }
+        Verb::Find { dir, what, json } => find(&mut out, &dir, &what, json),
+    };
+    // What was printed before an error comes out before it.
+    let flushed = out.flush().map_err(anyhow::Error::from);
+    done.and_then(|code| flushed.map(|()| code))
+}
+
+pub(crate) fn open(dir: &Path) -> anyhow::Result<LogReader> {
+    LogReader::open(dir).with_context(|| format!("cannot open the log at {}", dir.display()))
+}
+
+fn dump(
+    out: &mut impl Write,
+    dir: &Path,
+    from: Option<Lsn>,
+    limit: Option<u64>,
+    look: Look,
+) -> anyhow::Result<ExitCode> {
+    let reader = open(dir)?;
+    let (Some(first), Some(last)) = (reader.first_lsn(), reader.written()) else {
+        return Ok(ExitCode::SUCCESS);
+    };
+    let from = from.unwrap_or(first);
+    let mut left = limit.unwrap_or(u64::MAX);
+    let mut cursor = reader.cursor(from)?;
+    let mut printer = Printer::new(&reader, from, look)?;
+    while left > 0
+        && let Some(frame) = cursor.next_frame(last.lsn)?
+    {
+        let wanted = frame.records()?.into_iter().filter(|record| record.lsn >= from);
+        for record in wanted.take(usize::try_from(left).unwrap_or(usize::MAX)) {
+            printer.record(out, frame.header().epoch, &record)?;
+            left -= 1;
+        }
+    }
+    // What could not be told is named in its place.
+    Ok(if printer.untold == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+fn verify(out: &mut impl Write, dir: &Path, json: bool) -> anyhow::Result<ExitCode> {
+    let bar = progress::bar(dir);
+    let verified = wal::verify_with(dir, &|bytes| bar.inc(bytes));
+    drop(bar);
+    let verified = verified.with_context(|| {
+        format!(
+            "the log at {} failed verification (a running agent repairs corruption from another \
+             member; for a stopped one, run `plimsoll log repair`)",
+            dir.display()
+        )
+    })?;
+    let wal::Verified { segments, frames, records, bytes, last, unflushed_bytes } = verified;
+    if json {
+        let sound = serde_json::json!({
+            "sound": true, "segments": segments, "frames": frames, "records": records,
+            "bytes": bytes, "last": last, "unflushed_bytes": unflushed_bytes,
+        });
+        writeln!(out, "{sound}")?;
+        return Ok(ExitCode::SUCCESS);
+    }
+    writeln!(
+        out,
+        "sound: {records} records in {frames} frames, {segments} segments, {bytes} bytes"
+    )?;
+    if let Some(last) = last {
+        writeln!(out, "last record {} of epoch {}", last.lsn, last.epoch)?;
+    }
+    if unflushed_bytes > 0 {
+        writeln!(
+            out,
+            "{unflushed_bytes} bytes after it are not flushed: a write is in progress or was interrupted"
+        )?;
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+fn find(out: &mut impl Write, dir: &Path, what: &What, json: bool) -> anyhow::Result<ExitCode> {
+    let reader = open(dir)?;
+    if holds_wal(&reader) && (what.gtid.is_some() || what.statement.is_some()) {
+        let feature = if what.gtid.is_some() { MysqlOnly::Gtid } else { MysqlOnly::Statements };
+        return Err(feature.refusal().into());
+    }
+    if let Some(words) = &what.statement {
+        return statements::find(out, &reader, words, json);
+    }
+    let found = match what.wal_location {
+        Some(location) => find_in_wal(&reader, location)?,
+        None => reader.find(&what.find()?)?,
+    };
+    let Some(lsn) = found else {
+        let text = format!("no such record in the log at {}", dir.display());
+        return Err(Coded::new(Code::RECORD_NOT_FOUND, text).into());
+    };
+    let point = reader.point_at(lsn)?;
+    match point.zip(reader.record_at(lsn)?) {
+        Some((point, record)) => line::write(out, point.epoch, &record, json)?,
+        None => {
+            let text = format!("record {lsn} was just truncated; try again");
+            return Err(Coded::new(Code::LOG_CUT, text).into());
+        }
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+fn find_in_wal(reader: &LogReader, location: u64) -> anyhow::Result<Option<Lsn>> {
+    let Some(last) = reader.written().filter(|_| holds_wal(reader)) else {
+        let text = format!(
+            "the log at {} has no WAL; for a binlog, pass --position",
+            reader.dir().display()
+        );
+        return Err(Coded::new(Code::RECORD_NOT_FOUND, text).into());
+    };
+    let found = Timeline::at(reader, last.lsn).and_then(|timeline| timeline.find(reader, location));
+    Ok(found.map_err(|error| error.coded())?)
+}
+
+impl What {
+    fn find(&self) -> anyhow::Result<Find> {
+        let named = self.lsn.map(Find::Lsn);
+        let named = named.or(self.timestamp.map(Find::Timestamp));
+        let named = named.or(self.gtid.clone().map(Find::Gtid));
+        let named = named.or(self.position.clone().map(Find::Position));
+        let named = named.or(self.time.map(|time| Find::WallClock(time.micros())));
+        named.context("pass --lsn, --timestamp, --gtid, --position or --time")
+    }
+}
+
+fn parse_lsn(text: &str) -> Result<Lsn, String> {
+    let number = text.parse().ok().and_then(Lsn::new);
+    number.ok_or_else(|| format!("{text:?} is not an LSN; expected a positive integer"))
+}
+
+fn parse_timestamp(text: &str) -> Result<Timestamp, String> {
+    let parts = text.split_once('.');
+    let parsed = parts
+        .and_then(|(counter, server)| Timestamp::new(counter.parse().ok()?, server.parse().ok()?));
+    parsed.ok_or_else(|| format!("{text:?} is not a timestamp; expected COUNTER.SERVER"))
+}
+
+fn parse_wal_location(text: &str) -> Result<u64, String> {
+    postgres::parse_lsn(text)
+        .ok_or_else(|| format!("{text:?} is not a WAL location, such as 0/16B3748"))
+}
+
+fn parse_position(text: &str) -> Result<BinlogPosition, String> {
+    let parts = text.rsplit_once(':').filter(|(file, _)| !file.is_empty());
+    let parsed =
+        parts.and_then(|(file, offset)| Some(BinlogPosition::new(file, offset.parse().ok()?)));
+    parsed.ok_or_else(|| format!("{text:?} is not a binlog position; expected FILE:OFFSET"))
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,472 @@
+//! `plimsoll status`: the cluster at a glance.
+
+use std::fmt::Write as _;
+use std::io::{IsTerminal, Write};
+use std::process::ExitCode;
+use std::time::Duration;
+
+use serde::Deserialize;
+
+use crate::cli::client::api::{Api, CoordinatorAddress};
+use crate::cli::terminal::failure::coded;
+use crate::cluster::AckWhen;
+use crate::coordinator::{
+    Candidate, Extras, MemberExtras, MemberStatus, Mode, Status, successor_lines,
+};
+use crate::explain::{Code, Coded};
+use crate::report::{PostgresServer, Protection};
+
+/// Exits with 1 if nobody could follow.
+fn successors(api: &Api) -> anyhow::Result<ExitCode> {
+    let ranking: Vec<Candidate> = api.get_json("/v1/successors")?;
+    let mut out = std::io::stdout().lock();
+    for line in successor_lines(&ranking) {
+        writeln!(out, "{}", clean(&line))?;
+    }
+    let any = ranking.first().is_some_and(|best| best.why_not.is_none());
+    Ok(if any { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+/// How often `--watch` looks.
+const EVERY: Duration = Duration::from_secs(1);
+
+/// Show the cluster's health, alarms and members.
+///
+/// Shows each member's position and lag, and which members COMMITs are waiting for. Exits with 0 if
+/// commits can proceed, and with 1 if they cannot or the coordinator does not answer.
+#[derive(Debug, clap::Args)]
+pub struct Args {
+    #[command(flatten)]
+    coordinator: CoordinatorAddress,
+    /// Refresh every second until interrupted.
+    #[arg(long)]
+    watch: bool,
+    /// Rank the failover candidates, best first, with the reasons. Exits with 1 if there is none.
+    #[arg(long, conflicts_with_all = ["watch", "json"])]
+    if_source_died: bool,
+    /// Print the coordinator's status as one line of JSON.
+    #[arg(long)]
+    json: bool,
+}
+
+/// Runs the verb.
+///
+/// # Errors
+/// The coordinator does not answer, or standard output is closed.
+pub fn run(args: Args) -> anyhow::Result<ExitCode> {
+    let api = Api::new(args.coordinator)?;
+    if args.if_source_died {
+        return successors(&api);
+    }
+    let terminal = std::io::stdout().is_terminal();
+    loop {
+        let shown = if args.json { api.get("/v1/status") } else { table(&api, terminal) };
+        let mut out = std::io::stdout().lock();
+        if !args.watch {
+            let text = shown?;
+            writeln!(out, "{}", text.trim_end())?;
+            let status: Status =
+                serde_json::from_str(&text).or_else(|_| api.get_json("/v1/status"))?;
+            return Ok(if status.healthy { ExitCode::SUCCESS } else { ExitCode::FAILURE });
+        }
+        if terminal && !args.json {
+            // Home and clear: redrawn in place.
+            write!(out, "\x1b[H\x1b[2J")?;
+        }
+        match shown {
+            Ok(text) => writeln!(out, "{}", text.trim_end())?,
+            Err(error) => {
+                let Coded { code, text } = coded(&error, Code::SYSTEM);
+                writeln!(out, "{code} {text}")?;
+            }
+        }
+        out.flush()?;
+        drop(out);
+        std::thread::sleep(EVERY);
+    }
+}
+
+fn table(api: &Api, colours: bool) -> anyhow::Result<String> {
+    let (status, extras) = fetch(api)?;
+    Ok(render(&status, &extras, colours))
+}
+
+/// The whole of `/v1/status`.
+pub(crate) fn fetch(api: &Api) -> anyhow::Result<(Status, Extras)> {
+    let body: serde_json::Value = api.get_json("/v1/status")?;
+    let both =
+        Status::deserialize(&body).and_then(|status| Ok((status, Extras::deserialize(&body)?)));
+    both.map_err(|error| {
+        let text = format!("{} did not return a valid status: {error}", api.name());
+        Coded::new(Code::NOT_A_COORDINATOR, text).into()
+    })
+}
+
+const RED: &str = "\x1b[1;31m";
+const GREEN: &str = "\x1b[32m";
+const PLAIN: &str = "\x1b[0m";
+
+/// Alarms on top, then the cluster, then a line for each member. ASCII; no colours unless asked for.
+fn render(status: &Status, extras: &Extras, colours: bool) -> String {
+    let paint = |colour: &'static str| if colours { (colour, PLAIN) } else { ("", "") };
+    let mut out = String::new();
+    let (state, colour) = match (status.healthy, status.alarms.is_empty()) {
+        (true, true) => ("healthy", GREEN),
+        (true, false) => ("commits succeed, but there are alarms", RED),
+        (false, _) => ("NOT HEALTHY", RED),
+    };
+    let (on, off) = paint(colour);
+    // Writing to a String cannot fail.
+    let _ = writeln!(out, "cluster {}: {on}{state}{off}", clean(&status.name));
+    let (on, off) = paint(RED);
+    for alarm in &status.alarms {
+        let _ = writeln!(out, "  {on}ALARM {}{off} {}", alarm.code, clean(&alarm.text));
+    }
+    let _ = writeln!(out);
+    for (label, text) in facts(status, extras.mode).into_iter().chain(failover(status, extras)) {
+        let _ = writeln!(out, "{label:<12} {}", clean(&text));
+    }
+    let _ = writeln!(out);
+    let mut rows = vec![HEADINGS.map(str::to_owned)];
+    let postgres = |index: usize| extras.members.get(index).and_then(|more| more.postgres.as_ref());
+    let members = status.members.iter().enumerate();
+    rows.extend(members.map(|(index, member)| row(member, postgres(index), status)));
+    let widths: [usize; COLUMNS] =
+        std::array::from_fn(|column| rows.iter().map(|row| row[column].len()).max().unwrap_or(0));
+    for (index, row) in rows.iter().enumerate() {
+        let live = index.checked_sub(1).and_then(|index| status.members.get(index));
+        let (on, off) = if live.is_some_and(|member| !member.live) { paint(RED) } else { ("", "") };
+        let mut line = String::new();
+        for (column, (text, &width)) in row.iter().zip(&widths).enumerate() {
+            let _ = if NUMBERS.contains(&column) {
+                write!(line, "{text:>width$}  ")
+            } else {
+                write!(line, "{text:<width$}  ")
+            };
+        }
+        let _ = writeln!(out, "{on}{}{off}", line.trim_end());
+    }
+    out + &positions(status, extras)
+}
+
+/// The mode, and whether a dead source would be replaced. An older coordinator does not say.
+fn failover(status: &Status, extras: &Extras) -> Vec<(&'static str, String)> {
+    let Some(automatic) = extras.automatic_failover else { return Vec::new() };
+    let mode = match extras.mode {
+        Mode::Protect => "protect",
+        Mode::Observe => "observe: COMMITs do not wait for the quorum",
+    };
+    let failover = match (extras.mode, extras.paused) {
+        (Mode::Observe, true) => {
+            "no automatic failover in observe mode, and paused; turn it on with `plimsoll protect on` and `plimsoll resume`"
+        }
+        (Mode::Observe, false) => {
+            "no automatic failover in observe mode; turn it on with `plimsoll protect on`"
+        }
+        (Mode::Protect, true) => "paused: no automatic failover; turn it on with `plimsoll resume`",
+        _ if !automatic => {
+            "no automatic failover; turn it on with promote = \"auto\" in [coordinator]"
+        }
+        _ if extras.members.iter().any(|member| member.promotable) => "automatic",
+        _ => &format!("automatic, but no replica could replace {} now", status.source),
+    };
+    vec![("mode", mode.to_owned()), ("failover", failover.to_owned())]
+}
+
+/// A second table: each member's GTID and position at the source, and whether it could be promoted.
+fn positions(status: &Status, extras: &Extras) -> String {
+    if extras.automatic_failover.is_none() {
+        return String::new();
+    }
+    let row = |(member, more): (&MemberStatus, &MemberExtras)| {
+        let promotable = match (&more.not_promotable, &more.blocked) {
+            _ if member.name == status.source || member.role == "witness" => "-".to_owned(),
+            _ if member.is_postgres_replica() => {
+                let copy = more.seeding.as_ref().map(super::seed_progress::describe);
+                let copy = copy.map(|copy| format!("; copy: {copy}")).unwrap_or_default();
+                format!("never: PostgreSQL replica{copy}")
+            }
+            (Some(why), _) => match &more.seeding {
+                Some(seeding) => {
+                    format!("no: seeding, {}", super::seed_progress::describe(seeding))
+                }
+                None => format!("no: {why}"),
+            },
+            (None, Some(lock)) => format!("last choice: {lock}"),
+            (None, None) => "yes".to_owned(),
+        };
+        let [gtid, position] =
+            [&more.gtid, &more.position].map(|text| text.as_deref().unwrap_or("-"));
+        [member.name.as_str(), gtid, position, &promotable].map(clean)
+    };
+    let mut rows = vec![["MEMBER", "GTID", "SOURCE POSITION", "PROMOTABLE"].map(str::to_owned)];
+    rows.extend(status.members.iter().zip(&extras.members).map(row));
+    let [a, b, c] =
+        [0, 1, 2].map(|column| rows.iter().map(|row| row[column].len()).max().unwrap_or(0));
+    rows.iter().fold("\n".to_owned(), |out, [name, gtid, position, promotable]| {
+        let gtid =
+            if status.log_format.is_postgres() { String::new() } else { format!("{gtid:b$}  ") };
+        out + &format!("{name:a$}  {gtid}{position:c$}  {promotable}\n")
+    })
+}
+
+fn facts(status: &Status, mode: Mode) -> Vec<(&'static str, String)> {
+    let epoch = match (status.epoch, status.complete) {
+        (None, _) => "none yet".to_owned(),
+        (Some(epoch), true) => format!("{epoch}"),
+        (Some(epoch), false) => format!("{epoch}, not established yet"),
+    };
+    let ack = match status.ack {
+        _ if mode == Mode::Observe => "COMMIT does not wait for the quorum",
+        AckWhen::Flushed => "COMMIT waits for the quorum to flush",
+        AckWhen::Applied => "COMMIT waits for the quorum to flush and apply",
+    };
+    let mut facts = vec![("source", status.source.clone()), ("epoch", epoch)];
+    let rule = if status.rule.is_empty() { "not active yet" } else { &status.rule };
+    facts.push(("quorum", format!("{rule}; {ack}")));
+    facts.push(("commit LSN", number(status.commit_lsn)));
+    let protection = match status.protection {
+        Protection::Protected => "protected".to_owned(),
+        Protection::Unprotected => {
+            let reasons = status.reasons.iter();
+            let reasons: Vec<String> =
+                reasons.map(|reason| format!("{} {}", reason.code, reason.text)).collect();
+            format!("UNPROTECTED: {}", reasons.join(". "))
+        }
+    };
+    facts.push(("protection", protection));
+    let newer = status.log_format_available.map_or_else(String::new, |newer| {
+        format!(
+            "; run `plimsoll upgrade finalize` for format {newer} once every member is upgraded"
+        )
+    });
+    facts.push(("log format", format!("{}{newer}", status.log_format)));
+    let servers = status.timestamps.servers.iter();
+    let servers: Vec<String> = servers
+        .map(|server| match server.state.as_str() {
+            "serves" => server.member.clone(),
+            state => format!("{} ({state})", server.member),
+        })
+        .collect();
+    if !servers.is_empty() {
+        let needed = status.timestamps.needed;
+        facts.push(("timestamps", format!("{needed} of {}", servers.join(", "))));
+    }
+    for known in &status.consumers {
+        let lag = number(known.lag_records);
+        facts.push((
+            "consumer",
+            format!("{}: {lag} records behind, last seen {}", known.name, known.since),
+        ));
+    }
+    if !status.waiting_for.is_empty() {
+        facts.push(("waiting for", status.waiting_for.join(", ")));
+    }
+    facts
+}
+
+const COLUMNS: usize = 10;
+const HEADINGS: [&str; COLUMNS] =
+    ["MEMBER", "ROLE", "VOTER", "WRITTEN", "FLUSHED", "APPLIED", "LAG", "DELAY", "SERVER", "STATE"];
+/// Columns that are set to the right.
+const NUMBERS: std::ops::RangeInclusive<usize> = 3..=7;
+
+/// `postgres://HOST:PORT/DATABASE`.
+fn postgres_url(PostgresServer { host, port, database, .. }: &PostgresServer) -> String {
+    match host.contains(':') {
+        true => format!("postgres://[{host}]:{port}/{database}"),
+        false => format!("postgres://{host}:{port}/{database}"),
+    }
+}
+
+fn row(
+    member: &MemberStatus,
+    postgres: Option<&PostgresServer>,
+    status: &Status,
+) -> [String; COLUMNS] {
+    let server = member.server.as_ref().map(|server| format!("{}:{}", server.host, server.port));
+    let server = server.or(postgres.map(postgres_url));
+    let behind = member.lag_records.is_some_and(|records| records > 0);
+    let waited = status.waiting_for.contains(&member.name);
+    [
+        clean(&member.name),
+        clean(&member.role),
+        clean(voter(&member.standing)),
+        number(member.written_lsn),
+        number(member.flushed_lsn),
+        if member.role == "witness" { "-".to_owned() } else { number(member.applied_lsn) },
+        number(member.lag_records),
+        member
+            .lag_seconds
+            .filter(|_| behind)
+            .map_or_else(|| "-".to_owned(), |s| format!("{s:.1} s")),
+        clean(server.as_deref().unwrap_or("-")),
+        clean(&format!("{}{}", state(&member.state), if waited { " (waited for)" } else { "" })),
+    ]
+}
+
+/// The table's word for a `standing` of the JSON status.
+fn voter(standing: &str) -> &str {
+    match standing {
+        "counts" => "yes",
+        other => other,
+    }
+}
+
+/// The table's word for a `state` of the JSON status.
+fn state(state: &str) -> &str {
+    match state {
+        "gone" => "disconnected",
+        other => other,
+    }
+}
+
+fn number(value: Option<u64>) -> String {
+    value.map_or_else(|| "-".to_owned(), |value| value.to_string())
+}
+
+/// Texts come over the network: nothing in them may steer the terminal or break the columns.
+pub(crate) fn clean(text: &str) -> String {
+    text.chars().map(|c| if c.is_ascii() && !c.is_ascii_control() { c } else { '?' }).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cluster::LogFormat;
+    use crate::coordinator::{
+        ConsumerStatus, ServerStatus, TimestampServerStatus, TimestampStatus,
+    };
+
+    fn member(name: &str, role: &str, applied: Option<u64>) -> MemberStatus {
+        let witness = role == "witness";
+        MemberStatus {
+            name: name.to_owned(),
+            role: role.to_owned(),
+            standing: "counts".to_owned(),
+            reason: None,
+            listen: "127.0.0.1:7001".to_owned(),
+            http: None,
+            server: (!witness).then(|| ServerStatus {
+                host: "127.0.0.1".to_owned(),
+                port: 3306,
+                family: None,
+            }),
+            live: applied.is_some(),
+            state: if applied.is_some() { "well" } else { "gone" }.to_owned(),
+            written_lsn: applied,
+            flushed_lsn: applied,
+            applied_lsn: applied,
+            applied_timestamp: None,
+            lag_records: applied.map(|applied| 1000 - applied),
+            lag_seconds: applied.map(|_| 1.25),
+            serving: true,
+            alarms: Vec::new(),
+            report_age_ms: Some(9),
+            performance: crate::performance::Performance::default(),
+        }
+    }
+
+    fn example() -> Status {
+        Status {
+            cluster: "00".repeat(16),
+            name: "orders".to_owned(),
+            healthy: false,
+            epoch: Some(7),
+            shipper: Some("s1".to_owned()),
+            complete: true,
+            protection: Protection::Unprotected,
+            reasons: vec![Coded::new(Code::UNPROTECTED_OFF, "semi-sync is off")],
+            source: "s1".to_owned(),
+            handing_over: false,
+            rule: "2 of s1, s2, s3 flushed (1 may be lost, 1 may be away)".to_owned(),
+            generation: Some(1),
+            joining_generation: None,
+            ack: AckWhen::Flushed,
+            log_format: LogFormat::FIRST,
+            log_format_available: Some(LogFormat::CURRENT),
+            commit_lsn: Some(1000),
+            commit_timestamp: None,
+            waiting_for: vec!["s3".to_owned()],
+            alarms: vec![Coded::new(Code::MEMBER_AWAY, "s3: \x1b[2Jgone")],
+            certificates: Vec::new(),
+            members: vec![
+                member("s1", "source", Some(1000)),
+                member("s2", "replica", Some(20)),
+                member("s3", "witness", None),
+            ],
+            consumers: vec![ConsumerStatus {
+                name: "search".to_owned(),
+                acknowledged_lsn: Some(900),
+                token: None,
+                since: "2026-11-21T12:00:00.000000Z".to_owned(),
+                lag_records: Some(100),
+                lag_seconds: 2.0,
+            }],
+            timestamps: TimestampStatus {
+                configuration: Some(1),
+                next: None,
+                waiting_for: Vec::new(),
+                needed: 2,
+                servers: [("s1", "serves"), ("s2", "serves"), ("s3", "away")]
+                    .map(|(member, state)| TimestampServerStatus {
+                        member: member.to_owned(),
+                        id: 0,
+                        state: state.to_owned(),
+                    })
+                    .to_vec(),
+            },
+        }
+    }
+
+    #[test]
+    fn a_table_that_a_person_reads() {
+        let expected = "\
+cluster orders: NOT HEALTHY
+  ALARM PLM710 s3: ?[2Jgone
+
+source       s1
+epoch        7
+quorum       2 of s1, s2, s3 flushed (1 may be lost, 1 may be away); COMMIT waits for the quorum to flush
+commit LSN   1000
+protection   UNPROTECTED: PLM220 semi-sync is off
+log format   1; run `plimsoll upgrade finalize` for format 2 once every member is upgraded
+timestamps   2 of s1, s2, s3 (away)
+consumer     search: 100 records behind, last seen 2026-11-21T12:00:00.000000Z
+waiting for  s3
+
+MEMBER  ROLE     VOTER  WRITTEN  FLUSHED  APPLIED  LAG  DELAY  SERVER          STATE
+s1      source   yes       1000     1000     1000    0      -  127.0.0.1:3306  well
+s2      replica  yes         20       20       20  980  1.2 s  127.0.0.1:3306  well
+s3      witness  yes          -        -        -    -      -  -               disconnected (waited for)
+";
+        assert_eq!(render(&example(), &Extras::default(), false), expected);
+    }
+
+    #[test]
+    fn a_cluster_without_automatic_failover_says_how_to_turn_it_on() {
+        for (mode, paused, fix) in [
+            (Mode::Observe, false, "`plimsoll protect on`"),
+            (Mode::Protect, true, "`plimsoll resume`"),
+            (Mode::Protect, false, "promote = \"auto\""),
+        ] {
+            let extras =
+                Extras { mode, paused, automatic_failover: Some(false), ..Extras::default() };
+            let text = render(&example(), &extras, false);
+            assert!(text.contains("no automatic failover") && text.contains(fix), "{text}");
+        }
+    }
+
+    #[test]
+    fn colours_only_where_asked_for() {
+        let coloured = render(&example(), &Extras::default(), true);
+        assert!(coloured.contains(RED) && coloured.contains(PLAIN));
+        assert!(!render(&example(), &Extras::default(), false).contains('\x1b'));
+        let mut well = example();
+        (well.healthy, well.alarms, well.waiting_for) = (true, Vec::new(), Vec::new());
+        assert!(
+            render(&well, &Extras::default(), true)
+                .starts_with("cluster orders: \x1b[32mhealthy\x1b[0m\n\nsource")
+        );
+    }
+}

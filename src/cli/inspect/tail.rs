@@ -1,0 +1,436 @@
+//! `plimsoll tail`: the change feed on standard output.
+//!
+//! In: agents to ask, a consumer's name, tables. Out: lines as in `schemas/change.md`, without those of
+//! progress; or SQL (`script`). Each transaction is acknowledged when its last line is flushed; under load, several with
+//! one token; what a target has of a script only the target knows, so nothing of it is acknowledged but
+//! the place where it begins. Goes on at the next agent when one is lost; no line is printed twice by one
+//! process.
+
+mod script;
+mod snapshot;
+
+use std::io::{self, BufRead, BufReader, Read, Write};
+use std::process::ExitCode;
+use std::time::{Duration, Instant};
+
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use serde::{Deserialize, Serialize};
+
+use crate::cli::client::agents::http_address;
+use crate::cli::client::api::Api;
+use crate::cli::client::discovery::{Discovery, is_foreign_loopback};
+use crate::cli::terminal::output::note;
+use crate::cluster::ConsumerName;
+use crate::coordinator::Status;
+use crate::explain::{Code, Coded};
+use crate::feed::Tables;
+use crate::http::{Answer, Client, Credentials};
+use crate::verify::TableName;
+use script::{Place, Script};
+use snapshot::Snapshot;
+
+/// An acknowledgement, and how long a feed may take to begin: its place may have to be sought.
+const WITHIN: Duration = Duration::from_secs(60);
+/// While lines come without a pause, they are acknowledged so often.
+const ACK_EVERY: Duration = Duration::from_millis(100);
+/// Between attempts, at the next agent each time.
+const PAUSE: Duration = Duration::from_millis(500);
+/// A row of 1 GiB, its bytes in base64, before and after.
+const LINE_MAX: u64 = 4 << 30;
+
+/// Stream committed changes, as JSON lines or SQL.
+///
+/// Prints changes in commit order (schemas/change.md) and acknowledges them. A named consumer
+/// resumes after its last acknowledgement. With --format sql, the output is a script for the
+/// `mysql` or `mariadb` client that keeps another server in sync (docs/applications/change-feed.md).
+#[derive(Debug, clap::Args)]
+pub struct Args {
+    /// HTTP address of any member's agent. Several, separated by commas, are tried in turn.
+    /// Default: the configuration file's agent, then the other members.
+    #[arg(long, value_name = "HOST:PORT", value_delimiter = ',')]
+    agent: Vec<String>,
+    /// Consumer name under which the offset is stored. Without it, nothing is acknowledged or
+    /// stored.
+    #[arg(long, value_name = "NAME", value_parser = consumer)]
+    consumer: Option<ConsumerName>,
+    /// Where a new consumer starts: after a token, at the oldest record, or at the next change.
+    #[arg(long, value_name = "TOKEN|earliest|latest", required_unless_present_any = ["consumer", "snapshot"])]
+    from: Option<String>,
+    /// Start with the existing rows, from a consistent snapshot. A consumer that has finished its
+    /// snapshot resumes instead.
+    #[arg(long, conflicts_with = "from")]
+    snapshot: bool,
+    /// Only these tables: `db.table` or `db.*`, separated by commas. Account statements and the DDL
+    /// of other tables are left out. Default: all.
+    #[arg(long, value_name = "TABLES", value_parser = tables)]
+    tables: Option<String>,
+    /// Output format.
+    #[arg(long, value_enum, default_value = "json")]
+    format: Format,
+    /// With --format sql: a table on the target, created if needed, in which each transaction also
+    /// stores its token for --consumer. Restart with --from that token, and nothing is skipped or
+    /// applied twice.
+    #[arg(long, value_name = "DB.TABLE", requires = "consumer", value_parser = super::verify::table_name)]
+    place: Option<TableName>,
+    /// With --format sql: skip statements that create triggers and scheduled events, instead of
+    /// stopping there. Their effects on the source arrive as row changes.
+    #[arg(long)]
+    without_triggers: bool,
+    /// Print text in sjis, gbk, cp1251 and other legacy character sets as strings instead of
+    /// base64. No effect with --format sql.
+    #[arg(long)]
+    convert_charsets: bool,
+    /// Continue past DML that the source logged in statement format, instead of stopping there. In
+    /// JSON it is a line with the op `statement`. In SQL it is a comment and a warning, and is not
+    /// applied.
+    #[arg(long)]
+    report_statements: bool,
+    /// Do not acknowledge; the reader does that itself (POST /v1/consumers/NAME).
+    #[arg(long)]
+    no_ack: bool,
+    #[command(flatten)]
+    credentials: Credentials,
+}
+
+#[derive(Debug, Clone, Copy, clap::ValueEnum)]
+enum Format {
+    /// One JSON object per line.
+    Json,
+    /// SQL statements.
+    Sql,
+}
+
+fn consumer(text: &str) -> Result<ConsumerName, String> {
+    ConsumerName::new(text).map_err(|error| error.to_string())
+}
+
+fn tables(text: &str) -> Result<String, String> {
+    text.parse::<Tables>().map(|_| text.to_owned()).map_err(|error| error.to_string())
+}
+
+/// What is looked at in a line.
+#[derive(Deserialize)]
+struct Head {
+    lsn: Option<u64>,
+    #[serde(default)]
+    index: u64,
+    #[serde(default)]
+    last: bool,
+    op: Option<String>,
+    token: Option<String>,
+    error: Option<String>,
+    code: Option<Code>,
+}
+
+#[derive(Serialize)]
+struct Acknowledge<'a> {
+    token: &'a str,
+}
+
+/// Why one feed is over.
+enum End {
+    /// Another attempt may go well.
+    Lost(String),
+    /// None will.
+    Refused(Coded),
+}
+
+/// Runs the verb; ends when standard output is closed or the feed is refused.
+///
+/// # Errors
+/// What the agents say.
+pub fn run(mut args: Args) -> anyhow::Result<ExitCode> {
+    let script = match args.format {
+        Format::Json if args.place.is_some() || args.without_triggers => {
+            return Err(usage("--place and --without-triggers are for --format sql"));
+        }
+        Format::Json => None,
+        Format::Sql if args.consumer.is_some() && args.place.is_none() => {
+            return Err(usage(
+                "--format sql with --consumer needs --place: the offset must be stored on the target",
+            ));
+        }
+        Format::Sql => {
+            let place = args.place.as_ref().zip(args.consumer.clone());
+            Some(Script::new(place.map(|(table, consumer)| Place::new(table, consumer))))
+        }
+    };
+    let discovery = Discovery::new(&args.credentials, "--agent", &args.agent)?;
+    let client = discovery.client(WITHIN)?;
+    if args.agent.is_empty() {
+        args.agent = find_agents(discovery)?;
+    }
+    let mut tail = Tail {
+        client,
+        script,
+        snapshot: Snapshot::None,
+        new: false,
+        printed: None,
+        whole: None,
+        owed: None,
+        args,
+        acked_at: Instant::now(),
+        complained: false,
+    };
+    if let Some(script) = &mut tail.script {
+        // The target has it: the log may go up to there.
+        tail.owed = tail.args.from.clone().filter(|from| is_token(from));
+        let mut out = io::stdout().lock();
+        script.begin(&mut out)?;
+        if tail.args.snapshot {
+            script.require_new_target(&mut out)?;
+        }
+        out.flush()?;
+    }
+    for attempt in 0_usize.. {
+        let Some(agent) = tail.args.agent.get(attempt % tail.args.agent.len().max(1)).cloned()
+        else {
+            break;
+        };
+        match tail.follow(&agent)? {
+            End::Refused(why) => {
+                tail.snapshot.interrupted(&why.text)?;
+                return Err(why.into());
+            }
+            End::Lost(why) => {
+                tail.snapshot.interrupted(&why)?;
+                tail.complain(&format!("{agent}: {why}; trying again"));
+            }
+        }
+        std::thread::sleep(PAUSE);
+    }
+    Ok(ExitCode::FAILURE)
+}
+
+/// The configuration file's own agent, then the other members.
+fn find_agents(discovery: Discovery) -> anyhow::Result<Vec<String>> {
+    let mut agents = discovery.own_agent();
+    let members = match Api::with(discovery, None).and_then(|api| api.get_json("/v1/status")) {
+        Ok(Status { members, .. }) => members,
+        Err(error) if agents.is_empty() => return Err(error),
+        // The feed itself needs no coordinator.
+        Err(_) => Vec::new(),
+    };
+    for member in &members {
+        if let Some(address) = http_address(member)
+            && !is_foreign_loopback(&address, &member.listen)
+            && !agents.contains(&address)
+        {
+            agents.push(address);
+        }
+    }
+    if agents.is_empty() {
+        let text =
+            "no agent has registered with the coordinator; start one, or pass --agent HOST:PORT";
+        return Err(Coded::new(Code::WRONG_MEMBER, text).into());
+    }
+    Ok(agents)
+}
+
+fn usage(text: &str) -> anyhow::Error {
+    Coded::new(Code::CONFIG_VALUE, text).into()
+}
+
+fn is_token(from: &str) -> bool {
+    !matches!(from, "earliest" | "latest")
+}
+
+struct Tail {
+    client: Client,
+    args: Args,
+    /// Of a feed in SQL.
+    script: Option<Script>,
+    snapshot: Snapshot,
+    /// The coordinator does not know the consumer yet.
+    new: bool,
+    /// The last line printed: LSN, index.
+    printed: Option<(u64, u64)>,
+    /// Token of the last whole transaction, or progress.
+    whole: Option<String>,
+    /// The one that is to be acknowledged.
+    owed: Option<String>,
+    acked_at: Instant,
+    complained: bool,
+}
+
+impl Tail {
+    /// One feed, until it ends. Errors are those of standard output.
+    fn follow(&mut self, agent: &str) -> io::Result<End> {
+        // What is printed is acknowledged before the place is asked for.
+        if let Err(why) = self.acknowledge(agent) {
+            return Ok(End::Lost(why));
+        }
+        let path = self.path();
+        self.new = false;
+        let (status, body) = match self.client.stream(agent, &path, WITHIN) {
+            Ok(answer) => answer,
+            Err(error) => return Ok(End::Lost(crate::cluster::causes(&error))),
+        };
+        let mut lines = BufReader::with_capacity(64 << 10, body);
+        if status != 200 {
+            return Ok(refusal(status, &mut lines));
+        }
+        let mut out = io::stdout().lock();
+        let mut line = Vec::new();
+        loop {
+            line.clear();
+            match (&mut lines).take(LINE_MAX).read_until(b'\n', &mut line) {
+                Ok(_) if line.ends_with(b"\n") => {}
+                Ok(_) => return Ok(End::Lost("the feed has ended".to_owned())),
+                Err(error) => return Ok(End::Lost(error.to_string())),
+            }
+            let Ok(head) = serde_json::from_slice::<Head>(&line) else {
+                return Ok(End::Lost("the response is not a change feed".to_owned()));
+            };
+            if let (Some(error), Some(code)) = (&head.error, head.code) {
+                return Ok(match code {
+                    Code::FEED_FULL | Code::LOG_CUT => End::Lost(error.clone()),
+                    _ => End::Refused(Coded::new(code, error.clone())),
+                });
+            }
+            self.take(head, &line, &mut out)?;
+            // Whoever waits for the next line has acknowledged the one before.
+            let more = lines.buffer().contains(&b'\n');
+            if !more || self.acked_at.elapsed() >= ACK_EVERY {
+                out.flush()?;
+                if let Err(why) = self.acknowledge(agent) {
+                    // The feed itself goes on; it is tried again behind the next line.
+                    self.complain(&format!("{agent}: cannot acknowledge: {why}"));
+                }
+            }
+        }
+    }
+
+    fn path(&self) -> String {
+        let mut path = String::from("/v1/changes?");
+        let mut add = |name: &str, value: &str| {
+            let separator = if path.ends_with('?') { "" } else { "&" };
+            path = format!("{path}{separator}{name}={}", encoded(value));
+        };
+        // What one process has printed whole it does not ask for again, whether it is acknowledged
+        // or not; a named consumer's place is its own.
+        let from = self.whole.as_ref().or(self.args.from.as_ref());
+        // A target's place is in the target: what the coordinator has noted may be behind it.
+        let placed = self.script.is_some() && from.is_some_and(|from| is_token(from)) && !self.new;
+        // With --no-ack, the consumer may still be marked as within its snapshot.
+        let placed = placed || self.snapshot == Snapshot::Complete;
+        if let Some(consumer) = self.args.consumer.as_ref().filter(|_| !placed) {
+            add("consumer", consumer.as_str());
+        }
+        if let Some(from) = from {
+            add("from", from);
+        } else if self.args.snapshot {
+            add("snapshot", "true");
+        }
+        if self.script.is_some() {
+            add("format", "sql");
+        }
+        if self.args.without_triggers {
+            add("without_triggers", "true");
+        }
+        if self.args.convert_charsets {
+            add("convert_charsets", "true");
+        }
+        if self.args.report_statements {
+            add("report_statements", "true");
+        }
+        if let Some(tables) = &self.args.tables {
+            add("tables", tables);
+        }
+        path
+    }
+
+    fn take(&mut self, head: Head, line: &[u8], out: &mut impl Write) -> io::Result<()> {
+        let place = head.lsn.map(|lsn| (lsn, head.index));
+        let progress = head.op.as_deref() == Some("progress");
+        // Printed before the feed was lost.
+        if !progress && place <= self.printed {
+            return Ok(());
+        }
+        let Some(first) = self.snapshot.take(head.op.as_deref(), line) else { return Ok(()) };
+        match &mut self.script {
+            Some(script) => script.write(line, out)?,
+            None if progress => {}
+            None => [&first, line].into_iter().try_for_each(|line| out.write_all(line))?,
+        }
+        if !progress {
+            self.printed = place;
+        }
+        if progress || head.last {
+            self.whole = head.token.clone();
+            if self.args.consumer.is_some() && !self.args.no_ack && self.script.is_none() {
+                self.owed = head.token;
+            }
+        }
+        Ok(())
+    }
+
+    fn acknowledge(&mut self, agent: &str) -> Result<(), String> {
+        let (Some(token), Some(consumer)) = (&self.owed, &self.args.consumer) else {
+            return Ok(());
+        };
+        let path = format!("/v1/consumers/{consumer}");
+        let answer = self.client.post(agent, &path, Some(&Acknowledge { token }));
+        self.acked_at = Instant::now();
+        match answer {
+            Ok(Answer { status: 200, .. }) => {
+                self.owed = None;
+                self.complained = false;
+                Ok(())
+            }
+            Ok(Answer { status: 409, .. }) if self.script.is_some() => {
+                // It is made with the feed, at this place.
+                (self.owed, self.new) = (None, true);
+                Ok(())
+            }
+            Ok(Answer { status, text }) => Err(format!("{status}: {}", text.trim_end())),
+            Err(error) => Err(crate::cluster::causes(&error)),
+        }
+    }
+
+    /// Once, until it goes well again.
+    fn complain(&mut self, why: &str) {
+        if !self.complained {
+            note(format!("plimsoll tail: {why}"));
+        }
+        self.complained = true;
+    }
+}
+
+fn refusal(status: u16, lines: &mut impl Read) -> End {
+    let mut text = String::new();
+    // A refusal is short; what cannot be read is said by its status alone.
+    let _ = lines.take(64 << 10).read_to_string(&mut text);
+    let said = serde_json::from_str::<Head>(&text).ok();
+    let said = said.and_then(|head| Some(Coded::new(head.code?, head.error?)));
+    match (status, said) {
+        (500.., Some(why)) => End::Lost(format!("{} ({})", why.text, why.code)),
+        (_, Some(why)) => End::Refused(why),
+        (_, None) => End::Lost(format!(
+            "unexpected response with HTTP status {status}; check that this is an agent.http address"
+        )),
+    }
+}
+
+/// For a query: tokens and names of consumers need nothing, tables may.
+fn encoded(text: &str) -> String {
+    const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
+        .remove(b'-')
+        .remove(b'_')
+        .remove(b'.')
+        .remove(b'~')
+        .remove(b',')
+        .remove(b'*');
+    utf8_percent_encode(text, ESCAPED).to_string()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn queries() {
+        assert_eq!(encoded("a.b,c.*"), "a.b,c.*");
+        assert_eq!(encoded("\u{fc} &"), "%C3%BC%20%26");
+    }
+}

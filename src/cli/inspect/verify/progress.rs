@@ -1,0 +1,56 @@
+//! Progress on standard error: a bar on a terminal, otherwise one line per table.
+
+use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
+
+use super::ledger::Verdict;
+use crate::cli::terminal::output::note;
+
+/// Counts the rows compared. The bar is cleared when this is dropped.
+pub(super) struct Progress {
+    bar: ProgressBar,
+    shown: bool,
+}
+
+impl Progress {
+    /// Prints nothing unless `shown`.
+    pub fn new(shown: bool) -> Progress {
+        let template = "[{bar:24}] {human_pos} of about {human_len} rows, {per_sec:0} {wide_msg}";
+        let style = ProgressStyle::with_template(template).expect("the template is valid");
+        let bar = if shown { ProgressBar::new(0) } else { ProgressBar::hidden() };
+        let bar = bar.with_style(style.progress_chars("#.")).with_finish(ProgressFinish::AndClear);
+        Progress { bar, shown }
+    }
+
+    /// Starts a round of about `rows` rows, as the servers estimate.
+    pub fn expect(&self, rows: u64) {
+        self.bar.reset();
+        self.bar.set_length(rows);
+    }
+
+    pub fn table(&self, name: &str) {
+        self.bar.set_message(name.to_owned());
+    }
+
+    pub fn rows(&self, rows: u64) {
+        self.bar.inc(rows);
+    }
+
+    /// Reports a finished table, unless the bar is visible.
+    pub fn verdict(&self, table: &str, replica: &str, verdict: &Verdict) {
+        if !self.shown || !self.bar.is_hidden() {
+            return;
+        }
+        let text = match verdict {
+            Verdict::Equal { rows, chunks } => format!("equal, {rows} rows in {chunks} chunks"),
+            Verdict::EqualLoosely { rows, .. } => format!("equal, {rows} rows, without a snapshot"),
+            Verdict::Different(_) => "DIFFERENT".to_owned(),
+            Verdict::Unproven { why, .. } => format!("not proven yet: {why}"),
+        };
+        note(format!("{table} at {replica}: {text}"));
+    }
+
+    /// Clears the bar.
+    pub fn end(&self) {
+        self.bar.finish_and_clear();
+    }
+}

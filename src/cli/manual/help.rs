@@ -1,0 +1,43 @@
+//! The closing sections of `plimsoll --help`, which docs/reference/cli.md also shows.
+
+pub(super) const EXIT_CODES: [(u8, &str); 3] = [
+    (0, "Success."),
+    (
+        1,
+        "The command failed or was not confirmed, or its check (`status`, `doctor`, `verify`) found a \
+         problem. `plimsoll explain CODE` describes an error.",
+    ),
+    (2, "Usage error: an argument is invalid, or is missing and has no default."),
+];
+
+pub(super) const VARIABLES: [(&str, &str); 7] = [
+    (
+        "PLIMSOLL_CONFIG",
+        "The configuration file to use without `--config`. Default: /etc/plimsoll/plimsoll.toml.",
+    ),
+    ("PLIMSOLL_HTTP_TOKEN", "The HTTP token. `--token-file` overrides it."),
+    ("PLIMSOLL_HTTP_TOKEN_FILE", "A file with the HTTP token. PLIMSOLL_HTTP_TOKEN overrides it."),
+    (
+        "PLIMSOLL_INVITATION",
+        "The invitation for `join`, without `--invitation` or `--invitation-file`.",
+    ),
+    (
+        "PLIMSOLL_LOG",
+        "The log filter of agent, coordinator and router: a level, or `target=level,...`. Default: info.",
+    ),
+    (
+        "PLIMSOLL_PASSWORD",
+        "The password of the account in the URL of `init`, `join`, `restore` or `backup-position`, without `--password-file`.",
+    ),
+    (
+        "PLIMSOLL_SERVERS",
+        "The playground's directory for extra server versions and data directory templates. Default: \
+         ~/.cache/plimsoll/servers.",
+    ),
+];
+
+pub(crate) fn closing_sections() -> String {
+    let codes = EXIT_CODES.map(|(code, text)| format!("  {code}  {text}"));
+    let variables = VARIABLES.map(|(name, text)| format!("  {name:<24}  {text}"));
+    format!("Exit codes:\n{}\n\nEnvironment:\n{}", codes.join("\n"), variables.join("\n"))
+}

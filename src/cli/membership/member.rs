@@ -1,0 +1,111 @@
+//! `plimsoll member`: who counts.
+
+use std::process::ExitCode;
+
+use crate::cli::client::api::Api;
+use crate::cli::client::quorum_change::{Patience, change};
+use crate::cli::terminal::output::note;
+use crate::cluster::{DomainName, MemberName};
+use crate::config::check_address;
+use crate::coordinator::{MemberStatus, Status};
+use crate::explain::{Code, Coded};
+
+/// Add, remove, replace or rebuild cluster members.
+///
+/// A change of membership waits until it is committed under both the old and the new quorum policy.
+#[derive(Debug, clap::Args)]
+pub struct Args {
+    #[command(subcommand)]
+    what: What,
+}
+
+#[derive(Debug, clap::Subcommand)]
+enum What {
+    /// Add a member, which becomes a voter once its log has caught up.
+    ///
+    /// Start its agent before or during this command.
+    Add {
+        /// The member's `agent.name`.
+        name: String,
+        /// Address at which the other members reach it (its `agent.listen`).
+        #[arg(long, value_name = "HOST:PORT")]
+        listen: String,
+        /// The member is a witness: it stores the log and has no server. Also pass this for a PostgreSQL
+        /// replica.
+        #[arg(long)]
+        witness: bool,
+        /// Failure domain, such as a rack or zone.
+        #[arg(long, value_name = "NAME")]
+        domain: Option<String>,
+        #[command(flatten)]
+        patience: Patience,
+    },
+    /// Remove a member. Stop its agent afterwards.
+    ///
+    /// To keep its server as a native replica, first run `plimsoll detach --replica NAME`.
+    Remove {
+        /// The member's `agent.name`.
+        name: String,
+        #[command(flatten)]
+        patience: Patience,
+    },
+    /// Make a member that lost its log a voter again, with its new log. Start its agent first.
+    Replace {
+        /// The member's `agent.name`.
+        name: String,
+        #[command(flatten)]
+        patience: Patience,
+    },
+    /// Replace a replica's data and accounts with a snapshot of the source or of another replica.
+    ///
+    /// For a replica that is empty or has diverged, and for a former source that cannot rejoin. The
+    /// donor keeps taking writes. The agent goes on if this command is interrupted. A PostgreSQL replica
+    /// copies its tables again, and keeps those that the agent did not create.
+    Rebuild(crate::cli::recovery::rebuild::Args),
+}
+
+/// Runs the verb.
+///
+/// # Errors
+/// The coordinator does not answer or refuses, or the change is not committed in time.
+pub fn run(args: Args) -> anyhow::Result<ExitCode> {
+    let (name, path, patience) = match args.what {
+        What::Add { name, listen, witness, domain, patience } => {
+            check_address(&listen)
+                .map_err(|bad| Coded::new(Code::CONFIG_ADDRESS, format!("--listen: {bad}")))?;
+            let mut path = format!("add?listen={listen}&witness={witness}");
+            if let Some(domain) = domain.map(DomainName::new).transpose()? {
+                path += &format!("&domain={domain}");
+            }
+            (name, path, patience)
+        }
+        What::Rebuild(args) => return crate::cli::recovery::rebuild::run(args),
+        What::Remove { name, patience } => {
+            warn_of_standby(&name, &patience);
+            (name, "remove".to_owned(), patience)
+        }
+        What::Replace { name, patience } => (name, "replace".to_owned(), patience),
+    };
+    let name = MemberName::new(name)?;
+    change(name.as_str(), &format!("/v1/members/{name}/{path}"), patience)
+}
+
+/// A standby without WAL goes on answering queries with old data, and reports no error to its clients.
+fn warn_of_standby(name: &str, patience: &Patience) {
+    let status =
+        Api::new(patience.coordinator()).and_then(|api| api.get_json::<Status>("/v1/status"));
+    // The removal itself reports a coordinator that does not answer.
+    let Some(status) = status.ok().filter(|status| status.log_format.is_postgres()) else { return };
+    let is_native = |member: &MemberStatus| {
+        member.alarms.iter().any(|alarm| alarm.code == Code::NATIVE_REPLICATION)
+    };
+    let is_fed = |member: &MemberStatus| {
+        member.role == "replica" && member.server.is_some() && !is_native(member)
+    };
+    if status.members.iter().any(|member| member.name == name && is_fed(member)) {
+        note(format!(
+            "warning: the standby of {name} gets no more WAL, and goes on answering with old data. Stop it, or point its \
+             primary_conninfo at the source at once"
+        ));
+    }
+}

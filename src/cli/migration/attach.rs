@@ -1,0 +1,56 @@
+//! `plimsoll attach`: servers that replicate natively become replicas of the cluster.
+
+use std::process::ExitCode;
+use std::time::Duration;
+
+use anyhow::Context;
+
+use crate::agent::{NativeAsk as Ask, NativeDone as Done};
+use crate::cli::client::agents::{Agents, has_server};
+use crate::cli::client::api::CoordinatorAddress;
+use crate::cli::terminal::output::say;
+use crate::coordinator::MemberStatus;
+use crate::explain::{Code, Coded};
+
+/// A replica may have to wait for the log's first record, and each search reads the log.
+const WITHIN: Duration = Duration::from_secs(600);
+
+/// Take servers over from native replication.
+///
+/// Each replica continues from exactly its current position, and clients keep writing. COMMITs
+/// start to wait for the quorum only when all servers are attached. If the command fails or is
+/// interrupted, it is safe to run again.
+#[derive(Debug, clap::Args)]
+pub struct Args {
+    #[command(flatten)]
+    coordinator: CoordinatorAddress,
+}
+
+/// Runs the verb.
+///
+/// # Errors
+/// An agent does not answer or refuses: what was taken until then stays so, the rest replicates on.
+pub fn run(args: Args) -> anyhow::Result<ExitCode> {
+    let agents = Agents::of(args.coordinator, WITHIN)?;
+    let source = agents.with_server(&agents.status.source)?;
+    let ask = |member: &MemberStatus, ask: Ask| -> anyhow::Result<()> {
+        let done: Done = agents
+            .post(member, "/v1/native", &ask)
+            .with_context(|| format!("cannot attach {}", member.name))?;
+        Ok(say(done.done)?)
+    };
+    // What it ships is where the replicas find their places. Where it is gone, one of them may be able to follow it.
+    let shipped = ask(source, Ask::Take);
+    if let Err(error) = &shipped
+        && error.downcast_ref::<Coded>().is_none_or(|why| why.code != Code::PEER_UNREACHABLE)
+    {
+        return shipped.map(|()| ExitCode::SUCCESS);
+    }
+    let others = agents.status.members.iter().filter(|member| has_server(member));
+    for member in others.filter(|member| member.name != source.name) {
+        ask(member, Ask::Take)?;
+    }
+    shipped?;
+    ask(source, Ask::Hold)?;
+    Ok(ExitCode::SUCCESS)
+}

@@ -1,0 +1,142 @@
+//! `plimsoll member rebuild`: replaces a replica's data with a snapshot of another member's.
+
+use std::io::Write;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use anyhow::Context;
+use serde_json::Value;
+
+use crate::agent::SeedOptions;
+use crate::cli::client::agents::Agents;
+use crate::cli::client::api::CoordinatorAddress;
+use crate::cli::inspect::seed_progress;
+use crate::cli::inspect::status::clean;
+use crate::cli::terminal::confirm::confirmed;
+use crate::cli::terminal::failure::Usage;
+use crate::cli::terminal::output::note;
+use crate::cluster::MemberName;
+use crate::coordinator::MemberStatus;
+use crate::explain::{Code, Coded};
+
+const WITHIN: Duration = Duration::from_secs(30);
+
+#[derive(Debug, clap::Args)]
+pub struct Args {
+    /// The member's `agent.name`.
+    name: String,
+    /// Copy this member's server. Default: the source.
+    #[arg(long, value_name = "MEMBER")]
+    from: Option<String>,
+    /// Copy at most this much data per second, such as 20M. Default: no limit.
+    #[arg(long, value_name = "SIZE", value_parser = crate::config::size)]
+    max_rate: Option<u64>,
+    /// Number of sessions that load rows, from 1 to 32. Default: 4. Not for PostgreSQL.
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=32))]
+    parallel: Option<u8>,
+    /// Do not ask for confirmation.
+    #[arg(long)]
+    yes: bool,
+    /// Return as soon as the agent has accepted the request.
+    #[arg(long)]
+    no_wait: bool,
+    /// Stop a rebuild. A server that was already emptied stays out of service.
+    #[arg(long, conflicts_with_all = ["from", "max_rate", "parallel", "yes", "no_wait"])]
+    cancel: bool,
+    #[command(flatten)]
+    coordinator: CoordinatorAddress,
+}
+
+/// # Errors
+/// The coordinator or the agent does not answer or refuses, or seeding has stopped.
+pub fn run(args: Args) -> anyhow::Result<ExitCode> {
+    let agents = Agents::of(args.coordinator.clone(), WITHIN)?;
+    let (member, name) = (agents.with_database(&args.name)?, &args.name);
+    if args.cancel {
+        let () = agents.post(member, "/v1/seed/cancel", &())?;
+        writeln!(std::io::stdout(), "the rebuild of {name} is canceled")?;
+        return Ok(ExitCode::SUCCESS);
+    }
+    if *name == agents.status.source {
+        let text = format!("{name} is the source: switch over to another server first");
+        return Err(Coded::new(Code::SEED_REFUSED, text).into());
+    }
+    let donor = &agents.with_server(args.from.as_ref().unwrap_or(&agents.status.source))?.name;
+    if (member.is_postgres_replica() || agents.status.log_format.is_postgres())
+        && args.parallel.is_some()
+    {
+        let text = format!(
+            "{name} is a PostgreSQL replica, for which --parallel has no effect: leave it out"
+        );
+        return Err(Usage(text).into());
+    }
+    let databases = list_databases(&agents, member);
+    if !args.yes && !ask(&agents, member, donor)? {
+        let text = "not confirmed, so nothing was changed; pass --yes";
+        return Err(Coded::new(Code::SEED_HAS_DATA, text).into());
+    }
+    let options = SeedOptions {
+        overwrite: true,
+        databases,
+        from: args.from.map(MemberName::new).transpose()?,
+        max_rate: args.max_rate,
+        parallel: args.parallel.map(usize::from),
+    };
+    let () = agents
+        .post(member, "/v1/seed", &options)
+        .with_context(|| format!("cannot rebuild {name}"))?;
+    if args.no_wait {
+        writeln!(
+            std::io::stdout(),
+            "{name} is being rebuilt from {donor}; `plimsoll status` shows the progress"
+        )?;
+    } else {
+        seed_progress::follow(&args.coordinator, name)?;
+        writeln!(std::io::stdout(), "{name} is replicating")?;
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Whether the user confirms the rebuild.
+fn ask(agents: &Agents, member: &MemberStatus, donor: &str) -> anyhow::Result<bool> {
+    let name = &member.name;
+    let question = if member.is_postgres_replica() {
+        format!(
+            "Replace the replicated tables of {name} with a new copy from {donor}? Its other tables are kept."
+        )
+    } else if agents.status.log_format.is_postgres() {
+        format!(
+            "Stop the server of {name}, delete all its databases and roles, and copy those of {donor}?"
+        )
+    } else {
+        let tail: Value =
+            agents.post(member, "/v1/rejoin", &serde_json::json!({ "do": "show" }))?;
+        if !tail.is_null() {
+            note(format!(
+                "{name} was the source, and has transactions that no other server has. \
+                 `plimsoll rejoin --replica {name}` shows them."
+            ));
+        }
+        format!("Delete all databases, accounts and binlogs of {name}, and copy those of {donor}?")
+    };
+    Ok(confirmed(&question)?)
+}
+
+/// Prints what would be deleted. `None` if that is unknown, as while the server is down: then all is confirmed.
+fn list_databases(agents: &Agents, member: &MemberStatus) -> Option<Vec<String>> {
+    let (name, listed) = (&member.name, agents.get::<Vec<String>>(member, "/v1/seed/databases"));
+    match &listed {
+        Ok(names) if names.is_empty() => {}
+        Ok(names) => {
+            note(format!(
+                "Seeding DELETES these databases on {name}: {}",
+                clean(&names.join(", "))
+            ));
+        }
+        Err(error) => note(format!(
+            "Seeding DELETES all databases that {name} has when it begins. They cannot be listed now: {}",
+            clean(&format!("{error:#}"))
+        )),
+    }
+    listed.ok()
+}

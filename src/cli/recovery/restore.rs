@@ -1,0 +1,127 @@
+//! `plimsoll restore`: point-in-time recovery of a stand-alone server.
+
+mod options;
+pub(crate) mod position;
+
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use anyhow::Context;
+use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
+use plimsoll_mysql_backend::restore::{Finished, Plan, Point, Restore, Target};
+use plimsoll_node::explain::MysqlOnly;
+use tokio_util::sync::CancellationToken;
+
+use self::options::{Login, Records};
+use super::backup_position::BackupPosition;
+use crate::cli::daemon::role;
+use crate::cli::inspect::log;
+use crate::cli::inspect::log::archive::runtime;
+use crate::cli::terminal::output::say;
+use crate::explain::{Code, Coded};
+
+/// Replay the log or the archive onto a restored backup, up to a point in time.
+///
+/// The server must be stand-alone, and the cluster need not run. Only committed transactions are
+/// applied. After an interruption, the same command continues. Without --backup, --clone or --at,
+/// the replay starts at the server's plimsoll.checkpoint, as in a backup of a replica.
+///
+/// A POINT is a time (2026-11-21T12:00:00Z; UTC unless it has a zone), one GTID, a token,
+/// lsn:NUMBER, or `end`. `plimsoll log find DIR --statement 'drop table'` shows a statement's GTID.
+#[derive(Debug, clap::Args)]
+#[command(group = clap::ArgGroup::new("target").required(true))]
+pub struct Args {
+    /// The server with the restored backup: mysql://USER@HOST:PORT, or
+    /// mysql://USER@localhost?socket=PATH.
+    #[arg(long, value_name = "URL")]
+    server: String,
+    #[command(flatten)]
+    login: Login,
+    #[command(flatten)]
+    position: BackupPosition,
+    /// Apply everything up to and including this point.
+    #[arg(long, value_name = "POINT", group = "target")]
+    until: Option<Point>,
+    /// Apply everything before this point, and not the transaction at it.
+    #[arg(long, value_name = "POINT", group = "target")]
+    before: Option<Point>,
+    #[command(flatten)]
+    records: Records,
+    /// Also apply the last records of a crashed member's log, which the quorum may not have
+    /// committed.
+    #[arg(long)]
+    assume_committed: bool,
+    /// Check everything and print what would be applied, without changing the server.
+    #[arg(long)]
+    dry_run: bool,
+}
+
+/// Runs the subcommand.
+///
+/// # Errors
+/// The server or the target is refused, the log is unreadable, or a transaction cannot be applied.
+pub fn run(args: Args) -> anyhow::Result<ExitCode> {
+    let point = args.until.clone().or(args.before.clone()).context("pass --until or --before")?;
+    let target = Target { point, inclusive: args.until.is_some() };
+    let runtime = runtime()?;
+    let _entered = runtime.enter();
+    // Before the login, which would fail with a less helpful error.
+    let is_wal = |dir: &PathBuf| log::open(dir).is_ok_and(|log| wal::postgres::holds_wal(&log));
+    let is_postgres = matches!(args.server.split_once("://"), Some(("postgres" | "postgresql", _)));
+    if is_postgres || args.records.log.as_ref().is_some_and(is_wal) {
+        return Err(MysqlOnly::Restore.refusal().into());
+    }
+    let server = runtime.block_on(Box::pin(args.login.log_in(&args.server)))?;
+    let origin = args.position.origin()?;
+    let history = args.records.open(&runtime, args.assume_committed)?;
+    let temporary = args.records.temp_dir();
+    let restore =
+        Restore::prepare(runtime.handle(), server, origin, (&history, &temporary), &target)?;
+    describe(&restore)?;
+    if args.dry_run {
+        say("dry run: the server was not changed")?;
+        return Ok(ExitCode::SUCCESS);
+    }
+    let (start, last) = (restore.start.get(), restore.plan.last.clone());
+    let bar = record_bar(last.as_ref().map_or(0, |last| last.lsn.get() - start));
+    let stop = CancellationToken::new();
+    role::cancel_on_signal(stop.clone())?;
+    let progress = |lsn: wal::Lsn| bar.set_position(lsn.get().saturating_sub(start));
+    let finished = runtime.block_on(Box::pin(restore.run(stop, progress)));
+    bar.finish_and_clear();
+    let unfinished = "the restore is not finished, and the server stays read-only; the same command \
+                      continues it";
+    let Some(Finished { read_only }) = finished.context(unfinished)? else {
+        return Err(Coded::new(Code::STOPPING, format!("interrupted: {unfinished}")).into());
+    };
+    match last {
+        Some(last) => say(format!("restored: the last applied transaction is at {last}"))?,
+        None => say(format!("restored: the server was already at the target, LSN {start}"))?,
+    }
+    say(match read_only {
+        true => "the server is read-only, as it was before; `SET GLOBAL read_only=0` changes that",
+        false => "the server is writable",
+    })?;
+    Ok(ExitCode::SUCCESS)
+}
+
+fn describe(restore: &Restore) -> std::io::Result<()> {
+    let Plan { transactions, last, next, next_in_doubt, .. } = &restore.plan;
+    let earlier = if restore.continues() { ", where an earlier restore ended" } else { "" };
+    say(format!("the server is at LSN {}{earlier}", restore.start))?;
+    if let Some(last) = last {
+        say(format!("transactions to apply: {transactions}, the last at {last}"))?;
+    }
+    let Some((next, statement)) = next else { return Ok(()) };
+    let statement = statement.as_ref().map(|text| format!(": {text}")).unwrap_or_default();
+    let doubt =
+        if *next_in_doubt { " (not known to be committed; see --assume-committed)" } else { "" };
+    say(format!("stopping before {next}{doubt}{statement}"))
+}
+
+/// A bar that counts applied records. It is shown only on a terminal, and cleared when it is dropped.
+pub(super) fn record_bar(records: u64) -> ProgressBar {
+    let style = ProgressStyle::with_template("[{bar:24}] {pos} of {len} records, {eta} left");
+    let style = style.expect("the template is valid").progress_chars("#.");
+    ProgressBar::new(records).with_style(style).with_finish(ProgressFinish::AndClear)
+}

@@ -1,0 +1,153 @@
+//! `plimsoll protect on|off`, `plimsoll pause` and `plimsoll resume`.
+
+mod limits;
+
+use std::io::Write;
+use std::process::ExitCode;
+use std::time::{Duration, Instant};
+
+use plimsoll_postgres::checks::LASTING;
+use serde::de::IgnoredAny;
+
+use crate::cli::client::api::{Api, CoordinatorAddress};
+use crate::cli::setup::startup;
+use crate::cli::terminal::output::note;
+use crate::coordinator::Status;
+use crate::explain::{Code, Coded};
+use crate::quorum::explain::Explanation;
+use crate::report::Protection;
+
+const POLL: Duration = Duration::from_millis(50);
+/// How long members that have just joined get to become voters, before the cluster's limits are listed.
+const GROWTH: Duration = Duration::from_secs(10);
+/// What was corrected just before a command is still reported for a moment.
+const REPORT_LAG: Duration = Duration::from_secs(3);
+
+/// Make COMMITs wait for the quorum (on), or only observe the source (off).
+///
+/// Clients keep writing during the switch. On a host set up with `plimsoll init` or `join`, it also
+/// sets whether a MySQL or MariaDB server starts read-only, so run it as root on the source's host.
+#[derive(Debug, clap::Args)]
+pub struct Args {
+    /// Whether to protect commits.
+    #[arg(value_enum)]
+    switch: Switch,
+    #[command(flatten)]
+    coordinator: CoordinatorAddress,
+    /// How long to wait for the source to confirm, in seconds or as a duration such as 5m. The
+    /// change stays in effect after a timeout.
+    #[arg(long, default_value_t = 60, value_name = "SECONDS", value_parser = crate::cli::terminal::durations::seconds)]
+    wait: u64,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+enum Switch {
+    /// COMMITs wait for the quorum, and a failed source can be replaced without loss.
+    On,
+    /// Observe mode: COMMITs never wait, and there is no automatic failover.
+    Off,
+}
+
+/// Stores the mode and waits until the source has switched.
+pub fn run(args: Args) -> anyhow::Result<ExitCode> {
+    let api = Api::new(args.coordinator)?;
+    let on = args.switch == Switch::On;
+    api.post_json::<IgnoredAny>(if on { "/v1/protect/on" } else { "/v1/protect/off" })?;
+    let status: Status = api.get_json("/v1/status")?;
+    // The agent of a PostgreSQL source writes and removes standby.signal itself.
+    let starts_right =
+        status.log_format.is_postgres() || startup::follow(api.discovery.file(), &status, on);
+    let began = Instant::now();
+    loop {
+        let Status { source, protection, reasons, members, .. } = api.get_json("/v1/status")?;
+        if on && protection == Protection::Protected {
+            let startup = match starts_right {
+                true => "From now on the server starts read-only, and its agent makes it writable",
+                false => {
+                    "So that the server starts read-only, repeat this as root on its host; if it was \
+                     set up by hand, run `plimsoll doctor --fix` there"
+                }
+            };
+            say(&format!("protection is on: COMMITs at {source} wait for the quorum. {startup}"))?;
+            if let Err(error) = warn_of_limits(&api) {
+                note(format!("warning: cannot check what protection covers: {error:#}"));
+            }
+            return Ok(ExitCode::SUCCESS);
+        }
+        if !on && reasons.iter().any(|reason| reason.code == Code::OBSERVE_MODE) {
+            let startup = match starts_right {
+                true => "From now on the server starts writable",
+                false => {
+                    "So that the server starts writable, repeat this as root on its host; if it was \
+                     set up by hand, remove read_only from its options"
+                }
+            };
+            return say(&format!(
+                "protection is off: COMMITs at {source} do not wait, and there is no automatic failover. {startup}"
+            ));
+        }
+        let is_lasting =
+            |reason: &&Coded| LASTING.iter().any(|start| reason.text.starts_with(start));
+        if let Some(Coded { code, text }) = reasons.iter().find(is_lasting)
+            && began.elapsed() > REPORT_LAG
+        {
+            let state = if on { "is not protected" } else { "has not switched" };
+            let text = format!("the mode is stored, but {source} {state}: {text}");
+            return Err(Coded::new(*code, text).into());
+        }
+        let absent = members.iter().any(|member| member.name == source && member.state == "gone");
+        if absent || began.elapsed().as_secs() >= args.wait {
+            let reasons: Vec<&str> = reasons.iter().map(|reason| &*reason.text).collect();
+            let hint = match on {
+                true => "It switches when it can; `plimsoll protect off` cancels that",
+                false => "If COMMITs wait, run `plimsoll release --config FILE` on its host",
+            };
+            let text = format!(
+                "the mode is stored, but {source} has not switched yet: {}. {hint}",
+                reasons.join("; ")
+            );
+            return Err(Coded::new(Code::OBSERVE_MODE, text).into());
+        }
+        std::thread::sleep(POLL);
+    }
+}
+
+fn warn_of_limits(api: &Api) -> anyhow::Result<()> {
+    let began = Instant::now();
+    let (mut status, mut extras) = crate::cli::inspect::status::fetch(api)?;
+    while limits::is_growing(&status) && began.elapsed() < GROWTH {
+        std::thread::sleep(POLL);
+        (status, extras) = crate::cli::inspect::status::fetch(api)?;
+    }
+    let tolerate = api.get_json::<Explanation>("/v1/quorum")?.may_be_lost;
+    for warning in
+        limits::warnings((&status, &extras), tolerate, &api.discovery.coordinator_addresses())
+    {
+        note(format!("warning: {}: {warning}", Code::PROTECTION_LIMITED));
+    }
+    Ok(())
+}
+
+/// Suspends automatic failover.
+pub fn pause(coordinator: CoordinatorAddress) -> anyhow::Result<ExitCode> {
+    Api::new(coordinator)?.post_json::<IgnoredAny>("/v1/pause")?;
+    say("automatic failover is paused until `plimsoll resume`; `plimsoll switchover` still works")
+}
+
+/// Ends [`pause`].
+pub fn resume(coordinator: CoordinatorAddress) -> anyhow::Result<ExitCode> {
+    let (api, began) = (Api::new(coordinator)?, Instant::now());
+    // A source that has just been restarted still counts as failed, and would be replaced at once.
+    let is_down =
+        |status: Status| status.members.iter().any(|one| one.name == status.source && !one.serving);
+    while began.elapsed() < REPORT_LAG && api.get_json("/v1/status").is_ok_and(is_down) {
+        std::thread::sleep(POLL);
+    }
+    api.post_json::<IgnoredAny>("/v1/resume")?;
+    say("automatic failover is no longer paused")
+}
+
+fn say(text: &str) -> anyhow::Result<ExitCode> {
+    writeln!(std::io::stdout(), "{text}")?;
+    Ok(ExitCode::SUCCESS)
+}

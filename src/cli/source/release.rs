@@ -1,0 +1,177 @@
+//! `plimsoll release`: the emergency exit. Makes a source writable without the rest of the cluster.
+
+mod postgres;
+
+use std::path::PathBuf;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use anyhow::Context;
+use tokio::time::timeout;
+
+use crate::apply::{self, Role};
+use crate::cli::terminal::confirm::confirmed;
+use crate::cli::terminal::default_config;
+use crate::cli::terminal::output::{note, say};
+use crate::config::{AgentConfig, AgentPart, ConfigFile, ServerConfig};
+use crate::explain::{Code, Coded};
+use crate::report::{MAX_BODY, View};
+use crate::server::{self, CommitGate, Session, scheduled_events};
+use crate::wire::{self, Identity, PeerRole};
+
+/// For each statement.
+const ANSWER: Duration = Duration::from_secs(5);
+/// For the steps that the release can do without.
+const BRIEFLY: Duration = Duration::from_secs(1);
+
+/// In an emergency, make the source writable without the cluster.
+///
+/// Turns semi-sync and read_only off, so COMMITs no longer wait for the quorum. Only the server has
+/// to be running.
+///
+/// On PostgreSQL it empties synchronous_standby_names, and promotes a source that has restarted as a standby.
+#[derive(Debug, clap::Args)]
+pub struct Args {
+    /// Configuration file of the source's agent. Default: $PLIMSOLL_CONFIG, or
+    /// /etc/plimsoll/plimsoll.toml.
+    #[arg(long, value_name = "FILE")]
+    config: Option<PathBuf>,
+    /// Do not ask for confirmation.
+    #[arg(long)]
+    yes: bool,
+    /// Release the server even if it is a replica or another server was promoted.
+    #[arg(long)]
+    force: bool,
+}
+
+/// Releases the server. Safe to repeat.
+pub fn run(args: Args) -> anyhow::Result<ExitCode> {
+    let file = ConfigFile::read(&default_config::or(args.config.clone())?)?;
+    let agent = file.agent(&[AgentPart::ClusterSecret, AgentPart::Server])?;
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    if let Some(server) = agent.postgres_server() {
+        return runtime.block_on(Box::pin(postgres::run(&args, &agent, server)));
+    }
+    let name = &agent.name;
+    let server = &agent
+        .server
+        .as_ref()
+        .with_context(|| {
+            let text =
+                format!("{name} is a witness or a PostgreSQL replica: use the configuration file of the source's agent");
+            Coded::new(Code::WRONG_MEMBER, text)
+        })?
+        .connection;
+    let mut session = runtime.block_on(Session::connect(server, ANSWER))?;
+    say(format!(
+        "Releasing {name} ({}:{}) switches semi-sync and read_only off. You give up:\n\
+         - quorum durability: waiting and later COMMITs return OK and exist only on this server until they \
+         are shipped;\n\
+         - automatic failover, until you run `plimsoll protect on`.\n\
+         Make sure that no other server has been promoted.",
+        server.host, server.port
+    ))?;
+    if !args.yes && !confirmed("Release it?")? {
+        say("nothing was changed")?;
+        return Ok(ExitCode::FAILURE);
+    }
+    // After the question: a failover may have happened while it was open.
+    if !args.force {
+        runtime.block_on(check_is_source(&agent, &mut session))?;
+    }
+    runtime.block_on(release(server, session, crate::agent::scheduler_ran(&agent.data_dir)))?;
+    crate::cli::setup::startup::set_on_this_host(&file, false);
+    say(format!(
+        "{name} is writable, and its COMMITs do not wait. When the cluster is back, it keeps this source and \
+         catches up in observe mode; keep the binlogs until then.\n\
+         If the server's option file sets read_only or enables semi-sync, a restart brings that back."
+    ))?;
+    Ok(ExitCode::SUCCESS)
+}
+
+async fn check_is_source(agent: &AgentConfig, session: &mut Session) -> anyhow::Result<()> {
+    // Without a readable checkpoint no agent has made it a replica.
+    let role = apply::read_checkpoint(session).await.ok().flatten().map(|found| found.role);
+    check_view(agent, matches!(role, Some(Role::Replica))).await
+}
+
+/// Refuses a member that is not the source. `is_replica` is what its server says.
+async fn check_view(agent: &AgentConfig, is_replica: bool) -> anyhow::Result<()> {
+    let name = &agent.name;
+    let why = match view(agent).await {
+        Some(View { source, .. }) if source != *name => format!("the cluster's source is {source}"),
+        Some(View { handover: Some(to), .. }) => format!("a switchover to {to} may have completed"),
+        _ if is_replica => "it is a replica".to_owned(),
+        _ => return Ok(()),
+    };
+    let text = format!(
+        "{name} was not released: {why}, so it may lack committed transactions and two servers could take \
+         writes. Release the source instead, or pass --force if no other server can take writes"
+    );
+    Err(Coded::new(Code::RELEASE, text).into())
+}
+
+/// The cluster according to a coordinator, or else to what the agent heard last.
+async fn view(agent: &AgentConfig) -> Option<View> {
+    for address in &agent.coordinators {
+        let asking = async {
+            let identity = Identity::new(&agent.cluster, PeerRole::Router, "release").ok()?;
+            let connection = wire::connect(address, &identity, PeerRole::Coordinator, BRIEFLY);
+            let (_sender, receiver) = connection.await.ok()?.split();
+            receiver.with_limit(MAX_BODY).next().await.ok()??.json::<View>().ok()
+        };
+        if let Ok(Some(view)) = timeout(BRIEFLY, Box::pin(asking)).await {
+            return Some(view);
+        }
+    }
+    crate::agent::last_view(&wal::Disk::system(), &agent.data_dir)
+}
+
+async fn release(
+    server: &ServerConfig,
+    mut session: Session,
+    scheduler_ran: Option<bool>,
+) -> anyhow::Result<()> {
+    // The mark first, so that no agent enables semi-sync again. But a backup lock that queues behind
+    // waiting COMMITs blocks it, and so does super_read_only: then it is written afterwards.
+    session.execute(format!("SET SESSION lock_wait_timeout={}", BRIEFLY.as_secs())).await?;
+    let marked = server::write_release_mark(&mut session).await;
+    if matches!(marked, Err(server::Error::Deadline { .. } | server::Error::Lost { .. })) {
+        session = Session::connect(server, ANSWER).await?;
+    }
+    CommitGate::read(&mut session).await?.force_off(&mut session).await?;
+    let was_read_only = server::is_read_only(&mut session).await?;
+    if was_read_only {
+        server::set_read_only(&mut session, false).await?;
+    }
+    server::signal_release(&mut session).await?;
+    if was_read_only {
+        restore_scheduler(&mut session, scheduler_ran).await;
+    }
+    if marked.is_err() {
+        server::write_release_mark(&mut session).await.with_context(|| {
+            let text = "COMMITs no longer wait, but the release marker was not written: run this again, or a \
+                        returning agent enables semi-sync once it has caught up";
+            Coded::new(Code::RELEASE, text)
+        })?;
+    }
+    session.close().await;
+    Ok(())
+}
+
+/// A restart or a switchover leaves a protected source read-only, with its event scheduler off.
+async fn restore_scheduler(session: &mut Session, ran: Option<bool>) {
+    match ran {
+        Some(false) => return,
+        Some(true) if scheduled_events::set_scheduler(session, true).await.is_ok() => return,
+        _ => {}
+    }
+    let sql = "SELECT 1 FROM information_schema.EVENTS \
+         WHERE STATUS = 'ENABLED' AND @@GLOBAL.event_scheduler = 'OFF' LIMIT 1";
+    if matches!(session.value(sql).await, Ok(Some(_))) {
+        note(
+            "warning: the server has enabled events, but its event scheduler is off, and the agent will \
+             not start it. If they should run: SET GLOBAL event_scheduler=ON",
+        );
+    }
+}

@@ -1,0 +1,124 @@
+//! `plimsoll switchover`: another member's server becomes the source.
+
+use std::process::ExitCode;
+use std::time::{Duration, Instant};
+
+use serde::Deserialize;
+
+use crate::cli::client::api::{Api, CoordinatorAddress};
+use crate::cli::terminal::output::say;
+use crate::cluster::MemberName;
+use crate::coordinator::{Mode, Status};
+use crate::explain::{Code, Coded};
+
+/// How often it is looked at.
+const EVERY: Duration = Duration::from_millis(50);
+
+/// Make a replica the source, without losing writes.
+///
+/// The old source becomes read-only, finishes its running transactions and becomes a replica. If
+/// the source is dead, the replica is promoted at once.
+#[derive(Debug, clap::Args)]
+pub struct Args {
+    /// The member to promote. Default: the one that can be writable soonest.
+    #[arg(long, value_name = "NAME")]
+    to: Option<String>,
+    #[command(flatten)]
+    coordinator: CoordinatorAddress,
+    /// How long to wait, in seconds or as a duration such as 5m. The change continues after a
+    /// timeout.
+    #[arg(long, default_value_t = 60, value_name = "SECONDS", value_parser = crate::cli::terminal::durations::seconds)]
+    wait: u64,
+}
+
+#[derive(Debug, Deserialize)]
+struct Answer {
+    from: String,
+    to: String,
+}
+
+/// Runs the verb.
+///
+/// # Errors
+/// The coordinator does not answer or refuses; the old source cannot be closed; the new one is not open in
+/// time.
+pub fn run(args: Args) -> anyhow::Result<ExitCode> {
+    let to = args.to.map(MemberName::new).transpose()?;
+    let api = Api::new(args.coordinator)?;
+    let path = to.map_or("/v1/switchover".to_owned(), |to| format!("/v1/switchover?to={to}"));
+    let began = Instant::now();
+    let Answer { from, to } = api.post_json(&path)?;
+    say(format!("{from} hands over to {to}"))?;
+    let opened = opens(&api, &from, &to, began, args.wait)?;
+    if let Ok((status, extras)) = crate::cli::inspect::status::fetch(&api)
+        && extras.mode == Mode::Observe
+        && !status.log_format.is_postgres()
+    {
+        crate::cli::setup::startup::follow(api.discovery.file(), &status, false);
+        say(format!(
+            "the cluster is in observe mode: run `plimsoll protect off` on the hosts of {from} and \
+             {to}, so that only {to} starts writable, if they were set up with init or join"
+        ))?;
+    }
+    Ok(opened)
+}
+
+/// Waits until `to` takes writes; it goes on also if the seconds are over.
+///
+/// # Errors
+/// It does not in time, or `from` could not be closed.
+pub(super) fn opens(
+    api: &Api,
+    from: &str,
+    to: &str,
+    began: Instant,
+    wait: u64,
+) -> anyhow::Result<ExitCode> {
+    let until = began + Duration::from_secs(wait);
+    loop {
+        // The coordinator may be away for a moment; the change is in its store.
+        let status = api.get_json::<Status>("/v1/status");
+        if let Ok(status) = &status {
+            if status.source == to && status.healthy {
+                let took = began.elapsed().as_secs_f64();
+                say(format!("{to} is the source and takes writes, after {took:.2} s"))?;
+                return Ok(ExitCode::SUCCESS);
+            }
+            if status.source == from && from != to && !status.handing_over {
+                let text = format!("{from} stays the source: {}", refusal(api, status));
+                return Err(Coded::new(Code::SWITCHOVER, text).into());
+            }
+            if status.source != from && status.source != to {
+                let other = crate::cli::inspect::status::clean(&status.source);
+                let text = format!("a failover has promoted {other} instead of {to}");
+                return Err(Coded::new(Code::SWITCHOVER, text).into());
+            }
+        }
+        if Instant::now() >= until {
+            let text = format!(
+                "{to} is not writable after {wait} s. The promotion continues in the \
+                 background; check `{}`",
+                api.status_command()
+            );
+            return Err(Coded::new(Code::SWITCHOVER, text).into());
+        }
+        std::thread::sleep(EVERY);
+    }
+}
+
+/// Why the switchover was canceled: the source has failed, or its agent's next report has the reason.
+fn refusal(api: &Api, status: &Status) -> String {
+    let codes = [Code::NO_SUCCESSOR, Code::SOURCE_MAY_COMMIT];
+    if let Some(failed) = status.alarms.iter().find(|alarm| codes.contains(&alarm.code)) {
+        return crate::cli::inspect::status::clean(&failed.text);
+    }
+    let reason = (0..10).find_map(|_| {
+        std::thread::sleep(EVERY * 5);
+        crate::cli::inspect::status::fetch(api).ok()?.1.switchover_refused
+    });
+    crate::cli::inspect::status::clean(
+        reason.as_deref().unwrap_or(
+            "it could not be made read-only, or the target failed; see `plimsoll events`",
+        ),
+    )
+}
