@@ -7,16 +7,16 @@
 //!
 //! Does not: decide anything. What a verb does stands in its part.
 
-pub(crate) mod setup;
-pub(crate) mod terminal;
-mod source;
-mod recovery;
-mod migration;
-mod membership;
-mod manual;
-mod inspect;
-pub(crate) mod daemon;
 mod client;
+pub(crate) mod daemon;
+mod inspect;
+mod manual;
+mod membership;
+mod migration;
+mod recovery;
+pub(crate) mod setup;
+mod source;
+pub(crate) mod terminal;
 
 use std::process::ExitCode;
 

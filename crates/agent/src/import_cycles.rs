@@ -1,4 +1,5 @@
-//! Reads the agent's sources, and fails if files or folders import each other in a cycle.
+//! Reads the agent's sources, and fails if files or folders import each other in a cycle, or if an engine is used
+//! outside its folder.
 //!
 //! A `mod` line is no import. Everything else is, so a file imports its sibling directly and not through
 //! a re-export of their parent.
@@ -119,7 +120,7 @@ fn a_planted_cycle_is_found() {
     for (file, code) in [
         // Between files, between folders, with a parent, and with the composition root.
         ("storage/retention", "use super::{held::Held, maintenance};"),
-        ("mysql/locks", "fn f() { crate::source::retry::persist(); }"),
+        ("source/retry", "fn f() { crate::engine::mysql::locks::backup_lock(); }"),
         ("state/alarm", "use super::Shared;"),
         ("storage/repair", "use crate::{error::{self}, parts::Parts};"),
         ("error", "use crate::run;"),
@@ -129,5 +130,41 @@ fn a_planted_cycle_is_found() {
         sources.get_mut(&module).unwrap().push_str(code);
         let planted = format!("crate::{} uses", module.join("::"));
         assert!(cycles(&sources).iter().any(|import| import.starts_with(&planted)), "{code}");
+    }
+}
+
+/// The paths into an engine's crates from files that must not know that engine.
+fn engine_leaks(sources: &BTreeMap<Module, String>) -> Vec<String> {
+    let (mysql, postgres) = (
+        ["plimsoll_mysql", "mysql_async", "mysql_common"],
+        ["plimsoll_postgres", "plimsoll_mysql_to_postgres"],
+    );
+    let mut found = Vec::new();
+    for (module, code) in sources {
+        let forbidden = match module.iter().map(String::as_str).collect::<Vec<_>>()[..] {
+            ["engine", "mysql", ..] => [&postgres[..], &["crate::engine::postgres"]].concat(),
+            ["engine", "postgres", ..] => [&mysql[..], &["crate::engine::mysql"]].concat(),
+            // The released `Error` has variants with MySQL's errors.
+            ["engine" | "simulated", ..] | ["error"] => continue,
+            _ => [&mysql[..], &postgres].concat(),
+        };
+        let leaks = paths(code)
+            .into_iter()
+            .filter(|path| forbidden.iter().any(|name| path.starts_with(name)));
+        found.extend(leaks.map(|path| format!("crate::{} uses {path}", module.join("::"))));
+    }
+    found
+}
+
+#[test]
+fn each_engine_is_used_only_in_its_folder() {
+    assert_eq!(engine_leaks(&agent()), [""; 0]);
+    for (file, code) in [
+        ("storage/repair", "use plimsoll_mysql_backend::apply;"),
+        ("state/shared", "fn f(_: plimsoll_postgres::Error) {}"),
+        ("engine/postgres/server", "use crate::engine::{mysql::locks};"),
+    ] {
+        let planted = [(file.split('/').map(str::to_owned).collect(), code.to_owned())];
+        assert_eq!(engine_leaks(&planted.into()).len(), 1, "{code}");
     }
 }

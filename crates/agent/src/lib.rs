@@ -4,34 +4,25 @@
 //! coordinator's view says; without one it is a *witness*. Its log answers other members in every
 //! role, also when its server is down or its applier has stopped.
 //!
-//! Transactions flow from the server (`mysql`) through `source` into the log, over the member port
-//! (`peers`) to the other logs, and through `replica` or `postgres` into the other servers. `postgres_server` has both
-//! roles for a PostgreSQL source. `storage` looks after the
-//! log's files. `rejoin` and `native` bring a server into or out of the cluster, and `eligibility` and
-//! `verify` check its data. `seed` fills it from another member's `snapshot`. All of them write to `state`, which `http` and `coordinator` report.
+//! Transactions flow from the server through `engine` and `source` into the log, over the member port (`peers`) to the
+//! other logs, and through `replica` and `engine` into the other servers. `storage` looks after the log's files. All of
+//! them write to `state`, which `http` and `coordinator` report.
 //!
 //! Decides nothing about data: who may append is `log`'s, what is committed `quorum`'s, what is
 //! acknowledged `ack`'s.
 
 mod coordinator;
-mod eligibility;
+mod engine;
 mod error;
 mod health;
 mod http;
 #[cfg(test)]
 mod import_cycles;
 mod inquiry;
-mod mysql;
-mod native;
 mod parts;
 mod peers;
-mod postgres;
-mod postgres_server;
-mod rejoin;
 mod replica;
 mod roles;
-mod seed;
-mod snapshot;
 #[cfg(feature = "sim")]
 #[doc(hidden)]
 pub mod simulated;
@@ -40,7 +31,6 @@ mod state;
 mod storage;
 #[cfg(test)]
 mod tests;
-mod verify;
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -62,28 +52,35 @@ use wal::{Disk, Log};
 #[doc(hidden)]
 pub use coordinator::view_cache::load as last_view;
 #[doc(hidden)]
-pub use eligibility::{findings::Verified, inventory::Inventory};
+pub use engine::mysql::eligibility::findings::Verified;
+#[doc(hidden)]
+pub use engine::mysql::eligibility::inventory::Inventory;
+#[doc(hidden)]
+pub use engine::mysql::event_scheduler::scheduler_ran;
+pub use engine::mysql::http::rewind::Rewind;
+#[doc(hidden)]
+pub use engine::mysql::http::rewind::RewindAnswer;
+#[doc(hidden)]
+pub use engine::mysql::rejoin::{evidence, held_tail, replay};
+pub use engine::native::request::{Ask as NativeAsk, Done as NativeDone, Place as NativePlace};
+#[doc(hidden)]
+pub use engine::postgres::stored::was_primary;
 pub use error::Error;
-#[doc(hidden)]
-pub use http::openapi::describe;
-pub use http::rewind::Rewind;
-#[doc(hidden)]
-pub use http::rewind::RewindAnswer;
 #[doc(hidden)]
 pub use inquiry::{Inquiry, Readiness};
 #[doc(hidden)]
-pub use mysql::event_scheduler::scheduler_ran;
-pub use native::request::{Ask as NativeAsk, Done as NativeDone, Place as NativePlace};
-#[doc(hidden)]
-pub use postgres_server::stored::was_primary;
-#[doc(hidden)]
-pub use rejoin::{evidence, held_tail, replay};
-#[doc(hidden)]
-pub use seed::request::{SeedOptions, request_seed};
+pub use replica::seed_request::{SeedOptions, request_seed};
 
 use coordinator::link;
 use coordinator::timestamp_roster::{self, Timekeeping};
+use engine::Engine;
 use parts::Parts;
+
+/// The agent's OpenAPI document.
+#[doc(hidden)]
+pub fn describe() -> serde_json::Value {
+    http::openapi::describe(engine::http::openapi::describe)
+}
 
 /// Runs a member until `stop`. Ends by itself only where going on would risk data.
 ///
@@ -123,7 +120,7 @@ async fn run_member(
     let http = http::server::bind(&config.http, door.clone()).await?;
     let listener = peers::listener::bind(&config.listen, identity.clone()).await?;
     let doors = Doors { identity: identity.clone(), http: Some(door.clone()) };
-    tokio::spawn(mysql::health::version::log_unsupported_server(config.clone()));
+    tokio::spawn(engine::mysql::health::version::log_unsupported_server(config.clone()));
     let (link, view) = link::link(&config, &identity, &Disk::system(), &tasks, &stop);
     let opened = tokio::select! {
         () = told_to_stop.cancelled() => return Ok(()),
@@ -136,23 +133,27 @@ async fn run_member(
     let following =
         timestamp_roster::follow(server.clone(), link.clone(), view.clone(), rosters, stop.clone());
     tasks.spawn(following);
-    let mut parts = Parts::new(
+    let parts = Parts::new(
         config,
         (identity, doors, exporter),
         (log, archived),
         (link, view),
         Timekeeping { server, rosters: roster },
-        &stop,
     );
-    parts.postgres_server = postgres_server::server::Server::open(&parts.config, &parts.shared)?;
-    parts.discarded.load().await?;
-    eligibility::checker::start(&parts.eligibility(), &tasks, &stop)?;
-    tasks.spawn(http::server::serve(http, door, parts.clone(), stop.clone()));
-    tasks.spawn(peers::listener::serve(listener, parts.peers(), stop.clone()));
+    let engine = Engine::open(&parts, &stop)?;
+    engine.start_tasks(&tasks, &stop).await?;
+    let routes = engine::http::routes(&engine, http::server::routes(parts.clone()));
+    tasks.spawn(http::server::serve(http, door, routes, describe(), stop.clone()));
+    tasks.spawn(peers::listener::serve(
+        listener,
+        parts.peers(Arc::new(engine.clone())),
+        stop.clone(),
+    ));
     tasks.spawn(parts.doors.clone().follow(renewals, stop.clone()));
-    start_upkeep(&parts, &tasks, &stop);
-    tokio::spawn(source::shutdown::run(parts.source(), told_to_stop.clone(), stop.clone()));
-    let role = tokio::spawn(roles::play_role(parts, stop.clone()));
+    start_upkeep(&parts, &engine, &tasks, &stop);
+    let exit = Box::pin(engine.clone().before_exit());
+    tokio::spawn(source::shutdown::run(parts.source(), exit, told_to_stop.clone(), stop.clone()));
+    let role = tokio::spawn(roles::play_role(parts, engine, stop.clone()));
     let ended = tokio::select! {
         Ok(Err(error)) = time_ended => Err(error).context("the timestamp server has stopped"),
         ended = log_ended => match ended {
@@ -193,33 +194,16 @@ fn start_log(
 }
 
 /// What a member does whatever its role.
-fn start_upkeep(parts: &Parts, tasks: &TaskTracker, stop: &CancellationToken) {
+fn start_upkeep(parts: &Parts, engine: &Engine, tasks: &TaskTracker, stop: &CancellationToken) {
     // On the log's thread, or each flush would wake another one. Not in `tasks`: a hanging disk would delay the stop.
     parts.log.runtime().spawn(parts.committed.clone().follow(parts.log.progress(), stop.clone()));
     storage::recompression::start(&parts.storage(), tasks, stop);
     storage::archive_upload::start(&parts.storage(), tasks, stop);
-    tasks.spawn(rejoin::commit_watch::run(parts.rejoin(), stop.clone()));
-    tasks.spawn(
-        stop.clone().run_until_cancelled_owned(rejoin::binlog_readers::watch(parts.rejoin())),
-    );
     tasks.spawn(storage::commit_point::publish(parts.log.clone(), stop.clone()));
-    let data_dir = parts.config.data_dir.clone();
-    let scheduler = mysql::event_scheduler::save_changes(parts.shared.clone(), data_dir);
-    tokio::spawn(stop.clone().run_until_cancelled_owned(scheduler));
     tasks.spawn(storage::repair::run(parts.storage(), stop.clone()));
     tasks.spawn(coordinator::report::tell_coordinator(parts.coordinator(), stop.clone()));
-    tasks.spawn(mysql::health::filters::watch(parts.health(), stop.clone()));
-    tasks.spawn(storage::maintenance::keep(parts.storage(), stop.clone()));
-    tasks.spawn(health::doubted::reach(parts.health(), stop.clone()));
-    tasks.spawn(mysql::health::source_probe::run(parts.health(), stop.clone()));
-    if let Some(server) = parts.postgres_server.clone() {
-        tasks.spawn(postgres_server::probe::run(parts.health(), server.clone(), stop.clone()));
-        tasks.spawn(roles::on_own_thread(postgres_server::feed::run(
-            parts.replica(),
-            server,
-            stop.clone(),
-        )));
-    }
+    let needs = engine::retention::Needs::of(engine);
+    tasks.spawn(storage::maintenance::keep(parts.storage(), needs, stop.clone()));
     tasks.spawn(coordinator::position::report(parts.coordinator(), stop.clone()));
     tasks.spawn(coordinator::performance::watch(parts.coordinator(), stop.clone()));
 }

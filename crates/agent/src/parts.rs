@@ -1,11 +1,10 @@
 //! All of an agent's shared handles, and the subset that each folder gets.
 //!
-//! Only the composition root and `http` know [`Parts`]. A part that needs another handle gets a new field
+//! Only the composition root, `http` and `engine` know [`Parts`]. A part that needs another handle gets a new field
 //! in its folder's struct.
 
 use std::sync::Arc;
 
-use plimsoll_mysql_backend::feed::Feeds;
 use plimsoll_node::config::AgentConfig;
 use plimsoll_node::freshness::Freshness;
 use plimsoll_node::metrics::Exporter;
@@ -15,31 +14,20 @@ use plimsoll_node::wire::Identity;
 use plimsoll_replication::log::LogHandle;
 use plimsoll_replication::report::{Handle, View};
 use tokio::sync::{Mutex, Notify, watch};
-use tokio_util::sync::CancellationToken;
 
 use crate::coordinator::CoordinatorParts;
 use crate::coordinator::timestamp_roster::Timekeeping;
-use crate::eligibility::EligibilityParts;
-use crate::eligibility::handle::Eligibility;
 use crate::health::HealthParts;
-use crate::mysql::semi_sync::SemiSyncParts;
-use crate::native::NativeParts;
 use crate::peers::PeerParts;
-use crate::postgres_server::server::Server;
-use crate::rejoin::RejoinParts;
-use crate::rejoin::discarded::Discarded;
-use crate::rejoin::held_tail::Slot;
+use crate::peers::interface::LocalServer;
 use crate::replica::ReplicaParts;
 use crate::replica::pause::Hold;
-use crate::seed::SeedParts;
-use crate::seed::request::Requests;
+use crate::replica::seed_request::Requests;
 use crate::source::SourceParts;
 use crate::state::{AppliedWatch, CatchUp, Committed, Custody, Measured, Shared};
 use crate::storage::StorageParts;
 use crate::storage::archived::Archived;
 use crate::storage::held::HeldNow;
-use crate::verify::VerifyParts;
-use crate::verify::lease::Verifications;
 
 /// Clones share everything.
 #[derive(Clone)]
@@ -61,8 +49,6 @@ pub(crate) struct Parts {
     pub archived: Option<Archived>,
     /// Somebody has declared where the replica stands: a stopped applier begins anew.
     pub adopted: Arc<Notify>,
-    pub held_tail: Slot,
-    pub discarded: Discarded,
     pub seed_requests: Requests,
     /// Whether the server is ours, or its own replication's.
     pub custody: Custody,
@@ -70,15 +56,10 @@ pub(crate) struct Parts {
     pub acks: Arc<Mutex<()>>,
     /// Holds the applier back.
     pub hold: Hold,
-    pub verifications: Verifications,
-    pub eligibility: Eligibility,
-    pub feeds: Feeds,
     /// For routers.
     pub freshness: Freshness,
     pub timekeeping: Timekeeping,
     pub measured: Measured,
-    /// In a cluster whose source is PostgreSQL.
-    pub postgres_server: Option<Server>,
 }
 
 impl Parts {
@@ -89,16 +70,13 @@ impl Parts {
         (log, archived): (LogHandle, Option<Archived>),
         (link, view): (Handle, watch::Receiver<Option<View>>),
         timekeeping: Timekeeping,
-        stop: &CancellationToken,
     ) -> Parts {
         let shared = Shared::new(&config);
         Parts {
             catch_up: CatchUp::new(shared.clone()),
-            discarded: Discarded::new(&config.data_dir, shared.clone()),
             seed_requests: Requests::load(&config.data_dir, shared.clone()),
             shared,
             custody: Custody::new(&config),
-            feeds: Feeds::new(&config.data_dir.join("feeds"), stop.clone()),
             config,
             identity,
             doors,
@@ -111,22 +89,17 @@ impl Parts {
             held: HeldNow::default(),
             archived,
             adopted: Arc::default(),
-            held_tail: Slot::default(),
             acks: Arc::default(),
             hold: Hold::default(),
-            verifications: Verifications::default(),
-            eligibility: Eligibility::default(),
             freshness: Freshness::default(),
             timekeeping,
             measured: Measured::default(),
-            postgres_server: None,
         }
     }
 
     /// Nothing that a role has told or held outlives it: as source, this member would hand out tokens
     /// for what a successor has never released; as replica, an alarm would stay that nobody clears.
     pub fn role_over(&self) {
-        self.verifications.end_all(&self.hold);
         self.shared.role_over();
         self.applied.set(None);
         self.freshness.shown.role_over();
@@ -155,9 +128,6 @@ impl Parts {
             acks: self.acks.clone(),
             freshness: self.freshness.clone(),
             timekeeping: self.timekeeping.clone(),
-            eligibility: self.eligibility.clone(),
-            semi_sync: self.semi_sync(),
-            rejoin: self.rejoin(),
         }
     }
 
@@ -172,62 +142,10 @@ impl Parts {
             adopted: self.adopted.clone(),
             custody: self.custody.clone(),
             hold: self.hold.clone(),
-            eligibility: self.eligibility.clone(),
             freshness: self.freshness.clone(),
             measured: self.measured.clone(),
-            rejoin: self.rejoin(),
-            seed: self.seed(),
-        }
-    }
-
-    pub fn seed(&self) -> SeedParts {
-        SeedParts {
-            config: self.config.clone(),
             identity: self.identity.clone(),
-            log: self.log.clone(),
-            view: self.view.clone(),
-            shared: self.shared.clone(),
-            applied: self.applied.clone(),
-            eligibility: self.eligibility.clone(),
-            freshness: self.freshness.clone(),
-            requests: self.seed_requests.clone(),
-            rejoin: self.rejoin(),
-        }
-    }
-
-    pub fn rejoin(&self) -> RejoinParts {
-        RejoinParts {
-            config: self.config.clone(),
-            log: self.log.clone(),
-            view: self.view.clone(),
-            shared: self.shared.clone(),
-            held_tail: self.held_tail.clone(),
-            identity: self.identity.clone(),
-            discarded: self.discarded.clone(),
-        }
-    }
-
-    pub fn native(&self) -> NativeParts {
-        NativeParts {
-            config: self.config.clone(),
-            log: self.log.clone(),
-            view: self.view.clone(),
-            shared: self.shared.clone(),
-            applied: self.applied.clone(),
-            adopted: self.adopted.clone(),
-            custody: self.custody.clone(),
-            semi_sync: self.semi_sync(),
-        }
-    }
-
-    pub fn semi_sync(&self) -> SemiSyncParts {
-        SemiSyncParts {
-            config: self.config.clone(),
-            log: self.log.clone(),
-            link: self.link.clone(),
-            shared: self.shared.clone(),
-            catch_up: self.catch_up.clone(),
-            custody: self.custody.clone(),
+            seed_requests: self.seed_requests.clone(),
         }
     }
 
@@ -255,9 +173,9 @@ impl Parts {
         }
     }
 
-    pub fn peers(&self) -> PeerParts {
+    pub fn peers(&self, server: Arc<dyn LocalServer>) -> PeerParts {
         PeerParts {
-            snapshots: self.verify(),
+            server,
             config: self.config.clone(),
             identity: self.identity.clone(),
             view: self.view.clone(),
@@ -265,7 +183,6 @@ impl Parts {
             shared: self.shared.clone(),
             applied: self.applied.clone(),
             catch_up: self.catch_up.clone(),
-            eligibility: self.eligibility.clone(),
             freshness: self.freshness.clone(),
             timekeeping: self.timekeeping.clone(),
         }
@@ -282,32 +199,6 @@ impl Parts {
             shared: self.shared.clone(),
             applied: self.applied.clone(),
             measured: self.measured.clone(),
-        }
-    }
-
-    pub fn eligibility(&self) -> EligibilityParts {
-        EligibilityParts {
-            config: self.config.clone(),
-            identity: self.identity.clone(),
-            log: self.log.clone(),
-            view: self.view.clone(),
-            shared: self.shared.clone(),
-            applied: self.applied.clone(),
-            eligibility: self.eligibility.clone(),
-        }
-    }
-
-    pub fn verify(&self) -> VerifyParts {
-        VerifyParts {
-            config: self.config.clone(),
-            log: self.log.clone(),
-            shared: self.shared.clone(),
-            applied: self.applied.clone(),
-            catch_up: self.catch_up.clone(),
-            acks: self.acks.clone(),
-            hold: self.hold.clone(),
-            verifications: self.verifications.clone(),
-            eligibility: self.eligibility.clone(),
         }
     }
 }

@@ -14,6 +14,7 @@ use tempfile::TempDir;
 use tokio::time::{Instant, sleep};
 use wal::{BinlogPosition, ClusterId, Epoch, Lsn, Timestamp};
 
+use super::engine::mysql;
 use super::peers::read_index::ReadIndex;
 use super::roles::play_role;
 use super::state::{Released, Topic};
@@ -43,6 +44,12 @@ struct Member {
     _folder: TempDir,
 }
 
+impl Member {
+    fn engine(&self) -> Engine {
+        Engine::open(&self.parts, &CancellationToken::new()).unwrap()
+    }
+}
+
 fn member() -> Member {
     member_named("s1")
 }
@@ -63,7 +70,7 @@ fn member_named(name: &str) -> Member {
     let doors = Doors { identity: identity.clone(), http: None };
     let doors = (identity, doors, Exporter::apart());
     let config = Arc::new(config);
-    let parts = Parts::new(config, doors, (log, None), (link, watched), timekeeping, &stop);
+    let parts = Parts::new(config, doors, (log, None), (link, watched), timekeeping);
     Member { parts, view, _folder: folder }
 }
 
@@ -118,7 +125,7 @@ async fn what_a_source_has_told_is_gone_when_it_is_a_replica() {
     // A test that fails must not wait for the role's thread.
     let _ends = stop.clone().drop_guard();
     member.view.send_replace(led_by("s1"));
-    let playing = tokio::spawn(play_role(member.parts.clone(), stop.clone()));
+    let playing = tokio::spawn(play_role(member.parts.clone(), member.engine(), stop.clone()));
     let shared = &member.parts.shared;
     let mut state = shared.watch();
     state.wait_for(|state| state.alarms.contains_key(&Topic::Source)).await.unwrap();
@@ -171,8 +178,11 @@ async fn a_member_proves_itself_while_the_log_is_busy() {
         plimsoll_node::wire::Listener::bind("127.0.0.1:0", identity.clone()).await.unwrap();
     let address = listener.local_addr().to_string();
     let stop = CancellationToken::new();
-    let serving =
-        tokio::spawn(peers::listener::serve(listener, member.parts.peers(), stop.clone()));
+    let serving = tokio::spawn(peers::listener::serve(
+        listener,
+        member.parts.peers(Arc::new(member.engine())),
+        stop.clone(),
+    ));
     let (go_on, held) = std::sync::mpsc::channel::<()>();
     let busy = member.parts.log.runtime().spawn(async move { held.recv().is_err() });
     let within = Duration::from_secs(4);
@@ -189,15 +199,18 @@ async fn a_member_proves_itself_while_the_log_is_busy() {
 async fn a_source_that_was_told_to_start_again_is_not_given_up_meanwhile() {
     let Member { parts, view, _folder } = member();
     view.send_replace(led_by("s1"));
-    let opened =
-        rejoin::source_marker::Tenure { epoch: Epoch::FIRST, server_uuid: "uuid".to_owned() };
+    let opened = mysql::rejoin::source_marker::Tenure {
+        epoch: Epoch::FIRST,
+        server_uuid: "uuid".to_owned(),
+    };
     opened.begin(&parts.config).unwrap();
     let server = parts.config.server.clone().unwrap();
     let watching = mysql::health::port_check::watch(server.connection, parts.shared.clone());
     let watching = tokio::spawn(watching);
     parts.shared.suspect();
     parts.shared.watch().wait_for(|state| state.gone).await.unwrap();
-    http::rewind::rewind(axum::extract::State(parts.clone())).await;
+    let state = mysql::parts::MysqlParts::new(parts.clone(), &CancellationToken::new());
+    mysql::http::rewind::rewind(axum::extract::State(state)).await;
     tokio::time::sleep(Duration::from_millis(200)).await;
     assert!(!parts.shared.now().gone, "its port still refuses");
     watching.abort();
@@ -212,7 +225,11 @@ async fn a_deposed_source_that_does_not_know_it_yet_gives_no_read_index() {
         let _ends = stop.clone().drop_guard();
         let listener = plimsoll_node::wire::Listener::bind("127.0.0.1:0", identity).await.unwrap();
         let listen = listener.local_addr().to_string();
-        tokio::spawn(peers::listener::serve(listener, other.parts.peers(), stop));
+        tokio::spawn(peers::listener::serve(
+            listener,
+            other.parts.peers(Arc::new(other.engine())),
+            stop,
+        ));
 
         let shipper = |epoch| Shipper { epoch: Epoch::new(epoch).unwrap(), grant: GrantId(1) };
         let voters = [&source, &other].map(|Member { parts, .. }| Voter {
@@ -237,7 +254,7 @@ async fn a_deposed_source_that_does_not_know_it_yet_gives_no_read_index() {
         let end = BinlogPosition::new("binlog.000001", 4);
         source.parts.freshness.names.add(vec![Named { lsn, timestamp, gtid: None, end }]);
 
-        let (index, parts) = (ReadIndex::default(), source.parts.peers());
+        let (index, parts) = (ReadIndex::default(), source.parts.peers(Arc::new(source.engine())));
         parts.shared.let_go().released = Some(Released { epoch: Epoch::FIRST, lsn, timestamp });
         let take = async || {
             parts.shared.let_go().at = Some(Instant::now());

@@ -1,6 +1,6 @@
 //! Finds the coordinator and the agents, and calls their HTTP APIs.
 
 pub(crate) mod agents;
-pub(crate) mod quorum_change;
-pub(crate) mod discovery;
 pub(crate) mod api;
+pub(crate) mod discovery;
+pub(crate) mod quorum_change;

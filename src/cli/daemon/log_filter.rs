@@ -1,7 +1,6 @@
-//! Translates log filters that name `plimsoll::<module>`, as for older binaries, to the targets of the
-//! workspace's crates. Pure.
+//! Translates log filters that were written for an earlier release to today's targets. Pure.
 
-/// The old target after `plimsoll::`, and the new one. Submodules have kept their names.
+/// A target of 543ad4d after `plimsoll::`, and that of 4017f12. Submodules have kept their names.
 const MODULES: &[(&str, &str)] = &[
     ("ack", "plimsoll_replication::ack"),
     ("apply", "plimsoll_mysql_backend::apply"),
@@ -97,6 +96,48 @@ const AGENT: &[(&str, &str)] = &[
     ("agent::verification", "plimsoll_agent::verify::lease"),
 ];
 
+/// Modules of 4017f12 that write log lines and have moved: the old parent, the new parent, and their names.
+const MOVED: &[(&str, &str, &str)] = &[
+    ("plimsoll::cli", "plimsoll::cli::daemon", "role up"),
+    ("plimsoll_agent", "plimsoll_agent::engine::mysql", "eligibility rejoin seed snapshot verify"),
+    (
+        "plimsoll_agent::http",
+        "plimsoll_agent::engine::mysql::http",
+        "applier eligibility feed_catalog rejoin",
+    ),
+    (
+        "plimsoll_agent::mysql",
+        "plimsoll_agent::engine::mysql",
+        "capture event_scheduler health semi_sync",
+    ),
+    ("plimsoll_agent::native", "plimsoll_agent::engine::mysql::native", "replica source"),
+    ("plimsoll_agent::native::postgres", "plimsoll_agent::engine::postgres::native", "primary"),
+    ("plimsoll_agent::postgres_server", "plimsoll_agent::engine::postgres", "server"),
+    (
+        "plimsoll_agent::postgres_server",
+        "plimsoll_agent::engine::postgres::replica",
+        "backlog copied feed rejoin takeover",
+    ),
+    (
+        "plimsoll_agent::postgres_server",
+        "plimsoll_agent::engine::postgres::source",
+        "primary promote protection switchover upkeep without_login",
+    ),
+    (
+        "plimsoll_agent::replica",
+        "plimsoll_agent::engine::mysql::replica",
+        "blocked promotion_check role",
+    ),
+    ("plimsoll_agent::source", "plimsoll_agent::engine::mysql::source", "shutdown"),
+    (
+        "plimsoll_agent::source::mysql",
+        "plimsoll_agent::engine::mysql::source",
+        "drain dump enable_writes own_rows prepare read_only save_baseline visibility",
+    ),
+    ("plimsoll_postgres", "plimsoll_mysql_to_postgres", "apply detach"),
+    ("plimsoll_postgres::physical", "plimsoll_postgres", "directory"),
+];
+
 /// `filter`, with a copy of each directive for every new target that its old target stands for.
 /// `EnvFilter` still parses the result, so an invalid filter stays invalid.
 pub(crate) fn translate(filter: &str) -> String {
@@ -107,8 +148,10 @@ pub(crate) fn translate(filter: &str) -> String {
     directives.sort_by_key(|(target, _)| target.len());
     let mut translated = vec![filter.to_owned()];
     for (target, rest) in directives {
-        let Some(old) = target.strip_prefix("plimsoll::") else { continue };
-        translated.extend(new_targets(old).into_iter().map(|new| new + rest));
+        let renamed = target.strip_prefix("plimsoll::").map(new_targets).unwrap_or_default();
+        let moved: Vec<String> =
+            renamed.iter().map(String::as_str).chain([target]).flat_map(moved_targets).collect();
+        translated.extend(renamed.into_iter().chain(moved).map(|new| new + rest));
     }
     translated.join(",")
 }
@@ -127,6 +170,20 @@ fn new_targets(target: &str) -> Vec<String> {
             found.push(format!("{new}{inner}"));
         }
     }
+    found
+}
+
+/// The modules that `target` selected in 4017f12, and no longer selects by itself.
+fn moved_targets(target: &str) -> Vec<String> {
+    let mut found = Vec::new();
+    for (from, to, names) in MOVED {
+        for name in names.split(' ') {
+            let old = format!("{from}::{name}");
+            let inner = target.strip_prefix(&old).or(old.starts_with(target).then_some(""));
+            found.extend(inner.map(|inner| format!("{to}::{name}{inner}")));
+        }
+    }
+    found.retain(|new| !new.starts_with(target));
     found
 }
 
@@ -158,7 +215,7 @@ mod tests {
             let _span = tracing::info_span!(target: "plimsoll_replication::ship", "send", peer = 2)
                 .entered();
             levels!(
-                "plimsoll::cli::role",
+                "plimsoll::cli::daemon::role",
                 "plimsoll_replication::ship::sender",
                 "plimsoll_coordinator::failover::detect",
                 "plimsoll_coordinator::run",
@@ -178,6 +235,7 @@ mod tests {
             ("info,plimsoll::ship=debug", "IDIIIIIII"),
             ("plimsoll=debug", "DDDDDDDD-"),
             ("plimsoll::cli=debug", "D--------"),
+            ("plimsoll::cli::role=debug", "D--------"),
             ("plimsoll::ship::sender", "-D-------"),
             ("plimsoll::agent=warn,plimsoll::agent::reign=debug", "----DDWW-"),
             ("plimsoll::agent::reign::change=warn,plimsoll::agent::re=debug", "----DW---"),
@@ -211,7 +269,14 @@ mod tests {
     #[test]
     fn every_new_target_is_a_module() {
         let crates = Path::new(env!("CARGO_MANIFEST_DIR")).join("crates");
-        for (_, new) in MODULES.iter().chain(AGENT) {
+        let renamed = MODULES
+            .iter()
+            .chain(AGENT)
+            .map(|(_, new)| moved_targets(new).pop().unwrap_or_else(|| (*new).to_owned()));
+        let moved = MOVED[1..]
+            .iter()
+            .flat_map(|(_, to, names)| names.split(' ').map(move |name| format!("{to}::{name}")));
+        for new in &renamed.chain(moved).collect::<Vec<_>>() {
             let (name, module) = new.split_once("::").unwrap_or((new, "lib"));
             let folder = name.strip_prefix("plimsoll_").unwrap().replace('_', "-");
             let path = crates.join(folder).join("src").join(module.replace("::", "/"));

@@ -1,6 +1,6 @@
 //! The subcommands that protect, release or replace the source.
 
 pub(crate) mod promote;
-pub(crate) mod switchover;
-pub(crate) mod release;
 pub(crate) mod protect;
+pub(crate) mod release;
+pub(crate) mod switchover;

@@ -7,6 +7,6 @@ use plimsoll_node::explain::Code;
 use serde_json::json;
 
 /// An answer that says why not, as JSON.
-pub(super) fn refuse(status: StatusCode, code: Code, error: impl ToString) -> Response {
+pub(crate) fn refuse(status: StatusCode, code: Code, error: impl ToString) -> Response {
     (status, Json(json!({ "error": error.to_string(), "code": code }))).into_response()
 }

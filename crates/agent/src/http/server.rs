@@ -5,17 +5,14 @@ use std::time::Duration;
 use anyhow::Context;
 use axum::Router;
 use axum::http::StatusCode;
-use axum::routing::{get, post};
+use axum::routing::get;
 use plimsoll_node::explain::Code;
 use plimsoll_node::http::{BoundedListener, Door};
 use plimsoll_node::wire;
 use tokio_util::sync::CancellationToken;
 
 use super::response::refuse;
-use super::{
-    adopt, applier, eligibility, feed, metrics, native, postgres, rejoin, rewind, seed, status,
-    throttle, token, verify,
-};
+use super::{metrics, status, throttle, token};
 use crate::parts::Parts;
 
 /// No wait is finished at the stop: whoever waits asks again.
@@ -29,14 +26,9 @@ pub(crate) async fn bind(address: &str, door: Door) -> anyhow::Result<BoundedLis
         .context("agent.http")
 }
 
-/// Serves until `stop`.
-pub(crate) async fn serve(
-    listener: BoundedListener,
-    door: Door,
-    parts: Parts,
-    stop: CancellationToken,
-) {
-    let app = Router::new()
+/// The routes that need no engine.
+pub(crate) fn routes(parts: Parts) -> Router {
+    Router::new()
         .route("/healthz", get(async || "ok\n"))
         .route("/metrics", get(metrics::metrics))
         .route("/v1/status", get(status::status))
@@ -44,29 +36,20 @@ pub(crate) async fn serve(
         .route("/v1/wait", get(token::wait))
         .route("/v1/throttle", get(throttle::throttle))
         .route("/v1/role", get(status::role))
-        .route("/v1/rewind", get(rewind::rewind).post(rewind::consent))
-        .route("/v1/rejoin", post(rejoin::answer))
-        .route("/v1/adopt", post(adopt::adopt))
-        .route("/v1/seed", post(seed::start))
-        .route("/v1/seed/databases", get(seed::databases))
-        .route("/v1/seed/cancel", post(seed::cancel))
-        .route("/v1/applier", get(applier::show))
-        .route("/v1/applier/retry", post(applier::retry))
-        .route("/v1/applier/skip", post(applier::skip))
-        .route("/v1/native", post(native::native))
-        .route("/v1/native/check", post(native::check))
-        .route("/v1/verify", post(verify::verify))
-        .route("/v1/postgres/verify", post(postgres::verify))
-        .route("/v1/postgres/detach", post(postgres::detach))
-        .route("/v1/eligibility/verified", post(eligibility::verified))
-        .route("/v1/eligibility/accept", post(eligibility::accept))
-        .route("/v1/changes", get(feed::changes))
-        .route("/v1/consumers", get(feed::list))
-        .route("/v1/consumers/{name}", post(feed::acknowledge).delete(feed::remove))
-        .route_layer(axum::middleware::from_fn_with_state(parts.clone(), super::mysql_only::guard))
-        .fallback(async || refuse(StatusCode::NOT_FOUND, Code::HTTP_REQUEST, "no such path"))
-        .with_state(parts);
-    let app = plimsoll_node::http::refuse_unknown_input(app, &super::openapi::describe());
+        .with_state(parts)
+}
+
+/// Serves until `stop`. `description` is the OpenAPI document of `routes`.
+pub(crate) async fn serve(
+    listener: BoundedListener,
+    door: Door,
+    routes: Router,
+    description: serde_json::Value,
+    stop: CancellationToken,
+) {
+    let app =
+        routes.fallback(async || refuse(StatusCode::NOT_FOUND, Code::HTTP_REQUEST, "no such path"));
+    let app = plimsoll_node::http::refuse_unknown_input(app, &description);
     if let Err(error) = plimsoll_node::http::serve(listener, door, app, LAST_ANSWERS, stop).await {
         tracing::error!(code = %Code::ACCEPT_FAILED, error = %error, "the HTTP server has stopped");
     }

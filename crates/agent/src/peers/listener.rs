@@ -15,7 +15,6 @@ use tokio_util::task::TaskTracker;
 
 use super::read_index::ReadIndex;
 use super::{PeerParts, inquiries, routers};
-use crate::snapshot::donor;
 use crate::state::AppliedWatch;
 
 /// Connections of members that have proved the secret, at once: each costs a task and its buffers.
@@ -131,7 +130,7 @@ async fn answer(
     }
     if matches!(first.kind, kind::SEED | kind::EXPORT) {
         // Away from the log's thread.
-        let serving = Box::pin(donor::serve(halves, first, parts.snapshots));
+        let serving = async move { parts.server.send_snapshot(halves, first).await };
         let _ = common.spawn(stop.run_until_cancelled_owned(serving)).await;
         return;
     }

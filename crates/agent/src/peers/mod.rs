@@ -1,10 +1,9 @@
 //! Serves the member port: other agents, routers and timestamp clients.
 
-mod confirm;
 mod inquiries;
+pub(crate) mod interface;
 pub(crate) mod listener;
 pub(crate) mod read_index;
-mod readiness;
 pub(crate) mod routers;
 mod throttle;
 mod visibility_requests;
@@ -18,10 +17,9 @@ use plimsoll_replication::log::LogHandle;
 use plimsoll_replication::report::View;
 use tokio::sync::watch;
 
+use self::interface::LocalServer;
 use crate::coordinator::timestamp_roster::Timekeeping;
-use crate::eligibility::handle::Eligibility;
 use crate::state::{AppliedWatch, CatchUp, Shared};
-use crate::verify::VerifyParts;
 
 /// The handles that this folder uses.
 #[derive(Clone)]
@@ -33,8 +31,7 @@ pub(crate) struct PeerParts {
     pub shared: Shared,
     pub applied: AppliedWatch,
     pub catch_up: CatchUp,
-    pub eligibility: Eligibility,
     pub freshness: Freshness,
     pub timekeeping: Timekeeping,
-    pub snapshots: VerifyParts,
+    pub server: Arc<dyn LocalServer>,
 }

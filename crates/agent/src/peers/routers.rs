@@ -16,7 +16,6 @@ use tokio::time::{Instant, sleep_until, timeout};
 use wal::{Epoch, Find, Gtid, Timestamp};
 
 use super::PeerParts;
-use super::confirm::Confirming;
 use super::read_index::ReadIndex;
 use super::throttle::Throttle;
 use super::visibility_requests::VisibilityRequests;
@@ -40,11 +39,11 @@ pub(super) async fn serve(
     parts: PeerParts,
     read_index: ReadIndex,
 ) -> Result<(), Error> {
-    let Some(server) = &parts.config.server else { return Ok(()) };
+    let Some(server) = parts.server.routable() else { return Ok(()) };
     let peer = connection.peer().address.to_string();
     let (to, from) = connection.split();
     let mut from = from.with_limit(message::LIMIT);
-    let at = Server { host: server.connection.host.clone(), port: server.connection.port };
+    let at = Server { host: server.host.clone(), port: server.port };
     let to = to.with_deadline(PATIENCE);
     let _reader = parts.shared.readers.enter();
     let mut shows = parts.freshness.shown.watch();
@@ -59,7 +58,6 @@ pub(super) async fn serve(
         mode: None,
         named: 0,
         said: None,
-        confirming: Confirming::default(),
         read_index,
         visibility: VisibilityRequests::default(),
     };
@@ -114,7 +112,6 @@ struct Telling {
     /// As last sent, with the number of the pause.
     mode: Option<(CommitMode, u64)>,
     paused: PausedRouter,
-    confirming: Confirming,
     read_index: ReadIndex,
     visibility: VisibilityRequests,
 }
@@ -183,9 +180,9 @@ impl Telling {
                     .spawn(async move { (kind::CLOSED, number, close(&parts, &read_index).await) });
             }
             (kind::CONFIRM, Some(number), _) => {
-                let (parts, confirming) = (parts.clone(), self.confirming.clone());
+                let server = parts.server.clone();
                 answers.spawn(async move {
-                    let confirmed = timeout(ANSWER_WITHIN, confirming.confirm(&parts)).await;
+                    let confirmed = timeout(ANSWER_WITHIN, server.confirm_commits()).await;
                     (kind::FOUND, number, confirmed.ok().flatten())
                 });
             }

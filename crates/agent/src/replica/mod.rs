@@ -1,23 +1,21 @@
-//! The replica role: applies the committed log to the local server, and checks that it could be promoted.
+//! What the replica role has on every engine: the log's progress, pauses, and requests to seed the server.
 
-mod blocked;
 pub(crate) mod pause;
-mod promotion_check;
+pub(crate) mod readiness;
 pub(crate) mod relay;
-pub(crate) mod role;
+pub(crate) mod seed_request;
 
 use std::sync::Arc;
 
 use plimsoll_node::config::AgentConfig;
 use plimsoll_node::freshness::Freshness;
+use plimsoll_node::wire::Identity;
 use plimsoll_replication::log::LogHandle;
 use plimsoll_replication::report::{Handle, View};
 use tokio::sync::{Notify, watch};
 
 use self::pause::Hold;
-use crate::eligibility::handle::Eligibility;
-use crate::rejoin::RejoinParts;
-use crate::seed::SeedParts;
+use self::seed_request::Requests;
 use crate::state::{AppliedWatch, Custody, Measured, Shared};
 
 /// The handles that this folder uses.
@@ -32,9 +30,8 @@ pub(crate) struct ReplicaParts {
     pub adopted: Arc<Notify>,
     pub custody: Custody,
     pub hold: Hold,
-    pub eligibility: Eligibility,
     pub freshness: Freshness,
     pub measured: Measured,
-    pub rejoin: RejoinParts,
-    pub seed: SeedParts,
+    pub identity: Identity,
+    pub seed_requests: Requests,
 }

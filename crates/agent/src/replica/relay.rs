@@ -5,7 +5,6 @@
 
 use std::time::Duration;
 
-use plimsoll_mysql_backend::apply::Seen;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use wal::Lsn;
@@ -22,8 +21,16 @@ const GROUP_MIN: u64 = 3;
 const STAY_FOR: Duration = Duration::from_millis(100);
 const STAY_MIN: u64 = 15;
 
+/// How far an applier may read the log.
+pub(crate) struct LogProgress {
+    /// The last committed record.
+    pub visible: watch::Receiver<Option<Lsn>>,
+    /// The last written record, which may still be replaced.
+    pub written: watch::Receiver<Option<Lsn>>,
+}
+
 pub(crate) struct Relay {
-    log: Seen,
+    log: LogProgress,
     visible: watch::Sender<Option<Lsn>>,
     written: watch::Sender<Option<Lsn>>,
     hold: Hold,
@@ -32,11 +39,11 @@ pub(crate) struct Relay {
 
 impl Relay {
     /// The relay of `log`, and the end that the applier reads.
-    pub fn new(log: Seen, hold: Hold, readers: Readers) -> (Relay, Seen) {
+    pub fn new(log: LogProgress, hold: Hold, readers: Readers) -> (Relay, LogProgress) {
         let ((visible, sees_visible), (written, sees_written)) =
             (watch::channel(None), watch::channel(None));
         let relay = Relay { log, visible, written, hold, readers };
-        (relay, Seen { visible: sees_visible, written: sees_written })
+        (relay, LogProgress { visible: sees_visible, written: sees_written })
     }
 
     /// Runs until the log closes. `commits_wait`: the source's COMMITs wait for this applier.
@@ -103,7 +110,7 @@ mod tests {
     /// Commits a record every `gap_ms` for a second. Returns how many were not passed on at once.
     async fn delayed(gap_ms: u64, readers: &Readers, commits_wait: bool) -> u64 {
         let (log, visible) = watch::channel(None);
-        let seen = Seen { written: visible.clone(), visible };
+        let seen = LogProgress { written: visible.clone(), visible };
         let (relay, applier) = Relay::new(seen, Hold::default(), readers.clone());
         tokio::spawn(relay.run(move || commits_wait));
         let mut delayed = 0;

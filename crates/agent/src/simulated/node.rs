@@ -22,8 +22,9 @@ use super::source::Simulated;
 use crate::coordinator::link;
 use crate::coordinator::report::tell_coordinator;
 use crate::coordinator::timestamp_roster::{self, Timekeeping};
+use crate::engine::Engine;
+use crate::engine::reach::reach;
 use crate::error::Error;
-use crate::health::doubted;
 use crate::parts::Parts;
 use crate::peers::listener;
 use crate::roles::wait_for;
@@ -79,14 +80,14 @@ pub async fn run(host: Host) -> anyhow::Result<()> {
         (log, None),
         (link, view),
         timekeeping,
-        &stop,
     );
-    tasks.spawn(listener::serve(listener, parts.peers(), stop.clone()));
+    let engine = Arc::new(Engine::open(&parts, &stop)?);
+    tasks.spawn(listener::serve(listener, parts.peers(engine), stop.clone()));
     tasks.spawn(tell_coordinator(parts.coordinator(), stop.clone()));
     if server.is_some() {
         tasks.spawn(super::probe::run(parts.clone()));
     }
-    tasks.spawn(doubted::reach(parts.health(), stop.clone()));
+    tasks.spawn(reach(parts.health(), stop.clone()));
     tokio::select! {
         ended = keeping_time => ended?,
         ended = logging => ended??,

@@ -13,8 +13,8 @@ use turmoil::net::TcpListener;
 use wal::BinlogPosition;
 
 use super::events;
-use crate::rejoin::commit_watch::{History, PERIOD, Sample};
-use crate::rejoin::evidence::{Evidence, Findings};
+use crate::engine::mysql::rejoin::commit_watch::{History, PERIOD, Sample};
+use crate::engine::mysql::rejoin::evidence::{Evidence, Findings};
 
 /// Where a server takes transactions of clients.
 #[doc(hidden)]

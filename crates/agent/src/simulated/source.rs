@@ -11,12 +11,12 @@ use wal::{BinlogPosition, Body, EpochStart, Lsn};
 use super::applied::Applied;
 use super::events;
 use super::server::Server;
+use crate::engine::mysql::capture::reader::{From, Reader, replica_uuid};
+use crate::engine::mysql::capture::resume::{Resume, resume};
+use crate::engine::mysql::source::dump::{Dump, connection, last_transaction};
 use crate::error::{Error, Failure};
-use crate::mysql::capture::reader::{From, Reader, replica_uuid};
-use crate::mysql::capture::resume::{Resume, resume};
 use crate::source::SourceParts;
 use crate::source::interface::{Connection, Resumed, Source, Task};
-use crate::source::mysql::dump::{Dump, connection, last_transaction};
 use crate::source::progress::{Progress, begun};
 
 pub(super) struct Simulated {

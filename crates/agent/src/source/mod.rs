@@ -2,13 +2,12 @@
 //!
 //! `role` starts one epoch after another, `epoch` stamps and ships, and `acknowledge` releases COMMITs once a quorum has
 //! them. `switchover` hands the server over to a successor. They know the server only through `interface`, which
-//! `mysql` implements, as do `crate::postgres_server` and the simulation.
+//! each engine implements, as does the simulation.
 
 pub(crate) mod acknowledge;
 pub(crate) mod catch_up;
 mod epoch;
 pub(crate) mod interface;
-pub(crate) mod mysql;
 pub(crate) mod progress;
 mod retry;
 pub(crate) mod role;
@@ -26,9 +25,6 @@ use plimsoll_replication::report::{Handle, View};
 use tokio::sync::{Mutex, watch};
 
 use crate::coordinator::timestamp_roster::Timekeeping;
-use crate::eligibility::handle::Eligibility;
-use crate::mysql::semi_sync::SemiSyncParts;
-use crate::rejoin::RejoinParts;
 use crate::state::{AppliedWatch, CatchUp, Custody, Shared};
 use crate::storage::archived::Archived;
 
@@ -48,7 +44,4 @@ pub(crate) struct SourceParts {
     pub acks: Arc<Mutex<()>>,
     pub freshness: Freshness,
     pub timekeeping: Timekeeping,
-    pub eligibility: Eligibility,
-    pub semi_sync: SemiSyncParts,
-    pub rejoin: RejoinParts,
 }

@@ -6,7 +6,6 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use plimsoll_node::cluster::MemberName;
 use plimsoll_node::config::AgentConfig;
 use plimsoll_node::explain::Coded;
-use plimsoll_postgres::standby::connection::Standby;
 use plimsoll_replication::report::{Commits, MemberRole};
 use tokio::sync::{Notify, watch};
 
@@ -31,8 +30,6 @@ pub(crate) struct Shared {
     pub router_pause: RouterPause,
     /// The first record that the applier may still read, where that is not the one after the applied record.
     pub applier_needs: watch::Sender<Option<wal::Lsn>>,
-    /// In a cluster whose source is PostgreSQL: what this member's standby has reported.
-    pub standby: watch::Sender<Standby>,
 }
 
 impl Shared {
@@ -64,7 +61,6 @@ impl Shared {
             seeding: None,
             postgres: None,
             eligibility: Decision::default(),
-            applier_stop: None,
             locked: None,
             reaches: None,
             former: false,
@@ -89,7 +85,6 @@ impl Shared {
             readers,
             router_pause: RouterPause::default(),
             applier_needs: watch::Sender::new(None),
-            standby: watch::Sender::default(),
         }
     }
 
@@ -191,7 +186,7 @@ impl Shared {
         self.change(|state| {
             (state.gone, state.stuck, state.unfit) = (false, false, None);
             (state.former, state.goes_on) = (false, None);
-            (state.event_scheduler, state.applier_stop) = (None, None);
+            state.event_scheduler = None;
             (state.observing, state.commits, state.acknowledges) = (false, None, true);
             (state.bypassed, state.shuts_down) = (false, false);
             (state.release_mark, state.cannot_start, state.writable) = (None, false, false);

@@ -1,9 +1,7 @@
 //! The agent's status: role, phase, alarms, and what is known about its server.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
-use plimsoll_mysql_backend::apply::skip::Stop;
 use plimsoll_node::cluster::MemberName;
 use plimsoll_node::explain::{Code, Coded};
 use plimsoll_replication::report::{Commits, MemberRole, PostgresServer, Protection, Seeding};
@@ -46,9 +44,6 @@ pub(crate) struct AgentState {
     /// At a replica: the findings against its data.
     #[serde(skip)]
     pub eligibility: Decision,
-    /// At a replica: why its applier is stopped, until it is restarted.
-    #[serde(skip)]
-    pub applier_stop: Option<Arc<Stop>>,
     /// The lock that keeps the server from taking writes, and its holder.
     #[serde(skip)]
     pub locked: Option<String>,

@@ -4,19 +4,14 @@
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
-use plimsoll_mysql_backend::apply;
-use plimsoll_mysql_backend::feed::{self, Unfinished};
-use plimsoll_mysql_backend::gtids::lookup::Beginning;
 use plimsoll_node::cluster::causes;
 use plimsoll_node::config::Keep;
-use plimsoll_node::explain::{Code, Coded};
-use plimsoll_postgres::timeline::Timeline;
+use plimsoll_node::explain::{Code, Coded, of_log};
 use plimsoll_replication::log::commit_mark::CommitMark;
 use plimsoll_replication::log::reserve::Reserve;
 use plimsoll_replication::report::{Consumer, LinkState, MemberRole};
 use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
-use wal::postgres::holds_wal;
 use wal::{LogReader, Lsn};
 
 use super::StorageParts;
@@ -27,13 +22,25 @@ use crate::state::Topic;
 /// How often. A segment takes longer to fill on most disks, and a quarter of a second to read.
 const EVERY: Duration = Duration::from_secs(1);
 
+/// What retention must ask the engine, which alone understands the records.
+pub(crate) trait LogUser {
+    /// Adds the records that the local server or the change feed will read again.
+    fn add_holders(&mut self, facts: &mut Facts) -> impl Future<Output = Result<(), Coded>> + Send;
+
+    /// Calls `remove`, and saves what must stay known of the records up to `through`. May block.
+    fn preserve<T>(
+        log: &LogReader,
+        through: Lsn,
+        remove: impl FnOnce() -> Result<T, wal::Error>,
+    ) -> Result<T, wal::Error>;
+}
+
 /// Until stopped: writes the index of each sealed segment that has none, one at a time, and removes
 /// the segments that may go.
-pub(crate) async fn keep(parts: StorageParts, stop: CancellationToken) {
+pub(crate) async fn keep(parts: StorageParts, mut user: impl LogUser, stop: CancellationToken) {
     let mut due = tokio::time::interval(EVERY);
     due.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut said = None;
-    let mut unfinished = Unfinished::default();
     loop {
         tokio::select! {
             () = stop.cancelled() => return,
@@ -41,7 +48,7 @@ pub(crate) async fn keep(parts: StorageParts, stop: CancellationToken) {
         }
         let done = async {
             let prepared = prepare_for_full_disk(&parts).await;
-            prepared.and(index(&parts).await).and(trim(&parts, &mut unfinished).await)
+            prepared.and(index(&parts).await).and(trim(&parts, &mut user).await)
         };
         let failed = tokio::select! {
             () = stop.cancelled() => return,
@@ -79,19 +86,16 @@ async fn index(parts: &StorageParts) -> Result<(), Coded> {
 }
 
 /// File work, on a thread that may wait for it.
-async fn blocking<T: Send + 'static, E: Into<feed::Error> + Send + 'static>(
-    work: impl FnOnce() -> Result<T, E> + Send + 'static,
+pub(crate) async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, wal::Error> + Send + 'static,
 ) -> Result<T, Coded> {
     match tokio::task::spawn_blocking(work).await {
-        Ok(done) => done.map_err(|error| {
-            let error = error.into();
-            Coded::new(error.code(), causes(&error))
-        }),
+        Ok(done) => done.map_err(|error| Coded::new(of_log(&error), causes(&error))),
         Err(error) => Err(Coded::new(Code::DEFECT, error.to_string())),
     }
 }
 
-async fn trim(parts: &StorageParts, unfinished: &mut Unfinished) -> Result<(), Coded> {
+async fn trim<U: LogUser>(parts: &StorageParts, user: &mut U) -> Result<(), Coded> {
     let (mut limits, segment_bytes) = (parts.config.keep, parts.config.segment_bytes);
     if parts.log.progress().borrow().no_room {
         // A smaller `keep_free` would be met while no new segment fits.
@@ -107,8 +111,7 @@ async fn trim(parts: &StorageParts, unfinished: &mut Unfinished) -> Result<(), C
     facts.holders = holders(parts, committed);
     // Asks the server only where it matters.
     if retention::decide(&facts).remove > 0 {
-        facts.holders.extend(own_needs(parts).await?);
-        facts.holders.extend(prepared_for_consumers(parts, &facts, unfinished).await?);
+        user.add_holders(&mut facts).await?;
     }
     let decision = retention::decide(&facts);
     tell(parts, &decision, retention::is_filling(&facts, &decision, segment_bytes));
@@ -118,10 +121,7 @@ async fn trim(parts: &StorageParts, unfinished: &mut Unfinished) -> Result<(), C
     };
     let through = last.last;
     let log = parts.log.reader().clone();
-    let removed = blocking(move || {
-        // Neither a corrupt segment nor a full disk may keep segments from being deleted.
-        let gtids = (!holds_wal(&log)).then(|| Beginning::after(&log, through).ok()?).flatten();
-        let unsaved = gtids.filter(|gtids| gtids.store(&log).is_err());
+    let remove = move || {
         let removal = match mark.remove_before(through.next()) {
             Err(wal::Error::Full { .. }) if reserve.spend() => {
                 mark.remove_before(through.next())?
@@ -130,10 +130,9 @@ async fn trim(parts: &StorageParts, unfinished: &mut Unfinished) -> Result<(), C
         };
         let (segments, bytes) = (removal.segments(), removal.bytes());
         removal.finish()?;
-        unsaved.map_or(Ok(()), |gtids| gtids.store(&log))?;
-        Ok::<_, wal::Error>((segments, bytes))
-    });
-    let (segments, bytes) = removed.await?;
+        Ok((segments, bytes))
+    };
+    let (segments, bytes) = blocking(move || U::preserve(&log, through, remove)).await?;
     tracing::info!(segments, bytes, %through, "old segments removed");
     Ok(())
 }
@@ -212,81 +211,6 @@ fn consumers(parts: &StorageParts) -> Vec<Holder> {
         lsn: Some(consumer.needs()),
     };
     known.map(holder).collect()
-}
-
-/// Of what would go, the XA transactions that the consumer that is furthest behind has yet to see
-/// committed. What the others need of that kind is among these, or behind where this one stands.
-async fn prepared_for_consumers(
-    parts: &StorageParts,
-    facts: &Facts,
-    unfinished: &mut Unfinished,
-) -> Result<Option<Holder>, Coded> {
-    let last = retention::decide(facts).remove.checked_sub(1);
-    let Some(last) = last.and_then(|index| facts.sealed.get(index)).map(|sealed| sealed.last)
-    else {
-        return Ok(None);
-    };
-    let slowest = parts.view.borrow().as_ref().and_then(|view| {
-        view.consumers.iter().min_by_key(|consumer| consumer.acknowledged).cloned()
-    });
-    // Who has acknowledged nothing, or less than that, is given up if it goes.
-    let Some((slowest, acknowledged)) = slowest
-        .and_then(|one| one.acknowledged.map(|acknowledged| (one, acknowledged)))
-        .filter(|(_, acknowledged)| *acknowledged >= last)
-    else {
-        return Ok(None);
-    };
-    let (reader, mut reading) = (parts.log.reader().clone(), std::mem::take(unfinished));
-    let (reading, needed) = blocking(move || {
-        let needed = reading.first_needed(&reader, last, acknowledged)?;
-        Ok::<_, feed::Error>((reading, needed))
-    })
-    .await?;
-    *unfinished = reading;
-    let name = slowest.name.to_string();
-    Ok(needed.map(|lsn| Holder { kind: Kind::Consumer, name, lsn: Some(lsn) }))
-}
-
-/// What this member's own server will ask of the log again.
-async fn own_needs(parts: &StorageParts) -> Result<Vec<Holder>, Coded> {
-    let mut holders = Vec::new();
-    let me = parts.config.name.to_string();
-    let standing = parts.log.standing().await;
-    let standing = standing.map_err(|error| Coded::new(error.code(), causes(&error)))?;
-    if let Some((tail, context)) = standing.tail.zip(standing.context.as_ref())
-        && wal::postgres::timeline_of(&context.position.file).is_some()
-    {
-        let lsn = first_of_wal_segment(parts, tail.lsn, context.position.offset).await;
-        holders.push(Holder { kind: Kind::Applier, name: me.clone(), lsn });
-    }
-    let last = standing.context.and_then(|context| context.last_transaction);
-    if let Some((lsn, _)) = last {
-        holders.push(Holder { kind: Kind::Resume, name: me.clone(), lsn: Some(lsn) });
-    }
-    if let Some(server) = &parts.config.server {
-        match apply::needs(&server.connection).await {
-            Ok(needs) => {
-                let kinds = [(Kind::Prepared, needs.prepared), (Kind::Applier, needs.next)];
-                let there = kinds.into_iter().filter(|(_, lsn)| lsn.is_some());
-                holders.extend(there.map(|(kind, lsn)| Holder { kind, name: me.clone(), lsn }));
-            }
-            // A server that is away may have parked anything.
-            Err(_) => holders.push(Holder { kind: Kind::Prepared, name: me, lsn: None }),
-        }
-    }
-    Ok(holders)
-}
-
-/// A PostgreSQL standby asks for WAL from the start of a segment: the one that it replays, or the log's last.
-async fn first_of_wal_segment(parts: &StorageParts, tail: Lsn, end: u64) -> Option<Lsn> {
-    let follows = parts.shared.now().role == MemberRole::Replica;
-    let position = if follows { end.min(parts.shared.standby.borrow().replayed) } else { end };
-    let log = parts.log.reader().clone();
-    let find = move || {
-        let timeline = Timeline::at(&log, tail).ok()?;
-        timeline.find(&log, timeline.system.segment_start(position)).ok()?
-    };
-    tokio::task::spawn_blocking(find).await.ok()?
 }
 
 /// To status, metrics and alarms.

@@ -1,0 +1,164 @@
+//! All that depends on the database engine. No other folder imports an engine's crates.
+//!
+//! `mysql`, `postgres` and `postgres_replica` each serve one kind of local server. [`Engine`] starts their roles and
+//! background tasks. `http`, `peers` and `retention` pass the rest of the agent's requests to them.
+
+pub(crate) mod http;
+pub(crate) mod mysql;
+pub(crate) mod native;
+mod peers;
+pub(crate) mod postgres;
+pub(crate) mod postgres_replica;
+pub(crate) mod reach;
+pub(crate) mod retention;
+
+use std::sync::Arc;
+
+use plimsoll_node::config::{AgentServer, PostgresConfig, ServerConfig};
+use plimsoll_replication::report::MemberRole;
+use tokio::task::JoinHandle;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+use self::mysql::parts::MysqlParts;
+use self::mysql::source::confirm::Confirming;
+use self::native::NativeParts;
+use crate::error::Error;
+use crate::parts::Parts;
+
+/// This member's database server.
+#[derive(Clone)]
+enum Backend {
+    Witness,
+    Mysql(Arc<AgentServer>),
+    Postgres(postgres::server::Server),
+    PostgresReplica(Arc<PostgresConfig>),
+}
+
+/// Clones share everything.
+#[derive(Clone)]
+pub(crate) struct Engine {
+    backend: Backend,
+    /// With every backend: a member needs no MySQL server to serve the change feed.
+    parts: MysqlParts,
+    confirming: Confirming,
+}
+
+impl Engine {
+    pub fn open(parts: &Parts, stop: &CancellationToken) -> anyhow::Result<Engine> {
+        let config = &parts.config;
+        let backend = match (config.postgres(), config.postgres_server(), &config.server) {
+            (Some(replica), ..) => Backend::PostgresReplica(Arc::new(replica.clone())),
+            (_, Some(server), _) => {
+                Backend::Postgres(postgres::server::Server::open(config, server)?)
+            }
+            (.., Some(server)) => Backend::Mysql(Arc::new(server.clone())),
+            _ => Backend::Witness,
+        };
+        Ok(Engine {
+            backend,
+            parts: MysqlParts::new(parts.clone(), stop),
+            confirming: Confirming::default(),
+        })
+    }
+
+    /// Starts the tasks that run in every role.
+    pub async fn start_tasks(
+        &self,
+        tasks: &TaskTracker,
+        stop: &CancellationToken,
+    ) -> anyhow::Result<()> {
+        let parts = &self.parts;
+        tasks.spawn(reach::reach(parts.health(), stop.clone()));
+        match &self.backend {
+            Backend::Mysql(_) => mysql::start_tasks(parts, tasks, stop).await?,
+            Backend::Postgres(server) => {
+                tasks.spawn(postgres::probe::run(parts.health(), server.clone(), stop.clone()));
+                let feed =
+                    postgres::replica::feed::run(parts.replica(), server.clone(), stop.clone());
+                tasks.spawn(on_own_thread(feed));
+            }
+            Backend::Witness | Backend::PostgresReplica(_) => {}
+        }
+        Ok(())
+    }
+
+    /// Starts a role, which runs until `term` ends.
+    pub fn start_role(
+        &self,
+        is_source: bool,
+        term: CancellationToken,
+    ) -> JoinHandle<Result<(), Error>> {
+        let parts = self.parts.clone();
+        match (self.backend.clone(), is_source) {
+            (Backend::Mysql(server), true) => {
+                on_own_thread(mysql::source::server::run(parts, (*server).clone(), term))
+            }
+            (Backend::Mysql(server), false) => {
+                on_own_thread(mysql::replica::role::run(parts, (*server).clone(), term))
+            }
+            (Backend::Postgres(server), true) => {
+                on_own_thread(postgres::source::primary::run(parts.source(), server, term))
+            }
+            (Backend::Postgres(server), false) => {
+                on_own_thread(postgres::replica::standby::run(parts.replica(), server, term))
+            }
+            (Backend::PostgresReplica(config), _) => {
+                on_own_thread(postgres_replica::role::run(parts.replica(), (*config).clone(), term))
+            }
+            (Backend::Witness, _) => tokio::spawn(async move {
+                parts.shared.phase(MemberRole::Witness, "keeping the log");
+                term.cancelled().await;
+                Ok(())
+            }),
+        }
+    }
+
+    /// Releases what a role that has ended still holds.
+    pub fn role_over(&self) {
+        self.parts.verifications.end_all(&self.parts.hold);
+    }
+
+    /// Returns when the agent of a protected source may exit.
+    pub async fn before_exit(self) {
+        // PostgreSQL reports no success to waiting COMMITs when it shuts down.
+        if let Some(server) = self.mysql_server() {
+            mysql::source::shutdown::before_exit(&self.parts.source(), server).await;
+        }
+    }
+
+    pub fn native(&self) -> NativeParts {
+        let parts = &self.parts;
+        NativeParts {
+            config: parts.config.clone(),
+            log: parts.log.clone(),
+            link: parts.link.clone(),
+            view: parts.view.clone(),
+            shared: parts.shared.clone(),
+            applied: parts.applied.clone(),
+            adopted: parts.adopted.clone(),
+            custody: parts.custody.clone(),
+        }
+    }
+
+    fn mysql_server(&self) -> Option<&ServerConfig> {
+        match &self.backend {
+            Backend::Mysql(server) => Some(&server.connection),
+            _ => None,
+        }
+    }
+}
+
+/// Runs a role on one thread: its tasks hand each commit on from one to the next, many times, and
+/// waking another thread for that costs more than what is done there.
+fn on_own_thread(
+    role: impl Future<Output = Result<(), Error>> + Send + 'static,
+) -> JoinHandle<Result<(), Error>> {
+    tokio::task::spawn_blocking(move || {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+        let runtime = runtime.map_err(Error::Runtime)?;
+        // As a task: what `block_on` itself runs is woken by a system call.
+        let role = runtime.spawn(role);
+        runtime.block_on(role).unwrap_or(Err(Error::RoleTask))
+    })
+}

@@ -1,0 +1,98 @@
+//! At the source: takes the inventory that replicas compare themselves with.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use plimsoll_mysql::server::{self, Session, text};
+use plimsoll_node::cluster::causes;
+use plimsoll_node::config::ServerConfig;
+use tokio::time::{Instant, sleep, timeout};
+use wal::LogPoint;
+
+use super::ddl::Ddl;
+use super::handle::Eligibility;
+use super::inventory::{Inventory, Listing};
+use crate::engine::mysql::locks;
+use crate::error::Error;
+use crate::state::{CatchUp, Shared};
+
+/// Between two looks at the process list.
+const PERIOD: Duration = Duration::from_secs(2);
+/// An inventory whose DDL is not in the committed log by then is dropped.
+const CAPTURE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The handles that [`publish`] uses.
+pub(crate) struct PublishParts {
+    pub shared: Shared,
+    pub catch_up: CatchUp,
+    pub eligibility: Eligibility,
+}
+
+/// Runs until it is dropped with its epoch.
+pub(crate) async fn publish(parts: PublishParts, server: ServerConfig) -> Result<(), Error> {
+    parts.eligibility.published.send_replace(None);
+    let mut state = parts.shared.watch();
+    state.wait_for(|state| state.serving).await.map(drop).map_err(|_| Error::RoleTask)?;
+    // The epoch may have started far back in the binlog.
+    parts.catch_up.wait_always().await;
+    loop {
+        let Err(error) = in_one_session(&parts, &server).await;
+        tracing::debug!(error = causes(&error), "the source's objects were not listed");
+        parts.shared.change(|state| state.locked = None);
+        sleep(PERIOD).await;
+    }
+}
+
+async fn in_one_session(
+    parts: &PublishParts,
+    server: &ServerConfig,
+) -> Result<Infallible, server::Error> {
+    let mut session = locks::yielding_session(server).await?;
+    let mut due = Instant::now();
+    loop {
+        let locked = locks::at_source(&mut session, &server.user).await?;
+        parts.shared.change(|state| state.locked = locked);
+        if Instant::now() >= due {
+            due = Instant::now() + take(parts, &mut session, &server.user).await?;
+        }
+        sleep(PERIOD).await;
+    }
+}
+
+/// Publishes an inventory, and returns the pause before the next.
+async fn take(
+    parts: &PublishParts,
+    session: &mut Session,
+    agent: &str,
+) -> Result<Duration, server::Error> {
+    let Some(from) = parts.shared.let_go().released else { return Ok(Duration::ZERO) };
+    // DDL reaches the dictionary and the binlog at different moments, but both while it is running.
+    let mut running = Ddl::default();
+    add_running(session, &mut running).await?;
+    let listing = Listing::read(session).await?;
+    add_running(session, &mut running).await?;
+    let hostname = session.value("SELECT @@hostname").await?.unwrap_or_default();
+    let pause = listing.pause();
+    let caught_up = timeout(CAPTURE_TIMEOUT, parts.catch_up.wait()).await.is_ok();
+    let released = parts.shared.let_go().released;
+    if let Some(released) = released.filter(|_| caught_up) {
+        let mut objects = listing.objects;
+        objects.retain(|object| !object.is_local(agent, &hostname));
+        let changing = objects.iter().filter(|one| running.may_change(one)).cloned().collect();
+        let through = LogPoint { epoch: released.epoch, lsn: released.lsn };
+        let inventory =
+            Inventory { id: rand::random(), from: from.lsn, through, objects, changing };
+        parts.eligibility.published.send_replace(Some(Arc::new(inventory)));
+    }
+    Ok(pause.saturating_sub(PERIOD / 2))
+}
+
+async fn add_running(session: &mut Session, ddl: &mut Ddl) -> Result<(), server::Error> {
+    let sql = "SELECT LEFT(INFO, 16384) FROM information_schema.PROCESSLIST WHERE LEFT(INFO, 6) \
+               NOT IN ('SELECT', 'INSERT', 'UPDATE', 'DELETE', 'COMMIT') LIMIT 1000";
+    for row in session.rows(sql).await? {
+        ddl.add(text(&row, 0).as_bytes());
+    }
+    Ok(())
+}

@@ -1,0 +1,71 @@
+//! Tells early when a MySQL source that shuts down can commit nothing more.
+//!
+//! MySQL closes its port at once, but keeps dump connections for eight more seconds. Failing over sooner
+//! is safe only if no transaction is still on its way to COMMIT, because without the agent it would get
+//! an OK. During a shutdown each open session can run one last statement, so one is kept idle for that.
+
+use std::io::ErrorKind;
+use std::time::Duration;
+
+use plimsoll_mysql::reach::LocalProbe;
+use plimsoll_mysql::server::{self, Family, Session};
+use plimsoll_node::config::ServerConfig;
+use tokio::time::{sleep, timeout};
+
+use crate::engine::mysql::session::CONNECT;
+
+/// Busy sessions have met the shutdown and rolled back by then.
+const SETTLE: Duration = Duration::from_secs(1);
+
+/// The idle session.
+pub(crate) struct LastSession(Session);
+
+impl LastSession {
+    /// `None` on MariaDB, which ends dump connections at once, and if the server has no free connection.
+    pub async fn open(family: Family, server: &ServerConfig) -> Option<LastSession> {
+        match family {
+            Family::Mysql => Session::connect(server, CONNECT).await.ok().map(LastSession),
+            Family::Mariadb => None,
+        }
+    }
+
+    /// After another session was lost: whether the server is shutting down with no write in progress.
+    pub async fn server_has_quiesced(mut self, server: &ServerConfig) -> bool {
+        sleep(SETTLE).await;
+        match timeout(CONNECT, LocalProbe::connect(server)).await {
+            Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => {
+                // Queries on tables, including SHOW STATUS, are refused during a shutdown.
+                let status = self.0.row("SHOW ENGINE INNODB STATUS").await;
+                return status.is_ok_and(|row| lists_no_writer(&server::text(&row, 2)));
+            }
+            Ok(Ok(probe)) => probe.finish(),
+            _ => {}
+        }
+        false
+    }
+}
+
+fn lists_no_writer(status: &str) -> bool {
+    let Some((_, list)) = status.split_once("LIST OF TRANSACTIONS FOR EACH SESSION") else {
+        return false;
+    };
+    !["undo log entries", "PREPARED", "truncated"].iter().any(|sign| list.contains(sign))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_complete_list_without_changes_counts() {
+        let list = |rest: &str| {
+            format!("LIST OF TRANSACTIONS FOR EACH SESSION:\n---TRANSACTION 7, {rest}")
+        };
+        assert!(lists_no_writer(&list("not started\n0 lock struct(s)")));
+        assert!(lists_no_writer(&format!("DEADLOCK undo log entries 1\n{}", list("not started"))));
+        assert!(!lists_no_writer(&list("ACTIVE 1 sec\n1 lock struct(s), undo log entries 1")));
+        assert!(!lists_no_writer(&list("ACTIVE (PREPARED) 3 sec")));
+        assert!(!lists_no_writer(&list("not started\n... truncated...")));
+        assert!(!lists_no_writer(""));
+    }
+}

@@ -1,0 +1,70 @@
+//! `GET /v1/rewind`: where `plimsoll rewind` may cut the binlog of a former source.
+
+use axum::Json;
+use axum::extract::State;
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, Response};
+use plimsoll_node::cluster::causes;
+use plimsoll_node::explain::Code;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+use wal::BinlogPosition;
+
+use crate::engine::mysql::parts::MysqlParts;
+use crate::engine::mysql::rejoin::demote::{Reigns, end_of};
+use crate::engine::mysql::rejoin::evidence::Evidence;
+use crate::engine::mysql::rejoin::source_marker::Tenure;
+use crate::http::response::refuse;
+
+/// What `GET /v1/rewind` answers.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Rewind {
+    /// Where the binlog must end; `None`: it may stay as it is.
+    pub end: Option<BinlogPosition>,
+}
+
+/// The whole answer: `plimsoll rewind` needs the evidence to tell what the engine will roll back.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[doc(hidden)]
+#[schemars(rename = "RewindWithEvidence")]
+pub struct RewindAnswer {
+    #[serde(flatten)]
+    pub rewind: Rewind,
+    pub evidence: Option<Evidence>,
+}
+
+/// Where the binlog of this member's server must end.
+pub(crate) async fn rewind(State(parts): State<MysqlParts>) -> Response {
+    let tenure = match Tenure::load(&parts.config.data_dir) {
+        Ok(Some(tenure)) => tenure,
+        Ok(None) => return Json(Rewind { end: None }).into_response(),
+        Err(error) => return refuse(StatusCode::INTERNAL_SERVER_ERROR, Code::LOG_IO, error),
+    };
+    let source = parts.view.borrow().as_ref().map(|view| view.source.clone());
+    let visible = parts.log.progress().borrow().visible;
+    let reigns = visible
+        .map(|visible| end_of(parts.log.reader(), tenure.epoch, &tenure.server_uuid, visible));
+    match reigns.transpose() {
+        Ok(Some(Reigns::Over(end))) => {
+            let rewind = Rewind { end: end.map(|end| end.context.position) };
+            let evidence = Some(Evidence::of_epoch(&parts.rejoin, tenure.epoch));
+            Json(RewindAnswer { rewind, evidence }).into_response()
+        }
+        // It goes on as the source: what is on its way is shipped.
+        Ok(_) if source.as_ref() == Some(&parts.config.name) => {
+            parts.shared.change(|state| {
+                if std::mem::take(&mut state.gone) {
+                    state.goes_on = Some(Instant::now());
+                }
+            });
+            Json(Rewind { end: None }).into_response()
+        }
+        Ok(_) => {
+            let why = "another server is being promoted, and its epoch is not known to be committed \
+                 yet: retry";
+            refuse(StatusCode::SERVICE_UNAVAILABLE, Code::REWIND, why)
+        }
+        Err(error) => refuse(StatusCode::INTERNAL_SERVER_ERROR, error.code(), causes(&error)),
+    }
+}

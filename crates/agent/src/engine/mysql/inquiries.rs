@@ -1,0 +1,40 @@
+//! Answers other agents' questions about the server's objects, GTIDs and binlog readers.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use plimsoll_mysql::server::{Error, binlog_readers};
+use plimsoll_mysql_backend::gtids::recovery::Replica;
+use plimsoll_mysql_backend::gtids::server::ServerGtids;
+use serde_json::{Value, json};
+use tokio::time::timeout;
+
+use super::capture::gtid_baseline;
+use super::eligibility::inventory::Inventory;
+use super::locks::yielding_session;
+use super::parts::MysqlParts;
+use crate::inquiry::Inquiry;
+
+/// The source waits this long for a new inventory before it answers that there is none.
+const LONG_POLL: Duration = Duration::from_secs(5);
+
+/// An inventory with another id than `known`.
+pub(crate) async fn inventory(parts: &MysqlParts, known: Option<u32>) -> Option<Arc<Inventory>> {
+    let mut published = parts.eligibility.published();
+    let new = published.wait_for(|now| now.as_ref().is_some_and(|now| Some(now.id) != known));
+    timeout(LONG_POLL, new).await.ok()?.ok()?.clone()
+}
+
+pub(crate) async fn ask_server(parts: &MysqlParts, inquiry: Inquiry) -> Result<Value, Error> {
+    let Some(server) = &parts.config.server else { return Ok(Value::Null) };
+    let mut session = yielding_session(&server.connection).await?;
+    let answer = match inquiry {
+        Inquiry::Gtids => {
+            let was_source = parts.config.data_dir.join(gtid_baseline::FILE).exists();
+            json!(Replica { gtids: ServerGtids::read(&mut session).await?, was_source })
+        }
+        _ => json!(binlog_readers::list(&mut session, &server.connection.user).await?),
+    };
+    session.close().await;
+    Ok(answer)
+}

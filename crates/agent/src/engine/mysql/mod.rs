@@ -1,0 +1,48 @@
+//! A member's MySQL or MariaDB server, and the change feed of their log.
+//!
+//! `source` and `replica` are the roles. `capture` reads the binlog, `semi_sync` makes COMMITs wait for the quorum, and
+//! `health` detects failures. `rejoin` and `native` bring a server into or out of the cluster, `eligibility` and `verify`
+//! check its data, and `seed` fills it from another member's `snapshot`.
+
+pub(crate) mod applier;
+pub(crate) mod capture;
+pub(crate) mod eligibility;
+pub(crate) mod event_scheduler;
+pub(crate) mod health;
+pub(crate) mod http;
+pub(crate) mod inquiries;
+pub(crate) mod locks;
+pub(crate) mod native;
+pub(crate) mod parts;
+pub(crate) mod rejoin;
+pub(crate) mod replica;
+pub(crate) mod seed;
+pub(crate) mod semi_sync;
+pub(crate) mod session;
+pub(crate) mod snapshot;
+pub(crate) mod source;
+pub(crate) mod verify;
+
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+use self::parts::MysqlParts;
+
+/// Loads the stored state, and starts the tasks that run in every role.
+pub(super) async fn start_tasks(
+    parts: &MysqlParts,
+    tasks: &TaskTracker,
+    stop: &CancellationToken,
+) -> anyhow::Result<()> {
+    parts.rejoin.discarded.load().await?;
+    eligibility::checker::start(&parts.eligibility(), tasks, stop)?;
+    tasks.spawn(rejoin::commit_watch::run(parts.rejoin.clone(), stop.clone()));
+    let readers = rejoin::binlog_readers::watch(parts.rejoin.clone());
+    tasks.spawn(stop.clone().run_until_cancelled_owned(readers));
+    let scheduler =
+        event_scheduler::save_changes(parts.shared.clone(), parts.config.data_dir.clone());
+    tokio::spawn(stop.clone().run_until_cancelled_owned(scheduler));
+    tasks.spawn(health::filters::watch(parts.health(), stop.clone()));
+    tasks.spawn(health::source_probe::run(parts.health(), stop.clone()));
+    Ok(())
+}

@@ -1,0 +1,5 @@
+//! Moves MySQL and MariaDB servers to and from native replication.
+
+pub(crate) mod account_check;
+pub(crate) mod replica;
+pub(crate) mod source;

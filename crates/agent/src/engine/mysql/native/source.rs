@@ -1,0 +1,187 @@
+//! The source's side: where it stands, and for whom its COMMITs wait.
+
+use std::time::Duration;
+
+use plimsoll_mysql::server::{self, Session};
+use plimsoll_mysql_backend::verify::{self, UpTo};
+use plimsoll_node::config::AgentServer;
+use tokio::time::{Instant, sleep};
+use wal::BinlogPosition;
+
+use crate::engine::native::NativeParts;
+use crate::engine::native::request::{Place, refused};
+use crate::engine::native::source::{appliers, begin_anew, held, is_shipped};
+use crate::error::Error;
+use crate::state::Grip;
+
+/// One statement.
+const DEADLINE: Duration = Duration::from_secs(30);
+
+/// The log has what the binlog has within a commit's time. Where a new binlog file began in between, its end is no
+/// transaction's, and another moment is taken.
+const IN_LOG: Duration = Duration::from_secs(5);
+const LOOK: Duration = Duration::from_millis(20);
+const TRIES: u32 = 5;
+/// Whoever asks waits for 10 minutes; what the log still lacks then may take as long again.
+const CATCHES_UP: Duration = Duration::from_secs(540);
+
+/// Writes a transaction that changes nothing, so that the binlog ends with one.
+const MARK: &str = "CREATE DATABASE IF NOT EXISTS plimsoll";
+
+/// What the server has executed at one moment, in which writers wait, and the record of that. `None`: it was handed
+/// back.
+pub(crate) async fn place(
+    parts: &NativeParts,
+    server: &AgentServer,
+) -> Result<Option<Place>, Error> {
+    if parts.custody.grip() == Grip::Gone {
+        return Ok(None);
+    }
+    is_shipped(parts).await?;
+    let mut session = Session::connect(&server.connection, DEADLINE).await?;
+    for _ in 0..TRIES {
+        session.execute(MARK).await?;
+        server::hold_writes(&mut session).await?;
+        let gtids = server::gtids_in_use(&mut session).await?;
+        let position = server::binlog_end(&mut session).await?;
+        server::let_write(&mut session).await?;
+        if let Some(lsn) = record_at(parts, &position).await? {
+            session.close().await;
+            let (member, appliers) = (parts.config.name.clone(), appliers(parts));
+            return Ok(Some(Place { member, appliers, lsn, gtids, position }));
+        }
+    }
+    refused(
+        "the log has not reached the end of the binlog: check the quorum with `plimsoll status`",
+    )
+}
+
+/// The transaction that ends there.
+async fn record_at(parts: &NativeParts, end: &BinlogPosition) -> Result<Option<wal::Lsn>, Error> {
+    let until = Instant::now() + IN_LOG;
+    while Instant::now() < until {
+        let (reader, up_to) = (parts.log.reader().clone(), UpTo::Position(end.clone()));
+        let found = tokio::task::spawn_blocking(move || verify::place(&reader, &up_to, None)).await;
+        let found = found.map_err(|_| Error::RoleTask)?;
+        let found = found.map_err(|error| Error::Native { why: error.to_string() })?;
+        if let Some(found) = found.filter(|found| found.end == *end) {
+            return Ok(Some(found.lsn));
+        }
+        sleep(LOOK).await;
+    }
+    Ok(None)
+}
+
+/// Switches semi-sync off while no COMMIT waits: none is told OK that its quorum does not have (I3). The note comes
+/// first: an agent that dies in between ships on, and holds COMMITs until it is asked again.
+pub(crate) async fn release(parts: &NativeParts, server: &AgentServer) -> Result<String, Error> {
+    let name = &parts.config.name;
+    let before = parts.custody.grip();
+    if before != Grip::Gone {
+        let mut session = Session::connect(&server.connection, DEADLINE).await?;
+        let held = waits(&mut session).await?;
+        if held {
+            // Those under way have to end.
+            is_shipped(parts).await?;
+        }
+        let _switch = parts.custody.switches().await;
+        let mut done = Ok(());
+        if held {
+            server::hold_writes(&mut session).await?;
+            parts.custody.write(Grip::Loose)?;
+            done = server::leave_semi_sync(&mut session).await;
+            // On an error the lock goes with the session.
+            done = done.and(server::let_write(&mut session).await);
+        }
+        if held || before == Grip::Firm {
+            // It looks for itself whether COMMITs wait.
+            begin_anew(parts, Grip::Loose)?;
+        }
+        done?;
+        session.close().await;
+        tracing::info!("semi-sync is off: COMMITs do not wait for the quorum");
+    }
+    Ok(format!("{name} takes writes, and its COMMITs do not wait for the quorum"))
+}
+
+async fn waits(session: &mut Session) -> Result<bool, Error> {
+    Ok(server::semi_sync(session).await?.is_some_and(|now| now.enabled))
+}
+
+/// The agent does nothing with the server any more.
+pub(crate) async fn leave(parts: &NativeParts, server: &AgentServer) -> Result<String, Error> {
+    release(parts, server).await?;
+    if parts.custody.grip() != Grip::Gone {
+        parts.custody.take(Grip::Gone)?;
+    }
+    Ok(format!("{} is detached", parts.config.name))
+}
+
+/// A server that was handed back is shipped again, from where the log ends, if it is the source still and its binlog
+/// goes back to there. No COMMIT waits for that, however much there is to ship.
+pub(crate) async fn take(parts: &NativeParts, server: &AgentServer) -> Result<String, Error> {
+    let name = &parts.config.name;
+    if parts.custody.grip() == Grip::Firm {
+        return Ok(format!("{name} is the source"));
+    }
+    let mut session = Session::connect(&server.connection, DEADLINE).await?;
+    if parts.custody.grip() == Grip::Gone {
+        if let Some(native) = server::native(&mut session).await?.first() {
+            return refused(format!(
+                "{name} replicates natively from {}: another server became the source after \
+                 `plimsoll detach`, and this cluster's log lacks its transactions. Make {name} \
+                 the source again first, or create a new cluster there with new data directories \
+                 (docs/start/mysql.md)",
+                native.source
+            ));
+        }
+        if server::is_read_only(&mut session).await? {
+            return refused(format!(
+                "{name} is read-only, so it is not the server that takes writes now. To make it \
+                 the source, check that no other server takes writes, run SET GLOBAL read_only=0 \
+                 on it, then retry"
+            ));
+        }
+        begin_anew(parts, Grip::Loose)?;
+        if let Err(error) = is_shipped(parts).await {
+            parts.custody.take(Grip::Gone)?;
+            return refused(format!(
+                "{error}. {name} stays detached. If its binlog was purged past the end of the \
+                 log, create a new cluster with new data directories (docs/start/mysql.md)"
+            ));
+        }
+    }
+    catch_up(parts, &mut session).await?;
+    Ok(format!("{name} is being replicated, and its COMMITs do not wait for the quorum yet"))
+}
+
+/// Returns when the log has what the binlog had a moment ago.
+async fn catch_up(parts: &NativeParts, session: &mut Session) -> Result<(), Error> {
+    let until = Instant::now() + CATCHES_UP;
+    is_shipped(parts).await?;
+    while Instant::now() < until {
+        session.execute(MARK).await?;
+        let end = server::binlog_end(session).await?;
+        if record_at(parts, &end).await?.is_some() {
+            return Ok(());
+        }
+    }
+    refused("the log is still catching up with the binlog: retry later")
+}
+
+/// COMMITs wait for the quorum from here on: the reign that begins now switches semi-sync on.
+pub(crate) async fn hold(parts: &NativeParts, server: &AgentServer) -> Result<String, Error> {
+    let name = &parts.config.name;
+    let mut session = Session::connect(&server.connection, DEADLINE).await?;
+    match parts.custody.grip() {
+        Grip::Firm => {}
+        Grip::Loose => {
+            catch_up(parts, &mut session).await?;
+            begin_anew(parts, Grip::Firm)?;
+            is_shipped(parts).await?;
+        }
+        Grip::Gone => return refused(format!("{name} was detached meanwhile: retry")),
+    }
+    session.close().await;
+    Ok(held(parts))
+}

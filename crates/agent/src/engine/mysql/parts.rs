@@ -1,0 +1,115 @@
+//! The agent's shared handles with those that only MySQL needs, and the subset that each folder gets.
+
+use std::ops::Deref;
+use std::sync::Arc;
+
+use plimsoll_mysql_backend::apply::skip::Stop;
+use plimsoll_mysql_backend::feed::Feeds;
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+
+use super::eligibility::EligibilityParts;
+use super::eligibility::handle::Eligibility;
+use super::rejoin::RejoinParts;
+use super::rejoin::discarded::Discarded;
+use super::rejoin::held_tail::Slot;
+use super::seed::SeedParts;
+use super::semi_sync::SemiSyncParts;
+use super::verify::VerifyParts;
+use super::verify::lease::Verifications;
+use crate::parts::Parts;
+
+/// Clones share everything.
+#[derive(Clone)]
+pub(crate) struct MysqlParts {
+    agent: Arc<Parts>,
+    pub rejoin: RejoinParts,
+    pub semi_sync: SemiSyncParts,
+    pub eligibility: Eligibility,
+    pub verifications: Verifications,
+    pub feeds: Feeds,
+    /// At a replica: why its applier is stopped, until it is restarted.
+    pub applier_stop: watch::Sender<Option<Arc<Stop>>>,
+}
+
+impl Deref for MysqlParts {
+    type Target = Parts;
+
+    fn deref(&self) -> &Parts {
+        &self.agent
+    }
+}
+
+impl MysqlParts {
+    pub fn new(agent: Parts, stop: &CancellationToken) -> MysqlParts {
+        MysqlParts {
+            rejoin: RejoinParts {
+                config: agent.config.clone(),
+                log: agent.log.clone(),
+                view: agent.view.clone(),
+                shared: agent.shared.clone(),
+                identity: agent.identity.clone(),
+                held_tail: Slot::default(),
+                discarded: Discarded::new(&agent.config.data_dir, agent.shared.clone()),
+            },
+            semi_sync: SemiSyncParts {
+                config: agent.config.clone(),
+                log: agent.log.clone(),
+                link: agent.link.clone(),
+                shared: agent.shared.clone(),
+                catch_up: agent.catch_up.clone(),
+                custody: agent.custody.clone(),
+            },
+            eligibility: Eligibility::default(),
+            verifications: Verifications::default(),
+            feeds: Feeds::new(&agent.config.data_dir.join("feeds"), stop.clone()),
+            applier_stop: watch::Sender::default(),
+            agent: Arc::new(agent),
+        }
+    }
+
+    pub fn applier_stop(&self) -> Option<Arc<Stop>> {
+        self.applier_stop.borrow().clone()
+    }
+
+    pub fn seed(&self) -> SeedParts {
+        SeedParts {
+            config: self.config.clone(),
+            identity: self.identity.clone(),
+            log: self.log.clone(),
+            view: self.view.clone(),
+            shared: self.shared.clone(),
+            applied: self.applied.clone(),
+            eligibility: self.eligibility.clone(),
+            freshness: self.freshness.clone(),
+            rejoin: self.rejoin.clone(),
+            requests: self.seed_requests.clone(),
+        }
+    }
+
+    pub fn eligibility(&self) -> EligibilityParts {
+        EligibilityParts {
+            config: self.config.clone(),
+            identity: self.identity.clone(),
+            log: self.log.clone(),
+            view: self.view.clone(),
+            shared: self.shared.clone(),
+            applied: self.applied.clone(),
+            eligibility: self.eligibility.clone(),
+        }
+    }
+
+    pub fn verify(&self) -> VerifyParts {
+        VerifyParts {
+            config: self.config.clone(),
+            log: self.log.clone(),
+            shared: self.shared.clone(),
+            applied: self.applied.clone(),
+            catch_up: self.catch_up.clone(),
+            acks: self.acks.clone(),
+            hold: self.hold.clone(),
+            verifications: self.verifications.clone(),
+            eligibility: self.eligibility.clone(),
+        }
+    }
+}

@@ -1,0 +1,95 @@
+//! Copies a former source's binlog files before rejoin resets them: point-in-time recovery may need them.
+
+use std::fs::{DirBuilder, File};
+use std::io::{self, BufWriter, Write};
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use plimsoll_mysql::binlog::{Event, EventKind};
+use plimsoll_mysql::server::{self, Session, text};
+use plimsoll_mysql::tail::copy::RawDump;
+use plimsoll_mysql::tail::{StartAt, TailOptions};
+use plimsoll_node::config::AgentServer;
+use tokio::sync::mpsc;
+use wal::{BinlogPosition, Epoch};
+
+use super::RejoinParts;
+use super::tail_export::MAGIC;
+use crate::engine::mysql::capture::reader::replica_uuid;
+use crate::error::Error;
+
+/// Events between the dump and the disk (I14).
+const QUEUE: usize = 16;
+/// The server reports the end of its binlog with a heartbeat.
+const HEARTBEAT: Duration = Duration::from_millis(100);
+
+/// Copies every binlog file to a folder in `data_dir`, and returns that. Durable on return.
+///
+/// # Errors
+/// [`Error::Tenure`] if the copy fails, or would take more than half of the space that the log has left.
+pub(crate) async fn back_up(
+    parts: &RejoinParts,
+    server: &AgentServer,
+    session: &mut Session,
+    epoch: Epoch,
+) -> Result<PathBuf, Error> {
+    let rows = session.rows("SHOW BINARY LOGS").await?;
+    let names: Vec<String> = rows.iter().map(|row| text(row, 0)).collect();
+    let bytes: u64 = rows.iter().filter_map(|row| text(row, 1).parse::<u64>().ok()).sum();
+    let folder = parts.config.data_dir.join(format!("binlogs-of-epoch-{epoch}"));
+    DirBuilder::new().recursive(true).mode(0o700).create(&folder).map_err(Error::Tenure)?;
+    let free = wal::free_bytes(&folder).map_err(plimsoll_replication::log::Error::Log)?;
+    if bytes > free / 2 {
+        return Err(Error::Tenure(io::Error::other(format!(
+            "rejoin must first copy {} MiB of binlogs to {folder:?}, and uses at most half of the free \
+             space there. Make room, replace that folder with a link to another disk, or back up the \
+             older binlogs and run PURGE BINARY LOGS",
+            bytes >> 20
+        ))));
+    }
+    let first = names.first().ok_or(server::Error::NoBinlog)?;
+    let start = StartAt::Position(BinlogPosition::new(&**first, BinlogPosition::FIRST_OFFSET));
+    let connection = server.connection.clone();
+    // The server would first wait for the end of an earlier dump with the same id.
+    let id = rand::random_range(1 << 31..=u32::MAX);
+    let mut options = TailOptions::new(connection, id, replica_uuid(&parts.log), start);
+    options.heartbeat = HEARTBEAT;
+    let mut dump = Box::pin(RawDump::connect(options)).await?;
+    let ((events, received), into) = (mpsc::channel(QUEUE), folder.clone());
+    let writing = tokio::task::spawn_blocking(move || write(&into, &names, received));
+    let read = async move {
+        while let Some(event) = dump.next().await? {
+            if events.send(event).await.is_err() {
+                break;
+            }
+        }
+        Ok::<_, Error>(())
+    };
+    let (read, written) = (read.await, writing.await.map_err(|_| Error::RoleTask)?);
+    read.and(written.map_err(Error::Tenure)).map(|()| folder)
+}
+
+fn write(folder: &Path, names: &[String], mut events: mpsc::Receiver<Event>) -> io::Result<()> {
+    let changed = || io::Error::other("the server's binlog files changed while they were copied");
+    let mut next = events.blocking_recv();
+    for name in names {
+        let name = Path::new(name).file_name().ok_or_else(changed)?;
+        let first = next.take().ok_or_else(changed)?;
+        let mut file = BufWriter::new(File::create(folder.join(name))?);
+        file.write_all(MAGIC)?;
+        file.write_all(&first.raw)?;
+        while let Some(event) = events.blocking_recv() {
+            if event.header.kind == EventKind::FORMAT_DESCRIPTION {
+                next = Some(event);
+                break;
+            }
+            file.write_all(&event.raw)?;
+        }
+        file.into_inner()?.sync_all()?;
+    }
+    if next.is_some() {
+        return Err(changed());
+    }
+    folder.ancestors().take(2).try_for_each(|folder| File::open(folder)?.sync_all())
+}

@@ -1,0 +1,104 @@
+//! Watches the native replicas and CDC tools that read this member's server.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
+use std::time::Duration;
+
+use plimsoll_mysql::binlog::GtidState;
+use plimsoll_mysql::server::binlog_readers;
+use plimsoll_node::cluster::causes;
+use plimsoll_node::config::AgentServer;
+use plimsoll_node::explain::{Code, Coded};
+use plimsoll_replication::report::MemberRole;
+use tokio::time::{Instant, sleep};
+use wal::Gtid;
+
+use super::RejoinParts;
+use super::discarded::list;
+use crate::engine::mysql::locks::yielding_session;
+use crate::error::Error;
+use crate::inquiry::{Inquiry, ask_once};
+use crate::state::Topic;
+
+const PERIOD: Duration = Duration::from_millis(500);
+/// With a long process list, the pause is this many times what reading it took.
+const PAUSE_FACTOR: u32 = 100;
+const PERIOD_MAX: Duration = Duration::from_secs(5);
+/// How long a reader that has disconnected is remembered.
+const REMEMBERED: Duration = Duration::from_secs(600);
+/// Time to point a reader at the new source, before the alarm.
+const GRACE: Duration = Duration::from_secs(10);
+
+/// Runs in every role.
+pub(crate) async fn watch(parts: RejoinParts) {
+    let Some(server) = &parts.config.server else { return };
+    loop {
+        let Err(error) = Box::pin(in_one_session(&parts, server)).await;
+        tracing::debug!(error = causes(&error), "the binlog's readers are not known");
+        sleep(PERIOD).await;
+    }
+}
+
+async fn in_one_session(parts: &RejoinParts, server: &AgentServer) -> Result<Infallible, Error> {
+    let mut session = yielding_session(&server.connection).await?;
+    let seen_now = |name| (name, Instant::now());
+    let mut seen: BTreeMap<String, Instant> =
+        parts.discarded.readers().await.into_iter().map(seen_now).collect();
+    let mut alarm_due = Instant::now() + GRACE;
+    loop {
+        let began = Instant::now();
+        let readers = binlog_readers::list(&mut session, &server.connection.user).await?;
+        let pause = (began.elapsed() * PAUSE_FACTOR).clamp(PERIOD, PERIOD_MAX);
+        let state = parts.shared.now();
+        seen.extend(readers.iter().cloned().map(seen_now));
+        // A server that is out of service may have a tail that is not recorded yet.
+        seen.retain(|_, at| !state.serving || at.elapsed() < REMEMBERED);
+        parts.discarded.set_readers(seen.keys().cloned().collect()).await?;
+        let unlogged = state.role == MemberRole::Replica && state.serving && !server.replica_binlog;
+        if !unlogged || readers.is_empty() {
+            alarm_due = began + GRACE;
+            parts.shared.alarm(Topic::BinlogReaders, None);
+        } else if began >= alarm_due {
+            alarm_due = began + GRACE;
+            parts.shared.alarm(Topic::BinlogReaders, left_behind(parts, readers).await);
+        }
+        sleep(pause).await;
+    }
+}
+
+async fn left_behind(parts: &RejoinParts, mut readers: BTreeSet<String>) -> Option<Coded> {
+    // An idle server notices only at a heartbeat that a replica has moved. An account can have several readers.
+    let moved = at_source(parts).await;
+    readers.retain(|name| !(name.starts_with("server_id ") && moved.contains(name)));
+    let text = format!(
+        "these binlog readers get no changes, because this replica does not write them to its binlog: {}. \
+         Point them at the source",
+        list(&readers)
+    );
+    (!readers.is_empty()).then(|| Coded::new(Code::READER_LEFT, text))
+}
+
+/// The readers of the current source; none if it does not answer.
+async fn at_source(parts: &RejoinParts) -> BTreeSet<String> {
+    let source = parts.view.borrow().as_ref().map(|view| view.source.clone());
+    let Some(source) = source else { return BTreeSet::new() };
+    ask_once(&parts.view, &parts.identity, &source, Inquiry::BinlogReaders)
+        .await
+        .unwrap_or_default()
+}
+
+/// Records a former source's tail before it is undone or truncated. `what` describes one without GTIDs.
+pub(crate) async fn record_tail(
+    parts: &RejoinParts,
+    gtids: &[Gtid],
+    what: &str,
+) -> Result<(), Error> {
+    let set: GtidState = gtids.iter().cloned().collect();
+    let tail = match gtids {
+        [] => what.to_owned(),
+        [first @ Gtid::Mariadb { .. }, .., last] => format!("{first} to {last}"),
+        _ => set.to_string(),
+    };
+    // A reader that connected just before the crash was not seen here, but will have moved on.
+    parts.discarded.add(&set, Some(tail), at_source(parts).await).await
+}

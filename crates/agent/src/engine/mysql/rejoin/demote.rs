@@ -1,0 +1,259 @@
+//! Rejoin: a server that was the source follows again, with nothing that the log lacks (I8).
+//!
+//! Its checkpoint says "source of E from P0". The log says where the last reign of that server ended in
+//! its binlog, once the start of the next one is committed; where its binlog ends there too, everything up
+//! to that record is in it, and nothing else. What is beyond, its tail, is on no other server: `undo` removes
+//! it or holds it for an operator, unless `plimsoll rewind` cut it before the server started.
+
+use plimsoll_mysql::server::{self, Session};
+use plimsoll_mysql::tail::StartAt;
+use plimsoll_mysql_backend::apply::backup::Owner;
+use plimsoll_mysql_backend::apply::{self, Role};
+use plimsoll_node::config::AgentServer;
+use plimsoll_node::explain::Code;
+use tokio::sync::watch;
+use wal::{Body, Epoch, EpochStart, LogReader, Lsn, SourceContext, Timestamp};
+
+use super::RejoinParts;
+use super::source_marker::Tenure;
+use super::undo::undo;
+use crate::engine::mysql::capture::reader::{From, Reader, replica_uuid};
+use crate::engine::mysql::session::{CONNECT, prepared};
+use crate::error::Error;
+
+/// Where a server's last reign ended.
+#[derive(Debug, Clone, PartialEq)]
+pub(crate) struct End {
+    /// The last record before the next source's first.
+    pub last: (Lsn, Timestamp),
+    /// The end in the server's own binlog.
+    pub context: SourceContext,
+}
+
+/// Makes the server a replica if it was the source, once `decided`, up to where the log is committed, tells
+/// how its reign ended. Done at once where it is one, or was never placed. Says whether something was undone:
+/// then its binlog begins anew.
+///
+/// # Errors
+/// [`Error::StillOpen`]: clients may still write there. [`Error::Ahead`]: it has more than the log, and that
+/// cannot be undone.
+pub(crate) async fn rejoin(
+    parts: &RejoinParts,
+    server: &AgentServer,
+    decided: watch::Receiver<Option<Lsn>>,
+) -> Result<bool, Error> {
+    let mut session = Session::connect(&server.connection, CONNECT).await?;
+    server::create_schema(&mut session).await?;
+    let cluster = parts.log.cluster();
+    let found = apply::read_checkpoint(&mut session).await?;
+    let found = found.filter(|found| found.cluster == cluster.to_string());
+    let Some(Role::Source { epoch, position }) = found.map(|found| found.role) else {
+        parts.held_tail.send_replace(None);
+        // It may have been rebuilt since it was the source, or never been opened.
+        return Tenure::end(&parts.config).map(|()| false).map_err(Error::Tenure);
+    };
+    if let Some(owner) = Owner::read(&mut session).await?
+        && owner.member != parts.config.name.as_str()
+    {
+        // A restored backup of the source brings that server's checkpoint along.
+        let example = format!("a copy of {}", owner.member);
+        return Err(Error::Apply(apply::Error::Unplaced { example }));
+    }
+    closed(&mut session).await?;
+    let identity = server::identity(&mut session).await?;
+    let unknown = || Error::Apply(apply::Error::former_source(epoch, &position));
+    let began = epoch.ok_or_else(unknown)?;
+    parts.shared.change(|state| state.former = true);
+    let end = ended(parts, began, &identity.uuid, decided).await;
+    parts.shared.change(|state| state.former = false);
+    let end = end?.ok_or_else(unknown)?;
+    let position = &end.context.position;
+    // It may have been opened while that was decided; and its own events must not write any more.
+    closed(&mut session).await?;
+    server::make_replica(&mut session).await?;
+    let mut reader = Reader::new(server.clone(), identity.uuid, replica_uuid(&parts.log))
+        .with_log(&parts.log, &parts.config.data_dir);
+    if apply::undone_up_to(&mut session).await?.is_none() {
+        let from = behind(parts.log.reader(), &end.context)?;
+        let rest = reader.rest(&from).await?;
+        if !rest.is_empty() {
+            Box::pin(undo(parts, server, (began, position), rest)).await?;
+        } else if let Some(what) = prepared(&mut session).await?
+            && !apply::park_prepared(&mut session, parts.log.reader(), end.last.0).await?
+        {
+            let why = "only XA COMMIT or XA ROLLBACK on this server can end it".to_owned();
+            return Err(Error::Ahead { end: position.clone(), what, why });
+        }
+    }
+    let undone = apply::undone_up_to(&mut session).await?;
+    if let Some(up_to) = &undone
+        && let Some(since) = reader.since(up_to).await?
+    {
+        let why = format!("it was written after the transactions up to {up_to} were undone");
+        return Err(Error::Ahead { end: position.clone(), what: since.to_string(), why });
+    }
+    Tenure::end(&parts.config).map_err(Error::Tenure)?;
+    if undone.is_some() {
+        apply::finish_undo(&server.connection).await?;
+    }
+    server::clear_release_mark(&mut session).await?;
+    apply::place(&mut session, cluster, &parts.config.name, Some(end.last)).await?;
+    parts.held_tail.send_replace(None);
+    tracing::info!(lsn = %end.last.0, position = %end.context.position,
+        "the former source has rejoined as a replica");
+    Ok(undone.is_some())
+}
+
+/// A source that was given up as stuck may not tell its checkpoint any more; whether it is open it still does.
+/// Gives [`Error::StillOpen`] where this agent has opened it and it is; else `error`, with which [`rejoin`] has ended.
+pub(crate) async fn or_still_open(
+    parts: &RejoinParts,
+    server: &AgentServer,
+    error: Error,
+) -> Error {
+    let opened = || matches!(Tenure::load(&parts.config.data_dir), Ok(Some(_)));
+    if error.code() == Code::SERVER_SILENT
+        && opened()
+        && let Ok(mut session) = Session::connect(&server.connection, CONNECT).await
+        && let Err(open @ Error::StillOpen { .. }) = closed(&mut session).await
+    {
+        return open;
+    }
+    error
+}
+
+/// The server is read-only, and no COMMIT of a privileged account waits there.
+pub(crate) async fn closed(session: &mut Session) -> Result<(), Error> {
+    let waiting = server::semi_sync(session).await?.map_or(0, |now| now.waiting);
+    // FLUSH STATUS while sessions wait makes the counter run below zero.
+    let idle = waiting == 0 || i32::try_from(waiting).is_err();
+    match idle && server::is_read_only(session).await? {
+        true => Ok(()),
+        false => Err(Error::StillOpen { waiting }),
+    }
+}
+
+/// Waits until the next source's start is visible here: only then is it decided what of this server's
+/// binlog is in the log for good. `None` where the log does not hold that reign (any more).
+async fn ended(
+    parts: &RejoinParts,
+    epoch: Epoch,
+    uuid: &str,
+    mut decided: watch::Receiver<Option<Lsn>>,
+) -> Result<Option<Box<End>>, Error> {
+    loop {
+        let now = *decided.borrow_and_update();
+        if let Some(now) = now
+            && let Reigns::Over(end) = end_of(parts.log.reader(), epoch, uuid, now)?
+        {
+            return Ok(end);
+        }
+        decided.changed().await.map_err(|_| plimsoll_replication::log::Error::Stopped)?;
+    }
+}
+
+/// What the log says of a server's reigns.
+#[derive(Debug, Clone, PartialEq)]
+pub(crate) enum Reigns {
+    /// No other server's start is known to be committed.
+    GoOn,
+    /// Over; `None` where the log does not hold their end.
+    Over(Option<Box<End>>),
+}
+
+/// The end of the reigns of server `uuid` that began with `epoch`.
+///
+/// # Errors
+/// The log cannot be read.
+pub(crate) fn end_of(
+    reader: &LogReader,
+    epoch: Epoch,
+    uuid: &str,
+    visible: Lsn,
+) -> Result<Reigns, Error> {
+    let epochs = reader.epochs();
+    for (before, next) in epochs.iter().zip(epochs.iter().skip(1)) {
+        let first = before.lsn.next();
+        if next.epoch <= epoch {
+            continue;
+        }
+        if first > visible {
+            break;
+        }
+        let record = reader.record_at(first).map_err(plimsoll_replication::ship::Error::Read)?;
+        // A log that begins behind it does not say whose it was.
+        let Some(record) = record else { return Ok(Reigns::Over(None)) };
+        let Body::EpochStart(EpochStart { server_uuid, .. }) = record.body else { continue };
+        if server_uuid == uuid {
+            continue;
+        }
+        let last = reader.record_at(before.lsn).map_err(plimsoll_replication::ship::Error::Read)?;
+        let context = reader.context_before(next.epoch).filter(|known| known.server_uuid == uuid);
+        let end = last.zip(context);
+        return Ok(Reigns::Over(
+            end.map(|(last, context)| End { last: (last.lsn, last.timestamp), context }.into()),
+        ));
+    }
+    Ok(Reigns::GoOn)
+}
+
+/// Where to read the binlog, and what must stand there first.
+fn behind(reader: &LogReader, context: &SourceContext) -> Result<From, Error> {
+    let here = || From { start: StartAt::Position(context.position.clone()), known: None };
+    let Some((lsn, _)) = &context.last_transaction else { return Ok(here()) };
+    let record = reader.record_at(*lsn).map_err(plimsoll_replication::ship::Error::Read)?;
+    Ok(match record.map(|record| record.body) {
+        Some(Body::Transaction(last) | Body::ChunkEnd(last)) => From::log_end(context, &last),
+        _ => here(),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use wal::{ClusterId, FrameBuilder, Incarnation, Log, LogOptions};
+
+    use super::*;
+
+    /// One reign after another: an EpochStart and a heartbeat each, by these servers.
+    fn reigns(folder: &std::path::Path, servers: &[&str]) -> Log {
+        let (cluster, life) = (ClusterId::from_bytes([1; 16]), Incarnation::from_bytes([2; 16]));
+        let mut log = Log::create(folder, cluster, life, LogOptions::default()).unwrap();
+        for (epoch, server) in (1..).zip(servers) {
+            let start = EpochStart {
+                member: (*server).to_owned(),
+                server_uuid: (*server).to_owned(),
+                server_version: "10.11".to_owned(),
+                position: wal::BinlogPosition::new("bin.000001", 100 * u64::from(epoch)),
+                last_gtid: None,
+                end_crc: None,
+                format_description: vec![1u8; 40].into(),
+            };
+            let first = Lsn::after(log.tail().map(|tail| tail.lsn));
+            let at = |lsn: Lsn| Timestamp::new(lsn.get(), 0).unwrap();
+            let mut builder = FrameBuilder::new();
+            builder.push(at(first), &Body::EpochStart(start)).unwrap();
+            let closed = at(first.next());
+            builder.push(closed, &Body::Heartbeat { closed }).unwrap();
+            let frame = builder.seal(Epoch::new(epoch).unwrap(), first, log.chain()).unwrap();
+            log.append(&frame).unwrap();
+        }
+        log
+    }
+
+    /// Were it taken for the source that goes on, it would lack what the other one committed.
+    #[test]
+    fn a_reign_that_another_followed_is_over_also_when_this_server_has_begun_again() {
+        let folder = tempfile::tempdir().unwrap();
+        let log = reigns(&folder.path().join("log"), &["a", "a", "b", "a"]);
+        let end = |epoch, visible| {
+            let (epoch, visible) = (Epoch::new(epoch).unwrap(), Lsn::new(visible).unwrap());
+            end_of(&log.reader(), epoch, "a", visible).unwrap()
+        };
+        assert_eq!(end(1, 4), Reigns::GoOn, "the start of b's is not committed");
+        for (epoch, visible) in [(1, 5), (1, 8), (2, 8)] {
+            let Reigns::Over(Some(end)) = end(epoch, visible) else { panic!("{epoch} {visible}") };
+            assert_eq!((end.last.0.get(), end.context.position.offset), (4, 200));
+        }
+        assert_eq!(end(4, 8), Reigns::GoOn, "nobody followed");
+    }
+}

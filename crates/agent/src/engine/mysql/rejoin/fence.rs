@@ -1,0 +1,240 @@
+//! Disconnects the clients of a deposed source and makes it read-only, without telling any of them OK.
+//!
+//! A COMMIT that waits for an ACK is in the binlog and cannot be rolled back. It can only be released, and
+//! one release frees its whole commit group. So every socket is closed before anything is released:
+//!
+//! 1. Request the global read lock. While the request waits, no new write statement starts.
+//! 2. `KILL CONNECTION` all clients but the one that waits for the ACK. The others are queued behind it.
+//! 3. Note what the engine has committed: clients can have heard OK for that and nothing else.
+//! 4. Kill the waiting one. MariaDB releases the queue now, MySQL when semi-sync is switched off.
+//! 5. The lock is granted; set `read_only`.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use plimsoll_mysql::server::committed::Committed;
+use plimsoll_mysql::server::{self, Family, Session, text};
+use plimsoll_node::cluster::causes;
+use plimsoll_node::config::{AgentServer, ServerConfig};
+use plimsoll_node::explain::Code;
+use tokio::time::{Instant, sleep};
+use tokio_util::task::AbortOnDropHandle;
+
+use super::RejoinParts;
+use super::evidence::Evidence;
+use crate::engine::mysql::session::CONNECT;
+use crate::error::Error;
+
+const POLL: Duration = Duration::from_millis(10);
+/// Running statements get this long to reach their COMMIT, if none waits yet.
+const SETTLE: Duration = Duration::from_secs(1);
+/// Killed sessions get this long to end.
+const DRAIN: Duration = Duration::from_secs(5);
+/// One packet, so that the server becomes read-only even if the agent dies meanwhile.
+const LOCK: &str = "SET SESSION lock_wait_timeout=86400; FLUSH LOCAL TABLES WITH READ LOCK; SET GLOBAL read_only=1";
+const UNKNOWN_THREAD: u16 = 1094;
+const KILL_DENIED: u16 = 1095;
+
+/// Fences the server, then runs `hook` (`on_fenced`) and takes it. Leaves a released server alone.
+///
+/// # Errors
+/// Why the server is not fenced, for the alarm.
+pub(crate) async fn fence(
+    parts: &RejoinParts,
+    server: &AgentServer,
+    hook: &mut Option<String>,
+) -> Result<(), String> {
+    let released = async {
+        let mut session = Session::connect(&server.connection, CONNECT).await?;
+        server::release_mark(&mut session).await
+    };
+    match released.await {
+        Ok(Some(_)) => return Err("`plimsoll release` was run there".to_owned()),
+        // A server whose disk hangs cannot read the mark, and commits nothing either.
+        Ok(None) | Err(server::Error::Deadline { .. }) => {}
+        Err(error) => return Err(causes(&error)),
+    }
+    // Lives until the hook has run: its lock request keeps writers out of a server that hangs.
+    let mut fence = Fence::request_lock(&server.connection).await;
+    let done = match &mut fence {
+        Ok(fence) => fence.close(parts).await.map_err(|error| causes(&error)),
+        Err(error) => Err(causes(&*error)),
+    };
+    if let Err(why) = &done {
+        tracing::info!(why, "the deposed source could not be fenced");
+    }
+    if let Some(command) = hook.take() {
+        let environment = vec![("PLIMSOLL_MEMBER", parts.config.name.to_string())];
+        plimsoll_node::hook::run("on_fenced", command, environment).await;
+    }
+    if done.is_err()
+        && let Ok(fence) = fence
+    {
+        fence.abandon(parts).await;
+    }
+    done
+}
+
+struct Fence {
+    control: Session,
+    /// Returns the session when it holds the lock.
+    lock: AbortOnDropHandle<Result<Session, server::Error>>,
+    lock_id: u64,
+    killed: BTreeSet<u64>,
+}
+
+/// A row of the process list.
+struct Client {
+    id: u64,
+    waits_for_ack: bool,
+    waits_for_lock: bool,
+    idle: bool,
+}
+
+impl Fence {
+    async fn request_lock(server: &ServerConfig) -> Result<Fence, server::Error> {
+        let mut control = Session::connect(server, CONNECT).await?;
+        // Fails without the PROCESS privilege, where the process list would just be incomplete.
+        control.rows("SHOW ENGINE INNODB MUTEX").await?;
+        let mut session = Session::connect(server, CONNECT).await?;
+        let lock_id = session.id().into();
+        let lock = AbortOnDropHandle::new(tokio::spawn(async move {
+            session.execute_unbounded(LOCK).await.map(|_| session)
+        }));
+        Ok(Fence { control, lock, lock_id, killed: BTreeSet::new() })
+    }
+
+    async fn close(&mut self, parts: &RejoinParts) -> Result<(), Error> {
+        let locked = self.settle().await?;
+        let waiting = self.kill_all_but_waiting().await?;
+        let now = Committed::read(&mut self.control).await?;
+        let before = match Evidence::load(&parts.config.data_dir) {
+            // Nothing was committed since an earlier fence.
+            Evidence::Fenced { before, after: Some(after) } if after == now => before,
+            _ => now,
+        };
+        for client in &waiting {
+            self.kill(client).await?;
+        }
+        record(parts, Evidence::Fenced { before: before.clone(), after: None }).await;
+        let mut locked = match locked {
+            Some(session) => session,
+            None => self.drain().await?,
+        };
+        let after = Some(Committed::read(&mut self.control).await?);
+        record(parts, Evidence::Fenced { before, after }).await;
+        // Clients that came meanwhile wait for the lock, and have passed the check of `read_only`.
+        self.kill_all_but_waiting().await?;
+        server::let_write(&mut locked).await?;
+        tracing::warn!(code = %Code::FORMER_OPEN, connections = self.killed.len(),
+            "closed the client connections of the deposed source and made it read-only");
+        Ok(())
+    }
+
+    /// Waits until the lock is granted, or its request is queued at the server.
+    async fn settle(&mut self) -> Result<Option<Session>, Error> {
+        let began = Instant::now();
+        while !self.lock.is_finished() && began.elapsed() < DRAIN {
+            let all = self.clients().await?;
+            let request = all.iter().find(|one| one.id == self.lock_id && !one.idle);
+            let blocked = all.iter().any(|client| client.waits_for_ack);
+            if request.is_some_and(|own| own.waits_for_lock && blocked || began.elapsed() > SETTLE)
+            {
+                return Ok(None);
+            }
+            sleep(POLL).await;
+        }
+        self.locked().await.map(Some)
+    }
+
+    async fn locked(&mut self) -> Result<Session, Error> {
+        let late = server::Error::Deadline { what: "the global read lock".into(), waited: DRAIN };
+        let locked = tokio::time::timeout(DRAIN, &mut self.lock).await.map_err(|_| late)?;
+        Ok(locked.map_err(|_| Error::RoleTask)??)
+    }
+
+    /// Lets the COMMITs of the disconnected clients finish.
+    async fn drain(&mut self) -> Result<Session, Error> {
+        let semi_sync = server::semi_sync(&mut self.control).await?;
+        let mysql = self.control.family() == Family::Mysql;
+        let Some(semi_sync) = semi_sync.filter(|now| now.enabled && mysql) else {
+            return self.locked().await;
+        };
+        self.control.execute(format!("SET GLOBAL {}=0", semi_sync.switch)).await?;
+        let locked = self.locked().await;
+        // `read_only` does not stop privileged accounts.
+        self.control.execute(format!("SET GLOBAL {}=1", semi_sync.switch)).await?;
+        locked
+    }
+
+    /// Withdraws the lock request, and with it the evidence if the server still runs.
+    async fn abandon(mut self, parts: &RejoinParts) {
+        if self.control.ping().await.is_ok() {
+            record(parts, Evidence::Missing("it could not be fenced".into())).await;
+            // The session may have ended already.
+            let _ = self.control.execute(format!("KILL CONNECTION {}", self.lock_id)).await;
+        }
+    }
+
+    /// Returns the clients that wait for an ACK.
+    async fn kill_all_but_waiting(&mut self) -> Result<Vec<Client>, server::Error> {
+        let (waiting, others): (Vec<_>, Vec<_>) =
+            self.clients().await?.into_iter().partition(|client| client.waits_for_ack);
+        let own = [self.lock_id, self.control.id().into()];
+        for client in others.iter().filter(|client| !own.contains(&client.id)) {
+            self.kill(client).await?;
+        }
+        Ok(waiting)
+    }
+
+    /// Not from `information_schema`: that needs a temporary table, and the server's disk may hang.
+    async fn clients(&mut self) -> Result<Vec<Client>, server::Error> {
+        let mut clients = Vec::new();
+        for row in self.control.rows("SHOW PROCESSLIST").await? {
+            let [id, user, command, state] = [0, 1, 4, 6].map(|column| text(&row, column));
+            let internal = command == "Daemon" || command.starts_with("Binlog Dump");
+            if internal || matches!(&*user, "system user" | "unauthenticated user") {
+                continue;
+            }
+            let unread = |_| server::Error::Answer { what: "SHOW PROCESSLIST", found: id.clone() };
+            clients.push(Client {
+                id: id.parse().map_err(unread)?,
+                waits_for_ack: state.contains("semi-sync ACK"),
+                waits_for_lock: state.starts_with("Waiting for"),
+                idle: command == "Sleep",
+            });
+        }
+        Ok(clients)
+    }
+
+    /// An idle client without a transaction cannot commit before the lock is released.
+    async fn is_harmless(&mut self, client: &Client) -> Result<bool, server::Error> {
+        let id = client.id;
+        let sql =
+            format!("SELECT 1 FROM information_schema.INNODB_TRX WHERE trx_mysql_thread_id={id}");
+        Ok(client.idle && self.control.value(sql).await?.is_none())
+    }
+
+    async fn kill(&mut self, client: &Client) -> Result<(), server::Error> {
+        match self.control.execute(format!("KILL CONNECTION {}", client.id)).await {
+            Ok(_) => drop(self.killed.insert(client.id)),
+            Err(error) if error.number() == Some(UNKNOWN_THREAD) => {}
+            Err(error)
+                if error.number() == Some(KILL_DENIED) && self.is_harmless(client).await? => {}
+            Err(server::Error::Server { code: KILL_DENIED, message, .. }) => {
+                let privileges = "CONNECTION ADMIN (MySQL: CONNECTION_ADMIN and SYSTEM_USER)";
+                let what = "close a client's connection";
+                return Err(server::Error::Privilege { what, privileges, message });
+            }
+            Err(error) => return Err(error),
+        }
+        Ok(())
+    }
+}
+
+/// A full disk must not keep clients hanging. Without evidence the tail waits for an operator.
+async fn record(parts: &RejoinParts, evidence: Evidence) {
+    if let Err(error) = evidence.store(parts).await {
+        tracing::info!(error = causes(&error), "the fence could not be recorded");
+    }
+}

@@ -1,0 +1,8 @@
+//! A MySQL or MariaDB server as a replica.
+//!
+//! `role` runs the applier. The other files check whether the server could take over as the source.
+
+mod blocked;
+mod promotion_check;
+pub(crate) mod readiness;
+pub(crate) mod role;

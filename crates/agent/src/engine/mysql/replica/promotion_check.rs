@@ -1,0 +1,64 @@
+//! Whether a replica's server could be the source, and how fast it answers: looked at before one is needed.
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use plimsoll_mysql::server::{self, Session};
+use plimsoll_mysql_backend::doctor::{self, Finding, Role};
+use plimsoll_node::cluster::causes;
+use plimsoll_node::config::ServerConfig;
+use plimsoll_node::explain::{Code, Coded};
+use tokio::time::{Instant, sleep};
+
+use crate::engine::mysql::parts::MysqlParts;
+use crate::engine::mysql::session::CONNECT;
+
+/// Settings change seldom; a look asks for all of them.
+const EVERY: Duration = Duration::from_secs(10);
+const PING_EVERY: Duration = Duration::from_millis(200);
+/// After a lost session.
+const PAUSE: Duration = Duration::from_secs(1);
+
+/// Looks again and again. A server that does not answer is told of by the applier.
+pub(crate) async fn look(parts: MysqlParts, server: ServerConfig) {
+    loop {
+        let Err(error) = in_one_session(&parts, &server).await;
+        tracing::debug!(
+            error = causes(&error),
+            "cannot check whether the server could be promoted"
+        );
+        sleep(PAUSE).await;
+    }
+}
+
+async fn in_one_session(
+    parts: &MysqlParts,
+    server: &ServerConfig,
+) -> Result<Infallible, server::Error> {
+    let mut session = Session::connect(server, CONNECT).await?;
+    loop {
+        let unfit = unfit(&mut session, server).await?;
+        parts.shared.change(|state| state.unfit = unfit);
+        let looked = Instant::now();
+        while looked.elapsed() < EVERY {
+            // Not in step with whatever holds the server up.
+            sleep(PING_EVERY.mul_f64(rand::random_range(0.5..1.5))).await;
+            let asked = Instant::now();
+            session.ping().await?;
+            parts.measured.answered(asked.elapsed());
+        }
+    }
+}
+
+async fn unfit(
+    session: &mut Session,
+    server: &ServerConfig,
+) -> Result<Option<Coded>, server::Error> {
+    let facts = doctor::facts(session, server, Role::Source).await?;
+    let refused: Vec<String> = doctor::quick(&facts)
+        .iter()
+        .filter(|finding| finding.refuses)
+        .map(Finding::sentence)
+        .collect();
+    Ok((!refused.is_empty()).then(|| Coded::new(Code::NOT_A_SOURCE, refused.join(". "))))
+}

@@ -1,0 +1,213 @@
+//! The replica's agent: the applier, and what it tells.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use plimsoll_mysql::server::Session;
+use plimsoll_mysql_backend::apply::skip::Stop;
+use plimsoll_mysql_backend::apply::{self, Applied, Applier, ApplierState, Exit, Seen};
+use plimsoll_node::backoff::Backoff;
+use plimsoll_node::cluster::{AckWhen, ErrorClass, causes};
+use plimsoll_node::config::{AgentServer, ServerConfig};
+use plimsoll_node::explain::{Code, Coded};
+use plimsoll_node::freshness::Shows;
+use plimsoll_replication::report::MemberRole;
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+
+use super::{blocked, promotion_check};
+use crate::engine::mysql::applier::applier_options;
+use crate::engine::mysql::eligibility::handle::Event;
+use crate::engine::mysql::event_scheduler;
+use crate::engine::mysql::health::source_probe;
+use crate::engine::mysql::parts::MysqlParts;
+use crate::engine::mysql::rejoin::demote::{or_still_open, rejoin};
+use crate::engine::mysql::rejoin::fence::fence;
+use crate::engine::mysql::rejoin::source_marker::Tenure;
+use crate::engine::mysql::seed::supervise;
+use crate::engine::mysql::session::CONNECT;
+use crate::error::Error;
+use crate::replica::relay::{LogProgress, Relay};
+use crate::state::Topic;
+
+/// Pauses between attempts to let a former source follow.
+const PAUSE_MIN: Duration = Duration::from_millis(50);
+const PAUSE_MAX: Duration = Duration::from_secs(2);
+/// Between attempts to reach a former source's server.
+const RETRY: Duration = Duration::from_millis(250);
+/// The remedy for a hanging server. A clean shutdown can answer OK to waiting COMMITs.
+const RESTART: &str = "stop the server with SIGKILL and start it again";
+
+/// Applies what is visible until `stop`. An applier that stopped by an error stays stopped, with its
+/// reason as an alarm, until an operator retries, skips or adopts: the log goes on.
+pub(crate) async fn run(
+    parts: MysqlParts,
+    server: AgentServer,
+    stop: CancellationToken,
+) -> Result<(), Error> {
+    parts.shared.phase(MemberRole::Replica, "following");
+    let log = LogProgress { visible: parts.log.visible(), written: parts.log.written() };
+    let (relay, seen) = Relay::new(log, parts.hold.clone(), parts.shared.readers.clone());
+    let view = parts.view.clone();
+    let commits_wait =
+        move || view.borrow().as_ref().is_some_and(|view| view.ack == AckWhen::Applied);
+    // It ends with this role's thread.
+    tokio::spawn(stop_at_former_source(parts.clone(), server.connection.clone()));
+    let feeding = tokio::spawn(relay.run(commits_wait));
+    let looking = tokio::spawn(promotion_check::look(parts.clone(), server.connection.clone()));
+    // Ends with this role's thread.
+    tokio::spawn(source_probe::check_login(parts.link.clone(), server.connection.clone()));
+    tokio::spawn(blocked::watch(parts.clone(), server.connection.clone()));
+    let seed = parts.seed();
+    while stop.run_until_cancelled(Box::pin(supervise::run(&seed, &server))).await.is_some() {
+        let term = stop.child_token();
+        let until_seed_request = async {
+            term.run_until_cancelled(parts.seed_requests.other_than(None)).await;
+            term.cancel();
+        };
+        tokio::join!(Box::pin(follow(&parts, &server, &seen, &term)), until_seed_request);
+    }
+    feeding.abort();
+    looking.abort();
+    Ok(())
+}
+
+/// Runs one applier after another until `stop`.
+async fn follow(
+    parts: &MysqlParts,
+    server: &AgentServer,
+    seen: &LogProgress,
+    stop: &CancellationToken,
+) {
+    while !stop.is_cancelled() {
+        let follows = stop.run_until_cancelled(follows_again(parts, server)).await;
+        let mut stopped = parts.shared.now().alarms.remove(&Topic::Applier).map(Stop::from);
+        if follows == Some(true) {
+            // From here on a local write is errant, and one made while the agent was down is known.
+            stop.run_until_cancelled(parts.eligibility.notify(Event::Check)).await;
+            let exit = apply_until_stopped(parts, server, seen, stop).await;
+            if matches!(exit, Exit::Failed(apply::Error::FormerSource { .. })) {
+                // It was away when it was asked.
+                continue;
+            }
+            let Exit::Failed(error) = exit else {
+                // Somebody else needs the server for a moment, or this is the end: it cannot be the source now.
+                parts.shared.change(|state| state.serving = false);
+                stop.run_until_cancelled(parts.custody.keeps_off(false)).await;
+                continue;
+            };
+            stopped = Some(Stop::of(&error));
+        }
+        parts.applier_stop.send_replace(stopped.map(Arc::new));
+        tokio::select! {
+            () = stop.cancelled() => {}
+            () = parts.adopted.notified() => tracing::info!("restarting the applier"),
+        }
+        parts.applier_stop.send_replace(None);
+    }
+}
+
+/// Waits until the server may be applied to, if it was the source before; `false` where it may not. One
+/// that is down is the applier's to wait for.
+async fn follows_again(parts: &MysqlParts, server: &AgentServer) -> bool {
+    let mut pause = Backoff::new(PAUSE_MIN, PAUSE_MAX);
+    let (mut hook, mut unfenced) = (server.on_fenced.clone(), None);
+    loop {
+        let rejoined = match rejoin(&parts.rejoin, server, parts.log.visible()).await {
+            Err(error) => Err(or_still_open(&parts.rejoin, server, error).await),
+            done => done,
+        };
+        let error = match rejoined {
+            Err(error @ Error::Server(_)) if error.code() == Code::SERVER_SILENT => {
+                let text = format!("{}. If it stays so, {RESTART}", causes(&error));
+                parts.shared.phase(MemberRole::Replica, "waiting for its server");
+                parts.shared.alarm(Topic::Applier, Some(Coded::new(error.code(), text)));
+                continue;
+            }
+            Ok(_) | Err(Error::Server(_)) => {
+                parts.shared.alarm(Topic::Applier, None);
+                return true;
+            }
+            Err(error) => error,
+        };
+        let (code, mut text) = (error.code(), causes(&error));
+        if let Some(why) = unfenced.take().filter(|_| code == Code::FORMER_OPEN) {
+            text = format!("{text}. The agent has not fenced it: {why}");
+        }
+        parts.shared.phase(MemberRole::Replica, "waiting to follow again");
+        parts.shared.alarm(Topic::Applier, Some(Coded::new(code, text)));
+        if error.class() == ErrorClass::Fatal {
+            return false;
+        }
+        if code == Code::FORMER_OPEN {
+            unfenced = Box::pin(fence(&parts.rejoin, server, &mut hook)).await.err();
+        }
+        pause.wait().await;
+    }
+}
+
+async fn apply_until_stopped(
+    parts: &MysqlParts,
+    server: &AgentServer,
+    seen: &LogProgress,
+    stop: &CancellationToken,
+) -> Exit {
+    let options = applier_options(&parts.config.name, server);
+    let (applied_to, mut applied) = watch::channel(Applied::unknown());
+    let applier = Applier::new(
+        options,
+        parts.log.reader().clone(),
+        Seen { visible: seen.visible.clone(), written: seen.written.clone() },
+        applied_to,
+        parts.freshness.shown.clone(),
+    );
+    let term = stop.child_token();
+    let mut applying = Box::pin(applier.run(term.clone()));
+    let mut told = None;
+    let exit = loop {
+        tell(parts, &applied.borrow_and_update(), &mut told);
+        tokio::select! {
+            exit = &mut applying => break exit,
+            () = parts.custody.keeps_off(true), if !term.is_cancelled() => term.cancel(),
+            // The sender lives as long as the applier.
+            Ok(()) = applied.changed() => {}
+        }
+    };
+    tell(parts, &applied.borrow(), &mut told);
+    exit
+}
+
+/// Tells how far the applier is, and whether it goes on: the second changes rarely, and is `told` once.
+fn tell(parts: &MysqlParts, applied: &Applied, told: &mut Option<(ApplierState, bool)>) {
+    parts.applied.set(applied.lsn.zip(applied.timestamp));
+    parts.freshness.shown.set(Shows { life: applied.life, up_to: applied.timestamp });
+    let serving = applied.state == ApplierState::Running && applied.lsn.is_some();
+    if told.as_ref().is_some_and(|told| *told == (applied.state.clone(), serving)) {
+        return;
+    }
+    *told = Some((applied.state.clone(), serving));
+    let (phase, alarm) = match &applied.state {
+        ApplierState::Running => ("following", None),
+        ApplierState::Retrying(why) => (
+            "waiting for its server",
+            Some(why.of("the server does not accept writes from the applier")),
+        ),
+        ApplierState::Stopped(why) => ("applier stopped", Some(why.of("the applier has stopped"))),
+    };
+    if alarm.as_ref().is_some_and(|alarm| alarm.code == Code::LOG_DAMAGED) {
+        parts.shared.damage_met();
+    }
+    parts.shared.phase(MemberRole::Replica, phase);
+    parts.shared.alarm(Topic::Applier, alarm);
+    parts.shared.change(|state| state.serving = serving);
+}
+
+/// Stops a former source's scheduler as soon as its server answers, even if it cannot rejoin yet.
+async fn stop_at_former_source(parts: MysqlParts, server: ServerConfig) {
+    while matches!(Tenure::load(&parts.config.data_dir), Ok(Some(_))) {
+        if let Ok(mut session) = Session::connect(&server, CONNECT).await {
+            return event_scheduler::switch(&mut session, false).await;
+        }
+        tokio::time::sleep(RETRY).await;
+    }
+}

@@ -1,0 +1,211 @@
+//! One attempt to seed the server, in the order that makes a crash at any point safe (I21).
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use plimsoll_mysql_backend::apply::read_log;
+use plimsoll_mysql_backend::gtids::lookup;
+use plimsoll_mysql_backend::gtids::server::ServerGtids;
+use plimsoll_mysql_backend::seed::message::{Ask, Start};
+use plimsoll_mysql_backend::seed::{Download, Found, Loaders, Target};
+use plimsoll_mysql_backend::snapshot::Error;
+use plimsoll_node::cluster::{MemberName, causes};
+use plimsoll_node::config::AgentServer;
+use plimsoll_node::explain::{Code, Coded};
+use tokio::time::{Instant, sleep_until, timeout};
+
+use super::SeedParts;
+use super::progress::Progress;
+use crate::engine::mysql::eligibility::handle::Event;
+use crate::engine::mysql::rejoin::demote::closed;
+use crate::engine::mysql::rejoin::fence::fence;
+use crate::engine::mysql::rejoin::source_marker::Tenure;
+use crate::replica::seed_request::Request;
+use crate::state::Topic;
+
+const PARALLEL: usize = 4;
+/// Time for routers and the coordinator to learn that the server is out of service, before it is emptied.
+const NOTICE: Duration = Duration::from_secs(1);
+/// A new member's log may have far to go. The donor keeps its snapshot open meanwhile.
+const LOG_WAIT: Duration = Duration::from_secs(120);
+/// The donor gives its snapshot up after so long, and would do so in every attempt.
+const PREPARE_MAX: Duration = Duration::from_secs(600);
+const CLOSE_MAX: Duration = Duration::from_secs(10);
+
+fn coded(error: Error) -> Coded {
+    Coded::new(error.code(), causes(&error))
+}
+
+fn interrupted(text: impl Into<String>) -> Coded {
+    Coded::new(Code::SEED_INTERRUPTED, text.into())
+}
+
+fn unwritable(error: std::io::Error) -> Coded {
+    interrupted(format!("cannot write to agent.data_dir: {error}"))
+}
+
+pub(super) struct Attempt<'a, 'b> {
+    pub parts: &'a SeedParts,
+    pub server: &'a AgentServer,
+    pub request: &'a Request,
+    pub progress: &'a mut Progress<'b>,
+    /// `on_fenced`, until it has run.
+    pub hook: &'a mut Option<String>,
+}
+
+impl Attempt<'_, '_> {
+    /// On success the request is complete.
+    pub async fn run(mut self) -> Result<(), Coded> {
+        let mut target = Target::connect(&self.server.connection).await.map_err(coded)?;
+        let seeded = Box::pin(self.seed(&mut target)).await;
+        // What this leaves undone, the next attempt or the applier does.
+        let _ = timeout(CLOSE_MAX, Box::pin(target.close())).await;
+        seeded?;
+        self.parts.requests.complete(self.request).map_err(unwritable)
+    }
+
+    async fn seed(&mut self, target: &mut Target) -> Result<(), Coded> {
+        let found = target.found(self.parts.log.cluster()).await.map_err(coded)?;
+        if !(self.request.started && found == Found::Replica) {
+            let options = &self.request.options;
+            if !options.overwrite && found != Found::Unfinished {
+                match target.check_only(&options.confirmed().unwrap_or_default()).await {
+                    Err(Error::HasData(_)) if found == Found::Replica => return Ok(()),
+                    checked => checked.map_err(coded)?,
+                }
+            }
+            Box::pin(self.replace(target, found)).await?;
+        }
+        self.parts.eligibility.record(Event::Seeded).await.map_err(interrupted)
+    }
+
+    async fn replace(&mut self, target: &mut Target, found: Found) -> Result<(), Coded> {
+        let (parts, options, began) = (self.parts, &self.request.options, Instant::now());
+        target.check_privileges().await.map_err(coded)?;
+        Box::pin(self.fence_former_source(target)).await?;
+        let (donor, address) = self.donor()?;
+        self.progress.donor(donor.as_str());
+        let parallel = options.parallel.unwrap_or(PARALLEL);
+        let ask = Ask { interleave: parallel, max_rate: options.max_rate };
+        let (mut download, start) =
+            Box::pin(Download::start(&parts.identity, &donor, &address, &ask)).await?;
+        let source = self.check_log(&start).await?;
+        Box::pin(target.check(&start, &source)).await.map_err(coded)?;
+        sleep_until(began + NOTICE).await;
+        if let Some(mut confirmed) = options.confirmed().filter(|_| found != Found::Unfinished) {
+            if found == Found::Replica {
+                // Replication may have created these since the confirmation.
+                confirmed.extend(start.catalog.databases.iter().map(|one| one.name.clone()));
+            }
+            target.check_only(&confirmed).await.map_err(coded)?;
+        }
+
+        let recorded = Box::pin(self.record_own_gtids(target, found)).await;
+        recorded.map_err(|error| interrupted(causes(&error)))?;
+        Box::pin(target.mark(&parts.config.name)).await.map_err(coded)?;
+        parts.requests.start(self.request).map_err(unwritable)?;
+        Tenure::end(&parts.config).map_err(unwritable)?;
+        parts.rejoin.held_tail.send_replace(None);
+        parts.shared.alarm(Topic::Applier, None);
+        let tables = &start.catalog.tables;
+        tracing::info!(%donor, lsn = %start.lsn, tables = tables.len(), "replacing the server's data with a snapshot");
+        self.progress.begin(tables);
+        let preparing = Instant::now();
+        let indexes =
+            Box::pin(target.prepare(&start.catalog, options.overwrite)).await.map_err(coded)?;
+
+        if preparing.elapsed() > PREPARE_MAX {
+            let text = "dropping and creating the tables took more than 10 minutes";
+            return Err(Coded::new(Code::SEED_FAILED, text));
+        }
+        let mut loaders =
+            Box::pin(Loaders::connect(&self.server.connection, parallel)).await.map_err(coded)?;
+        self.progress.phase("copying");
+        while let Some(rows) = download.next().await? {
+            let table = tables.get(rows.table).ok_or_else(|| download.unexpected())?;
+            self.progress.received(&rows);
+            loaders.load(table, rows).await.map_err(coded)?;
+        }
+        drop(download);
+        self.progress.phase("indexing");
+        loaders.finish(indexes).await.map_err(coded)?;
+
+        self.progress.phase("finishing");
+        Box::pin(target.finish(&start, parts.log.cluster(), &parts.config.name))
+            .await
+            .map_err(coded)?;
+        tracing::info!(lsn = %start.lsn, seconds = began.elapsed().as_secs(), "the server is seeded");
+        Ok(())
+    }
+
+    /// Seeding resets the binlog. A member must not generate the GTIDs of its tail or its local writes again (I24).
+    async fn record_own_gtids(
+        &self,
+        target: &mut Target,
+        found: Found,
+    ) -> Result<(), crate::error::Error> {
+        let parts = self.parts;
+        if found != Found::Replica && !matches!(Tenure::load(&parts.config.data_dir), Ok(Some(_))) {
+            return Ok(());
+        }
+        let mut known = read_log(parts.log.reader(), lookup::executed_at_end).await?;
+        known.gtids.merge(&parts.rejoin.discarded.gtids().await);
+        let own = ServerGtids::read(target.session()).await?.own();
+        let Some(lost) = own.not_in(&known.gtids) else { return Ok(()) };
+        // Against an incomplete set, committed transactions look the same.
+        let tail = (!known.recovering).then(|| lost.to_string());
+        parts.rejoin.discarded.add(&lost, tail, BTreeSet::new()).await
+    }
+
+    /// Clients of a former source may still write there, or wait for a COMMIT that must not hear OK (I3).
+    async fn fence_former_source(&mut self, target: &mut Target) -> Result<(), Coded> {
+        let was_source = matches!(Tenure::load(&self.parts.config.data_dir), Ok(Some(_)));
+        if was_source && closed(target.session()).await.is_err() {
+            let fenced = fence(&self.parts.rejoin, self.server, self.hook).await;
+            fenced.map_err(|why| {
+                interrupted(format!("this former source still takes writes: {why}"))
+            })?;
+        }
+        Ok(())
+    }
+
+    /// Its name and address.
+    fn donor(&self) -> Result<(MemberName, String), Coded> {
+        let view = self.parts.view.borrow();
+        let view =
+            view.as_ref().ok_or_else(|| interrupted("the coordinator has not answered yet"))?;
+        let name = self.request.options.from.as_ref().unwrap_or(&view.source);
+        let member = view.member(name).filter(|_| *name != self.parts.config.name);
+        let member = member
+            .ok_or_else(|| interrupted(format!("{name} is not another member of the cluster")))?;
+        Ok((name.clone(), member.listen.clone()))
+    }
+
+    /// Waits until this member's log has the snapshot's record as committed, and checks that it can go on from there.
+    /// Returns the identity of the source's server.
+    async fn check_log(&self, start: &Start) -> Result<String, Coded> {
+        let (log, lsn) = (&self.parts.log, start.lsn);
+        let mut visible = log.visible();
+        let reached = async { visible.wait_for(|visible| *visible >= Some(lsn)).await.is_ok() };
+        if timeout(LOG_WAIT, reached).await != Ok(true) {
+            return Err(interrupted(format!(
+                "this member's log has not reached the snapshot's LSN {lsn} yet"
+            )));
+        }
+        let needed = start.prepared.values().copied().fold(lsn, std::cmp::min);
+        if log.reader().first_lsn() > Some(needed) {
+            let why = "the snapshot or one of its prepared XA transactions needs";
+            return Err(interrupted(format!(
+                "this member's log begins after LSN {needed}, which {why}"
+            )));
+        }
+        let record = log.reader().record_at(lsn).map_err(|error| coded(error.into()))?;
+        if record.map(|record| record.timestamp) != Some(start.timestamp) {
+            let text =
+                format!("the donor has another transaction at LSN {lsn} than the cluster's log");
+            return Err(Coded::new(Code::SEED_FAILED, text));
+        }
+        let standing = log.standing().await.map_err(|error| interrupted(causes(&error)))?;
+        Ok(standing.context.map(|context| context.server_uuid).unwrap_or_default())
+    }
+}

@@ -1,0 +1,68 @@
+//! Repeats attempts to seed the server while a request is pending.
+
+use std::time::Duration;
+
+use plimsoll_node::backoff::Backoff;
+use plimsoll_node::config::AgentServer;
+use plimsoll_node::explain::{Code, Coded};
+
+use super::SeedParts;
+use super::attempt::Attempt;
+use super::progress::Progress;
+use crate::state::Topic;
+
+const PAUSE_MIN: Duration = Duration::from_millis(500);
+const PAUSE_MAX: Duration = Duration::from_secs(15);
+/// Each of these attempts may have copied nearly everything. An unreachable server or donor does not count.
+const ATTEMPTS: u32 = 3;
+
+/// Time for the command that follows the progress to see why a request is dropped.
+const SHOW_FAILURE: Duration = Duration::from_secs(5);
+
+/// Returns when no request is pending. The applier must not run.
+pub(crate) async fn run(parts: &SeedParts, server: &AgentServer) {
+    while let Some(request) = parts.requests.pending() {
+        // Without an applied LSN, this member and all others keep their logs from here on.
+        parts.applied.set(None);
+        parts.freshness.shown.role_over();
+        parts.shared.change(|state| (state.serving, state.former) = (false, false));
+        parts.shared.alarm(Topic::Applier, None);
+        tokio::select! {
+            biased;
+            () = parts.requests.other_than(Some(request.id)) => {}
+            () = Box::pin(attempts(parts, server, request.id)) => {}
+        }
+        parts.shared.alarm(Topic::Applier, None);
+    }
+}
+
+/// Returns when the request is complete. After a failure that leaves the server unusable it never returns.
+async fn attempts(parts: &SeedParts, server: &AgentServer, id: u32) {
+    let (mut progress, mut hook) = (Progress::new(parts, id), server.on_fenced.clone());
+    let (mut pause, mut failures) = (Backoff::new(PAUSE_MIN, PAUSE_MAX), 0);
+    progress.phase("waiting");
+    while let Some(request) = parts.requests.pending().filter(|request| request.id == id) {
+        let attempt =
+            Attempt { parts, server, request: &request, progress: &mut progress, hook: &mut hook };
+        let Err(Coded { code, text }) = Box::pin(attempt.run()).await else { return };
+        failures += u32::from(code != Code::SEED_INTERRUPTED);
+        let stopped =
+            failures >= ATTEMPTS || code == Code::SEED_HAS_DATA || code == Code::SEED_REFUSED;
+        let what = if stopped { "seeding has stopped" } else { "seeding starts over" };
+        let error = Coded::new(code, format!("{what}: {text}"));
+        parts.shared.alarm(Topic::Applier, Some(error.clone()));
+        progress.failed(error, stopped);
+        if stopped {
+            // An unchanged server goes back into service, and a later restart must not act on an old confirmation.
+            let unstarted = parts.requests.pending().is_some_and(|now| !now.started);
+            if unstarted && request.options.overwrite {
+                tokio::time::sleep(SHOW_FAILURE).await;
+                if parts.requests.complete(&request).is_ok() {
+                    return;
+                }
+            }
+            std::future::pending::<()>().await;
+        }
+        pause.wait().await;
+    }
+}

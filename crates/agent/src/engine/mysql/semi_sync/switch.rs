@@ -1,0 +1,313 @@
+//! Decides whether COMMITs at the source wait for the quorum, and switches semi-sync to match (I18).
+//!
+//! Semi-sync is enabled last: after the epoch has reached a quorum, the agent is attached as the
+//! acknowledging replica, and the log has caught up. Disabling it needs neither an epoch nor a quorum.
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use plimsoll_mysql::server::{self, CommitGate, Session};
+use plimsoll_node::cluster::causes;
+use plimsoll_node::config::ServerConfig;
+use plimsoll_node::explain::Coded;
+use plimsoll_replication::report::Commits;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::SemiSyncParts;
+use crate::engine::mysql::event_scheduler;
+use crate::engine::mysql::health::quiesced::LastSession;
+use crate::engine::mysql::session::CONNECT;
+use crate::error::Error;
+use crate::state::{Mode, Topic};
+
+/// How soon `plimsoll release`, `plimsoll protect` and a change by hand are noticed.
+const POLL: Duration = Duration::from_millis(250);
+/// Semi-sync is enabled only if the log catches up within this, which bounds the first COMMIT's wait.
+const CAUGHT_UP: Duration = Duration::from_secs(1);
+
+/// The mode, by the newest controls and the release mark as last read.
+pub(crate) fn mode(parts: &SemiSyncParts) -> Mode {
+    Mode::of(
+        &parts.config.name,
+        &parts.link.controls(),
+        parts.shared.now().release_mark,
+        parts.custody.grip(),
+    )
+}
+
+/// Before an epoch: reads how COMMITs stand. Never makes them wait.
+pub(crate) async fn inspect(
+    parts: &SemiSyncParts,
+    session: &mut Session,
+) -> Result<CommitGate, Error> {
+    let _switching = parts.custody.switches().await;
+    let gate = CommitGate::read(session).await?;
+    read_mark(parts, session).await?;
+    let recorded = parts.link.controls().commits_at(&parts.config.name);
+    let mode = mode(parts);
+    let behind = log_may_be_behind(mode, &gate, recorded) || parts.shared.is_asynchronous();
+    let intended = mode != Mode::Protect || parts.log.progress().borrow().flushed.is_none();
+    parts.shared.change(|state| {
+        state.commits = Some(if behind { Commits::Asynchronous } else { Commits::Protected });
+        state.observing = behind && !gate.holds() && (intended || state.observing);
+    });
+    parts.shared.let_go().semi_sync_off = !gate.enabled();
+    switch_to(parts, session, mode, &gate).await?;
+    Ok(gate)
+}
+
+/// Disables semi-sync in observe mode, and tells the shipper how to connect.
+async fn switch_to(
+    parts: &SemiSyncParts,
+    session: &mut Session,
+    mode: Mode,
+    gate: &CommitGate,
+) -> Result<(), Error> {
+    let shared = &parts.shared;
+    if mode == Mode::Observe {
+        shared
+            .change(|state| (state.commits, state.observing) = (Some(Commits::Asynchronous), true));
+        if !parts.link.controls().never_protected
+            && waits_for_us(gate, shared.now().shield.attached)
+        {
+            gate.force_off(session).await?;
+            tracing::info!("protection is off: COMMITs do not wait for the quorum");
+        }
+    }
+    shared.change(|state| state.acknowledges = acknowledges(mode, gate));
+    Ok(())
+}
+
+/// Whether clients may have heard OK for transactions that the log lacks.
+fn log_may_be_behind(mode: Mode, gate: &CommitGate, recorded: Commits) -> bool {
+    let before = match recorded {
+        Commits::Protected => false,
+        Commits::Asynchronous | Commits::ServerStopped => true,
+        // A server that was shut down since comes back read-only, or without semi-sync.
+        Commits::AgentStopped => gate.read_only,
+    };
+    before || gate.is_open() || !acknowledges(mode, gate)
+}
+
+/// Whether the agent connects as a semi-synchronous replica.
+fn acknowledges(mode: Mode, gate: &CommitGate) -> bool {
+    match mode {
+        Mode::Protect => true,
+        Mode::Observe => false,
+        // COMMITs that wait already must be released by their quorum (I3).
+        Mode::Migrating => gate.enabled(),
+    }
+}
+
+async fn read_mark(parts: &SemiSyncParts, session: &mut Session) -> Result<(), Error> {
+    let mark = server::release_mark(session).await?;
+    parts.shared.change(|state| state.release_mark = mark);
+    Ok(())
+}
+
+/// Once the epoch's start is committed: returns when COMMITs are protected, or are not meant to be.
+pub(crate) async fn arm(parts: &SemiSyncParts, session: &mut Session) -> Result<(), Error> {
+    while mode(parts) == Mode::Protect && !try_arm(parts, session).await? {
+        sleep(POLL).await;
+    }
+    Ok(())
+}
+
+/// Holds the COMMITs of a protected source that has lost acknowledged data: they would fork its history.
+pub(crate) async fn hold_diverged(
+    parts: &SemiSyncParts,
+    session: &mut Session,
+) -> Result<(), Error> {
+    let _switching = parts.custody.switches().await;
+    read_mark(parts, session).await?;
+    if mode(parts) == Mode::Protect && !parts.shared.now().observing {
+        server::enable_semi_sync(session).await?;
+    }
+    Ok(())
+}
+
+/// One attempt; `false` if the agent is not attached or the log is too far behind.
+async fn try_arm(parts: &SemiSyncParts, session: &mut Session) -> Result<bool, Error> {
+    if !caught_up(parts).await {
+        return Ok(false);
+    }
+    {
+        let _switching = parts.custody.switches().await;
+        read_mark(parts, session).await?;
+        let ready = parts.shared.now().shield.attached && parts.shared.let_go().is_fresh();
+        if !ready || mode(parts) != Mode::Protect {
+            return Ok(false);
+        }
+        parts.shared.let_go().semi_sync_off = false;
+        server::enable_semi_sync(session).await?;
+        // A release may have come in between.
+        read_mark(parts, session).await?;
+    }
+    Ok(confirm(parts).await)
+}
+
+/// With semi-sync on: reports protection once the COMMITs from before are in the log too.
+async fn confirm(parts: &SemiSyncParts) -> bool {
+    let protected = caught_up(parts).await && mode(parts) == Mode::Protect;
+    if protected && parts.shared.is_asynchronous() {
+        tracing::info!("protection is on: COMMITs wait for the quorum");
+        parts.shared.change(|state| {
+            (state.commits, state.observing) = (Some(Commits::Protected), false);
+            (state.shield.looked, state.cannot_start) = (false, false);
+        });
+    }
+    protected
+}
+
+async fn caught_up(parts: &SemiSyncParts) -> bool {
+    timeout(CAUGHT_UP, parts.catch_up.wait()).await.is_ok()
+}
+
+/// Follows changes of the mode for as long as this member is the source.
+pub(crate) async fn watch(parts: SemiSyncParts, server: ServerConfig) {
+    // The admin port has few slots, and ACKs do not depend on this session.
+    let server = ServerConfig { fallback_port: None, ..server };
+    let requests = parts.link.controls().protect_requests;
+    let mut watcher = Watcher { parts, requests, requested: None, last: None };
+    loop {
+        sleep(POLL).await;
+        let Err(error) = watcher.poll(&server).await;
+        tracing::debug!(error = causes(&error), "cannot follow the protection mode");
+        if let Some(last) = watcher.last.take()
+            && last.server_has_quiesced(&server).await
+        {
+            tracing::info!("the server is shutting down and commits nothing more");
+            // Once the dump has ended, `port_check` decides.
+            watcher.parts.shared.change(|state| state.gone |= state.shield.attached);
+        }
+    }
+}
+
+struct Watcher {
+    parts: SemiSyncParts,
+    /// The last `plimsoll protect on` that was seen.
+    requests: u64,
+    /// When it was seen, until it is carried out.
+    requested: Option<Instant>,
+    /// For when the polling session is lost.
+    last: Option<LastSession>,
+}
+
+impl Watcher {
+    async fn poll(&mut self, server: &ServerConfig) -> Result<Infallible, Error> {
+        // A server that the agent refuses outright is left alone.
+        let inspected =
+            self.parts.shared.watch().wait_for(|now| now.commits.is_some()).await.is_ok();
+        if !inspected {
+            return Err(Error::RoleTask);
+        }
+        let mut session = Session::connect(server, CONNECT).await?;
+        self.last = LastSession::open(session.family(), server).await;
+        loop {
+            let (mode, gate) = self.follow(&mut session).await?;
+            if mode == Mode::Protect {
+                self.protect(&mut session, &gate).await?;
+            }
+            event_scheduler::record(&self.parts.shared, &mut session).await?;
+            let mark = self.parts.shared.now().release_mark;
+            if mark.is_some() && mark == self.parts.link.controls().released {
+                server::clear_release_mark(&mut session).await?;
+            }
+            sleep(POLL).await;
+        }
+    }
+
+    /// Records what the server does now, and disables semi-sync in observe mode.
+    async fn follow(&self, session: &mut Session) -> Result<(Mode, CommitGate), Error> {
+        let (parts, shared) = (&self.parts, &self.parts.shared);
+        let _switching = parts.custody.switches().await;
+        let gate = CommitGate::read(session).await?;
+        shared.let_go().semi_sync_off = !gate.enabled();
+        shared.change(|state| state.writable = !gate.read_only);
+        if gate.is_open() {
+            shared.change(|state| state.commits = Some(Commits::Asynchronous));
+        }
+        if !gate.holds() || shared.now().release_mark.is_some() {
+            read_mark(parts, session).await?;
+        }
+        let mode = mode(parts);
+        if mode == Mode::Protect && !shared.now().acknowledges {
+            // MySQL serves a semi-synchronous replica only with the plugin.
+            let installed = server::install_semi_sync(session).await;
+            let alarm =
+                installed.as_ref().err().map(|error| Coded::new(error.code(), causes(error)));
+            shared.alarm(Topic::Source, alarm);
+            installed?;
+        }
+        switch_to(parts, session, mode, &gate).await?;
+        Ok((mode, gate))
+    }
+
+    /// Carries out `plimsoll protect on`. Semi-sync that was disabled by hand stays off until then.
+    async fn protect(&mut self, session: &mut Session, gate: &CommitGate) -> Result<(), Error> {
+        let parts = &self.parts;
+        let requests = parts.link.controls().protect_requests;
+        if std::mem::replace(&mut self.requests, requests) != requests {
+            self.requested = Some(Instant::now());
+        }
+        if !parts.shared.now().serving {
+            return Ok(());
+        }
+        // A record committed after the request proves that the quorum is there now.
+        let proven = self.requested.is_some() && parts.shared.let_go().at > self.requested;
+        if proven && try_arm(parts, session).await? {
+            self.requested = None;
+        } else if gate.holds() {
+            confirm(parts).await;
+        }
+        Ok(())
+    }
+}
+
+/// Whether semi-sync is ours to disable, as opposed to the operator's own native setup.
+fn waits_for_us(gate: &CommitGate, attached: bool) -> bool {
+    let alone = gate.semi_sync.as_ref().is_some_and(|now| now.clients == 0);
+    gate.enabled() && (attached || gate.unlimited && alone)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use plimsoll_mysql::server::SemiSync;
+
+    fn gate(enabled: bool, unlimited: bool, clients: u32, read_only: bool) -> CommitGate {
+        let semi_sync =
+            SemiSync { enabled, active: enabled, clients, waiting: 0, passed: 0, switch: "" };
+        CommitGate { semi_sync: Some(semi_sync), unlimited, read_only, returned: 0 }
+    }
+
+    #[test]
+    fn observe_mode_leaves_native_semi_sync_alone() {
+        assert!(waits_for_us(&gate(true, true, 0, false), false));
+        assert!(waits_for_us(&gate(true, true, 1, false), true));
+        assert!(!waits_for_us(&gate(true, true, 1, false), false), "a native replica acknowledges");
+        assert!(!waits_for_us(&gate(true, false, 0, false), false), "the operator's own timeout");
+    }
+
+    #[test]
+    fn the_log_counts_as_complete_only_if_no_commit_can_have_passed_it() {
+        let (held, open) = (gate(true, true, 0, false), gate(false, true, 0, false));
+        let restarted = gate(false, false, 0, true);
+        for (mode, gate, recorded, behind) in [
+            (Mode::Protect, &held, Commits::Protected, false),
+            (Mode::Protect, &held, Commits::AgentStopped, false),
+            (Mode::Protect, &restarted, Commits::Protected, false),
+            (Mode::Protect, &restarted, Commits::AgentStopped, true),
+            (Mode::Protect, &held, Commits::Asynchronous, true),
+            (Mode::Protect, &open, Commits::Protected, true),
+            (Mode::Observe, &restarted, Commits::Protected, true),
+            (Mode::Migrating, &restarted, Commits::Protected, true),
+        ] {
+            assert_eq!(
+                log_may_be_behind(mode, gate, recorded),
+                behind,
+                "{mode:?} {gate:?} {recorded:?}"
+            );
+        }
+    }
+}

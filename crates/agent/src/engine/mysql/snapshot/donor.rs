@@ -1,0 +1,154 @@
+//! Sends a snapshot to a member that is being seeded or applies to PostgreSQL, over the member port (`schemas/wire.md`).
+
+use std::pin::pin;
+use std::time::Duration;
+
+use plimsoll_mysql_backend::feed::snapshot::export::{Choice, Export};
+use plimsoll_mysql_backend::seed::message::{Ask, Note, Start};
+use plimsoll_mysql_backend::seed::{Rows, SESSIONS_MAX};
+use plimsoll_mysql_backend::snapshot::{Batch, Contents, Error, Table};
+use plimsoll_node::cluster::causes;
+use plimsoll_node::explain::Coded;
+use plimsoll_node::wire::{self, Message, Receiver, Sender};
+use plimsoll_replication::ship::message::kind::{EXPORT, SEED_NOTE, SEED_ROWS};
+use tokio::sync::mpsc;
+use tokio::time::{Instant, sleep_until, timeout};
+
+use super::copy::Copy;
+use super::open::{Opened, open};
+use crate::engine::mysql::verify::VerifyParts;
+
+/// The memory of one batch (I14). Three are held here, and one by each of the target's sessions.
+const BATCH_BYTES: usize = 4 << 20;
+/// Under a rate limit a batch is a fraction of a second's bytes, but no smaller than this.
+const BATCH_BYTES_MIN: usize = 4 << 10;
+/// The target hears something this often.
+const ALIVE: Duration = Duration::from_secs(5);
+/// The snapshot is given up if the target takes nothing for so long. The server's `net_write_timeout` is as long.
+const SEND_MAX: Duration = Duration::from_secs(600);
+
+/// Answers the request `message`. Ends at once when the target closes the connection.
+pub(crate) async fn serve(
+    (to, mut from): (Sender, Receiver),
+    message: Message,
+    parts: VerifyParts,
+) {
+    let mut to = to.with_deadline(SEND_MAX);
+    let sent = match message.kind {
+        EXPORT => Box::pin(export(&mut to, &mut from, &parts)).await,
+        _ => until_closed(&mut from, Box::pin(seed(&mut to, &message, &parts))).await,
+    };
+    let note = match sent {
+        Ok(()) => Note::Done,
+        Err(error) => {
+            tracing::info!(code = %error.code(), error = causes(&error), "a snapshot was not sent completely");
+            Note::Failed(Coded::new(error.code(), causes(&error)))
+        }
+    };
+    // The target treats a connection that ends without this as a failure.
+    let _ = to.send_json(SEED_NOTE, &note).await;
+}
+
+fn lost(error: wire::Error) -> Error {
+    Error::Unavailable(causes(&error))
+}
+
+async fn until_closed<T>(
+    from: &mut Receiver,
+    work: impl Future<Output = Result<T, Error>>,
+) -> Result<T, Error> {
+    tokio::select! {
+        done = work => done,
+        _ = from.next() => Err(closed()),
+    }
+}
+
+fn closed() -> Error {
+    Error::Unavailable("the target has closed the connection".to_owned())
+}
+
+/// Shows the target that this agent is alive while `work` runs.
+async fn working<T>(
+    to: &mut Sender,
+    work: impl Future<Output = Result<T, Error>>,
+) -> Result<T, Error> {
+    let mut work = pin!(work);
+    loop {
+        match timeout(ALIVE, &mut work).await {
+            Ok(done) => return done,
+            Err(_) => to.send_json(SEED_NOTE, &Note::Working).await.map_err(lost)?,
+        }
+    }
+}
+
+async fn export(to: &mut Sender, from: &mut Receiver, parts: &VerifyParts) -> Result<(), Error> {
+    let opening = Box::pin(async {
+        let Opened { lsn, timestamp, catalog, mut copy, .. } =
+            open(parts, Contents::Tables).await?;
+        let export = Export::describe(copy.outside(), &catalog, (lsn, timestamp)).await?;
+        Ok((export, catalog, copy))
+    });
+    let (export, catalog, copy) = until_closed(from, working(to, opening)).await?;
+    to.send_json(SEED_NOTE, &Note::Export(Box::new(export.clone()))).await.map_err(lost)?;
+    let late = |_| Error::Unavailable("the target has chosen no tables for 10 minutes".to_owned());
+    let chosen = timeout(SEND_MAX, from.next()).await.map_err(late)?.map_err(lost)?;
+    let choice: Choice = chosen.ok_or_else(closed)?.json().map_err(lost)?;
+    let tables = export.select(&catalog, &choice)?;
+    let ask = Ask { interleave: 1, max_rate: choice.max_rate };
+    until_closed(from, Box::pin(send_rows(to, copy, &tables, ask))).await
+}
+
+async fn seed(to: &mut Sender, message: &Message, parts: &VerifyParts) -> Result<(), Error> {
+    let ask = message.json().map_err(lost)?;
+    let Opened { lsn, timestamp, catalog, prepared, gtids, mut copy } =
+        working(to, Box::pin(open(parts, Contents::Everything))).await?;
+    let lower_case_table_names =
+        copy.outside().value("SELECT @@lower_case_table_names").await?.unwrap_or_default();
+    let (family, tables) = (copy.outside().family(), catalog.tables.clone());
+    let start = Start { lsn, timestamp, family, lower_case_table_names, gtids, prepared, catalog };
+    to.send_json(SEED_NOTE, &Note::Start(Box::new(start))).await.map_err(lost)?;
+    send_rows(to, copy, &tables, ask).await
+}
+
+async fn send_rows(to: &mut Sender, copy: Copy, tables: &[Table], ask: Ask) -> Result<(), Error> {
+    let Ask { interleave, max_rate } = ask;
+    let batch_bytes =
+        max_rate.and_then(|rate| usize::try_from(rate / 4).ok()).unwrap_or(BATCH_BYTES);
+    let batch_bytes = batch_bytes.clamp(BATCH_BYTES_MIN, BATCH_BYTES);
+    let (batches, received) = mpsc::channel(1);
+    let mut reading =
+        Box::pin(copy.run(tables, interleave.min(SESSIONS_MAX), batch_bytes, batches));
+    let mut sending = pin!(forward(to, received, max_rate));
+    tokio::select! {
+        // Also after a failure: a message that is cut short would hide the reason from the target.
+        read = &mut reading => sending.await.and(read),
+        sent = &mut sending => sent.and(reading.await),
+    }
+}
+
+async fn forward(
+    to: &mut Sender,
+    mut batches: mpsc::Receiver<Batch>,
+    max_rate: Option<u64>,
+) -> Result<(), Error> {
+    let mut due = Instant::now();
+    loop {
+        let next = async {
+            sleep_until(due).await;
+            batches.recv().await
+        };
+        let rows = match timeout(ALIVE, next).await {
+            Ok(Some(batch)) => Rows::of(batch),
+            Ok(None) => return Ok(()),
+            Err(_) => {
+                to.send_json(SEED_NOTE, &Note::Working).await.map_err(lost)?;
+                continue;
+            }
+        };
+        if let Some(rate) = max_rate {
+            due = Instant::now()
+                + Duration::from_secs_f64(rows.text.len() as f64 / rate.max(1) as f64);
+        }
+        to.send(SEED_ROWS, &[&rows.encode()?]).await.map_err(lost)?;
+    }
+}

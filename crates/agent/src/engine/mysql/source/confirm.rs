@@ -1,0 +1,74 @@
+//! Confirms for a router that the quorum has everything that the source's server has committed.
+//!
+//! Needed only for a commit whose GTID the router does not learn. Concurrent requests share one query.
+
+use std::sync::Arc;
+
+use plimsoll_mysql::server::{Family, Session, own_gtid, text};
+use plimsoll_mysql_backend::verify::{self, snapshot};
+use tokio::sync::Mutex;
+use tokio::time::Instant;
+use wal::{Gtid, Timestamp};
+
+use crate::engine::mysql::parts::MysqlParts;
+use crate::engine::mysql::session::CONNECT;
+
+/// One for all routers.
+#[derive(Clone, Default)]
+pub(crate) struct Confirming(Arc<Mutex<Checker>>);
+
+#[derive(Default)]
+struct Checker {
+    session: Option<Session>,
+    /// When the last successful check began, and its result.
+    confirmed: Option<(Instant, Timestamp)>,
+}
+
+impl Confirming {
+    pub async fn confirm(&self, parts: &MysqlParts) -> Option<Timestamp> {
+        let asked = Instant::now();
+        let mut checker = self.0.lock().await;
+        if let Some((_, timestamp)) = checker.confirmed.filter(|(began, _)| *began > asked) {
+            return Some(timestamp);
+        }
+        let began = Instant::now();
+        let epoch = parts.shared.let_go().released?.epoch;
+        let mut session = match checker.session.take() {
+            Some(session) => session,
+            None => {
+                Session::connect(&parts.config.server.as_ref()?.connection, CONNECT).await.ok()?
+            }
+        };
+        let covered = is_covered(parts, &mut session).await.ok()?;
+        checker.session = Some(session);
+        if !covered {
+            parts.catch_up.wait_always().await;
+        }
+        let released = parts.shared.let_go().released.filter(|now| now.epoch == epoch)?;
+        checker.confirmed = Some((began, released.timestamp));
+        Some(released.timestamp)
+    }
+}
+
+/// The usual case: the server has made nothing visible after the last acknowledged transaction. Other sessions'
+/// waiting COMMITs neither count nor delay the answer.
+async fn is_covered(parts: &MysqlParts, session: &mut Session) -> Result<bool, verify::Error> {
+    let acknowledged = || {
+        let released = parts.shared.let_go().released?;
+        parts.freshness.names.last(released.lsn)
+    };
+    if session.family() == Family::Mariadb {
+        let visible = snapshot::open_mariadb(session).await?;
+        session.execute("ROLLBACK").await?;
+        return Ok(acknowledged().is_some_and(|last| visible <= last.end));
+    }
+    let row = session.row(own_gtid::QUERY).await?;
+    let visible = own_gtid::last(&text(&row, 0), &text(&row, 1));
+    Ok(match (visible, acknowledged().and_then(|last| last.gtid)) {
+        (
+            Some(Gtid::Mysql { uuid, number, .. }),
+            Some(Gtid::Mysql { uuid: of, tag, number: up_to }),
+        ) => uuid == of && tag.is_empty() && number <= up_to,
+        _ => false,
+    })
+}

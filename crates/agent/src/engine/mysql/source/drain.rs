@@ -1,0 +1,77 @@
+//! Drain: a server that is to become the source gets everything that is committed, and the names of it.
+//!
+//! Only behind the new epoch's start: with that the adopted tail is committed (I2), and not before may any
+//! of it be applied (I4).
+
+use plimsoll_mysql::server::{self, Session};
+use plimsoll_mysql_backend::{apply, gtids};
+use plimsoll_node::config::AgentServer;
+use tokio::sync::{oneshot, watch};
+use wal::{BinlogPosition, Lsn};
+
+use crate::engine::mysql::applier::apply_through;
+use crate::engine::mysql::parts::MysqlParts;
+use crate::engine::mysql::rejoin::demote::rejoin;
+use crate::engine::mysql::session::CONNECT;
+use crate::error::Error;
+use crate::source::progress::begun;
+
+/// Applies up to the record `start`, the EpochStart, once that is committed.
+///
+/// # Errors
+/// The server takes no rows, or the names of them.
+pub(crate) async fn drain(
+    parts: MysqlParts,
+    server: AgentServer,
+    start: Lsn,
+    committed: oneshot::Receiver<()>,
+) -> Result<BinlogPosition, Error> {
+    begun(&parts.log, start, committed).await?;
+    // One that was the source before another was, and has not followed since: this epoch's start has decided
+    // what of its binlog counts.
+    let (_decided, decided) = watch::channel(Some(start));
+    if rejoin(&parts.rejoin, &server, decided).await? {
+        return Err(Error::BeginsAnew);
+    }
+    let mut session = Session::connect(&server.connection, CONNECT).await?;
+    // The epoch has only begun: who has as much already has it from another history.
+    let found = apply::read_checkpoint(&mut session).await?.and_then(|found| found.applied);
+    let is_retry = match found {
+        Some((lsn, _)) => {
+            apply::is_prepared_for_promotion(&mut session, parts.log.reader(), lsn).await?
+        }
+        None => false,
+    };
+    // A long backlog would outlast the server's wait_timeout.
+    session.close().await;
+    if let Some((lsn, timestamp)) = found.filter(|(lsn, _)| *lsn >= start) {
+        let has = format!("record {lsn} of timestamp {timestamp}");
+        let logged = format!("the start of an epoch at record {start}");
+        return Err(apply::Error::GivenUp { has, logged }.into());
+    }
+    if !is_retry {
+        apply_through(&parts.config.name, &parts.log, &server, start).await?;
+    }
+    let mut session = Session::connect(&server.connection, CONNECT).await?;
+    // It is a replica's still: nobody's COMMIT waits there, and none of ours may.
+    server::disable_semi_sync(&mut session).await?;
+    Box::pin(apply::prepare_for_promotion(&mut session, parts.log.reader(), &server.connection))
+        .await?;
+    apply::name_applied(&mut session, parts.log.reader()).await?;
+    let end = server::binlog_end(&mut session).await?;
+    let local = parts.eligibility.local_write(&mut session, parts.log.reader(), &server, &end);
+    if let Some(write) = local.await? {
+        let problems = format!(
+            "it has local writes that the log would lack ({write}). Promote another server, or keep the \
+             difference with `plimsoll accept --replica {}`",
+            parts.config.name
+        );
+        let (host, port) = (server.connection.host, server.connection.port);
+        return Err(Error::NotASource { host, port, problems });
+    }
+    // After `end`, so that they reach the log and the replicas' binlogs.
+    gtids::server::reserve(&mut session, &parts.rejoin.discarded.gtids().await).await?;
+    session.close().await;
+    tracing::info!(through = %start, position = %end, "applied the backlog");
+    Ok(end)
+}

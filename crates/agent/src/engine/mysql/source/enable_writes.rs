@@ -1,0 +1,95 @@
+//! Opens the source for writing, once what its binlog held is committed.
+//!
+//! A server that restarts has *committed* its unacknowledged tail before anybody could vouch for it,
+//! so it starts read-only. It is opened when the new epoch has committed everything that its binlog
+//! held then. A task and a session of its own: MariaDB's SHOW MASTER STATUS waits behind COMMITs that
+//! wait for our ACK, so nothing that an ACK depends on may wait for it.
+
+use std::time::Duration;
+
+use plimsoll_mysql::server::{self, Session};
+use plimsoll_mysql_backend::apply;
+use plimsoll_node::backoff::Backoff;
+use plimsoll_node::cluster::{ErrorClass, causes};
+use plimsoll_node::config::ServerConfig;
+use plimsoll_replication::report::MemberRole;
+use tokio::sync::{mpsc, watch};
+use wal::{BinlogPosition, Epoch, Lsn};
+
+use crate::engine::mysql::event_scheduler;
+use crate::engine::mysql::parts::MysqlParts;
+use crate::engine::mysql::rejoin::source_marker::Tenure;
+use crate::engine::mysql::semi_sync::switch;
+use crate::error::Error;
+use crate::source::acknowledge::{FromStamper, reaches};
+use crate::source::progress::Reached;
+
+const CONNECT: Duration = Duration::from_secs(5);
+const PAUSE_MIN: Duration = Duration::from_millis(20);
+const PAUSE_MAX: Duration = Duration::from_secs(1);
+
+/// Opens the server in the reign that started at `from`; tries until it is done or the reign ends.
+/// Then keeps its checkpoint right.
+///
+/// # Errors
+/// Of class `Fatal` only.
+pub(crate) async fn open(
+    parts: MysqlParts,
+    server: ServerConfig,
+    from: (Epoch, BinlogPosition),
+    reached: watch::Receiver<Reached>,
+    counter: mpsc::Sender<FromStamper>,
+) -> Result<(), Error> {
+    let mut pause = Backoff::new(PAUSE_MIN, PAUSE_MAX);
+    loop {
+        match once(&parts, &server, &from, reached.clone(), &counter).await {
+            Ok(()) => break,
+            Err(error) if error.class() == ErrorClass::Fatal => return Err(error),
+            Err(error) => {
+                tracing::info!(error = causes(&error), "cannot make the server writable yet");
+                pause.wait().await;
+            }
+        }
+    }
+    parts.shared.change(|state| (state.serving, state.cannot_start) = (true, false));
+    parts.shared.phase(MemberRole::Source, "shipping");
+    super::own_rows::watch(&parts, &server, &from.1, reached).await;
+    Ok(())
+}
+
+async fn once(
+    parts: &MysqlParts,
+    server: &ServerConfig,
+    (epoch, from): &(Epoch, BinlogPosition),
+    mut reached: watch::Receiver<Reached>,
+    counter: &mpsc::Sender<FromStamper>,
+) -> Result<(), Error> {
+    // While the quorum is away, SHOW MASTER STATUS would only pile up sessions that hang.
+    reached.wait_for(Option::is_some).await.map_err(|_| Error::RoleTask)?;
+    let mut session = Session::connect(server, CONNECT).await?;
+    switch::arm(&parts.semi_sync, &mut session).await?;
+    let last = if server::is_read_only(&mut session).await? {
+        let end = server::binlog_end(&mut session).await?;
+        let read = |reached: &Reached| reached.as_ref().is_some_and(|(at, _)| *at >= end);
+        let found = reached.wait_for(read).await.map_err(|_| Error::RoleTask)?;
+        found.as_ref().map(|(_, last)| *last)
+    } else {
+        // It is open already: a new agent beside a server that went on.
+        reached.borrow().as_ref().map(|(_, last)| *last)
+    };
+    reaches(counter, FromStamper::WhenCommitted, last.unwrap_or(Lsn::FIRST)).await?;
+    let server_uuid = server::identity(&mut session).await?.uuid;
+    let noted = Tenure { epoch: *epoch, server_uuid }.begin(&parts.config);
+    noted.map_err(plimsoll_replication::log::Error::Log)?;
+    event_scheduler::take_over(&mut session).await?;
+    // I8: before it is opened, its checkpoint says what it is.
+    let (cluster, me) = (parts.log.cluster(), &parts.config.name);
+    apply::mark_source(&mut session, cluster, me, *epoch, from).await?;
+    // Of the time when it was a replica: their XA COMMIT comes from its own clients from now on.
+    let prepared = apply::prepare_parked(parts.log.reader(), server).await?;
+    if prepared > 0 {
+        tracing::info!(prepared, "XA transactions of the former source are prepared here");
+    }
+    event_scheduler::make_writable(&parts.shared, &parts.link, &mut session).await?;
+    Ok(())
+}

@@ -1,0 +1,18 @@
+//! A MySQL or MariaDB server as the source.
+//!
+//! `server` implements the interface, with `prepare` before each epoch and `dump` for the binlog. A promoted replica
+//! first applies its backlog (`drain`). `enable_writes` makes the server writable, and `read_only` ends that for a
+//! switchover.
+
+pub(crate) mod confirm;
+mod drain;
+pub(crate) mod dump;
+mod enable_writes;
+mod executed;
+mod own_rows;
+mod prepare;
+mod read_only;
+mod save_baseline;
+pub(crate) mod server;
+pub(crate) mod shutdown;
+mod visibility;

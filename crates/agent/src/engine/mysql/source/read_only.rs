@@ -1,0 +1,113 @@
+//! Stops writes for a switchover, and lets those under way end.
+//!
+//! Here `read_only` may be asked for, as nowhere else at a source: the quorum is there, so every COMMIT
+//! that the server waits for returns. Where one does not in time, the request is taken back.
+
+use std::time::Duration;
+
+use plimsoll_mysql::server::{self, Session};
+use plimsoll_node::backoff::Backoff;
+use plimsoll_node::cluster::causes;
+use plimsoll_node::config::ServerConfig;
+
+use super::executed::Executed;
+use super::prepare::inbound_channel;
+use crate::engine::mysql::event_scheduler;
+use crate::engine::mysql::parts::MysqlParts;
+use crate::engine::mysql::session::{CONNECT, prepared};
+use crate::error::{Error, Failure};
+use crate::source::progress::Progress;
+use crate::source::switchover::Writes;
+
+/// Clients may be held up so long by a statement that does not end; then they go on here.
+const CLOSE_WITHIN: Duration = Duration::from_secs(2);
+const REOPENED_POLL: Duration = Duration::from_millis(50);
+const PAUSE_MIN: Duration = Duration::from_millis(5);
+const PAUSE_MAX: Duration = Duration::from_secs(1);
+
+pub(super) struct ReadOnly {
+    pub parts: MysqlParts,
+    pub server: ServerConfig,
+    pub progress: Progress,
+    pub executed: Executed,
+}
+
+impl Writes for ReadOnly {
+    async fn check(&self) -> Result<(), Failure> {
+        let mut session = Session::connect(&self.server, CLOSE_WITHIN).await?;
+        // The channel's password cannot be read, so the agent cannot move it.
+        if let Some(upstream) = inbound_channel(&mut session).await? {
+            let why = format!(
+                "it replicates natively from {upstream}, and that channel would stay behind. Remove it with \
+                 STOP REPLICA; RESET REPLICA ALL, switch over, and set it up on the new source"
+            );
+            return Err(Error::Native { why }.into());
+        }
+        self.executed.learn_purged(&mut session).await?;
+        session.close().await;
+        Ok(())
+    }
+
+    async fn close(&self) -> Result<(), Failure> {
+        let ReadOnly { parts, server, .. } = self;
+        // Keeps the position current from now on.
+        let _watching = self.progress.reached.subscribe();
+        let mut session = Session::connect(server, CLOSE_WITHIN).await?;
+        let id = session.id();
+        if let Err(error) = server::set_read_only(&mut session, true).await {
+            // Our own statement, which no COMMIT stands behind: it would close the server later.
+            if let Ok(mut other) = Session::connect(server, CONNECT).await {
+                // Ended by itself meanwhile.
+                let _ = other.execute(format!("KILL QUERY {id}")).await;
+            }
+            return Err(error.into());
+        }
+        // Events with a privileged definer ignore read_only.
+        event_scheduler::switch(&mut session, false).await;
+        // Closed, it could not end it, nor follow with it.
+        if let Some(what) = prepared(&mut session).await? {
+            return Err(Error::Prepared { what }.into());
+        }
+        let end = server::binlog_end(&mut session).await?;
+        super::own_rows::repair(parts, &mut session, &end, true).await?;
+        let last = self.progress.released(&end).await?;
+        session.close().await;
+        tracing::info!(position = %end, lsn = %last, "the source is read-only, and all its transactions are acknowledged");
+        Ok(())
+    }
+
+    async fn reopened(&self) {
+        let server = &self.server;
+        loop {
+            tokio::time::sleep(REOPENED_POLL).await;
+            let Ok(mut session) = Session::connect(server, CLOSE_WITHIN).await else { continue };
+            while let Ok(read_only) = server::is_read_only(&mut session).await {
+                if !read_only {
+                    return;
+                }
+                tokio::time::sleep(REOPENED_POLL).await;
+            }
+        }
+    }
+
+    async fn open_again(&self) {
+        let ReadOnly { parts, server, .. } = self;
+        let mut pause = Backoff::new(PAUSE_MIN, PAUSE_MAX);
+        loop {
+            let opened = async {
+                let mut session = Session::connect(server, CONNECT).await?;
+                event_scheduler::make_writable(&parts.shared, &parts.link, &mut session).await
+            };
+            match opened.await {
+                Ok(()) => return,
+                Err(error) => {
+                    tracing::info!(
+                        error = causes(&error),
+                        "cannot make the server writable again yet"
+                    )
+                }
+            }
+            pause.wait().await;
+        }
+    }
+}

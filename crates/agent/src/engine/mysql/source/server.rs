@@ -1,0 +1,219 @@
+//! The source interface for MySQL and MariaDB.
+
+use std::sync::Arc;
+
+use plimsoll_mysql::server::{self, Session};
+use plimsoll_mysql::tail::{Tail, Tailed};
+use plimsoll_node::cluster::Shipper;
+use plimsoll_node::config::{AgentServer, ServerConfig};
+use plimsoll_replication::log::Standing;
+use tokio::sync::{Mutex, oneshot};
+use tokio::task::JoinHandle;
+use tokio_util::sync::CancellationToken;
+use wal::{BinlogPosition, Body, Lsn};
+
+use super::drain::drain;
+use super::dump::{Dump, connection};
+use super::executed::Executed;
+use super::prepare::{self, Prepared};
+use super::read_only::ReadOnly;
+use super::save_baseline::Saver;
+use super::{enable_writes, visibility};
+use crate::engine::mysql::capture::attach::open_tail;
+use crate::engine::mysql::eligibility::publish::{PublishParts, publish};
+use crate::engine::mysql::health::{port_check, stuck};
+use crate::engine::mysql::parts::MysqlParts;
+use crate::engine::mysql::semi_sync::guard::Guard;
+use crate::engine::mysql::semi_sync::switch;
+use crate::engine::mysql::session::CONNECT;
+use crate::error::{Error, Failure};
+use crate::source::interface::{Connection, Resumed, Source, Task};
+use crate::source::progress::Progress;
+use crate::source::{catch_up, role, switchover};
+
+/// Runs the source role until `stop`.
+pub(crate) async fn run(
+    parts: MysqlParts,
+    server: AgentServer,
+    stop: CancellationToken,
+) -> Result<(), Error> {
+    // They end with this role's thread.
+    tokio::spawn(stuck::watch(server.connection.clone(), parts.shared.clone()));
+    tokio::spawn(visibility::run(parts.clone(), server.connection.clone()));
+    tokio::spawn(switch::watch(parts.semi_sync.clone(), server.connection.clone()));
+    tokio::spawn(port_check::watch(server.connection.clone(), parts.shared.clone()));
+    let source = Mysql {
+        parts: parts.clone(),
+        server,
+        control: None,
+        guard: None,
+        guarding: None,
+        prepared: None,
+        dump: None,
+        executed: Executed::default(),
+    };
+    Box::pin(role::run(parts.source(), source, stop)).await
+}
+
+/// Its sessions stay open between epochs: waiting COMMITs may use up every connection.
+struct Mysql {
+    parts: MysqlParts,
+    server: AgentServer,
+    control: Option<Arc<Mutex<Session>>>,
+    guard: Option<Guard>,
+    guarding: Option<JoinHandle<Guard>>,
+    /// From `prepare` until `resume`.
+    prepared: Option<Prepared>,
+    /// From `resume` on.
+    dump: Option<Dump>,
+    executed: Executed,
+}
+
+fn task(work: impl Future<Output = Result<(), Error>> + Send + 'static) -> Task<()> {
+    Box::pin(async { Ok(work.await?) })
+}
+
+async fn binlog_end(
+    server: ServerConfig,
+    kept: Option<Session>,
+) -> Result<(Session, BinlogPosition), Failure> {
+    let mut session = match kept {
+        Some(session) => session,
+        None => Session::connect(&server, CONNECT).await?,
+    };
+    let end = server::binlog_end(&mut session).await?;
+    Ok((session, end))
+}
+
+impl Source for Mysql {
+    type Stream = Tail;
+
+    async fn prepare(&mut self) -> Result<(), Failure> {
+        let control = match self.control.take() {
+            Some(kept) if kept.lock().await.ping().await.is_ok() => kept,
+            _ => {
+                self.guard = None;
+                Arc::new(Mutex::new(Session::connect(&self.server.connection, CONNECT).await?))
+            }
+        };
+        if self.guard.is_none() {
+            self.guard = Some(Guard::connect(&self.server.connection).await?);
+        }
+        let mut control = self.control.insert(control).lock().await;
+        self.prepared = Some(prepare::prepare(&self.parts, &mut control, &self.server).await?);
+        Ok(())
+    }
+
+    async fn resume(
+        &mut self,
+        log: &Standing,
+        term: &CancellationToken,
+    ) -> Result<Resumed, Failure> {
+        let (control, prepared) =
+            self.control.as_ref().zip(self.prepared.take()).ok_or(Error::RoleTask)?;
+        let mut control = control.lock().await;
+        let (resumed, dump) =
+            Box::pin(prepare::resume_at(&self.parts, &mut control, &self.server, prepared, log))
+                .await?;
+        self.dump = Some(dump);
+        self.executed = Executed::load(self.parts.log.reader(), log.tail).await;
+        let (server, shared) = (self.server.connection.clone(), self.parts.shared.clone());
+        self.guarding =
+            self.guard.take().map(|guard| tokio::spawn(guard.run(server, shared, term.clone())));
+        Ok(resumed)
+    }
+
+    fn drain(&self, start: Lsn, committed: oneshot::Receiver<()>) -> Task<BinlogPosition> {
+        let draining = Box::pin(drain(self.parts.clone(), self.server.clone(), start, committed));
+        Box::pin(async { Ok(draining.await?) })
+    }
+
+    fn drained(&mut self, position: &BinlogPosition) -> Option<Body> {
+        self.dump.as_mut().map(|dump| dump.drained(position))
+    }
+
+    fn connect(
+        &mut self,
+        released: oneshot::Receiver<()>,
+        term: &CancellationToken,
+    ) -> Task<Connection<Tail>> {
+        let (next, term) =
+            (self.dump.as_mut().map(Dump::next_connection).zip(self.control.clone()), term.clone());
+        Box::pin(async move {
+            let ((mut reader, from), control) = next.ok_or(Error::RoleTask)?;
+            let opened =
+                open_tail(&mut *control.lock().await, &mut reader, from, released, term).await?;
+            Ok(connection(&reader, opened))
+        })
+    }
+
+    fn connected(&self, tail: Result<&Tail, &Failure>) {
+        self.dump.iter().for_each(|dump| dump.connected(tail));
+    }
+
+    fn must_reconnect(&self) -> bool {
+        self.dump.as_ref().is_some_and(Dump::must_reconnect)
+    }
+
+    fn record(&mut self, tailed: Tailed) -> Option<(Body, u64)> {
+        let record = self.dump.as_mut().expect("an epoch has resumed").record(tailed);
+        record.inspect(|(body, _)| self.executed.lock().count(body))
+    }
+
+    fn state_record(&mut self, last: Lsn) -> Option<Body> {
+        self.executed.lock().due(last)
+    }
+
+    fn duties(
+        &self,
+        shipper: Shipper,
+        position: BinlogPosition,
+        progress: Progress,
+    ) -> Vec<Task<()>> {
+        let (parts, server, epoch) = (&self.parts, self.server.connection.clone(), shipper.epoch);
+        let publishing = PublishParts {
+            shared: parts.shared.clone(),
+            catch_up: parts.catch_up.clone(),
+            eligibility: parts.eligibility.clone(),
+        };
+        let (Progress { reached, counter }, asked) = (progress.clone(), server.clone());
+        let mut duties = vec![
+            Box::pin(catch_up::serve(parts.catch_up.clone(), progress, move |kept| {
+                binlog_end(asked.clone(), kept)
+            })),
+            task(publish(publishing, server.clone())),
+            task(self.executed.clone().recover(parts.clone(), server.clone())),
+            task(enable_writes::open(
+                parts.clone(),
+                server,
+                (epoch, position),
+                reached.subscribe(),
+                counter.clone(),
+            )),
+        ];
+        if let Some(Dump { reader, .. }) = &self.dump {
+            let (parts, reader, executed) = (parts.clone(), reader.clone(), self.executed.clone());
+            duties.push(task(Saver { parts, reader, epoch, reached, counter, executed }.run()));
+        }
+        duties
+    }
+
+    fn hand_over(&self, shipper: Shipper, progress: Progress) -> Task<()> {
+        let writes = ReadOnly {
+            parts: self.parts.clone(),
+            server: self.server.connection.clone(),
+            progress,
+            executed: self.executed.clone(),
+        };
+        let parts = self.parts.source();
+        task(
+            async move { Box::pin(switchover::hand_over(&parts, shipper, &writes)).await.map(drop) },
+        )
+    }
+
+    async fn epoch_ended(&mut self) {
+        if let Some(guarding) = self.guarding.take() {
+            self.guard = guarding.await.ok();
+        }
+    }
+}

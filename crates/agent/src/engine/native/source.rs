@@ -1,0 +1,77 @@
+//! The steps at the source that are the same on every engine.
+
+use std::time::Duration;
+
+use plimsoll_node::cluster::AckWhen;
+use plimsoll_node::explain::{Code, Coded};
+use plimsoll_replication::report::MemberRole;
+use tokio::time::{Instant, sleep};
+use tokio_util::sync::CancellationToken;
+
+use super::NativeParts;
+use super::request::refused;
+use crate::error::Error;
+use crate::state::{Grip, Mode, Topic};
+
+const LOOK: Duration = Duration::from_millis(20);
+/// A reign begins within seconds where it can.
+const BEGINS: Duration = Duration::from_secs(30);
+
+/// The phase of a source that the agent leaves alone.
+pub(crate) const HANDED_BACK: &str = "handed back to native replication";
+
+/// How many servers must have applied a transaction before its COMMIT returns; 0 where it waits for none.
+pub(crate) fn appliers(parts: &NativeParts) -> usize {
+    let view = parts.view.borrow();
+    let view = view.as_ref().filter(|view| view.ack == AckWhen::Applied);
+    let view = view.filter(|_| parts.custody.grip() == Grip::Firm);
+    let rules = view.map_or(&[][..], |view| &view.config).iter();
+    rules.map(|config| config.rule.members()).max().unwrap_or(0)
+}
+
+/// Returns when the server is open and a reign ships it; one that has just begun is waited for.
+pub(crate) async fn is_shipped(parts: &NativeParts) -> Result<(), Error> {
+    let until = Instant::now() + BEGINS;
+    loop {
+        let now = parts.shared.now();
+        if now.role == MemberRole::Source && now.serving {
+            return Ok(());
+        }
+        if Instant::now() >= until {
+            let alarms = now.alarms.values().map(|alarm| &*alarm.text).collect::<Vec<_>>();
+            let (phase, alarms) = (&now.phase, alarms.join(". "));
+            return refused(format!("the source is not being replicated ({phase}): {alarms}"));
+        }
+        sleep(LOOK).await;
+    }
+}
+
+/// The next reign begins, with another grip. Whoever waits for a server that is shipped waits for that one.
+pub(crate) fn begin_anew(parts: &NativeParts, grip: Grip) -> Result<(), Error> {
+    parts.custody.write(grip)?;
+    parts.shared.change(|state| state.serving = false);
+    parts.custody.grip.send_replace(grip);
+    Ok(())
+}
+
+/// The result of `hold`, in words.
+pub(crate) fn held(parts: &NativeParts) -> String {
+    let name = &parts.config.name;
+    let mark = parts.shared.now().release_mark;
+    if Mode::of(name, &parts.link.controls(), mark, parts.custody.grip()) == Mode::Observe {
+        return format!(
+            "{name} is in observe mode: its COMMITs wait for the quorum after `plimsoll protect on`"
+        );
+    }
+    format!("the COMMITs of {name} wait for the quorum")
+}
+
+/// The role of a source that was handed back: says so, and does nothing.
+pub(crate) async fn leave_alone(parts: NativeParts, term: CancellationToken) -> Result<(), Error> {
+    parts.shared.phase(MemberRole::Source, HANDED_BACK);
+    let text = "the server was handed back to native replication: its COMMITs wait for no quorum. \
+                Run `plimsoll attach` to attach it again, or stop the agents";
+    parts.shared.alarm(Topic::Source, Some(Coded::new(Code::HANDED_BACK, text)));
+    term.cancelled().await;
+    Ok(())
+}

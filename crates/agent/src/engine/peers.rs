@@ -1,0 +1,52 @@
+//! Hands the requests of other agents and of routers to the engine that answers them.
+
+use async_trait::async_trait;
+use plimsoll_node::config::ServerConfig;
+use plimsoll_node::wire::{Message, Receiver, Sender};
+use plimsoll_postgres::protocol::Feedback;
+use serde::ser::Error as _;
+use serde_json::to_vec;
+use wal::Timestamp;
+
+use super::{Backend, Engine, mysql, postgres};
+use crate::inquiry::Inquiry;
+use crate::peers::interface::LocalServer;
+
+#[async_trait]
+impl LocalServer for Engine {
+    fn routable(&self) -> Option<&ServerConfig> {
+        self.mysql_server()
+    }
+
+    async fn confirm_commits(&self) -> Option<Timestamp> {
+        self.confirming.confirm(&self.parts).await
+    }
+
+    async fn answer(&self, inquiry: Inquiry) -> serde_json::Result<Vec<u8>> {
+        let parts = &self.parts;
+        match (inquiry, &self.backend) {
+            (Inquiry::Hello, _) => to_vec(&()),
+            (Inquiry::Feedback, Backend::Postgres(server)) => {
+                to_vec(&server.standby.borrow().feedback)
+            }
+            (Inquiry::Feedback, _) => to_vec(&Feedback::default()),
+            (Inquiry::Ready { through }, Backend::Postgres(_)) => {
+                to_vec(&postgres::replica::readiness::of(&parts.replica(), through).await)
+            }
+            (Inquiry::Ready { through }, _) => {
+                to_vec(&mysql::replica::readiness::of(parts, through).await)
+            }
+            (Inquiry::Inventory { known }, _) => {
+                to_vec(&mysql::inquiries::inventory(parts, known).await.as_deref())
+            }
+            (Inquiry::Gtids | Inquiry::BinlogReaders, _) => {
+                let answer = mysql::inquiries::ask_server(parts, inquiry).await;
+                to_vec(&answer.map_err(serde_json::Error::custom)?)
+            }
+        }
+    }
+
+    async fn send_snapshot(&self, connection: (Sender, Receiver), request: Message) {
+        mysql::snapshot::donor::serve(connection, request, self.parts.verify()).await;
+    }
+}

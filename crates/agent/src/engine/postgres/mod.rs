@@ -1,0 +1,13 @@
+//! A member's server in a cluster whose source is PostgreSQL (I23).
+//!
+//! `source` and `replica` are its roles, and `probe` checks another member's server. `verdict` decides whether a
+//! server must be rewound or seeded. `server`, `stored` and `former_settings` are the state that they share.
+
+pub(crate) mod former_settings;
+pub(crate) mod native;
+pub(crate) mod probe;
+pub(crate) mod replica;
+pub(crate) mod server;
+pub(crate) mod source;
+pub(crate) mod stored;
+mod verdict;

@@ -1,0 +1,15 @@
+//! A PostgreSQL hot standby as a replica.
+//!
+//! `feed` serves the committed log, and `standby` watches the server, after `rejoin` or `seed` if necessary. Both wait
+//! for `copied` WAL, and `copy_config` adapts a seeded server's configuration. `takeover` ends a standby's native
+//! replication, and `backlog` archives a former primary's last WAL.
+
+mod backlog;
+mod copied;
+mod copy_config;
+pub(crate) mod feed;
+pub(crate) mod readiness;
+mod rejoin;
+pub(crate) mod seed;
+pub(crate) mod standby;
+pub(crate) mod takeover;

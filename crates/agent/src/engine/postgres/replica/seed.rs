@@ -1,0 +1,245 @@
+//! Replaces the server's data with a `pg_basebackup` of another member's, on a durable request (I21).
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use plimsoll_node::backoff::Backoff;
+use plimsoll_node::config::ServerConfig;
+use plimsoll_node::explain::{Code, Coded};
+use plimsoll_postgres::client::Client;
+use plimsoll_postgres::facts::Facts;
+use plimsoll_postgres::session::{Session, text};
+use plimsoll_postgres::{Error, Kind};
+use plimsoll_replication::report::{MemberRole, Seeding};
+use tokio::time::{Instant, sleep};
+
+use super::copied::{becomes_committed, logged};
+use super::copy_config::{self, Own};
+use crate::engine::postgres::server::Server;
+use crate::engine::postgres::stored::{Step, Stored};
+use crate::replica::ReplicaParts;
+use crate::replica::seed_request::Request;
+use crate::state::Topic;
+
+const PAUSE_MIN: Duration = Duration::from_millis(200);
+const PAUSE_MAX: Duration = Duration::from_secs(15);
+/// Each of these attempts may have copied nearly everything. An unreachable donor does not count.
+const ATTEMPTS: u32 = 3;
+/// Time for the command that follows the progress to see why a request is dropped.
+const SHOW_FAILURE: Duration = Duration::from_secs(5);
+
+/// The databases that hold a user's data.
+pub(crate) async fn databases(server: &Server) -> Result<Vec<String>, Error> {
+    let sql = "SELECT datname FROM pg_database WHERE oid >= 16384 \
+               OR datname = current_database() AND EXISTS(SELECT FROM pg_class WHERE oid >= 16384) ORDER BY 1";
+    let rows = Session::connect(server.config()).await?.rows(sql).await?;
+    Ok(rows.iter().map(|row| text(row, 0).to_owned()).collect())
+}
+
+/// Returns when the request is complete or dropped. After a failure that leaves the server unusable it never returns.
+pub(super) async fn run(parts: &ReplicaParts, server: &Server, request: &Request) {
+    parts.shared.change(|state| (state.serving, state.former) = (false, false));
+    let mut seed = Seed { parts, server, request, progress: Seeding::default() };
+    let (mut pause, mut failures) = (Backoff::new(PAUSE_MIN, PAUSE_MAX), 0);
+    loop {
+        seed.phase("waiting");
+        let Err(Coded { code, text }) = Box::pin(seed.attempt()).await else { return };
+        failures += u32::from(code == Code::POSTGRES_PROGRAM);
+        let stopped = failures >= ATTEMPTS
+            || [Code::SEED_HAS_DATA, Code::SEED_REFUSED, Code::POSTGRES_UNFIT].contains(&code);
+        let error = Coded::new(
+            code,
+            format!(
+                "{}: {text}",
+                if stopped { "seeding has stopped" } else { "seeding starts over" }
+            ),
+        );
+        parts.shared.alarm(Topic::Applier, Some(error.clone()));
+        seed.progress.error = Some(error);
+        if stopped {
+            seed.phase("stopped");
+            sleep(SHOW_FAILURE).await;
+            // An unchanged server goes back into service, and a later restart must not act on an old confirmation.
+            let unstarted = parts.seed_requests.pending().is_some_and(|now| !now.started);
+            if unstarted
+                && request.options.overwrite
+                && parts.seed_requests.complete(request).is_ok()
+            {
+                return;
+            }
+            std::future::pending::<()>().await;
+        }
+        seed.phase("waiting");
+        pause.wait().await;
+    }
+}
+
+struct Seed<'a> {
+    parts: &'a ReplicaParts,
+    server: &'a Server,
+    request: &'a Request,
+    progress: Seeding,
+}
+
+/// The server that is copied.
+struct Donor {
+    server: ServerConfig,
+    facts: Facts,
+    timeline: u32,
+    tablespaces: Vec<PathBuf>,
+}
+
+fn unwritable(error: std::io::Error) -> Coded {
+    Coded::new(Code::SEED_INTERRUPTED, format!("cannot write to agent.data_dir: {error}"))
+}
+
+impl Seed<'_> {
+    fn phase(&mut self, phase: &str) {
+        phase.clone_into(&mut self.progress.phase);
+        self.parts.shared.phase(MemberRole::Replica, format!("seeding: {phase}"));
+        self.parts.seed_requests.show(self.request.id, self.progress.clone());
+    }
+
+    async fn attempt(&mut self) -> Result<(), Coded> {
+        let coded = |error: Error| error.coded();
+        let (requests, directory) = (&self.parts.seed_requests, &self.server.directory);
+        let donor = Box::pin(self.donor()).await.map_err(coded)?;
+        let control = directory.control().await.ok();
+        let is_member =
+            control.is_some_and(|control| control.system_id == donor.facts.system.system_id);
+        if !requests.pending().is_some_and(|now| now.started) {
+            if is_member && !self.request.options.overwrite {
+                return requests.complete(self.request).map_err(unwritable);
+            }
+            self.may_overwrite().await?;
+            if !matches!(self.server.step(), Some(Step::Copying { .. })) {
+                directory
+                    .check_room(&donor.tablespaces, donor.facts.system.major)
+                    .map_err(coded)?;
+            }
+            requests.start(self.request).map_err(unwritable)?;
+        }
+        self.parts.shared.alarm(Topic::Applier, None);
+        self.progress.error = None;
+        Box::pin(self.copy(&donor, is_member)).await.map_err(coded)?;
+        requests.complete(self.request).map_err(unwritable)
+    }
+
+    /// Checks everything that the copy needs, before anything is deleted.
+    async fn donor(&mut self) -> Result<Donor, Error> {
+        let (server, from) = (self.server, self.request.options.from.as_ref());
+        server.directory.owner()?;
+        // From here on the log has the WAL that follows the copy.
+        let log = logged(self.parts).await?;
+        let controls = self.parts.link.controls();
+        self.progress.from =
+            from.or(controls.source.as_ref()).map(ToString::to_string).unwrap_or_default();
+        let donor = server.of_member(&controls, from)?;
+        let session = Session::connect_to(&donor, &server.config().database).await?;
+        let facts = Facts::read(&session).await?;
+        log.system.admit(&facts.system)?;
+        if server.directory.confirm(&facts.pid_file).is_ok() {
+            return Err(Error::new(
+                Kind::Unfit,
+                "agent.postgres_server.data_directory is the directory of the server that is to be copied",
+            ));
+        }
+        let mut client = Client::connect(&donor).await?;
+        let timeline = client.timeline(&facts.system).await?.number;
+        client.close().await;
+        if timeline != log.number || from.is_none() && session.in_recovery().await? {
+            return Err(Error::new(Kind::Server, "the log does not have the donor's timeline yet"));
+        }
+        server.directory.check_programs(facts.system.major).await?;
+        let sql = "SELECT location FROM pg_tablespace, pg_tablespace_location(oid) location WHERE location LIKE '/%'";
+        let tablespaces = session.rows(sql).await?.iter().map(|row| text(row, 0).into()).collect();
+        Ok(Donor { server: donor, facts, timeline, tablespaces })
+    }
+
+    async fn may_overwrite(&self) -> Result<(), Coded> {
+        let (options, directory) = (&self.request.options, &self.server.directory);
+        if directory.is_empty().map_err(|error| error.coded())?
+            || matches!(self.server.step(), Some(Step::Copying { .. }))
+        {
+            return Ok(());
+        }
+        let path = directory.path().display();
+        if directory.major().is_none() {
+            return Err(Coded::new(
+                Code::SEED_REFUSED,
+                format!("{path} is neither empty nor a PostgreSQL data directory"),
+            ));
+        }
+        let unconfirmed = match (databases(self.server).await, options.confirmed()) {
+            (Ok(found), Some(confirmed)) => found
+                .into_iter()
+                .filter(|name| !confirmed.contains(name))
+                .collect::<Vec<_>>()
+                .join(", "),
+            (Err(_), _) if !options.overwrite => path.to_string(),
+            _ => String::new(),
+        };
+        if unconfirmed.is_empty() {
+            return Ok(());
+        }
+        let why = format!(
+            "the server holds data ({unconfirmed}): run `plimsoll member rebuild` for this member to replace it"
+        );
+        Err(Coded::new(Code::SEED_HAS_DATA, why))
+    }
+
+    async fn copy(&mut self, donor: &Donor, is_member: bool) -> Result<(), Error> {
+        let (server, directory, facts) = (self.server, &self.server.directory, &donor.facts);
+        self.phase("preparing");
+        directory.stop().await?;
+        directory.clear_output().await?;
+        let (wal_directory, tablespaces) = match server.step() {
+            Some(Step::Copying { wal_directory, tablespaces }) => (wal_directory, tablespaces),
+            step => {
+                // An unfinished rewind has the source's configuration, and has saved the server's own.
+                if !matches!(step, Some(Step::Rewinding | Step::Broken(_))) {
+                    directory.save_config(is_member)?;
+                }
+                directory.check_room(&donor.tablespaces, facts.system.major)?;
+                (
+                    directory.wal_directory(),
+                    [directory.tablespaces(), donor.tablespaces.clone()].concat(),
+                )
+            }
+        };
+        let step = Some(Step::Copying {
+            wal_directory: wal_directory.clone(),
+            tablespaces: tablespaces.clone(),
+        });
+        server.store(|stored| {
+            *stored =
+                Stored { step, wrote: None, overwrites: false, detached: false, ..stored.clone() }
+        })?;
+        directory.wipe(wal_directory.as_deref(), &tablespaces, facts.system.major)?;
+        directory.set_startable(false)?;
+        self.phase("copying");
+        let (began, places) =
+            (Instant::now(), (wal_directory.as_deref(), self.request.options.max_rate));
+        let progress = |bytes: u64, total: u64| {
+            let left = u128::from(total.saturating_sub(bytes)) * began.elapsed().as_millis() / 1000;
+            self.progress.eta_seconds =
+                left.checked_div(bytes.into()).and_then(|left| left.try_into().ok());
+            (self.progress.bytes, self.progress.bytes_total) = (bytes, total);
+            self.phase("copying");
+        };
+        let end =
+            directory.base_backup((&donor.server, facts.system.major), places, progress).await?;
+        self.phase("finishing");
+        let own = Own {
+            has_config: directory.restore_config()?,
+            is_member,
+            listen: &self.parts.config.listen,
+        };
+        Box::pin(copy_config::adapt(directory, &own, (&donor.server, facts))).await?;
+        if !becomes_committed(self.parts, server, (donor.timeline, end)).await? {
+            return Err(Error::new(Kind::Server, "a failover has removed the end of the copy"));
+        }
+        server.standby.send_modify(|standby| standby.error = None);
+        server.set_step(Some(Step::Starting))
+    }
+}

@@ -1,0 +1,277 @@
+//! The replica role: keeps the standby on the agent's WAL, and reports what it shows and whether it could be promoted.
+
+use std::time::Duration;
+
+use plimsoll_node::backoff::Backoff;
+use plimsoll_node::explain::{Code, Coded};
+use plimsoll_postgres::facts::{Facts, State};
+use plimsoll_postgres::session::{RELEASE_MARK, Session};
+use plimsoll_postgres::timeline::Timeline;
+use plimsoll_postgres::{Error, Kind, checks};
+use plimsoll_replication::report::MemberRole;
+use tokio::time::{Instant, sleep, timeout};
+use tokio_util::sync::CancellationToken;
+
+use super::backlog;
+use super::copied::logged;
+use super::rejoin::Rejoin;
+use super::seed;
+use super::takeover::{Stays, drop_native_slot, take_over};
+use crate::engine::postgres::server::Server;
+use crate::engine::postgres::stored::Tail;
+use crate::engine::postgres::verdict::Verdict;
+use crate::replica::ReplicaParts;
+use crate::state::Topic;
+
+const POLL: Duration = Duration::from_millis(250);
+const PAUSE_MIN: Duration = Duration::from_millis(20);
+/// Settings change seldom.
+const FACTS_EVERY: Duration = Duration::from_secs(5);
+/// A server that starts or reconnects raises no alarm for so long.
+const PATIENCE: Duration = Duration::from_secs(2);
+
+/// The phase of a standby that the agent leaves alone.
+pub(crate) const DETACHED: &str = "handed back to native replication";
+
+/// Runs the replica role until `stop`.
+pub(crate) async fn run(
+    parts: ReplicaParts,
+    server: Server,
+    stop: CancellationToken,
+) -> Result<(), crate::error::Error> {
+    parts.shared.phase(MemberRole::Replica, "connecting to the server");
+    // They end with this role's thread.
+    tokio::spawn(drop_native_slot(parts.clone(), server.clone()));
+    tokio::spawn(report_applied(parts.clone(), server.clone()));
+    let requests = &parts.seed_requests;
+    let role = async {
+        loop {
+            let (request, mut stored) = (requests.pending(), server.stored.subscribe());
+            let detached = stored.borrow().detached;
+            let moved = async { drop(stored.wait_for(|now| now.detached != detached).await) };
+            let work = async {
+                match &request {
+                    Some(request) => Box::pin(seed::run(&parts, &server, request)).await,
+                    None if detached => leave_alone(&parts).await,
+                    None => Box::pin(follow(&parts, &server)).await,
+                }
+            };
+            tokio::select! {
+                () = requests.other_than(request.as_ref().map(|request| request.id)) => {}
+                () = moved, if request.is_none() => parts.shared.phase(MemberRole::Replica, "connecting to the server"),
+                () = work => {}
+            }
+        }
+    };
+    stop.run_until_cancelled(role).await;
+    Ok(())
+}
+
+/// Never returns.
+async fn leave_alone(parts: &ReplicaParts) {
+    parts.shared.change(|state| state.serving = false);
+    parts.shared.phase(MemberRole::Replica, DETACHED);
+    let text = "the standby was handed back to native replication: run `plimsoll attach` to attach it again, or stop its agent";
+    parts.shared.alarm(Topic::Applier, Some(Coded::new(Code::NATIVE_REPLICATION, text)));
+    std::future::pending::<()>().await;
+}
+
+async fn report_applied(parts: ReplicaParts, server: Server) {
+    let mut standby = server.standby.subscribe();
+    loop {
+        parts.applied.set(standby.borrow_and_update().applied);
+        if standby.changed().await.is_err() {
+            return;
+        }
+    }
+}
+
+/// One session after another. Never returns.
+async fn follow(parts: &ReplicaParts, server: &Server) {
+    let rejoin = Rejoin {
+        parts: parts.clone(),
+        server: server.clone(),
+        refusals: (0, String::new()),
+        archived: None,
+    };
+    let mut watcher = Watcher { rejoin, well: Instant::now() };
+    let mut pause = Backoff::new(PAUSE_MIN, 4 * POLL);
+    loop {
+        let ended = Box::pin(watcher.session()).await;
+        parts.shared.change(|state| state.serving = false);
+        if watcher.well.elapsed() < PATIENCE {
+            pause.reset();
+        }
+        let Err(error) = ended else {
+            watcher.well = Instant::now();
+            continue;
+        };
+        parts.shared.change(|state| state.former = false);
+        let waits = error.code() == Code::POSTGRES_SERVER;
+        watcher
+            .show(if waits { "waiting for its server" } else { "not replicating" }, Some(&error));
+        tokio::select! {
+            () = pause.wait() => {}
+            () = server.retry.notified() => watcher.rejoin.refusals.0 = 0,
+        }
+    }
+}
+
+struct Watcher {
+    rejoin: Rejoin,
+    /// When the standby last followed, or the agent last acted on it.
+    well: Instant,
+}
+
+impl Watcher {
+    fn show(&self, phase: &str, error: Option<&Error>) {
+        let shared = &self.rejoin.parts.shared;
+        shared.phase(MemberRole::Replica, phase);
+        let error = error.filter(|error| {
+            error.code() != Code::POSTGRES_SERVER || self.well.elapsed() > PATIENCE
+        });
+        if error.is_some_and(|error| error.code() == Code::LOG_DAMAGED) {
+            shared.damage_met();
+        }
+        shared.alarm(Topic::Applier, error.map(Error::coded));
+    }
+
+    /// Returns `Ok` if it is to be called again at once, as after stopping the server.
+    async fn session(&mut self) -> Result<(), Error> {
+        let Rejoin { parts, server, .. } = &self.rejoin;
+        let (parts, server) = (parts.clone(), server.clone());
+        if server.step().is_some() {
+            self.rejoin.finish().await?;
+            self.well = Instant::now();
+        }
+        if matches!(server.tail(), Some(Tail::Unacknowledged)) && !server.directory.is_running() {
+            // It has none if it was shut down while failover was paused.
+            server.directory.set_standby_signal(true)?;
+        }
+        let Some((session, mut facts)) = server.connect_unless_closed().await? else {
+            return Box::pin(self.rejoin.closed()).await;
+        };
+        let (mut read, mut log, mut paused) = (None::<Instant>, None, false);
+        loop {
+            let asked = Instant::now();
+            let state = State::read(&session).await?;
+            parts.measured.answered(asked.elapsed());
+            if state.shuts_down {
+                return Err(session.end_for_shutdown().await);
+            }
+            backlog::report(&parts.shared, &server.directory);
+            if server.tail().is_none() || state.in_recovery {
+                log = Some(timeout(POLL, logged(&parts)).await.ok().transpose()?).flatten().or(log);
+                let Some(log) = &log else {
+                    self.show("waiting for the log", None);
+                    continue;
+                };
+                log.system.admit(&facts.system)?;
+            }
+            let Some(log) = log.as_ref().filter(|_| state.in_recovery) else {
+                parts.shared.change(|state| state.serving = false);
+                return self.rejoin.fence(&session, &facts.system, &state).await;
+            };
+            let pauses = std::mem::replace(&mut paused, state.replay_paused) != paused;
+            if pauses || read.is_none_or(|at| at.elapsed() > FACTS_EVERY) {
+                (facts, read) = (Facts::read(&session).await?, Some(Instant::now()));
+                let unfit = checks::fit(&facts)
+                    .err()
+                    .map(|error| Coded::new(Code::NOT_A_SOURCE, error.text));
+                parts.shared.change(|state| state.unfit = unfit);
+                if state.replay_paused {
+                    checks::limits(&facts, &server.directory.control().await?)?;
+                }
+            }
+            if Box::pin(self.check(&session, &state, log)).await? {
+                return server.stop().await;
+            }
+            // A standby that connects or leaves is reported at once.
+            let (mut standby, streams) = (server.standby.subscribe(), parts.shared.now().serving);
+            let changes =
+                standby.wait_for(|now| (now.applied.is_some() && now.error.is_none()) != streams);
+            if timeout(POLL, changes).await.is_ok() {
+                sleep(Duration::from_millis(1)).await;
+            }
+        }
+    }
+
+    /// Looks at a server in recovery. Returns whether it is to be stopped for a rewind.
+    async fn check(
+        &mut self,
+        session: &Session,
+        state: &State,
+        log: &Timeline,
+    ) -> Result<bool, Error> {
+        self.rejoin.archive_backlog(log).await?;
+        let Rejoin { parts, server, .. } = &self.rejoin;
+        if server.tail() == Some(Tail::Unacknowledged)
+            && (!state.names_agent() || state.is_bypassed() || state.release_mark.is_some())
+        {
+            // Its settings were changed while the agent was away.
+            server.set_tail(Tail::Unprotected)?;
+        }
+        let streams = server.standby.borrow().timeline == Some(log.number);
+        let verdict = if streams { Verdict::Follows } else { server.examine(session, log).await? };
+        parts
+            .shared
+            .change(|now| now.former = matches!(verdict, Verdict::Latest | Verdict::Unlogged));
+        if verdict != Verdict::Follows {
+            parts.shared.change(|now| now.serving = false);
+            let rewinds = self.rejoin.is_due(verdict, log).await?;
+            self.show("waiting for the new source's timeline", None);
+            return Ok(rewinds);
+        }
+        let native = self.configure(session, state, log).await?;
+        let standby = server.standby.borrow().clone();
+        let serving = standby.applied.is_some() && standby.error.is_none();
+        parts.shared.change(|now| now.serving = serving);
+        let silent = Error::new(
+            Kind::Server,
+            "the standby does not stream WAL from its agent yet; if this stays, see the server's log",
+        );
+        match native {
+            _ if serving => self.show("following", None),
+            None => self.show(
+                "waiting for the standby to connect",
+                standby.error.as_ref().or(Some(&silent)),
+            ),
+            Some(Stays { phase, alarm }) => self.show(phase, alarm.or(standby.error).as_ref()),
+        }
+        if serving {
+            (self.well, self.rejoin.refusals.0) = (Instant::now(), 0);
+        }
+        Ok(false)
+    }
+
+    /// Points the standby at the agent, and prepares it for a promotion. Returns why, if it stays with its native
+    /// primary for now.
+    async fn configure(
+        &self,
+        session: &Session,
+        state: &State,
+        log: &Timeline,
+    ) -> Result<Option<Stays>, Error> {
+        let Rejoin { parts, server, .. } = &self.rejoin;
+        if state.primary_conninfo != server.conninfo()
+            && let Some(stays) = Box::pin(take_over((parts, server), session, state, log)).await?
+        {
+            return Ok(Some(stays));
+        }
+        // Set beforehand, it holds the first COMMIT after a promotion.
+        let controls = parts.link.controls();
+        if state.names_agent() == controls.observe
+            && controls.source.as_ref() != Some(&server.member)
+        {
+            server.set_synchronous(session, !controls.observe).await?;
+        }
+        // From its time as the source, or copied from there.
+        if state.slots > 0 {
+            session.drop_slots().await?;
+        }
+        if state.release_mark.is_some() {
+            session.alter_system(&[(RELEASE_MARK, None)]).await?;
+        }
+        Ok(None)
+    }
+}

@@ -1,0 +1,412 @@
+//! The source interface for PostgreSQL.
+
+use std::sync::Arc;
+
+use plimsoll_node::cluster::{Shipper, causes};
+use plimsoll_node::explain::Code;
+use plimsoll_postgres::capture::{Acknowledger, Capture, Captured, Contents, LogEnd};
+use plimsoll_postgres::client::Client;
+use plimsoll_postgres::facts::{Facts, State};
+use plimsoll_postgres::protocol::Feedback;
+use plimsoll_postgres::session::Session;
+use plimsoll_postgres::timeline::Timeline;
+use plimsoll_postgres::{Error, Kind, checks};
+use plimsoll_replication::log::Standing;
+use plimsoll_replication::report::MemberRole;
+use tokio::sync::{oneshot, watch};
+use tokio_util::sync::CancellationToken;
+use wal::postgres::position;
+use wal::{BinlogPosition, Body, EpochStart, Lsn};
+
+use super::promote::{admit, feed, promote};
+use super::protection::Protection;
+use super::{switchover, upkeep, without_login};
+use crate::engine::postgres::server::Server;
+use crate::engine::postgres::stored::{Step, Wrote};
+use crate::engine::postgres::verdict::{Verdict, judge, needs_rebuild};
+use crate::error::{self, Failure};
+use crate::health::gone::{self, Port};
+use crate::source::acknowledge::{Ack, Sending};
+use crate::source::interface::{Connection, Resumed, Source, Stream, Task};
+use crate::source::progress::{Progress, begun};
+use crate::source::{SourceParts, catch_up, role};
+use crate::state::Grip;
+
+/// Runs the source role until `stop`.
+pub(crate) async fn run(
+    parts: SourceParts,
+    server: Server,
+    stop: CancellationToken,
+) -> Result<(), error::Error> {
+    let protection = Protection { parts: parts.clone(), server: server.clone() };
+    let (oldest, feedback) = watch::channel(Feedback::default());
+    let shared = parts.shared.clone();
+    // They end with this role's thread.
+    tokio::spawn(protection.clone().watch());
+    tokio::spawn(upkeep::follow_checkpoints(shared.clone(), server.clone()));
+    tokio::spawn(upkeep::collect_feedback(parts.clone(), oldest));
+    tokio::spawn(async move { gone::watch(&shared, || check_port(&server)).await });
+    let source = Primary {
+        protection,
+        feedback,
+        prepared: None,
+        epoch: None,
+        closed_standby: None,
+        warned: false,
+    };
+    Box::pin(role::run(parts, source, stop)).await
+}
+
+async fn check_port(server: &Server) -> Port {
+    match Session::connect(server.config()).await.map_err(|error| error.kind) {
+        // The agent itself has stopped it, or is starting it.
+        _ if server.step().is_some() => Port::Answers,
+        Err(Kind::Down) => Port::Refuses,
+        Err(Kind::Timeout) => Port::Silent,
+        _ => Port::Answers,
+    }
+}
+
+impl Stream for Capture {
+    type Item = Captured;
+
+    async fn next(&mut self) -> Result<Captured, Failure> {
+        Ok(Capture::next(self).await?)
+    }
+
+    fn try_next(&mut self) -> Result<Option<Captured>, Failure> {
+        Ok(Capture::try_next(self)?)
+    }
+
+    fn position(&self) -> &BinlogPosition {
+        Capture::position(self)
+    }
+
+    fn size(captured: &Captured) -> usize {
+        match captured {
+            Captured::Wal(piece, _) => piece.bytes.len(),
+            Captured::Timeline(..) => 0,
+        }
+    }
+}
+
+impl Ack for Acknowledger {
+    fn acknowledge<'a>(&'a mut self, position: &'a BinlogPosition) -> Sending<'a> {
+        Box::pin(async move { Ok(Acknowledger::acknowledge(self, position).await?) })
+    }
+}
+
+struct Primary {
+    protection: Protection,
+    feedback: watch::Receiver<Feedback>,
+    /// From `prepare` until `resume`, unless the server accepts no logins as a standby.
+    prepared: Option<(Session, Facts)>,
+    /// From `resume` on.
+    epoch: Option<Epoch>,
+    /// In its place, the log's end for a standby that accepts no logins. Such an epoch ends with its promotion.
+    closed_standby: Option<LogEnd>,
+    warned: bool,
+}
+
+struct Epoch {
+    /// While it answers, the server has not restarted (I17).
+    control: Arc<Session>,
+    end: LogEnd,
+    /// Where the last stream began, and whether it was passive.
+    connected_at: Option<(BinlogPosition, bool)>,
+}
+
+impl Primary {
+    fn epoch(&self) -> &Epoch {
+        self.epoch.as_ref().expect("an epoch has resumed")
+    }
+
+    fn start(&self, end: &LogEnd, version: &str) -> EpochStart {
+        EpochStart {
+            member: self.protection.server.member.to_string(),
+            server_uuid: end.timeline.system.system_id.clone(),
+            server_version: version.to_owned(),
+            position: end.position(),
+            last_gtid: None,
+            end_crc: end.page_crc,
+            format_description: end.timeline.encode(),
+        }
+    }
+
+    /// Where the log ends. A new log, and one whose next WAL the server has removed, go on at the current segment.
+    async fn log_end(
+        &self,
+        log: &Standing,
+        session: &Session,
+        (timeline, state): (&Timeline, &State),
+    ) -> Result<LogEnd, Error> {
+        let Protection { parts, server } = &self.protection;
+        let mut fresh = LogEnd::at(timeline.clone(), timeline.system.segment_start(state.lsn));
+        fresh.timeline.writers.insert(timeline.number, server.member.to_string());
+        let Some((tail, context)) = log.tail.zip(log.context.as_ref()) else { return Ok(fresh) };
+        let end = LogEnd::of(parts.log.reader(), tail.lsn, context)?;
+        end.timeline.system.admit(&timeline.system)?;
+        let needed = timeline.system.segment_name(timeline.number, end.restart());
+        let is_standby = state.in_recovery && server.tail().is_none();
+        if is_standby || fresh.lsn <= end.lsn || session.has_segment(&needed).await? {
+            return Ok(end);
+        }
+        end.switches(timeline, server.member.as_str())?;
+        if !parts.shared.server_may_be_ahead() {
+            let why = format!(
+                "the server has removed the WAL after {}, which the log lacks. Promote a standby, or run `plimsoll protect \
+                 off` to go on here and rebuild every standby",
+                end.position()
+            );
+            return Err(Error::new(Kind::Missing, why));
+        }
+        if parts.custody.grip() == Grip::Loose {
+            // `plimsoll attach`: the standbys have had that WAL by native replication.
+            tracing::info!(from = %end.position(), "the log goes on after a gap");
+        } else {
+            tracing::error!(code = %Code::WAL_MISSING, from = %end.position(), "the source has removed WAL that the log lacks; its standbys must be rebuilt");
+        }
+        fresh.timeline.writers.extend(end.timeline.writers);
+        Ok(fresh)
+    }
+}
+
+impl Source for Primary {
+    type Stream = Capture;
+
+    async fn prepare(&mut self) -> Result<(), Failure> {
+        let server = &self.protection.server;
+        match server.step() {
+            None => {}
+            Some(Step::Stopped) => {
+                // It may still be shutting down.
+                server.stop().await?;
+                server.start_as_standby().await?;
+            }
+            Some(Step::Starting) => server.start_as_standby().await?,
+            Some(_) => {
+                return Err(
+                    needs_rebuild("a rewind or a copy of this server has not finished").into()
+                );
+            }
+        }
+        (self.prepared, self.closed_standby) = (None, None);
+        let Some((session, facts)) = server.connect_unless_closed().await? else { return Ok(()) };
+        let state = State::read(&session).await?;
+        // Refusing a source that is protected already would leave its COMMITs waiting.
+        if state.in_recovery || !state.names_agent() {
+            checks::fit(&facts)?;
+        }
+        if state.in_recovery && state.primary_conninfo != server.conninfo() {
+            let why = "this server is a standby that does not get its WAL from the agent, so it is not promoted: the cluster's source must be the primary";
+            return Err(Error::new(Kind::Unfit, why).into());
+        }
+        for problem in checks::problems(&facts).iter().filter(|_| !self.warned) {
+            tracing::warn!(code = %Code::POSTGRES_UNFIT, problem = problem.sentence(), "PostgreSQL check");
+        }
+        self.warned = true;
+        self.protection.inspect(&session).await?;
+        self.prepared = Some((session, facts));
+        Ok(())
+    }
+
+    async fn resume(&mut self, log: &Standing, _: &CancellationToken) -> Result<Resumed, Failure> {
+        let Some((session, facts)) = self.prepared.take() else {
+            let end = Box::pin(without_login::resume(&self.protection, log)).await?;
+            let start = self.start(&end, &end.timeline.system.major.to_string());
+            self.closed_standby = Some(end);
+            return Ok(Resumed { start, ascends: true });
+        };
+        let server = &self.protection.server;
+        let (timeline, ()) =
+            tokio::try_join!(server.timeline(&facts.system), session.create_slots())?;
+        let state = State::read(&session).await?;
+        let end = self.log_end(log, &session, (&timeline, &state)).await?;
+        let wrote = server.stored.borrow().wrote;
+        let wrote = wrote.or((!state.in_recovery)
+            .then(|| Wrote { first_timeline: timeline.number, tail: self.protection.tail() }));
+        let first_own = wrote.map(|wrote| wrote.first_timeline);
+        // A standby's position may be from a later timeline by now; `feed` judges that one.
+        let verdict = match first_own {
+            Some(_) => admit(judge(
+                (timeline.number, state.lsn),
+                first_own,
+                server.member.as_str(),
+                &end.timeline,
+            ))?,
+            None => Verdict::Follows,
+        };
+        if verdict == Verdict::Unlogged {
+            end.switches(&timeline, server.member.as_str())?;
+        }
+        server.store(|stored| stored.wrote = wrote)?;
+        // A restarted primary ships the rest of its WAL before it takes writes again.
+        let ascends = state.in_recovery && !(verdict == Verdict::Latest && state.lsn > end.lsn);
+        let start = self.start(&end, facts.get("server_version"));
+        self.epoch = Some(Epoch { control: Arc::new(session), end, connected_at: None });
+        Ok(Resumed { start, ascends })
+    }
+
+    fn drain(&self, start: Lsn, committed: oneshot::Receiver<()>) -> Task<BinlogPosition> {
+        let protection = self.protection.clone();
+        let (control, end) = match &self.closed_standby {
+            Some(end) => (None, end.clone()),
+            None => (Some(self.epoch().control.clone()), self.epoch().end.clone()),
+        };
+        Box::pin(async move {
+            begun(&protection.parts.log, start, committed).await?;
+            protection.server.committed.send_replace(Some(start));
+            let Some(control) = control else {
+                Box::pin(without_login::promote(&protection, &end)).await?;
+                return Err(without_login::starting().into());
+            };
+            feed(&protection, &control, &end).await?;
+            promote(&protection, &control, end.timeline.number).await?;
+            Ok(end.position())
+        })
+    }
+
+    fn drained(&mut self, _: &BinlogPosition) -> Option<Body> {
+        None
+    }
+
+    fn connect(
+        &mut self,
+        released: oneshot::Receiver<()>,
+        term: &CancellationToken,
+    ) -> Task<Connection<Capture>> {
+        let (server, feedback, term) =
+            (self.protection.server.clone(), self.feedback.clone(), term.clone());
+        let epoch = self.epoch.as_mut().expect("an epoch has resumed");
+        let (control, end) = (epoch.control.clone(), epoch.end.clone());
+        let passive = self.protection.parts.shared.now().passive_stream;
+        let start = (end.position(), passive);
+        let stalled = epoch.connected_at.replace(start.clone()) == Some(start);
+        let open = async move {
+            released.await.map_err(|_| error::Error::RoleTask)?;
+            // A switchover has stopped the server, and decides how the epoch ends.
+            drop(server.stored.subscribe().wait_for(|stored| stored.step.is_none()).await);
+            let state = State::read(&control).await.map_err(|_| error::Error::Restarted)?;
+            if stalled {
+                return Err(Error::new(
+                    Kind::Server,
+                    "the WAL stream was lost before it delivered anything",
+                )
+                .into());
+            }
+            let streams =
+                Box::pin(stream(&server, (&control, &state), &end, feedback, passive)).await;
+            match &streams {
+                // It writes other WAL than the log has, on the same timeline.
+                Err(error) if error.kind == Kind::Diverged && !state.in_recovery => {
+                    server.set_overwrites(true)?
+                }
+                Err(_) => {}
+                Ok(_) => server.set_overwrites(false)?,
+            }
+            let (capture, ack) = streams?;
+            Ok((capture, Some(Box::new(ack) as Box<dyn Ack>)))
+        };
+        Box::pin(async move { term.run_until_cancelled(open).await.ok_or(error::Error::RoleTask)? })
+    }
+
+    fn connected(&self, capture: Result<&Capture, &Failure>) {
+        match capture {
+            Ok(capture) => tracing::info!(position = %capture.position(), "reading the WAL"),
+            Err(error) => tracing::info!(reason = causes(error), "the WAL stream has ended"),
+        }
+    }
+
+    fn must_reconnect(&self) -> bool {
+        let wanted = self.protection.parts.shared.watch().borrow().passive_stream;
+        let stream = self.epoch.as_ref().and_then(|epoch| epoch.connected_at.as_ref());
+        stream.is_some_and(|(_, passive)| *passive != wanted)
+    }
+
+    fn record(&mut self, captured: Captured) -> Option<(Body, u64)> {
+        self.epoch.as_mut().expect("an epoch has resumed").end.pass(&captured);
+        let contents =
+            if let Captured::Wal(_, contents) = captured { contents } else { Contents::default() };
+        if contents.shuts_down {
+            self.protection.server_shuts_down();
+        }
+        Some((captured.body(), contents.commits))
+    }
+
+    fn duties(&self, _: Shipper, _: BinlogPosition, progress: Progress) -> Vec<Task<()>> {
+        let (protection, Epoch { control, end, .. }) = (self.protection.clone(), self.epoch());
+        let opening =
+            open(protection.clone(), control.clone(), end.timeline.number, progress.clone());
+        let requests = protection.parts.catch_up.clone();
+        vec![
+            Box::pin(opening),
+            Box::pin(catch_up::serve(requests, progress, move |kept| {
+                wal_end(protection.clone(), kept)
+            })),
+        ]
+    }
+
+    fn hand_over(&self, shipper: Shipper, progress: Progress) -> Task<()> {
+        let Protection { parts, server } = self.protection.clone();
+        Box::pin(switchover::hand_over(parts, server, shipper, progress))
+    }
+
+    async fn epoch_ended(&mut self) {
+        self.epoch = None;
+        // A server that has restarted can accept reads before it has replayed everything.
+        self.protection.parts.applied.set(None);
+    }
+}
+
+async fn stream(
+    server: &Server,
+    (control, state): (&Session, &State),
+    end: &LogEnd,
+    feedback: watch::Receiver<Feedback>,
+    passive: bool,
+) -> Result<(Capture, Acknowledger), Error> {
+    let (mut client, ()) =
+        tokio::try_join!(Client::connect(&server.config().connection), control.free_slot())?;
+    let timeline = client.timeline(&end.timeline.system).await?;
+    if timeline.number == end.timeline.number && state.lsn < end.lsn {
+        return Err(end.lost("its WAL ends before that"));
+    }
+    if passive {
+        control.clear_slot_feedback().await?;
+    }
+    let from = (end, server.member.as_str());
+    Capture::start(client, (timeline, !state.in_recovery), from, feedback, passive).await
+}
+
+async fn wal_end(
+    protection: Protection,
+    kept: Option<Session>,
+) -> Result<(Session, BinlogPosition), Failure> {
+    let session = match kept {
+        Some(session) => session,
+        None => Session::connect(protection.server.config()).await?,
+    };
+    let end = session.wal_end(session.has_unflushed_wal().await?).await?;
+    Ok((session, end))
+}
+
+/// Reports the server as the source once the log has what it had, and its timeline.
+async fn open(
+    protection: Protection,
+    control: Arc<Session>,
+    timeline: u32,
+    progress: Progress,
+) -> Result<(), Failure> {
+    let (shared, state) = (&protection.parts.shared, State::read(&control).await?);
+    if state.in_recovery {
+        progress.committed(&position(timeline, state.lsn)).await?;
+        promote(&protection, &control, timeline).await?;
+    }
+    progress.committed(&control.wal_end(false).await?).await?;
+    protection.arm(&control).await?;
+    shared.change(|state| {
+        (state.serving, state.writable, state.cannot_start, state.gone) = (true, true, false, false)
+    });
+    shared.phase(MemberRole::Source, "shipping");
+    Ok(())
+}

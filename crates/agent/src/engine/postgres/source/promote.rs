@@ -1,0 +1,107 @@
+//! Makes a standby the primary, once it has every committed record (I23).
+
+use std::time::Duration;
+
+use plimsoll_postgres::capture::LogEnd;
+use plimsoll_postgres::facts::State;
+use plimsoll_postgres::session::{CONFLICT, Session};
+use plimsoll_postgres::{Error, Kind};
+use tokio::time::{sleep, timeout};
+
+use super::protection::Protection;
+use crate::engine::postgres::former_settings;
+use crate::engine::postgres::server::Server;
+use crate::engine::postgres::stored::Wrote;
+use crate::engine::postgres::verdict::{Verdict, same_number};
+use crate::state::Mode;
+
+const POLL: Duration = Duration::from_millis(10);
+
+/// Refuses a server that cannot continue the log.
+pub(super) fn admit(verdict: Verdict) -> Result<Verdict, Error> {
+    match verdict {
+        Verdict::SameNumber => Err(same_number()),
+        Verdict::Diverged => Err(Error::new(
+            Kind::Diverged,
+            "this server has WAL that the log lacks, and must be rewound: promote another server",
+        )),
+        fit => Ok(fit),
+    }
+}
+
+/// Waits until the standby has the log's last whole WAL record on its disk. It need not have replayed it: a promotion does that first.
+pub(super) async fn feed(
+    protection: &Protection,
+    session: &Session,
+    end: &LogEnd,
+) -> Result<(), Error> {
+    let server = &protection.server;
+    let mut standby = server.standby.subscribe();
+    let on_timeline = standby.borrow().timeline == Some(end.timeline.number);
+    let verdict = if on_timeline {
+        Verdict::Follows
+    } else {
+        admit(server.examine(session, &end.timeline).await?)?
+    };
+    match verdict {
+        Verdict::Follows => {}
+        Verdict::Latest => return replays_own_wal(server, session, end).await,
+        _ => return Ok(()),
+    }
+    loop {
+        let has_all = standby.wait_for(|now| {
+            now.timeline == Some(end.timeline.number) && now.flushed >= end.complete
+        });
+        if timeout(CONFLICT, has_all).await.is_ok() {
+            return Ok(());
+        }
+        // Only replay moves a standby to the next timeline, or starts its WAL receiver.
+        session.rows("SELECT pg_wal_replay_resume()").await?;
+        session.end_conflicts().await?;
+        standby.borrow().error.clone().map_or(Ok(()), Err)?;
+    }
+}
+
+/// Waits until a restarted primary has replayed what it once sent.
+async fn replays_own_wal(server: &Server, session: &Session, end: &LogEnd) -> Result<(), Error> {
+    let refused = server.refused.subscribe();
+    loop {
+        // It asks for more only at the end of its own WAL.
+        let at_end = refused.has_changed().unwrap_or(true);
+        if State::read(session).await?.lsn >= end.complete {
+            return Ok(());
+        }
+        if at_end {
+            return Err(end.lost("its WAL ends before that"));
+        }
+        sleep(POLL).await;
+    }
+}
+
+/// Promotes the server. The log's newest timeline is `logged`.
+pub(super) async fn promote(
+    protection: &Protection,
+    session: &Session,
+    logged: u32,
+) -> Result<(), Error> {
+    let server = &protection.server;
+    let wrote = Wrote { first_timeline: logged.saturating_add(1), tail: protection.tail() };
+    server.store(|stored| stored.wrote = stored.wrote.or(Some(wrote)))?;
+    if protection.mode() != Mode::Protect && !State::read(session).await?.standby_names.is_empty() {
+        // Copied from the former primary, whose native standbys do not follow this one.
+        server.set_synchronous(session, false).await?;
+    }
+    let former = former_settings::former(server, session).await?;
+    let restore_command = former_settings::effective(session, &former, "restore_command").await?;
+    if !restore_command.is_empty() {
+        Box::pin(server.directory.reserve_archived_timelines(&restore_command, logged)).await?;
+    }
+    // The promotion fails without it. It is gone if the agent has read a shutdown checkpoint after the restart.
+    server.directory.set_standby_signal(true)?;
+    session.promote().await?;
+    tracing::info!("promoted the standby");
+    // The promotion has removed it.
+    server.directory.set_standby_signal(
+        protection.mode() == Mode::Protect && !protection.parts.shared.is_asynchronous(),
+    )
+}

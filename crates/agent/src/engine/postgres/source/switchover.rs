@@ -1,0 +1,124 @@
+//! Stops writes for a switchover. PostgreSQL cannot become read-only while it runs, so the agent shuts it down.
+
+use std::time::Duration;
+
+use plimsoll_node::cluster::Shipper;
+use plimsoll_postgres::Kind;
+use plimsoll_postgres::session::Session;
+use tokio::time::{Instant, sleep, timeout};
+use wal::postgres::position;
+
+use crate::engine::postgres::server::Server;
+use crate::error::{Error, Failure};
+use crate::source::SourceParts;
+use crate::source::progress::Progress;
+use crate::source::switchover::{self, Writes};
+
+/// The server exits only after our acknowledgement, so the log has its last WAL at once or never.
+const LOGGED: Duration = Duration::from_secs(1);
+/// For the view that names the successor, which ends this role.
+const SUCCESSOR: Duration = Duration::from_secs(5);
+const POLL: Duration = Duration::from_millis(50);
+/// A shutdown that takes longer is looked at this often.
+const SLOW: Duration = Duration::from_millis(250);
+/// The shutdown checkpoint waits until logical replication clients have confirmed all changes. They get this long.
+const SUBSCRIBERS: Duration = Duration::from_secs(5);
+
+struct Shutdown {
+    server: Server,
+    progress: Progress,
+}
+
+/// A switchover that is called off ends the epoch, and the next one starts the server again.
+pub(super) async fn hand_over(
+    parts: SourceParts,
+    server: Server,
+    shipper: Shipper,
+    progress: Progress,
+) -> Result<(), Failure> {
+    let shutdown = Shutdown { server, progress };
+    if Box::pin(switchover::hand_over(&parts, shipper, &shutdown)).await? {
+        sleep(SUCCESSOR).await;
+    }
+    match shutdown.server.step() {
+        Some(_) => Err(Error::Restarted.into()),
+        None => Ok(()),
+    }
+}
+
+impl Shutdown {
+    /// Returns when the log has the shutdown checkpoint. The server exits only after it has archived all its WAL, and
+    /// sent it to its native standbys. `decoders` are the processes that serve logical replication.
+    async fn checkpoint_is_logged(&self, mut decoders: Vec<String>) {
+        let (directory, began) = (&self.server.directory, Instant::now());
+        loop {
+            sleep(SLOW).await;
+            if let Ok(control) = directory.control().await
+                && control.shut_down
+                && self
+                    .progress
+                    .released(&position(control.timeline, control.reached))
+                    .await
+                    .is_ok()
+            {
+                return;
+            }
+            if began.elapsed() > SUBSCRIBERS {
+                decoders
+                    .drain(..)
+                    .flat_map(|pid| pid.parse())
+                    .for_each(|pid| directory.terminate(pid));
+            }
+        }
+    }
+}
+
+impl Writes for Shutdown {
+    async fn close(&self) -> Result<(), Failure> {
+        let (server, _watching) = (&self.server, self.progress.reached.subscribe());
+        // Before anything is stopped: it proves that the programs can be run.
+        server.directory.control().await?;
+        // While clients still write, so that the shutdown has little left to flush.
+        let session = Session::connect(server.config()).await?;
+        session.checkpoint().await?;
+        let sql =
+            "SELECT active_pid FROM pg_replication_slots WHERE slot_type='logical' AND active";
+        let decoders = session.column(sql).await?;
+        let stopped = tokio::select! {
+            stopped = server.stop() => stopped,
+            () = Box::pin(self.checkpoint_is_logged(decoders)) => Ok(()),
+        };
+        if let Err(error) = stopped {
+            if Session::connect(server.config()).await.is_ok() {
+                server.set_step(None)?;
+            }
+            return Err(error.into());
+        }
+        let control = server.directory.control().await?;
+        let end = position(control.timeline, control.reached);
+        match timeout(LOGGED, self.progress.released(&end)).await {
+            Ok(lsn) if control.shut_down => {
+                tracing::info!(lsn = %lsn?, "the primary is shut down, and all its WAL is acknowledged");
+                Ok(())
+            }
+            _ => Err(plimsoll_postgres::Error::new(
+                Kind::Server,
+                "the log lacks its shutdown checkpoint",
+            )
+            .into()),
+        }
+    }
+
+    async fn reopened(&self) {
+        loop {
+            sleep(POLL).await;
+            if let Ok(session) = Session::connect(self.server.config()).await
+                && session.in_recovery().await == Ok(false)
+            {
+                return;
+            }
+        }
+    }
+
+    async fn open_again(&self) {}
+}

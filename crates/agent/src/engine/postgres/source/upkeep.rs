@@ -1,0 +1,114 @@
+//! What a primary needs from its agent besides acknowledgements: WAL for a rewind, and its standbys' feedback.
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::time::Duration;
+
+use plimsoll_node::cluster::MemberName;
+use plimsoll_postgres::protocol::Feedback;
+use plimsoll_postgres::session::{Session, text};
+use plimsoll_postgres::{Error, REWIND_SLOT, SLOT};
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep};
+use wal::postgres::parse_lsn;
+
+use crate::engine::postgres::server::Server;
+use crate::inquiry::{Inquiry, Peer};
+use crate::source::SourceParts;
+use crate::state::Shared;
+
+const EVERY: Duration = Duration::from_secs(1);
+/// A member's feedback holds for so long without being repeated, so that it survives a short interruption.
+const FEEDBACK_FOR: Duration = Duration::from_secs(10);
+
+/// Moves the rewind slot to each checkpoint that the quorum has. Runs until it is dropped with its role.
+pub(super) async fn follow_checkpoints(shared: Shared, server: Server) {
+    loop {
+        drop(shared.watch().wait_for(|now| now.shield.attached).await);
+        let Err(error) = in_one_session(&shared, &server).await;
+        tracing::debug!(%error, "cannot advance the rewind slot");
+        sleep(EVERY).await;
+    }
+}
+
+async fn in_one_session(shared: &Shared, server: &Server) -> Result<Infallible, Error> {
+    let (session, mut advanced) = (Session::connect(server.config()).await?, None);
+    loop {
+        sleep(EVERY).await;
+        session.keep_rewind_slot().await?;
+        if shared.now().passive_stream {
+            advance_unused_slot(shared, &session).await?;
+        }
+        let redo =
+            parse_lsn(text(&session.row("SELECT redo_lsn FROM pg_control_checkpoint()").await?, 0));
+        let Some(redo) = redo.filter(|redo| advanced != Some(*redo)) else { continue };
+        let end = session.wal_end(false).await?;
+        while shared.let_go().acknowledged.as_ref() < Some(&end) {
+            sleep(EVERY).await;
+            session.in_recovery().await?;
+        }
+        session.advance_slot(REWIND_SLOT, redo).await?;
+        advanced = Some(redo);
+    }
+}
+
+/// A passive stream does not move the agent's slot.
+async fn advance_unused_slot(shared: &Shared, session: &Session) -> Result<(), Error> {
+    let (timeline, acknowledged) =
+        (session.wal_end(false).await?.file, shared.let_go().acknowledged.clone());
+    match acknowledged {
+        Some(position) if position.file == timeline => {
+            session.advance_slot(SLOT, position.offset).await
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Collects `hot_standby_feedback` from the other members. Runs until it is dropped with its role.
+pub(super) async fn collect_feedback(parts: SourceParts, oldest: watch::Sender<Feedback>) {
+    let (heard, mut asking) = (watch::Sender::new(BTreeMap::new()), JoinSet::new());
+    let mut members: Vec<MemberName> = Vec::new();
+    loop {
+        let now: Vec<MemberName> = {
+            let view = parts.view.borrow();
+            let others = view
+                .iter()
+                .flat_map(|view| &view.members)
+                .filter(|one| one.has_server && one.member != parts.config.name);
+            others.map(|one| one.member.clone()).collect()
+        };
+        if now != members {
+            asking.shutdown().await;
+            members = now;
+            for member in &members {
+                asking.spawn(ask(parts.clone(), member.clone(), heard.clone()));
+            }
+        }
+        let current = |(at, feedback): &(Instant, Feedback)| {
+            (at.elapsed() < FEEDBACK_FOR).then_some(*feedback)
+        };
+        oldest.send_replace(
+            heard.borrow().values().filter_map(current).fold(Feedback::default(), Feedback::and),
+        );
+        sleep(EVERY / 4).await;
+    }
+}
+
+async fn ask(
+    parts: SourceParts,
+    member: MemberName,
+    heard: watch::Sender<BTreeMap<MemberName, (Instant, Feedback)>>,
+) {
+    loop {
+        if let Ok(Some(mut peer)) = Peer::connect(&parts.view, &parts.identity, &member).await {
+            while let Ok(feedback) = peer.ask(Inquiry::Feedback).await {
+                heard.send_modify(|heard| {
+                    heard.insert(member.clone(), (Instant::now(), feedback));
+                });
+                sleep(EVERY / 2).await;
+            }
+        }
+        sleep(EVERY).await;
+    }
+}
