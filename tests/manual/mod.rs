@@ -3,6 +3,8 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use crate::packaging::files_in;
+
 /// The folders that documents cite files in.
 const CITED: [&str; 9] =
     ["src/", "crates/", "wal/", "tests/", "xtask/", "ops/", "docs/", "schemas/", "examples/"];
@@ -12,26 +14,22 @@ fn root() -> &'static Path {
 }
 
 fn pages() -> Vec<PathBuf> {
-    let folders = [
-        "",
-        "docs",
-        "docs/applications",
-        "docs/concepts",
-        "docs/engines",
-        "docs/internals",
-        "docs/operate",
-        "docs/reference",
-        "docs/start",
-        "examples",
-        "schemas",
-        "wal",
-        "fuzz",
-        "crates/node/src/explain/pages",
-    ];
+    let folders = ["", "examples", "schemas", "wal", "fuzz", "crates/node/src/explain/pages"];
     let files =
         folders.iter().flat_map(|folder| fs::read_dir(root().join(folder)).expect("a folder"));
     let files = files.map(|entry| entry.expect("a file").path());
-    files.filter(|path| path.extension().is_some_and(|extension| extension == "md")).collect()
+    let mut pages: Vec<PathBuf> = files.filter(|path| is_page(path)).collect();
+    pages.extend(pages_below(&root().join("docs")));
+    pages
+}
+
+fn is_page(path: &Path) -> bool {
+    path.extension().is_some_and(|extension| extension == "md")
+}
+
+/// The Markdown files in a folder and its subfolders.
+pub fn pages_below(folder: &Path) -> Vec<PathBuf> {
+    files_in(folder).expect("a folder").into_iter().filter(|path| is_page(path)).collect()
 }
 
 /// The text outside fenced code blocks.
@@ -48,13 +46,13 @@ fn anchors(page: &Path) -> Vec<String> {
     prose(page).lines().filter(|line| line.starts_with('#')).map(anchor).collect()
 }
 
-#[test]
-fn links_and_cited_files_exist() {
+/// The number of the pages' local links, and those whose file or heading is missing.
+pub fn check_links(pages: &[PathBuf]) -> (usize, Vec<String>) {
     let (mut checked, mut dead) = (0, Vec::new());
-    for page in pages() {
-        let text = prose(&page);
+    for page in pages {
+        let text = prose(page);
         let links = text.split("](").skip(1).filter_map(|rest| Some(rest.split_once(')')?.0));
-        for link in links.filter(|link| !link.starts_with("http")) {
+        for link in links.filter(|link| !link.contains("://")) {
             let (file, anchor) = link.split_once('#').unwrap_or((link, ""));
             let target = if file.is_empty() { page.clone() } else { page.with_file_name(file) };
             checked += 1;
@@ -64,6 +62,26 @@ fn links_and_cited_files_exist() {
                 dead.push(format!("{}: {link}", page.display()));
             }
         }
+    }
+    (checked, dead)
+}
+
+#[test]
+fn the_contents_page_lists_every_page() {
+    let docs = root().join("docs");
+    let contents = prose(&docs.join("README.md"));
+    for page in pages_below(&docs) {
+        let name = page.strip_prefix(&docs).expect("a page of the manual").display().to_string();
+        let listed = name == "README.md" || contents.contains(&format!("]({name})"));
+        assert!(listed, "add {name} to docs/README.md");
+    }
+}
+
+#[test]
+fn links_and_cited_files_exist() {
+    let (mut checked, mut dead) = check_links(&pages());
+    for page in pages() {
+        let text = prose(&page);
         let is_path = |code: &&str| {
             CITED.iter().any(|folder| code.starts_with(folder)) && !code.contains([' ', '*', '{'])
         };

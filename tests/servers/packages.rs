@@ -5,11 +5,12 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
+use crate::manual::{check_links, pages_below};
 use crate::packaging::{capture, cargo, files_in};
 use crate::support::playground::PLIMSOLL;
 use crate::support::{Context, Family, Result, ensure, http, sql};
 
-const INSTALLED: [&str; 13] = [
+const INSTALLED: [&str; 16] = [
     "share/man/man1/plimsoll.1.gz",
     "share/man/man1/plimsoll-agent.1.gz",
     "share/bash-completion/completions/plimsoll",
@@ -20,6 +21,9 @@ const INSTALLED: [&str; 13] = [
     "share/doc/plimsoll/LICENSE-APACHE",
     "share/doc/plimsoll/LICENSE-MIT",
     "share/doc/plimsoll/THIRD-PARTY-LICENSES",
+    "share/doc/plimsoll/CHANGELOG.md",
+    "share/doc/plimsoll/docs/operate/upgrade.md",
+    "share/doc/plimsoll/docs/reference/errors.md",
     "share/doc/plimsoll/docs/reference/compatibility.md",
     "share/doc/plimsoll/docs/start/install.md",
     "share/doc/plimsoll/docs/operate/runbook.md",
@@ -79,6 +83,9 @@ fn check_files(prefix: &Path, installed_at: &Path, zsh: &str) -> Result<()> {
         ensure!(found.len() > 0, "{file} is empty");
         ensure!(found.permissions().mode() & 0o7777 == 0o644, "{file}: {:?}", found.permissions());
     }
+    let (links, dead) = check_links(&pages_below(&prefix.join("share/doc/plimsoll")));
+    ensure!(links > 100, "the packaged manual has only {links} links");
+    ensure!(dead.is_empty(), "dead links in the packaged manual:\n{}", dead.join("\n"));
     let binary = installed_at.join("bin/plimsoll");
     for role in ["agent", "coordinator", "router"] {
         let unit = prefix.join(format!("lib/systemd/system/plimsoll-{role}.service"));

@@ -6,19 +6,16 @@ use std::process::Command;
 
 use anyhow::{Context, Result};
 
-use super::{capture, licenses};
+use super::{capture, licenses, manual};
 use crate::cargo;
 
 /// Files and directories of the repository, and where they go.
-const COPIED: [(&str, &str); 9] = [
+const COPIED: [(&str, &str); 6] = [
     ("ops/systemd", "lib/systemd/system"),
     ("ops/alerts.yml", "share/plimsoll/alerts.yml"),
     ("ops/grafana.json", "share/plimsoll/grafana.json"),
-    ("README.md", "share/doc/plimsoll/README.md"),
-    ("CHANGELOG.md", "share/doc/plimsoll/CHANGELOG.md"),
     ("LICENSE-APACHE", "share/doc/plimsoll/LICENSE-APACHE"),
     ("LICENSE-MIT", "share/doc/plimsoll/LICENSE-MIT"),
-    ("docs", "share/doc/plimsoll/docs"),
     ("schemas", "share/doc/plimsoll/schemas"),
 ];
 
@@ -38,6 +35,7 @@ pub(super) fn stage(binary: &Path, prefix: &Path) -> Result<()> {
     for (from, to) in COPIED {
         copy(from, &prefix.join(to))?;
     }
+    manual::stage(&prefix.join("share/doc/plimsoll"))?;
     for (arguments, to) in GENERATED {
         write(&prefix.join(to), &capture(Command::new(&stripped).args(arguments))?)?;
     }

@@ -3,6 +3,7 @@
 mod deb;
 mod files;
 mod licenses;
+mod manual;
 
 use std::fs;
 use std::path::{Path, PathBuf};
