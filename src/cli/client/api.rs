@@ -27,7 +27,7 @@ pub struct CoordinatorAddress {
 
 impl CoordinatorAddress {
     /// As with `--config`.
-    pub(super) fn of(config: &std::path::Path) -> CoordinatorAddress {
+    pub(crate) fn of(config: &std::path::Path) -> CoordinatorAddress {
         CoordinatorAddress { address: None, credentials: Credentials::of(config) }
     }
 }
@@ -56,13 +56,13 @@ struct Refusal {
 impl Api {
     /// # Errors
     /// The configuration or the credentials cannot be read, or they name no coordinator.
-    pub(super) fn new(coordinator: CoordinatorAddress) -> anyhow::Result<Api> {
+    pub(crate) fn new(coordinator: CoordinatorAddress) -> anyhow::Result<Api> {
         let CoordinatorAddress { address, credentials } = coordinator;
         Api::with(Discovery::new(&credentials, "--coordinator", address.as_slice())?, address)
     }
 
     /// Asks the coordinator at `named`, or else the one that `discovery` finds.
-    pub(super) fn with(discovery: Discovery, named: Option<String>) -> anyhow::Result<Api> {
+    pub(crate) fn with(discovery: Discovery, named: Option<String>) -> anyhow::Result<Api> {
         if named.is_none() {
             discovery.require_coordinator()?;
         }
@@ -72,7 +72,7 @@ impl Api {
     }
 
     /// "the coordinator", with its address if that is known.
-    pub(super) fn name(&self) -> String {
+    pub(crate) fn name(&self) -> String {
         match self.address() {
             Some(address) => format!("the coordinator at {address}"),
             None => "the coordinator".to_owned(),
@@ -80,7 +80,7 @@ impl Api {
     }
 
     /// The command that shows the status of the same cluster.
-    pub(super) fn status_command(&self) -> String {
+    pub(crate) fn status_command(&self) -> String {
         let address = self.named.iter().map(|address| format!(" --coordinator {address}"));
         let file = self.discovery.chosen_file().map(|file| format!(" --config {}", file.display()));
         format!("plimsoll status{}", address.chain(file).collect::<String>())
@@ -91,17 +91,17 @@ impl Api {
     }
 
     /// The body of a 2xx answer.
-    pub(super) fn get(&self, path: &str) -> anyhow::Result<String> {
+    pub(crate) fn get(&self, path: &str) -> anyhow::Result<String> {
         self.ask(|at| self.client.get(at, path))
     }
 
     /// As [`Api::get`], decoded.
-    pub(super) fn get_json<T: DeserializeOwned>(&self, path: &str) -> anyhow::Result<T> {
+    pub(crate) fn get_json<T: DeserializeOwned>(&self, path: &str) -> anyhow::Result<T> {
         self.decode(&self.get(path)?)
     }
 
     /// Posts nothing to `path` and decodes the 2xx answer.
-    pub(super) fn post_json<T: DeserializeOwned>(&self, path: &str) -> anyhow::Result<T> {
+    pub(crate) fn post_json<T: DeserializeOwned>(&self, path: &str) -> anyhow::Result<T> {
         self.decode(&self.ask(|at| {
             if self.unannounced.take() {
                 note(format!("using the coordinator at {at}, from {}", self.discovery.file_name()));

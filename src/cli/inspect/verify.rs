@@ -79,7 +79,7 @@ pub struct Args {
 
 impl Args {
     /// A full run for one replica.
-    pub(super) fn of_replica(coordinator: CoordinatorAddress, name: String) -> Args {
+    pub(crate) fn of_replica(coordinator: CoordinatorAddress, name: String) -> Args {
         Args {
             coordinator,
             replicas: vec![name],

@@ -8,15 +8,14 @@ pub(crate) mod seed_request;
 use std::sync::Arc;
 
 use plimsoll_node::config::AgentConfig;
-use plimsoll_node::freshness::Freshness;
 use plimsoll_node::wire::Identity;
 use plimsoll_replication::log::LogHandle;
 use plimsoll_replication::report::{Handle, View};
-use tokio::sync::{Notify, watch};
+use tokio::sync::watch;
 
 use self::pause::Hold;
 use self::seed_request::Requests;
-use crate::state::{AppliedWatch, Custody, Measured, Shared};
+use crate::state::{AppliedWatch, Measured, Shared};
 
 /// The handles that this folder uses.
 #[derive(Clone)]
@@ -27,10 +26,7 @@ pub(crate) struct ReplicaParts {
     pub view: watch::Receiver<Option<View>>,
     pub shared: Shared,
     pub applied: AppliedWatch,
-    pub adopted: Arc<Notify>,
-    pub custody: Custody,
     pub hold: Hold,
-    pub freshness: Freshness,
     pub measured: Measured,
     pub identity: Identity,
     pub seed_requests: Requests,

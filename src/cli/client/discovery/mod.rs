@@ -12,9 +12,9 @@ use std::time::Duration;
 
 use anyhow::Context;
 
-pub(super) use self::address::of_member;
+pub(crate) use self::address::of_member;
 use self::leader::Leader;
-pub(super) use self::leader::is_foreign_loopback;
+pub(crate) use self::leader::is_foreign_loopback;
 use crate::cli::terminal::default_config;
 use crate::cli::terminal::failure::Usage;
 use crate::cluster::causes;
