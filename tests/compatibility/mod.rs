@@ -1,4 +1,4 @@
-//! What a release stored or offered still works (docs/compatibility.md). README.md describes the fixtures.
+//! What a release stored or offered still works (docs/reference/compatibility.md). README.md describes the fixtures.
 
 mod cluster;
 mod config;

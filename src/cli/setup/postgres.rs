@@ -2,8 +2,8 @@
 
 use anyhow::Context;
 use plimsoll_mysql_backend::feed::snapshot::export::REQUIRED;
-use plimsoll_postgres::connect::Session;
-use plimsoll_postgres::store::{self, Owner};
+use plimsoll_mysql_to_postgres::connect::Session;
+use plimsoll_mysql_to_postgres::store::{self, Owner};
 use serde::{Deserialize, Serialize};
 
 use super::address::{Address, local_ip};
@@ -13,8 +13,8 @@ use super::inherited::SERVER_CA;
 use super::login::{PROMPTS, ask_password, given_password, password_hint};
 use super::postgres_url::PostgresUrl;
 use super::{HostArgs, config_text, server_refused};
-use crate::cli::output::{note, say};
-use crate::cli::status::clean;
+use crate::cli::inspect::status::clean;
+use crate::cli::terminal::output::{note, say};
 use crate::cluster::MemberName;
 use crate::config::{PostgresConfig, Secret, ServerConfig, TlsMode};
 use crate::server::{Family, Variables};
@@ -207,7 +207,7 @@ async fn log_in(config: &mut PostgresConfig, args: &HostArgs) -> anyhow::Result<
             Ok(session) => return Ok(session),
             Err(error) => error,
         };
-        if !matches!(&error, plimsoll_postgres::Error::Server { state, .. } if state == INVALID_PASSWORD)
+        if !matches!(&error, plimsoll_mysql_to_postgres::Error::Server { state, .. } if state == INVALID_PASSWORD)
         {
             return Err(refused(&error));
         }
@@ -224,6 +224,6 @@ async fn log_in(config: &mut PostgresConfig, args: &HostArgs) -> anyhow::Result<
     }
 }
 
-fn refused(error: &plimsoll_postgres::Error) -> anyhow::Error {
+fn refused(error: &plimsoll_mysql_to_postgres::Error) -> anyhow::Error {
     server_refused(clean(&error.to_string())).into()
 }

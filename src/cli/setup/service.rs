@@ -24,9 +24,9 @@ use super::plan::SourceSettings;
 use super::postgres::{ClusterFacts, missing_settings};
 use super::postgres_source::primary::{Primary, check_engine};
 use super::{invitation_refused, sha256, tls};
-use crate::cli::api::Api;
-use crate::cli::discovery::{Discovery, of_member};
-use crate::cli::failure::coded;
+use crate::cli::client::api::Api;
+use crate::cli::client::discovery::{Discovery, of_member};
+use crate::cli::terminal::failure::coded;
 use crate::cluster::{causes, reachable};
 use crate::config::{self, Config, ConfigFile, Secret, ServerConfig, check_address};
 use crate::coordinator::Status;
@@ -189,7 +189,7 @@ pub(super) fn check_joinable(
     } else {
         return Ok(server);
     };
-    Err(invitation_refused(format!("{why}; add the member by hand (docs/manual-setup.md)")))
+    Err(invitation_refused(format!("{why}; add the member by hand (docs/start/manual-setup.md)")))
 }
 
 /// A name or address may be taken only by an earlier attempt to add the same member, whose agent never ran.

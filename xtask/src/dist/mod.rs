@@ -1,8 +1,9 @@
-//! `cargo xtask dist`: builds a tarball and a `.deb`. docs/install.md says what they contain.
+//! `cargo xtask dist`: builds a tarball and a `.deb`. docs/start/install.md says what they contain.
 
 mod deb;
 mod files;
 mod licenses;
+mod manual;
 
 use std::fs;
 use std::path::{Path, PathBuf};

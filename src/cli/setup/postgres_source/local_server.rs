@@ -3,18 +3,18 @@
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
-use plimsoll_postgres::physical::SOCKET_PORT;
-use plimsoll_postgres::physical::directory::DataDirectory;
-use plimsoll_postgres::physical::facts::{Facts, State};
-use plimsoll_postgres::physical::session::Session;
+use plimsoll_postgres::SOCKET_PORT;
+use plimsoll_postgres::directory::DataDirectory;
+use plimsoll_postgres::facts::{Facts, State};
+use plimsoll_postgres::session::Session;
 
 use super::Options;
 pub(in crate::cli) use super::login::Login;
 use super::url::AdminUrl;
+use crate::cli::inspect::status::clean;
 use crate::cli::setup::accounts::USER;
 use crate::cli::setup::address::resolve;
 use crate::cli::setup::server_refused;
-use crate::cli::status::clean;
 use crate::config::{PostgresServerConfig, Secret, ServerConfig, TlsMode};
 
 /// The major versions whose WAL and protocol are known.

@@ -1,20 +1,20 @@
 //! The part of `plimsoll init` that concerns a PostgreSQL server.
 
 use anyhow::Context;
-use plimsoll_postgres::physical::checks;
+use plimsoll_postgres::checks;
 
 use super::Options;
 use super::local_server::LocalServer;
 use super::plan::{Plan, owner_of};
 use super::url::AdminUrl;
-use crate::cli::output::say;
+use crate::cli::inspect::status::clean;
 use crate::cli::setup::accounts::USER;
 use crate::cli::setup::address::Address;
 use crate::cli::setup::certificates::read_ca;
 use crate::cli::setup::files::{Layout, PASSWORD};
 use crate::cli::setup::inherited::SERVER_CA;
 use crate::cli::setup::server_refused;
-use crate::cli::status::clean;
+use crate::cli::terminal::output::say;
 use crate::config::TlsMode;
 
 /// Refuses a server that cannot be a new cluster's source.
@@ -78,7 +78,7 @@ impl NewSource {
             ));
         }
         let mut protected = state.clone();
-        plimsoll_postgres::physical::NAME.clone_into(&mut protected.standby_names);
+        plimsoll_postgres::NAME.clone_into(&mut protected.standby_names);
         plan.warnings.extend(checks::unprotected(&protected).into_iter().map(|reason| reason.text));
         say(describe(&server))?;
         Ok(NewSource { server, plan, ca })

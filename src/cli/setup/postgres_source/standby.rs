@@ -1,10 +1,10 @@
 //! The part of `plimsoll join` that concerns a standby of a PostgreSQL source.
 
 use anyhow::Context;
-use plimsoll_postgres::physical::admin::check_logins;
-use plimsoll_postgres::physical::client::Client;
-use plimsoll_postgres::physical::timeline::System;
-use plimsoll_postgres::physical::{Error, Kind};
+use plimsoll_postgres::admin::check_logins;
+use plimsoll_postgres::client::Client;
+use plimsoll_postgres::timeline::System;
+use plimsoll_postgres::{Error, Kind};
 
 use super::local_server::LocalServer;
 use super::plan::{Plan, owner_of};
@@ -12,11 +12,11 @@ use super::primary::{MemberServer, Primary, process};
 use super::source::describe;
 use super::target::{Candidate, create, find_programs};
 use super::{Options, hba};
-use crate::cli::output::{note, say};
+use crate::cli::inspect::status::clean;
 use crate::cli::setup::address::Address;
 use crate::cli::setup::files::{Layout, PASSWORD, cannot};
 use crate::cli::setup::{confirm, host_refused, random_secret, server_refused};
-use crate::cli::status::clean;
+use crate::cli::terminal::output::{note, say};
 use crate::config::{PostgresServerConfig, ServerConfig, TlsMode};
 
 pub(in crate::cli::setup) const NOT_MYSQL: &str = "this cluster's source is PostgreSQL, so a MySQL or MariaDB server, or a \

@@ -1,0 +1,351 @@
+//! A superuser's SQL session at a primary or standby, and the statements that control replication.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use plimsoll_node::cluster::causes;
+use plimsoll_node::config::{PostgresServerConfig, ServerConfig};
+use plimsoll_node::explain::{Code, Coded};
+use plimsoll_node::server_tls;
+use postgres_protocol::escape::escape_literal;
+use tokio_postgres::{Client, SimpleQueryMessage};
+use tokio_util::task::AbortOnDropHandle;
+use wal::BinlogPosition;
+use wal::postgres::{lsn_text, parse_lsn, position};
+
+use super::checks::NO_RELOAD;
+use super::error::{Error, Kind, within};
+use super::{NAME, REWIND_SLOT, SLOT};
+use crate::login::{OPTIONS, SETTINGS, log_in};
+
+const ANSWER: Duration = Duration::from_secs(5);
+/// For statements that wait for the disk.
+const SLOW: Duration = Duration::from_secs(600);
+/// A promotion waits this long for queries that block replay, rather than `max_standby_streaming_delay`.
+pub const CONFLICT: Duration = Duration::from_millis(250);
+/// The setting in which `plimsoll release` leaves its mark.
+pub const RELEASE_MARK: &str = "plimsoll.released";
+/// The smallest transaction that writes WAL and has a commit record.
+const EMPTY_COMMIT: &str = "SELECT pg_logical_emit_message(true,'plimsoll','')";
+
+/// A row of texts. NULL is empty.
+pub type Row = Vec<String>;
+
+/// Column `index` of `row`.
+pub fn text(row: &Row, index: usize) -> &str {
+    row.get(index).map_or("", String::as_str)
+}
+
+/// A session. Its own commits never wait for a standby.
+#[derive(Debug)]
+pub struct Session {
+    client: Client,
+    _connection: AbortOnDropHandle<()>,
+}
+
+impl Session {
+    /// Logs in at the member's own server.
+    pub async fn connect(config: &PostgresServerConfig) -> Result<Session, Error> {
+        Session::connect_to(&config.connection, &config.database).await
+    }
+
+    /// Logs in at any server. If `database` is gone, another one serves as well: COMMITs must not depend on it.
+    pub async fn connect_to(server: &ServerConfig, database: &str) -> Result<Session, Error> {
+        let refusal = match Session::connect_exactly(server, database).await {
+            Err(error) if error.kind == Kind::Database => error,
+            session => return session,
+        };
+        let template = Session::connect_exactly(server, "template1").await.map_err(|_| refusal)?;
+        // A session in template1 blocks CREATE DATABASE.
+        let other = "SELECT datname FROM pg_database WHERE datallowconn AND datconnlimit <> -2 AND NOT datistemplate ORDER BY oid LIMIT 1";
+        match template.column(other).await?.pop() {
+            Some(other) => Session::connect_exactly(server, &other).await,
+            None => Ok(template),
+        }
+    }
+
+    /// Logs in to this database, or fails.
+    pub async fn connect_exactly(server: &ServerConfig, database: &str) -> Result<Session, Error> {
+        let login = Box::pin(async {
+            let tls = server_tls::connector(&server.tls)
+                .map_err(|error| Error::new(Kind::Unfit, causes(&error)))?;
+            let (client, connection) =
+                log_in(server, database, Some(OPTIONS), tls.as_ref().map(|tls| &**tls.config()))
+                    .await?;
+            client.batch_execute(SETTINGS).await?;
+            Ok(Session { client, _connection: connection })
+        });
+        let action = format!("connect to PostgreSQL at {}:{}", server.host, server.port);
+        within(ANSWER, login).await.map_err(|error| error.during(action))
+    }
+
+    /// Logs in through a Unix socket that is already open. Only the user and password of `login` count.
+    pub async fn connect_over(
+        socket: tokio::net::UnixStream,
+        login: &ServerConfig,
+        database: &str,
+    ) -> Result<Session, Error> {
+        let mut config = tokio_postgres::Config::new();
+        config.user(&login.user).password(login.password.reveal());
+        config.dbname(database).application_name(NAME).options(OPTIONS);
+        let login = Box::pin(async {
+            let (client, connection) = config.connect_raw(socket, tokio_postgres::NoTls).await?;
+            let connection = tokio::spawn(async move { drop(connection.await) });
+            client.batch_execute(SETTINGS).await?;
+            Ok(Session { client, _connection: AbortOnDropHandle::new(connection) })
+        });
+        within(ANSWER, login).await
+    }
+
+    async fn query(&self, limit: Duration, sql: &str) -> Result<Vec<Row>, Error> {
+        let messages = within(limit, async { Ok(self.client.simple_query(sql).await?) }).await?;
+        let row = |message| match message {
+            SimpleQueryMessage::Row(row) => Some(
+                (0..row.len()).map(|index| row.get(index).unwrap_or_default().to_owned()).collect(),
+            ),
+            _ => None,
+        };
+        Ok(messages.into_iter().filter_map(row).collect())
+    }
+
+    /// The rows of all statements in `sql`.
+    pub async fn rows(&self, sql: &str) -> Result<Vec<Row>, Error> {
+        self.query(ANSWER, sql).await
+    }
+
+    /// The last row; empty if there is none.
+    pub async fn row(&self, sql: &str) -> Result<Row, Error> {
+        Ok(self.rows(sql).await?.pop().unwrap_or_default())
+    }
+
+    /// Whether the query returns true.
+    pub async fn holds(&self, sql: &str) -> Result<bool, Error> {
+        Ok(text(&self.row(sql).await?, 0) == "t")
+    }
+
+    /// Whether the server is a standby.
+    pub async fn in_recovery(&self) -> Result<bool, Error> {
+        self.holds("SELECT pg_is_in_recovery()").await
+    }
+
+    /// The end of a primary's flushed WAL. With `flush`, that includes commits with `synchronous_commit = off`.
+    pub async fn wal_end(&self, flush: bool) -> Result<BinlogPosition, Error> {
+        if flush {
+            self.rows(&format!(
+                "BEGIN; SET LOCAL synchronous_commit=local; {EMPTY_COMMIT}; COMMIT"
+            ))
+            .await?;
+        }
+        let row = self
+            .row("SELECT left(pg_walfile_name(lsn),8), lsn FROM pg_current_wal_flush_lsn() lsn")
+            .await?;
+        let found = u32::from_str_radix(text(&row, 0), 16).ok().zip(parse_lsn(text(&row, 1)));
+        found
+            .map(|(timeline, lsn)| position(timeline, lsn))
+            .ok_or_else(|| Error::protocol("no WAL location"))
+    }
+
+    /// Whether a primary has WAL that is not flushed yet, such as a commit with `synchronous_commit = off`.
+    pub async fn has_unflushed_wal(&self) -> Result<bool, Error> {
+        self.holds("SELECT pg_current_wal_insert_lsn() > pg_current_wal_flush_lsn()").await
+    }
+
+    /// Commits a transaction that waits for the synchronous standby, if the server makes any wait.
+    pub async fn commit_synchronously(&self) -> Result<(), Error> {
+        self.query(SLOW, &format!("BEGIN; SET LOCAL synchronous_commit=on; {EMPTY_COMMIT}; COMMIT"))
+            .await
+            .map(drop)
+    }
+
+    /// Writes settings with ALTER SYSTEM, and has the server reload them. `None` removes one.
+    pub async fn alter_system(&self, settings: &[(&str, Option<&str>)]) -> Result<(), Error> {
+        for (name, value) in settings {
+            if *name == RELEASE_MARK {
+                // Before version 17, ALTER SYSTEM knows only the custom settings that its session has set.
+                self.rows(&format!("SET {name}=''")).await?;
+                self.rows(&format!("RESET {name}")).await?;
+            }
+            let sql = match value {
+                Some(value) => format!("ALTER SYSTEM SET {name}={}", escape_literal(value)),
+                None => format!("ALTER SYSTEM RESET {name}"),
+            };
+            self.rows(&sql).await.map_err(|error| error.during(format!("change {name}")))?;
+        }
+        self.rows("SELECT pg_reload_conf()").await.map(drop)
+    }
+
+    /// Why a reload would apply no setting at all, if that is so.
+    pub async fn reload_error(&self) -> Result<Option<Coded>, Error> {
+        let sql = "SELECT concat_ws(', ', sourcefile, 'line '||sourceline, error) FROM pg_file_settings \
+                   WHERE error IS NOT NULL AND NOT EXISTS(SELECT FROM pg_file_settings WHERE applied) ORDER BY seqno LIMIT 1";
+        let error = self.column(sql).await?.pop();
+        Ok(error.map(|error| {
+            Coded::new(Code::POSTGRES_UNFIT, format!("{NO_RELOAD} ({error}): correct that line"))
+        }))
+    }
+
+    /// What ALTER SYSTEM has set.
+    pub async fn altered(&self) -> Result<BTreeMap<String, String>, Error> {
+        let sql = "SELECT name, setting FROM pg_file_settings WHERE sourcefile LIKE '%postgresql.auto.conf' ORDER BY seqno";
+        Ok(self
+            .rows(sql)
+            .await?
+            .iter()
+            .map(|row| (text(row, 0).to_owned(), text(row, 1).to_owned()))
+            .collect())
+    }
+
+    /// Creates the agent's slots, or replaces those that the server has invalidated.
+    pub async fn create_slots(&self) -> Result<(), Error> {
+        let names = format!("ARRAY['{SLOT}','{REWIND_SLOT}']");
+        let sql = format!(
+            "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots \
+               WHERE slot_name = ANY({names}) AND wal_status = 'lost' AND NOT active; \
+             SELECT pg_create_physical_replication_slot(name, true) FROM unnest({names}) name \
+               WHERE name NOT IN (SELECT slot_name FROM pg_replication_slots)"
+        );
+        self.rows(&sql)
+            .await
+            .map(drop)
+            .map_err(|error| error.during("create the replication slots"))
+    }
+
+    /// Ends a WAL sender that has outlived its connection and still holds the slot.
+    pub async fn free_slot(&self) -> Result<(), Error> {
+        let sql = format!(
+            "SELECT pg_terminate_backend(active_pid) FROM pg_replication_slots WHERE slot_name='{SLOT}' AND active"
+        );
+        within(ANSWER, async {
+            while !self.rows(&sql).await?.is_empty() {
+                tokio::time::sleep(Duration::from_millis(2)).await;
+            }
+            Ok(())
+        })
+        .await
+    }
+
+    /// Drops the agent's slots.
+    pub async fn drop_slots(&self) -> Result<(), Error> {
+        self.free_slot().await?;
+        let sql = format!(
+            "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE slot_name IN ('{SLOT}','{REWIND_SLOT}')"
+        );
+        self.rows(&sql).await.map(drop).map_err(|error| error.during("drop the replication slots"))
+    }
+
+    /// Whether the server has a slot of this name.
+    pub async fn has_slot(&self, name: &str) -> Result<bool, Error> {
+        let name = escape_literal(name);
+        self.holds(&format!(
+            "SELECT EXISTS(SELECT FROM pg_replication_slots WHERE slot_name={name})"
+        ))
+        .await
+    }
+
+    /// Drops a physical slot that nobody uses. Returns whether it is gone.
+    pub async fn drop_unused_slot(&self, name: &str) -> Result<bool, Error> {
+        let slot = format!(
+            "pg_replication_slots WHERE slot_name={} AND slot_type='physical'",
+            escape_literal(name)
+        );
+        self.rows(&format!(
+            "SELECT pg_drop_replication_slot(slot_name) FROM {slot} AND NOT active"
+        ))
+        .await?;
+        self.holds(&format!("SELECT NOT EXISTS(SELECT FROM {slot})")).await
+    }
+
+    /// Creates the rewind slot again while the agent streams. It is never active, so a clean-up may drop it.
+    pub async fn keep_rewind_slot(&self) -> Result<(), Error> {
+        let sql = format!(
+            "SELECT pg_create_physical_replication_slot('{REWIND_SLOT}', true) FROM pg_replication_slots \
+             WHERE slot_name='{SLOT}' AND active AND NOT EXISTS(SELECT FROM pg_replication_slots WHERE slot_name='{REWIND_SLOT}')"
+        );
+        self.rows(&sql).await.map(drop)
+    }
+
+    /// Replaces the agent's slot if it has standby feedback, which would block VACUUM while no stream updates it.
+    /// The rewind slot keeps the WAL meanwhile.
+    pub async fn clear_slot_feedback(&self) -> Result<(), Error> {
+        let sql = format!(
+            "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots \
+             WHERE slot_name='{SLOT}' AND coalesce(xmin, catalog_xmin) IS NOT NULL"
+        );
+        self.rows(&sql).await?;
+        self.create_slots().await
+    }
+
+    /// Lets an inactive slot release the WAL before `lsn`.
+    pub async fn advance_slot(&self, slot: &str, lsn: u64) -> Result<(), Error> {
+        let (slot, lsn) = (escape_literal(slot), lsn_text(lsn));
+        let sql = format!(
+            "SELECT pg_replication_slot_advance(slot_name,'{lsn}') FROM pg_replication_slots \
+             WHERE slot_name={slot} AND NOT active AND restart_lsn <= '{lsn}'"
+        );
+        self.rows(&sql).await.map(drop)
+    }
+
+    /// Whether `pg_wal` still has the file `name`, or a file of the same segment on another timeline.
+    pub async fn has_segment(&self, name: &str) -> Result<bool, Error> {
+        let segment = escape_literal(name.get(8..).unwrap_or_default());
+        self.holds(&format!(
+            "SELECT EXISTS(SELECT FROM pg_ls_waldir() WHERE substr(name,9)={segment})"
+        ))
+        .await
+    }
+
+    /// Promotes a standby, and returns when it takes writes. It first replays all WAL that it has.
+    pub async fn promote(&self) -> Result<(), Error> {
+        self.rows("SELECT pg_promote(false)")
+            .await
+            .map_err(|error| error.during("promote the standby"))?;
+        let began = tokio::time::Instant::now();
+        while self.in_recovery().await? {
+            if began.elapsed() > CONFLICT {
+                self.end_conflicts().await?;
+            }
+            tokio::time::sleep((began.elapsed() / 20).clamp(Duration::from_millis(2), CONFLICT))
+                .await;
+        }
+        Ok(())
+    }
+
+    /// Ends the transactions on a standby, if any of them blocks replay.
+    pub async fn end_conflicts(&self) -> Result<(), Error> {
+        let sql = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity \
+            WHERE backend_type='client backend' AND xact_start IS NOT NULL AND pid<>pg_backend_pid() AND EXISTS(\
+              SELECT FROM pg_stat_activity WHERE backend_type='startup' \
+              AND (wait_event LIKE 'RecoveryConflict%' OR wait_event_type IN ('Lock','BufferPin')))";
+        self.rows(sql).await.map(drop)
+    }
+
+    /// Whether the server has other sessions than the agents'.
+    pub async fn has_clients(&self) -> Result<bool, Error> {
+        self.holds(&format!("SELECT EXISTS(SELECT FROM pg_stat_activity WHERE backend_type='client backend' AND application_name<>'{NAME}')")).await
+    }
+
+    /// Ends the agents' SQL sessions, and this one last, so that a smart shutdown goes on. Returns the reason.
+    pub async fn end_for_shutdown(self) -> Error {
+        let sql = format!(
+            "SELECT pg_terminate_backend(pid) FROM pg_stat_activity \
+             WHERE backend_type='client backend' AND application_name='{NAME}' AND pid<>pg_backend_pid()"
+        );
+        self.rows(&sql)
+            .await
+            .err()
+            .unwrap_or_else(|| Error::new(Kind::Down, "the server is shutting down"))
+    }
+
+    /// Runs a checkpoint.
+    pub async fn checkpoint(&self) -> Result<(), Error> {
+        self.query(SLOW, "CHECKPOINT")
+            .await
+            .map(drop)
+            .map_err(|error| error.during("run a checkpoint"))
+    }
+
+    /// Whether one of the agent's own sessions waits for the synchronous standby.
+    pub async fn own_commit_waits(&self) -> Result<bool, Error> {
+        self.holds(&format!("SELECT EXISTS(SELECT FROM pg_stat_activity WHERE application_name='{NAME}' AND wait_event='SyncRep')")).await
+    }
+}
