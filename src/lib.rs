@@ -4,7 +4,7 @@
 //! `crates/`. ARCHITECTURE.md has the data flow, the invariants and the layering.
 
 pub use plimsoll_node::{
-    backoff, certificate, cluster, config, explain, freshness, http, lag, metrics, renewal, token,
+    backoff, certificate, cluster, explain, freshness, http, lag, metrics, renewal, token,
     wall_clock, wire,
 };
 
@@ -16,12 +16,11 @@ pub mod report {
     pub use plimsoll_replication::report::*;
 }
 
-pub use plimsoll_mysql::{binlog, changes, protocol, server, tail};
-pub use plimsoll_mysql_backend::{apply, doctor, feed, verify};
+pub use plimsoll_mysql::{binlog, changes, protocol};
+pub use plimsoll_mysql_backend::{feed, verify};
 
-pub use plimsoll_agent as agent;
-pub use plimsoll_coordinator as coordinator;
-pub use plimsoll_router as router;
+mod compat;
+pub use compat::{agent, apply, config, coordinator, doctor, router, server, tail};
 
 mod backup;
 

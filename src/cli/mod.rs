@@ -21,6 +21,7 @@ pub(crate) mod terminal;
 use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
+use plimsoll_node::config::Config;
 
 use self::client::api;
 use self::daemon::{coordinator, role, up};
@@ -32,9 +33,8 @@ use self::recovery::{accept, adopt, rejoin, replica, restore, rewind};
 use self::source::{promote, protect, release, switchover};
 use self::terminal::failure::{Usage, coded, printed};
 use self::terminal::output;
-use crate::config::Config;
 use crate::explain::{Code, Coded};
-use crate::{agent, playground, router};
+use crate::playground;
 
 /// Quorum-durable commits, automatic failover and read-your-writes for unmodified MySQL and
 /// MariaDB.
@@ -128,7 +128,7 @@ fn carry_out(command: Command) -> anyhow::Result<ExitCode> {
         Command::Join(args) => setup::join::run(args),
         Command::Up(args) => up::run(args),
         Command::Agent(args) => {
-            role::run(args, |file| Config::load(file)?.into_agent(), agent::run)
+            role::run(args, |file| Config::load(file)?.into_agent(), plimsoll_agent::run)
         }
         Command::Coordinator(args) => coordinator::run(args),
         Command::Playground(args) => playground::run(args),
@@ -156,7 +156,9 @@ fn carry_out(command: Command) -> anyhow::Result<ExitCode> {
         Command::Upgrade(args) => printed(upgrade::run(args)),
         Command::Verify(args) => printed(verify::run(args)),
         Command::Timestamp(args) => printed(timestamp::run(args)),
-        Command::Router(args) => role::run(args, Config::load_router, router::run_with_options),
+        Command::Router(args) => {
+            role::run(args, |file| Config::load(file)?.into_router(), plimsoll_router::run)
+        }
         Command::Log(args) => printed(log::run(args)),
         Command::Config(args) => printed(config::run(args)),
         Command::Explain(args) => printed(explain::run(args)),

@@ -4,6 +4,7 @@ use std::path::Path;
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use plimsoll_node::config::Config;
 use wal::ClusterId;
 
 use crate::cli::setup::invitation::Invitation;
@@ -11,7 +12,6 @@ use crate::cli::setup::postgres_source::url::AdminUrl;
 use crate::cli::setup::postgres_url::PostgresUrl;
 use crate::cli::setup::url::ServerUrl;
 use crate::cluster::Shipper;
-use crate::config::Config;
 use crate::log::promise::{decode, encode};
 use crate::router::mysql::own_sql::{self, Request};
 use crate::router::statement::{Charset, Facts, Place, Setting, SqlMode, classify, read_only};

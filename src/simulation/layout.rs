@@ -3,6 +3,8 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use plimsoll_node::config;
+
 use super::faults::Random;
 use crate::cluster::{AckWhen, MemberName};
 use crate::config::{
@@ -57,7 +59,7 @@ impl Layout {
         index < self.servers
     }
 
-    pub fn agent_config(self, index: usize) -> AgentConfig {
+    pub fn agent_config(self, index: usize) -> config::AgentConfig {
         let name = self.machine(index);
         let connection = ServerConfig {
             host: name.clone(),
@@ -90,9 +92,10 @@ impl Layout {
             archive: None,
             server: self.has_server(index).then_some(server),
         }
+        .settings()
     }
 
-    pub fn coordinator_config(self, index: usize) -> CoordinatorConfig {
+    pub fn coordinator_config(self, index: usize) -> config::CoordinatorConfig {
         let named = |index: usize| MemberConfig {
             name: MemberName::new(self.machine(index)).unwrap(),
             listen: format!("{}:7000", self.machine(index)),
@@ -118,5 +121,6 @@ impl Layout {
             rebalance: false,
             on_promoted: None,
         }
+        .settings()
     }
 }

@@ -29,6 +29,7 @@ async fn a_cluster_of_4017f12_resumes(family: Family) -> Result<()> {
     if family == Family::Mariadb {
         postgres_resumes(&play).await?;
     }
+    Box::pin(super::library::a_router_has_the_configured_consistency(&play)).await?;
     play.end().await
 }
 
@@ -42,7 +43,8 @@ async fn postgres_resumes(play: &Playground) -> Result<()> {
         "SELECT CONCAT(id, ' ', total) FROM shop.orders ORDER BY id",
         "SELECT CONCAT(number, kind) FROM shop.events WHERE kind <> 'mark' ORDER BY number, kind",
     ] {
-        let (now, expected) = (play.pg1().rows(query).await?, sql::rows::<String>(&source, query).await?);
+        let (now, expected) =
+            (play.pg1().rows(query).await?, sql::rows::<String>(&source, query).await?);
         ensure!(now == expected, "pg1: {query}: {now:?}, not {expected:?}");
     }
     let marks = play.pg1().rows("SELECT 1 FROM shop.events WHERE kind = 'mark'").await?;

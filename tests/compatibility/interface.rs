@@ -7,7 +7,8 @@ use plimsoll::cli::Cli;
 use super::{names_543ad4d, names_4017f12};
 
 /// A line with what a subcommand requires, then indented lines with one flag each.
-const COMMAND_LINES: &str = concat!(include_str!("543ad4d/cli.txt"), include_str!("4017f12/cli.txt"));
+const COMMAND_LINES: &str =
+    concat!(include_str!("543ad4d/cli.txt"), include_str!("4017f12/cli.txt"));
 
 fn parse(line: &str) -> Result<Cli, clap::Error> {
     Cli::try_parse_from(["plimsoll"].into_iter().chain(line.split_whitespace()))

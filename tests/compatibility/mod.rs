@@ -4,6 +4,7 @@ mod cluster;
 mod config;
 mod fixture;
 mod interface;
+mod library;
 mod stored;
 mod type_checks;
 

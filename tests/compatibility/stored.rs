@@ -112,3 +112,11 @@ fn the_configuration_files_of_the_cluster_load() -> Result<()> {
         Ok(())
     })
 }
+
+#[test]
+fn a_postgres_member_knows_whether_it_was_the_primary() -> Result<()> {
+    let fixture = Fixture::unpack(SECOND, "postgresql")?;
+    let was_primary = |agent| plimsoll::agent::was_primary(&fixture.path(agent));
+    ensure!(was_primary("s1-agent") && !was_primary("s3-agent"));
+    Ok(())
+}

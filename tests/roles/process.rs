@@ -118,7 +118,7 @@ impl Drop for Roles {
     }
 }
 
-fn free_ports(count: usize) -> Result<Vec<String>> {
+pub fn free_ports(count: usize) -> Result<Vec<String>> {
     let taken: std::io::Result<Vec<TcpListener>> =
         (0..count).map(|_| TcpListener::bind("127.0.0.1:0")).collect();
     taken?.iter().map(|port| Ok(port.local_addr()?.to_string())).collect()

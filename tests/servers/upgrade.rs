@@ -1,5 +1,5 @@
 //! A cluster of a released binary is upgraded one process at a time, under load, in the order of
-//! docs/reference/compatibility.md. Run by `cargo xtask test --upgrade`, which builds that binary.
+//! docs/operate/upgrade.md. Run by `cargo xtask test --upgrade`, which builds that binary.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};

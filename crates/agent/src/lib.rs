@@ -116,7 +116,7 @@ async fn run_member(
     let exporter = Exporter::install()?;
     let tasks = TaskTracker::new();
     // The doors open before the log is there: an address that is taken ends the start at once.
-    let door = Door::with_origins(&config.access, &config.cluster)?;
+    let door = Door::open(&config.access)?;
     let http = http::server::bind(&config.http, door.clone()).await?;
     let listener = peers::listener::bind(&config.listen, identity.clone()).await?;
     let doors = Doors { identity: identity.clone(), http: Some(door.clone()) };

@@ -204,7 +204,7 @@ async fn a_source_that_was_told_to_start_again_is_not_given_up_meanwhile() {
         server_uuid: "uuid".to_owned(),
     };
     opened.begin(&parts.config).unwrap();
-    let server = parts.config.server.clone().unwrap();
+    let server = parts.config.server().cloned().unwrap();
     let watching = mysql::health::port_check::watch(server.connection, parts.shared.clone());
     let watching = tokio::spawn(watching);
     parts.shared.suspect();

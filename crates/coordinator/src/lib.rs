@@ -44,7 +44,7 @@ pub use http::openapi::describe;
 pub use recover::recover;
 #[doc(hidden)]
 pub use routing::DatabaseEngine;
-pub use run::{Coordinator, run};
+pub use run::Coordinator;
 pub use status::{
     ConsumerStatus, MemberStatus, ServerStatus, Status, TimestampServerStatus, TimestampStatus,
 };

@@ -37,20 +37,6 @@ const RENEW_EVERY: Duration = Duration::from_millis(500);
 /// Between two looks at another one's lease.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 
-/// Runs a coordinator until `stop`.
-///
-/// # Errors
-/// The store cannot be opened or written, or an address cannot be bound. After a failed write nothing
-/// more was answered; the process must end and load the store again. With etcd it does not end, but
-/// stands by until etcd answers.
-pub async fn run(
-    config: CoordinatorConfig,
-    renewals: Renewals,
-    stop: CancellationToken,
-) -> anyhow::Result<()> {
-    Coordinator::bind(config).await?.run(renewals, stop).await
-}
-
 /// A coordinator that has its addresses and its store.
 pub struct Coordinator {
     config: CoordinatorConfig,
@@ -59,46 +45,23 @@ pub struct Coordinator {
     door: Door,
     identity: Identity,
     store: Configured,
-    observe: bool,
-    joins: bool,
 }
 
 impl Coordinator {
     /// Binds, and opens the store.
     ///
     /// # Errors
-    /// As [`run`].
+    /// The store cannot be opened, or an address cannot be bound.
     pub async fn bind(config: CoordinatorConfig) -> anyhow::Result<Coordinator> {
         let identity = Identity::new(&config.cluster, PeerRole::Coordinator, "coordinator")?;
-        let store = Configured::open(&config)?;
+        let store = Configured::of(&config)?;
         let agents = Listener::bind(&config.listen, identity.clone()).await?;
-        let door = Door::with_origins(&config.access, &config.cluster)?;
+        let door = Door::open(&config.access)?;
         let http = BoundedListener::bind(&config.http, door.clone())
             .await
             .map_err(|source| wire::Error::Bind { address: config.http.clone(), source })
             .context("coordinator.http")?;
-        Ok(Coordinator {
-            config,
-            agents,
-            http,
-            door,
-            identity,
-            store,
-            observe: false,
-            joins: false,
-        })
-    }
-
-    /// Has a new cluster start in observe mode. An existing one keeps its mode.
-    #[doc(hidden)]
-    pub fn observing(self, observe: bool) -> Coordinator {
-        Coordinator { observe, ..self }
-    }
-
-    /// Has new members become voters by themselves, as `coordinator.join` describes.
-    #[doc(hidden)]
-    pub fn accepting_joins(self, joins: bool) -> Coordinator {
-        Coordinator { joins, ..self }
+        Ok(Coordinator { config, agents, http, door, identity, store })
     }
 
     /// Where agents connect.
@@ -117,7 +80,8 @@ impl Coordinator {
     /// Serves until `stop`, or until a part fails: then all end.
     ///
     /// # Errors
-    /// As [`run`].
+    /// The store cannot be written. Nothing more was answered then; the process must end and load the
+    /// store again. With etcd it does not end, but stands by until etcd answers.
     pub async fn run(self, renewals: Renewals, stop: CancellationToken) -> anyhow::Result<()> {
         self.boxed(renewals, stop).await
     }
@@ -132,7 +96,7 @@ impl Coordinator {
     }
 
     async fn serve(self, renewals: Renewals, stop: CancellationToken) -> anyhow::Result<()> {
-        let Coordinator { config, agents, http, door, identity, store, observe, joins } = self;
+        let Coordinator { config, agents, http, door, identity, store } = self;
         info!(agents = %agents.local_addr(), http = ?http.address().ok(), "listening");
         let parts = stop.child_token();
         let mut tasks: JoinSet<anyhow::Result<()>> = JoinSet::new();
@@ -157,9 +121,7 @@ impl Coordinator {
         let token = parts.clone();
         tasks.spawn(async move { Ok(agents::serve(agents, seats, token).await?) });
         let token = parts.clone();
-        tasks.spawn(
-            async move { Ok(Turns { config, store, seat, observe, joins }.take(token).await?) },
-        );
+        tasks.spawn(async move { Ok(Turns { config, store, seat }.take(token).await?) });
         let first = tasks.join_next().await;
         parts.cancel();
         let rest = async { while tasks.join_next().await.is_some() {} };
@@ -177,10 +139,6 @@ pub(super) struct Turns<S> {
     pub config: CoordinatorConfig,
     pub store: S,
     pub seat: watch::Sender<Seat>,
-    /// A new cluster starts in observe mode.
-    pub observe: bool,
-    /// Members are added with `plimsoll join`.
-    pub joins: bool,
 }
 
 impl<S: DocumentStore> Turns<S> {
@@ -246,8 +204,8 @@ impl<S: DocumentStore> Turns<S> {
             patience: patience(config),
             on_promoted: config.on_promoted.clone(),
             known: *known,
-            observe: self.observe,
-            joins: self.joins,
+            observe: config.starts_observing,
+            joins: config.join.is_some(),
         };
         let (core, handle) = Core::start(parts, &settings(config)).await?;
         let over = stop.child_token();

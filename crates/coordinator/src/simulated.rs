@@ -184,7 +184,7 @@ pub async fn run(config: CoordinatorConfig, shelf: Shelf, desk: Desk) -> anyhow:
     let (seat, seats) = watch::channel(Seat::Begins);
     let stop = CancellationToken::new();
     tokio::spawn(desk.ask(seats.clone()));
-    let turns = Turns { config, store: Client { shelf, me }, seat, observe: false, joins: false };
+    let turns = Turns { config, store: Client { shelf, me }, seat };
     tokio::select! {
         ended = agents::serve(listener, seats, stop.clone()) => ended?,
         ended = turns.take(stop.clone()) => ended?,

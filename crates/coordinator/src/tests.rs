@@ -4,9 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use plimsoll_node::cluster::{AckWhen, DomainName, LogFormat, LogFormats, MemberName, Shipper};
-use plimsoll_node::config::{
-    ClusterConfig, CoordinatorConfig, HttpAccess, MemberConfig, Secret, StoreConfig,
-};
+use plimsoll_node::config::{ClusterConfig, CoordinatorConfig, MemberConfig, Secret, StoreConfig};
 use plimsoll_node::explain::{Code, Coded};
 use plimsoll_node::renewal::Renewals;
 use plimsoll_node::wire::{Identity, PeerRole};
@@ -35,12 +33,12 @@ fn config(folder: &Path, listen: &str, members: usize) -> CoordinatorConfig {
         witness: index == 2,
         domain: None,
     };
-    CoordinatorConfig {
+    plimsoll_node::compat::CoordinatorConfig {
         cluster: cluster("a secret of the tests"),
         store: StoreConfig::Folder(folder.to_owned()),
         listen: listen.to_owned(),
         http: "127.0.0.1:0".to_owned(),
-        access: HttpAccess::default(),
+        access: Default::default(),
         source: MemberName::new("s1").unwrap(),
         tolerate: 1,
         domains: 1,
@@ -54,6 +52,7 @@ fn config(folder: &Path, listen: &str, members: usize) -> CoordinatorConfig {
         rebalance: false,
         on_promoted: None,
     }
+    .settings()
 }
 
 /// A coordinator in this process.

@@ -7,6 +7,7 @@ pub mod doctor;
 pub mod apply;
 pub mod verify;
 pub mod feed;
+pub mod compat;
 #[doc(hidden)]
 pub mod gtids;
 #[doc(hidden)]

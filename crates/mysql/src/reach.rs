@@ -100,10 +100,10 @@ fn attempt_login(stream: Box<dyn Stream>, transport: Transport) {
     let nobody = ServerConfig {
         host: String::new(),
         port: 0,
-        fallback_port: None,
         user: PROBE_USER.to_owned(),
         password: Secret::new(""),
         tls: TlsMode::Disabled,
+        ..Default::default()
     };
     tokio::spawn(timeout(HANDSHAKE, async move {
         // "Access denied" is the expected outcome.

@@ -11,6 +11,7 @@ mod chain_only;
 pub mod cluster;
 pub mod explain;
 pub mod config;
+pub mod compat;
 pub mod lag;
 pub mod metrics;
 #[doc(hidden)]

@@ -13,6 +13,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::certificate::{CertificateStatus, Expiry};
 use crate::cluster::causes;
+use crate::compat;
 use crate::config::Config;
 use crate::explain::{Code, Coded};
 use crate::http::{self, Door};
@@ -20,10 +21,10 @@ use crate::wire::{self, Identity};
 
 /// The newest configuration that was read after the start.
 #[derive(Debug, Clone)]
-pub struct Renewals(watch::Receiver<Option<Arc<Config>>>);
+pub struct Renewals(watch::Receiver<Option<Arc<compat::Config>>>);
 
 /// Where such a configuration is put.
-pub type Renewer = watch::Sender<Option<Arc<Config>>>;
+pub type Renewer = watch::Sender<Option<Arc<compat::Config>>>;
 
 impl Renewals {
     /// Both ends.
@@ -62,7 +63,7 @@ impl Doors {
         while let Some(Ok(())) = stop.run_until_cancelled(renewals.0.changed()).await {
             let config = renewals.0.borrow_and_update().clone();
             let Some(config) = config else { continue };
-            match self.renew(&config) {
+            match self.renew(&config.settings()) {
                 Ok(()) => {
                     tracing::info!("secrets and certificates renewed");
                     self.tell_expiries();
@@ -82,7 +83,7 @@ impl Doors {
     fn renew(&self, config: &Config) -> Result<(), Error> {
         let keys = self.identity.prepare(&config.cluster)?;
         if let (Some(door), Some(access)) = (&self.http, &config.http) {
-            door.put(door.prepare(access)?.with_origins(&config.cluster));
+            door.put(door.reload(access)?);
         }
         self.identity.put(keys);
         Ok(())

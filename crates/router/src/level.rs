@@ -7,12 +7,11 @@
 //!
 //! Does not: know what any server has applied, or whether a token is good; `fleet` does.
 
-use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
 
-use plimsoll_node::config::{RouterOptions, duration, duration_text};
+use plimsoll_node::config::{DefaultLevel, duration, duration_text};
 use plimsoll_node::explain::Code;
 
 /// What a read must not miss.
@@ -65,28 +64,15 @@ impl fmt::Display for Level {
     }
 }
 
-/// The level of reads that ask for none: `router.consistency` and `router.users.consistency`.
-#[derive(Debug, Clone, Default)]
-pub(crate) struct DefaultLevels {
-    router: Level,
-    users: BTreeMap<String, Level>,
-}
-
-impl DefaultLevels {
-    /// # Errors
-    /// A text that is not a level.
-    pub fn new(options: &RouterOptions) -> Result<DefaultLevels, BadWish> {
-        let router = options.consistency.as_deref().map(str::parse).transpose()?;
-        let mut users = BTreeMap::new();
-        for (user, level) in &options.user_consistency {
-            users.insert(user.clone(), level.parse()?);
+impl Level {
+    /// A configured default.
+    pub(crate) fn of(default: DefaultLevel) -> Level {
+        match default {
+            DefaultLevel::Session => Level::Session,
+            DefaultLevel::Strong => Level::Strong,
+            DefaultLevel::Bounded(age) => Level::Bounded(age),
+            DefaultLevel::Eventual => Level::Eventual,
         }
-        Ok(DefaultLevels { router: router.unwrap_or_default(), users })
-    }
-
-    /// By the user's name at the router.
-    pub fn of(&self, user: &str) -> Level {
-        self.users.get(user).copied().unwrap_or(self.router)
     }
 }
 

@@ -18,7 +18,7 @@ mod status;
 use std::pin::Pin;
 
 use anyhow::Context;
-use plimsoll_node::config::{RouterConfig, RouterOptions};
+use plimsoll_node::config::RouterConfig;
 use plimsoll_node::explain::MysqlOnly;
 use plimsoll_node::http::Door;
 use plimsoll_node::metrics::Exporter;
@@ -29,10 +29,9 @@ use tokio_util::sync::CancellationToken;
 use tracing::info;
 
 use self::fleet::Fleet;
-use self::level::DefaultLevels;
 use self::status::Watched;
 
-/// Runs a router until `stop`. Keys that [`RouterConfig`] has no field for keep their defaults.
+/// Runs a router until `stop`.
 ///
 /// # Errors
 /// A port is taken, a certificate cannot be used, or the cluster's source is PostgreSQL.
@@ -41,60 +40,46 @@ pub async fn run(
     renewals: Renewals,
     stop: CancellationToken,
 ) -> anyhow::Result<()> {
-    run_with_options((config, RouterOptions::default()), renewals, stop).await
-}
-
-/// As [`run`], with the keys that [`RouterConfig`] has no field for.
-#[doc(hidden)]
-pub async fn run_with_options(
-    (config, options): (RouterConfig, RouterOptions),
-    renewals: Renewals,
-    stop: CancellationToken,
-) -> anyhow::Result<()> {
-    boxed(config, options, renewals, stop).await
+    boxed(config, renewals, stop).await
 }
 
 /// The box makes this crate compile the future. Otherwise every crate that awaits it compiles it again.
 fn boxed(
     config: RouterConfig,
-    options: RouterOptions,
     renewals: Renewals,
     stop: CancellationToken,
 ) -> Pin<Box<dyn Future<Output = anyhow::Result<()>> + Send>> {
-    Box::pin(run_router(config, options, renewals, stop))
+    Box::pin(run_router(config, renewals, stop))
 }
 
 async fn run_router(
     config: RouterConfig,
-    options: RouterOptions,
     renewals: Renewals,
     stop: CancellationToken,
 ) -> anyhow::Result<()> {
     let identity = Identity::new(&config.cluster, PeerRole::Router, "router")?;
     let fleet = Fleet::start(config.coordinators.clone(), identity.clone());
     let (query, postgres) = (config.query.clone(), fleet.postgres_source());
+    let http = config.http.clone();
     // Both ports have the credentials of `[http]`.
-    let access = options.http.as_ref().map(|(_, access)| access);
-    let access = access.or(query.as_ref().map(|query| &query.access));
-    let door = access.map(|access| Door::with_origins(access, &config.cluster)).transpose()?;
+    let access = query.as_ref().map(|query| &query.access);
+    let door = access.or(http.as_ref().map(|(_, access)| access)).map(Door::open).transpose()?;
     let doors = Doors { identity, http: door.clone() };
     let limit = config.connections;
     let probe = release_probe::run(config.clone(), fleet.clone());
-    let levels = DefaultLevels::new(&options)?;
-    let query_level = levels.of(options.query_user.as_deref().unwrap_or_default());
-    let front = mysql::Front::bind_with(config, levels, &options, fleet.clone()).await?;
+    let front = mysql::Front::open(config, fleet.clone()).await?;
     let (serving, mut ports) = (stop.child_token(), JoinSet::new());
     if let Some(door) = door {
         let (sessions, exporter) = (front.sessions(), Exporter::install()?);
         let watched =
             Watched { fleet: fleet.clone(), sessions, limit, doors: doors.clone(), exporter };
         let routes = watched.routes();
-        if let Some((address, _)) = &options.http {
+        if let Some((address, _)) = &http {
             let port = status::Port::bind(address, door.clone()).await.context("router.http")?;
             ports.spawn(port.serve(routes.clone(), serving.clone()));
         }
         if let Some(query) = query {
-            let port = query::Api::with_level(query, query_level, fleet).listen(door, routes).await;
+            let port = query::Api::of(query, fleet).listen(door, routes).await;
             ports.spawn(port.context("router.query.http")?.serve(serving.clone()));
         }
     }

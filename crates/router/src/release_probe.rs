@@ -39,12 +39,12 @@ async fn log_in(config: &RouterConfig, target: &Target) -> Option<Session> {
         let server = ServerConfig {
             host: target.host.clone(),
             port: target.port,
-            fallback_port: None,
             user: user.server_user.clone(),
             password: user.server_password.clone(),
             tls: config.server_tls.clone(),
+            ..Default::default()
         };
-        match Session::connect(&server, LOGIN_WITHIN).await {
+        match Session::open(&server, LOGIN_WITHIN).await {
             Err(server::Error::Login { .. }) => {}
             other => return other.ok(),
         }

@@ -3,14 +3,13 @@
 use std::path::Path;
 use std::process::ExitCode;
 
+use plimsoll_node::config::{self, Config, CoordinatorConfig};
 use tokio_util::sync::CancellationToken;
 
 use super::role;
-use crate::cli::setup::service::JoinService;
+use crate::cli::setup::service::JoinableCoordinator;
 use crate::cli::terminal::output::say;
 use crate::cluster::MemberName;
-use crate::config::{self, Config, ConfigFile, CoordinatorConfig};
-use crate::coordinator;
 use crate::renewal::Renewals;
 
 /// Run the coordinator, or rebuild its store.
@@ -43,34 +42,22 @@ pub fn run(args: CoordinatorArgs) -> anyhow::Result<ExitCode> {
         return role::run(role, load, serve);
     };
     let lost = lost.into_iter().map(MemberName::new).collect::<Result<_, _>>()?;
-    role::run(role, load, |Loaded { config, .. }, _, stop| async move {
-        if let Some(done) = coordinator::recover(config, lost, stop).await? {
+    role::run(role, load, |config, _, stop| async move {
+        if let Some(done) = plimsoll_coordinator::recover(config, lost, stop).await? {
             say(done)?;
         }
         Ok(())
     })
 }
 
-/// The coordinator's table, with the keys that [`CoordinatorConfig`] has no field for.
-struct Loaded {
+fn load(file: &Path) -> Result<CoordinatorConfig, config::Error> {
+    Config::load(file)?.into_coordinator()
+}
+
+async fn serve(
     config: CoordinatorConfig,
-    /// A new cluster starts in observe mode.
-    observe: bool,
-    joins: Option<JoinService>,
-}
-
-fn load(file: &Path) -> Result<Loaded, config::Error> {
-    let (config, observe) = Config::load_with_mode(file)?;
-    let joins = JoinService::of(&ConfigFile::read(file)?)?;
-    Ok(Loaded { config: config.into_coordinator()?, observe, joins })
-}
-
-async fn serve(loaded: Loaded, renewals: Renewals, stop: CancellationToken) -> anyhow::Result<()> {
-    let Loaded { config, observe, joins } = loaded;
-    let coordinator = coordinator::Coordinator::bind(config).await?;
-    let coordinator = coordinator.observing(observe).accepting_joins(joins.is_some());
-    if let Some(joins) = joins {
-        joins.start(stop.clone()).await?;
-    }
-    coordinator.run(renewals, stop).await
+    renewals: Renewals,
+    stop: CancellationToken,
+) -> anyhow::Result<()> {
+    JoinableCoordinator::bind(config).await?.run(renewals, stop).await
 }

@@ -7,12 +7,12 @@ use std::process::ExitCode;
 use std::sync::Arc;
 
 use anyhow::Context;
+use plimsoll_node::config::{Config, Error};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 use tracing_subscriber::EnvFilter;
 
 use crate::cluster::causes;
-use crate::config::{Config, Error};
 use crate::explain::{Code, Coded};
 use crate::renewal::{Renewals, Renewer};
 
@@ -89,7 +89,7 @@ fn renew_on_hangup(file: PathBuf, renewer: Renewer) -> anyhow::Result<tokio::tas
     let mut hangup = signal(SignalKind::hangup()).context("cannot listen for SIGHUP")?;
     Ok(tokio::spawn(async move {
         while hangup.recv().await.is_some() {
-            match Config::load(&file) {
+            match plimsoll_node::compat::Config::load(&file) {
                 Ok(config) => drop(renewer.send_replace(Some(Arc::new(config)))),
                 Err(error) => tracing::error!(
                     code = %Code::NOT_RENEWED,

@@ -10,6 +10,7 @@ use std::process::{ExitCode, Stdio};
 use std::time::Duration;
 
 use anyhow::Context;
+use plimsoll_node::config::{Config, CoordinatorConfig, StoreConfig};
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::process::{Child, Command};
 use tokio::signal::unix::{SignalKind, signal};
@@ -23,7 +24,6 @@ use crate::cli::client::discovery::of_member;
 use crate::cli::inspect::seed_progress;
 use crate::cli::terminal::default_config;
 use crate::cli::terminal::output::{note, say};
-use crate::config::{Config, CoordinatorConfig, StoreConfig};
 use crate::explain::{Code, Coded};
 
 /// As `RestartSec` in the systemd units.

@@ -4,8 +4,9 @@ use std::io::Write;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
+use plimsoll_node::config::{Backend, Config, EXAMPLE, schema};
+
 use crate::cli::terminal::default_config;
-use crate::config::{Config, EXAMPLE, schema};
 
 /// Check a configuration file, or print an example or the schema.
 #[derive(Debug, clap::Args)]
@@ -35,7 +36,7 @@ enum What {
 /// Runs the verb.
 ///
 /// # Errors
-/// The configuration's [`crate::config::Error`], or standard output is closed.
+/// The configuration's [`plimsoll_node::config::Error`], or standard output is closed.
 pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     let text = match args.what {
         What::Check { file, config } => {
@@ -51,11 +52,11 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
 fn summary(config: &Config) -> String {
     let mut roles = Vec::new();
     if let Some(agent) = &config.agent {
-        let kind = match (&agent.server, agent.postgres()) {
-            (Some(_), _) => "with a server",
-            (None, Some(_)) => "PostgreSQL replica",
-            (None, None) if agent.postgres_server().is_some() => "with a PostgreSQL server",
-            (None, None) => "witness",
+        let kind = match agent.backend {
+            Backend::Mysql(_) => "with a server",
+            Backend::PostgresReplica(_) => "PostgreSQL replica",
+            Backend::Postgres(_) => "with a PostgreSQL server",
+            Backend::Witness => "witness",
         };
         roles.push(format!("agent {} ({kind})", agent.name));
     }

@@ -11,13 +11,13 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::Context;
+use plimsoll_node::config::{AgentPart, Config, ConfigFile, ServerConfig};
 use serde::Serialize;
 
 use self::postgres_source::Subject;
 use super::status::clean;
 use crate::apply;
 use crate::cli::terminal::default_config;
-use crate::config::{AgentPart, Config, ConfigFile, ServerConfig};
 use crate::doctor::{self, Examined, Facts, Finding, Mend, Role, Verdict};
 use crate::explain::{Code, Coded};
 use crate::server::{self, Session};
@@ -119,8 +119,8 @@ async fn before_setup(args: &Args, url: &str) -> anyhow::Result<ExitCode> {
 fn load(path: PathBuf) -> anyhow::Result<Config> {
     let file = ConfigFile::read(&path)?;
     let mut agent = file.agent(&[AgentPart::Server])?;
-    if agent.server.is_none() {
-        agent = file.agent(&[AgentPart::ClusterSecret])?;
+    if agent.server().is_none() {
+        agent = file.agent(&[AgentPart::ClusterSecret, AgentPart::Postgres])?;
     }
     let cluster = agent.cluster.clone();
     Ok(Config { path, cluster, http: None, agent: Some(agent), coordinator: None, router: None })
@@ -181,7 +181,7 @@ async fn examine(args: &Args, configs: &[Config]) -> anyhow::Result<Reports> {
 
 fn server_of(config: &Config) -> anyhow::Result<(&str, &ServerConfig)> {
     let file = config.path.display();
-    let found = config.agent.as_ref().and_then(|agent| Some((agent, agent.server.as_ref()?)));
+    let found = config.agent.as_ref().and_then(|agent| Some((agent, agent.server()?)));
     let Some((agent, server)) = found else {
         let text = format!("{file} has no [agent.server]: a witness has no server to check");
         return Err(Coded::new(Code::CONFIG_NO_TABLE, text).into());
@@ -227,7 +227,7 @@ async fn ask(
     member: &str,
     server: &ServerConfig,
 ) -> Result<(Facts, Vec<Finding>), server::Error> {
-    let mut session = Session::connect(server, PATIENCE).await?;
+    let mut session = Session::open(server, PATIENCE).await?;
     // A server that no agent has seen has no such table.
     let checkpoint = apply::read_checkpoint(&mut session).await.ok().flatten();
     let was_source = checkpoint.is_some_and(|found| found.role != apply::Role::Replica);
@@ -250,7 +250,7 @@ async fn ask(
         findings.extend(remote_login::check(&mut session, &server.user, &agent.listen).await);
     }
     session.close().await;
-    let own = config.agent.as_ref().and_then(|agent| agent.server.as_ref());
+    let own = config.agent.as_ref().and_then(|agent| agent.server());
     findings.extend(doctor::replica_binlog(&facts, own.is_some_and(|own| own.replica_binlog)));
     let will_observe =
         ConfigFile::read(&config.path).and_then(|file| file.starts_observing()).unwrap_or(false);

@@ -200,7 +200,8 @@ fn positions(status: &Status, extras: &Extras) -> String {
         let version = more.version.as_deref().unwrap_or("unknown");
         [member.name.as_str(), version, gtid, position, &promotable].map(clean)
     };
-    let mut rows = vec![["MEMBER", "VERSION", "GTID", "SOURCE POSITION", "PROMOTABLE"].map(str::to_owned)];
+    let mut rows =
+        vec![["MEMBER", "VERSION", "GTID", "SOURCE POSITION", "PROMOTABLE"].map(str::to_owned)];
     rows.extend(status.members.iter().zip(&extras.members).map(row));
     let [a, b, c, d] =
         [0, 1, 2, 3].map(|column| rows.iter().map(|row| row[column].len()).max().unwrap_or(0));
@@ -462,7 +463,10 @@ s3      witness  yes          -        -        -    -      -  -               d
     fn a_member_that_reports_no_version_shows_as_unknown() {
         let body = r#"{"automatic_failover": true, "members": [{"version": "0.2.0"}, {}]}"#;
         let text = positions(&example(), &serde_json::from_str(body).unwrap());
-        assert!(text.contains("\ns1      0.2.0    -") && text.contains("\ns2      unknown  -"), "{text}");
+        assert!(
+            text.contains("\ns1      0.2.0    -") && text.contains("\ns2      unknown  -"),
+            "{text}"
+        );
     }
 
     #[test]

@@ -28,7 +28,7 @@ enum Page {
 pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     let text = match args.page {
         Page::Cli => cli(),
-        Page::Config => crate::config::reference(),
+        Page::Config => plimsoll_node::config::reference(),
         Page::Errors => errors(),
     };
     std::io::stdout().write_all(text.as_bytes())?;

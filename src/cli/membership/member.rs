@@ -2,11 +2,12 @@
 
 use std::process::ExitCode;
 
+use plimsoll_node::config::check_address;
+
 use crate::cli::client::api::Api;
 use crate::cli::client::quorum_change::{Patience, change};
 use crate::cli::terminal::output::note;
 use crate::cluster::{DomainName, MemberName};
-use crate::config::check_address;
 use crate::coordinator::{MemberStatus, Status};
 use crate::explain::{Code, Coded};
 

@@ -70,7 +70,7 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     let (Some(user), Some(password_file)) = (args.user, args.password_file) else {
         return postgres::run(args.coordinator, &args.name.unwrap_or_default(), &args.postgres);
     };
-    let password = crate::config::Secret::from_password_file(&password_file)
+    let password = plimsoll_node::config::Secret::from_password_file(&password_file)
         .with_context(|| format!("--password-file {}", password_file.display()))?;
     let agents = Agents::of(args.coordinator, WITHIN)?;
     let source = agents.with_server(&agents.status.source)?;

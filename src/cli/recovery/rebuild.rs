@@ -29,7 +29,7 @@ pub struct Args {
     #[arg(long, value_name = "MEMBER")]
     from: Option<String>,
     /// Copy at most this much data per second, such as 20M. Default: no limit.
-    #[arg(long, value_name = "SIZE", value_parser = crate::config::size)]
+    #[arg(long, value_name = "SIZE", value_parser = plimsoll_node::config::size)]
     max_rate: Option<u64>,
     /// Number of sessions that load rows, from 1 to 32. Default: 4. Not for PostgreSQL.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=32))]

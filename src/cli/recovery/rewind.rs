@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
 use bytes::Bytes;
+use plimsoll_node::config::{AgentPart, ConfigFile};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use wal::{BinlogPosition, Gtid};
@@ -21,7 +22,6 @@ use crate::binlog::commit::{Commit, commits};
 use crate::binlog::{self, FormatDescription};
 use crate::cli::client::discovery::Discovery;
 use crate::cli::terminal::failure::Usage;
-use crate::config::{AgentPart, ConfigFile};
 use crate::explain::{Code, Coded};
 use crate::http::{Answer, Credentials};
 
@@ -85,7 +85,7 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     let addresses = args.agent.clone().map_or_else(|| discovery.own_agent(), |agent| vec![agent]);
     let client = discovery.client(WITHIN)?;
     let is_mysql = |file: &ConfigFile| {
-        file.agent(&[AgentPart::ClusterSecret]).is_ok_and(|agent| agent.postgres_server().is_none())
+        file.agent(&[AgentPart::Postgres]).is_ok_and(|agent| agent.postgres_server().is_none())
     };
     let Some(binlog_index) = args.binlog_index else {
         if addresses.is_empty() || args.agent.is_none() && discovery.file().is_some_and(is_mysql) {

@@ -2,16 +2,15 @@
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
-use std::path::Path;
 
 use anyhow::Context;
 use plimsoll_mysql_backend::seed::is_installation_account;
+use plimsoll_node::config::{Secret, ServerConfig, TlsMode};
 use rand::distr::{Alphanumeric, SampleString};
 
 use super::address::{Address, server_listens};
 use super::login::{Admin, TIMEOUT};
 use super::server_refused;
-use crate::config::{Secret, ServerConfig, TlsMode};
 use crate::server::{Family, Session, Variables, quote, text};
 
 /// The account's name in a new cluster.
@@ -84,8 +83,12 @@ pub(super) fn agent_connection(
     let loopback = server_listens(variables, IpAddr::from([127, 0, 0, 1]))
         && !server_tls
         && !variables.is_on("require_secure_transport");
-    let mut config =
-        ServerConfig { password: Secret::new(""), tls: TlsMode::Disabled, ..admin.clone() };
+    let mut config = ServerConfig {
+        password: Secret::new(""),
+        tls: TlsMode::Disabled,
+        socket: None,
+        ..admin.clone()
+    };
     if let Some(socket) = admin.socket() {
         config.port = port("port").unwrap_or(admin.port);
         if !loopback {
@@ -130,12 +133,9 @@ pub(super) async fn create(
             ))
         })?;
     }
-    let mut login =
+    let login =
         ServerConfig { user: user.into(), password: Secret::new(password), ..agent.clone() };
-    if let Some(socket) = agent.socket().map(Path::to_owned) {
-        login.set_socket(socket);
-    }
-    let session = Session::connect(&login, TIMEOUT).await;
+    let session = Session::open(&login, TIMEOUT).await;
     session.context(server_refused("the agent's new account cannot log in"))?.close().await;
     Ok(())
 }

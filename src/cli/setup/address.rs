@@ -2,8 +2,9 @@
 
 use std::net::{IpAddr, TcpListener, ToSocketAddrs, UdpSocket};
 
+use plimsoll_node::config::check_address;
+
 use super::host_refused;
-use crate::config::check_address;
 use crate::explain::Coded;
 use crate::server::Variables;
 

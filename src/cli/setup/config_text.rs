@@ -2,11 +2,12 @@
 
 use std::path::Path;
 
+use plimsoll_node::config::{PostgresConfig, PostgresServerConfig, ServerConfig, TlsMode};
+
 use super::address::Address;
 use super::files::{PASSWORD, SECRET, TOKEN};
 use super::inherited::SERVER_CA;
 use crate::cluster::MemberName;
-use crate::config::{PostgresConfig, PostgresServerConfig, ServerConfig, TlsMode};
 
 /// A member's host.
 pub(super) struct Host<'a> {

@@ -7,11 +7,11 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::Context;
+use plimsoll_node::config::{Config, Secret};
 
 use super::{HostArgs, host_refused, inherited};
 use crate::agent::SeedOptions;
 use crate::cli::terminal::default_config;
-use crate::config::{Config, Secret};
 
 pub(super) const SECRET: &str = "secret";
 pub(super) const TOKEN: &str = "http-token";

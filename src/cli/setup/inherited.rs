@@ -1,5 +1,6 @@
 //! The optional settings that a joining host takes over from the coordinator's: TLS, the read-only token and the archive.
 
+use plimsoll_node::config::{Config, ServerConfig, TlsMode};
 use serde::{Deserialize, Serialize};
 
 use super::certificates::{CertificateArgs, Identity, read_ca};
@@ -7,7 +8,6 @@ use super::config_text::{Keys, string};
 use super::files::Layout;
 use crate::cli::inspect::status::clean;
 use crate::cli::terminal::output::note;
-use crate::config::{Config, ServerConfig, TlsMode};
 
 const CLUSTER_FILES: [&str; 2] = ["tls-cluster.pem", "tls-cluster.key"];
 const HTTP_FILES: [&str; 2] = ["tls-http.pem", "tls-http.key"];

@@ -2,6 +2,8 @@
 
 use std::process::ExitCode;
 
+use plimsoll_node::config::Config;
+
 use super::address::Address;
 use super::config_text::{self, Host, Keys};
 use super::files::{Layout, PASSWORD, SECRET, TOKEN};
@@ -16,7 +18,6 @@ use super::{HostArgs, accounts, confirm, first_port, host_refused, random_secret
 use crate::cli::terminal::failure::Usage;
 use crate::cli::terminal::output::say;
 use crate::cluster::MemberName;
-use crate::config::Config;
 use crate::server;
 
 /// Create a cluster, with the server on this host as its source.
@@ -87,7 +88,7 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
 async fn check_repeated(url: &Source, layout: &Layout) -> anyhow::Result<()> {
     let config = Config::load(&layout.config)?;
     let agent = config.agent.as_ref().filter(|_| config.coordinator.is_some());
-    let mysql = agent.and_then(|agent| agent.server.as_ref());
+    let mysql = agent.and_then(|agent| agent.server());
     let same = match (url, mysql, agent.and_then(|agent| agent.postgres_server())) {
         (Source::Mysql(url), Some(server), _) => is_same_server(url, &server.connection).await?,
         (Source::Postgres(url), _, Some(server)) => postgres_source::is_same_server(url, server),

@@ -6,8 +6,7 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-
-use crate::config::check_address;
+use plimsoll_node::config::check_address;
 
 const PREFIX: &str = "plm1_";
 const POSTGRES_PREFIX: &str = "plm1p_";

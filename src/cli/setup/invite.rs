@@ -5,6 +5,8 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
+use plimsoll_node::config::{self, Config, JoinConfig};
+
 use super::invitation::Invitation;
 use super::invitation_refused;
 use super::invitation_store::{InvitationStore, Record};
@@ -12,7 +14,6 @@ use super::service::check_joinable;
 use crate::cli::terminal::default_config;
 use crate::cli::terminal::failure::Usage;
 use crate::cli::terminal::output::note;
-use crate::config::{self, Config, ConfigFile};
 use crate::wall_clock::Time;
 
 /// The coordinator reads all of them for each connection.
@@ -55,16 +56,16 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     if count == 0 {
         return Err(Usage("pass --replicas or --witnesses with a count above 0".to_owned()).into());
     }
-    let file = ConfigFile::read(&default_config::or(args.config)?)?;
-    let Some((address, data_dir)) = file.join()? else {
+    let config = Config::load(&default_config::or(args.config)?)?;
+    let join = config.coordinator.as_ref().and_then(|coordinator| coordinator.join.clone());
+    let Some(JoinConfig { listen: address, data_dir, .. }) = join else {
         return Err(invitation_refused(format!(
             "{} has no coordinator.join: run this on the coordinator's host, or add that key there \
              and restart the coordinator",
-            file.path().display()
+            config.path.display()
         ))
         .into());
     };
-    let config = Config::load(file.path())?;
     check_joinable(&config, replicas == 0)?;
     let postgres_source =
         config.agent.as_ref().is_some_and(|agent| agent.postgres_server().is_some());

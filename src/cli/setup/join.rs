@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use anyhow::Context;
+use plimsoll_node::config::{Config, Secret, TlsMode};
 
 use self::role::Role;
 use super::address::Address;
@@ -28,7 +29,6 @@ use crate::cli::inspect::status::clean;
 use crate::cli::terminal::failure::Usage;
 use crate::cli::terminal::output::say;
 use crate::cluster::DomainName;
-use crate::config::{Config, Secret, TlsMode};
 use crate::explain::Coded;
 
 /// Add this host to a cluster, as a replica or a witness.
@@ -169,7 +169,7 @@ impl Join {
     async fn check_repeated(&self) -> anyhow::Result<()> {
         let agent = Config::load(&self.layout.config)?.agent;
         let database = agent.as_ref().and_then(|agent| agent.postgres());
-        let server = agent.as_ref().and_then(|agent| agent.server.as_ref());
+        let server = agent.as_ref().and_then(|agent| agent.server());
         let standby = agent.as_ref().and_then(|agent| agent.postgres_server());
         let same = match (&self.role, server, database) {
             _ if self.earlier_key()?.is_none() => false,

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::Context;
+use plimsoll_node::config::{Secret, ServerConfig, TlsMode};
 
 use super::address::local_ip;
 use super::files::cannot;
@@ -12,7 +13,6 @@ use super::server_refused;
 use super::url::{Endpoint, ServerUrl};
 use crate::cli::inspect::status::clean;
 use crate::cli::terminal::output::note;
-use crate::config::{Secret, ServerConfig, TlsMode};
 use crate::server::{self, Session, text};
 
 /// For a login or a statement. Listing the tables of a large server takes time.
@@ -40,16 +40,16 @@ impl Admin {
         password_file: Option<&Path>,
     ) -> anyhow::Result<Admin> {
         let (password, prompts) = given_password(password_file)?;
-        set_password(&mut config, password);
-        let mut login = Session::connect(&config, TIMEOUT).await;
+        config.password = password;
+        let mut login = Session::open(&config, TIMEOUT).await;
         for attempt in 0..if prompts { PROMPTS } else { 0 } {
             let Err(server::Error::Login { message, .. }) = &login else { break };
             if attempt > 0 {
                 note(clean(message));
             }
             let typed = ask_password(&config.user)?;
-            set_password(&mut config, typed);
-            login = Session::connect(&config, TIMEOUT).await;
+            config.password = typed;
+            login = Session::open(&config, TIMEOUT).await;
         }
         let hint = password_hint(prompts);
         match login {
@@ -89,15 +89,6 @@ pub(super) fn password_hint(prompted: bool) -> &'static str {
     }
 }
 
-/// The socket's path is kept with the password.
-fn set_password(config: &mut ServerConfig, password: Secret) {
-    let socket = config.socket().map(Path::to_owned);
-    config.password = password;
-    if let Some(socket) = socket {
-        config.set_socket(socket);
-    }
-}
-
 /// How to reach the URL's server, which must be on this host. The password is empty.
 fn connection(url: &ServerUrl) -> anyhow::Result<ServerConfig> {
     match &url.endpoint {
@@ -120,10 +111,10 @@ pub(in crate::cli) fn any_host(url: &ServerUrl) -> anyhow::Result<ServerConfig> 
     let mut config = ServerConfig {
         host: host.to_owned(),
         port,
-        fallback_port: None,
         user: url.user.clone(),
         password: Secret::new(""),
         tls: TlsMode::Disabled,
+        ..Default::default()
     };
     if let Some(socket) = socket {
         config.set_socket(socket);
@@ -140,7 +131,7 @@ fn default_socket() -> Option<PathBuf> {
 pub(super) async fn is_same_server(url: &ServerUrl, agent: &ServerConfig) -> anyhow::Result<bool> {
     let named = connection(url)?;
     let Some(socket) = named.socket() else { return Ok(named.port == agent.port) };
-    let mut session = Session::connect(agent, TIMEOUT).await?;
+    let mut session = Session::open(agent, TIMEOUT).await?;
     let row = session.row("SELECT @@datadir, @@socket").await?;
     session.close().await;
     let own = Path::new(&text(&row, 0)).join(text(&row, 1)).canonicalize();

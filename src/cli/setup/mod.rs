@@ -29,7 +29,7 @@ pub(crate) mod postgres_source;
 pub(crate) mod postgres_url;
 mod prepare;
 mod replica;
-pub(super) mod service;
+pub(crate) mod service;
 pub(super) mod startup;
 mod tls;
 pub(crate) mod url;

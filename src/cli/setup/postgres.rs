@@ -4,6 +4,7 @@ use anyhow::Context;
 use plimsoll_mysql_backend::feed::snapshot::export::REQUIRED;
 use plimsoll_mysql_to_postgres::connect::Session;
 use plimsoll_mysql_to_postgres::store::{self, Owner};
+use plimsoll_node::config::{PostgresConfig, Secret, ServerConfig, TlsMode};
 use serde::{Deserialize, Serialize};
 
 use super::address::{Address, local_ip};
@@ -16,7 +17,6 @@ use super::{HostArgs, config_text, server_refused};
 use crate::cli::inspect::status::clean;
 use crate::cli::terminal::output::{note, say};
 use crate::cluster::MemberName;
-use crate::config::{PostgresConfig, Secret, ServerConfig, TlsMode};
 use crate::server::{Family, Variables};
 
 /// The SQLSTATE of a wrong password.
@@ -87,10 +87,10 @@ impl Database {
             connection: ServerConfig {
                 host,
                 port,
-                fallback_port: None,
                 user,
                 password: Secret::new(""),
                 tls,
+                ..Default::default()
             },
             database,
             include: tables.include.clone(),

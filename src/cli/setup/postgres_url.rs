@@ -2,10 +2,10 @@
 
 use std::path::PathBuf;
 
+use plimsoll_node::config::TlsMode;
 use url::Url;
 
 use super::url::{NO_PASSWORD, decode, host_of, without_password};
-use crate::config::TlsMode;
 
 const FORM: &str =
     "write postgres://USER@HOST:PORT/DATABASE, and percent-encode special characters";

@@ -5,6 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::Context;
+use plimsoll_node::config::ServerConfig;
 
 use super::accounts::{NEEDS_PRIVILEGES, agent_connection};
 use super::address::{Address, server_listens};
@@ -15,7 +16,6 @@ use super::{HostArgs, files, gtid_trial, list, server_refused};
 use crate::cli::inspect::status::clean;
 use crate::cli::terminal::output::{note, say};
 use crate::cluster::MemberName;
-use crate::config::ServerConfig;
 use crate::doctor::{self, FormatChange, Role, Verdict};
 use crate::explain::{Code, Coded};
 use crate::server::Session;
@@ -168,7 +168,7 @@ impl Preparation {
 
     /// In the file of `plimsoll doctor --fix`, so that doctor lists the connections from before the change.
     async fn record_format_change(&self, admin: &Admin, config: &Path) -> anyhow::Result<()> {
-        let mut session = Session::connect(&admin.config, TIMEOUT).await?;
+        let mut session = Session::open(&admin.config, TIMEOUT).await?;
         let change = FormatChange::before(&mut session).await?;
         session.close().await;
         let file = config.with_file_name(format!("plimsoll-{}.json", self.name));

@@ -2,6 +2,7 @@
 
 use anyhow::Context;
 use plimsoll_mysql_backend::seed::user_data;
+use plimsoll_node::config::{Secret, ServerConfig, TlsMode};
 
 use super::files::{Layout, PASSWORD};
 use super::login::{Admin, TIMEOUT};
@@ -10,7 +11,6 @@ use super::url::ServerUrl;
 use super::{HostArgs, accounts, config_text, confirm, server_refused, startup};
 use crate::cli::inspect::status::clean;
 use crate::cli::terminal::output::say;
-use crate::config::{Secret, ServerConfig, TlsMode};
 use crate::server::{self, Session};
 
 /// Logs in to a server that is not a member yet.
@@ -85,7 +85,8 @@ impl Replica {
         accounts::create(&mut admin, &connection, (&user, password)).await?;
         if connection.tls != TlsMode::Disabled {
             let (host, user, password) = (host.to_owned(), user.clone(), Secret::new(password));
-            check_tls(&ServerConfig { host, user, password, ..connection.clone() }).await?;
+            check_tls(&ServerConfig { host, user, password, socket: None, ..connection.clone() })
+                .await?;
         }
         server::set_read_only(&mut admin.session, true).await?;
         let data = user_data(&mut admin.session).await?;
@@ -111,7 +112,7 @@ impl Replica {
 
 /// Logs in as the other members do before a failover.
 async fn check_tls(login: &ServerConfig) -> anyhow::Result<()> {
-    let session = Session::connect(login, TIMEOUT).await.context(server_refused(
+    let session = Session::open(login, TIMEOUT).await.context(server_refused(
         "the cluster's agents connect to servers with TLS: give this server a certificate from \
          their CA (agent.server.tls_ca), and run this command again",
     ))?;

@@ -8,6 +8,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
+use plimsoll_coordinator::Coordinator;
+use plimsoll_node::config::{
+    Config, ConfigFile, CoordinatorConfig, JoinConfig, Secret, ServerConfig, check_address,
+};
 use serde::de::IgnoredAny;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Handle;
@@ -28,10 +32,10 @@ use crate::cli::client::api::Api;
 use crate::cli::client::discovery::{Discovery, of_member};
 use crate::cli::terminal::failure::coded;
 use crate::cluster::{causes, reachable};
-use crate::config::{self, Config, ConfigFile, Secret, ServerConfig, check_address};
 use crate::coordinator::Status;
 use crate::explain::{Code, Coded};
 use crate::http::Credentials;
+use crate::renewal::Renewals;
 use crate::server::{Family, Session, Variables, binlog_readers};
 use crate::wire;
 
@@ -42,7 +46,29 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 /// After a failed `accept`, as with too many open files.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-pub(in crate::cli) struct JoinService {
+/// A coordinator, with this service if `coordinator.join` is set.
+pub(crate) struct JoinableCoordinator {
+    pub coordinator: Coordinator,
+    joins: Option<JoinService>,
+}
+
+impl JoinableCoordinator {
+    pub async fn bind(config: CoordinatorConfig) -> anyhow::Result<JoinableCoordinator> {
+        let joins = config.join.clone().map(JoinService::new);
+        Ok(JoinableCoordinator { coordinator: Coordinator::bind(config).await?, joins })
+    }
+
+    pub async fn run(self, renewals: Renewals, stop: CancellationToken) -> anyhow::Result<()> {
+        let serving = stop.child_token();
+        let _closes_the_port = serving.clone().drop_guard();
+        if let Some(joins) = self.joins {
+            joins.start(serving).await?;
+        }
+        self.coordinator.run(renewals, stop).await
+    }
+}
+
+struct JoinService {
     listen: String,
     store: InvitationStore,
     /// Read for each request, so that a new host gets the secrets of that moment.
@@ -50,17 +76,16 @@ pub(in crate::cli) struct JoinService {
 }
 
 impl JoinService {
-    /// `None` without `coordinator.join`.
-    pub fn of(file: &ConfigFile) -> Result<Option<JoinService>, config::Error> {
-        Ok(file.join()?.map(|(listen, data_dir)| JoinService {
-            listen,
-            store: InvitationStore::new(&data_dir),
-            config: file.path().to_owned(),
-        }))
+    fn new(join: JoinConfig) -> JoinService {
+        JoinService {
+            listen: join.listen,
+            store: InvitationStore::new(&join.data_dir),
+            config: join.file,
+        }
     }
 
     /// Binds the port, and serves in the background until `stop`.
-    pub async fn start(self, stop: CancellationToken) -> anyhow::Result<()> {
+    async fn start(self, stop: CancellationToken) -> anyhow::Result<()> {
         let listener = TcpListener::bind(&self.listen).await;
         let unusable = |source| wire::Error::Bind { address: self.listen.clone(), source };
         let listener = listener.map_err(unusable).context("coordinator.join")?;
@@ -223,7 +248,7 @@ fn coordinators(config: &Config, join: &str) -> Vec<String> {
 }
 
 fn facts_for_postgres(config: &Config, status: &Status) -> anyhow::Result<ClusterFacts> {
-    let local = config.agent.as_ref().and_then(|agent| agent.server.as_ref());
+    let local = config.agent.as_ref().and_then(|agent| agent.server());
     let missing = local.map(|local| {
         ask_source(config, &local.connection, status, |family, _, all| {
             missing_settings(family, all)
@@ -262,7 +287,7 @@ fn ask_source<T>(
 ) -> anyhow::Result<T> {
     let login = source_login(config, local, status)?;
     let ask = async {
-        let mut session = Session::connect(&login, TIMEOUT).await?;
+        let mut session = Session::open(&login, TIMEOUT).await?;
         let variables = Variables::global(&mut session).await?;
         let settings = read(session.family(), session.version(), &variables);
         session.close().await;
@@ -276,11 +301,11 @@ fn ask_source<T>(
 /// Whether this host's server keeps a binlog as a replica, or has binlog readers. The agents' account may not list those
 /// of another host. It blocks.
 fn needs_replica_binlog(config: &Config) -> bool {
-    let Some(own) = config.agent.as_ref().and_then(|agent| agent.server.as_ref()) else {
+    let Some(own) = config.agent.as_ref().and_then(|agent| agent.server()) else {
         return false;
     };
     let readers = async {
-        let mut session = Session::connect(&own.connection, TIMEOUT).await?;
+        let mut session = Session::open(&own.connection, TIMEOUT).await?;
         let readers = binlog_readers::list(&mut session, &own.connection.user).await;
         session.close().await;
         readers
@@ -299,7 +324,7 @@ fn secrets(config: &Config, server: Option<&ServerConfig>) -> Secrets {
         cluster: lines(&config.cluster.secrets),
         http: lines(&http.tokens),
         password: server.map(|server| server.password.reveal().to_owned()),
-        read_token: lines(http.read_tokens()),
+        read_token: lines(&http.read_tokens),
         archive_credentials: credentials.join("\n"),
     }
 }

@@ -5,10 +5,11 @@
 
 use std::path::Path;
 
+use plimsoll_node::config::ConfigFile;
+
 use super::option_file;
 use crate::cli::terminal::output::note;
 use crate::cluster::causes;
-use crate::config::ConfigFile;
 use crate::coordinator::Status;
 
 /// Sets it in the option file that `init` or `join` wrote. The agent of a read-only source makes it

@@ -7,13 +7,13 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::Context;
+use plimsoll_node::config::{AgentConfig, AgentPart, ConfigFile, ServerConfig};
 use tokio::time::timeout;
 
 use crate::apply::{self, Role};
 use crate::cli::terminal::confirm::confirmed;
 use crate::cli::terminal::default_config;
 use crate::cli::terminal::output::{note, say};
-use crate::config::{AgentConfig, AgentPart, ConfigFile, ServerConfig};
 use crate::explain::{Code, Coded};
 use crate::report::{MAX_BODY, View};
 use crate::server::{self, CommitGate, Session, scheduled_events};
@@ -47,22 +47,21 @@ pub struct Args {
 /// Releases the server. Safe to repeat.
 pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     let file = ConfigFile::read(&default_config::or(args.config.clone())?)?;
-    let agent = file.agent(&[AgentPart::ClusterSecret, AgentPart::Server])?;
+    let agent = file.agent(&[AgentPart::ClusterSecret, AgentPart::Server, AgentPart::Postgres])?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     if let Some(server) = agent.postgres_server() {
         return runtime.block_on(Box::pin(postgres::run(&args, &agent, server)));
     }
     let name = &agent.name;
     let server = &agent
-        .server
-        .as_ref()
+        .server()
         .with_context(|| {
             let text =
                 format!("{name} is a witness or a PostgreSQL replica: use the configuration file of the source's agent");
             Coded::new(Code::WRONG_MEMBER, text)
         })?
         .connection;
-    let mut session = runtime.block_on(Session::connect(server, ANSWER))?;
+    let mut session = runtime.block_on(Session::open(server, ANSWER))?;
     say(format!(
         "Releasing {name} ({}:{}) switches semi-sync and read_only off. You give up:\n\
          - quorum durability: waiting and later COMMITs return OK and exist only on this server until they \
@@ -137,7 +136,7 @@ async fn release(
     session.execute(format!("SET SESSION lock_wait_timeout={}", BRIEFLY.as_secs())).await?;
     let marked = server::write_release_mark(&mut session).await;
     if matches!(marked, Err(server::Error::Deadline { .. } | server::Error::Lost { .. })) {
-        session = Session::connect(server, ANSWER).await?;
+        session = Session::open(server, ANSWER).await?;
     }
     CommitGate::read(&mut session).await?.force_off(&mut session).await?;
     let was_read_only = server::is_read_only(&mut session).await?;

@@ -3,7 +3,8 @@
 /// Whole seconds, or a duration as in the configuration file, rounded up to seconds.
 pub(crate) fn seconds(text: &str) -> Result<u64, String> {
     let rounded = |wait: std::time::Duration| wait.as_secs() + u64::from(wait.subsec_nanos() > 0);
-    let seconds = text.parse().ok().or_else(|| crate::config::duration(text).ok().map(rounded));
+    let seconds =
+        text.parse().ok().or_else(|| plimsoll_node::config::duration(text).ok().map(rounded));
     // Capped, because the deadline is added to an `Instant`.
     let seconds = seconds.map(|seconds| seconds.min(u32::MAX.into()));
     seconds.ok_or_else(|| "expected seconds or a duration, such as 90 or 5m".to_owned())
@@ -12,7 +13,7 @@ pub(crate) fn seconds(text: &str) -> Result<u64, String> {
 /// Whole milliseconds, or a duration as in the configuration file.
 pub(crate) fn milliseconds(text: &str) -> Result<u64, String> {
     let millis = |pause: std::time::Duration| u64::try_from(pause.as_millis()).unwrap_or(u64::MAX);
-    text.parse().or_else(|_| crate::config::duration(text).map(millis))
+    text.parse().or_else(|_| plimsoll_node::config::duration(text).map(millis))
 }
 
 #[cfg(test)]

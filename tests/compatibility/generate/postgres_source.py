@@ -13,6 +13,7 @@ from pathlib import Path
 from cluster import AGENTS, Cluster, describe_log, http, run, stored_state, until
 
 YEAR_2100_MICROS = 4_102_444_800_000_000
+OF_THIS_HOST = shutil.ignore_patterns(".s.PGSQL*", "postgres-environment", "*.log")
 
 
 def write(cluster: Cluster, source: str) -> None:
@@ -50,14 +51,14 @@ def main(released: str, output: str) -> None:
                 until(f"switchover to {source}", lambda: cluster.order("switchover", "--to", source))
                 write(cluster, source)
             write(cluster, "s1")
-            until("the archive is written", lambda: http(cluster.agent("s1"), "/v1/status")["log"]["archived"])
+            run(binary, "log", "archive", "--config", cluster.dir / "conf/s1-agent.toml", cluster.dir / "s1-agent/log")
             expected = {"tokens": cluster.tokens, "events": http(cluster.coordinator(), "/v1/events")}
         finally:
             cluster.process.terminate()
             cluster.process.wait()
         expected["invitation"] = invite(cluster)
         for name in [*AGENTS, "coordinator-1", "conf"]:
-            shutil.copytree(cluster.dir / name, stored / name, ignore=shutil.ignore_patterns(".s.PGSQL*"))
+            shutil.copytree(cluster.dir / name, stored / name, ignore=OF_THIS_HOST)
         shutil.copytree(home / "archive", stored / "archive")
         run(binary, "log", "fetch", "--archive", f"file://{home}/archive", home / "fetched")
         expected["archive"] = describe_log(binary, home, "fetched")["dump"]

@@ -14,7 +14,7 @@ Key = tuple[str, str]
 # Rustdoc names an item of another crate by its definition, which is often in a private module.
 REEXPORTS = [
     (r"^(core|alloc)::", "std::"),
-    (r"^std::(io|net|ops|iter|future|collections|num|str|ffi)::.*::", r"std::\1::"),
+    (r"^std::(io|net|ops|iter|future|collections|num|str|ffi|thread)::.*::", r"std::\1::"),
     (r"^std::(option|result|string|vec|boxed|marker|clone|default|convert)::(?!Infallible)", ""),
     (r"^std::cmp::(?!Ordering)", ""),
     (r"^serde_core::", "serde::"),
@@ -23,9 +23,15 @@ REEXPORTS = [
     (r"^axum::serve::.*::", "axum::serve::"),
     (r"^(tokio::sync::mpsc|tokio::io|tokio::net|tokio::time|tokio_util::\w+)::.*::", r"\1::"),
     (r"^tokio::runtime::task::join::", "tokio::task::"),
-    (r"^(bytes|mysql_async|rustls)::.*::", r"\1::"),
+    (r"^tokio::runtime::handle::", "tokio::runtime::"),
+    (r"^(bytes|mysql_async|rustls|serde_json|ureq)::.*::", r"\1::"),
+    (r"^rustls::(?=VerifierBuilderError)", "rustls::server::"),
+    (r"^rustls_pki_types::", "rustls::pki_types::"),
+    (r"^ureq::(?=TlsConfig)", "ureq::tls::"),
     (r"^clap_builder::.*::", "clap::"),
 ]
+# Crates that the tests do not depend on.
+NOT_IMPORTED = ("redb::", "schemars::", "object_store::")
 
 
 class Unnameable(Exception):
@@ -101,7 +107,7 @@ class Printer:
         name = self.workspace.names.get(found)
         if name is None:
             name = found[1]
-            if not name or name.startswith(("plimsoll", "wal::")):
+            if not name or name.startswith(("plimsoll", "wal::", *NOT_IMPORTED)):
                 raise Unnameable(name)
             for pattern, public in REEXPORTS:
                 name = re.sub(pattern, public, name)

@@ -145,6 +145,9 @@ def implementor(printer: Printer, path: str, trait: Item) -> Iterator[str]:
     name, required = identifier(path), []
     for member in trait.children(trait.inner["items"]):
         function, method = member.inner, member.json["name"]
+        if member.kind == "assoc_type":
+            required.append(f"type {method} = ();")
+            continue
         yield call(replace(printer, self_type=name), f"{path}::{method}", f"<{name} as {path}>::{method}", function)
         if not function["has_body"]:
             parameters, predicates = printer.generics(function["generics"])

@@ -112,7 +112,8 @@ fn test_upgrades(
     stages: &mut Stages,
 ) -> Result<()> {
     let filter = format!("{} & {UPGRADE}", selection.filter(&[]));
-    for commit in released::RELEASES.into_iter().filter(|one| only.is_none_or(|only| only == *one)) {
+    for commit in released::RELEASES.into_iter().filter(|one| only.is_none_or(|only| only == *one))
+    {
         let binary = stages.run(&format!("build release {commit}"), || released::build(commit))?;
         let binary = binary.to_str().context("the target directory's name is not UTF-8")?;
         stages.run(&format!("upgrade from {commit}"), || {

@@ -47,7 +47,7 @@ pub(crate) struct Engine {
 impl Engine {
     pub fn open(parts: &Parts, stop: &CancellationToken) -> anyhow::Result<Engine> {
         let config = &parts.config;
-        let backend = match (config.postgres(), config.postgres_server(), &config.server) {
+        let backend = match (config.postgres(), config.postgres_server(), config.server()) {
             (Some(replica), ..) => Backend::PostgresReplica(Arc::new(replica.clone())),
             (_, Some(server), _) => {
                 Backend::Postgres(postgres::server::Server::open(config, server)?)

@@ -47,7 +47,7 @@ pub async fn run(host: Host) -> anyhow::Result<()> {
     let Host { config, disk, server } = host;
     let (stop, tasks, runtime) = (CancellationToken::new(), TaskTracker::new(), Handle::current());
     let identity = Identity::new(&config.cluster, PeerRole::Member, config.name.as_str())?;
-    if let (Some(server), Some(known)) = (&server, &config.server) {
+    if let (Some(server), Some(known)) = (&server, config.server()) {
         let listener = TcpListener::bind(("0.0.0.0", known.connection.port)).await?;
         tasks.spawn(server.clone().serve(listener));
         let listener = TcpListener::bind(("0.0.0.0", CLIENTS)).await?;

@@ -63,7 +63,7 @@ impl Source for Simulated {
             end_crc: context.filter(|_| !ascends).and_then(|context| context.end_crc),
             format_description: events::format_description(),
         };
-        let config = parts.config.server.clone().ok_or(Error::RoleTask)?;
+        let config = parts.config.server().cloned().ok_or(Error::RoleTask)?;
         let reader = Reader::new(config, server.uuid.to_string(), replica_uuid(&parts.log));
         self.dump = Some(Dump::new(
             &parts.shared,

@@ -70,7 +70,7 @@ pub async fn adopt(
     visible: Option<Lsn>,
     at: At,
 ) -> Result<Lsn, Error> {
-    let session = Session::connect(server, DEADLINE).await?;
+    let session = Session::open(server, DEADLINE).await?;
     Adoption::prepare(session, reader, visible, Backup::at(&at)).await?.commit(member).await
 }
 

@@ -136,7 +136,7 @@ pub(crate) async fn gtid_at(reader: &LogReader, lsn: Lsn) -> Result<Option<Gtid>
 /// [`Error::Server`], also where the server refuses the rows; [`Error::UnknownXa`], [`Error::Log`]
 /// where the log does not hold them.
 pub async fn prepare_parked(reader: &LogReader, config: &ServerConfig) -> Result<usize, Error> {
-    let mut session = Session::connect(config, DEADLINE).await?;
+    let mut session = Session::open(config, DEADLINE).await?;
     session.without_binlog().await?;
     // The applier may have been cut off with overrides in force.
     overrides::revert(&mut session).await?;
@@ -167,7 +167,7 @@ pub struct Needs {
 /// # Errors
 /// [`Error::Server`]; [`Error::BadRow`].
 pub async fn needs(config: &ServerConfig) -> Result<Needs, Error> {
-    let mut session = Session::connect(config, DEADLINE).await?;
+    let mut session = Session::open(config, DEADLINE).await?;
     let tables = "SELECT COUNT(*) FROM information_schema.TABLES WHERE TABLE_SCHEMA = 'plimsoll' AND \
                   TABLE_NAME IN ('xa_parked', 'checkpoint')";
     // A server that was never a replica has no such tables.
@@ -240,7 +240,7 @@ async fn prepare_with_overrides(
     (xid, lsn): (&str, Lsn),
     logging: &str,
 ) -> Result<(), Error> {
-    let mut session = Session::connect(config, DEADLINE).await?;
+    let mut session = Session::open(config, DEADLINE).await?;
     let limit = session.value("SELECT @@max_allowed_packet").await?.unwrap_or_default();
     let limit = limit.parse().map_err(|_| server::Error::Answer {
         what: "@@max_allowed_packet",

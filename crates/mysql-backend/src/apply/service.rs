@@ -88,7 +88,8 @@ impl Applier {
     /// Visible is what may be applied: committed, and flushed and matched here (I4, I15). What is only written
     /// may be executed, and is committed when it is visible. `applied` hears of every step, `shown` before the server is given anything how far
     /// that goes.
-    pub fn new(
+    #[doc(hidden)]
+    pub fn with_options(
         options: ApplierOptions,
         reader: LogReader,
         Seen { visible, written }: Seen,

@@ -89,7 +89,7 @@ impl Standing {
     /// Logs in, makes the server a replica, and reads where it stands.
     pub async fn of(parts: &Parts) -> Result<Standing, Error> {
         let options = &parts.options;
-        let mut session = Session::connect(&options.server, DEADLINE).await?;
+        let mut session = Session::open(&options.server, DEADLINE).await?;
         server::create_schema(&mut session).await?;
         if session.value(LOCK).await?.as_deref() != Some("1") {
             return Err(Error::Busy);

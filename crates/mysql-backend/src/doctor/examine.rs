@@ -53,7 +53,7 @@ async fn binlog_and_filters(
     role: Role,
 ) -> Result<Vec<Finding>, Error> {
     let status = async {
-        let mut own = Session::connect(server, BINLOG_STATUS_TIMEOUT).await?;
+        let mut own = Session::open(server, BINLOG_STATUS_TIMEOUT).await?;
         let status = server::binlog_status(&mut own).await?;
         own.close().await;
         Ok::<_, Error>(status)

@@ -67,7 +67,7 @@ impl Server {
         cluster: ClusterId,
         origin: Origin,
     ) -> Result<(Server, Start), Error> {
-        let mut session = Session::connect(&config, DEADLINE).await?;
+        let mut session = Session::open(&config, DEADLINE).await?;
         let backup = match origin {
             Origin::Backup(backup) => Some(backup),
             Origin::Clone => Some(Backup::of_clone(&mut session).await?),
@@ -269,7 +269,7 @@ impl Server {
     pub async fn finish(mut self, log: &LogReader, applied: Lsn) -> Result<Finished, Error> {
         // The first session has been idle for the whole replay.
         let _lock =
-            std::mem::replace(&mut self.session, Session::connect(&self.config, DEADLINE).await?);
+            std::mem::replace(&mut self.session, Session::open(&self.config, DEADLINE).await?);
         let settings = self.session.value("SELECT settings FROM plimsoll.restore").await;
         if let Some(settings) = unless_missing(settings)? {
             let was_on = |name: &str| settings.split(',').any(|on| on == name);

@@ -30,7 +30,7 @@ const TRUNCATED: &str = "1265";
 
 /// A session without a binlog, in which the server accepts what the donor has.
 pub(super) async fn session(config: &ServerConfig) -> Result<Session, Error> {
-    let mut session = Session::connect(config, DEADLINE).await?;
+    let mut session = Session::open(config, DEADLINE).await?;
     configure(&mut session).await?;
     Ok(session)
 }

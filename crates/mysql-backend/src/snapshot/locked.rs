@@ -43,9 +43,9 @@ pub async fn open(
     if let Some(position) = between_commits(session, Instant::now()).await? {
         return Ok(Some(position));
     }
-    let mut blocker = Session::connect(config, DEADLINE).await?;
+    let mut blocker = Session::open(config, DEADLINE).await?;
     blocker.execute("SET lock_wait_timeout=1, wait_timeout=2").await?;
-    let gate = Session::connect(config, DEADLINE).await?;
+    let gate = Session::open(config, DEADLINE).await?;
     // The second sleep lets the killed request leave the queue.
     let (id, seconds) = (gate.id(), PAUSE_MAX.as_secs_f32());
     let sql = format!(

@@ -191,7 +191,7 @@ impl Snapshot {
     /// The server's.
     pub async fn begin(mut session: Session, server: &ServerConfig) -> Result<Snapshot, Error> {
         session.execute(format!("{SETTINGS};SAVEPOINT plimsoll_snapshot")).await?;
-        let second = Some(Session::connect(server, DEADLINE).await?);
+        let second = Some(Session::open(server, DEADLINE).await?);
         Ok(Snapshot { session, second, reading: false })
     }
 

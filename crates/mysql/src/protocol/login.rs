@@ -86,7 +86,8 @@ impl Connection {
     ///
     /// # Errors
     /// [`Error`]; nothing of the connection is left.
-    pub async fn open(server: &ServerConfig, manner: &Manner) -> Result<Connection, Error> {
+    #[doc(hidden)]
+    pub async fn connect(server: &ServerConfig, manner: &Manner) -> Result<Connection, Error> {
         match (Self::open_at(server, manner, server.port).await, server.fallback_port) {
             (Err(error), Some(port)) if error.is_full() => {
                 Self::open_at(server, manner, port).await

@@ -45,7 +45,8 @@ impl Session {
     ///
     /// # Errors
     /// [`Error::Connect`], [`Error::Login`], [`Error::Full`], [`Error::Deadline`].
-    pub async fn connect(config: &ServerConfig, deadline: Duration) -> Result<Session, Error> {
+    #[doc(hidden)]
+    pub async fn open(config: &ServerConfig, deadline: Duration) -> Result<Session, Error> {
         match Session::connect_to(config, config.port, deadline).await {
             Err(full @ Error::Full { .. }) => match config.fallback_port {
                 Some(port) => Session::connect_to(config, port, deadline).await,

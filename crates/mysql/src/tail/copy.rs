@@ -24,12 +24,12 @@ impl RawDump {
     /// Connects as an asynchronous replica.
     ///
     /// # Errors
-    /// As [`super::Tail::connect`].
+    /// As [`super::Tail::open`].
     pub async fn connect(mut options: TailOptions) -> Result<RawDump, Error> {
         options.semi_sync = false;
         let login = async {
             let mut connection =
-                Box::pin(Connection::open(&options.server, &Manner::default())).await?;
+                Box::pin(Connection::connect(&options.server, &Manner::default())).await?;
             Box::pin(session::start_dump(&mut connection, &options)).await?;
             connection.packets.set_limit(PACKET_MAX);
             Ok(RawDump { connection, silence: options.silence })

@@ -55,10 +55,11 @@ impl Tail {
     /// # Errors
     /// [`Error`]; [`Error::refusal`] tells why a start was not accepted. A position inside an event is
     /// found by the server only afterwards, so that the refusal may come from [`Tail::next`].
-    pub async fn connect(options: TailOptions) -> Result<(Tail, AckSender), Error> {
+    #[doc(hidden)]
+    pub async fn open(options: TailOptions) -> Result<(Tail, AckSender), Error> {
         let login = async {
             let mut connection =
-                Box::pin(Connection::open(&options.server, &Manner::default())).await?;
+                Box::pin(Connection::connect(&options.server, &Manner::default())).await?;
             Box::pin(session::start_dump(&mut connection, &options)).await?;
             Ok::<_, Error>(connection)
         };

@@ -95,7 +95,7 @@ async fn connected() -> (Tail, AckSender, Scripted) {
         server.event(&events()[0], false).await;
         server
     };
-    let (connected, server) = tokio::join!(Tail::connect(options), script);
+    let (connected, server) = tokio::join!(Tail::open(options), script);
     let (tail, acks) = connected.unwrap();
     (tail, acks, server)
 }
@@ -105,10 +105,10 @@ async fn listening() -> (TailOptions, TcpListener) {
     let server = ServerConfig {
         host: "127.0.0.1".into(),
         port: listener.local_addr().unwrap().port(),
-        fallback_port: None,
         user: "plimsoll".into(),
         password: Secret::new("secret"),
         tls: TlsMode::Disabled,
+        ..Default::default()
     };
     let start = StartAt::Position(BinlogPosition::new("bin.000002", 4));
     let mut options = TailOptions::new(server, 7, "00000000-0000-0000-0000-000000000007", start);
@@ -220,7 +220,7 @@ async fn a_packet_larger_than_any_transaction_is_refused_before_it_is_read() {
         server.stream.write_all(&[0, 0, 0x80, 0]).await.unwrap();
         server
     };
-    let (connected, _server) = tokio::join!(Tail::connect(options), script);
+    let (connected, _server) = tokio::join!(Tail::open(options), script);
     let refused =
         matches!(connected, Err(Error::Connection(protocol::Error::PacketTooLarge { .. })));
     assert!(refused, "{connected:?}");
@@ -240,7 +240,7 @@ async fn a_full_server_is_tried_on_its_other_port() {
         server.event(&events()[0], false).await;
         server
     };
-    let (connected, _server) = tokio::join!(Tail::connect(options), script);
+    let (connected, _server) = tokio::join!(Tail::open(options), script);
     connected.unwrap();
 }
 
@@ -254,7 +254,7 @@ async fn a_password_never_goes_out_in_clear() {
             server.write(&[&[0xfe], plugin.as_bytes(), &[0], &[7; 20], &[0]].concat()).await;
             server.stream.read(&mut [0; 64]).await.unwrap_or(0)
         };
-        let (connected, sent) = tokio::join!(Tail::connect(options), script);
+        let (connected, sent) = tokio::join!(Tail::open(options), script);
         let error = connected.unwrap_err();
         let Error::Connection(cause) = &error else { panic!("{error:?}") };
         let named =
@@ -273,7 +273,7 @@ async fn hostile_greetings_are_refused() {
             let mut server = Scripted { stream: listener.accept().await.unwrap().0 };
             server.write(&whole[..end]).await;
         };
-        let (connected, ()) = tokio::join!(Tail::connect(options), script);
+        let (connected, ()) = tokio::join!(Tail::open(options), script);
         assert_eq!(connected.unwrap_err().class(), ErrorClass::Reconnect);
     }
 }

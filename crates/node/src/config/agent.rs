@@ -8,8 +8,8 @@ use super::load::{Fault, Files, at};
 use super::raw::{RawAgent, RawServer, RawTlsMode};
 use super::units::{DurationText, SizeText, in_range};
 use super::{
-    ArchiveConfig, ClusterConfig, HttpAccess, ServerConfig, StartAt, TlsMode, address, archive,
-    http,
+    ArchiveConfig, ClusterConfig, HttpAccess, PostgresConfig, PostgresServerConfig, ServerConfig,
+    StartAt, TlsMode, address, archive, http, postgres, postgres_server,
 };
 use crate::cluster::MemberName;
 
@@ -38,8 +38,21 @@ pub struct AgentConfig {
     pub keep: Keep,
     /// Where the log is archived. Default: nowhere.
     pub archive: Option<ArchiveConfig>,
-    /// The server beside it; `None` for a witness.
-    pub server: Option<AgentServer>,
+    /// The server beside it.
+    pub backend: Backend,
+}
+
+/// The kind of a member's server.
+#[derive(Debug, Clone)]
+pub enum Backend {
+    /// It has none.
+    Witness,
+    /// `[agent.server]`: MySQL or MariaDB.
+    Mysql(AgentServer),
+    /// `[agent.postgres_server]`: a primary or standby, in a cluster whose source is PostgreSQL.
+    Postgres(PostgresServerConfig),
+    /// `[agent.postgres]`: a PostgreSQL replica of a MySQL or MariaDB source.
+    PostgresReplica(PostgresConfig),
 }
 
 impl AgentConfig {
@@ -48,23 +61,25 @@ impl AgentConfig {
         self.data_dir.join("log")
     }
 
-    /// The PostgreSQL database that it applies to, in place of a `server`.
-    #[doc(hidden)]
-    pub fn postgres(&self) -> Option<&super::PostgresConfig> {
-        self.cluster.secrets.first()?.postgres.as_deref()
+    /// Its MySQL or MariaDB server.
+    pub fn server(&self) -> Option<&AgentServer> {
+        if let Backend::Mysql(server) = &self.backend { Some(server) } else { None }
     }
 
-    /// Its server in a cluster whose source is PostgreSQL, in place of a `server`.
-    #[doc(hidden)]
-    pub fn postgres_server(&self) -> Option<&super::PostgresServerConfig> {
-        self.cluster.secrets.first()?.postgres_server.as_deref()
+    /// The PostgreSQL database that it applies a MySQL or MariaDB source's changes to.
+    pub fn postgres(&self) -> Option<&PostgresConfig> {
+        if let Backend::PostgresReplica(database) = &self.backend { Some(database) } else { None }
+    }
+
+    /// Its server in a cluster whose source is PostgreSQL.
+    pub fn postgres_server(&self) -> Option<&PostgresServerConfig> {
+        if let Backend::Postgres(server) = &self.backend { Some(server) } else { None }
     }
 
     /// How to reach its server of either engine, if it has one that can be the source.
-    #[doc(hidden)]
     pub fn server_connection(&self) -> Option<&ServerConfig> {
         let postgres = || self.postgres_server().map(|server| &server.connection);
-        self.server.as_ref().map(|server| &server.connection).or_else(postgres)
+        self.server().map(|server| &server.connection).or_else(postgres)
     }
 }
 
@@ -111,7 +126,7 @@ const HEARTBEAT: (DurationText, DurationText) =
 
 pub(super) fn validate(
     raw: RawAgent,
-    mut cluster: ClusterConfig,
+    cluster: ClusterConfig,
     access: Option<HttpAccess>,
     files: &Files,
 ) -> Result<AgentConfig, Fault> {
@@ -131,24 +146,21 @@ pub(super) fn validate(
     let keep = keep(&raw)?;
     let archive = archive::validate(raw.archive, raw.archive_credentials_file, files)?;
     let server_id = default_server_id(&cluster.name, &raw.name);
-    let server = raw.server.map(|server| validate_server(server, server_id, files)).transpose()?;
-    if let (Some(raw), Some(first)) = (raw.postgres, cluster.secrets.first_mut()) {
-        if server.is_some() {
-            return at(
-                "agent.postgres",
-                Err(Problem::Twice("the server, as agent.server and agent.postgres".to_owned())),
-            );
+    let backend = match (raw.server, raw.postgres, raw.postgres_server) {
+        (None, None, None) => Backend::Witness,
+        (Some(raw), None, None) => Backend::Mysql(validate_server(raw, server_id, files)?),
+        (None, Some(raw), None) => Backend::PostgresReplica(postgres::validate(raw, files)?),
+        (None, None, Some(raw)) => Backend::Postgres(postgres_server::validate(raw, files)?),
+        (Some(_), Some(_), _) => {
+            let twice = "the server, as agent.server and agent.postgres";
+            return at("agent.postgres", Err(Problem::Twice(twice.to_owned())));
         }
-        first.postgres = Some(Box::new(super::postgres::validate(raw, files)?));
-    }
-    if let (Some(raw), Some(first)) = (raw.postgres_server, cluster.secrets.first_mut()) {
-        if server.is_some() || first.postgres.is_some() {
+        (_, _, Some(_)) => {
             let twice =
                 "the server, as agent.postgres_server and as agent.server or agent.postgres";
             return at("agent.postgres_server", Err(Problem::Twice(twice.to_owned())));
         }
-        first.postgres_server = Some(Box::new(super::postgres_server::validate(raw, files)?));
-    }
+    };
     Ok(AgentConfig {
         cluster,
         name: raw.name,
@@ -161,7 +173,7 @@ pub(super) fn validate(
         recompress_after: raw.recompress_after.0.map(|after| after.0),
         keep,
         archive,
-        server,
+        backend,
     })
 }
 
@@ -199,7 +211,8 @@ fn validate_server(raw: RawServer, default_id: u32, files: &Files) -> Result<Age
         return at("agent.server.server_id", Err(Problem::Range { value, least, most }));
     }
     let fallback_port = raw.fallback_port;
-    let mut connection = ServerConfig { host, port: raw.port, fallback_port, user, password, tls };
+    let mut connection =
+        ServerConfig { host, port: raw.port, fallback_port, user, password, tls, socket: None };
     if let Some(path) = raw.socket {
         connection.set_socket(at("agent.server.socket", socket(path, files))?);
     }

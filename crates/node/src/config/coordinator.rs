@@ -9,7 +9,7 @@ use serde::Deserialize;
 
 use super::error::Problem;
 use super::load::{Fault, Files, at};
-use super::raw::{RawCoordinator, RawMember};
+use super::raw::{RawCoordinator, RawMember, RawMode};
 use super::units::{DurationText, in_range};
 use super::{ClusterConfig, EtcdConfig, HttpAccess, address, etcd, http};
 use crate::cluster::{AckWhen, DomainName, MemberName, Rule};
@@ -53,6 +53,21 @@ pub struct CoordinatorConfig {
     pub rebalance: bool,
     /// Run by `sh -c` when a new source is open. Default: nothing.
     pub on_promoted: Option<String>,
+    /// A new cluster starts in observe mode. An existing one keeps its mode. Default: false.
+    pub starts_observing: bool,
+    /// Members are added with `plimsoll join`, and become voters by themselves. Default: none.
+    pub join: Option<JoinConfig>,
+}
+
+/// The coordinator's side of `plimsoll join`.
+#[derive(Debug, Clone)]
+pub struct JoinConfig {
+    /// `host:port` for new hosts.
+    pub listen: String,
+    /// The coordinator's directory, which holds the invitations.
+    pub data_dir: PathBuf,
+    /// The configuration file, whose secrets and settings a new host gets.
+    pub file: PathBuf,
 }
 
 /// 9 is the largest number that TaaS was measured with.
@@ -118,6 +133,11 @@ pub(super) fn validate(
         let missing = Problem::Empty("coordinator.join keeps its invitations there");
         return at("coordinator.data_dir", Err(missing));
     }
+    let join = raw.join.zip(raw.data_dir.clone()).map(|(listen, data_dir)| JoinConfig {
+        listen,
+        data_dir: files.path(data_dir),
+        file: files.config.to_owned(),
+    });
     let store = match raw.etcd {
         Some(raw) => StoreConfig::Etcd(etcd::validate(raw, files)?),
         None => {
@@ -179,6 +199,8 @@ pub(super) fn validate(
         promote_pause: raw.promote_pause.0,
         rebalance: raw.rebalance,
         on_promoted: raw.on_promoted,
+        starts_observing: raw.initial_mode == RawMode::Observe,
+        join,
     })
 }
 

@@ -3,10 +3,10 @@
 use std::net::IpAddr;
 use std::path::PathBuf;
 
-use super::Secret;
 use super::error::Problem;
 use super::load::{Fault, Files, at, check_length};
 use super::raw::RawHttp;
+use super::{Origin, Secret};
 
 /// What a request must show. Where tokens and `client_ca` are set, both; where neither is, nothing:
 /// only the playground does that, on loopback.
@@ -14,6 +14,10 @@ use super::raw::RawHttp;
 pub struct HttpAccess {
     /// Bearer tokens: the first is ours as a client, each is accepted. Printable ASCII.
     pub tokens: Vec<Secret>,
+    /// Bearer tokens for status and metrics only.
+    pub read_tokens: Vec<Secret>,
+    /// Sites whose pages may use the API without a bearer token.
+    pub trusted_origins: Vec<Origin>,
     /// HTTPS. Default: none, plain HTTP.
     pub tls: Option<HttpTls>,
 }
@@ -32,12 +36,6 @@ pub struct HttpTls {
 }
 
 impl HttpAccess {
-    /// The tokens of `read_token_file` or `read_token_env`.
-    #[doc(hidden)]
-    pub fn read_tokens(&self) -> &[Secret] {
-        self.tokens.first().map_or(&[], |first| &first.read_tokens)
-    }
-
     fn is_open(&self) -> bool {
         let mutual = self.tls.as_ref().is_some_and(|tls| tls.client_ca.is_some());
         self.tokens.is_empty() && !mutual
@@ -54,7 +52,7 @@ pub(super) fn validate(raw: RawHttp, files: &Files) -> Result<HttpAccess, Fault>
     });
     let key = if raw.token_env.is_some() { "http.token_env" } else { "http.token_file" };
     let names = ("token_file", "token_env");
-    let mut tokens = at(key, load_tokens(raw.token_file, raw.token_env, names, files))?;
+    let tokens = at(key, load_tokens(raw.token_file, raw.token_env, names, files))?;
     let from_env = raw.read_token_env.is_some();
     let key = if from_env { "http.read_token_env" } else { "http.read_token_file" };
     let names = ("read_token_file", "read_token_env");
@@ -62,15 +60,11 @@ pub(super) fn validate(raw: RawHttp, files: &Files) -> Result<HttpAccess, Fault>
     if read_tokens.iter().any(|token| tokens.contains(token)) {
         return at(key, Err(Problem::Twice("the token of token_file or token_env".to_owned())));
     }
-    match tokens.first_mut() {
-        Some(first) => first.read_tokens = read_tokens.into(),
-        None if read_tokens.is_empty() => {}
-        None => {
-            let fix = "a read-only token needs a full token too: set token_file or token_env";
-            return at("http.token_file", Err(Problem::Empty(fix)));
-        }
+    if tokens.is_empty() && !read_tokens.is_empty() {
+        let fix = "a read-only token needs a full token too: set token_file or token_env";
+        return at("http.token_file", Err(Problem::Empty(fix)));
     }
-    let access = HttpAccess { tokens, tls };
+    let access = HttpAccess { tokens, read_tokens, trusted_origins: raw.trusted_origins, tls };
     match (access.is_open(), raw.open) {
         (true, false) => at("http", Err(Problem::NoCredential)),
         (false, true) => at("http.open", Err(Problem::OpenWithCredential)),

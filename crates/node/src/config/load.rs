@@ -5,10 +5,10 @@ pub(super) mod partial;
 use std::path::{Path, PathBuf};
 
 use super::error::Problem;
-use super::raw::{RawCluster, RawConfig, RawMode};
+use super::raw::{RawCluster, RawConfig};
 use super::{
-    AgentConfig, ClusterConfig, Config, CoordinatorConfig, Error, RouterConfig, RouterOptions,
-    Secret, TlsFiles, agent, coordinator, http, router, router_options,
+    AgentConfig, ClusterConfig, Config, CoordinatorConfig, Error, RouterConfig, Secret, TlsFiles,
+    agent, coordinator, http, router,
 };
 use crate::text_file::{self, BOM};
 
@@ -29,14 +29,15 @@ const SECRETS_MAX: usize = 3;
 
 /// Where relative paths start, and where secrets come from.
 pub(super) struct Files<'a> {
-    folder: PathBuf,
+    /// The configuration file.
+    pub config: &'a Path,
     env: &'a dyn Fn(&str) -> Option<String>,
 }
 
 impl Files<'_> {
     /// `path`, relative to the folder of the configuration file.
     pub fn path(&self, path: PathBuf) -> PathBuf {
-        self.folder.join(path)
+        self.config.parent().unwrap_or(Path::new("")).join(path)
     }
 
     /// The secret in `file` or in the variable `env`; exactly one of them. `keys` are their names.
@@ -120,53 +121,19 @@ impl Config {
     /// # Errors
     /// [`Error`] says file, key, what is wrong and the way out.
     pub fn load(path: &Path) -> Result<Config, Error> {
-        Config::load_with_mode(path).map(|(config, _)| config)
+        let text = text_file::read(path)
+            .map_err(|source| Error::Read { file: path.to_owned(), source })?;
+        Config::parse(&text, path, &|name| std::env::var(name).ok())
     }
 
     /// [`Config::load`] with the text and the environment given.
-    #[doc(hidden)]
     pub fn parse(
         text: &str,
         path: &Path,
         env: &dyn Fn(&str) -> Option<String>,
     ) -> Result<Config, Error> {
-        Config::parse_with_options(text, path, env).map(|(config, _)| config)
-    }
-
-    /// The router's table, with the keys that [`RouterConfig`] has no field for.
-    #[doc(hidden)]
-    pub fn load_router(path: &Path) -> Result<(RouterConfig, RouterOptions), Error> {
-        let text = text_file::read(path)
-            .map_err(|source| Error::Read { file: path.to_owned(), source })?;
-        let (config, options) =
-            Config::parse_with_options(&text, path, &|name| std::env::var(name).ok())?;
-        Ok((config.into_router()?, options))
-    }
-
-    pub(super) fn parse_with_options(
-        text: &str,
-        path: &Path,
-        env: &dyn Fn(&str) -> Option<String>,
-    ) -> Result<(Config, RouterOptions), Error> {
-        let raw = parse_raw(text, path)?;
-        let folder = path.parent().unwrap_or(Path::new("")).to_owned();
-        let files = Files { folder, env };
-        validate(raw, path, &files).map_err(|(key, problem)| Error::Key {
-            file: path.to_owned(),
-            key,
-            problem,
-        })
-    }
-
-    /// As [`Config::load`], and whether `coordinator.initial_mode` is "observe". That is no field of the
-    /// public option structs, because a new one would break programs that construct them.
-    #[doc(hidden)]
-    pub fn load_with_mode(path: &Path) -> Result<(Config, bool), Error> {
-        let text = text_file::read(path)
-            .map_err(|source| Error::Read { file: path.to_owned(), source })?;
-        let config = Config::parse(&text, path, &|name| std::env::var(name).ok())?;
-        let table = parse_raw(&text, path)?.coordinator;
-        Ok((config, table.is_some_and(|table| table.initial_mode == RawMode::Observe)))
+        validate(parse_raw(text, path)?, &Files { config: path, env })
+            .map_err(|(key, problem)| Error::Key { file: path.to_owned(), key, problem })
     }
 
     /// The agent's table.
@@ -208,11 +175,8 @@ fn parse_raw(text: &str, path: &Path) -> Result<RawConfig, Error> {
     })
 }
 
-fn validate(raw: RawConfig, path: &Path, files: &Files) -> Result<(Config, RouterOptions), Fault> {
-    let mut cluster = validate_cluster(raw.cluster, files)?;
-    if let (Some(first), Some(http)) = (cluster.secrets.first_mut(), &raw.http) {
-        first.trusted_origins = http.trusted_origins.clone().into();
-    }
+fn validate(raw: RawConfig, files: &Files) -> Result<Config, Fault> {
+    let cluster = validate_cluster(raw.cluster, files)?;
     let http = raw.http.map(|raw| http::validate(raw, files)).transpose()?;
     let agent = raw
         .agent
@@ -222,16 +186,15 @@ fn validate(raw: RawConfig, path: &Path, files: &Files) -> Result<(Config, Route
         .coordinator
         .map(|raw| coordinator::validate(raw, cluster.clone(), http.clone(), files))
         .transpose()?;
-    let options = raw.router.as_ref().map(|raw| router_options::validate(raw, http.clone()));
-    let options = options.transpose()?.unwrap_or_default();
     let router = raw
         .router
         .map(|raw| router::validate(raw, cluster.clone(), http.clone(), files))
         .transpose()?;
-    let config = Config { path: path.to_owned(), cluster, http, agent, coordinator, router };
-    check_ports(&config, &options)?;
+    let config =
+        Config { path: files.config.to_owned(), cluster, http, agent, coordinator, router };
+    check_ports(&config)?;
     at("agent.name", check_membership(&config))?;
-    Ok((config, options))
+    Ok(config)
 }
 
 fn validate_cluster(raw: RawCluster, files: &Files) -> Result<ClusterConfig, Fault> {
@@ -251,7 +214,7 @@ fn validate_cluster(raw: RawCluster, files: &Files) -> Result<ClusterConfig, Fau
 }
 
 /// Roles of one file run on one machine: no two may listen on one address.
-fn check_ports(config: &Config, options: &RouterOptions) -> Result<(), Fault> {
+fn check_ports(config: &Config) -> Result<(), Fault> {
     let mut listeners: Vec<(&'static str, &str)> = Vec::new();
     if let Some(agent) = &config.agent {
         listeners.extend([("agent.listen", &*agent.listen), ("agent.http", &*agent.http)]);
@@ -263,7 +226,7 @@ fn check_ports(config: &Config, options: &RouterOptions) -> Result<(), Fault> {
     if let Some(router) = &config.router {
         listeners.push(("router.listen", &router.listen));
         listeners.extend(router.query.iter().map(|query| ("router.query.http", &*query.http)));
-        listeners.extend(options.http.iter().map(|(address, _)| ("router.http", &**address)));
+        listeners.extend(router.http.iter().map(|(address, _)| ("router.http", &**address)));
     }
     for (index, (key, address)) in listeners.iter().enumerate() {
         if let Some((other, _)) = listeners[..index].iter().find(|(_, earlier)| earlier == address)

@@ -9,6 +9,8 @@
 //! Relative paths are relative to the folder of the file. Every [`Error`] says file, key, what is
 //! wrong and the way out.
 //!
+//! The types that [`crate::compat`] has a copy of are internal, and may gain fields.
+//!
 //! Does not: connect, bind, create folders, or look at a server.
 
 mod address;
@@ -26,7 +28,6 @@ mod query;
 mod raw;
 mod reference;
 mod router;
-mod router_options;
 mod secret;
 mod server;
 mod start;
@@ -39,30 +40,23 @@ mod tests;
 use std::path::PathBuf;
 
 pub use address::check as check_address;
-pub use agent::{AgentConfig, AgentServer, Keep};
+pub use agent::{AgentConfig, AgentServer, Backend, Keep};
 pub use archive::{ArchiveConfig, ArchivePlace};
-pub use coordinator::{CoordinatorConfig, MemberConfig, Promote, StoreConfig};
+pub use coordinator::{CoordinatorConfig, JoinConfig, MemberConfig, Promote, StoreConfig};
 pub use error::{Error, Problem};
 pub use etcd::EtcdConfig;
 pub use http::{HttpAccess, HttpTls};
-#[doc(hidden)]
 pub use load::partial::{Addresses, AgentPart, ConfigFile, Listeners};
-pub(crate) use origin::Origin;
-#[doc(hidden)]
+pub use origin::Origin;
 pub use postgres::{PostgresConfig, TypeOverride};
-#[doc(hidden)]
 pub use postgres_server::PostgresServerConfig;
 pub use query::QueryConfig;
 pub use raw::schema;
-#[doc(hidden)]
 pub use reference::reference;
-pub use router::{RouterConfig, RouterTls, RouterUser};
-#[doc(hidden)]
-pub use router_options::RouterOptions;
+pub use router::{DefaultLevel, RouterConfig, RouterTls, RouterUser};
 pub use secret::Secret;
-pub use server::{ServerConfig, TlsMode};
+pub use server::{LocalSocket, ServerConfig, TlsMode};
 pub use start::StartAt;
-#[doc(hidden)]
 pub use units::size;
 pub use units::{duration, duration_text};
 

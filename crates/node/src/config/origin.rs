@@ -4,13 +4,11 @@ use axum::http::Uri;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-use super::ClusterConfig;
-
 /// `http://HOST[:PORT]` or `https://HOST[:PORT]`.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(try_from = "String")]
 #[schemars(inline)]
-pub(crate) struct Origin(String);
+pub struct Origin(String);
 
 impl Origin {
     /// The origin of a URL as browsers write it: in lower case, without the scheme's default port.
@@ -47,13 +45,6 @@ impl TryFrom<String> for Origin {
              \"http://10.0.0.5:8080\", without a path, user name or wildcard"
                 .to_owned()
         })
-    }
-}
-
-impl ClusterConfig {
-    /// `[http] trusted_origins` of the same file.
-    pub(crate) fn trusted_origins(&self) -> &[Origin] {
-        self.secrets.first().map_or(&[], |first| &first.trusted_origins)
     }
 }
 

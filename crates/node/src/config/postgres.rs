@@ -106,10 +106,10 @@ pub(super) fn validate(raw: RawPostgres, files: &Files) -> Result<PostgresConfig
     let connection = ServerConfig {
         host: at("agent.postgres.host", non_empty(raw.host, "write the server's name or address"))?,
         port: raw.port,
-        fallback_port: None,
         user: at("agent.postgres.user", non_empty(raw.user, "write the agent's role"))?,
         password: at("agent.postgres.password_file", password)?,
         tls: at("agent.postgres.tls_ca", tls_mode(raw.tls, raw.tls_ca, files))?,
+        ..Default::default()
     };
     Ok(PostgresConfig {
         connection,

@@ -89,10 +89,10 @@ pub(super) fn validate(
             non_empty(raw.host, "write the server's name or address"),
         )?,
         port: raw.port,
-        fallback_port: None,
         user: at("agent.postgres_server.user", non_empty(raw.user, "write the agent's role"))?,
         password: at("agent.postgres_server.password_file", password)?,
         tls: at("agent.postgres_server.tls_ca", tls_mode(raw.tls, raw.tls_ca, files))?,
+        ..Default::default()
     };
     let directory = raw.data_directory.to_string_lossy().into_owned();
     at(

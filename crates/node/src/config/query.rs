@@ -6,7 +6,7 @@ use super::error::Problem;
 use super::load::{Fault, at};
 use super::raw::RawQuery;
 use super::units::{DurationText, in_range};
-use super::{HttpAccess, RouterUser, Secret, ServerConfig, TlsMode, address, http};
+use super::{DefaultLevel, HttpAccess, RouterUser, Secret, ServerConfig, TlsMode, address, http};
 
 /// SQL over HTTP.
 #[derive(Debug, Clone)]
@@ -34,13 +34,15 @@ pub struct QueryConfig {
     pub transaction_idle: Duration,
     /// How long the answer of a write with an Idempotency-Key is kept. Default: 24 h.
     pub keep_answers: Duration,
+    /// Of requests that ask for no level: that of its user.
+    pub consistency: DefaultLevel,
 }
 
 impl QueryConfig {
     /// A server, with the account of the requests.
     pub fn server(&self, host: String, port: u16) -> ServerConfig {
         let (user, password, tls) = (self.user.clone(), self.password.clone(), self.tls.clone());
-        ServerConfig { host, port, fallback_port: None, user, password, tls }
+        ServerConfig { host, port, user, password, tls, ..Default::default() }
     }
 }
 
@@ -62,6 +64,8 @@ pub(super) struct Shared<'a> {
     pub tls: &'a TlsMode,
     /// For a server.
     pub max_wait: Duration,
+    /// Of users that have none of their own.
+    pub consistency: DefaultLevel,
 }
 
 pub(super) fn validate(
@@ -94,5 +98,6 @@ pub(super) fn validate(
         max_statement: max_statement.map_or(Duration::ZERO, |limit| limit.0),
         transaction_idle: raw.transaction_idle.0,
         keep_answers: raw.keep_answers.0,
+        consistency: user.consistency.unwrap_or(shared.consistency),
     })
 }

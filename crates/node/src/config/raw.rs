@@ -9,7 +9,7 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 
 use super::Promote;
-use super::router_options::DefaultLevel;
+use super::router::DefaultLevel;
 use super::units::{DurationText, OrOff, SizeText};
 use crate::cluster::{AckWhen, DomainName, MemberName};
 

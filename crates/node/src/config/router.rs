@@ -3,12 +3,17 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use schemars::JsonSchema;
+use serde::Deserialize;
+
 use super::agent::{non_empty, tls_mode};
 use super::error::Problem;
 use super::load::{Fault, Files, at};
 use super::raw::{RawRouter, RawRouterUser};
 use super::units::{DurationText, in_range};
-use super::{ClusterConfig, HttpAccess, QueryConfig, Secret, TlsMode, address, query};
+use super::{
+    ClusterConfig, HttpAccess, QueryConfig, Secret, TlsMode, address, duration, http, query,
+};
 
 /// A router: where applications connect.
 #[derive(Debug, Clone)]
@@ -33,6 +38,51 @@ pub struct RouterConfig {
     pub users: Vec<RouterUser>,
     /// SQL over HTTP. Default: none.
     pub query: Option<QueryConfig>,
+    /// `host:port` for health, status and metrics, and its authentication. Default: none.
+    pub http: Option<(String, HttpAccess)>,
+    /// Of reads that ask for no level. Default: `Session`.
+    pub consistency: DefaultLevel,
+    /// Without `tls`, a self-signed certificate is offered. Default: true.
+    pub self_signed_tls: bool,
+    /// Read-only transactions run on replicas. Default: true.
+    pub transactions_on_replicas: bool,
+}
+
+impl RouterConfig {
+    /// The default level of a user, by its name at the router.
+    pub fn consistency_of(&self, user: &str) -> DefaultLevel {
+        let user = self.users.iter().find(|known| known.name == user);
+        user.and_then(|user| user.consistency).unwrap_or(self.consistency)
+    }
+}
+
+/// A consistency level that can be a default. `token` cannot: every read without a token would fail.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, JsonSchema)]
+#[serde(try_from = "String")]
+#[schemars(inline)]
+#[allow(missing_docs)]
+pub enum DefaultLevel {
+    Session,
+    Strong,
+    Bounded(Duration),
+    Eventual,
+}
+
+impl TryFrom<String> for DefaultLevel {
+    type Error = String;
+
+    fn try_from(text: String) -> Result<DefaultLevel, String> {
+        match (text.as_str(), text.strip_prefix("bounded=")) {
+            (_, Some(age)) => duration(age).map(DefaultLevel::Bounded),
+            ("session", _) => Ok(DefaultLevel::Session),
+            ("strong", _) => Ok(DefaultLevel::Strong),
+            ("eventual", _) => Ok(DefaultLevel::Eventual),
+            _ => Err(format!(
+                "{text:?} is not a default consistency level; write \"session\", \"strong\", \
+                 \"bounded=500ms\" or \"eventual\""
+            )),
+        }
+    }
 }
 
 /// PEM files of the router's front.
@@ -55,6 +105,8 @@ pub struct RouterUser {
     pub server_user: String,
     /// That account's password. Default: `password`.
     pub server_password: Secret,
+    /// Its own default level. Default: the router's.
+    pub consistency: Option<DefaultLevel>,
 }
 
 /// More than a machine's file descriptors are good for is a slip of the pen.
@@ -70,6 +122,11 @@ pub(super) fn validate(
     access: Option<HttpAccess>,
     files: &Files,
 ) -> Result<RouterConfig, Fault> {
+    let listener = |address: String| {
+        at("router.http", address::check(&address))?;
+        http::required(access.clone(), "router.http", &address).map(|access| (address, access))
+    };
+    let http = raw.http.map(listener).transpose()?;
     at("router.listen", address::check(&raw.listen))?;
     at("router.coordinators", address::check_list(&raw.coordinators))?;
     if raw.coordinators.is_empty() {
@@ -95,7 +152,9 @@ pub(super) fn validate(
             Err(Problem::Empty("list the accounts that may log in to the router")),
         );
     }
-    let shared = query::Shared { users: &users, tls: &server_tls, max_wait: raw.max_wait.0 };
+    let consistency = raw.consistency.unwrap_or(DefaultLevel::Session);
+    let shared =
+        query::Shared { users: &users, tls: &server_tls, max_wait: raw.max_wait.0, consistency };
     let query = raw.query.map(|raw| query::validate(raw, shared, access)).transpose()?;
     Ok(RouterConfig {
         cluster,
@@ -108,6 +167,10 @@ pub(super) fn validate(
         server_tls,
         users,
         query,
+        http,
+        consistency,
+        self_signed_tls: raw.self_signed_tls.unwrap_or(true),
+        transactions_on_replicas: raw.transactions_on_replicas.unwrap_or(true),
     })
 }
 
@@ -124,5 +187,46 @@ fn user(raw: RawRouterUser, files: &Files) -> Result<RouterUser, Fault> {
         }
     };
     let server_user = raw.server_user.unwrap_or_else(|| name.clone());
-    Ok(RouterUser { name, password, server_user, server_password })
+    Ok(RouterUser { name, password, server_user, server_password, consistency: raw.consistency })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use super::*;
+    use crate::config::Config;
+
+    fn parse(keys: &str, user_keys: &str) -> Result<RouterConfig, String> {
+        let text = format!(
+            "[cluster]\nname = 'c'\nsecret_env = 'S'\n[http]\ntoken_env = 'S'\n\
+             [router]\nlisten = 'h:1'\ncoordinators = ['h:2']\n{keys}\n\
+             users = [{{ name = 'a', password_env = 'S'{user_keys} }}]"
+        );
+        let env = |_: &str| Some("0123456789abcdef".to_owned());
+        let parsed = Config::parse(&text, Path::new("p.toml"), &env);
+        parsed.and_then(Config::into_router).map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn levels_and_the_http_port_are_read() {
+        let keys = "consistency = 'strong'\nhttp = 'h:3'";
+        let options = parse(keys, ", consistency = 'bounded=2s'").unwrap();
+        assert_eq!(options.consistency, DefaultLevel::Strong);
+        assert_eq!(options.consistency_of("a"), DefaultLevel::Bounded(Duration::from_secs(2)));
+        assert_eq!(options.http.unwrap().0, "h:3");
+    }
+
+    #[test]
+    fn bad_values_are_refused_with_the_fix() {
+        for (keys, user_keys, expected) in [
+            ("consistency = 'token'", "", "write \"session\""),
+            ("", ", consistency = 'bounded=soon'", "invalid duration"),
+            ("http = 'h'", "", "write host:port"),
+            ("http = 'h:1'", "", "is also router.listen"),
+        ] {
+            let error = parse(keys, user_keys).unwrap_err();
+            assert!(error.contains(expected), "{error}");
+        }
+    }
 }

@@ -4,39 +4,29 @@ use std::fmt;
 use std::io;
 use std::path::Path;
 
-use super::Origin;
-use super::server::LocalSocket;
+use crate::compat::Original;
 use crate::text_file::{self, BOM};
 
 /// A password or shared secret. Never printed, never serialised; comes from a file or the environment.
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone)]
 pub struct Secret {
     text: String,
-    /// The Unix socket that this password is for. It belongs in [`super::ServerConfig`], but programs
-    /// construct that struct with a literal, so it cannot gain a field.
-    pub(super) socket: Option<Box<LocalSocket>>,
-    /// On the first HTTP token: the read-only tokens. They are here for the same reason, and not in
-    /// [`super::HttpAccess::tokens`], where a program would take them for full tokens.
-    pub(super) read_tokens: Box<[Secret]>,
-    /// On the first cluster secret: `[http] trusted_origins`. An open port has no token to carry them.
-    pub(super) trusted_origins: Box<[Origin]>,
-    /// On an agent's first cluster secret: `[agent.postgres]`, for which [`super::AgentConfig`] has no field.
-    pub(super) postgres: Option<Box<super::PostgresConfig>>,
-    /// Likewise `[agent.postgres_server]`.
-    pub(super) postgres_server: Option<Box<super::PostgresServerConfig>>,
+    /// Set and read only by [`crate::compat`].
+    pub(crate) original: Option<Original>,
 }
+
+impl PartialEq for Secret {
+    fn eq(&self, other: &Secret) -> bool {
+        self.text == other.text
+    }
+}
+
+impl Eq for Secret {}
 
 impl Secret {
     /// Wraps the text.
     pub fn new(text: impl Into<String>) -> Secret {
-        Secret {
-            text: text.into(),
-            socket: None,
-            read_tokens: Box::default(),
-            trusted_origins: Box::default(),
-            postgres: None,
-            postgres_server: None,
-        }
+        Secret { text: text.into(), original: None }
     }
 
     /// The text itself, for the one place that needs it.

@@ -38,11 +38,21 @@ pub struct ServerConfig {
     pub password: Secret,
     /// Transport security.
     pub tls: TlsMode,
+    /// Replaces `host` and `port` for logins.
+    pub socket: Option<LocalSocket>,
+}
+
+impl Default for ServerConfig {
+    fn default() -> ServerConfig {
+        let (host, user, password) = (String::new(), String::new(), Secret::new(""));
+        let tls = TlsMode::Disabled;
+        ServerConfig { host, port: 0, fallback_port: None, user, password, tls, socket: None }
+    }
 }
 
 /// A Unix socket, and the TCP address of the same server.
-#[derive(Clone, PartialEq, Eq)]
-pub(super) struct LocalSocket {
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct LocalSocket {
     path: PathBuf,
     host: String,
     port: u16,
@@ -50,23 +60,19 @@ pub(super) struct LocalSocket {
 
 impl ServerConfig {
     /// Makes logins use the Unix socket at `path` in place of `host` and `port`.
-    #[doc(hidden)]
     pub fn set_socket(&mut self, path: PathBuf) {
-        let socket = LocalSocket { path, host: self.host.clone(), port: self.port };
-        self.password.socket = Some(Box::new(socket));
+        self.socket = Some(LocalSocket { path, host: self.host.clone(), port: self.port });
     }
 
     /// The Unix socket to log in through, if any.
-    #[doc(hidden)]
     pub fn socket(&self) -> Option<&Path> {
         self.socket_for(self.port)
     }
 
     /// The Unix socket that replaces `port`. There is none for `fallback_port`, nor in a copy of this
     /// configuration that was given another server's address.
-    #[doc(hidden)]
     pub fn socket_for(&self, port: u16) -> Option<&Path> {
-        let socket = self.password.socket.as_deref()?;
+        let socket = self.socket.as_ref()?;
         (socket.host == self.host && socket.port == port).then_some(&*socket.path)
     }
 }

@@ -62,7 +62,7 @@ fn the_whole_file_fills_every_role_and_default() {
     assert_eq!(agent.log_dir(), Path::new("/etc/plimsoll/s1/log"));
     assert_eq!(agent.segment_bytes, 64 << 20);
     assert_eq!(agent.recompress_after, Some(Duration::from_secs(3600)));
-    let server = agent.server.as_ref().unwrap();
+    let server = agent.server().unwrap();
     assert_eq!((server.connection.host.as_str(), server.connection.port), ("127.0.0.1", 3306));
     assert_eq!(server.connection.password.reveal(), "hunter2");
     assert_eq!((&server.start, server.max_transaction_bytes), (&StartAt::Current, 256 << 20));
@@ -117,7 +117,7 @@ fn the_example_is_good() {
     let file = folder.path().join("plimsoll.toml");
     std::fs::write(&file, EXAMPLE).unwrap();
     let config = Config::load(&file).unwrap();
-    assert_eq!(config.agent.unwrap().server.unwrap().connection.password.reveal(), "p");
+    assert_eq!(config.agent.unwrap().server().unwrap().connection.password.reveal(), "p");
     assert_eq!(config.coordinator.unwrap().timestamps, 3);
     let router = config.router.unwrap();
     let [user] = &router.users[..] else { panic!("{router:?}") };
@@ -274,7 +274,7 @@ fn a_role_without_its_table_says_so() {
 #[test]
 fn a_witness_needs_no_server() {
     let agent = parse(&[CLUSTER, AGENT].concat()).unwrap().into_agent().unwrap();
-    assert!(agent.server.is_none());
+    assert!(agent.server().is_none());
 }
 
 #[test]
@@ -325,7 +325,7 @@ fn never_switches_a_limit_off_and_is_refused_elsewhere() {
 #[test]
 fn the_socket_replaces_only_the_servers_own_address() {
     let text = whole().replace("[agent.server]", "[agent.server]\nsocket = 'run/my.sock'");
-    let own = parse(&text).unwrap().agent.unwrap().server.unwrap().connection;
+    let own = parse(&text).unwrap().agent.unwrap().server().unwrap().connection.clone();
     assert_eq!((own.host.as_str(), own.port), ("127.0.0.1", 3306));
     let copy = ServerConfig { fallback_port: None, ..own.clone() };
     assert_eq!(copy.socket(), Some(Path::new("/etc/plimsoll/run/my.sock")));

@@ -5,11 +5,10 @@ use crate::explain::MysqlOnly;
 
 impl Config {
     /// One line for each secret with a stray invisible character, and for a role that cannot run. Never shows a secret.
-    #[doc(hidden)]
     pub fn warnings(&self) -> Vec<String> {
         let mut secrets: Vec<(String, &Secret)> = Vec::new();
         secrets.extend(self.cluster.secrets.iter().map(|one| ("the cluster secret".into(), one)));
-        if let Some(server) = self.agent.as_ref().and_then(|agent| agent.server.as_ref()) {
+        if let Some(server) = self.agent.as_ref().and_then(AgentConfig::server) {
             secrets.push(("the password of agent.server".into(), &server.connection.password));
         }
         if let Some(server) = self.agent.as_ref().and_then(AgentConfig::postgres) {

@@ -17,7 +17,7 @@ use serde::Serialize;
 use super::Error;
 use super::cross_site::Proof;
 use crate::certificate::{self, Expiry};
-use crate::config::{ClusterConfig, HttpAccess, HttpTls, Origin, Secret};
+use crate::config::{HttpAccess, HttpTls, Origin, Secret};
 
 /// What the request's credentials allow.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, JsonSchema)]
@@ -48,21 +48,16 @@ impl Door {
     ///
     /// # Errors
     /// A file that cannot be used is named; so are certificate and key that do not fit.
-    pub fn new(access: &HttpAccess) -> Result<Door, Error> {
-        Ok(Door(Arc::new(RwLock::new(Arc::new(Keys::load(access)?)))))
-    }
-
-    /// As [`Door::new`], with the `trusted_origins` of the file that `cluster` was read from.
     #[doc(hidden)]
-    pub fn with_origins(access: &HttpAccess, cluster: &ClusterConfig) -> Result<Door, Error> {
-        Ok(Door(Arc::new(RwLock::new(Arc::new(Keys::load(access)?.with_origins(cluster))))))
+    pub fn open(access: &HttpAccess) -> Result<Door, Error> {
+        Ok(Door(Arc::new(RwLock::new(Arc::new(Keys::load(access)?)))))
     }
 
     /// Reads new tokens and certificates, for [`Door::put`].
     ///
     /// # Errors
-    /// As [`Door::new`]; HTTPS cannot be switched on or off.
-    pub fn prepare(&self, access: &HttpAccess) -> Result<Keys, Error> {
+    /// As [`Door::open`]; HTTPS cannot be switched on or off.
+    pub(crate) fn reload(&self, access: &HttpAccess) -> Result<Keys, Error> {
         let keys = Keys::load(access)?;
         let switched = keys.tls.is_some() != self.keys().tls.is_some();
         if switched { Err(Error::TlsSwitched) } else { Ok(keys) }
@@ -108,15 +103,11 @@ impl Door {
 }
 
 impl Keys {
-    pub(crate) fn with_origins(self, cluster: &ClusterConfig) -> Keys {
-        Keys { origins: cluster.trusted_origins().into(), ..self }
-    }
-
     fn load(access: &HttpAccess) -> Result<Keys, Error> {
         let tokens =
             (!access.tokens.is_empty()).then(|| Tokens::new(&access.tokens)).transpose()?;
-        let read_tokens = Tokens::new(access.read_tokens())?;
-        let origins = Arc::default();
+        let read_tokens = Tokens::new(&access.read_tokens)?;
+        let origins = access.trusted_origins.as_slice().into();
         let Some(tls) = &access.tls else {
             return Ok(Keys { tokens, read_tokens, origins, tls: None, expiries: Vec::new() });
         };

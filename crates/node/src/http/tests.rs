@@ -11,7 +11,8 @@ use tokio::net::TcpStream;
 use tokio_util::sync::CancellationToken;
 
 use super::*;
-use crate::config::{HttpAccess, HttpTls, Secret};
+use crate::compat::HttpAccess;
+use crate::config::{HttpTls, Secret};
 
 const TOKEN: &str = "a-token-of-the-tests";
 const WITHIN: Duration = Duration::from_secs(10);

@@ -80,16 +80,16 @@ impl Backend {
         let server = ServerConfig {
             host: target.host.clone(),
             port: target.port,
-            fallback_port: None,
             user: user.server_user.clone(),
             password: user.server_password.clone(),
             tls: tls.clone(),
+            ..Default::default()
         };
         let mut manner = manner.clone();
         manner.capabilities.remove(CapabilityFlags::CLIENT_SSL);
         manner.capabilities.insert(CapabilityFlags::CLIENT_SESSION_TRACK);
         let opening = async {
-            let connection = Connection::open(&server, &manner).await?;
+            let connection = Connection::connect(&server, &manner).await?;
             let capabilities = manner.capabilities;
             let mut backend = Backend {
                 target: target.clone(),

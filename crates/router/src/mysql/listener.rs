@@ -5,7 +5,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use plimsoll_node::config::{RouterConfig, RouterOptions};
+use plimsoll_node::compat;
+use plimsoll_node::config::RouterConfig;
 use plimsoll_node::explain::Code;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Mutex, Semaphore};
@@ -25,7 +26,6 @@ use super::tls::Tls;
 use super::users::Users;
 use super::{Shared, table};
 use crate::fleet::Fleet;
-use crate::level::DefaultLevels;
 
 /// Who has not said who he is by then is gone: as the servers' own `connect_timeout`.
 const LOGIN_WITHIN: Duration = Duration::from_secs(10);
@@ -47,18 +47,12 @@ impl Front {
     ///
     /// # Errors
     /// The port is taken, or a file cannot be used.
-    pub async fn bind(config: RouterConfig, fleet: Fleet) -> anyhow::Result<Front> {
-        Front::bind_with(config, DefaultLevels::default(), &RouterOptions::default(), fleet).await
+    pub async fn bind(config: compat::RouterConfig, fleet: Fleet) -> anyhow::Result<Front> {
+        Front::open(config.settings(), fleet).await
     }
 
-    /// As [`Front::bind`], with configured consistency levels and options.
-    pub(crate) async fn bind_with(
-        config: RouterConfig,
-        levels: DefaultLevels,
-        options: &RouterOptions,
-        fleet: Fleet,
-    ) -> anyhow::Result<Front> {
-        let offers_tls = options.self_signed_tls.unwrap_or(true) || config.tls.is_some();
+    pub(crate) async fn open(config: RouterConfig, fleet: Fleet) -> anyhow::Result<Front> {
+        let offers_tls = config.self_signed_tls || config.tls.is_some();
         let tls = offers_tls.then(|| Tls::new(config.tls.as_ref())).transpose()?;
         let listener = TcpListener::bind(&config.listen).await.map_err(|source| {
             let address = config.listen.clone();
@@ -69,11 +63,9 @@ impl Front {
         let shared = Arc::new(Shared {
             cancels: Cancels::default(),
             catalogs: Catalogs::default(),
-            transactions_on_replicas: options.transactions_on_replicas.unwrap_or(true),
             config,
             fleet,
             users,
-            levels,
             sessions,
             face,
             tls,

@@ -82,21 +82,25 @@ use self::face::Face;
 use self::tls::Tls;
 use self::users::Users;
 use super::fleet::{Fleet, Target};
-use super::level::DefaultLevels;
+use super::level::Level;
 
 /// What the sessions of a router share.
 struct Shared {
     config: RouterConfig,
     fleet: Fleet,
     users: Users,
-    levels: DefaultLevels,
-    transactions_on_replicas: bool,
     tls: Option<Tls>,
     sessions: Arc<Sessions>,
     cancels: cancel::Cancels,
     catalogs: catalog::Catalogs,
     /// As of which server the router shows itself.
     face: Mutex<Option<(Target, Arc<Face>)>>,
+}
+
+impl Shared {
+    fn default_level(&self, user: &str) -> Level {
+        Level::of(self.config.consistency_of(user))
+    }
 }
 
 impl Shared {

@@ -197,7 +197,7 @@ impl Session {
         self.statements.clear();
         self.next_at_home = false;
         self.read_only.reset();
-        self.reads.reset(self.shared.levels.of(&self.client.user.name));
+        self.reads.reset(self.shared.default_level(&self.client.user.name));
         self.client.reset_wants();
         self.client.guard = Guard::default();
     }

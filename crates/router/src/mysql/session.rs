@@ -80,7 +80,7 @@ impl Session {
     /// Of a client that was let in.
     pub fn new(shared: Arc<Shared>, client: Client, facts: Facts, status: Status) -> Session {
         let state = State::new(client.manner.database.clone());
-        let reads = Reads::new(shared.levels.of(&client.user.name));
+        let reads = Reads::new(shared.default_level(&client.user.name));
         Session {
             shared,
             client,

@@ -52,7 +52,6 @@ pub use self::openapi::describe;
 use self::pools::Pools;
 use self::transactions::Transactions;
 use crate::fleet::{Fleet, Target};
-use crate::level::Level;
 use plimsoll_mysql::server::Family;
 use plimsoll_node::config::QueryConfig;
 use plimsoll_node::explain::Code;
@@ -74,8 +73,6 @@ pub struct Api(Arc<Parts>);
 /// The parts of it.
 pub struct Parts {
     config: QueryConfig,
-    /// Of requests that ask for none.
-    level: Level,
     fleet: Fleet,
     pools: Pools,
     transactions: Transactions,
@@ -92,17 +89,16 @@ impl std::ops::Deref for Api {
 
 impl Api {
     /// Connects to nothing yet.
-    pub fn new(config: QueryConfig, fleet: Fleet) -> Api {
-        Api::with_level(config, Level::default(), fleet)
+    pub fn new(config: plimsoll_node::compat::QueryConfig, fleet: Fleet) -> Api {
+        Api::of(config.settings(), fleet)
     }
 
-    /// As [`Api::new`], with a configured consistency level.
-    pub(crate) fn with_level(config: QueryConfig, level: Level, fleet: Fleet) -> Api {
+    pub(crate) fn of(config: QueryConfig, fleet: Fleet) -> Api {
         // The other half is for requests without one.
         let transactions =
             Transactions::new(config.connections.div_ceil(2), config.transaction_idle);
         let pools = Pools::new(config.clone());
-        Api(Arc::new(Parts { config, level, fleet, pools, transactions, family: OnceCell::new() }))
+        Api(Arc::new(Parts { config, fleet, pools, transactions, family: OnceCell::new() }))
     }
 
     /// Takes its port, for `more` paths, too.

@@ -94,7 +94,7 @@ impl Api {
 
     /// A server that is fresh enough for a read. A request has no session: its tokens say what it has seen.
     async fn reader(&self, wish: &Wish, deadline: Instant) -> Result<Reading, Error> {
-        let level = wish.level.unwrap_or(self.level);
+        let level = wish.level.unwrap_or(Level::of(self.config.consistency));
         let need = match (level, self.after(wish)?) {
             (Level::Strong, _) | (Level::Bounded(_), Some(_)) => Need::Strong,
             (Level::Bounded(age), None) => Need::Within(age),

@@ -2,7 +2,7 @@
 
 use std::net::{SocketAddr, ToSocketAddrs};
 
-use crate::config::Listeners;
+use plimsoll_node::config::Listeners;
 
 /// The address, if it is `0.0.0.0:PORT` or `[::]:PORT`.
 fn wildcard(address: &str) -> Option<SocketAddr> {

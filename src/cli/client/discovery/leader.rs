@@ -9,11 +9,11 @@ use std::time::Duration;
 use anyhow::{Context, bail, ensure};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use plimsoll_node::config::ClusterConfig;
 use serde::Deserialize;
 
 use super::address::of_member;
 use crate::cluster::causes;
-use crate::config::ClusterConfig;
 use crate::report::MAX_BODY;
 use crate::wire::{self, Identity, PeerRole};
 

@@ -11,6 +11,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::Context;
+use plimsoll_node::config::{Addresses, ConfigFile, HttpAccess};
 
 pub(crate) use self::address::of_member;
 use self::leader::Leader;
@@ -18,7 +19,6 @@ pub(crate) use self::leader::is_foreign_loopback;
 use crate::cli::terminal::default_config;
 use crate::cli::terminal::failure::Usage;
 use crate::cluster::causes;
-use crate::config::{Addresses, ConfigFile, HttpAccess};
 use crate::explain::{Code, Coded};
 use crate::http::{Client, Credentials};
 

@@ -7,6 +7,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::Context;
+use plimsoll_node::config::{AgentPart, ArchiveConfig, ConfigFile};
 use serde_json::json;
 use tokio::runtime::Runtime;
 use wal::{ClusterId, Incarnation, Log, LogOptions, LogReader, Lsn};
@@ -14,7 +15,6 @@ use wal::{ClusterId, Incarnation, Log, LogOptions, LogReader, Lsn};
 use crate::archive::{self, Archive, LEVEL, PARCEL_RAW, due, proven, reached};
 use crate::cli::client::discovery::Discovery;
 use crate::cli::terminal::default_config;
-use crate::config::{AgentPart, ArchiveConfig, ConfigFile};
 use crate::explain::{Code, Coded};
 use crate::http::Credentials;
 use crate::log::PromiseFile;

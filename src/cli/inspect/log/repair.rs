@@ -5,12 +5,12 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::Context;
+use plimsoll_node::config::{AgentPart, ConfigFile};
 use wal::{Damage, Lsn, Mended, Mender};
 
 use crate::archive::Archive;
 use crate::cli::terminal::default_config;
 use crate::cluster::{MemberName, causes};
-use crate::config::{AgentPart, ConfigFile};
 use crate::explain::{Code, Coded};
 use crate::ship;
 use crate::wire::{self, Identity, PeerRole};

@@ -5,11 +5,11 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::Context;
+use plimsoll_node::config::{Secret, ServerConfig, TlsMode};
 
 use super::refused;
 use crate::agent::replay::Step;
 use crate::cli::migration::detach::address;
-use crate::config::{Secret, ServerConfig, TlsMode};
 use crate::coordinator::MemberStatus;
 use crate::feed::sql::SESSION;
 use crate::server::{self, Session, quote};
@@ -49,10 +49,10 @@ pub(super) fn run(
         Secret::from_password_file(file).with_context(|| format!("--password-file {file:?}"))?;
     let (host, port) = address(source, login.source.as_deref())?;
     let tls = login.source_ca.clone().map_or(TlsMode::Disabled, |ca| TlsMode::VerifyCa { ca });
-    let server = ServerConfig { host, port, fallback_port: None, user, password, tls };
+    let server = ServerConfig { host, port, user, password, tls, ..Default::default() };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(async {
-        let mut session = Session::connect(&server, WITHIN).await?;
+        let mut session = Session::open(&server, WITHIN).await?;
         check(&mut session, &source.name, steps).await?;
         let replayed = replay(&mut session, id, steps).await;
         // Rolls back unless it has committed.

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use anyhow::Context;
 use plimsoll_mysql_backend::restore::{History, LogDirectory};
+use plimsoll_node::config::{AgentPart, ConfigFile, ServerConfig, TlsMode};
 use tokio::runtime::Runtime;
 use wal::ClusterId;
 
@@ -14,7 +15,6 @@ use crate::cli::setup::login::{self, Admin};
 use crate::cli::setup::url::ServerUrl;
 use crate::cli::terminal::default_config;
 use crate::cli::terminal::failure::Usage;
-use crate::config::{AgentPart, ConfigFile, ServerConfig, TlsMode};
 use crate::explain::{Code, Coded};
 
 #[derive(Debug, clap::Args)]

@@ -65,7 +65,7 @@ fn in_dump(dump: &Path) -> Result<(String, Lsn), Coded> {
 
 async fn on_server(args: &Args) -> anyhow::Result<(String, Lsn)> {
     let server = args.login.log_in(args.server.as_deref().unwrap_or_default()).await?;
-    let mut session = Session::connect(&server, TIMEOUT).await?;
+    let mut session = Session::open(&server, TIMEOUT).await?;
     let owner = Owner::read(&mut session).await?.filter(|owner| !owner.is_source());
     session.close().await;
     let mid_batch = owner.as_ref().is_some_and(|owner| owner.mid_batch);

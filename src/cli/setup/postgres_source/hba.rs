@@ -6,12 +6,12 @@ use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 
 use anyhow::Context;
+use plimsoll_node::config::{ServerConfig, TlsMode};
 
 use super::local_server::LocalServer;
 use crate::cli::inspect::status::clean;
 use crate::cli::setup::files::{Owner, cannot, replace_bytes};
 use crate::cli::setup::{list, server_refused};
-use crate::config::{ServerConfig, TlsMode};
 
 const COMMENT: &str = "# Plimsoll's agents. The first matching line counts, so keep these on top.";
 

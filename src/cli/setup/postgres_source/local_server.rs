@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
+use plimsoll_node::config::{PostgresServerConfig, Secret, ServerConfig, TlsMode};
 use plimsoll_postgres::SOCKET_PORT;
 use plimsoll_postgres::directory::DataDirectory;
 use plimsoll_postgres::facts::{Facts, State};
@@ -15,7 +16,6 @@ use crate::cli::inspect::status::clean;
 use crate::cli::setup::accounts::USER;
 use crate::cli::setup::address::resolve;
 use crate::cli::setup::server_refused;
-use crate::config::{PostgresServerConfig, Secret, ServerConfig, TlsMode};
 
 /// The major versions whose WAL and protocol are known.
 pub(in crate::cli) const MAJORS: std::ops::RangeInclusive<u32> = 15..=18;
@@ -98,10 +98,10 @@ pub(super) fn agent_config(data_directory: PathBuf, port: u16) -> PostgresServer
         connection: ServerConfig {
             host: "127.0.0.1".to_owned(),
             port,
-            fallback_port: None,
             user: USER.to_owned(),
             password: Secret::new(""),
             tls: TlsMode::Disabled,
+            ..Default::default()
         },
         database: "postgres".to_owned(),
         data_directory,

@@ -4,6 +4,7 @@ use std::os::unix::fs::MetadataExt;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 
+use plimsoll_node::config::{PostgresServerConfig, ServerConfig};
 use plimsoll_postgres::session::Session;
 use plimsoll_postgres::{Error, Kind};
 
@@ -13,7 +14,6 @@ use crate::cli::setup::address::local_ip;
 use crate::cli::setup::login::{PROMPTS, ask_password, given_password, password_hint};
 use crate::cli::setup::server_refused;
 use crate::cli::terminal::output::note;
-use crate::config::{PostgresServerConfig, ServerConfig};
 
 /// Where the packages put the socket. PostgreSQL's own default, /tmp, is open to every user, so it must be named.
 const SOCKET_DIRECTORY: &str = "/var/run/postgresql";
@@ -45,7 +45,7 @@ impl Login {
         let (password, prompts) = given_password(password_file)?;
         let (user, tls) = (url.user.clone(), url.tls.clone());
         let mut server =
-            ServerConfig { host, port: port(url), fallback_port: None, user, password, tls };
+            ServerConfig { host, port: port(url), user, password, tls, ..Default::default() };
         let mut sockets: Vec<Option<PathBuf>> = socket(url).map(Some).into_iter().collect();
         sockets.extend((!matches!(url.endpoint, Endpoint::Socket(_))).then_some(None));
         let mut asked = 0;

@@ -6,6 +6,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::Context;
+use plimsoll_node::config::{PostgresServerConfig, Secret, ServerConfig, TlsMode};
 use plimsoll_postgres::admin::check_logins;
 use plimsoll_postgres::directory::DataDirectory;
 use plimsoll_postgres::{Error, Kind, checks};
@@ -19,7 +20,6 @@ use crate::cli::setup::address::Address;
 use crate::cli::setup::files::{Layout, Owner};
 use crate::cli::setup::{config_text, host_refused, list, server_refused};
 use crate::cli::terminal::output::note;
-use crate::config::{PostgresServerConfig, Secret, ServerConfig, TlsMode};
 use crate::explain::{Code, Coded};
 
 /// A reload, and a new role's way to a standby, take a moment.

@@ -1,6 +1,7 @@
 //! The part of `plimsoll init` that concerns a PostgreSQL server.
 
 use anyhow::Context;
+use plimsoll_node::config::TlsMode;
 use plimsoll_postgres::checks;
 
 use super::Options;
@@ -15,7 +16,6 @@ use crate::cli::setup::files::{Layout, PASSWORD};
 use crate::cli::setup::inherited::SERVER_CA;
 use crate::cli::setup::server_refused;
 use crate::cli::terminal::output::say;
-use crate::config::TlsMode;
 
 /// Refuses a server that cannot be a new cluster's source.
 pub(in crate::cli::setup) async fn check(

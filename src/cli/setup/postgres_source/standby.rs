@@ -1,6 +1,7 @@
 //! The part of `plimsoll join` that concerns a standby of a PostgreSQL source.
 
 use anyhow::Context;
+use plimsoll_node::config::{PostgresServerConfig, ServerConfig, TlsMode};
 use plimsoll_postgres::admin::check_logins;
 use plimsoll_postgres::client::Client;
 use plimsoll_postgres::timeline::System;
@@ -17,7 +18,6 @@ use crate::cli::setup::address::Address;
 use crate::cli::setup::files::{Layout, PASSWORD, cannot};
 use crate::cli::setup::{confirm, host_refused, random_secret, server_refused};
 use crate::cli::terminal::output::{note, say};
-use crate::config::{PostgresServerConfig, ServerConfig, TlsMode};
 
 pub(in crate::cli::setup) const NOT_MYSQL: &str = "this cluster's source is PostgreSQL, so a MySQL or MariaDB server, or a \
     PostgreSQL replica of one, cannot join it: pass --server postgres://..., --data-directory or --witness";

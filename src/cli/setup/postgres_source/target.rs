@@ -6,6 +6,7 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt, chown};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use plimsoll_node::config::PostgresServerConfig;
 use plimsoll_postgres::directory::DataDirectory;
 use plimsoll_postgres::directory::programs::other_version;
 
@@ -16,7 +17,6 @@ use super::{Options, is_same_server};
 use crate::cli::inspect::status::clean;
 use crate::cli::setup::files::{Owner, system_user};
 use crate::cli::setup::{HostArgs, host_refused, server_refused};
-use crate::config::PostgresServerConfig;
 
 /// What the command line names.
 pub(in crate::cli::setup) enum Target {

@@ -2,9 +2,10 @@
 
 use std::path::PathBuf;
 
+use plimsoll_node::config::TlsMode;
+
 use crate::cli::setup::postgres_url::{PostgresUrl, tls};
 use crate::cli::setup::url::{decode, host_of, without_password};
-use crate::config::TlsMode;
 
 const FORM: &str = "write postgres://USER@HOST:PORT/DATABASE or postgres://USER@localhost?host=SOCKET_DIRECTORY, and \
     percent-encode special characters";

@@ -4,6 +4,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::Context;
+use plimsoll_node::config::{AgentConfig, PostgresServerConfig};
 use plimsoll_postgres::directory::DataDirectory;
 use plimsoll_postgres::facts::State;
 use plimsoll_postgres::session::{RELEASE_MARK, Session};
@@ -13,7 +14,6 @@ use tokio::time::{Instant, sleep, timeout};
 use super::{Args, check_view};
 use crate::cli::terminal::confirm::confirmed;
 use crate::cli::terminal::output::{note, say};
-use crate::config::{AgentConfig, PostgresServerConfig};
 use crate::explain::{Code, Coded};
 use crate::wall_clock::Time;
 

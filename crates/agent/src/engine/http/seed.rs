@@ -72,7 +72,7 @@ pub(super) async fn databases(State(engine): State<Engine>) -> Response {
         }
     };
     let list = async {
-        let mut session = Session::connect(&server.connection, LIST_TIMEOUT).await?;
+        let mut session = Session::open(&server.connection, LIST_TIMEOUT).await?;
         let names = user_data(&mut session).await;
         session.close().await;
         names

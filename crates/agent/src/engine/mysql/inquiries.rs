@@ -26,7 +26,7 @@ pub(crate) async fn inventory(parts: &MysqlParts, known: Option<u32>) -> Option<
 }
 
 pub(crate) async fn ask_server(parts: &MysqlParts, inquiry: Inquiry) -> Result<Value, Error> {
-    let Some(server) = &parts.config.server else { return Ok(Value::Null) };
+    let Some(server) = parts.config.server() else { return Ok(Value::Null) };
     let mut session = yielding_session(&server.connection).await?;
     let answer = match inquiry {
         Inquiry::Gtids => {

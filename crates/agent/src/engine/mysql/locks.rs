@@ -34,7 +34,7 @@ pub(crate) enum Lock {
 /// A session that gives way to any lock after a second, and never takes a slot of the admin port.
 pub(crate) async fn yielding_session(server: &ServerConfig) -> Result<Session, Error> {
     let server = ServerConfig { fallback_port: None, ..server.clone() };
-    let mut session = Session::connect(&server, CONNECT).await?;
+    let mut session = Session::open(&server, CONNECT).await?;
     session.execute("SET SESSION lock_wait_timeout=1, sql_log_bin=0").await?;
     Ok(session)
 }

@@ -25,7 +25,7 @@ const MARIADB_SUFFIX: &str = " LIMIT ROWS EXAMINED 1000";
 
 /// Opens a session that can only read, and gives up on a metadata lock after a second.
 pub async fn connect(server: &ServerConfig) -> Result<Session, server::Error> {
-    let mut session = Session::connect(server, DEADLINE).await?;
+    let mut session = Session::open(server, DEADLINE).await?;
     session.execute(format!("{READ_ONLY}; SET lock_wait_timeout=1")).await?;
     Ok(session)
 }

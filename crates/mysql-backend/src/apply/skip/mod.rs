@@ -97,7 +97,7 @@ impl Replica<'_> {
     /// Why a skip would be refused.
     pub async fn show(&self, stop: &Stop) -> Result<FailedTransaction, Coded> {
         let place = stop.skippable()?.clone();
-        let mut session = Session::connect(self.server, DEADLINE).await.map_err(coded)?;
+        let mut session = Session::open(self.server, DEADLINE).await.map_err(coded)?;
         let extent = self.locate(&mut session, place.lsn).await?;
         // The rows of an XA COMMIT are in its XA PREPARE.
         let prepared = parked::parked(&mut session).await.map_err(coded)?;
@@ -196,7 +196,7 @@ pub(super) async fn is_logged(session: &mut Session, gtid: &Gtid) -> Result<bool
 
 /// A session without a binlog that keeps every applier away.
 async fn locked_session(server: &ServerConfig) -> Result<Session, Error> {
-    let mut session = Session::connect(server, DEADLINE).await?;
+    let mut session = Session::open(server, DEADLINE).await?;
     session.without_binlog().await?;
     match session.value(LOCK_SOON).await?.as_deref() {
         Some("1") => Ok(session),

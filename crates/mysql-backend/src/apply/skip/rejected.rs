@@ -102,7 +102,7 @@ async fn lock_intent(
         found.lsn == place.lsn && (rejected || found.before == MARK)
     };
     // Most transactions have none, and need not wait for the failed session's rollback.
-    let mut session = Session::connect(server, DEADLINE).await?;
+    let mut session = Session::open(server, DEADLINE).await?;
     let found = intent::read(&mut session).await?;
     session.close().await;
     if !found.as_ref().is_some_and(wanted) {

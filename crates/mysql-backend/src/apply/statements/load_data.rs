@@ -69,7 +69,7 @@ pub(super) async fn execute(
     if session.value("SELECT @@global.local_infile").await?.as_deref() == Some("0") {
         // A task of its own restores the setting even if the applier is cancelled.
         let (ready, enabled) = oneshot::channel();
-        let admin = Box::pin(Session::connect(server, DEADLINE)).await?;
+        let admin = Box::pin(Session::open(server, DEADLINE)).await?;
         restoring = Some(tokio::spawn(allow_local_infile(admin, ready, asked_or_failed)));
         let _ = enabled.await;
     }

@@ -93,7 +93,8 @@ impl Undo {
     ///
     /// # Errors
     /// [`Error::Server`]: nothing has changed, or all of it. [`Error::Busy`].
-    pub async fn run(
+    #[doc(hidden)]
+    pub async fn execute(
         &self,
         server: &ServerConfig,
         up_to: &BinlogPosition,
@@ -161,7 +162,7 @@ pub async fn finish_undo(server: &ServerConfig) -> Result<(), Error> {
 }
 
 async fn locked(server: &ServerConfig) -> Result<Session, Error> {
-    let mut session = Session::connect(server, DEADLINE).await?;
+    let mut session = Session::open(server, DEADLINE).await?;
     session.without_binlog().await?;
     match session.value(LOCK).await?.as_deref() {
         Some("1") => Ok(session),

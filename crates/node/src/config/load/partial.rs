@@ -46,7 +46,10 @@ pub struct Listeners {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AgentPart {
     ClusterSecret,
+    /// `[agent.server]`
     Server,
+    /// `[agent.postgres]` and `[agent.postgres_server]`
+    Postgres,
     Archive,
 }
 
@@ -110,11 +113,14 @@ impl ConfigFile {
             if !parts.contains(&AgentPart::Server) {
                 raw.server = None;
             }
+            if !parts.contains(&AgentPart::Postgres) {
+                (raw.postgres, raw.postgres_server) = (None, None);
+            }
             if !parts.contains(&AgentPart::Archive) {
                 (raw.archive, raw.archive_credentials_file) = (None, None);
             }
             // The validation demands a credential for the HTTP port, which a subcommand never opens.
-            let unused = HttpAccess { tokens: vec![Secret::new("")], tls: None };
+            let unused = HttpAccess { tokens: vec![Secret::new("")], ..HttpAccess::default() };
             let agent = agent::validate(raw, cluster, Some(unused), files)?;
             Ok(Some(AgentConfig { access: HttpAccess::default(), ..agent }))
         })?;
@@ -125,13 +131,6 @@ impl ConfigFile {
     pub fn starts_observing(&self) -> Result<bool, Error> {
         self.validate(|raw, _| {
             Ok(raw.coordinator.is_some_and(|table| table.initial_mode == RawMode::Observe))
-        })
-    }
-
-    /// `coordinator.join`, and `coordinator.data_dir`.
-    pub fn join(&self) -> Result<Option<(String, PathBuf)>, Error> {
-        self.validate(|raw, files| {
-            Ok(raw.coordinator.and_then(|table| Some((table.join?, files.path(table.data_dir?)))))
         })
     }
 
@@ -146,8 +145,7 @@ impl ConfigFile {
         &self,
         part: impl FnOnce(RawConfig, &Files) -> Result<T, Fault>,
     ) -> Result<T, Error> {
-        let folder = self.path.parent().unwrap_or(Path::new("")).to_owned();
-        let files = Files { folder, env: &|name| std::env::var(name).ok() };
+        let files = Files { config: &self.path, env: &|name| std::env::var(name).ok() };
         part(parse_raw(&self.text, &self.path)?, &files).map_err(|(key, problem)| Error::Key {
             file: self.path.clone(),
             key,

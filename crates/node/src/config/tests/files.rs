@@ -108,7 +108,7 @@ fn a_password_keeps_its_value_and_the_stray_character_is_named() {
         let warnings = config.warnings().concat();
         assert!(named.map_or(warnings.is_empty(), |why| warnings.contains(why)), "{warnings}");
         assert!(!warnings.contains("hunter2"), "{warnings}");
-        assert_eq!(config.agent.unwrap().server.unwrap().connection.password.reveal(), value);
+        assert_eq!(config.agent.unwrap().server().unwrap().connection.password.reveal(), value);
     }
     let error = load_with("password", b"caf\xe9").unwrap_err().to_string();
     assert!(error.contains("not valid UTF-8"), "{error}");

@@ -44,7 +44,8 @@ impl Session {
         let serializable =
             all.isolation.map_or(by_default, |level| level == Isolation::Serializable);
         let suits = all.read_only == Some(true) && !serializable;
-        let allowed = self.shared.transactions_on_replicas && !self.read_only.avoids_replicas;
+        let allowed =
+            self.shared.config.transactions_on_replicas && !self.read_only.avoids_replicas;
         if !suits || !allowed || self.is_pinned().await {
             return Ok(None);
         }

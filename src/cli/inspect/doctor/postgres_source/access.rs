@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use plimsoll_node::config::{AgentConfig, PostgresServerConfig, ServerConfig};
 use plimsoll_postgres::admin::check_logins;
 use plimsoll_postgres::directory::DataDirectory;
 use plimsoll_postgres::facts::Facts;
@@ -11,7 +12,6 @@ use plimsoll_postgres::{Error, Kind, literal};
 use crate::cli::client::api::{Api, CoordinatorAddress};
 use crate::cli::setup::postgres_source::hba;
 use crate::cli::setup::postgres_source::primary::MemberServer;
-use crate::config::{AgentConfig, PostgresServerConfig, ServerConfig};
 use crate::coordinator::Status;
 use crate::doctor::{Finding, Verdict};
 use crate::explain::Code;

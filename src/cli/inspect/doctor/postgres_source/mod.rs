@@ -7,6 +7,7 @@ mod server;
 
 use std::path::Path;
 
+use plimsoll_node::config::{AgentConfig, Config};
 use plimsoll_postgres::directory::DataDirectory;
 use plimsoll_postgres::facts::{Facts, State};
 
@@ -16,7 +17,6 @@ use crate::cli::setup::postgres_source::local_server::{LocalServer, Login};
 use crate::cli::setup::postgres_source::url::AdminUrl;
 use crate::cli::terminal::failure::Usage;
 use crate::cli::terminal::output::note;
-use crate::config::{AgentConfig, Config};
 use crate::doctor::{self, Role};
 
 /// A server to check.

@@ -86,7 +86,7 @@ impl ShippedLog {
         uuid: &str,
         last: Option<Gtid>,
     ) -> Result<Evidence, Error> {
-        let mut session = Session::connect(server, CONNECT).await?;
+        let mut session = Session::open(server, CONNECT).await?;
         let now = server_gtids(&mut session).await?;
         session.close().await;
         let uuid = uuid.to_owned();

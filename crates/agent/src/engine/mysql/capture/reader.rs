@@ -342,14 +342,14 @@ impl Reader {
         start: &StartAt,
         semi_sync: bool,
     ) -> Result<(Tail, AckSender), tail::Error> {
-        let mut connected = Box::pin(Tail::connect(self.options(start, semi_sync))).await;
+        let mut connected = Box::pin(Tail::open(self.options(start, semi_sync))).await;
         if is_stuck(&connected) && self.other_id.is_none() {
             let other = *self.other_id.insert(rand::random_range(1 << 31..=u32::MAX));
             tracing::info!(
                 server_id = other,
                 "the binlog dump does not start; trying another server_id"
             );
-            connected = Box::pin(Tail::connect(self.options(start, semi_sync))).await;
+            connected = Box::pin(Tail::open(self.options(start, semi_sync))).await;
         }
         let (mut tail, ack) = connected?;
         tail.capture();

@@ -61,7 +61,7 @@ pub(crate) fn start(
     tasks: &TaskTracker,
     stop: &CancellationToken,
 ) -> anyhow::Result<()> {
-    let Some(server) = parts.config.server.clone() else { return Ok(()) };
+    let Some(server) = parts.config.server().cloned() else { return Ok(()) };
     let path = parts.config.data_dir.join(FILE);
     let now = load(&path).with_context(|| {
         format!("cannot read {path:?}; delete it, start the agent and run `plimsoll verify`")

@@ -26,13 +26,13 @@ const STATEMENT_TIMEOUT: Duration = Duration::from_secs(3600);
 
 /// Watches in every role, until `stop`.
 pub(crate) async fn watch(parts: HealthParts, stop: CancellationToken) {
-    let Some(server) = &parts.config.server else { return };
+    let Some(server) = parts.config.server() else { return };
     // The spare port's few connections are for shipping.
     let server = ServerConfig { fallback_port: None, ..server.connection.clone() };
     let watching = async {
         loop {
             if let Ok(Ok(session)) =
-                timeout(CONNECT, Session::connect(&server, STATEMENT_TIMEOUT)).await
+                timeout(CONNECT, Session::open(&server, STATEMENT_TIMEOUT)).await
             {
                 let Err(error) = in_session(&parts, &server, session).await;
                 tracing::debug!(error = causes(&error), "the server's filters are not known");

@@ -24,7 +24,7 @@ impl LastSession {
     /// `None` on MariaDB, which ends dump connections at once, and if the server has no free connection.
     pub async fn open(family: Family, server: &ServerConfig) -> Option<LastSession> {
         match family {
-            Family::Mysql => Session::connect(server, CONNECT).await.ok().map(LastSession),
+            Family::Mysql => Session::open(server, CONNECT).await.ok().map(LastSession),
             Family::Mariadb => None,
         }
     }

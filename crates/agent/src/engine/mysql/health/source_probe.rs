@@ -23,7 +23,7 @@ const AFTER_REFUSAL: Duration = Duration::from_secs(60);
 
 /// Probes whichever server the coordinator doubts, until `stop`.
 pub(crate) async fn run(parts: HealthParts, stop: CancellationToken) {
-    let Some(own) = parts.config.server.as_ref().map(|server| &server.connection) else { return };
+    let Some(own) = parts.config.server().map(|server| &server.connection) else { return };
     doubted::probe(&parts, stop, |address| probe(&parts, own, address)).await;
 }
 
@@ -37,7 +37,7 @@ pub(crate) async fn check_login(link: Handle, own: ServerConfig) {
     let Some(source) = known.and_then(|now| source(&now)) else { return };
     // Not in the way of a promotion.
     sleep(ANSWER).await;
-    match Session::connect(&source, ANSWER).await {
+    match Session::open(&source, ANSWER).await {
         Ok(session) => session.close().await,
         Err(error) => tracing::warn!(code = %Code::SOURCE_MAY_COMMIT, error = causes(&error),
             "cannot log in at the source: no automatic failover if only its agent fails"),
@@ -74,7 +74,7 @@ async fn read(
 ) -> Result<(CommitGate, bool), server::Error> {
     let mut session = match kept.take() {
         Some(session) => session,
-        None => Session::connect(source, ANSWER).await?,
+        None => Session::open(source, ANSWER).await?,
     };
     let gate = CommitGate::read(&mut session).await?;
     let released = match gate.read_only {

@@ -79,7 +79,7 @@ async fn write_canaries(server: ServerConfig, shared: &Shared, asks: watch::Send
 
 /// The session is not kept: on a full server it has the one place that is left for an operator.
 async fn write(server: &ServerConfig) -> Result<(), server::Error> {
-    let mut session = Session::connect(server, CONNECT).await?;
+    let mut session = Session::open(server, CONNECT).await?;
     session.execute_unbounded(CANARY).await?;
     session.close().await;
     Ok(())

@@ -55,7 +55,7 @@ pub(super) async fn adopt(
             r#"send {"at": "GTID set or FILE:POS"}, {"backup": {...}} or {"clone": true} as JSON"#;
         return refuse(StatusCode::BAD_REQUEST, Code::HTTP_REQUEST, format!("{why}{cause}"));
     };
-    let Some(server) = &parts.config.server else {
+    let Some(server) = parts.config.server() else {
         return refuse(StatusCode::CONFLICT, Code::WRONG_MEMBER, "a witness has no server");
     };
     if parts.shared.now().role != MemberRole::Replica {
@@ -103,7 +103,7 @@ async fn set_position(
     backup: Option<Backup>,
 ) -> Result<(Lsn, bool), Coded> {
     let reader = parts.log.reader();
-    let mut session = Session::connect(&server.connection, DEADLINE).await.map_err(coded)?;
+    let mut session = Session::open(&server.connection, DEADLINE).await.map_err(coded)?;
     let backup = match backup {
         Some(backup) => backup,
         None => Backup::of_clone(&mut session).await.map_err(coded)?,

@@ -119,7 +119,7 @@ async fn status(parts: &MysqlParts) -> Result<ApplierStatus, Coded> {
             Err(why) => status.skip_refused = Some(why.text),
         }
     }
-    if let Ok(mut session) = Session::connect(&server.connection, CONNECT).await {
+    if let Ok(mut session) = Session::open(&server.connection, CONNECT).await {
         status.skipped = history::latest(&mut session).await.ok();
         session.close().await;
     }
@@ -128,7 +128,7 @@ async fn status(parts: &MysqlParts) -> Result<ApplierStatus, Coded> {
 
 fn server(parts: &MysqlParts) -> Result<&AgentServer, Coded> {
     let is_replica = parts.shared.now().role == MemberRole::Replica;
-    parts.config.server.as_ref().filter(|_| is_replica).ok_or_else(|| {
+    parts.config.server().filter(|_| is_replica).ok_or_else(|| {
         Coded::new(Code::WRONG_MEMBER, format!("{} is not a replica", parts.config.name))
     })
 }

@@ -53,7 +53,7 @@ async fn special(
 
 /// `None` at a witness.
 async fn connect(parts: &MysqlParts) -> Result<Option<Session>, server::Error> {
-    let Some(server) = &parts.config.server else { return Ok(None) };
+    let Some(server) = parts.config.server() else { return Ok(None) };
     if parts.shared.now().role == MemberRole::Replica {
         // A table that was just made is not there yet.
         let visible = *parts.log.visible().borrow();
@@ -61,5 +61,5 @@ async fn connect(parts: &MysqlParts) -> Result<Option<Session>, server::Error> {
         let there = applied.wait_for(|applied| applied.map(|(lsn, _)| lsn) >= visible);
         let _ = timeout(WITHIN, there).await;
     }
-    Session::connect(&server.connection, WITHIN).await.map(Some)
+    Session::open(&server.connection, WITHIN).await.map(Some)
 }

@@ -38,7 +38,7 @@ pub(super) async fn begin(
 ) -> Result<Feed, Refused> {
     let name = &parts.config.name;
     let unavailable = |why: String| refused(&Error::Unavailable(why));
-    if parts.config.server.is_none() {
+    if parts.config.server().is_none() {
         return Err(unavailable(format!("{name} is a witness; use the agent of a server")));
     }
     let permit = SNAPSHOTS.try_acquire();

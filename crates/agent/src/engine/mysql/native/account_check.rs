@@ -14,7 +14,7 @@ use crate::error::Error;
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(crate) async fn can_replicate(own: &ServerConfig, upstream: &Upstream) -> Result<(), Error> {
-    let mut session = Session::connect(own, TIMEOUT).await?;
+    let mut session = Session::open(own, TIMEOUT).await?;
     let (family, channels) = (session.family(), server::native(&mut session).await?);
     session.close().await;
     let (user, address) = (&upstream.user, upstream.address());
@@ -41,7 +41,6 @@ async fn register(own: &ServerConfig, upstream: &Upstream) -> Result<(), String>
     let source = ServerConfig {
         host: upstream.host.clone(),
         port: upstream.port,
-        fallback_port: None,
         user: upstream.user.clone(),
         password: Secret::new(upstream.password.as_str()),
         tls: match &own.tls {
@@ -49,8 +48,9 @@ async fn register(own: &ServerConfig, upstream: &Upstream) -> Result<(), String>
             TlsMode::VerifyFull { ca } => TlsMode::VerifyCa { ca: ca.clone() },
             other => other.clone(),
         },
+        ..Default::default()
     };
-    let opened = Box::pin(Connection::open(&source, &Manner::default())).await;
+    let opened = Box::pin(Connection::connect(&source, &Manner::default())).await;
     let mut connection = opened.map_err(|error| {
         format!("{}; check --user, --password-file and --source", causes(&error))
     })?;

@@ -36,7 +36,7 @@ pub(crate) async fn follow(
     from: Place,
 ) -> Result<String, Error> {
     let name = &parts.config.name;
-    let mut session = Session::connect(&server.connection, DEADLINE).await?;
+    let mut session = Session::open(&server.connection, DEADLINE).await?;
     match server::native(&mut session).await?.as_slice() {
         [] => {}
         [native] if native.source == upstream.address() => {
@@ -179,7 +179,7 @@ fn is_whole(name: &MemberName, native: &Native) -> Result<(), Error> {
 /// Where it is not found, native replication goes on.
 pub(crate) async fn take(parts: &NativeParts, server: &AgentServer) -> Result<String, Error> {
     let name = &parts.config.name;
-    let mut session = Session::connect(&server.connection, DEADLINE).await?;
+    let mut session = Session::open(&server.connection, DEADLINE).await?;
     let runs = match server::native(&mut session).await?.as_slice() {
         [] if is_placed(&mut session).await? => return Ok(format!("{name} follows")),
         [] => {

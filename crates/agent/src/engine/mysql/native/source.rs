@@ -38,7 +38,7 @@ pub(crate) async fn place(
         return Ok(None);
     }
     is_shipped(parts).await?;
-    let mut session = Session::connect(&server.connection, DEADLINE).await?;
+    let mut session = Session::open(&server.connection, DEADLINE).await?;
     for _ in 0..TRIES {
         session.execute(MARK).await?;
         server::hold_writes(&mut session).await?;
@@ -78,7 +78,7 @@ pub(crate) async fn release(parts: &NativeParts, server: &AgentServer) -> Result
     let name = &parts.config.name;
     let before = parts.custody.grip();
     if before != Grip::Gone {
-        let mut session = Session::connect(&server.connection, DEADLINE).await?;
+        let mut session = Session::open(&server.connection, DEADLINE).await?;
         let held = waits(&mut session).await?;
         if held {
             // Those under way have to end.
@@ -124,7 +124,7 @@ pub(crate) async fn take(parts: &NativeParts, server: &AgentServer) -> Result<St
     if parts.custody.grip() == Grip::Firm {
         return Ok(format!("{name} is the source"));
     }
-    let mut session = Session::connect(&server.connection, DEADLINE).await?;
+    let mut session = Session::open(&server.connection, DEADLINE).await?;
     if parts.custody.grip() == Grip::Gone {
         if let Some(native) = server::native(&mut session).await?.first() {
             return refused(format!(
@@ -172,7 +172,7 @@ async fn catch_up(parts: &NativeParts, session: &mut Session) -> Result<(), Erro
 /// COMMITs wait for the quorum from here on: the reign that begins now switches semi-sync on.
 pub(crate) async fn hold(parts: &NativeParts, server: &AgentServer) -> Result<String, Error> {
     let name = &parts.config.name;
-    let mut session = Session::connect(&server.connection, DEADLINE).await?;
+    let mut session = Session::open(&server.connection, DEADLINE).await?;
     match parts.custody.grip() {
         Grip::Firm => {}
         Grip::Loose => {

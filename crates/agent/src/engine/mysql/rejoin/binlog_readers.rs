@@ -31,7 +31,7 @@ const GRACE: Duration = Duration::from_secs(10);
 
 /// Runs in every role.
 pub(crate) async fn watch(parts: RejoinParts) {
-    let Some(server) = &parts.config.server else { return };
+    let Some(server) = parts.config.server() else { return };
     loop {
         let Err(error) = Box::pin(in_one_session(&parts, server)).await;
         tracing::debug!(error = causes(&error), "the binlog's readers are not known");

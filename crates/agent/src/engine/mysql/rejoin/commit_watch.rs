@@ -37,7 +37,7 @@ fn takes_writes(state: &AgentState) -> bool {
 
 /// Watches whenever this member is the source, until `stop`.
 pub(crate) async fn run(parts: RejoinParts, stop: CancellationToken) {
-    let Some(server) = &parts.config.server else { return };
+    let Some(server) = parts.config.server() else { return };
     // The fallback port has few connections, and ACKs depend on them.
     let server = ServerConfig { fallback_port: None, ..server.connection.clone() };
     let mut state = parts.shared.watch();
@@ -64,7 +64,7 @@ async fn watch(
     if parts.shared.now().observing {
         return Evidence::Missing("the cluster was in observe mode".into()).store(parts).await;
     }
-    let sampler = Session::connect(server, LAPSE).await;
+    let sampler = Session::open(server, LAPSE).await;
     // The record of a server that is down stays valid.
     if !sampler.as_ref().is_err_and(is_down) {
         Evidence::Missing(UNWATCHED.into()).store(parts).await?;
@@ -84,8 +84,8 @@ async fn watch(
         () = async { drop(state.wait_for(|now| !takes_writes(now) || now.observing).await) } => true,
         () = stop.cancelled() => false,
     };
-    let ended = may_have_crashed
-        && Session::connect(server, LAPSE).await.is_err_and(|error| is_down(&error));
+    let ended =
+        may_have_crashed && Session::open(server, LAPSE).await.is_err_and(|error| is_down(&error));
     if ended && sampled.elapsed() >= LAPSE {
         // Too late to have seen it: the dead man's switch decides.
         return Ok(());

@@ -43,7 +43,7 @@ impl Switch {
         let id = u64::from(rand::random::<u32>());
         let switch = Switch { id, begun: AtomicU64::new(0), held: AtomicU64::new(0) };
         let mut sessions =
-            [Session::connect(server, CONNECT).await?, Session::connect(server, CONNECT).await?];
+            [Session::open(server, CONNECT).await?, Session::open(server, CONNECT).await?];
         // The PREPARE reserves one of `max_prepared_stmt_count`.
         let settings =
             format!("SET sql_log_bin=0, long_query_time={YEAR}; PREPARE trip FROM 'DO 0'");

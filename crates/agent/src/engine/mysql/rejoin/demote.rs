@@ -42,7 +42,7 @@ pub(crate) async fn rejoin(
     server: &AgentServer,
     decided: watch::Receiver<Option<Lsn>>,
 ) -> Result<bool, Error> {
-    let mut session = Session::connect(&server.connection, CONNECT).await?;
+    let mut session = Session::open(&server.connection, CONNECT).await?;
     server::create_schema(&mut session).await?;
     let cluster = parts.log.cluster();
     let found = apply::read_checkpoint(&mut session).await?;
@@ -114,7 +114,7 @@ pub(crate) async fn or_still_open(
     let opened = || matches!(Tenure::load(&parts.config.data_dir), Ok(Some(_)));
     if error.code() == Code::SERVER_SILENT
         && opened()
-        && let Ok(mut session) = Session::connect(&server.connection, CONNECT).await
+        && let Ok(mut session) = Session::open(&server.connection, CONNECT).await
         && let Err(open @ Error::StillOpen { .. }) = closed(&mut session).await
     {
         return open;

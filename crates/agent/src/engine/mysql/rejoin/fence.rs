@@ -45,7 +45,7 @@ pub(crate) async fn fence(
     hook: &mut Option<String>,
 ) -> Result<(), String> {
     let released = async {
-        let mut session = Session::connect(&server.connection, CONNECT).await?;
+        let mut session = Session::open(&server.connection, CONNECT).await?;
         server::release_mark(&mut session).await
     };
     match released.await {
@@ -93,10 +93,10 @@ struct Client {
 
 impl Fence {
     async fn request_lock(server: &ServerConfig) -> Result<Fence, server::Error> {
-        let mut control = Session::connect(server, CONNECT).await?;
+        let mut control = Session::open(server, CONNECT).await?;
         // Fails without the PROCESS privilege, where the process list would just be incomplete.
         control.rows("SHOW ENGINE INNODB MUTEX").await?;
-        let mut session = Session::connect(server, CONNECT).await?;
+        let mut session = Session::open(server, CONNECT).await?;
         let lock_id = session.id().into();
         let lock = AbortOnDropHandle::new(tokio::spawn(async move {
             session.execute_unbounded(LOCK).await.map(|_| session)

@@ -37,7 +37,7 @@ pub(crate) async fn undo(
     (epoch, end): (Epoch, &BinlogPosition),
     rest: Rest,
 ) -> Result<(), Error> {
-    let mut session = Session::connect(&server.connection, WITHIN).await?;
+    let mut session = Session::open(&server.connection, WITHIN).await?;
     // In the binlog, but not in the tables yet.
     let waiting = server::semi_sync(&mut session).await?.map_or(0, |now| now.waiting);
     if waiting > 0 {
@@ -131,7 +131,7 @@ impl FormerTail<'_> {
             let folder = Box::pin(copying).await?;
             tracing::info!(folder = %folder.display(), "copied the server's binlogs");
         }
-        undo.run(&server.connection, &self.up_to(), before.as_deref()).await?;
+        undo.execute(&server.connection, &self.up_to(), before.as_deref()).await?;
         tracing::warn!(code = %Code::UNDONE, what = %self.rest, behind = %self.end,
             kept_in = %file.display(), "undid transactions that no quorum had stored");
         Ok(())

@@ -35,7 +35,7 @@ async fn in_one_session(
     parts: &MysqlParts,
     server: &ServerConfig,
 ) -> Result<Infallible, server::Error> {
-    let mut session = Session::connect(server, CONNECT).await?;
+    let mut session = Session::open(server, CONNECT).await?;
     loop {
         let unfit = unfit(&mut session, server).await?;
         parts.shared.change(|state| state.unfit = unfit);

@@ -16,7 +16,7 @@ pub(crate) async fn of(parts: &MysqlParts, through: Option<Lsn>) -> Readiness {
 }
 
 async fn check(parts: &MysqlParts, through: Option<Lsn>) -> Result<Readiness, server::Error> {
-    let Some(server) = parts.config.server.as_ref().map(|server| &server.connection) else {
+    let Some(server) = parts.config.server().map(|server| &server.connection) else {
         return Ok(Readiness::Refused("it has no server".to_owned()));
     };
     parts.eligibility.notify(Event::Check).await;

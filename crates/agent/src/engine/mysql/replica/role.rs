@@ -154,7 +154,7 @@ async fn apply_until_stopped(
 ) -> Exit {
     let options = applier_options(&parts.config.name, server);
     let (applied_to, mut applied) = watch::channel(Applied::unknown());
-    let applier = Applier::new(
+    let applier = Applier::with_options(
         options,
         parts.log.reader().clone(),
         Seen { visible: seen.visible.clone(), written: seen.written.clone() },
@@ -205,7 +205,7 @@ fn tell(parts: &MysqlParts, applied: &Applied, told: &mut Option<(ApplierState, 
 /// Stops a former source's scheduler as soon as its server answers, even if it cannot rejoin yet.
 async fn stop_at_former_source(parts: MysqlParts, server: ServerConfig) {
     while matches!(Tenure::load(&parts.config.data_dir), Ok(Some(_))) {
-        if let Ok(mut session) = Session::connect(&server, CONNECT).await {
+        if let Ok(mut session) = Session::open(&server, CONNECT).await {
             return event_scheduler::switch(&mut session, false).await;
         }
         tokio::time::sleep(RETRY).await;

@@ -29,9 +29,9 @@ impl Guard {
     /// Connects.
     ///
     /// # Errors
-    /// As [`Session::connect`].
+    /// As [`Session::open`].
     pub async fn connect(server: &ServerConfig) -> Result<Guard, Error> {
-        let mut session = Session::connect(server, CONNECT).await?;
+        let mut session = Session::open(server, CONNECT).await?;
         let status = Variables::semi_sync_status(&mut session).await?;
         let rollover = Detector::new(Sample::new(&status, None));
         Ok(Guard { session, memory: Memory::default(), rollover })
@@ -59,7 +59,7 @@ impl Guard {
             shared.alarm(Topic::Binlog, None);
             let anew = tokio::select! {
                 () = stop.cancelled() => return self,
-                anew = Session::connect(&server, CONNECT) => anew,
+                anew = Session::open(&server, CONNECT) => anew,
             };
             if let Ok(anew) = anew {
                 self.session = anew;

@@ -201,7 +201,7 @@ impl Watcher {
         if !inspected {
             return Err(Error::RoleTask);
         }
-        let mut session = Session::connect(server, CONNECT).await?;
+        let mut session = Session::open(server, CONNECT).await?;
         self.last = LastSession::open(session.family(), server).await;
         loop {
             let (mode, gate) = self.follow(&mut session).await?;

@@ -51,7 +51,7 @@ pub(crate) async fn open(parts: &VerifyParts, contents: Contents) -> Result<Open
 async fn attempt(parts: &VerifyParts, contents: Contents) -> Result<Opened, Error> {
     let witness =
         || Error::Refused(format!("{} is a witness: it has no server", parts.config.name));
-    let server = &parts.config.server.as_ref().ok_or_else(witness)?.connection;
+    let server = &parts.config.server().ok_or_else(witness)?.connection;
     let role = position::healthy_role(parts)?;
     let mut session = reading_session(server).await?;
     let family = session.family();

@@ -35,9 +35,7 @@ impl Confirming {
         let epoch = parts.shared.let_go().released?.epoch;
         let mut session = match checker.session.take() {
             Some(session) => session,
-            None => {
-                Session::connect(&parts.config.server.as_ref()?.connection, CONNECT).await.ok()?
-            }
+            None => Session::open(&parts.config.server()?.connection, CONNECT).await.ok()?,
         };
         let covered = is_covered(parts, &mut session).await.ok()?;
         checker.session = Some(session);

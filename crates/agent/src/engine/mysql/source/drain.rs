@@ -33,7 +33,7 @@ pub(crate) async fn drain(
     if rejoin(&parts.rejoin, &server, decided).await? {
         return Err(Error::BeginsAnew);
     }
-    let mut session = Session::connect(&server.connection, CONNECT).await?;
+    let mut session = Session::open(&server.connection, CONNECT).await?;
     // The epoch has only begun: who has as much already has it from another history.
     let found = apply::read_checkpoint(&mut session).await?.and_then(|found| found.applied);
     let is_retry = match found {
@@ -52,7 +52,7 @@ pub(crate) async fn drain(
     if !is_retry {
         apply_through(&parts.config.name, &parts.log, &server, start).await?;
     }
-    let mut session = Session::connect(&server.connection, CONNECT).await?;
+    let mut session = Session::open(&server.connection, CONNECT).await?;
     // It is a replica's still: nobody's COMMIT waits there, and none of ours may.
     server::disable_semi_sync(&mut session).await?;
     Box::pin(apply::prepare_for_promotion(&mut session, parts.log.reader(), &server.connection))

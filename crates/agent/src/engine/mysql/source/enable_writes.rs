@@ -66,7 +66,7 @@ async fn once(
 ) -> Result<(), Error> {
     // While the quorum is away, SHOW MASTER STATUS would only pile up sessions that hang.
     reached.wait_for(Option::is_some).await.map_err(|_| Error::RoleTask)?;
-    let mut session = Session::connect(server, CONNECT).await?;
+    let mut session = Session::open(server, CONNECT).await?;
     switch::arm(&parts.semi_sync, &mut session).await?;
     let last = if server::is_read_only(&mut session).await? {
         let end = server::binlog_end(&mut session).await?;

@@ -34,7 +34,7 @@ pub(super) struct ReadOnly {
 
 impl Writes for ReadOnly {
     async fn check(&self) -> Result<(), Failure> {
-        let mut session = Session::connect(&self.server, CLOSE_WITHIN).await?;
+        let mut session = Session::open(&self.server, CLOSE_WITHIN).await?;
         // The channel's password cannot be read, so the agent cannot move it.
         if let Some(upstream) = inbound_channel(&mut session).await? {
             let why = format!(
@@ -52,11 +52,11 @@ impl Writes for ReadOnly {
         let ReadOnly { parts, server, .. } = self;
         // Keeps the position current from now on.
         let _watching = self.progress.reached.subscribe();
-        let mut session = Session::connect(server, CLOSE_WITHIN).await?;
+        let mut session = Session::open(server, CLOSE_WITHIN).await?;
         let id = session.id();
         if let Err(error) = server::set_read_only(&mut session, true).await {
             // Our own statement, which no COMMIT stands behind: it would close the server later.
-            if let Ok(mut other) = Session::connect(server, CONNECT).await {
+            if let Ok(mut other) = Session::open(server, CONNECT).await {
                 // Ended by itself meanwhile.
                 let _ = other.execute(format!("KILL QUERY {id}")).await;
             }
@@ -80,7 +80,7 @@ impl Writes for ReadOnly {
         let server = &self.server;
         loop {
             tokio::time::sleep(REOPENED_POLL).await;
-            let Ok(mut session) = Session::connect(server, CLOSE_WITHIN).await else { continue };
+            let Ok(mut session) = Session::open(server, CLOSE_WITHIN).await else { continue };
             while let Ok(read_only) = server::is_read_only(&mut session).await {
                 if !read_only {
                     return;
@@ -95,7 +95,7 @@ impl Writes for ReadOnly {
         let mut pause = Backoff::new(PAUSE_MIN, PAUSE_MAX);
         loop {
             let opened = async {
-                let mut session = Session::connect(server, CONNECT).await?;
+                let mut session = Session::open(server, CONNECT).await?;
                 event_scheduler::make_writable(&parts.shared, &parts.link, &mut session).await
             };
             match opened.await {

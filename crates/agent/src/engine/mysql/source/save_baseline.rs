@@ -47,7 +47,7 @@ impl Saver {
         let now = reached.borrow().clone();
         let captured = now.as_ref().map(|(at, _)| at.clone());
         self.committed(now).await?;
-        let mut session = Session::connect(&self.reader.server.connection, CONNECT).await?;
+        let mut session = Session::open(&self.reader.server.connection, CONNECT).await?;
         let before = self.executed.lock().set();
         // In this order, all of the GTIDs lie before the position.
         let gtids = server_gtids(&mut session).await?;

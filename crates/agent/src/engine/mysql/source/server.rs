@@ -79,7 +79,7 @@ async fn binlog_end(
 ) -> Result<(Session, BinlogPosition), Failure> {
     let mut session = match kept {
         Some(session) => session,
-        None => Session::connect(&server, CONNECT).await?,
+        None => Session::open(&server, CONNECT).await?,
     };
     let end = server::binlog_end(&mut session).await?;
     Ok((session, end))
@@ -93,7 +93,7 @@ impl Source for Mysql {
             Some(kept) if kept.lock().await.ping().await.is_ok() => kept,
             _ => {
                 self.guard = None;
-                Arc::new(Mutex::new(Session::connect(&self.server.connection, CONNECT).await?))
+                Arc::new(Mutex::new(Session::open(&self.server.connection, CONNECT).await?))
             }
         };
         if self.guard.is_none() {

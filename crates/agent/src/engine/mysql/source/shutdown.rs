@@ -21,7 +21,7 @@ const SERVER_SHUTDOWN: Duration = Duration::from_secs(60);
 pub(crate) async fn before_exit(parts: &SourceParts, server: &ServerConfig) {
     until(parts, SIGNAL_SKEW, |state| !protects(state)).await;
     if protects(&parts.shared.now()) {
-        match Session::connect(server, ANSWER).await {
+        match Session::open(server, ANSWER).await {
             Err(server::Error::Connect { .. } | server::Error::Lost { .. }) => {
                 tracing::info!("the server is shutting down: shipping until it is done");
                 if !until(parts, SERVER_SHUTDOWN, |state| !state.shield.attached || state.gone)

@@ -80,7 +80,7 @@ async fn find_out(
     };
     let session = match session {
         Some(session) => session,
-        None => session.insert(Session::connect(server, ANSWER).await?),
+        None => session.insert(Session::open(server, ANSWER).await?),
     };
     while !shows(session, parts.log.reader(), &last).await? {
         sleep(LOOK).await;

@@ -217,7 +217,7 @@ async fn shows(parts: &VerifyParts, at: Lsn) -> Result<(), Error> {
 }
 
 pub(crate) async fn reading_session(server: &ServerConfig) -> Result<Session, Error> {
-    let mut session = Session::connect(server, STATEMENT_MAX).await?;
+    let mut session = Session::open(server, STATEMENT_MAX).await?;
     // Otherwise MariaDB keeps metadata locks at ROLLBACK TO SAVEPOINT, and DDL waits for the whole snapshot.
     session.without_binlog().await?;
     settle(&mut session).await?;
@@ -226,7 +226,7 @@ pub(crate) async fn reading_session(server: &ServerConfig) -> Result<Session, Er
 
 fn role(parts: &VerifyParts, role: MemberRole, wanted: &'static str) -> Result<AgentServer, Error> {
     let state = parts.shared.now();
-    match &parts.config.server {
+    match parts.config.server() {
         Some(server) if state.role == role && state.serving => Ok(server.clone()),
         _ => Err(not_in_order(parts, wanted)),
     }
