@@ -26,7 +26,7 @@ pub(crate) struct Patience {
 
 impl Patience {
     /// Whom to ask.
-    pub(super) fn coordinator(&self) -> CoordinatorAddress {
+    pub(crate) fn coordinator(&self) -> CoordinatorAddress {
         self.coordinator.clone()
     }
 }
