@@ -60,7 +60,10 @@ pub async fn park_prepared(
 ) -> Result<bool, Error> {
     let xids = prepared(session).await?;
     let find = move |log: &LogReader| {
-        let open = prepared_at(log, last, &xids).unwrap_or_default();
+        let open = match prepared_at(log, last, &xids) {
+            Err(crate::snapshot::Error::Log(error)) => return Err(error.into()),
+            open => open.unwrap_or_default(),
+        };
         let each = xids.iter().map(|xid| Some(insert(xid, *open.get(xid)?)));
         Ok::<Option<Vec<String>>, Error>(each.collect())
     };

@@ -165,7 +165,8 @@ pub(super) fn address(host: &str, port: u16) -> String {
 /// "lock wait aborted" under group commit.
 const PASSING: [u16; 3] = [1205, 1213, 3572];
 /// The server is going down, or ended this session: a new session may work.
-const GOING_DOWN: [u16; 9] = [1053, 1152, 1153, 1158, 1159, 1160, 1161, 1927, 4031];
+/// During its shutdown, MySQL fails logged COMMITs with 3100.
+const GOING_DOWN: [u16; 10] = [1053, 1152, 1153, 1158, 1159, 1160, 1161, 1927, 3100, 4031];
 /// Only for connects: too many connections, host blocked, account out of resources, offline mode.
 const NO_PRIVILEGE: [u16; 4] = [1044, 1142, 1227, 3892];
 /// At a login: the host is blocked or not allowed, the authentication method is unsupported, TLS is required, or the
@@ -282,6 +283,7 @@ mod tests {
             (1205, ErrorClass::Retry),
             (1213, ErrorClass::Retry),
             (1053, ErrorClass::Reconnect),
+            (3100, ErrorClass::Reconnect),
             (1317, ErrorClass::Reconnect),
             (1062, ErrorClass::Fatal),
             (1146, ErrorClass::Fatal),
