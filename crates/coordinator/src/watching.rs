@@ -49,12 +49,10 @@ impl<S: DocumentStore> Core<S> {
                     }
                     self.publish();
                 }
-                Act::Promote { to, why, ranking } => {
+                Act::Promote { to, why, cause, ranking } => {
                     warn!(code = %Code::PROMOTED, %to, why, ranking = ranking.join("; "),
                         "promoting another source");
-                    // Without "the source NAME is considered failed".
-                    let cause = why.split_once(": ").map_or(&*why, |(_, cause)| cause);
-                    self.board.lock().cause = Some((wall, cause.to_owned()));
+                    self.board.lock().cause = Some((wall, cause));
                     let event = Event::Succeeds { to, now: wall };
                     self.handle(event, Answering::Nobody).await?;
                 }

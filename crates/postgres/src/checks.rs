@@ -20,11 +20,7 @@ pub const MANAGED: [&str; 6] = [
     "wal_retrieve_retry_interval",
 ];
 
-/// How the reasons begin that only an operator can remove.
-pub const LASTING: [&str; 2] = [LOCAL_COMMIT, NO_RELOAD];
 const LOCAL_COMMIT: &str = "synchronous_commit is off or local";
-pub(super) const NO_RELOAD: &str =
-    "the server cannot reload its configuration, so synchronous_standby_names cannot be changed";
 
 /// A standby cannot drop the slots that it has synchronized, and they would keep its WAL for ever.
 const STOP_SYNCING: &str =

@@ -13,7 +13,6 @@ use tokio_util::task::AbortOnDropHandle;
 use wal::BinlogPosition;
 use wal::postgres::{lsn_text, parse_lsn, position};
 
-use super::checks::NO_RELOAD;
 use super::error::{Error, Kind, within};
 use super::{NAME, REWIND_SLOT, SLOT};
 use crate::login::{OPTIONS, SETTINGS, log_in};
@@ -180,7 +179,11 @@ impl Session {
                    WHERE error IS NOT NULL AND NOT EXISTS(SELECT FROM pg_file_settings WHERE applied) ORDER BY seqno LIMIT 1";
         let error = self.column(sql).await?.pop();
         Ok(error.map(|error| {
-            Coded::new(Code::POSTGRES_UNFIT, format!("{NO_RELOAD} ({error}): correct that line"))
+            let text = format!(
+                "the server cannot reload its configuration, so synchronous_standby_names cannot be changed \
+                 ({error}): correct that line"
+            );
+            Coded::new(Code::POSTGRES_UNFIT, text)
         }))
     }
 

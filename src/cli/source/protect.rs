@@ -6,7 +6,6 @@ use std::io::Write;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-use plimsoll_postgres::checks::LASTING;
 use serde::de::IgnoredAny;
 
 use crate::cli::client::api::{Api, CoordinatorAddress};
@@ -22,6 +21,8 @@ const POLL: Duration = Duration::from_millis(50);
 const GROWTH: Duration = Duration::from_secs(10);
 /// What was corrected just before a command is still reported for a moment.
 const REPORT_LAG: Duration = Duration::from_secs(3);
+/// Reasons that only an operator can remove.
+const LASTING: [Code; 2] = [Code::POSTGRES_UNFIT, Code::POSTGRES_UNPROTECTED];
 
 /// Make COMMITs wait for the quorum (on), or only observe the source (off).
 ///
@@ -86,8 +87,7 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
                 "protection is off: COMMITs at {source} do not wait, and there is no automatic failover. {startup}"
             ));
         }
-        let is_lasting =
-            |reason: &&Coded| LASTING.iter().any(|start| reason.text.starts_with(start));
+        let is_lasting = |reason: &&Coded| LASTING.contains(&reason.code);
         if let Some(Coded { code, text }) = reasons.iter().find(is_lasting)
             && began.elapsed() > REPORT_LAG
         {

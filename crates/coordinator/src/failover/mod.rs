@@ -73,6 +73,8 @@ pub enum Act {
         to: MemberName,
         /// Why the one before is given up.
         why: String,
+        /// The same without the source's name, for the event history.
+        cause: String,
         /// All members, the best first, each with its reason.
         ranking: Vec<String>,
     },
@@ -253,7 +255,7 @@ impl Failover {
             return Some(Coded::new(Code::NO_SUCCESSOR, text));
         }
         let (to, ranking) = (best.member.clone(), choose::lines(&ranking));
-        acts.push(Act::Promote { to, why, ranking });
+        acts.push(Act::Promote { to, why, cause: cause.to_string(), ranking });
         None
     }
 }

@@ -22,8 +22,12 @@ const ROUTES: [&str; 11] = [
     "/v1/timestamps",
 ];
 
-/// Alarms that can quote a statement or a value.
-const QUOTING: [Code; 11] = [
+/// Alarms that can quote a statement, a value, or the server's answer to either.
+const QUOTING: [Code; 15] = [
+    Code::SERVER_REFUSES,
+    Code::SEED_FAILED,
+    Code::SEED_INTERRUPTED,
+    Code::SEED_REFUSED,
     Code::REPLICA_DIFFERS,
     Code::STATEMENT_EVENT,
     Code::NOT_APPLICABLE,
@@ -36,12 +40,6 @@ const QUOTING: [Code; 11] = [
     Code::POSTGRES_BLOCKED,
     Code::POSTGRES_REFUSED,
 ];
-
-/// In any message, this precedes the server's error number and its own words, such as `Duplicate entry '…'`.
-const SERVER_ERROR: &str = "the server returned error ";
-
-/// In a message about seeding, this precedes the table's name and the server's warning about a value.
-const LOAD_ERROR: &str = "cannot load table ";
 
 const HIDDEN: &str = "(details need the full token)";
 
@@ -71,15 +69,6 @@ pub(super) async fn redacted(response: Response) -> Response {
 
 fn redact(json: &mut Value) {
     match json {
-        Value::String(text) => {
-            if let Some((before, after)) = text.split_once(SERVER_ERROR) {
-                let number: String = after.chars().take_while(char::is_ascii_digit).collect();
-                *text = format!("{before}{SERVER_ERROR}{number} {HIDDEN}");
-            }
-            if let Some((before, _)) = text.split_once(LOAD_ERROR) {
-                *text = format!("{before}cannot load a table {HIDDEN}");
-            }
-        }
         Value::Array(items) => items.iter_mut().for_each(redact),
         Value::Object(fields) => {
             let code = fields.get("code").and_then(|code| code.as_str()?.parse().ok());
@@ -105,9 +94,9 @@ mod tests {
     #[test]
     fn values_are_removed_and_other_messages_stay() {
         let mut status = json!({"members": [{
-            "state": "the server returned error 1366 (22007): Incorrect value: 'secret'",
-            "seeding": {"error": {"text": "cannot load table `d`.`t`: Duplicate entry 'secret'"}},
+            "seeding": {"error": {"code": Code::SEED_FAILED, "text": "cannot load table `d`.`t`: Duplicate entry 'secret'"}},
             "alarms": [
+                {"code": Code::SERVER_REFUSES, "text": "s4: error 1366 (22007): Incorrect value: 'secret'"},
                 {"code": Code::FORMER_AHEAD, "text": "s2: \"INSERT secret\" is not a row change"},
                 {"code": Code::POSTGRES_VALUE, "text": "pg1: table d.t, row (name=\"secret\")"},
                 {"code": Code::MEMBER_AWAY, "text": "s3: its agent is disconnected"},
@@ -116,7 +105,7 @@ mod tests {
         redact(&mut status);
         let text = status.to_string();
         assert!(!text.contains("secret"), "{text}");
-        for kept in ["error 1366 (details", "\"s2: ", "s3: its agent is disconnected"] {
+        for kept in [Code::SERVER_REFUSES.title(), "\"s2: ", "s3: its agent is disconnected"] {
             assert!(text.contains(kept), "{kept} in {text}");
         }
     }

@@ -226,7 +226,7 @@ impl Protection {
             }
             let is_to_switch = state.names_agent() == (self.mode() == Mode::Observe);
             let reload_error = if is_to_switch { session.reload_error().await? } else { None };
-            self.report(&facts, &state, reload_error);
+            self.report(&facts, &state, reload_error, request.1.is_some());
             let stuck = stall.sample(&state, std::time::Instant::now());
             shared.change(|now| now.stuck = stuck);
             if request.0 != controls.protect_requests {
@@ -249,13 +249,21 @@ impl Protection {
         }
     }
 
-    fn report(&self, facts: &Facts, state: &State, reload_error: Option<Coded>) {
+    /// `requested`: a `plimsoll protect on` is not carried out yet.
+    fn report(&self, facts: &Facts, state: &State, reload_error: Option<Coded>, requested: bool) {
         let shared = &self.parts.shared;
         let now = shared.now();
         // Until protection has begun, the agent's name is missing for a good reason.
         let begun = !now.observing || state.names_agent();
         let expected = self.mode() == Mode::Protect && begun && now.serving;
-        let reasons = if expected { checks::unprotected(state) } else { Vec::new() };
+        let reasons = match expected {
+            true if requested && !state.names_agent() => {
+                let text = "synchronous_standby_names is set once a quorum has the server's WAL";
+                vec![Coded::new(Code::UNPROTECTED_UNKNOWN, text)]
+            }
+            true => checks::unprotected(state),
+            false => Vec::new(),
+        };
         let reasons: Vec<Coded> = reload_error.into_iter().chain(reasons).collect();
         let texts: Vec<&str> = reasons.iter().map(|reason| &*reason.text).collect();
         shared.alarm(
