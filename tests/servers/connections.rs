@@ -1,15 +1,19 @@
-//! COMMITs that wait use up every connection; the agent comes back nevertheless.
+//! An agent's connections: how few it holds, and that it gets them at a server full of waiting COMMITs.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use mysql_async::prelude::Queryable;
 use tokio::task::JoinSet;
 
+use crate::support::operator::{self, SOON};
 use crate::support::{
     Context, Family, Playground, Result, Signal, bail, compare, ensure, on_both_families, sql, wait,
 };
 
-on_both_families!(an_agent_returns_to_a_server_full_of_waiting_commits);
+on_both_families!(
+    an_agent_returns_to_a_server_full_of_waiting_commits,
+    an_idle_agent_holds_few_connections_and_sends_few_statements
+);
 
 /// Small, so that it fills quickly; the agent's own sessions are among them.
 const CONNECTIONS: u32 = 24;
@@ -65,5 +69,34 @@ async fn an_agent_returns_to_a_server_full_of_waiting_commits(family: Family) ->
     looking.disconnect().await?;
     ensure!(sql::number(&source, "SELECT COUNT(*) FROM m.t").await? == count, "rows are missing");
     compare::all_equal(&play).await?;
+    play.end().await
+}
+
+async fn an_idle_agent_holds_few_connections_and_sends_few_statements(
+    family: Family,
+) -> Result<()> {
+    const OTHERS: &str = "SELECT COUNT(*) FROM information_schema.PROCESSLIST \
+                          WHERE ID <> CONNECTION_ID() AND USER NOT IN ('system user', 'event_scheduler')";
+    const COUNTERS: &str = "SHOW GLOBAL STATUS WHERE Variable_name IN ('Connections', 'Questions')";
+    let play = Playground::start_pair(family, &[]).await?;
+    operator::protected(&play, "").await?;
+    let mut source = sql::connect(&play.source()?).await?;
+    let mut replica = sql::connect(&play.server("s2")?).await?;
+    // The sessions of the start are closed after some idle seconds. A slow machine only lowers the rate.
+    wait::until("the agents are idle", 2 * SOON, async || {
+        for (conn, limit) in [(&mut source, 7), (&mut replica, 3)] {
+            let held: Option<u64> = conn.query_first(OTHERS).await?;
+            ensure!(held <= Some(limit), "{held:?} connections, not {limit}");
+        }
+        let began = Instant::now();
+        let before: Vec<(String, u64)> = source.query(COUNTERS).await?;
+        tokio::time::sleep(Duration::from_secs(6)).await;
+        let after: Vec<(String, u64)> = source.query(COUNTERS).await?;
+        let (logins, statements) = (after[0].1 - before[0].1, after[1].1 - before[1].1 - 1);
+        let rate = statements as f64 / began.elapsed().as_secs_f64();
+        ensure!(logins == 0 && rate <= 15.0, "{logins} logins, and {rate:.1} statements a second");
+        Ok(())
+    })
+    .await?;
     play.end().await
 }

@@ -71,7 +71,13 @@ impl Engine {
         let parts = &self.parts;
         tasks.spawn(reach::reach(parts.health(), stop.clone()));
         match &self.backend {
-            Backend::Mysql(_) => mysql::start_tasks(parts, tasks, stop).await?,
+            Backend::Mysql(_) => {
+                mysql::start_tasks(parts, tasks, stop).await?;
+                tasks.spawn(
+                    stop.clone()
+                        .run_until_cancelled_owned(self.confirming.clone().close_when_idle()),
+                );
+            }
             Backend::Postgres(server) => {
                 tasks.spawn(postgres::probe::run(parts.health(), server.clone(), stop.clone()));
                 let feed =

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use plimsoll_node::explain::Code;
 use tokio::time::Instant;
 
 use crate::state::Shared;
@@ -46,8 +45,7 @@ pub(crate) async fn watch<F: Future<Output = Port>>(shared: &Shared, check_port:
                 state.goes_on =
                     state.goes_on.filter(|since| refused && since.elapsed() < STARTS_WITHIN);
                 // One that hangs may go on. Where its COMMITs wait for nobody, there would be two sources.
-                let loose = state.alarms.values().any(|alarm| alarm.code == Code::HANDED_BACK);
-                state.gone = refused && state.goes_on.is_none() || hangs && !loose;
+                state.gone = refused && state.goes_on.is_none() || hangs && !state.migrating;
             });
             if port == Port::Answers {
                 break;
@@ -67,5 +65,22 @@ async fn flushed_to_quorum(shared: &Shared) {
     };
     while in_flight() && began.elapsed() < FLUSH {
         tokio::time::sleep(Duration::from_millis(1)).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_hanging_source_is_not_given_up_during_a_migration_whatever_its_alarms_say() {
+        for migrating in [false, true] {
+            let shared = Shared::of("s1");
+            shared.change(|state| state.migrating = migrating);
+            shared.suspect();
+            let watching = watch(&shared, || std::future::ready(Port::Silent));
+            tokio::time::timeout(2 * SILENT_FOR, watching).await.unwrap_err();
+            assert_eq!(shared.now().gone, !migrating);
+        }
     }
 }

@@ -130,7 +130,9 @@ async fn one(
     }
     let term = stop.child_token();
     let resumed = source.resume(&standing, &term).await?;
-    parts.shared.alarm(Topic::Source, loose(parts));
+    let loose = loose(parts);
+    parts.shared.change(|state| state.migrating = loose.is_some());
+    parts.shared.alarm(Topic::Source, loose);
     let ended =
         Box::pin(run::run(parts, source, timestamps, Begun { grant, standing, resumed }, term))
             .await;

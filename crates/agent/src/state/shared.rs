@@ -74,6 +74,7 @@ impl Shared {
             acknowledges: true,
             passive_stream: false,
             release_mark: None,
+            migrating: false,
             cannot_start: false,
         });
         let (let_go, damage, suspicion, readers) = Default::default();
@@ -188,7 +189,7 @@ impl Shared {
             (state.former, state.goes_on) = (false, None);
             state.event_scheduler = None;
             (state.observing, state.commits, state.acknowledges) = (false, None, true);
-            (state.bypassed, state.shuts_down) = (false, false);
+            (state.bypassed, state.shuts_down, state.migrating) = (false, false, false);
             (state.release_mark, state.cannot_start, state.writable) = (None, false, false);
         });
         self.phase(MemberRole::Replica, UNDECIDED);
@@ -236,7 +237,9 @@ mod tests {
             (true, true, vec![foreign.clone()], Some(foreign.code)),
             (true, true, vec![], None),
         ] {
-            shared.protect(|shield| *shield = Shield { attached, looked, reasons });
+            shared.protect(|shield| {
+                *shield = Shield { attached, looked, reasons, ..Shield::default() }
+            });
             let (protection, reasons) = shared.now().protection().unwrap();
             let first = reasons.first().map(|reason| reason.code);
             assert_eq!(first, expected, "attached {attached}, looked {looked}");

@@ -82,6 +82,9 @@ pub(crate) struct AgentState {
     /// At the source: the mark of `plimsoll release`, as last read.
     #[serde(skip)]
     pub release_mark: Option<String>,
+    /// At the source: COMMITs wait for nobody, because an attach or detach has not finished.
+    #[serde(skip)]
+    pub migrating: bool,
     /// At the source: epochs keep failing, for a cause on this host.
     #[serde(skip)]
     pub cannot_start: bool,
@@ -96,6 +99,10 @@ pub(crate) struct Shield {
     pub looked: bool,
     /// What the guard found.
     pub reasons: Vec<Coded>,
+    /// At the last check that the server answered, COMMITs could return without the quorum.
+    pub found_unprotected: bool,
+    /// COMMITs wait although all that the server has sent is acknowledged.
+    pub commits_stuck: bool,
 }
 
 impl Shield {
@@ -122,7 +129,7 @@ impl AgentState {
         if self.role != MemberRole::Source {
             return None;
         }
-        let Shield { attached, looked, reasons } = &self.shield;
+        let Shield { attached, looked, reasons, .. } = &self.shield;
         let mut reasons = reasons.clone();
         reasons.extend(self.alarms.get(&Topic::Filters).cloned());
         if self.observing && !self.acknowledges {

@@ -11,13 +11,35 @@ const DUMP_THREADS: &str = "SELECT ID, USER, REGEXP_REPLACE(HOST, ':[0-9]+$', ''
 
 /// Names each reader that is not an agent. `agent` is the agents' account.
 pub async fn list(session: &mut Session, agent: &str) -> Result<BTreeSet<String>, Error> {
-    let threads = session.rows(DUMP_THREADS).await?;
-    let show = match session.family() {
-        _ if threads.is_empty() => return Ok(BTreeSet::new()),
-        Family::Mysql => "SHOW REPLICAS",
-        Family::Mariadb => "SHOW SLAVE HOSTS",
-    };
-    Ok(names(&threads, &unless_refused(session.rows(show).await)?, agent))
+    Readers::default().list(session, agent).await
+}
+
+/// The last result, which holds while the dump threads are the same.
+#[derive(Default)]
+pub struct Readers {
+    threads: Vec<Row>,
+    names: BTreeSet<String>,
+}
+
+impl Readers {
+    /// As [`list`].
+    pub async fn list(
+        &mut self,
+        session: &mut Session,
+        agent: &str,
+    ) -> Result<BTreeSet<String>, Error> {
+        let threads = session.rows(DUMP_THREADS).await?;
+        if threads != self.threads {
+            let registered = match session.family() {
+                _ if threads.is_empty() => Ok(Vec::new()),
+                Family::Mysql => session.rows("SHOW REPLICAS").await,
+                Family::Mariadb => session.rows("SHOW SLAVE HOSTS").await,
+            };
+            *self =
+                Readers { names: names(&threads, &unless_refused(registered)?, agent), threads };
+        }
+        Ok(self.names.clone())
+    }
 }
 
 /// A native replica registers its `server_id`, host and port. Agents and most CDC tools register no port.

@@ -20,23 +20,28 @@ pub struct CommitGate {
 
 impl CommitGate {
     pub async fn read(session: &mut Session) -> Result<CommitGate, Error> {
-        // rpl_semi_sync_* and read_only.
-        let variables = session.rows("SHOW GLOBAL VARIABLES LIKE 'r%'").await?;
-        let variables: Variables =
-            variables.iter().map(|row| (super::text(row, 0), super::text(row, 1))).collect();
-        let status = Variables::semi_sync_status(session).await?;
-        let number = |of: &Variables, name: &str| -> u64 {
-            let get = |word| of.get(&format!("rpl_semi_sync_{word}_{name}"));
+        Ok(CommitGate::of(&CommitGate::sample(session).await?))
+    }
+
+    /// Semi-sync's settings and status, `read_only` and `event_scheduler`.
+    pub async fn sample(session: &mut Session) -> Result<Variables, Error> {
+        let names = "VARIABLE_NAME LIKE 'rpl_semi_sync%' OR VARIABLE_NAME IN ('read_only', 'event_scheduler')";
+        Variables::with_semi_sync_status(session, names).await
+    }
+
+    pub fn of(variables: &Variables) -> CommitGate {
+        let number = |name: &str| -> u64 {
+            let get = |word| variables.get(&format!("rpl_semi_sync_{word}_{name}"));
             get("source").or_else(|| get("master")).and_then(|text| text.parse().ok()).unwrap_or(0)
         };
         let waits_alone = variables.is_on("rpl_semi_sync_source_wait_no_replica")
             || variables.is_on("rpl_semi_sync_master_wait_no_slave");
-        Ok(CommitGate {
-            semi_sync: SemiSync::of(&variables, &status),
-            unlimited: waits_alone && number(&variables, "timeout") >= UNLIMITED,
+        CommitGate {
+            semi_sync: SemiSync::of(variables, variables),
+            unlimited: waits_alone && number("timeout") >= UNLIMITED,
             read_only: variables.is_on("read_only"),
-            returned: number(&status, "yes_tx").wrapping_add(number(&status, "no_tx")),
-        })
+            returned: number("yes_tx").wrapping_add(number("no_tx")),
+        }
     }
 
     /// Semi-sync is switched on.

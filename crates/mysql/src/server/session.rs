@@ -1,6 +1,7 @@
 //! One SQL session, kept open.
 
 use std::future::Future;
+use std::pin::Pin;
 use std::time::Duration;
 
 use mysql_async::prelude::Queryable;
@@ -14,6 +15,9 @@ use crate::protocol::login::refusal_notes;
 
 /// A row as the server's text protocol gives it: bytes, or NULL.
 pub type Row = Vec<Option<Vec<u8>>>;
+
+/// The driver's futures are large. Behind this type they are compiled once, and not into every caller.
+type Call<'a, T> = Pin<Box<dyn Future<Output = Result<T, Error>> + Send + 'a>>;
 
 /// Too many connections.
 const TOO_MANY_CONNECTIONS: u16 = 1040;
@@ -37,6 +41,8 @@ pub struct Session {
     version: String,
     id: u32,
     deadline: Duration,
+    /// A statement is running, or was cancelled or lost.
+    unanswered: bool,
 }
 
 impl Session {
@@ -55,7 +61,11 @@ impl Session {
         }
     }
 
-    async fn connect_to(
+    fn connect_to(config: &ServerConfig, port: u16, deadline: Duration) -> Call<'_, Session> {
+        Box::pin(Session::log_in(config, port, deadline))
+    }
+
+    async fn log_in(
         config: &ServerConfig,
         port: u16,
         deadline: Duration,
@@ -73,8 +83,14 @@ impl Session {
         })
         .await?;
         let id = conn.id();
-        let mut session =
-            Session { conn, family: Family::Mysql, version: String::new(), id, deadline };
+        let mut session = Session {
+            conn,
+            family: Family::Mysql,
+            version: String::new(),
+            id,
+            deadline,
+            unanswered: false,
+        };
         session.execute(session_state::internal()).await?;
         let row = session.row("SELECT @@version, @@version_comment").await?;
         session.version = text(&row, 0);
@@ -103,8 +119,18 @@ impl Session {
     /// # Errors
     /// [`Error::Lost`], [`Error::Deadline`].
     pub async fn ping(&mut self) -> Result<(), Error> {
+        self.send_ping().await
+    }
+
+    fn send_ping(&mut self) -> Call<'_, ()> {
         let ping = async { self.conn.ping().await.map_err(Error::from_driver) };
-        within(self.deadline, || "a ping".to_owned(), ping).await
+        tracked(&mut self.unanswered, within(self.deadline, || "a ping".to_owned(), ping))
+    }
+
+    /// Whether the server has answered the last `ping`, `execute` or `rows`, if only with an error.
+    #[doc(hidden)]
+    pub fn is_reusable(&self) -> bool {
+        !self.unanswered
     }
 
     /// Runs one or more statements (`;` between them; any bytes, not only UTF-8) in one round trip.
@@ -113,9 +139,14 @@ impl Session {
     /// # Errors
     /// [`Error::Server`] with the server's words; [`Error::Lost`]; [`Error::Deadline`].
     pub async fn execute(&mut self, sql: impl AsRef<[u8]>) -> Result<Vec<u64>, Error> {
-        let sql = sql.as_ref();
-        let deadline = self.deadline;
-        within(deadline, || brief(sql), run(&mut self.conn, sql)).await
+        self.run_bounded(sql.as_ref()).await
+    }
+
+    fn run_bounded<'a>(&'a mut self, sql: &'a [u8]) -> Call<'a, Vec<u64>> {
+        tracked(
+            &mut self.unanswered,
+            within(self.deadline, || brief(sql), run(&mut self.conn, sql)),
+        )
     }
 
     /// The same without a deadline, for what may rightly take hours (DDL, a large transaction).
@@ -123,7 +154,7 @@ impl Session {
     /// # Errors
     /// As [`Session::execute`], without [`Error::Deadline`].
     pub async fn execute_unbounded(&mut self, sql: impl AsRef<[u8]>) -> Result<Vec<u64>, Error> {
-        run(&mut self.conn, sql.as_ref()).await
+        tracked(&mut self.unanswered, run(&mut self.conn, sql.as_ref())).await
     }
 
     /// As [`Session::execute_unbounded`]. Calls `first_done` as soon as the first statement has succeeded.
@@ -192,15 +223,15 @@ impl Session {
         self.conn.query_iter(sql).await.map(RowStream).map_err(Error::from_driver)
     }
 
-    async fn query(&mut self, sql: &[u8]) -> Result<Vec<mysql_async::Row>, Error> {
-        let deadline = self.deadline;
-        let query = async {
-            let mut result = self.conn.query_iter(sql).await.map_err(Error::from_driver)?;
+    fn query<'a>(&'a mut self, sql: &'a [u8]) -> Call<'a, Vec<mysql_async::Row>> {
+        let (conn, deadline) = (&mut self.conn, self.deadline);
+        let query = async move {
+            let mut result = conn.query_iter(sql).await.map_err(Error::from_driver)?;
             let rows = result.collect().await.map_err(Error::from_driver)?;
             result.drop_result().await.map_err(Error::from_driver)?;
             Ok(rows)
         };
-        within(deadline, || brief(sql), query).await
+        tracked(&mut self.unanswered, within(deadline, || brief(sql), query))
     }
 
     /// The first row; empty where there is none.
@@ -233,7 +264,12 @@ impl Session {
     /// Says goodbye. Dropping the session does the same in the background.
     pub async fn close(self) {
         // A server that is gone needs no goodbye.
-        let _ = tokio::time::timeout(self.deadline, self.conn.disconnect()).await;
+        let _ = self.disconnect().await;
+    }
+
+    fn disconnect(self) -> Call<'static, ()> {
+        let quit = async { self.conn.disconnect().await.map_err(Error::from_driver) };
+        Box::pin(within(self.deadline, String::new, quit))
     }
 }
 
@@ -303,8 +339,22 @@ async fn within<T>(
     }
 }
 
-async fn run(conn: &mut Conn, sql: &[u8]) -> Result<Vec<u64>, Error> {
-    affected_rows(conn.query_iter(sql).await.map_err(Error::from_driver)?).await
+fn tracked<'a, T>(
+    unanswered: &'a mut bool,
+    work: impl Future<Output = Result<T, Error>> + Send + 'a,
+) -> Call<'a, T> {
+    Box::pin(async move {
+        *unanswered = true;
+        let result = work.await;
+        *unanswered = result.as_ref().is_err_and(|error| error.number().is_none());
+        result
+    })
+}
+
+fn run<'a>(conn: &'a mut Conn, sql: &'a [u8]) -> Call<'a, Vec<u64>> {
+    Box::pin(
+        async move { affected_rows(conn.query_iter(sql).await.map_err(Error::from_driver)?).await },
+    )
 }
 
 async fn affected_rows(

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::session::text;
-use super::{Error, Session};
+use super::{Error, Family, Session};
 
 /// Unknown system variable.
 const UNKNOWN_VARIABLE: u16 = 1193;
@@ -51,6 +51,25 @@ impl Variables {
     /// As [`Session::rows`].
     pub async fn semi_sync_status(session: &mut Session) -> Result<Variables, Error> {
         Variables::read(session, "SHOW GLOBAL STATUS LIKE 'Rpl_semi_sync%'").await
+    }
+
+    /// The global variables whose `VARIABLE_NAME` meets `condition`, and the semi-sync status, in one statement.
+    #[doc(hidden)]
+    pub async fn with_semi_sync_status(
+        session: &mut Session,
+        condition: &str,
+    ) -> Result<Variables, Error> {
+        // MySQL fills these two tables even with the Performance Schema off.
+        let schema = match session.family() {
+            Family::Mysql => "performance_schema",
+            Family::Mariadb => "information_schema",
+        };
+        let select = format!("SELECT VARIABLE_NAME, VARIABLE_VALUE FROM {schema}");
+        let sql = format!(
+            "{select}.global_variables WHERE {condition} UNION ALL \
+             {select}.global_status WHERE VARIABLE_NAME LIKE 'rpl_semi_sync%'"
+        );
+        Variables::read(session, &sql).await
     }
 
     async fn read(session: &mut Session, sql: &str) -> Result<Variables, Error> {

@@ -6,7 +6,7 @@
 
 use std::path::{Path, PathBuf};
 
-use plimsoll_mysql::server::{self, Session, scheduled_events};
+use plimsoll_mysql::server::{self, Session, Variables, scheduled_events};
 use plimsoll_mysql_backend::apply::{self, Role};
 use plimsoll_node::blocking::blocking;
 use plimsoll_node::cluster::causes;
@@ -25,7 +25,7 @@ pub fn scheduler_ran(data_dir: &Path) -> Option<bool> {
     serde_json::from_slice(&std::fs::read(data_dir.join(FILE)).ok()?).ok()
 }
 
-/// Writes each change that [`record`] sees to the file.
+/// Writes each change of the agent's state to the file.
 pub(crate) async fn save_changes(shared: Shared, data_dir: PathBuf) {
     let (mut state, mut saved) = (shared.watch(), None);
     loop {
@@ -40,16 +40,9 @@ pub(crate) async fn save_changes(shared: Shared, data_dir: PathBuf) {
     }
 }
 
-/// Records whether the scheduler runs. At a read-only source that is not the operator's choice.
-pub(crate) async fn record(shared: &Shared, session: &mut Session) -> Result<(), server::Error> {
-    let sql = "SELECT @@GLOBAL.event_scheduler, @@GLOBAL.read_only";
-    if shared.now().serving {
-        let row = session.row(sql).await?;
-        if matches!(server::text(&row, 1).as_str(), "0" | "OFF") {
-            shared.change(|state| state.event_scheduler = Some(server::text(&row, 0) == "ON"));
-        }
-    }
-    Ok(())
+/// Whether the operator wants the scheduler to run. At a read-only source that is not known.
+pub(crate) fn wanted(sample: &Variables) -> Option<bool> {
+    (!sample.is_on("read_only")).then(|| sample.is_on("event_scheduler"))
 }
 
 /// Before the checkpoint says "source": enables a promoted replica's events.

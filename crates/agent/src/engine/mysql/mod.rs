@@ -2,7 +2,7 @@
 //!
 //! `source` and `replica` are the roles. `capture` reads the binlog, `semi_sync` makes COMMITs wait for the quorum, and
 //! `health` detects failures. `rejoin` and `native` bring a server into or out of the cluster, `eligibility` and `verify`
-//! check its data, and `seed` fills it from another member's `snapshot`.
+//! check its data, and `seed` fills it from another member's `snapshot`. Periodic checks share the `monitor`.
 
 pub(crate) mod applier;
 pub(crate) mod capture;
@@ -12,6 +12,7 @@ pub(crate) mod health;
 pub(crate) mod http;
 pub(crate) mod inquiries;
 pub(crate) mod locks;
+mod monitor;
 pub(crate) mod native;
 pub(crate) mod parts;
 pub(crate) mod rejoin;
@@ -42,7 +43,7 @@ pub(super) async fn start_tasks(
     let scheduler =
         event_scheduler::save_changes(parts.shared.clone(), parts.config.data_dir.clone());
     tokio::spawn(stop.clone().run_until_cancelled_owned(scheduler));
-    tasks.spawn(health::filters::watch(parts.health(), stop.clone()));
+    tasks.spawn(health::filters::watch(parts.health(), parts.monitor.clone(), stop.clone()));
     tasks.spawn(health::source_probe::run(parts.health(), stop.clone()));
     Ok(())
 }

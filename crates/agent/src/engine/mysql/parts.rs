@@ -10,6 +10,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::eligibility::EligibilityParts;
 use super::eligibility::handle::Eligibility;
+use super::monitor::Monitor;
 use super::rejoin::RejoinParts;
 use super::rejoin::discarded::Discarded;
 use super::rejoin::held_tail::Slot;
@@ -23,6 +24,7 @@ use crate::parts::Parts;
 #[derive(Clone)]
 pub(crate) struct MysqlParts {
     agent: Arc<Parts>,
+    pub monitor: Monitor,
     pub rejoin: RejoinParts,
     pub semi_sync: SemiSyncParts,
     pub eligibility: Eligibility,
@@ -42,12 +44,14 @@ impl Deref for MysqlParts {
 
 impl MysqlParts {
     pub fn new(agent: Parts, stop: &CancellationToken) -> MysqlParts {
+        let monitor = Monitor::new();
         MysqlParts {
             rejoin: RejoinParts {
                 config: agent.config.clone(),
                 log: agent.log.clone(),
                 view: agent.view.clone(),
                 shared: agent.shared.clone(),
+                monitor: monitor.clone(),
                 identity: agent.identity.clone(),
                 held_tail: Slot::default(),
                 discarded: Discarded::new(&agent.config.data_dir, agent.shared.clone()),
@@ -57,6 +61,7 @@ impl MysqlParts {
                 log: agent.log.clone(),
                 link: agent.link.clone(),
                 shared: agent.shared.clone(),
+                monitor: monitor.clone(),
                 catch_up: agent.catch_up.clone(),
                 custody: agent.custody.clone(),
             },
@@ -65,6 +70,7 @@ impl MysqlParts {
             feeds: Feeds::new(&agent.config.data_dir.join("feeds"), stop.clone()),
             applier_stop: watch::Sender::default(),
             agent: Arc::new(agent),
+            monitor,
         }
     }
 
@@ -89,6 +95,7 @@ impl MysqlParts {
 
     pub fn eligibility(&self) -> EligibilityParts {
         EligibilityParts {
+            monitor: self.monitor.clone(),
             config: self.config.clone(),
             identity: self.identity.clone(),
             log: self.log.clone(),

@@ -27,12 +27,11 @@ use super::fetch::{Fetched, fetch_inventories};
 use super::findings::{Findings, Start};
 use super::handle::{Event, Request};
 use super::inventory::{Inventory, Listing, Object, Objects};
-use crate::engine::mysql::locks;
 use crate::error::Error;
 use crate::state::Topic;
 
 const FILE: &str = "eligibility.json";
-/// A check is two statements while the replica's binlog does not grow.
+/// A check is three statements while the replica's binlog does not grow.
 const PERIOD: Duration = Duration::from_millis(200);
 /// After a failed check.
 const RETRY: Duration = Duration::from_secs(1);
@@ -72,7 +71,6 @@ pub(crate) fn start(
     let checker = Checker {
         parts: parts.clone(),
         server,
-        session: None,
         stored: (now.clone(), Instant::now()),
         now,
         inventory: None,
@@ -94,7 +92,6 @@ fn load(path: &Path) -> anyhow::Result<Stored> {
 struct Checker {
     parts: EligibilityParts,
     server: AgentServer,
-    session: Option<Session>,
     now: Stored,
     /// What is on disk, and since when.
     stored: (Stored, Instant),
@@ -189,9 +186,8 @@ impl Checker {
     /// Marks the known skips as cleared in the server, which has the authoritative record.
     async fn clear_skips(&mut self, command: &str) -> Result<(), Error> {
         let Some(last) = self.now.findings.skipped.first() else { return Ok(()) };
-        let mut session = locks::yielding_session(&self.server.connection).await?;
+        let mut session = self.parts.monitor.slow.lock(&self.server.connection).await?;
         history::clear(&mut session, last.id, command).await?;
-        session.close().await;
         self.now.findings.skipped.clear();
         Ok(())
     }
@@ -233,25 +229,17 @@ impl Checker {
             }
             // A promotion checks the binlog itself. If it fails, the operator needs the finding.
             if self.now.binlog.is_none() || !state.alarms.contains_key(&Topic::Source) {
-                self.session = None;
                 return Ok(());
             }
         }
-        let mut kept = self.session.take();
-        // A server that has restarted must be checked before its applier starts, not a retry later.
-        if let Some(session) = &mut kept
-            && session.ping().await.is_err()
-        {
-            kept = None;
+        let shared = self.parts.monitor.slow.clone();
+        let mut session = shared.lock(&self.server.connection).await?;
+        if session.execute(restore::MARK_AS_MEMBER).await.is_err() {
+            // A server that has restarted must be checked before its applier starts, not a retry later.
+            drop(session);
+            session = shared.lock(&self.server.connection).await?;
+            session.execute(restore::MARK_AS_MEMBER).await?;
         }
-        let mut session = match kept {
-            Some(session) => session,
-            None => {
-                let mut session = locks::yielding_session(&self.server.connection).await?;
-                session.execute(restore::MARK_AS_MEMBER).await?;
-                session
-            }
-        };
         match history::uncleared(&mut session).await {
             Ok(skips) => self.set_skips(skips),
             // The known skips stay, and the other checks must not depend on this table.
@@ -267,7 +255,6 @@ impl Checker {
             checked => checked?,
         }
         self.check_objects(&mut session).await?;
-        self.session = Some(session);
         Ok(())
     }
 

@@ -23,6 +23,7 @@ use plimsoll_replication::report::View;
 use tokio::sync::watch;
 
 use self::handle::Eligibility;
+use super::monitor::Monitor;
 use crate::state::{AppliedWatch, Shared};
 
 /// The handles that this folder uses.
@@ -33,6 +34,7 @@ pub(crate) struct EligibilityParts {
     pub log: LogHandle,
     pub view: watch::Receiver<Option<View>>,
     pub shared: Shared,
+    pub monitor: Monitor,
     pub applied: AppliedWatch,
     pub eligibility: Eligibility,
 }

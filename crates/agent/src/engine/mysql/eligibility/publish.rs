@@ -14,6 +14,7 @@ use super::ddl::Ddl;
 use super::handle::Eligibility;
 use super::inventory::{Inventory, Listing};
 use crate::engine::mysql::locks;
+use crate::engine::mysql::monitor::{Monitor, Turn};
 use crate::error::Error;
 use crate::state::{CatchUp, Shared};
 
@@ -25,6 +26,7 @@ const CAPTURE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The handles that [`publish`] uses.
 pub(crate) struct PublishParts {
     pub shared: Shared,
+    pub monitor: Monitor,
     pub catch_up: CatchUp,
     pub eligibility: Eligibility,
 }
@@ -37,24 +39,24 @@ pub(crate) async fn publish(parts: PublishParts, server: ServerConfig) -> Result
     // The epoch may have started far back in the binlog.
     parts.catch_up.wait_always().await;
     loop {
-        let Err(error) = in_one_session(&parts, &server).await;
+        let Err(error) = poll(&parts, &server).await;
         tracing::debug!(error = causes(&error), "the source's objects were not listed");
         parts.shared.change(|state| state.locked = None);
         sleep(PERIOD).await;
     }
 }
 
-async fn in_one_session(
-    parts: &PublishParts,
-    server: &ServerConfig,
-) -> Result<Infallible, server::Error> {
-    let mut session = locks::yielding_session(server).await?;
+async fn poll(parts: &PublishParts, server: &ServerConfig) -> Result<Infallible, server::Error> {
+    let hostname = parts.monitor.slow.lock(server).await?.value("SELECT @@hostname").await?;
+    let hostname = hostname.unwrap_or_default();
     let mut due = Instant::now();
     loop {
-        let locked = locks::at_source(&mut session, &server.user).await?;
+        let locked =
+            locks::at_source(&mut *parts.monitor.slow.lock(server).await?, &server.user).await?;
         parts.shared.change(|state| state.locked = locked);
         if Instant::now() >= due {
-            due = Instant::now() + take(parts, &mut session, &server.user).await?;
+            let session = parts.monitor.slow.lock(server).await?;
+            due = Instant::now() + take(parts, session, &server.user, &hostname).await?;
         }
         sleep(PERIOD).await;
     }
@@ -63,22 +65,23 @@ async fn in_one_session(
 /// Publishes an inventory, and returns the pause before the next.
 async fn take(
     parts: &PublishParts,
-    session: &mut Session,
+    mut session: Turn<'_>,
     agent: &str,
+    hostname: &str,
 ) -> Result<Duration, server::Error> {
     let Some(from) = parts.shared.let_go().released else { return Ok(Duration::ZERO) };
     // DDL reaches the dictionary and the binlog at different moments, but both while it is running.
     let mut running = Ddl::default();
-    add_running(session, &mut running).await?;
-    let listing = Listing::read(session).await?;
-    add_running(session, &mut running).await?;
-    let hostname = session.value("SELECT @@hostname").await?.unwrap_or_default();
+    add_running(&mut session, &mut running).await?;
+    let listing = Listing::read(&mut session).await?;
+    add_running(&mut session, &mut running).await?;
+    drop(session);
     let pause = listing.pause();
     let caught_up = timeout(CAPTURE_TIMEOUT, parts.catch_up.wait()).await.is_ok();
     let released = parts.shared.let_go().released;
     if let Some(released) = released.filter(|_| caught_up) {
         let mut objects = listing.objects;
-        objects.retain(|object| !object.is_local(agent, &hostname));
+        objects.retain(|object| !object.is_local(agent, hostname));
         let changing = objects.iter().filter(|one| running.may_change(one)).cloned().collect();
         let through = LogPoint { epoch: released.epoch, lsn: released.lsn };
         let inventory =

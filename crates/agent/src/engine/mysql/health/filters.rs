@@ -1,10 +1,6 @@
 //! Raises an alarm while the server has filters. It makes a source unprotected and keeps a replica from
 //! promotion. Shipping goes on: stopping it would hold the application's COMMITs.
-//!
-//! Runs on a session of its own, because MariaDB names its binlog filters only in SHOW MASTER STATUS, which
-//! waits behind COMMITs that wait for an ACK.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use plimsoll_mysql::server::{self, Session};
@@ -16,6 +12,7 @@ use plimsoll_replication::report::MemberRole;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
+use crate::engine::mysql::monitor::Monitor;
 use crate::engine::mysql::session::CONNECT;
 use crate::health::HealthParts;
 use crate::state::Topic;
@@ -25,16 +22,14 @@ const EVERY: Duration = Duration::from_secs(1);
 const STATEMENT_TIMEOUT: Duration = Duration::from_secs(3600);
 
 /// Watches in every role, until `stop`.
-pub(crate) async fn watch(parts: HealthParts, stop: CancellationToken) {
+pub(crate) async fn watch(parts: HealthParts, monitor: Monitor, stop: CancellationToken) {
     let Some(server) = &parts.config.server else { return };
     // The spare port's few connections are for shipping.
     let server = ServerConfig { fallback_port: None, ..server.connection.clone() };
     let watching = async {
+        let mut fixed = Fixed::default();
         loop {
-            if let Ok(Ok(session)) =
-                timeout(CONNECT, Session::connect(&server, STATEMENT_TIMEOUT)).await
-            {
-                let Err(error) = in_session(&parts, &server, session).await;
+            if let Err(error) = check(&parts, &monitor, &server, &mut fixed).await {
                 tracing::debug!(error = causes(&error), "the server's filters are not known");
             }
             sleep(EVERY).await;
@@ -43,23 +38,42 @@ pub(crate) async fn watch(parts: HealthParts, stop: CancellationToken) {
     stop.run_until_cancelled(Box::pin(watching)).await;
 }
 
-async fn in_session(
+/// The filters that change only with a restart.
+#[derive(Default)]
+struct Fixed {
+    /// The monitor's login before they were read.
+    login: Option<u64>,
+    binlog: Vec<String>,
+    hidden: Vec<String>,
+}
+
+async fn check(
     parts: &HealthParts,
+    monitor: &Monitor,
     server: &ServerConfig,
-    mut session: Session,
-) -> Result<Infallible, server::Error> {
-    // These change only with a restart, which ends the session.
-    let binlog = filters::of_binlog(&server::binlog_status(&mut session).await?);
-    let hidden = filters::hidden(&mut session, server).await?;
-    loop {
-        let replication = [filters::of_replication(&mut session).await?, hidden.clone()].concat();
-        let is_source = parts.shared.now().role == MemberRole::Source;
-        let role = if is_source { Role::Source } else { Role::Replica };
-        let found = filters::findings(role, &binlog, &replication);
-        let wrong = found.iter().filter(|finding| finding.verdict <= Verdict::Wrong);
-        let text = wrong.map(Finding::sentence).collect::<Vec<_>>().join(". ");
-        let alarm = (!text.is_empty()).then(|| Coded::new(Code::SERVER_FILTERS, text));
-        parts.shared.alarm(Topic::Filters, alarm);
-        sleep(EVERY).await;
+    fixed: &mut Fixed,
+) -> Result<(), server::Error> {
+    let login = Some(monitor.quick.lock(server).await?.login());
+    if fixed.login != login {
+        // A session of its own: MariaDB's SHOW MASTER STATUS waits behind COMMITs that wait for an ACK.
+        let Ok(session) = timeout(CONNECT, Session::connect(server, STATEMENT_TIMEOUT)).await
+        else {
+            return Ok(());
+        };
+        let mut session = session?;
+        let binlog = filters::of_binlog(&server::binlog_status(&mut session).await?);
+        *fixed = Fixed { login, binlog, hidden: filters::hidden(&mut session, server).await? };
     }
+    let found = if parts.shared.now().role == MemberRole::Source {
+        // Its replication filters matter only once it is a replica.
+        filters::findings(Role::Source, &fixed.binlog, &[])
+    } else {
+        let shown = filters::of_replication(&mut *monitor.quick.lock(server).await?).await?;
+        filters::findings(Role::Replica, &fixed.binlog, &[shown, fixed.hidden.clone()].concat())
+    };
+    let wrong = found.iter().filter(|finding| finding.verdict <= Verdict::Wrong);
+    let text = wrong.map(Finding::sentence).collect::<Vec<_>>().join(". ");
+    let alarm = (!text.is_empty()).then(|| Coded::new(Code::SERVER_FILTERS, text));
+    parts.shared.alarm(Topic::Filters, alarm);
+    Ok(())
 }

@@ -2,14 +2,16 @@
 //!
 //! MySQL closes its port at once, but keeps dump connections for eight more seconds. Failing over sooner
 //! is safe only if no transaction is still on its way to COMMIT, because without the agent it would get
-//! an OK. During a shutdown each open session can run one last statement, so one is kept idle for that.
+//! an OK. During a shutdown each open session can run one last statement, and the control session is idle.
 
 use std::io::ErrorKind;
+use std::sync::Arc;
 use std::time::Duration;
 
 use plimsoll_mysql::reach::LocalProbe;
-use plimsoll_mysql::server::{self, Family, Session};
+use plimsoll_mysql::server::{self, Session};
 use plimsoll_node::config::ServerConfig;
+use tokio::sync::{Mutex, watch};
 use tokio::time::{sleep, timeout};
 
 use crate::engine::mysql::session::CONNECT;
@@ -17,32 +19,24 @@ use crate::engine::mysql::session::CONNECT;
 /// Busy sessions have met the shutdown and rolled back by then.
 const SETTLE: Duration = Duration::from_secs(1);
 
-/// The idle session.
-pub(crate) struct LastSession(Session);
+/// The source's control session, once it is open.
+pub(crate) type Control = watch::Sender<Option<Arc<Mutex<Session>>>>;
 
-impl LastSession {
-    /// `None` on MariaDB, which ends dump connections at once, and if the server has no free connection.
-    pub async fn open(family: Family, server: &ServerConfig) -> Option<LastSession> {
-        match family {
-            Family::Mysql => Session::connect(server, CONNECT).await.ok().map(LastSession),
-            Family::Mariadb => None,
+/// After another session was lost: whether a MySQL server is shutting down with no write in progress.
+pub(crate) async fn server_has_quiesced(control: &Control, server: &ServerConfig) -> bool {
+    let Some(control) = control.borrow().clone() else { return false };
+    sleep(SETTLE).await;
+    match timeout(CONNECT, LocalProbe::connect(server)).await {
+        Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => {
+            let Ok(mut session) = control.try_lock() else { return false };
+            // Queries on tables, including SHOW STATUS, are refused during a shutdown.
+            let status = session.row("SHOW ENGINE INNODB STATUS").await;
+            return status.is_ok_and(|row| lists_no_writer(&server::text(&row, 2)));
         }
+        Ok(Ok(probe)) => probe.finish(),
+        _ => {}
     }
-
-    /// After another session was lost: whether the server is shutting down with no write in progress.
-    pub async fn server_has_quiesced(mut self, server: &ServerConfig) -> bool {
-        sleep(SETTLE).await;
-        match timeout(CONNECT, LocalProbe::connect(server)).await {
-            Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => {
-                // Queries on tables, including SHOW STATUS, are refused during a shutdown.
-                let status = self.0.row("SHOW ENGINE INNODB STATUS").await;
-                return status.is_ok_and(|row| lists_no_writer(&server::text(&row, 2)));
-            }
-            Ok(Ok(probe)) => probe.finish(),
-            _ => {}
-        }
-        false
-    }
+    false
 }
 
 fn lists_no_writer(status: &str) -> bool {

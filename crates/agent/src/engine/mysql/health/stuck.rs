@@ -6,15 +6,13 @@
 
 use std::time::Duration;
 
-use plimsoll_mysql::server::{self, Session};
 use plimsoll_node::cluster::causes;
 use plimsoll_node::config::ServerConfig;
-use plimsoll_node::explain::Code;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
-use crate::engine::mysql::session::CONNECT;
-use crate::state::{Shared, Topic};
+use crate::engine::mysql::monitor::Monitor;
+use crate::state::Shared;
 
 const LOOK: Duration = Duration::from_secs(1);
 /// A server that has sent no transaction for so long is written to, and then as often.
@@ -23,13 +21,13 @@ const QUIET: Duration = Duration::from_secs(3);
 const STUCK_FOR: Duration = Duration::from_secs(15);
 
 /// A backup's lock is an error after a second, and an error is an answer.
-const CANARY: &str = "SET SESSION sql_log_bin=0, autocommit=1, lock_wait_timeout=1, innodb_lock_wait_timeout=1; \
-                      INSERT INTO plimsoll.canary VALUES (1, 1) ON DUPLICATE KEY UPDATE writes = writes + 1";
+const CANARY: &str =
+    "INSERT INTO plimsoll.canary VALUES (1, 1) ON DUPLICATE KEY UPDATE writes = writes + 1";
 
 /// Tells while the source's server is stuck. Never returns.
-pub(crate) async fn watch(server: ServerConfig, shared: Shared) {
+pub(crate) async fn watch(server: ServerConfig, monitor: Monitor, shared: Shared) {
     let (asks, asked) = watch::channel(false);
-    tokio::join!(write_canaries(server, &shared, asks), judge(&shared, asked));
+    tokio::join!(write_canaries(server, monitor, &shared, asks), judge(&shared, asked));
 }
 
 /// The server is open, its COMMITs wait for us, heartbeats find their quorum, and it sends nothing.
@@ -47,42 +45,37 @@ async fn judge(shared: &Shared, asked: watch::Receiver<bool>) {
     let (mut since, mut unprotected) = (None, None);
     loop {
         sleep(LOOK).await;
-        let alarms = shared.now().alarms;
-        if alarms.contains_key(&Topic::Protection) {
+        let shield = shared.now().shield;
+        if shield.found_unprotected {
             unprotected = Some(Instant::now());
         }
         // It may have told clients OK for what it has not sent since: whether that is given up, a person decides.
         let owes = unprotected > shared.let_go().received.map(|(at, _)| at);
-        let waits = alarms.get(&Topic::Binlog).is_some_and(|one| one.code == Code::COMMITS_STUCK);
-        let stands = (waits || *asked.borrow()) && !owes && is_quiet(shared);
+        let stands = (shield.commits_stuck || *asked.borrow()) && !owes && is_quiet(shared);
         since = stands.then(|| since.unwrap_or_else(Instant::now));
         let stuck = since.is_some_and(|since| since.elapsed() >= STUCK_FOR);
         shared.change(|state| state.stuck = stuck);
     }
 }
 
-async fn write_canaries(server: ServerConfig, shared: &Shared, asks: watch::Sender<bool>) {
-    // The few places there are for sessions that an ACK depends on.
-    let server = ServerConfig { fallback_port: None, ..server };
+async fn write_canaries(
+    server: ServerConfig,
+    monitor: Monitor,
+    shared: &Shared,
+    asks: watch::Sender<bool>,
+) {
     loop {
         sleep(QUIET).await;
         if !is_quiet(shared) {
             continue;
         }
+        let Ok(mut session) = monitor.slow.lock(&server).await else { continue };
         asks.send_replace(true);
-        if let Err(error) = write(&server).await {
+        if let Err(error) = session.execute_unbounded(CANARY).await {
             tracing::debug!(error = causes(&error), "the canary was not written");
         }
         asks.send_replace(false);
     }
-}
-
-/// The session is not kept: on a full server it has the one place that is left for an operator.
-async fn write(server: &ServerConfig) -> Result<(), server::Error> {
-    let mut session = Session::connect(server, CONNECT).await?;
-    session.execute_unbounded(CANARY).await?;
-    session.close().await;
-    Ok(())
 }
 
 #[cfg(test)]
@@ -91,20 +84,18 @@ mod tests {
 
     use super::*;
     use crate::state::Released;
-    use plimsoll_node::explain::Coded;
 
     /// COMMITs wait for a minute behind record 100, the last that the server has sent. `released`: how far the quorum
     /// is in each second, if it moves.
     async fn is_given_up(unprotected_for: u64, released: impl Fn(u64) -> Option<u64>) -> bool {
         let shared = Shared::of("s1");
         shared.change(|state| (state.serving, state.shield.attached) = (true, true));
-        shared.alarm(Topic::Binlog, Some(Coded::new(Code::COMMITS_STUCK, "they wait")));
+        shared.protect(|shield| shield.commits_stuck = true);
         shared.let_go().received = Some((Instant::now(), Lsn::new(100).unwrap()));
         let judged = shared.clone();
         tokio::spawn(async move { judge(&judged, watch::channel(false).1).await });
         for second in 0..60 {
-            let passed = Coded::new(Code::UNPROTECTED_PASSED, "one has passed");
-            shared.alarm(Topic::Protection, (second < unprotected_for).then_some(passed));
+            shared.protect(|shield| shield.found_unprotected = second < unprotected_for);
             if let Some(lsn) = released(second).and_then(Lsn::new) {
                 let timestamp = Timestamp::from_bits(256).unwrap();
                 let mut let_go = shared.let_go();

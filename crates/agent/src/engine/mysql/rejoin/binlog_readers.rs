@@ -15,12 +15,11 @@ use wal::Gtid;
 
 use super::RejoinParts;
 use super::discarded::list;
-use crate::engine::mysql::locks::yielding_session;
 use crate::error::Error;
 use crate::inquiry::{Inquiry, ask_once};
 use crate::state::Topic;
 
-const PERIOD: Duration = Duration::from_millis(500);
+const PERIOD: Duration = Duration::from_secs(1);
 /// With a long process list, the pause is this many times what reading it took.
 const PAUSE_FACTOR: u32 = 100;
 const PERIOD_MAX: Duration = Duration::from_secs(5);
@@ -33,21 +32,23 @@ const GRACE: Duration = Duration::from_secs(10);
 pub(crate) async fn watch(parts: RejoinParts) {
     let Some(server) = &parts.config.server else { return };
     loop {
-        let Err(error) = Box::pin(in_one_session(&parts, server)).await;
+        let Err(error) = Box::pin(poll(&parts, server)).await;
         tracing::debug!(error = causes(&error), "the binlog's readers are not known");
         sleep(PERIOD).await;
     }
 }
 
-async fn in_one_session(parts: &RejoinParts, server: &AgentServer) -> Result<Infallible, Error> {
-    let mut session = yielding_session(&server.connection).await?;
+async fn poll(parts: &RejoinParts, server: &AgentServer) -> Result<Infallible, Error> {
+    let mut known = binlog_readers::Readers::default();
     let seen_now = |name| (name, Instant::now());
     let mut seen: BTreeMap<String, Instant> =
         parts.discarded.readers().await.into_iter().map(seen_now).collect();
     let mut alarm_due = Instant::now() + GRACE;
     loop {
+        let mut session = parts.monitor.quick.lock(&server.connection).await?;
         let began = Instant::now();
-        let readers = binlog_readers::list(&mut session, &server.connection.user).await?;
+        let readers = known.list(&mut session, &server.connection.user).await?;
+        drop(session);
         let pause = (began.elapsed() * PAUSE_FACTOR).clamp(PERIOD, PERIOD_MAX);
         let state = parts.shared.now();
         seen.extend(readers.iter().cloned().map(seen_now));

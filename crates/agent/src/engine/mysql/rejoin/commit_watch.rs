@@ -9,7 +9,7 @@
 use std::time::Duration;
 
 use plimsoll_mysql::server::committed::Committed;
-use plimsoll_mysql::server::{self, Session, Variables};
+use plimsoll_mysql::server::{self, CommitGate, Session, Variables};
 use plimsoll_node::cluster::causes;
 use plimsoll_node::config::ServerConfig;
 use plimsoll_node::explain::Code;
@@ -20,6 +20,7 @@ use tokio_util::sync::CancellationToken;
 use super::RejoinParts;
 use super::dead_mans_switch::Switch;
 use super::evidence::Evidence;
+use crate::engine::mysql::monitor::skip_slow_log;
 use crate::error::Error;
 use crate::state::AgentState;
 
@@ -64,12 +65,14 @@ async fn watch(
     if parts.shared.now().observing {
         return Evidence::Missing("the cluster was in observe mode".into()).store(parts).await;
     }
+    // Not the monitor's session: the server must see this one fall silent when the evidence cannot be stored.
     let sampler = Session::connect(server, LAPSE).await;
     // The record of a server that is down stays valid.
     if !sampler.as_ref().is_err_and(is_down) {
         Evidence::Missing(UNWATCHED.into()).store(parts).await?;
     }
     let mut sampler = sampler?;
+    skip_slow_log(&mut sampler).await?;
     let (switch, waiting) = Box::pin(Switch::arm(&mut sampler, server)).await?;
     sampler.execute(format!("SET SESSION wait_timeout={}", LAPSE.as_secs())).await?;
     let tripped = switch.wait(waiting);
@@ -114,8 +117,9 @@ async fn sample(
     let (mut history, mut stored) = (History::default(), Some(UNWATCHED));
     loop {
         let asked = Instant::now();
-        let status = Variables::semi_sync_status(session).await?;
+        let status = CommitGate::sample(session).await?;
         let doubt = history.doubt(Sample::of(&status, &parts.shared.now()));
+        parts.monitor.samples.send_replace(status);
         if doubt != stored {
             let evidence = match doubt {
                 Some(why) => Evidence::Missing(why.into()),

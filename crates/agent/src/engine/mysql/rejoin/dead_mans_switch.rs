@@ -15,8 +15,8 @@ use crate::engine::mysql::session::CONNECT;
 
 /// A server that dies within this time of its agent has died with it.
 const TOGETHER: Duration = Duration::from_millis(500);
-/// With the holder's delays, a statement runs for about a second.
-const TURN: Duration = Duration::from_millis(600);
+/// With the holder's delays, a statement runs for about 1.3 s.
+const TURN: Duration = Duration::from_millis(1100);
 const YEAR: u32 = 365 * 24 * 3600;
 
 /// The id of the last switch that has tripped.
@@ -28,8 +28,8 @@ pub(crate) async fn outlived(session: &mut Session) -> Result<Option<u64>, Error
 /// What the holder of the locks and the waiting sessions share.
 pub(super) struct Switch {
     pub id: u64,
-    /// The last turn that the server has begun.
-    begun: AtomicU64,
+    /// The last turn that was sent to the server.
+    sent: AtomicU64,
     /// The holder has the locks of this turn and the next.
     held: AtomicU64,
 }
@@ -41,7 +41,7 @@ impl Switch {
         server: &ServerConfig,
     ) -> Result<(Switch, [Session; 2]), Error> {
         let id = u64::from(rand::random::<u32>());
-        let switch = Switch { id, begun: AtomicU64::new(0), held: AtomicU64::new(0) };
+        let switch = Switch { id, sent: AtomicU64::new(0), held: AtomicU64::new(0) };
         let mut sessions =
             [Session::connect(server, CONNECT).await?, Session::connect(server, CONNECT).await?];
         // The PREPARE reserves one of `max_prepared_stmt_count`.
@@ -59,13 +59,23 @@ impl Switch {
         format!("'plimsoll.watch.{}.{turn}'", self.id)
     }
 
+    /// The lock by which a turn shows that it has begun.
+    fn mark(&self, turn: u64) -> String {
+        format!("'plimsoll.turn.{}.{turn}'", self.id)
+    }
+
     /// The holder must call this regularly. Ends the turn that has got a successor.
     pub async fn advance(&self, holder: &mut Session) -> Result<(), Error> {
         let held = self.held.load(Ordering::Relaxed);
-        if self.begun.load(Ordering::Relaxed) > held {
+        if self.sent.load(Ordering::Relaxed) > held {
             let (next, over) = (self.lock(held + 2), self.lock(held));
-            holder.execute(format!("DO GET_LOCK({next}, 0), RELEASE_LOCK({over})")).await?;
-            self.held.store(held + 1, Ordering::Relaxed);
+            let successor = self.mark(held + 1);
+            let sql = format!(
+                "SELECT IF(IS_FREE_LOCK({successor}), NULL, GET_LOCK({next}, 0) + RELEASE_LOCK({over}))"
+            );
+            if holder.value(sql).await?.is_some() {
+                self.held.store(held + 1, Ordering::Relaxed);
+            }
         }
         Ok(())
     }
@@ -96,18 +106,18 @@ impl Switch {
     async fn turn(&self, mut session: Session, number: u64) -> Result<Option<Session>, Error> {
         let (id, lock, together) = (self.id, self.lock(number), TOGETHER.as_secs_f32());
         let earlier = number.wrapping_sub(2);
-        let [old, this, next] =
-            [earlier, number, number + 1].map(|turn| format!("'plimsoll.turn.{id}.{turn}'"));
+        let [old, this, next] = [earlier, number, number + 1].map(|turn| self.mark(turn));
         let old_lock = self.lock(earlier);
+        // A turn without a successor gives its lock up, which tells the next statement to trip.
         // Even a REPLACE of no rows would wait for a backup's lock, and fail on a read-only server.
         let sql = format!(
-            "DO RELEASE_LOCK({old}), RELEASE_LOCK({old_lock}), GET_LOCK({this}, 0); DO GET_LOCK({lock}, {YEAR}); \
-             SET @last = IS_FREE_LOCK({next}); DO IF(@last, SLEEP({together}), 0); \
-             SET @trip = IF(@last, 'REPLACE INTO plimsoll.canary VALUES (2, {id})', 'DO 0'); \
+            "DO GET_LOCK({this}, 0), GET_LOCK({lock}, {YEAR}), RELEASE_LOCK({old}), RELEASE_LOCK({old_lock}), \
+             IF(IS_FREE_LOCK({next}), RELEASE_LOCK({lock}) + SLEEP({together}), 0); \
+             SET @trip = IF(IS_USED_LOCK({lock}) = CONNECTION_ID(), 'DO 0', 'REPLACE INTO plimsoll.canary VALUES (2, {id})'); \
              PREPARE trip FROM @trip; EXECUTE trip"
         );
-        let begun = || self.begun.store(number, Ordering::Relaxed);
-        let written = session.execute_observed(sql.as_bytes(), begun).await?;
+        self.sent.store(number, Ordering::Relaxed);
+        let written = session.execute_unbounded(sql).await?;
         Ok((written.last() == Some(&0)).then_some(session))
     }
 }

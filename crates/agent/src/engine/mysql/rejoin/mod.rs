@@ -28,6 +28,7 @@ use tokio::sync::watch;
 
 use self::discarded::Discarded;
 use self::held_tail::Slot;
+use super::monitor::Monitor;
 use crate::state::Shared;
 
 /// The handles that this folder uses.
@@ -37,6 +38,7 @@ pub(crate) struct RejoinParts {
     pub log: LogHandle,
     pub view: watch::Receiver<Option<View>>,
     pub shared: Shared,
+    pub monitor: Monitor,
     pub held_tail: Slot,
     pub identity: Identity,
     pub discarded: Discarded,

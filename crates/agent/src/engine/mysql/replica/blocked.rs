@@ -20,7 +20,7 @@ const ALARM_AFTER: Duration = Duration::from_secs(2);
 /// Runs until it is dropped with its role.
 pub(crate) async fn watch(parts: MysqlParts, server: ServerConfig) {
     loop {
-        let Err(error) = in_one_session(&parts, &server).await;
+        let Err(error) = poll(&parts, &server).await;
         tracing::debug!(error = causes(&error), "the replica's locks are not known");
         parts.shared.change(|state| state.locked = None);
         parts.shared.alarm(Topic::Blocked, None);
@@ -28,15 +28,12 @@ pub(crate) async fn watch(parts: MysqlParts, server: ServerConfig) {
     }
 }
 
-async fn in_one_session(
-    parts: &MysqlParts,
-    server: &ServerConfig,
-) -> Result<Infallible, server::Error> {
-    let mut session = locks::yielding_session(server).await?;
+async fn poll(parts: &MysqlParts, server: &ServerConfig) -> Result<Infallible, server::Error> {
     let mut free = Instant::now();
     loop {
         let (before, visible) = (parts.applied.now(), *parts.log.visible().borrow());
         sleep(PERIOD).await;
+        let mut session = parts.monitor.slow.lock(server).await?;
         let stalled = before == parts.applied.now() && before.map(|(lsn, _)| lsn) < visible;
         let applier = parts.shared.now().alarms.remove(&Topic::Applier);
         let mut lock = None;

@@ -11,7 +11,6 @@ use plimsoll_node::explain::{Code, Coded};
 use tokio::time::{Instant, sleep};
 
 use crate::engine::mysql::parts::MysqlParts;
-use crate::engine::mysql::session::CONNECT;
 
 /// Settings change seldom; a look asks for all of them.
 const EVERY: Duration = Duration::from_secs(10);
@@ -22,7 +21,7 @@ const PAUSE: Duration = Duration::from_secs(1);
 /// Looks again and again. A server that does not answer is told of by the applier.
 pub(crate) async fn look(parts: MysqlParts, server: ServerConfig) {
     loop {
-        let Err(error) = in_one_session(&parts, &server).await;
+        let Err(error) = poll(&parts, &server).await;
         tracing::debug!(
             error = causes(&error),
             "cannot check whether the server could be promoted"
@@ -31,19 +30,22 @@ pub(crate) async fn look(parts: MysqlParts, server: ServerConfig) {
     }
 }
 
-async fn in_one_session(
-    parts: &MysqlParts,
-    server: &ServerConfig,
-) -> Result<Infallible, server::Error> {
-    let mut session = Session::connect(server, CONNECT).await?;
+async fn poll(parts: &MysqlParts, server: &ServerConfig) -> Result<Infallible, server::Error> {
     loop {
-        let unfit = unfit(&mut session, server).await?;
+        let mut session = parts.monitor.quick.lock(server).await?;
+        let (unfit, login) = (unfit(&mut session, server).await?, session.login());
+        drop(session);
         parts.shared.change(|state| state.unfit = unfit);
         let looked = Instant::now();
         while looked.elapsed() < EVERY {
             // Not in step with whatever holds the server up.
             sleep(PING_EVERY.mul_f64(rand::random_range(0.5..1.5))).await;
             let asked = Instant::now();
+            // The wait for the session counts: a stalled server holds up the other checks too.
+            let mut session = parts.monitor.quick.lock(server).await?;
+            if session.login() != login {
+                break;
+            }
             session.ping().await?;
             parts.measured.answered(asked.elapsed());
         }

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use plimsoll_mysql::server::{Error, Session, Variables};
+use plimsoll_mysql::server::{Error, Variables};
 use plimsoll_node::config::ServerConfig;
 use plimsoll_node::explain::{Code, Coded};
 use plimsoll_replication::report::Commits;
@@ -10,31 +10,30 @@ use tokio_util::sync::CancellationToken;
 
 use super::protection::{Look, Memory};
 use super::rollover::{Detector, Sample};
+use crate::engine::mysql::monitor::Monitor;
 use crate::state::{Shared, Topic};
 
 const PERIOD: Duration = Duration::from_secs(1);
 /// With these, every COMMIT can return before the quorum has it although semi-sync is on.
 const BYPASSES: [Code; 2] = [Code::UNPROTECTED_ROLLOVER, Code::UNPROTECTED_FOREIGN_ACK];
-const CONNECT: Duration = Duration::from_secs(5);
 
-/// A session of its own, which asks each second and must not wait behind another, and what was seen so
-/// far. Kept from reign to reign.
+/// What was seen so far. Kept from epoch to epoch.
 pub(crate) struct Guard {
-    session: Session,
+    monitor: Monitor,
     memory: Memory,
     rollover: Detector,
 }
 
 impl Guard {
-    /// Connects.
-    ///
-    /// # Errors
-    /// As [`Session::connect`].
-    pub async fn connect(server: &ServerConfig) -> Result<Guard, Error> {
-        let mut session = Session::connect(server, CONNECT).await?;
-        let status = Variables::semi_sync_status(&mut session).await?;
+    /// Makes sure of the monitor's connection, before waiting COMMITs can fill the server.
+    pub async fn connect(monitor: &Monitor, server: &ServerConfig) -> Result<Guard, Error> {
+        // A connection from before a restart of the server fails here, and is opened again below.
+        let _ = monitor.quick.lock_on_any_port(server).await?.ping().await;
+        let status =
+            Variables::semi_sync_status(&mut *monitor.quick.lock_on_any_port(server).await?)
+                .await?;
         let rollover = Detector::new(Sample::new(&status, None));
-        Ok(Guard { session, memory: Memory::default(), rollover })
+        Ok(Guard { monitor: monitor.clone(), memory: Memory::default(), rollover })
     }
 
     /// Watches until `stop`; gives itself back, for the next reign.
@@ -50,28 +49,28 @@ impl Guard {
                 () = stop.cancelled() => return self,
                 () = tokio::time::sleep(PERIOD) => {}
             }
-            let Err(error) = self.look(&shared).await else { continue };
+            let Err(error) = self.look(&server, &shared, &stop).await else { continue };
             tracing::debug!(error = %error, "the session for the semi-sync check was lost");
             let text = format!("the server does not answer the semi-sync check: {error}");
             let unknown = Coded::new(Code::UNPROTECTED_UNKNOWN, text);
-            shared.protect(|shield| shield.reasons = vec![unknown]);
+            shared
+                .protect(|shield| (shield.reasons, shield.commits_stuck) = (vec![unknown], false));
             // Whether COMMITs still wait is not known either.
             shared.alarm(Topic::Binlog, None);
-            let anew = tokio::select! {
-                () = stop.cancelled() => return self,
-                anew = Session::connect(&server, CONNECT) => anew,
-            };
-            if let Ok(anew) = anew {
-                self.session = anew;
-            }
         }
     }
 
-    async fn look(&mut self, shared: &Shared) -> Result<(), Error> {
+    async fn look(
+        &mut self,
+        server: &ServerConfig,
+        shared: &Shared,
+        stop: &CancellationToken,
+    ) -> Result<(), Error> {
+        let session = stop.run_until_cancelled(self.monitor.quick.lock_on_any_port(server)).await;
+        let Some(mut session) = session.transpose()? else { return Ok(()) };
         let observing = shared.now().observing;
         let serving = shared.now().serving;
-        let variables = Variables::global(&mut self.session).await?;
-        let status = Variables::semi_sync_status(&mut self.session).await?;
+        let variables = Variables::with_semi_sync_status(&mut session, "TRUE").await?;
         if shared.now().observing != observing {
             // The answers may be from either side of the switch.
             self.memory.forget_commits();
@@ -80,9 +79,9 @@ impl Guard {
         let let_go = shared.let_go().clone();
         let acknowledged = let_go.acknowledged.as_ref().map(|position| position.to_string());
         let mut told = self.memory.look(&Look {
-            family: self.session.family(),
+            family: session.family(),
             variables: &variables,
-            status: &status,
+            status: &variables,
             acknowledged: acknowledged.as_deref(),
             released: let_go.released.map(|released| released.lsn),
             now: Instant::now(),
@@ -94,7 +93,7 @@ impl Guard {
             return Ok(());
         }
         let (file, sample) =
-            (shared.let_go().file.take(), Sample::new(&status, let_go.acknowledged));
+            (shared.let_go().file.take(), Sample::new(&variables, let_go.acknowledged));
         match observing || file.switched_off {
             // Switching semi-sync off is the fix for a rollover.
             true => self.rollover = Detector::new(sample),
@@ -109,9 +108,11 @@ impl Guard {
                 state.commits = Some(Commits::Asynchronous);
             }
         });
-        shared.alarm(Topic::Binlog, told.stuck);
+        shared.alarm(Topic::Binlog, told.stuck.clone());
         shared.protect(|shield| {
             shield.looked = true;
+            shield.commits_stuck = told.stuck.is_some();
+            shield.found_unprotected = !told.reasons.is_empty();
             shield.reasons = told.reasons;
         });
         Ok(())

@@ -11,6 +11,7 @@ use plimsoll_node::config::AgentConfig;
 use plimsoll_replication::log::LogHandle;
 use plimsoll_replication::report::Handle;
 
+use super::monitor::Monitor;
 use crate::state::{CatchUp, Custody, Shared};
 
 /// The handles that this folder uses.
@@ -20,6 +21,7 @@ pub(crate) struct SemiSyncParts {
     pub log: LogHandle,
     pub link: Handle,
     pub shared: Shared,
+    pub monitor: Monitor,
     pub catch_up: CatchUp,
     pub custody: Custody,
 }

@@ -6,7 +6,7 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
-use plimsoll_mysql::server::{self, CommitGate, Session};
+use plimsoll_mysql::server::{self, CommitGate, Family, Session, Variables};
 use plimsoll_node::cluster::causes;
 use plimsoll_node::config::ServerConfig;
 use plimsoll_node::explain::Coded;
@@ -15,8 +15,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::SemiSyncParts;
 use crate::engine::mysql::event_scheduler;
-use crate::engine::mysql::health::quiesced::LastSession;
-use crate::engine::mysql::session::CONNECT;
+use crate::engine::mysql::health::quiesced::{Control, server_has_quiesced};
 use crate::error::Error;
 use crate::state::{Mode, Topic};
 
@@ -164,17 +163,16 @@ async fn caught_up(parts: &SemiSyncParts) -> bool {
 }
 
 /// Follows changes of the mode for as long as this member is the source.
-pub(crate) async fn watch(parts: SemiSyncParts, server: ServerConfig) {
-    // The admin port has few slots, and ACKs do not depend on this session.
-    let server = ServerConfig { fallback_port: None, ..server };
+pub(crate) async fn watch(parts: SemiSyncParts, server: ServerConfig, control: Control) {
     let requests = parts.link.controls().protect_requests;
-    let mut watcher = Watcher { parts, requests, requested: None, last: None };
+    let mut watcher = Watcher { parts, requests, requested: None, answered: None };
     loop {
         sleep(POLL).await;
         let Err(error) = watcher.poll(&server).await;
         tracing::debug!(error = causes(&error), "cannot follow the protection mode");
-        if let Some(last) = watcher.last.take()
-            && last.server_has_quiesced(&server).await
+        // MariaDB ends dump connections at once.
+        if watcher.answered.take() == Some(Family::Mysql)
+            && server_has_quiesced(&control, &server).await
         {
             tracing::info!("the server is shutting down and commits nothing more");
             // Once the dump has ended, `port_check` decides.
@@ -189,8 +187,8 @@ struct Watcher {
     requests: u64,
     /// When it was seen, until it is carried out.
     requested: Option<Instant>,
-    /// For when the polling session is lost.
-    last: Option<LastSession>,
+    /// The flavor, if the server has answered since the last error.
+    answered: Option<Family>,
 }
 
 impl Watcher {
@@ -201,27 +199,51 @@ impl Watcher {
         if !inspected {
             return Err(Error::RoleTask);
         }
-        let mut session = Session::connect(server, CONNECT).await?;
-        self.last = LastSession::open(session.family(), server).await;
+        let mut samples = self.parts.monitor.samples.subscribe();
         loop {
-            let (mode, gate) = self.follow(&mut session).await?;
+            let (mode, gate) = self.follow(server).await?;
             if mode == Mode::Protect {
-                self.protect(&mut session, &gate).await?;
+                self.protect(server, &gate).await?;
             }
-            event_scheduler::record(&self.parts.shared, &mut session).await?;
             let mark = self.parts.shared.now().release_mark;
             if mark.is_some() && mark == self.parts.link.controls().released {
-                server::clear_release_mark(&mut session).await?;
+                server::clear_release_mark(&mut *self.parts.monitor.quick.lock(server).await?)
+                    .await?;
             }
-            sleep(POLL).await;
+            // A sample may be older than our own last switch, so it can only spare a query.
+            while timeout(POLL, samples.changed()).await.is_ok()
+                && self.is_settled(&samples.borrow_and_update())
+            {}
         }
     }
 
+    /// Whether the source is protected, is meant to be, and is as the agent's state says.
+    fn is_settled(&self, sample: &Variables) -> bool {
+        let (parts, state, gate) = (&self.parts, self.parts.shared.now(), CommitGate::of(sample));
+        let wanted = mode(parts) == Mode::Protect && state.release_mark.is_none();
+        let requested =
+            self.requested.is_some() || self.requests != parts.link.controls().protect_requests;
+        let protected = gate.holds()
+            && state.acknowledges
+            && state.commits == Some(Commits::Protected)
+            && !parts.shared.let_go().semi_sync_off;
+        let same = state.writable != gate.read_only
+            && event_scheduler::wanted(sample).is_none_or(|on| state.event_scheduler == Some(on));
+        wanted && !requested && protected && same
+    }
+
     /// Records what the server does now, and disables semi-sync in observe mode.
-    async fn follow(&self, session: &mut Session) -> Result<(Mode, CommitGate), Error> {
+    async fn follow(&mut self, server: &ServerConfig) -> Result<(Mode, CommitGate), Error> {
         let (parts, shared) = (&self.parts, &self.parts.shared);
         let _switching = parts.custody.switches().await;
-        let gate = CommitGate::read(session).await?;
+        let session = &mut *parts.monitor.quick.lock(server).await?;
+        let serving = shared.now().serving;
+        let sample = CommitGate::sample(session).await?;
+        self.answered = Some(session.family());
+        if let Some(on) = event_scheduler::wanted(&sample).filter(|_| serving) {
+            shared.change(|state| state.event_scheduler = Some(on));
+        }
+        let gate = CommitGate::of(&sample);
         shared.let_go().semi_sync_off = !gate.enabled();
         shared.change(|state| state.writable = !gate.read_only);
         if gate.is_open() {
@@ -244,7 +266,7 @@ impl Watcher {
     }
 
     /// Carries out `plimsoll protect on`. Semi-sync that was disabled by hand stays off until then.
-    async fn protect(&mut self, session: &mut Session, gate: &CommitGate) -> Result<(), Error> {
+    async fn protect(&mut self, server: &ServerConfig, gate: &CommitGate) -> Result<(), Error> {
         let parts = &self.parts;
         let requests = parts.link.controls().protect_requests;
         if std::mem::replace(&mut self.requests, requests) != requests {
@@ -255,7 +277,7 @@ impl Watcher {
         }
         // A record committed after the request proves that the quorum is there now.
         let proven = self.requested.is_some() && parts.shared.let_go().at > self.requested;
-        if proven && try_arm(parts, session).await? {
+        if proven && try_arm(parts, &mut *parts.monitor.quick.lock(server).await?).await? {
             self.requested = None;
         } else if gate.holds() {
             confirm(parts).await;

@@ -3,6 +3,7 @@
 //! Needed only for a commit whose GTID the router does not learn. Concurrent requests share one query.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use plimsoll_mysql::server::{Family, Session, own_gtid, text};
 use plimsoll_mysql_backend::verify::{self, snapshot};
@@ -12,6 +13,9 @@ use wal::{Gtid, Timestamp};
 
 use crate::engine::mysql::parts::MysqlParts;
 use crate::engine::mysql::session::CONNECT;
+
+/// A session that nobody needed for so long is closed.
+const IDLE: Duration = Duration::from_secs(10);
 
 /// One for all routers.
 #[derive(Clone, Default)]
@@ -25,6 +29,17 @@ struct Checker {
 }
 
 impl Confirming {
+    /// Never returns.
+    pub async fn close_when_idle(self) {
+        loop {
+            tokio::time::sleep(IDLE).await;
+            let mut checker = self.0.lock().await;
+            if checker.confirmed.is_none_or(|(began, _)| began.elapsed() >= IDLE) {
+                checker.session = None;
+            }
+        }
+    }
+
     pub async fn confirm(&self, parts: &MysqlParts) -> Option<Timestamp> {
         let asked = Instant::now();
         let mut checker = self.0.lock().await;

@@ -12,7 +12,6 @@ use plimsoll_node::config::ServerConfig;
 use tokio::sync::watch;
 use wal::{BinlogPosition, Lsn};
 
-use crate::engine::mysql::locks::yielding_session;
 use crate::engine::mysql::parts::MysqlParts;
 use crate::engine::mysql::rejoin::source_marker::Tenure;
 use crate::error::Error;
@@ -41,10 +40,8 @@ pub(crate) async fn watch(
             None => false,
         };
         let check = async {
-            let mut session = yielding_session(server).await?;
-            let complete = repair(parts, &mut session, start, missing >= PATIENCE).await;
-            session.close().await;
-            complete
+            let mut session = parts.monitor.slow.lock(server).await?;
+            repair(parts, &mut session, start, missing >= PATIENCE).await
         };
         match check.await {
             Ok(true) => (missing, checked) = (0, Some((position, again))),

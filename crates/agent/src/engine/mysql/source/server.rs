@@ -21,6 +21,7 @@ use super::save_baseline::Saver;
 use super::{enable_writes, visibility};
 use crate::engine::mysql::capture::attach::open_tail;
 use crate::engine::mysql::eligibility::publish::{PublishParts, publish};
+use crate::engine::mysql::health::quiesced::Control;
 use crate::engine::mysql::health::{port_check, stuck};
 use crate::engine::mysql::parts::MysqlParts;
 use crate::engine::mysql::semi_sync::guard::Guard;
@@ -37,29 +38,41 @@ pub(crate) async fn run(
     server: AgentServer,
     stop: CancellationToken,
 ) -> Result<(), Error> {
+    let control = Control::default();
     // They end with this role's thread.
-    tokio::spawn(stuck::watch(server.connection.clone(), parts.shared.clone()));
+    tokio::spawn(stuck::watch(
+        server.connection.clone(),
+        parts.monitor.clone(),
+        parts.shared.clone(),
+    ));
     tokio::spawn(visibility::run(parts.clone(), server.connection.clone()));
-    tokio::spawn(switch::watch(parts.semi_sync.clone(), server.connection.clone()));
+    tokio::spawn(switch::watch(
+        parts.semi_sync.clone(),
+        server.connection.clone(),
+        control.clone(),
+    ));
     tokio::spawn(port_check::watch(server.connection.clone(), parts.shared.clone()));
     let source = Mysql {
         parts: parts.clone(),
         server,
-        control: None,
+        control,
         guard: None,
         guarding: None,
         prepared: None,
         dump: None,
         executed: Executed::default(),
     };
-    Box::pin(role::run(parts.source(), source, stop)).await
+    let ended = Box::pin(role::run(parts.source(), source, stop)).await;
+    // It may hold a slot of the admin port.
+    parts.monitor.quick.close();
+    ended
 }
 
 /// Its sessions stay open between epochs: waiting COMMITs may use up every connection.
 struct Mysql {
     parts: MysqlParts,
     server: AgentServer,
-    control: Option<Arc<Mutex<Session>>>,
+    control: Control,
     guard: Option<Guard>,
     guarding: Option<JoinHandle<Guard>>,
     /// From `prepare` until `resume`.
@@ -89,7 +102,7 @@ impl Source for Mysql {
     type Stream = Tail;
 
     async fn prepare(&mut self) -> Result<(), Failure> {
-        let control = match self.control.take() {
+        let control = match self.control.send_replace(None) {
             Some(kept) if kept.lock().await.ping().await.is_ok() => kept,
             _ => {
                 self.guard = None;
@@ -97,9 +110,10 @@ impl Source for Mysql {
             }
         };
         if self.guard.is_none() {
-            self.guard = Some(Guard::connect(&self.server.connection).await?);
+            self.guard = Some(Guard::connect(&self.parts.monitor, &self.server.connection).await?);
         }
-        let mut control = self.control.insert(control).lock().await;
+        self.control.send_replace(Some(control.clone()));
+        let mut control = control.lock().await;
         self.prepared = Some(prepare::prepare(&self.parts, &mut control, &self.server).await?);
         Ok(())
     }
@@ -110,7 +124,7 @@ impl Source for Mysql {
         term: &CancellationToken,
     ) -> Result<Resumed, Failure> {
         let (control, prepared) =
-            self.control.as_ref().zip(self.prepared.take()).ok_or(Error::RoleTask)?;
+            self.control.borrow().clone().zip(self.prepared.take()).ok_or(Error::RoleTask)?;
         let mut control = control.lock().await;
         let (resumed, dump) =
             Box::pin(prepare::resume_at(&self.parts, &mut control, &self.server, prepared, log))
@@ -137,8 +151,10 @@ impl Source for Mysql {
         released: oneshot::Receiver<()>,
         term: &CancellationToken,
     ) -> Task<Connection<Tail>> {
-        let (next, term) =
-            (self.dump.as_mut().map(Dump::next_connection).zip(self.control.clone()), term.clone());
+        let (next, term) = (
+            self.dump.as_mut().map(Dump::next_connection).zip(self.control.borrow().clone()),
+            term.clone(),
+        );
         Box::pin(async move {
             let ((mut reader, from), control) = next.ok_or(Error::RoleTask)?;
             let opened =
@@ -172,6 +188,7 @@ impl Source for Mysql {
     ) -> Vec<Task<()>> {
         let (parts, server, epoch) = (&self.parts, self.server.connection.clone(), shipper.epoch);
         let publishing = PublishParts {
+            monitor: parts.monitor.clone(),
             shared: parts.shared.clone(),
             catch_up: parts.catch_up.clone(),
             eligibility: parts.eligibility.clone(),
