@@ -14,9 +14,9 @@ fn wal_Beginning_decode(a0: &[u8], a1: wal::ClusterId) -> Result<wal::Beginning,
 fn wal_Beginning_encode<'this>(a0: &'this wal::Beginning) -> Vec<u8> { <wal::Beginning>::encode(a0) }
 fn wal_Beginning_last<'this>(a0: &'this wal::Beginning) -> wal::LogPoint { <wal::Beginning>::last(a0) }
 fn wal_Beginning_traits0() where wal::Beginning: Clone + Eq + PartialEq + Send + Sync + Unpin + std::fmt::Debug {}
-fn wal_BinlogPosition(it: &wal::BinlogPosition) { use wal::BinlogPosition as It; match it { It { file: f0, offset: f1 } => { It { file: field::<_>(f0), offset: field::<u64>(f1) }; } } }
+fn wal_BinlogPosition(it: &wal::BinlogPosition) { use wal::BinlogPosition as It; match it { It { file: f0, offset: f1 } => { It { file: field::<compact_str::CompactString>(f0), offset: field::<u64>(f1) }; } } }
 const _: u64 = wal::BinlogPosition::FIRST_OFFSET;
-fn wal_BinlogPosition_new(a1: u64) -> wal::BinlogPosition { <wal::BinlogPosition>::new(any(), a1) }
+fn wal_BinlogPosition_new(a0: impl Into<compact_str::CompactString>, a1: u64) -> wal::BinlogPosition { <wal::BinlogPosition>::new(a0, a1) }
 fn wal_BinlogPosition_traits0() where wal::BinlogPosition: Clone + Eq + Ord + PartialEq + PartialOrd + Send + Sync + Unpin + serde::de::Deserialize<'static> + serde::ser::Serialize + std::fmt::Debug + std::fmt::Display + std::hash::Hash {}
 fn wal_Body(it: &wal::Body) { use wal::Body as It; match it { It::Transaction { 0: f0 } => { It::Transaction { 0: field::<wal::Transaction>(f0) }; } It::EpochStart { 0: f0 } => { It::EpochStart { 0: field::<wal::EpochStart>(f0) }; } It::FormatDescription { position: f0, event: f1 } => { It::FormatDescription { position: field::<wal::BinlogPosition>(f0), event: field::<bytes::Bytes>(f1) }; } It::Heartbeat { closed: f0 } => { It::Heartbeat { closed: field::<wal::Timestamp>(f0) }; } It::Membership { 0: f0 } => { It::Membership { 0: field::<bytes::Bytes>(f0) }; } It::Chunk { 0: f0 } => { It::Chunk { 0: field::<bytes::Bytes>(f0) }; } It::ChunkEnd { 0: f0 } => { It::ChunkEnd { 0: field::<wal::Transaction>(f0) }; } } }
 fn wal_Body_traits0() where wal::Body: Clone + Eq + PartialEq + Send + Sync + Unpin + std::fmt::Debug {}

@@ -31,7 +31,7 @@ REEXPORTS = [
     (r"^clap_builder::.*::", "clap::"),
 ]
 # Crates that the tests do not depend on.
-NOT_IMPORTED = ("compact_str::", "redb::", "schemars::", "object_store::")
+NOT_IMPORTED = ("redb::", "schemars::", "object_store::")
 
 
 class Unnameable(Exception):
