@@ -47,6 +47,8 @@ struct Cache {
     procedures: BTreeMap<Procedure, (Instant, Option<Checked>)>,
     /// When a client of this router last changed a global variable or a stored program.
     changed: Option<Instant>,
+    /// When a query for the defaults last timed out.
+    unanswered: Option<Instant>,
 }
 
 struct Connection {
@@ -98,10 +100,11 @@ impl Catalog {
         let asked = Instant::now();
         let is_current = || {
             let cache = lock(&self.cache);
-            cache
-                .defaults
-                .as_ref()
-                .is_some_and(|(at, _)| *at + age >= asked && Some(*at) > cache.changed)
+            let is_recent =
+                |at: Instant, age: Duration| at + age >= asked && Some(at) > cache.changed;
+            // A login asks twice, and must not wait twice for a source that hangs.
+            let hangs = cache.unanswered.is_some_and(|at| is_recent(at, CACHED_FOR));
+            cache.defaults.as_ref().is_some_and(|(at, _)| hangs || is_recent(*at, age))
         };
         let refresh = async {
             let mut slot = self.connection.lock().await;
@@ -112,8 +115,8 @@ impl Catalog {
             *slot = Some(connection);
             Some(())
         };
-        if !is_current() {
-            let _ = timeout(ANSWER_WITHIN, Box::pin(refresh)).await;
+        if !is_current() && timeout(ANSWER_WITHIN, Box::pin(refresh)).await.is_err() {
+            lock(&self.cache).unanswered = Some(Instant::now());
         }
         lock(&self.cache).defaults.as_ref().map(|(_, defaults)| defaults.clone())
     }
