@@ -80,23 +80,23 @@ async fn an_idle_agent_holds_few_connections_and_sends_few_statements(
     const COUNTERS: &str = "SHOW GLOBAL STATUS WHERE Variable_name IN ('Connections', 'Questions')";
     let play = Playground::start_pair(family, &[]).await?;
     operator::protected(&play, "").await?;
-    let mut source = sql::connect(&play.source()?).await?;
-    let mut replica = sql::connect(&play.server("s2")?).await?;
-    // The sessions of the start are closed after some idle seconds. A slow machine only lowers the rate.
-    wait::until("the agents are idle", 2 * SOON, async || {
-        for (conn, limit) in [(&mut source, 7), (&mut replica, 3)] {
+    let check = async |name: &str, limit: u64| {
+        let mut conn = sql::connect(&play.server(name)?).await?;
+        // The sessions of the start are closed after some idle seconds. A slow machine only lowers the rate.
+        wait::until(&format!("the agent of {name} is idle"), 2 * SOON, async || {
             let held: Option<u64> = conn.query_first(OTHERS).await?;
             ensure!(held <= Some(limit), "{held:?} connections, not {limit}");
-        }
-        let began = Instant::now();
-        let before: Vec<(String, u64)> = source.query(COUNTERS).await?;
-        tokio::time::sleep(Duration::from_secs(6)).await;
-        let after: Vec<(String, u64)> = source.query(COUNTERS).await?;
-        let (logins, statements) = (after[0].1 - before[0].1, after[1].1 - before[1].1 - 1);
-        let rate = statements as f64 / began.elapsed().as_secs_f64();
-        ensure!(logins == 0 && rate <= 15.0, "{logins} logins, and {rate:.1} statements a second");
-        Ok(())
-    })
-    .await?;
+            let began = Instant::now();
+            let before: Vec<(String, u64)> = conn.query(COUNTERS).await?;
+            tokio::time::sleep(Duration::from_secs(6)).await;
+            let after: Vec<(String, u64)> = conn.query(COUNTERS).await?;
+            let (logins, statements) = (after[0].1 - before[0].1, after[1].1 - before[1].1 - 1);
+            let rate = statements as f64 / began.elapsed().as_secs_f64();
+            ensure!(logins == 0 && rate <= 15.0, "{logins} logins, {rate:.1} statements a second");
+            Ok(())
+        })
+        .await
+    };
+    tokio::try_join!(check("s1", 7), check("s2", 3))?;
     play.end().await
 }

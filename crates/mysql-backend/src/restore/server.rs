@@ -15,8 +15,7 @@ use crate::apply::{self, APPLIER_IS_FREE};
 use crate::gtids::server::ServerGtids;
 
 /// A replica's agent runs this in a session that it keeps, also while its applier is stopped.
-pub const MARK_AS_MEMBER: &str =
-    "DO IS_USED_LOCK('plimsoll.agent') OR GET_LOCK('plimsoll.agent', 0)";
+pub const MARK_AS_MEMBER: &str = "SELECT GET_LOCK('plimsoll.agent', 0)";
 const DEADLINE: Duration = Duration::from_secs(60);
 /// The `member` of a checkpoint that a restore has written. Only with it does `plimsoll.restore` count.
 const MEMBER: &str = "plimsoll-restore";

@@ -31,8 +31,10 @@ use crate::error::Error;
 use crate::state::Topic;
 
 const FILE: &str = "eligibility.json";
-/// A check is three statements while the replica's binlog does not grow.
+/// A check is one statement while the replica's binlog does not grow.
 const PERIOD: Duration = Duration::from_millis(200);
+/// A skip comes as an event. The table is also read this often, because a restore can replace it.
+const SKIPS_PERIOD: Duration = Duration::from_secs(2);
 /// After a failed check.
 const RETRY: Duration = Duration::from_secs(1);
 /// The checked binlog position alone is stored this seldom: an older one only repeats work.
@@ -75,6 +77,8 @@ pub(crate) fn start(
         now,
         inventory: None,
         next_listing: Instant::now(),
+        next_skips: Instant::now(),
+        marked: None,
         verifying: None,
     };
     checker.announce();
@@ -98,6 +102,9 @@ struct Checker {
     /// The source's inventory, until it has been compared.
     inventory: Option<Arc<Inventory>>,
     next_listing: Instant,
+    next_skips: Instant,
+    /// The login of the session that marks the server as a member.
+    marked: Option<u64>,
     /// The latest run of verify, and whether the replica has been free of local writes and skips since it began.
     verifying: Option<(String, bool)>,
 }
@@ -125,6 +132,9 @@ impl Checker {
             let (event, done) = request.unzip();
             if matches!(event, Some(Event::Adopted | Event::Verified(_))) {
                 self.next_listing = Instant::now();
+            }
+            if event.is_some() {
+                self.next_skips = Instant::now();
             }
             pause = PERIOD;
             if let Err(error) = Box::pin(self.check()).await {
@@ -234,16 +244,23 @@ impl Checker {
         }
         let shared = self.parts.monitor.slow.clone();
         let mut session = shared.lock(&self.server.connection).await?;
-        if session.execute(restore::MARK_AS_MEMBER).await.is_err() {
+        if session.ping().await.is_err() {
             // A server that has restarted must be checked before its applier starts, not a retry later.
             drop(session);
             session = shared.lock(&self.server.connection).await?;
-            session.execute(restore::MARK_AS_MEMBER).await?;
         }
-        match history::uncleared(&mut session).await {
-            Ok(skips) => self.set_skips(skips),
-            // The known skips stay, and the other checks must not depend on this table.
-            Err(error) => tracing::debug!(%error, "cannot read the skipped transactions"),
+        let is_new = self.marked != Some(session.login());
+        // A session that was just closed may still hold the mark.
+        if is_new && session.value(restore::MARK_AS_MEMBER).await?.as_deref() == Some("1") {
+            self.marked = Some(session.login());
+        }
+        if is_new || Instant::now() >= self.next_skips {
+            self.next_skips = Instant::now() + SKIPS_PERIOD;
+            match history::uncleared(&mut session).await {
+                Ok(skips) => self.set_skips(skips),
+                // The known skips stay, and the other checks must not depend on this table.
+                Err(error) => tracing::debug!(%error, "cannot read the skipped transactions"),
+            }
         }
         if self.now.findings.start == Start::Unknown {
             let tables = Listing::read(&mut session).await?.objects.iter().any(Object::is_table);
