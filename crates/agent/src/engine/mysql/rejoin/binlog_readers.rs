@@ -20,6 +20,8 @@ use crate::inquiry::{Inquiry, ask_once};
 use crate::state::Topic;
 
 const PERIOD: Duration = Duration::from_secs(1);
+/// Only the readers of a source can receive transactions that a failover removes.
+const PERIOD_AT_SOURCE: Duration = Duration::from_millis(500);
 /// With a long process list, the pause is this many times what reading it took.
 const PAUSE_FACTOR: u32 = 100;
 const PERIOD_MAX: Duration = Duration::from_secs(5);
@@ -49,8 +51,9 @@ async fn poll(parts: &RejoinParts, server: &AgentServer) -> Result<Infallible, E
         let began = Instant::now();
         let readers = known.list(&mut session, &server.connection.user).await?;
         drop(session);
-        let pause = (began.elapsed() * PAUSE_FACTOR).clamp(PERIOD, PERIOD_MAX);
         let state = parts.shared.now();
+        let period = if state.role == MemberRole::Source { PERIOD_AT_SOURCE } else { PERIOD };
+        let pause = (began.elapsed() * PAUSE_FACTOR).clamp(period, PERIOD_MAX);
         seen.extend(readers.iter().cloned().map(seen_now));
         // A server that is out of service may have a tail that is not recorded yet.
         seen.retain(|_, at| !state.serving || at.elapsed() < REMEMBERED);

@@ -15,8 +15,8 @@ use crate::engine::mysql::session::CONNECT;
 
 /// A server that dies within this time of its agent has died with it.
 const TOGETHER: Duration = Duration::from_millis(500);
-/// With the holder's delays, a statement runs for about 1.3 s.
-const TURN: Duration = Duration::from_millis(1100);
+/// With the holder's delays, a statement runs for about 1.5 s.
+const TURN: Duration = Duration::from_millis(1300);
 const YEAR: u32 = 365 * 24 * 3600;
 
 /// The id of the last switch that has tripped.
