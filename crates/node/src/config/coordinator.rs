@@ -122,22 +122,26 @@ pub struct MemberConfig {
     pub domain: Option<DomainName>,
 }
 
+fn validate_join(raw: &RawCoordinator, files: &Files) -> Result<Option<JoinConfig>, Fault> {
+    at("coordinator.join", check_join(raw))?;
+    if raw.join.is_some() && raw.data_dir.is_none() {
+        let missing = Problem::Empty("coordinator.join keeps its invitations there");
+        return at("coordinator.data_dir", Err(missing));
+    }
+    Ok(raw.join.clone().zip(raw.data_dir.clone()).map(|(listen, data_dir)| JoinConfig {
+        listen,
+        data_dir: files.path(data_dir),
+        file: files.config.to_owned(),
+    }))
+}
+
 pub(super) fn validate(
     raw: RawCoordinator,
     cluster: ClusterConfig,
     access: Option<HttpAccess>,
     files: &Files,
 ) -> Result<CoordinatorConfig, Fault> {
-    at("coordinator.join", check_join(&raw))?;
-    if raw.join.is_some() && raw.data_dir.is_none() {
-        let missing = Problem::Empty("coordinator.join keeps its invitations there");
-        return at("coordinator.data_dir", Err(missing));
-    }
-    let join = raw.join.zip(raw.data_dir.clone()).map(|(listen, data_dir)| JoinConfig {
-        listen,
-        data_dir: files.path(data_dir),
-        file: files.config.to_owned(),
-    });
+    let join = validate_join(&raw, files)?;
     let store = match raw.etcd {
         Some(raw) => StoreConfig::Etcd(etcd::validate(raw, files)?),
         None => {
