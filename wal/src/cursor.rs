@@ -1,8 +1,10 @@
 //! Frames in order, from any LSN on, beside the writer.
 
+use std::io::ErrorKind;
 use std::path::Path;
 use std::sync::Arc;
 
+use crate::beginning::Beginning;
 use crate::link::{Link, Takes};
 use crate::segment::Source;
 use crate::view::{Segment, Shared};
@@ -67,7 +69,7 @@ impl Cursor {
                 Err(error @ Error::Gone { .. }) => return Err(error),
                 // What looked like damage was the writer cutting or removing: ask the view again.
                 Err(_) if self.is_stale() => {}
-                Err(error) => return Err(error),
+                Err(error) => return Err(self.removed_by_writer(&error).unwrap_or(error)),
             }
         }
     }
@@ -76,6 +78,22 @@ impl Cursor {
         let view = self.shared.read();
         let removed = view.first_lsn().is_some_and(|first| self.next < first);
         view.generation != self.generation || removed && self.open.is_none()
+    }
+
+    /// [`Error::Gone`] if a writer in another process has deleted the next record's segment. The view then
+    /// loses the deleted segments, as the writer's own has.
+    fn removed_by_writer(&self, error: &Error) -> Option<Error> {
+        if !matches!(error, Error::Io { source, .. } if source.kind() == ErrorKind::NotFound) {
+            return None;
+        }
+        let Shared { disk, dir, identity, .. } = &*self.shared;
+        let beginning = Beginning::load(disk, dir, identity.cluster).ok()??;
+        let first = beginning.last().lsn.next();
+        if self.next >= first {
+            return None;
+        }
+        self.shared.write().begin_at(beginning);
+        Some(Error::Gone { first })
     }
 
     /// Is the next record there? Follows the view over a cut.

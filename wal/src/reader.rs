@@ -46,8 +46,8 @@ impl LogReader {
     }
 
     /// Opens a folder as it is now, without the writer's lock, changing nothing: for looking at a
-    /// log beside its writer. Does not follow what the writer does later. Damage in the newest
-    /// segment is met where it is read.
+    /// log beside its writer. Does not see what the writer appends later; records that it deletes become
+    /// [`Error::Gone`]. Damage in the newest segment is met where it is read.
     ///
     /// # Errors
     /// [`Error::NotALog`]; [`Error::Damaged`] in segment headers.
@@ -189,7 +189,11 @@ impl LogReader {
     /// The one that was in force in front of the segment.
     fn format_before(&self, segment: &Segment, lsn: Lsn) -> Result<Option<(Lsn, Bytes)>, Error> {
         let Some(context) = segment.header.context.as_ref() else { return Ok(None) };
-        let Some(frame) = self.frame_at(context.format_lsn)? else {
+        let frame = match self.frame_at(context.format_lsn) {
+            Err(Error::Gone { .. }) => None,
+            frame => frame?,
+        };
+        let Some(frame) = frame else {
             let beginning = self.beginning().map(|beginning| beginning.format());
             return Ok(beginning.filter(|(carrier, _)| *carrier == context.format_lsn));
         };

@@ -78,9 +78,7 @@ impl Remover {
         if let Some(first) = first.filter(|_| count > 0) {
             let beginning = Beginning::before(&LogReader::of(Arc::clone(shared)), &first)?;
             beginning.store(&shared.disk, &shared.dir)?;
-            let mut view = shared.write();
-            view.segments.drain(..count);
-            view.beginning = Some(Arc::new(beginning));
+            shared.write().begin_at(beginning);
         }
         Ok(removal)
     }

@@ -158,6 +158,13 @@ impl View {
         self.written = Some(written);
     }
 
+    /// Drops the segments that end at or before `beginning`, except the newest.
+    pub fn begin_at(&mut self, beginning: Beginning) {
+        let count = self.segment_of(beginning.last().lsn.next()).unwrap_or(0);
+        self.segments.drain(..count);
+        self.beginning = Some(Arc::new(beginning));
+    }
+
     /// Everything behind `keep` is gone.
     pub fn cut(&mut self, keep: Option<LogPoint>) {
         let kept = keep.map(|point| point.lsn);

@@ -62,6 +62,22 @@ fn old_segments_go_and_the_rest_is_as_before() {
 }
 
 #[test]
+fn a_reader_in_another_process_follows_the_removal() {
+    let folder = Folder::fast();
+    let log = long(&folder);
+    let opened = [(); 3].map(|()| LogReader::open(&folder.path).unwrap());
+    let (format, epochs) = (log.reader().format_at(lsn(100)).unwrap(), log.epochs());
+    log.remover().remove_before(lsn(95)).unwrap().finish().unwrap();
+    let first = log.reader().first_lsn().unwrap();
+    let read = opened[0].cursor(lsn(2)).unwrap().next_frame(lsn(2));
+    assert!(matches!(read, Err(Error::Gone { first: found }) if found == first), "{read:?}");
+    assert_eq!((opened[0].first_lsn(), opened[0].epochs()), (Some(first), epochs));
+    // These read deleted segments on their way to a record that is kept.
+    assert_eq!(opened[1].format_at(lsn(100)).unwrap(), format);
+    assert_eq!(opened[2].find(&Find::Gtid(mariadb(101))).unwrap(), None);
+}
+
+#[test]
 fn the_newest_segment_stays_and_nothing_is_cut_below_the_beginning() {
     let folder = Folder::fast();
     let mut log = long(&folder);

@@ -197,12 +197,16 @@ mod tests {
         assert!(reader.segments().len() > 5);
         for segment in &reader.segments()[1..] {
             let through = back(segment.base_lsn, 1);
+            // As `plimsoll backup-position` does, beside the agent.
+            let other_process = LogReader::open(reader.dir()).unwrap();
             Beginning::after(&reader, through).unwrap().unwrap().store(&reader).unwrap();
             log.remover().remove_before(segment.base_lsn).unwrap().finish().unwrap();
             for (lsn, set) in sets.iter().filter(|(lsn, _)| *lsn >= through).step_by(397) {
                 assert_eq!(&executed_at(&reader, *lsn).unwrap().unwrap().gtids, set, "LSN {lsn}");
             }
             assert_eq!(executed_at(&reader, back(through, 1)).unwrap(), None);
+            let at_first = |log| executed_at(log, segment.base_lsn).unwrap().unwrap();
+            assert_eq!(at_first(&other_process), at_first(&reader));
         }
     }
 }
