@@ -2,7 +2,7 @@
 
 use mysql_async::prelude::Queryable;
 
-use super::{IDS, insert, no_alarm, promote, with_native_replica};
+use super::{IDS, cluster, insert, no_alarm, promote, with_native_replica};
 use crate::servers::failover::follows;
 use crate::support::native_replica::{NativeReplica, change_source};
 use crate::support::operator::{self, SOON, alarm, order, start, stop};
@@ -15,7 +15,8 @@ on_both_families!(
     without_a_replica_binlog_nothing_is_missed_silently,
     with_a_replica_binlog_it_can_read_any_server,
     discarded_gtids_are_reported_and_not_used_again;
-    mariadb: strict_mode_keeps_every_domain_and_marks_gaps
+    mariadb: strict_mode_keeps_every_domain_and_marks_gaps;
+    mysql: a_reader_that_was_never_seen_is_named_when_it_returns
 );
 
 async fn without_a_replica_binlog_nothing_is_missed_silently(family: Family) -> Result<()> {
@@ -223,5 +224,26 @@ async fn discarded_gtids_are_reported_and_not_used_again(family: Family) -> Resu
     ensure!(said.contains("server_id 900"), "{said}");
     no_alarm(&play, "PLM270").await?;
     compare::all_equal(&play).await?;
+    tokio::try_join!(native.play.end(), play.end()).map(drop)
+}
+
+/// A MariaDB replica stops by itself.
+async fn a_reader_that_was_never_seen_is_named_when_it_returns(family: Family) -> Result<()> {
+    let (play, native) = tokio::try_join!(cluster(family, &[]), NativeReplica::start(family))?;
+    let s1 = play.source()?;
+    play.signal("s1-agent", Signal::Stop).await?;
+    let writer = s1.clone();
+    let in_flight = tokio::spawn(async move { insert(&writer, [1]).await });
+    native.follow(&s1).await?;
+    native.shows(IDS, &[1]).await?;
+    native.stop().await?;
+    stop(&play, &["s1", "s1-agent"], Signal::Kill).await?;
+    ensure!(in_flight.await?.is_err(), "the commit was acknowledged");
+    let s2 = promote(&play, "s2").await?;
+    start(&play, &["s1", "s1-agent"]).await?;
+    follows(&play, "s1").await?;
+    play.restart("s1-agent").await?;
+    native.follow(&s2).await?;
+    alarm(&play, "PLM270", "server_id 900").await?;
     tokio::try_join!(native.play.end(), play.end()).map(drop)
 }

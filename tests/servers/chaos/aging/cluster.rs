@@ -96,3 +96,19 @@ pub async fn has_deleted(play: &Playground, lsn: u64) -> Result<()> {
     })
     .await
 }
+
+/// Acknowledges each PLM270, so that it excuses nothing after the next action.
+pub async fn end_reader_alarms(play: &Playground) -> Result<()> {
+    wait::until("PLM270 ends", SOON, async || {
+        let status = status(play).await?;
+        for member in status["members"].as_array().into_iter().flatten() {
+            if member["alarms"].to_string().contains("PLM270") {
+                let name = member["name"].as_str().context("a member without a name")?;
+                operator::order(play, &["rejoin", "--replica", name, "--readers-checked"]).await?;
+            }
+        }
+        ensure!(!status["alarms"].to_string().contains("PLM270"), "{status}");
+        Ok(())
+    })
+    .await
+}

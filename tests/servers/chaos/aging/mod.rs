@@ -90,6 +90,8 @@ impl Run {
         self.binlogs.read()?;
         let acknowledged = self.writers.check(&source).await?;
         self.binlogs.check_executed(&source, &acknowledged).await?;
-        self.neighbor.check(&self.play, &source).await
+        let outcome = self.neighbor.check(&self.play, &source).await?;
+        cluster::end_reader_alarms(&self.play).await?;
+        Ok(outcome)
     }
 }

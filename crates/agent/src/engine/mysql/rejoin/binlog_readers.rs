@@ -27,6 +27,8 @@ const PAUSE_FACTOR: u32 = 100;
 const PERIOD_MAX: Duration = Duration::from_secs(5);
 /// How long a reader that has disconnected is remembered.
 const REMEMBERED: Duration = Duration::from_secs(600);
+/// After a tail was discarded, how often the source is asked for readers that have moved there.
+const ASK_SOURCE: Duration = Duration::from_secs(3);
 /// Time to point a reader at the new source, before the alarm.
 const GRACE: Duration = Duration::from_secs(10);
 
@@ -45,7 +47,7 @@ async fn poll(parts: &RejoinParts, server: &AgentServer) -> Result<Infallible, E
     let seen_now = |name| (name, Instant::now());
     let mut seen: BTreeMap<String, Instant> =
         parts.discarded.readers().await.into_iter().map(seen_now).collect();
-    let mut alarm_due = Instant::now() + GRACE;
+    let (mut alarm_due, mut source_due) = (Instant::now() + GRACE, Instant::now());
     loop {
         let mut session = parts.monitor.quick.lock(&server.connection).await?;
         let began = Instant::now();
@@ -58,6 +60,10 @@ async fn poll(parts: &RejoinParts, server: &AgentServer) -> Result<Infallible, E
         // A server that is out of service may have a tail that is not recorded yet.
         seen.retain(|_, at| !state.serving || at.elapsed() < REMEMBERED);
         parts.discarded.set_readers(seen.keys().cloned().collect()).await?;
+        if began >= source_due && parts.discarded.is_watching().await {
+            source_due = began + ASK_SOURCE;
+            parts.discarded.suspect(&readers | &at_source(parts).await).await?;
+        }
         let unlogged = state.role == MemberRole::Replica && state.serving && !server.replica_binlog;
         if !unlogged || readers.is_empty() {
             alarm_due = began + GRACE;
@@ -103,6 +109,5 @@ pub(crate) async fn record_tail(
         [first @ Gtid::Mariadb { .. }, .., last] => format!("{first} to {last}"),
         _ => set.to_string(),
     };
-    // A reader that connected just before the crash was not seen here, but will have moved on.
-    parts.discarded.add(&set, Some(tail), at_source(parts).await).await
+    parts.discarded.add(&set, Some(tail), true).await
 }

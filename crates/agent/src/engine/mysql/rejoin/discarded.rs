@@ -7,11 +7,13 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::Context;
 use plimsoll_mysql::binlog::GtidState;
 use plimsoll_node::blocking::blocking;
 use plimsoll_node::explain::{Code, Coded};
+use plimsoll_node::wall_clock::Time;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Mutex;
 use wal::Disk;
@@ -22,6 +24,8 @@ use crate::state::{Shared, Topic};
 const FILE: &str = "discarded-gtids.json";
 /// Readers and tails that are remembered and named (I14).
 const NAMED: usize = 32;
+/// A reader that connected just before a crash was never seen. It has this long to connect again.
+const WATCHED: Duration = Duration::from_secs(600);
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -34,6 +38,21 @@ struct Stored {
     /// The tails that `suspects` may hold.
     tails: BTreeSet<String>,
     suspects: BTreeSet<String>,
+    /// Until this time, in microseconds since 1970, any reader may hold `last_tail`.
+    watch_until: i64,
+}
+
+impl Stored {
+    fn is_watching(&self) -> bool {
+        Time::now().micros() < self.watch_until
+    }
+
+    fn suspect(&mut self, readers: BTreeSet<String>) {
+        if !readers.is_empty() {
+            self.suspects.extend(readers);
+            self.tails.insert(self.last_tail.clone());
+        }
+    }
 }
 
 /// Clones share the record.
@@ -72,21 +91,36 @@ impl Discarded {
         self.change(|stored| stored.readers = readers.into_iter().take(NAMED).collect()).await
     }
 
-    /// Before the server loses `gtids`. `tail` describes them for the alarm: `readers` may hold them, besides the remembered ones.
+    /// Before the server loses `gtids`. `tail` describes them for the alarm. `as_source`: the server wrote them as the source.
     pub async fn add(
         &self,
         gtids: &GtidState,
         tail: Option<String>,
-        mut readers: BTreeSet<String>,
+        as_source: bool,
     ) -> Result<(), Error> {
         self.change(|stored| {
             stored.gtids.merge(gtids);
-            readers.extend(stored.readers.iter().cloned());
-            if let Some(tail) = tail.filter(|tail| stored.last_tail != *tail && !readers.is_empty())
-            {
-                stored.suspects.extend(readers);
-                stored.tails.insert(tail.clone());
+            if let Some(tail) = tail.filter(|tail| stored.last_tail != *tail) {
                 stored.last_tail = tail;
+                stored.suspect(stored.readers.clone());
+                if as_source {
+                    stored.watch_until = Time::now().micros() + WATCHED.as_micros() as i64;
+                }
+            }
+        })
+        .await
+    }
+
+    /// Whether a reader that appears now may hold the latest tail.
+    pub async fn is_watching(&self) -> bool {
+        self.stored.lock().await.is_watching()
+    }
+
+    /// Adds `readers` to the alarm, unless it is too late for them to hold the latest tail.
+    pub async fn suspect(&self, readers: BTreeSet<String>) -> Result<(), Error> {
+        self.change(|stored| {
+            if stored.is_watching() {
+                stored.suspect(readers);
             }
         })
         .await
@@ -96,6 +130,7 @@ impl Discarded {
     pub async fn readers_checked(&self) -> Result<BTreeSet<String>, Error> {
         self.change(|stored| {
             stored.tails.clear();
+            stored.watch_until = 0;
             std::mem::take(&mut stored.suspects)
         })
         .await

@@ -1,6 +1,5 @@
 //! One attempt to seed the server, in the order that makes a crash at any point safe (I21).
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use plimsoll_mysql_backend::apply::read_log;
@@ -154,7 +153,7 @@ impl Attempt<'_, '_> {
         let Some(lost) = own.not_in(&known.gtids) else { return Ok(()) };
         // Against an incomplete set, committed transactions look the same.
         let tail = (!known.recovering).then(|| lost.to_string());
-        parts.rejoin.discarded.add(&lost, tail, BTreeSet::new()).await
+        parts.rejoin.discarded.add(&lost, tail, found != Found::Replica).await
     }
 
     /// Clients of a former source may still write there, or wait for a COMMIT that must not hear OK (I3).
