@@ -15,7 +15,7 @@ on_both_families!(
     without_a_replica_binlog_nothing_is_missed_silently,
     with_a_replica_binlog_it_can_read_any_server,
     discarded_gtids_are_reported_and_not_used_again;
-    mariadb: strict_mode_keeps_every_domain_and_marks_gaps;
+    mariadb: strict_mode_keeps_every_domain_and_marks_gaps, strict_mode_allows_create_select;
     mysql: a_reader_that_was_never_seen_is_named_when_it_returns
 );
 
@@ -94,6 +94,23 @@ async fn strict_mode_keeps_every_domain_and_marks_gaps(family: Family) -> Result
         native.shows(IDS, rows).await?;
     }
     tokio::try_join!(native.play.end(), play.end()).map(drop)
+}
+
+async fn strict_mode_allows_create_select(family: Family) -> Result<()> {
+    let options = ["--server-option", "gtid_strict_mode=1"];
+    let play = cluster(family, &options).await?;
+    operator::edit(&play, "s2-agent", "[agent.server]", "[agent.server]\nreplica_binlog = true")?;
+    play.restart("s2-agent").await?;
+    let (s1, s2) = (play.source()?, play.server("s2")?);
+    insert(&s1, [1, 2]).await?;
+    for (name, rest) in [("full", ""), ("none", "LIMIT 0")] {
+        sql::run(&s1, &[&format!("CREATE TABLE d.{name} SELECT * FROM d.t {rest}")]).await?;
+    }
+    insert(&s1, [3]).await?;
+    compare::all_equal(&play).await?;
+    ensure!(sql::gtids(&s2, family).await? == sql::gtids(&s1, family).await?);
+    ensure!(sql::number(&s2, "SELECT @@gtid_strict_mode").await? == 1);
+    play.end().await
 }
 
 async fn stops_at_the_gap(native: &NativeReplica, family: Family, rows: &[u64]) -> Result<()> {

@@ -389,7 +389,23 @@ impl Worker<'_> {
         if filled {
             return self.finish(mark, apply).await;
         }
-        self.rows_after_intent(mark, apply).await
+        self.rows_of_new_table(mark, apply).await
+    }
+
+    /// In a MariaDB replica's binlog, the rows repeat the GTID of their CREATE TABLE.
+    async fn rows_of_new_table(&mut self, mark: Mark, apply: &Apply) -> Result<(), Error> {
+        const STRICT: &str = "SELECT 1 FROM DUAL WHERE @@GLOBAL.gtid_strict_mode";
+        if self.logged_as(apply).is_none() || self.session.value(STRICT).await?.is_none() {
+            return self.rows_after_intent(mark, apply).await;
+        }
+        Override::GtidOrder.enable(&mut self.session, "").await?;
+        let done = self.rows_after_intent(mark, apply).await;
+        // The applier may stay stopped for long. If this fails too, the next session reverts it.
+        let reverted = async {
+            self.abandon().await?;
+            Ok(Override::GtidOrder.revert(&mut self.session).await?)
+        };
+        done.and(reverted.await)
     }
 
     async fn create_in_group(&mut self, apply: &Apply, ddl: &Ddl<'_>) -> Result<(), Error> {

@@ -31,16 +31,19 @@ pub enum Override {
     LocalInfile,
     /// Changes to accounts and tables, which the caller records and makes: see [`objects`].
     Objects,
+    /// MariaDB's `gtid_strict_mode` refuses a second transaction with the same GTID.
+    GtidOrder,
 }
 
 impl Override {
-    const ALL: [Override; 6] = [
+    const ALL: [Override; 7] = [
         Override::RoleAdmin,
         Override::Proxy,
         Override::PasswordHashes,
         Override::FunctionCreators,
         Override::LocalInfile,
         Override::Objects,
+        Override::GtidOrder,
     ];
 
     /// The override for an error that the server raises before the statement has any effect.
@@ -62,6 +65,7 @@ impl Override {
             Override::FunctionCreators => (5, "trust-functions"),
             Override::LocalInfile => (6, "local-infile"),
             Override::Objects => (7, "objects"),
+            Override::GtidOrder => (8, "gtid-strict-mode"),
         }
     }
 
@@ -85,6 +89,7 @@ impl Override {
             Override::PasswordHashes => "SET GLOBAL strict_password_validation=0".to_owned(),
             Override::FunctionCreators => "SET GLOBAL log_bin_trust_function_creators=1".to_owned(),
             Override::LocalInfile => "SET GLOBAL local_infile=1".to_owned(),
+            Override::GtidOrder => "SET GLOBAL gtid_strict_mode=0".to_owned(),
             Override::Objects => return Ok(()),
         };
         session.execute_unbounded(sql).await?;
@@ -116,6 +121,7 @@ impl Override {
             Override::PasswordHashes => "SET GLOBAL strict_password_validation=1".to_owned(),
             Override::FunctionCreators => "SET GLOBAL log_bin_trust_function_creators=0".to_owned(),
             Override::LocalInfile => "SET GLOBAL local_infile=0".to_owned(),
+            Override::GtidOrder => "SET GLOBAL gtid_strict_mode=1".to_owned(),
             Override::Objects => "DELETE FROM plimsoll.overrides".to_owned(),
         }
     }
