@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use indicatif::{HumanBytes, HumanDuration, ProgressBar, ProgressFinish, ProgressStyle};
+use plimsoll_replication::report::phase::{SEED_COPYING, SEED_STOPPED};
 use serde::Deserialize;
 
 use super::status::clean;
@@ -34,7 +35,7 @@ struct AgentStatus {
 pub(super) fn describe(seeding: &Seeding) -> String {
     let Seeding { phase, from, bytes, bytes_total, tables, tables_total, eta_seconds, .. } =
         seeding;
-    if phase != "copying" {
+    if phase != SEED_COPYING {
         return phase.clone();
     }
     if (*bytes_total, *tables_total) == (0, 0) {
@@ -88,7 +89,7 @@ pub(crate) fn follow(coordinator: &CoordinatorAddress, name: &str) -> anyhow::Re
         };
         copied = Instant::now();
         match &seeding.error {
-            Some(error) if seeding.phase == "stopped" => return Err(error.clone().into()),
+            Some(error) if seeding.phase == SEED_STOPPED => return Err(error.clone().into()),
             Some(error) if seeding.error != last.error => {
                 bar.suspend(|| note(format!("{name}: {} ({})", clean(&error.text), error.code)));
             }

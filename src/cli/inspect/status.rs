@@ -5,6 +5,7 @@ use std::io::{IsTerminal, Write};
 use std::process::ExitCode;
 use std::time::Duration;
 
+use plimsoll_replication::report::phase::GONE;
 use serde::Deserialize;
 
 use crate::cli::client::api::{Api, CoordinatorAddress};
@@ -318,7 +319,7 @@ fn voter(standing: &str) -> &str {
 /// The table's word for a `state` of the JSON status.
 fn state(state: &str) -> &str {
     match state {
-        "gone" => "disconnected",
+        GONE => "disconnected",
         other => other,
     }
 }

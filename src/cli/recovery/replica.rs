@@ -4,6 +4,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use plimsoll_node::explain::MysqlOnly;
+use plimsoll_replication::report::phase::APPLIER_STOPPED;
 use wal::Lsn;
 
 use crate::apply::skip::history::SkippedTransaction;
@@ -134,7 +135,7 @@ fn postgres(command: &Command, member: &MemberStatus) -> anyhow::Result<ExitCode
         let text = format!("the agent of {name} is not reporting (check that it is running)");
         return Err(Coded::new(Code::PEER_UNREACHABLE, text).into());
     }
-    let stopped = member.state == "applier stopped";
+    let stopped = member.state == APPLIER_STOPPED;
     let of_applier = |alarm: &&Coded| POSTGRES_APPLIER.contains(&alarm.code);
     let error = member.alarms.iter().find(of_applier).or(member.alarms.first().filter(|_| stopped));
     if target.json {

@@ -6,6 +6,7 @@ use std::io::Write;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
+use plimsoll_replication::report::phase::GONE;
 use serde::de::IgnoredAny;
 
 use crate::cli::client::api::{Api, CoordinatorAddress};
@@ -95,7 +96,7 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
             let text = format!("the mode is stored, but {source} {state}: {text}");
             return Err(Coded::new(*code, text).into());
         }
-        let absent = members.iter().any(|member| member.name == source && member.state == "gone");
+        let absent = members.iter().any(|member| member.name == source && member.state == GONE);
         if absent || began.elapsed().as_secs() >= args.wait {
             let reasons: Vec<&str> = reasons.iter().map(|reason| &*reason.text).collect();
             let hint = match on {

@@ -4,6 +4,7 @@ use plimsoll_node::cluster::{MemberName, Voter};
 use plimsoll_node::explain::{Code, Coded};
 use plimsoll_node::wall_clock::Time;
 use plimsoll_replication::quorum::rule::{self, Missing};
+use plimsoll_replication::report::phase::GONE;
 use plimsoll_replication::report::{Commits, MemberRole};
 use tokio::time::Instant;
 
@@ -257,7 +258,7 @@ impl Findings {
                 Some(why) => self.alarms.push(why.of(format!("{name} is not a voter"))),
                 None if !member.live => {
                     let state = match member.state.as_str() {
-                        "gone" => "its agent is disconnected",
+                        GONE => "its agent is disconnected",
                         state => state,
                     };
                     let protected = !picture.controls.observe && !picture.state.loose;

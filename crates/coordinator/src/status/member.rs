@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use plimsoll_node::explain::Coded;
+use plimsoll_replication::report::phase::GONE;
 use plimsoll_replication::report::{MemberRole, Report, ServerAddress, Standing};
 use tokio::time::Instant;
 
@@ -70,7 +71,7 @@ pub(super) fn standing(member: &Member, picture: &Picture) -> (&'static str, Opt
 fn state(entry: Option<&Entry>, report: Option<(Duration, &Report)>, live: bool) -> String {
     match (entry, report) {
         (None, _) => "not connected".to_owned(),
-        (Some(Entry { connected: false, .. }), _) => "gone".to_owned(),
+        (Some(Entry { connected: false, .. }), _) => GONE.to_owned(),
         (Some(_), None) => "starting".to_owned(),
         (Some(_), Some((age, _))) if !live => format!("silent for {:.0} s", age.as_secs_f64()),
         (Some(_), Some((_, report))) => report.state.clone(),

@@ -3,6 +3,7 @@
 use plimsoll_mysql_backend::seed::Rows;
 use plimsoll_node::explain::Coded;
 use plimsoll_replication::report::Seeding;
+use plimsoll_replication::report::phase::SEED_COPYING;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use wal::{Lsn, Timestamp};
@@ -40,7 +41,7 @@ impl<'a> Progress<'a> {
             (donor.to_owned(), sizes.iter().sum(), sizes.len() as u64);
         let now = Seeding { from, bytes_total, tables_total, ..Seeding::default() };
         let mut progress = Progress { status, now, left: sizes, started: Instant::now() };
-        progress.phase("copying");
+        progress.phase(SEED_COPYING);
         progress
     }
 

@@ -15,6 +15,8 @@ mod handle;
 mod knowledge;
 mod link;
 mod message;
+#[doc(hidden)]
+pub mod phase;
 
 pub use consumer::{Consumer, ConsumerAsk};
 #[doc(hidden)]

@@ -5,6 +5,7 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
+use plimsoll_replication::report::phase::NOT_REPLICATING;
 use serde::Deserialize;
 
 use super::{EVERY, answer_of};
@@ -57,7 +58,7 @@ pub(super) fn run(client: &Client, addresses: &[String], yes: bool) -> anyhow::R
             last_phase.clone_from(&now.phase);
         }
         // While the agent works, the old alarm stays.
-        let has_stopped = now.phase == "not replicating";
+        let has_stopped = now.phase == NOT_REPLICATING;
         match failure(now).filter(|_| has_stopped) {
             Some(alarm) if before.as_ref() != Some(&alarm) || began.elapsed() > NOTICED => {
                 return Err(alarm.into());

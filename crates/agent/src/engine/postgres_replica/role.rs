@@ -7,6 +7,7 @@ use plimsoll_mysql_to_postgres::apply::{Applier, Inputs, Status};
 use plimsoll_mysql_to_postgres::store;
 use plimsoll_node::config::PostgresConfig;
 use plimsoll_node::explain::{Code, Coded, MysqlOnly};
+use plimsoll_replication::report::phase::{APPLIER_STOPPED, SEED_STOPPED};
 use plimsoll_replication::report::{MemberRole, PostgresServer, Seeding, View};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -151,7 +152,7 @@ fn show(
     let is_copying = status.stale.is_some() || parts.seed_requests.pending().is_some();
     let phase = match &status.error {
         Some(error) if error.code == Code::POSTGRES_DETACHED => "detached",
-        Some(_) if is_stopped => "applier stopped",
+        Some(_) if is_stopped => APPLIER_STOPPED,
         _ if status.copying.is_some() => "copying tables",
         Some(_) => "waiting for its server",
         None if is_copying => "copying tables",
@@ -159,7 +160,7 @@ fn show(
         None => "connecting to PostgreSQL",
     };
     let waiting = || Seeding {
-        phase: if is_stopped { "stopped" } else { "waiting" }.to_owned(),
+        phase: if is_stopped { SEED_STOPPED } else { "waiting" }.to_owned(),
         error: status.error.clone(),
         ..Seeding::default()
     };

@@ -12,6 +12,7 @@ use plimsoll_node::config::{AgentServer, ServerConfig};
 use plimsoll_node::explain::{Code, Coded};
 use plimsoll_node::freshness::Shows;
 use plimsoll_replication::report::MemberRole;
+use plimsoll_replication::report::phase::APPLIER_STOPPED;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -192,7 +193,7 @@ fn tell(parts: &MysqlParts, applied: &Applied, told: &mut Option<(ApplierState, 
             "waiting for its server",
             Some(why.of("the server does not accept writes from the applier")),
         ),
-        ApplierState::Stopped(why) => ("applier stopped", Some(why.of("the applier has stopped"))),
+        ApplierState::Stopped(why) => (APPLIER_STOPPED, Some(why.of("the applier has stopped"))),
     };
     if alarm.as_ref().is_some_and(|alarm| alarm.code == Code::LOG_DAMAGED) {
         parts.shared.damage_met();

@@ -11,6 +11,7 @@ use plimsoll_mysql_backend::snapshot::Error;
 use plimsoll_node::cluster::{MemberName, causes};
 use plimsoll_node::config::AgentServer;
 use plimsoll_node::explain::{Code, Coded};
+use plimsoll_replication::report::phase::SEED_COPYING;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use super::SeedParts;
@@ -119,7 +120,7 @@ impl Attempt<'_, '_> {
         }
         let mut loaders =
             Box::pin(Loaders::connect(&self.server.connection, parallel)).await.map_err(coded)?;
-        self.progress.phase("copying");
+        self.progress.phase(SEED_COPYING);
         while let Some(rows) = download.next().await? {
             let table = tables.get(rows.table).ok_or_else(|| download.unexpected())?;
             self.progress.received(&rows);

@@ -5,6 +5,7 @@ use std::time::Duration;
 use plimsoll_mysql_backend::seed::Rows;
 use plimsoll_mysql_backend::snapshot::Table;
 use plimsoll_node::explain::Coded;
+use plimsoll_replication::report::phase::SEED_STOPPED;
 use plimsoll_replication::report::{MemberRole, Seeding};
 use tokio::time::Instant;
 
@@ -61,7 +62,7 @@ impl<'a> Progress<'a> {
     /// `stopped`: no attempt follows.
     pub fn failed(&mut self, error: Coded, stopped: bool) {
         self.now.error = Some(error);
-        self.phase(if stopped { "stopped" } else { "waiting" });
+        self.phase(if stopped { SEED_STOPPED } else { "waiting" });
     }
 
     fn show(&mut self) {

@@ -10,6 +10,7 @@ use plimsoll_postgres::client::Client;
 use plimsoll_postgres::facts::Facts;
 use plimsoll_postgres::session::{Session, text};
 use plimsoll_postgres::{Error, Kind};
+use plimsoll_replication::report::phase::{SEED_COPYING, SEED_STOPPED};
 use plimsoll_replication::report::{MemberRole, Seeding};
 use tokio::time::{Instant, sleep};
 
@@ -57,7 +58,7 @@ pub(super) async fn run(parts: &ReplicaParts, server: &Server, request: &Request
         parts.shared.alarm(Topic::Applier, Some(error.clone()));
         seed.progress.error = Some(error);
         if stopped {
-            seed.phase("stopped");
+            seed.phase(SEED_STOPPED);
             sleep(SHOW_FAILURE).await;
             // An unchanged server goes back into service, and a later restart must not act on an old confirmation.
             let unstarted = parts.seed_requests.pending().is_some_and(|now| !now.started);
@@ -217,7 +218,7 @@ impl Seed<'_> {
         })?;
         directory.wipe(wal_directory.as_deref(), &tablespaces, facts.system.major)?;
         directory.set_startable(false)?;
-        self.phase("copying");
+        self.phase(SEED_COPYING);
         let (began, places) =
             (Instant::now(), (wal_directory.as_deref(), self.request.options.max_rate));
         let progress = |bytes: u64, total: u64| {
@@ -225,7 +226,7 @@ impl Seed<'_> {
             self.progress.eta_seconds =
                 left.checked_div(bytes.into()).and_then(|left| left.try_into().ok());
             (self.progress.bytes, self.progress.bytes_total) = (bytes, total);
-            self.phase("copying");
+            self.phase(SEED_COPYING);
         };
         let end =
             directory.base_backup((&donor.server, facts.system.major), places, progress).await?;

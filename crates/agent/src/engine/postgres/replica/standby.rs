@@ -9,6 +9,7 @@ use plimsoll_postgres::session::{RELEASE_MARK, Session};
 use plimsoll_postgres::timeline::Timeline;
 use plimsoll_postgres::{Error, Kind, checks};
 use plimsoll_replication::report::MemberRole;
+use plimsoll_replication::report::phase::NOT_REPLICATING;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
@@ -108,8 +109,7 @@ async fn follow(parts: &ReplicaParts, server: &Server) {
         };
         parts.shared.change(|state| state.former = false);
         let waits = error.code() == Code::POSTGRES_SERVER;
-        watcher
-            .show(if waits { "waiting for its server" } else { "not replicating" }, Some(&error));
+        watcher.show(if waits { "waiting for its server" } else { NOT_REPLICATING }, Some(&error));
         tokio::select! {
             () = pause.wait() => {}
             () = server.retry.notified() => watcher.rejoin.refusals.0 = 0,
