@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use plimsoll_mysql::server::{self, Session};
 use plimsoll_node::cluster::{ErrorClass, MemberName};
 use plimsoll_node::config::ServerConfig;
 use plimsoll_node::explain::Coded;
@@ -20,6 +21,8 @@ use super::worker::{Parts, Standing};
 /// replicas of one source do not come back in step.
 const PAUSE: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(5);
+/// For the login that tells whether the server is still up.
+const LOGIN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// What an applier is told.
 #[derive(Debug, Clone)]
@@ -124,6 +127,12 @@ impl Applier {
                 return Exit::Failed(error);
             }
             if error.class() == ErrorClass::Fatal {
+                match cancel.run_until_cancelled(Box::pin(self.server_is_away())).await {
+                    Some(away) => error = away.unwrap_or(error),
+                    None => return Exit::Stopped,
+                }
+            }
+            if error.class() == ErrorClass::Fatal {
                 let Parts { options, reader, .. } = &self.parts;
                 let settling = Box::pin(skip::settle(&mut error, &options.server, reader));
                 if cancel.run_until_cancelled(settling).await.is_none() {
@@ -148,6 +157,19 @@ impl Applier {
             }
             pause = (pause * 2).min(PAUSE_MAX);
         }
+    }
+
+    /// A server that shuts down closes its port, and then fails running statements with errors such as 1105, "Unknown
+    /// error". So an error stops the applier only if the server still takes a login. A real one comes again.
+    async fn server_is_away(&self) -> Option<Error> {
+        match Session::open(&self.parts.options.server, LOGIN_TIMEOUT).await {
+            Ok(session) => session.close().await,
+            Err(away @ (server::Error::Connect { .. } | server::Error::Lost { .. })) => {
+                return Some(away.into());
+            }
+            Err(_) => {}
+        }
+        None
     }
 
     async fn session(&self, singly: Option<Lsn>, cancel: &CancellationToken) -> Result<(), Error> {
