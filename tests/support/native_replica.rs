@@ -15,8 +15,13 @@ pub struct NativeReplica {
 impl NativeReplica {
     /// It has `server_id` 900.
     pub async fn start(family: Family) -> Result<NativeReplica> {
+        NativeReplica::start_with(family, &[]).await
+    }
+
+    /// `options` are further arguments of the playground.
+    pub async fn start_with(family: Family, options: &[&str]) -> Result<NativeReplica> {
         let alone = ["--bare", "--replicas", "0", "--server-option", "server-id=900"];
-        let play = Playground::start_with(family, &alone).await?;
+        let play = Playground::start_with(family, &[&alone, options].concat()).await?;
         let server = Server { name: "the native replica".to_owned(), ..play.source()? };
         Ok(NativeReplica { play, server, family })
     }

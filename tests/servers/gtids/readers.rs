@@ -15,7 +15,7 @@ on_both_families!(
     without_a_replica_binlog_nothing_is_missed_silently,
     with_a_replica_binlog_it_can_read_any_server,
     discarded_gtids_are_reported_and_not_used_again;
-    mariadb: strict_mode_keeps_every_domain_and_marks_gaps, strict_mode_allows_create_select;
+    mariadb: strict_mode_keeps_every_domain_and_marks_gaps, create_select_reaches_a_reader_of_a_replica_once;
     mysql: a_reader_that_was_never_seen_is_named_when_it_returns
 );
 
@@ -96,21 +96,54 @@ async fn strict_mode_keeps_every_domain_and_marks_gaps(family: Family) -> Result
     tokio::try_join!(native.play.end(), play.end()).map(drop)
 }
 
-async fn strict_mode_allows_create_select(family: Family) -> Result<()> {
-    let options = ["--server-option", "gtid_strict_mode=1"];
-    let play = cluster(family, &options).await?;
+/// A replica's server commits the table before its rows.
+async fn create_select_reaches_a_reader_of_a_replica_once(family: Family) -> Result<()> {
+    let logging = NativeReplica::start_with(family, &["--server-option", "log-slave-updates=ON"]);
+    let (play, native) = tokio::try_join!(cluster(family, &[]), logging)?;
+    let (s1, s2) = (play.source()?, play.server("s2")?);
+    native.follow(&s1).await?;
+    // As after native replication, whose position mariadb-backup would record.
+    sql::run(&s2, &["SET GLOBAL gtid_strict_mode=1", "SET GLOBAL gtid_slave_pos='0-1-1'"]).await?;
     operator::edit(&play, "s2-agent", "[agent.server]", "[agent.server]\nreplica_binlog = true")?;
     play.restart("s2-agent").await?;
-    let (s1, s2) = (play.source()?, play.server("s2")?);
     insert(&s1, [1, 2]).await?;
-    for (name, rest) in [("full", ""), ("none", "LIMIT 0")] {
+    native.shows(IDS, &[1, 2]).await?;
+    let copy = async |name: &str, rest: &str| {
         sql::run(&s1, &[&format!("CREATE TABLE d.{name} SELECT * FROM d.t {rest}")]).await?;
-    }
-    insert(&s1, [3]).await?;
+        compare::caught_up(&play).await?;
+        ensure!(sql::gtids(&s2, family).await? == sql::gtids(&s1, family).await?);
+        anyhow::Ok(format!("SELECT id FROM d.{name} ORDER BY id"))
+    };
+
+    // It resumes after the statement, which it got from the source.
+    copy("none", "LIMIT 0").await?;
+    let first = copy("first", "").await?;
+    native.shows(&first, &[1, 2]).await?;
+    native.follow(&s2).await?;
+    let second = copy("second", "").await?;
+    native.shows(&second, &[1, 2]).await?;
+    native.shows(&first, &[1, 2]).await?;
+
+    // It stops between the table and the rows. The source would not send it the rows.
+    sql::run(&native.server, &["SET GLOBAL gtid_strict_mode=1"]).await?;
+    let third = copy("third", "").await?;
+    let error = native.stopped().await?;
+    ensure!(error.contains("out-of-order"), "{error}");
+    native.follow(&s1).await?;
+    let error = native.stopped().await?;
+    ensure!(error.contains("1236"), "{error}");
+    sql::run(&native.server, &["SET GLOBAL gtid_strict_mode=0"]).await?;
+    native.follow(&s2).await?;
+    native.shows(&third, &[1, 2]).await?;
+
+    ensure!(sql::number(&s2, "SELECT @@gtid_strict_mode AND @@gtid_current_pos = ''").await? == 1);
+    let before = sql::gtids(&s1, family).await?;
+    ensure!(sql::gtids(&promote(&play, "s2").await?, family).await? == before);
+    insert(&s2, [3]).await?;
+    native.shows(IDS, &[1, 2, 3]).await?;
+    native.shows(&third, &[1, 2]).await?;
     compare::all_equal(&play).await?;
-    ensure!(sql::gtids(&s2, family).await? == sql::gtids(&s1, family).await?);
-    ensure!(sql::number(&s2, "SELECT @@gtid_strict_mode").await? == 1);
-    play.end().await
+    tokio::try_join!(native.play.end(), play.end()).map(drop)
 }
 
 async fn stops_at_the_gap(native: &NativeReplica, family: Family, rows: &[u64]) -> Result<()> {

@@ -7,9 +7,9 @@
 
 use std::collections::BTreeSet;
 
-use plimsoll_mysql::binlog::{Event, MariadbGtidList, QueryEvent, StatusVars};
+use plimsoll_mysql::binlog::{Event, GtidState, MariadbGtidList, QueryEvent, StatusVars};
 use plimsoll_mysql::server::{self, Family, quote_name, scheduled_events};
-use wal::TransactionClass;
+use wal::{Gtid, TransactionClass};
 
 use super::ddl::charset::Charset;
 use super::ddl::grants::{self, Account, Routine};
@@ -368,15 +368,22 @@ impl Worker<'_> {
             }
             return self.finish(mark, apply).await;
         }
+        let tables = &apply.changes.tables;
         if fresh {
-            self.run_ddl(apply, ddl).await?;
+            // A reader that resumed after a GTID with two transactions would get the rows twice, or never.
+            let mut first_half = apply.clone();
+            if let Some(Gtid::Mariadb { server, .. }) = &mut first_half.origin.gtid
+                && !tables.is_empty()
+            {
+                *server = GtidState::TABLE_HALF;
+            }
+            self.run_ddl(&first_half, ddl).await?;
             self.note_committed().await?;
         }
-        let tables = &apply.changes.tables;
         self.engines.forget();
         self.engines.learn(&mut self.session, tables.iter()).await?;
         // With a replica binlog, the rows commit before the checkpoint.
-        let mut filled = !fresh && self.logged_as(apply).is_some();
+        let mut filled = (!fresh || tables.is_empty()) && self.logged_as(apply).is_some();
         for table in tables.iter().filter(|_| !fresh) {
             let name = [quote_name(&table.database), quote_name(&table.table)].join(&b'.');
             if !self.engines.transactional(table) {
@@ -392,7 +399,7 @@ impl Worker<'_> {
         self.rows_of_new_table(mark, apply).await
     }
 
-    /// In a MariaDB replica's binlog, the rows repeat the GTID of their CREATE TABLE.
+    /// In a MariaDB replica's binlog, the rows repeat the sequence number of their CREATE TABLE.
     async fn rows_of_new_table(&mut self, mark: Mark, apply: &Apply) -> Result<(), Error> {
         const STRICT: &str = "SELECT 1 FROM DUAL WHERE @@GLOBAL.gtid_strict_mode";
         if self.logged_as(apply).is_none() || self.session.value(STRICT).await?.is_none() {

@@ -31,7 +31,7 @@ pub enum Override {
     LocalInfile,
     /// Changes to accounts and tables, which the caller records and makes: see [`objects`].
     Objects,
-    /// MariaDB's `gtid_strict_mode` refuses a second transaction with the same GTID.
+    /// MariaDB's `gtid_strict_mode` refuses a second transaction with the same sequence number.
     GtidOrder,
 }
 

@@ -20,10 +20,15 @@ pub struct GtidState {
 }
 
 impl GtidState {
+    /// The `server_id` under which a MariaDB replica logs the table of a CREATE TABLE ... SELECT, before its rows get the
+    /// statement's GTID. That half is no transaction of the cluster, so no state includes it.
+    pub const TABLE_HALF: u32 = u32::from_be_bytes(*b"PLMC");
+
     /// Adds the GTIDs from `first` to `last`, which differ in their number only.
     pub fn add_span(&mut self, first: &Gtid, last: &Gtid) {
         match *last {
             Gtid::Mysql { .. } => self.mysql.add_span(first, last),
+            Gtid::Mariadb { server: GtidState::TABLE_HALF, .. } => {}
             Gtid::Mariadb { domain, server, sequence } => {
                 let known = self.mariadb.entry((domain, server)).or_default();
                 *known = sequence.max(*known);
