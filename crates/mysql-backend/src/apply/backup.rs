@@ -78,6 +78,14 @@ impl Backup {
         let source = owner.filter(|owner| self.has_checkpoint && owner.is_source());
         let binlog_of = source.map(|owner| owner.member.as_str());
         let find = |text: &String| locate::find(reader, visible, &text.parse()?, binlog_of);
+        if self.gtids.is_none() && self.has_checkpoint && owner.is_some_and(|it| it.mid_batch) {
+            return Err(Error::NoSuchPlace {
+                wanted: self.to_string(),
+                why: "that is a position in a replica's own binlog. Pass --at with the result of \
+                      SELECT BINLOG_GTID_POS('FILE', POS) on that replica"
+                    .to_owned(),
+            });
+        }
         let Some(first) = self.gtids.as_ref().or(self.position.as_ref()) else {
             return Err(Error::NoSuchPlace {
                 wanted: "of the backup".to_owned(),
@@ -104,7 +112,7 @@ impl Backup {
 pub struct Owner {
     pub member: String,
     pub checkpoint: Checkpoint,
-    /// The data may be ahead of the checkpoint. Its server kept a binlog, so a backup's own GTIDs are right.
+    /// The data may be ahead of the checkpoint. Its server kept a binlog, whose GTIDs give the position.
     pub mid_batch: bool,
 }
 
@@ -141,5 +149,27 @@ pub(crate) fn unless_missing<T: Default>(
             Ok(T::default())
         }
         result => result,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use wal::{Incarnation, Log, LogOptions};
+
+    use super::*;
+
+    #[test]
+    fn a_position_in_a_replicas_own_binlog_is_not_looked_up() {
+        let folder = tempfile::tempdir().unwrap();
+        let ids = (ClusterId::from_bytes([1; 16]), Incarnation::from_bytes([2; 16]));
+        let options = LogOptions { segment_bytes: 1 << 16 };
+        let log = Log::create(&folder.path().join("log"), ids.0, ids.1, options).unwrap();
+        let position = Some("binlog.000001:1802".to_owned());
+        let backup = Backup { gtids: None, position, has_checkpoint: true };
+        let checkpoint =
+            Checkpoint { role: Role::Replica, cluster: ids.0.to_string(), applied: None };
+        let owner = Owner { member: "s2".to_owned(), checkpoint, mid_batch: true };
+        let refused = backup.find(&log.reader(), None, Some(&owner)).err().unwrap();
+        assert!(refused.to_string().contains("BINLOG_GTID_POS"), "{refused}");
     }
 }

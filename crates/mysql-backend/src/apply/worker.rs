@@ -143,6 +143,7 @@ impl Standing {
             if parts.options.replica_binlog {
                 // It may have applied without a binlog until now, or come from a backup.
                 super::add_gtids_through(&mut self.session, &parts.reader, applied.0).await?;
+                crate::gtids::server::forget_native_position(&mut self.session).await?;
             }
         }
         if !self.sees(next, None, &mut visible, cancel).await? {

@@ -10,6 +10,8 @@ use wal::Gtid;
 pub(super) const NO_OP: &str = "DROP TABLE IF EXISTS plimsoll.no_op";
 /// `gtid_strict_mode` refuses a sequence number that a local statement has used.
 const OUT_OF_ORDER: u16 = 1950;
+/// `gtid_strict_mode` refuses a `gtid_slave_pos` that lacks a domain in which the server wrote last.
+const POSITION_LACKS_DOMAIN: u16 = 1948;
 /// Each empty transaction costs an fsync before the new source opens.
 const EMPTY_TRANSACTIONS_MAX: u64 = 10_000;
 
@@ -113,6 +115,19 @@ pub(crate) async fn add_empty(session: &mut Session, missing: &GtidState) -> Res
         log_empty(session, &gtid).await?;
     }
     Ok(())
+}
+
+/// Clears the position at which a MariaDB server left native replication. mariadb-backup would record it for ever after.
+pub(crate) async fn forget_native_position(session: &mut Session) -> Result<(), Error> {
+    const HAS_ONE: &str = "SELECT 1 FROM DUAL WHERE @@GLOBAL.gtid_slave_pos <> ''";
+    if session.family() == Family::Mysql || session.value(HAS_ONE).await?.is_none() {
+        return Ok(());
+    }
+    match session.execute("SET GLOBAL gtid_slave_pos=''").await {
+        // The last GTID in its binlog is still its own. The applier's next start tries again.
+        Err(error) if error.number() == Some(POSITION_LACKS_DOMAIN) => Ok(()),
+        done => done.map(drop),
+    }
 }
 
 /// MySQL accepts only GTIDs that it does not have.

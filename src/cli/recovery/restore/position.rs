@@ -13,7 +13,8 @@ use crate::cli::terminal::output::say;
 use crate::explain::{Code, Coded};
 use crate::server::Session;
 
-const RECORDED_IS_RIGHT: &str = "the GTIDs that the backup tool recorded are right";
+const RECORDED_IS_RIGHT: &str = "the GTIDs that the backup tool recorded are right, except for mariadb-backup \
+     of a replica: there, run SELECT BINLOG_GTID_POS('FILE', POS) with the recorded position";
 
 /// Print the GTIDs of the data in a backup of a replica.
 ///

@@ -120,5 +120,10 @@ pub fn replica_binlog(facts: &Facts, on: bool) -> Vec<Finding> {
         let fix = "include the schema plimsoll and run `plimsoll backup-position`, or set replica_binlog = true";
         found.push(warning(what).code(Code::REPLICA_BACKUP_GTIDS).by_hand(fix));
     }
+    if on && facts.role == Role::Replica && facts.family == Family::Mariadb {
+        let what = "mariadb-backup records an empty or old GTID on this replica, though its binlog file and position are right";
+        let fix = "after each backup, save the result of SELECT BINLOG_GTID_POS('FILE', POS)";
+        found.push(warning(what).code(Code::REPLICA_BACKUP_GTIDS).by_hand(fix));
+    }
     found
 }
