@@ -23,7 +23,7 @@ use crate::state::{Shared, Topic};
 
 const FILE: &str = "discarded-gtids.json";
 /// Readers and tails that are remembered and named (I14).
-const NAMED: usize = 32;
+const NAMED: usize = 256;
 /// A reader that connected just before a crash was never seen. It has this long to connect again.
 const WATCHED: Duration = Duration::from_secs(600);
 
