@@ -53,7 +53,7 @@ pub(super) fn build(prefix: &Path, staging: &Path, version: &str, out: &Path) ->
     let control = format!(
         "Package: plimsoll\nVersion: {version}\nArchitecture: {architecture}\n\
          Maintainer: The Plimsoll contributors\nInstalled-Size: {size}\n\
-         Depends: {libraries}, passwd\nSection: database\nPriority: optional\n\
+         Depends: {libraries}, passwd, procps\nRecommends: etcd-server\nSection: database\nPriority: optional\n\
          Description: {DESCRIPTION}\n"
     );
     write(&root.join("DEBIAN/control"), &control)?;
