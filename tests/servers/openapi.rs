@@ -238,6 +238,7 @@ async fn ask_coordinator(client: &mut Client, play: &Playground, token: &str) ->
         let (found, body) = client.send(&at, request, name, &none)?;
         ensure!(found == status, "{request} with {name}: {found}: {body}");
     }
+    client.expect(&at, "post /v1/coordinators/take-over", &none, 409)?;
     for request in ["get /v1/promote", "post /v1/quorum/degrade"] {
         client.send(&at, request, "", &none)?;
     }

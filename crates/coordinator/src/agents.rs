@@ -7,8 +7,8 @@ use plimsoll_node::cluster::MemberName;
 use plimsoll_node::explain::{Code, Coded};
 use plimsoll_node::wire::{Connection, Incoming, Listener, Message, PeerRole, Receiver, Sender};
 use plimsoll_replication::report::{
-    ANSWER, Answer, Ask, Details, MAX_BODY, MemberRole, REPORT, REQUEST, Registration, Reply,
-    Report, Request, VIEW,
+    ANSWER, Answer, Ask, Details, MAX_BODY, MemberRole, REDIRECT, REPORT, REQUEST, Registration,
+    Reply, Report, Request, VIEW,
 };
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -18,6 +18,7 @@ use tracing::info;
 
 use super::board::ConnectionId;
 use super::core::{CoreHandle, SharedBoard};
+use super::managed::Peers;
 use super::picture::Picture;
 use super::seat::{self, Seat, Tenure, Term};
 
@@ -32,6 +33,7 @@ const VIEW_EVERY: Duration = Duration::from_secs(1);
 pub(super) async fn serve(
     listener: Listener,
     seats: watch::Receiver<Seat>,
+    peers: Option<Peers>,
     stop: CancellationToken,
 ) -> Result<(), plimsoll_node::wire::Error> {
     let mut connections = JoinSet::new();
@@ -42,7 +44,7 @@ pub(super) async fn serve(
             Some(_) = connections.join_next() => {}
             incoming = listener.accept(), if connections.len() < CONNECTIONS => {
                 last += 1;
-                connections.spawn(connection(incoming?, ConnectionId(last), seats.clone()));
+                connections.spawn(connection(incoming?, ConnectionId(last), seats.clone(), peers.clone()));
             }
         }
     }
@@ -51,7 +53,12 @@ pub(super) async fn serve(
     Ok(())
 }
 
-async fn connection(incoming: Incoming, id: ConnectionId, seats: watch::Receiver<Seat>) {
+async fn connection(
+    incoming: Incoming,
+    id: ConnectionId,
+    seats: watch::Receiver<Seat>,
+    peers: Option<Peers>,
+) {
     let address = incoming.address();
     let connection = match Box::pin(incoming.handshake()).await {
         Ok(connection) => connection,
@@ -61,9 +68,12 @@ async fn connection(incoming: Incoming, id: ConnectionId, seats: watch::Receiver
         }
     };
     let peer = connection.peer().clone();
+    if let Some(peers) = peers.as_ref().filter(|_| peer.role == PeerRole::Coordinator) {
+        return peers.listen(connection).await;
+    }
     let term = match seat::settled(seats).await.term() {
         Ok(term) => term,
-        Err(why) => return turn_away(connection, why).await,
+        Err(why) => return turn_away(connection, why, peers).await,
     };
     if peer.role == PeerRole::Router {
         let told = tell_router(connection, term.core.watch(), term.tenure.clone(), &term.http);
@@ -100,17 +110,24 @@ fn over() -> String {
 }
 
 /// An agent is told that it must ask elsewhere; a router sees it by the end of the connection.
-async fn turn_away(connection: Connection, Coded { code, text }: Coded) {
-    if connection.peer().role == PeerRole::Router {
+async fn turn_away(connection: Connection, Coded { code, text }: Coded, peers: Option<Peers>) {
+    let role = connection.peer().role;
+    let (sender, receiver) = connection.split();
+    let mut sender = sender.with_deadline(SILENCE);
+    if let Some(peers) = peers {
+        drop(sender.send_json(REDIRECT, &peers.redirect()).await);
+    }
+    if role == PeerRole::Router {
         return;
     }
-    let (sender, receiver) = connection.split();
+    // With any other code, an agent would report that it was rejected.
+    let code = if code == Code::STANDING_BY { code } else { Code::ETCD };
     let mut receiver = receiver.with_limit(MAX_BODY);
     let Ok(Ok(Some(message))) = timeout(SILENCE, receiver.next()).await else { return };
     let Ok(Request { id, .. }) = message.json() else { return };
     let answer = Answer { id, reply: Reply::Refused { code, reason: text } };
     // Gone: then it asks elsewhere, too.
-    let _ = sender.with_deadline(SILENCE).send_json(ANSWER, &answer).await;
+    let _ = sender.send_json(ANSWER, &answer).await;
 }
 
 /// The command line connects as a router to learn `coordinator_http`.

@@ -15,6 +15,7 @@ use wal::{Incarnation, LogPoint, Lsn};
 
 use crate::activity::Activity;
 use crate::engine::Member;
+use crate::managed::CoordinatorStatus;
 
 /// A member whose newest report is older is not counted on: five reports are missing.
 pub const FRESH_FOR: Duration = Duration::from_secs(1);
@@ -80,6 +81,9 @@ pub struct Board {
     pub(crate) cause: Option<(i64, String)>,
     /// Recent commit rate and latency.
     pub(crate) activity: Activity,
+    /// With `coordinator.managed_etcd`: each host's coordinator, and what is wrong with them.
+    pub(crate) coordinators: Vec<CoordinatorStatus>,
+    pub(crate) coordinator_alarms: Vec<Coded>,
 }
 
 /// A member that has not said by then whether it reaches a doubted server will not.

@@ -172,6 +172,8 @@ pub(super) struct Parts<S> {
     pub observe: bool,
     /// Members are added with `plimsoll join`.
     pub joins: bool,
+    /// The settings describe the cluster, so an empty store gets a new one.
+    pub creates: bool,
 }
 
 /// Engine and store together.
@@ -196,7 +198,8 @@ impl<S: DocumentStore> Core<S> {
         parts: Parts<S>,
         settings: &Settings,
     ) -> Result<(Core<S>, CoreHandle), Error> {
-        let Parts { store, board, tenure, patience, on_promoted, known, observe, joins } = parts;
+        let Parts { store, board, tenure, patience, on_promoted, known, observe, joins, creates } =
+            parts;
         let (revision, document) = store.load_document().await?.unzip();
         let (stored, controls) = document.map(|found| (found.state, found.controls)).unzip();
         let controls = controls.unwrap_or(Controls {
@@ -204,17 +207,20 @@ impl<S: DocumentStore> Core<S> {
             never_protected: observe,
             ..Controls::default()
         });
-        if let Some(known) = known {
-            let lacks = match &stored {
-                Some(stored) => known.beyond(&stored.knowledge()),
-                None => Some("everything".to_owned()),
-            };
-            lacks.map_or(Ok(()), |lacks| Err(Error::Older { lacks }))?;
+        let lacks = match &stored {
+            Some(stored) => known.and_then(|known| known.beyond(&stored.knowledge())),
+            None => (known.is_some() || !creates).then(|| "everything".to_owned()),
+        };
+        lacks.map_or(Ok(()), |lacks| Err(Error::Older { lacks }))?;
+        let mut settings = settings.clone();
+        if let Some(stored) = stored.as_ref().filter(|_| !creates) {
+            (settings.source, settings.ack) = (stored.source.clone(), stored.ack);
+            settings.shared = true;
         }
         let fresh = wal::ClusterId::from_bytes(rand::random());
-        let (mut engine, commands) = Engine::start(stored, settings, fresh);
+        let (mut engine, commands) = Engine::start(stored, &settings, fresh);
         if joins {
-            engine.outgrow(settings);
+            engine.outgrow(&settings);
         }
         for difference in engine.differences() {
             warn!(code = %Code::CONFIG_DIFFERS, %difference,
@@ -435,7 +441,12 @@ impl<S: DocumentStore> Core<S> {
     pub(super) async fn set_controls(&mut self, controls: Controls) -> Result<(), Error> {
         if controls != self.controls {
             let Controls { observe, paused, unprotected, .. } = &controls;
-            info!(observe, paused, ?unprotected, "protection mode or failover pause changed");
+            let before = &self.controls;
+            if (observe, paused, unprotected)
+                != (&before.observe, &before.paused, &before.unprotected)
+            {
+                info!(observe, paused, ?unprotected, "protection mode or failover pause changed");
+            }
             self.check_tenure()?;
             self.controls = controls;
             self.save(self.engine.state().clone()).await?;

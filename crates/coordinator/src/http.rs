@@ -45,6 +45,7 @@ use super::failover::choose::{self, Candidate};
 use super::failover::forced::{self, Outlook};
 use super::failover::veto;
 use super::history;
+use super::managed::Peers;
 use super::metrics::Metrics;
 use super::picture::Picture;
 use super::routing::{self, DatabaseEngine};
@@ -61,6 +62,8 @@ const LAST_ANSWERS: Duration = Duration::from_secs(2);
 pub(super) struct Api {
     name: String,
     seats: watch::Receiver<Seat>,
+    /// With `coordinator.managed_etcd`.
+    peers: Option<Peers>,
     doors: Doors,
     metrics: Metrics,
     turn: AtomicUsize,
@@ -74,12 +77,12 @@ impl Api {
     pub(super) fn new(
         name: String,
         automatic: bool,
-        seats: watch::Receiver<Seat>,
+        (seats, peers): (watch::Receiver<Seat>, Option<Peers>),
         doors: Doors,
         history: watch::Receiver<history::Current>,
     ) -> Api {
         let (metrics, turn) = (Metrics::new(), AtomicUsize::new(0));
-        Api { name, seats, doors, metrics, turn, automatic, history }
+        Api { name, seats, peers, doors, metrics, turn, automatic, history }
     }
 }
 
@@ -94,11 +97,19 @@ impl FromRequestParts<Arc<Api>> for Leading {
 
     async fn from_request_parts(_: &mut Parts, api: &Arc<Api>) -> Result<Leading, Response> {
         let seat = seat::settled(api.seats.clone()).await;
-        let Coded { code, text } = match seat.term() {
-            Ok(term) => return Ok(Leading { api: api.clone(), term }),
+        let why = match seat.term() {
+            Ok(term) => {
+                if api.peers.is_some() {
+                    term.wait_for_agents().await;
+                }
+                return Ok(Leading { api: api.clone(), term });
+            }
             Err(why) => why,
         };
-        let leader = seat.leader().map(|leader| &leader.http);
+        let (Coded { code, text }, leader) = match &api.peers {
+            Some(peers) => peers.refusal(why),
+            None => (why, seat.leader().map(|leader| leader.http.clone())),
+        };
         let body = json!({"error": text, "code": code, "leader": leader});
         Err((StatusCode::SERVICE_UNAVAILABLE, Json(body)).into_response())
     }
@@ -154,6 +165,7 @@ pub(super) async fn serve(
         .route("/v1/successors", get(successors))
         .route("/v1/switchover", post(switchover))
         .route("/v1/promote", get(outlook).post(promote))
+        .route("/v1/coordinators/take-over", post(take_over))
         .route("/v1/protect/on", post(protect_on))
         .route("/v1/protect/off", post(|api| control(api, |now| now.observe = true)))
         .route("/v1/pause", post(|api| control(api, |now| now.paused = true)))
@@ -458,6 +470,15 @@ fn look_ahead(api: &Leading, To { to }: To) -> Result<Outlook, Coded> {
     }
     forced::outlook(&picture, &api.board.lock(), to, Instant::now(), wall)
         .map_err(|why| Coded::new(Code::SWITCHOVER, why))
+}
+
+/// Served without a leader, of which there is none.
+async fn take_over(State(api): State<Arc<Api>>) -> Response {
+    if api.peers.as_ref().is_some_and(Peers::take_over) {
+        return (StatusCode::ACCEPTED, Json(json!({"state": "taking_over"}))).into_response();
+    }
+    let text = "this is not the last running coordinator of a managed etcd; nothing was changed";
+    error(StatusCode::CONFLICT, Code::CHANGE_REFUSED, text)
 }
 
 async fn protect_on(api: Leading) -> Response {

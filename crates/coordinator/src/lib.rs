@@ -18,6 +18,7 @@ pub mod engine;
 mod failover;
 mod history;
 mod http;
+mod managed;
 mod metrics;
 mod picture;
 mod recover;
@@ -41,6 +42,8 @@ pub use failover::forced::Outlook;
 pub use history::HistoryEvent;
 #[doc(hidden)]
 pub use http::openapi::describe;
+#[doc(hidden)]
+pub use managed::{CoordinatorState, CoordinatorStatus, SHARED_KEYS, etcd_is_installed};
 pub use recover::recover;
 #[doc(hidden)]
 pub use routing::DatabaseEngine;

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use plimsoll_node::cluster::{ErrorClass, causes};
-use plimsoll_node::config::{CoordinatorConfig, Promote, StoreConfig};
+use plimsoll_node::config::{CoordinatorConfig, ManagedEtcd, Promote, StoreConfig};
 use plimsoll_node::explain::Code;
 use plimsoll_node::http::{BoundedListener, Door};
 use plimsoll_node::renewal::{Doors, Renewals};
@@ -26,6 +26,7 @@ use super::core::{Core, SharedBoard};
 use super::engine::{Member, Settings};
 use super::failover::Patience;
 use super::http::{self, Api};
+use super::managed::{Manager, Peers};
 use super::seat::{Seat, Tenure, Term};
 use super::store::{Configured, DocumentStore, Error, Lease};
 use super::{agents, core, history};
@@ -44,7 +45,13 @@ pub struct Coordinator {
     http: BoundedListener,
     door: Door,
     identity: Identity,
-    store: Configured,
+    store: StoreSource,
+}
+
+enum StoreSource {
+    Fixed(Configured),
+    /// It changes while the coordinator runs.
+    Managed(ManagedEtcd),
 }
 
 impl Coordinator {
@@ -54,7 +61,10 @@ impl Coordinator {
     /// The store cannot be opened, or an address cannot be bound.
     pub async fn bind(config: CoordinatorConfig) -> anyhow::Result<Coordinator> {
         let identity = Identity::new(&config.cluster, PeerRole::Coordinator, "coordinator")?;
-        let store = Configured::of(&config)?;
+        let store = match &config.managed_etcd {
+            Some(managed) => StoreSource::Managed(managed.clone()),
+            None => StoreSource::Fixed(Configured::of(&config)?),
+        };
         let agents = Listener::bind(&config.listen, identity.clone()).await?;
         let door = Door::open(&config.access)?;
         let http = BoundedListener::bind(&config.http, door.clone())
@@ -101,16 +111,24 @@ impl Coordinator {
         let parts = stop.child_token();
         let mut tasks: JoinSet<anyhow::Result<()>> = JoinSet::new();
         let (seat, seats) = watch::channel(Seat::Begins);
-        let doors = Doors { identity, http: Some(door.clone()) };
+        let doors = Doors { identity: identity.clone(), http: Some(door.clone()) };
         let automatic = config.promote == Promote::Auto;
         let (recorded, events) = watch::channel(None);
         let name = config.cluster.name.clone();
-        let api = Api::new(name, automatic, seats.clone(), doors.clone(), events);
-        let recording = history::record(store.clone(), seats.clone(), recorded, parts.clone());
-        tasks.spawn(async move {
-            recording.await;
-            Ok(())
-        });
+        let (outputs, token) = (Outputs { seat, recorded }, parts.clone());
+        let peers = match store {
+            StoreSource::Fixed(store) => {
+                tasks.spawn(async move { Ok(outputs.campaign(config, store, token).await?) });
+                None
+            }
+            StoreSource::Managed(managed) => {
+                let peers = Peers::new(&config, &managed);
+                let manager = Manager { config, managed, identity, peers: peers.clone(), outputs };
+                tasks.spawn(Box::pin(manager.run(token)));
+                Some(peers)
+            }
+        };
+        let api = Api::new(name, automatic, (seats.clone(), peers.clone()), doors.clone(), events);
         let token = parts.clone();
         tasks.spawn(async move {
             doors.follow(renewals, token).await;
@@ -119,9 +137,7 @@ impl Coordinator {
         let token = parts.clone();
         tasks.spawn(async move { Ok(http::serve(http, door, api, token).await?) });
         let token = parts.clone();
-        tasks.spawn(async move { Ok(agents::serve(agents, seats, token).await?) });
-        let token = parts.clone();
-        tasks.spawn(async move { Ok(Turns { config, store, seat }.take(token).await?) });
+        tasks.spawn(async move { Ok(agents::serve(agents, seats, peers, token).await?) });
         let first = tasks.join_next().await;
         parts.cancel();
         let rest = async { while tasks.join_next().await.is_some() {} };
@@ -131,6 +147,32 @@ impl Coordinator {
             Some(ended) => ended.context("a coordinator task failed")?,
             None => Ok(()),
         }
+    }
+}
+
+/// What the ports get from whichever store is in use.
+pub(super) struct Outputs {
+    pub seat: watch::Sender<Seat>,
+    recorded: watch::Sender<history::Current>,
+}
+
+impl Outputs {
+    /// Leads or stands by on `store`, until `stop` or a fatal error.
+    pub async fn campaign(
+        &self,
+        config: CoordinatorConfig,
+        store: Configured,
+        stop: CancellationToken,
+    ) -> Result<(), Error> {
+        let (seat, over) = (self.seat.clone(), stop.child_token());
+        let recording =
+            history::record(store.clone(), seat.subscribe(), self.recorded.clone(), over.clone());
+        let turns = async {
+            let ended = Box::pin(Turns { config, store, seat }.take(stop)).await;
+            over.cancel();
+            ended
+        };
+        tokio::join!(turns, Box::pin(recording)).0
     }
 }
 
@@ -205,13 +247,17 @@ impl<S: DocumentStore> Turns<S> {
             on_promoted: config.on_promoted.clone(),
             known: *known,
             observe: config.starts_observing,
-            joins: config.join.is_some(),
+            joins: config.join.is_some() || config.managed_etcd.is_some(),
+            // A managed etcd is filled from the embedded store.
+            creates: config.managed_etcd.as_ref().is_none_or(|managed| {
+                managed.first && matches!(config.store, StoreConfig::Folder(_))
+            }),
         };
         let (core, handle) = Core::start(parts, &settings(config)).await?;
         let over = stop.child_token();
         let pictures = handle.watch();
-        let term =
-            Term { core: handle, board, tenure, over: over.clone(), http: config.http.clone() };
+        let (http, began) = (config.http.clone(), Instant::now());
+        let term = Term { core: handle, board, tenure, over: over.clone(), http, began };
         self.seat.send_replace(Seat::Leads(Arc::new(term)));
         let ended = tokio::select! {
             ended = core.run(stop.clone()) => ended,

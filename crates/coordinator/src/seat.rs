@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use plimsoll_node::explain::{Code, Coded};
 use tokio::sync::watch;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::core::{CoreHandle, SharedBoard};
@@ -32,6 +32,24 @@ pub(super) struct Term {
     pub over: CancellationToken,
     /// `coordinator.http`.
     pub http: String,
+    pub began: Instant,
+}
+
+/// After a handover, agents register within this time.
+const AGENTS_WITHIN: Duration = Duration::from_millis(1500);
+
+impl Term {
+    /// Returns at once, except at the start of a term, when running agents would look as if they were down.
+    pub async fn wait_for_agents(&self) {
+        let all_report = || {
+            let (picture, board, now) = (self.core.picture(), self.board.lock(), Instant::now());
+            let reports = |name| board.member(name).is_some_and(|entry| entry.live(now));
+            picture.state.members.iter().all(|member| reports(&member.name))
+        };
+        while self.began.elapsed() < AGENTS_WITHIN && !all_report() {
+            sleep(Duration::from_millis(50)).await;
+        }
+    }
 }
 
 /// What this coordinator is at the moment.
@@ -45,6 +63,8 @@ pub(super) enum Seat {
     Behind(Leader),
     /// The store does not answer.
     Blind(String),
+    /// It has no store, and hears no leader.
+    Alone,
 }
 
 /// A coordinator that takes longer to begin, or to see who leads now, says so.
@@ -68,6 +88,11 @@ impl Seat {
             Seat::Begins => "this coordinator has just started: try again".to_owned(),
             Seat::Behind(Leader { http, .. }) => {
                 format!("this coordinator is a standby: send the request to the leader at {http}")
+            }
+            Seat::Alone => {
+                let text = "the leading coordinator does not answer, and the one on this host has no \
+                     copy of its store: start Plimsoll on the other hosts";
+                return Err(Coded::new(Code::COORDINATOR_UNREACHABLE, text));
             }
             Seat::Blind(why) => {
                 let text = format!(

@@ -186,7 +186,7 @@ pub async fn run(config: CoordinatorConfig, shelf: Shelf, desk: Desk) -> anyhow:
     tokio::spawn(desk.ask(seats.clone()));
     let turns = Turns { config, store: Client { shelf, me }, seat };
     tokio::select! {
-        ended = agents::serve(listener, seats, stop.clone()) => ended?,
+        ended = agents::serve(listener, seats, None, stop.clone()) => ended?,
         ended = turns.take(stop.clone()) => ended?,
     }
     Ok(())

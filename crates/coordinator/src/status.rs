@@ -178,6 +178,7 @@ pub fn status(name: &str, picture: &Picture, board: &Board, now: Instant) -> Sta
     found.consumers(&consumers);
     let timestamps = timestamps::status(picture, board, now);
     found.timestamps(&timestamps);
+    found.alarms.extend(board.coordinator_alarms.iter().cloned());
     let configs = state.commit();
     let words: Vec<String> = configs.iter().map(rule::in_words).collect();
     let (protection, reasons) = protection(picture, board, now);

@@ -29,7 +29,14 @@ impl<S: DocumentStore> Core<S> {
             self.handle(Event::Loose(loose), Answering::Nobody).await?;
             self.publish();
         }
-        let controls = veto::record(&self.picture.borrow(), &self.board.lock(), Instant::now());
+        let controls = {
+            let (picture, board) = (self.picture.borrow(), self.board.lock());
+            let mut controls = veto::record(&picture, &board, Instant::now());
+            let hosts = board.coordinators.iter();
+            controls.coordinators.extend(hosts.map(|one| (one.member.clone(), one.listen.clone())));
+            controls.coordinators.retain(|member, _| picture.state.member(member).is_some());
+            controls
+        };
         self.set_controls(controls).await?;
         let acts = {
             let picture = self.picture.borrow();

@@ -1,7 +1,7 @@
 //! A coordinator's HTTP API, as the operators' verbs use it.
 
 use std::cell::{Cell, RefCell};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use serde::Deserialize;
@@ -14,6 +14,9 @@ use crate::http::{Answer, Client, Credentials};
 
 /// One request, connecting included.
 const WITHIN: Duration = Duration::from_secs(5);
+/// For the coordinators to agree on a new leader.
+const ELECTION: Duration = Duration::from_secs(10);
+const ELECTION_POLL: Duration = Duration::from_millis(200);
 
 /// Which coordinator to ask, and what to show it.
 #[derive(Debug, Clone, clap::Args)]
@@ -121,11 +124,25 @@ impl Api {
                 self.found.borrow_mut().insert(self.discovery.coordinator(&self.client)?).clone()
             }
         };
-        let answer = ask(&address);
-        let said = answer.as_ref().ok().and_then(|Answer { status, text }| {
-            (*status == 503).then(|| serde_json::from_str::<Refusal>(text).ok()?.leader)?
-        });
-        self.body(said.map_or(answer, |leader| ask(&leader)))
+        // After such a refusal nothing was done, so any request can be repeated.
+        let standing_by = |answer: &Result<Answer, _>| {
+            let text = &answer.as_ref().ok().filter(|answer| answer.status == 503)?.text;
+            serde_json::from_str::<Refusal>(text).ok().filter(|it| it.code == Code::STANDING_BY)
+        };
+        let until = Instant::now() + ELECTION;
+        loop {
+            let mut answer = ask(&address);
+            // A standby may still name a leader that has just stopped.
+            if let Some(leader) = standing_by(&answer).and_then(|refusal| refusal.leader)
+                && self.client.get(&leader, "/healthz").is_ok()
+            {
+                answer = ask(&leader);
+            }
+            if standing_by(&answer).is_none() || Instant::now() >= until {
+                return self.body(answer);
+            }
+            std::thread::sleep(ELECTION_POLL);
+        }
     }
 
     fn body(&self, answer: Result<Answer, crate::http::Error>) -> anyhow::Result<String> {

@@ -4,3 +4,4 @@ pub(crate) mod agents;
 pub(crate) mod api;
 pub(crate) mod discovery;
 pub(crate) mod quorum_change;
+pub(crate) mod takeover;

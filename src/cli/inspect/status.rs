@@ -12,7 +12,7 @@ use crate::cli::client::api::{Api, CoordinatorAddress};
 use crate::cli::terminal::failure::coded;
 use crate::cluster::AckWhen;
 use crate::coordinator::{
-    Candidate, Extras, MemberExtras, MemberStatus, Mode, Status, successor_lines,
+    Candidate, CoordinatorState, Extras, MemberExtras, MemberStatus, Mode, Status, successor_lines,
 };
 use crate::explain::{Code, Coded};
 use crate::report::{PostgresServer, Protection};
@@ -168,10 +168,33 @@ fn failover(status: &Status, extras: &Extras) -> Vec<(&'static str, String)> {
         _ if !automatic => {
             "no automatic failover; turn it on with promote = \"auto\" in [coordinator]"
         }
-        _ if extras.members.iter().any(|member| member.promotable) => "automatic",
-        _ => &format!("automatic, but no replica could replace {} now", status.source),
+        _ if !extras.members.iter().any(|member| member.promotable) => {
+            &format!("automatic, but no replica could replace {} now", status.source)
+        }
+        _ if extras.store_needs(&status.source) => &format!(
+            "automatic, but not if the host of {} is lost: the coordinators need it",
+            status.source
+        ),
+        _ => "automatic",
     };
-    vec![("mode", mode.to_owned()), ("failover", failover.to_owned())]
+    let mut lines = vec![("mode", mode.to_owned()), ("failover", failover.to_owned())];
+    lines.extend((!extras.coordinators.is_empty()).then(|| ("coordinators", coordinators(extras))));
+    lines
+}
+
+fn coordinators(extras: &Extras) -> String {
+    let each = extras.coordinators.iter().map(|one| {
+        let state = match one.state {
+            CoordinatorState::Leader => "leader",
+            CoordinatorState::Standby => "standby",
+            CoordinatorState::Starting => "starting",
+            CoordinatorState::Spare => "spare",
+            CoordinatorState::NoEtcd => "etcd is not installed",
+            CoordinatorState::Down => "down",
+        };
+        format!("{} ({state})", one.member)
+    });
+    each.collect::<Vec<_>>().join(", ")
 }
 
 /// A second table: each member's version, GTID and position at the source, and whether it could be promoted.

@@ -5,6 +5,7 @@ use std::process::ExitCode;
 
 use crate::cli::client::api::{Api, CoordinatorAddress};
 use crate::cli::client::quorum_change::{Patience, change};
+use crate::cli::client::takeover::ensure_leader;
 use crate::cli::inspect::status::clean;
 use crate::quorum::explain::Explanation;
 
@@ -56,6 +57,9 @@ enum What {
         /// are.
         #[arg(long, required = true)]
         i_accept_data_loss: bool,
+        /// If only this host's coordinator is left, do not ask whether the other hosts are down.
+        #[arg(long)]
+        yes: bool,
         #[command(flatten)]
         patience: Patience,
     },
@@ -87,7 +91,8 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
             }
             Ok(done)
         }
-        What::Degrade { i_accept_data_loss: _, patience } => {
+        What::Degrade { i_accept_data_loss: _, yes, patience } => {
+            ensure_leader(&Api::new(patience.coordinator())?, yes)?;
             change("degrade", "/v1/quorum/degrade", patience)
         }
     }

@@ -61,6 +61,9 @@ pub(super) struct Offer {
     pub cluster: String,
     /// `agent.coordinators`.
     pub coordinators: Vec<String>,
+    /// Lines for the new host's `[coordinator]`, if every host runs a coordinator.
+    #[serde(default)]
+    pub coordinator_keys: Option<String>,
     /// The agents' account and the source's settings; not for a witness.
     pub server: Option<(String, SourceSettings)>,
     /// Only for a PostgreSQL replica.

@@ -49,21 +49,6 @@ impl Host<'_> {
             coordinators = coordinators.join(", "),
         )
     }
-
-    /// `[coordinator]` of a new cluster whose source is this member. It uses three ports from `port` on.
-    pub fn coordinator(&self, data_dir: &Path, port: u16) -> String {
-        let [listen, http, join] =
-            [0, 1, 2].map(|next| string(&self.address.with_port(port + next)));
-        format!(
-            "\n[coordinator]\ndata_dir = {data_dir}\nlisten = {listen}\nhttp = {http}\njoin = {join}\n\
-             # How the cluster began. `plimsoll status` shows what it is now.\n\
-             source = {name}\ninitial_mode = \"observe\"\ntolerate = 0\n\
-             members = [{{ name = {name}, listen = {agent} }}]\n",
-            data_dir = path(data_dir),
-            name = string(self.name.as_str()),
-            agent = string(&self.listen()),
-        )
-    }
 }
 
 /// `[agent.server]`.
@@ -147,6 +132,6 @@ pub(super) fn string(text: &str) -> String {
     toml::Value::from(text).to_string()
 }
 
-fn path(path: &Path) -> String {
+pub(super) fn path(path: &Path) -> String {
     string(&path.to_string_lossy())
 }

@@ -6,6 +6,7 @@ use plimsoll_node::config::Config;
 
 use super::address::Address;
 use super::config_text::{self, Host, Keys};
+use super::coordinator_table::{DEFAULT_PORT, Ports};
 use super::files::{Layout, PASSWORD, SECRET, TOKEN};
 use super::login::{Admin, is_same_server};
 use super::postgres_source::local_server::LocalServer;
@@ -36,9 +37,9 @@ pub struct Args {
     /// The cluster's name.
     #[arg(long, value_name = "NAME", default_value = "plimsoll")]
     cluster: String,
-    /// The coordinator's port for agents. The dashboard and HTTP API get the next port, and
-    /// `plimsoll join` the port after that.
-    #[arg(long, value_name = "PORT", default_value_t = 7100, value_parser = first_port())]
+    /// The coordinator's port for agents. The dashboard and HTTP API get the next port,
+    /// `plimsoll join` the port after that, and etcd two more.
+    #[arg(long, value_name = "PORT", default_value_t = DEFAULT_PORT, value_parser = first_port())]
     coordinator_port: u16,
     #[command(flatten)]
     host: HostArgs,
@@ -87,7 +88,8 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
 
 async fn check_repeated(url: &Source, layout: &Layout) -> anyhow::Result<()> {
     let config = Config::load(&layout.config)?;
-    let agent = config.agent.as_ref().filter(|_| config.coordinator.is_some());
+    let first = config.coordinator.as_ref().is_some_and(|table| table.is_first_host());
+    let agent = config.agent.as_ref().filter(|_| first);
     let mysql = agent.and_then(|agent| agent.server());
     let same = match (url, mysql, agent.and_then(|agent| agent.postgres_server())) {
         (Source::Mysql(url), Some(server), _) => is_same_server(url, &server.connection).await?,
@@ -132,7 +134,7 @@ async fn init_mysql(
              that takes your writes, or switch read_only off first";
         return Err(server_refused(text).into());
     }
-    check_host(args, host, layout)?;
+    let ports = check_host(args, host, layout)?;
     let Host { cluster, name, address, .. } = *host;
     let member = Member { cluster, name, address, source: None, server_tls: false };
     let server = Preparation::inspect(&mut admin, &args.host, &member).await?;
@@ -150,7 +152,7 @@ async fn init_mysql(
         &server.option_file.path,
         server.replica_binlog,
     );
-    write_config(args, host, layout, table)
+    write_config(ports, host, layout, table)
 }
 
 async fn init_postgres(
@@ -162,7 +164,7 @@ async fn init_postgres(
     let password_file = args.host.password_file.as_deref();
     let server = LocalServer::log_in(url, password_file, &args.postgres).await?;
     source::check(&server, layout).await?;
-    check_host(args, host, layout)?;
+    let ports = check_host(args, host, layout)?;
     let source = NewSource::inspect(server, url, (&args.postgres, host.address), layout).await?;
     source.plan.show()?;
     confirm(args.host.yes, "\nMake these changes?", "--yes")?;
@@ -171,17 +173,19 @@ async fn init_postgres(
     let _lock = layout.create(true)?;
     source.apply().await?;
     let table = source.finish(&keep_secrets(layout)?).await?;
-    write_config(args, host, layout, table)
+    write_config(ports, host, layout, table)
 }
 
 /// Checks the directories and ports, and prints who this member is.
-fn check_host(args: &Args, host: &Host<'_>, layout: &Layout) -> anyhow::Result<()> {
+fn check_host(args: &Args, host: &Host<'_>, layout: &Layout) -> anyhow::Result<Ports> {
     let Host { cluster, name, address, .. } = host;
     layout.check_unused(false)?;
     address.check_ports(args.host.agent_port, 2, "--agent-port")?;
-    address.check_ports(args.coordinator_port, 3, "--coordinator-port")?;
+    let ports = Ports::check(host, args.coordinator_port)?;
     say(format!("Member:  {name}, the source of the new cluster {cluster}"))?;
-    Ok(say(format!("Address: {} (other hosts connect here; --address changes it)", address.host))?)
+    say(format!("Address: {} (other hosts connect here; --address changes it)", address.host))?;
+    ports.warn();
+    Ok(ports)
 }
 
 /// Returns the agents' password.
@@ -193,16 +197,16 @@ fn keep_secrets(layout: &Layout) -> anyhow::Result<String> {
 
 /// `server` is the table for the agent's server.
 fn write_config(
-    args: &Args,
+    ports: Ports,
     host: &Host<'_>,
     layout: &Layout,
     server: String,
 ) -> anyhow::Result<()> {
-    let coordinator = host.address.with_port(args.coordinator_port);
+    let coordinator = host.address.with_port(ports.first);
     let text = [
         host.agent(&layout.agent_dir(), &[coordinator], &Keys::default()),
         server,
-        host.coordinator(&layout.coordinator_dir(), args.coordinator_port),
+        ports.first_table(host, &layout.coordinator_dir()),
     ];
     layout.write_config(&text.concat())
 }

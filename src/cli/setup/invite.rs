@@ -22,7 +22,7 @@ const VALID_MAX: Duration = Duration::from_secs(24 * 3600);
 
 /// Print `plimsoll join` commands for new hosts, each with a single-use invitation.
 ///
-/// Run it on the coordinator's host. Whoever has an invitation can get the cluster's secrets, so
+/// Run it on a host with a coordinator; for a replica, that host also needs a server. Whoever has an invitation can get the cluster's secrets, so
 /// treat it as a password until it is used or has expired. A PostgreSQL replica of a MySQL source can
 /// use either kind.
 #[derive(Debug, clap::Args)]

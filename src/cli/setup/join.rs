@@ -13,6 +13,7 @@ use super::address::Address;
 use super::certificates::CertificateArgs;
 use super::channel::{self, Channel, Offer, Request};
 use super::config_text::Host;
+use super::coordinator_table::{DEFAULT_PORT, Ports};
 use super::files::{JOIN_KEY, Layout, SECRET, TOKEN, cannot};
 use super::inherited::Inherited;
 use super::invitation::Invitation;
@@ -23,11 +24,14 @@ use super::postgres_source::standby::Standby;
 use super::postgres_source::target::Candidate;
 use super::prepare::Member;
 use super::replica::{self, Replica};
-use super::{HostArgs, host_refused, invitation_refused, random_secret, sha256};
+use super::{
+    DEFAULT_AGENT_PORT, HostArgs, first_port, host_refused, invitation_refused, random_secret,
+    sha256,
+};
 use crate::agent::SeedOptions;
 use crate::cli::inspect::status::clean;
 use crate::cli::terminal::failure::Usage;
-use crate::cli::terminal::output::say;
+use crate::cli::terminal::output::{note, say};
 use crate::cluster::DomainName;
 use crate::explain::Coded;
 
@@ -72,6 +76,10 @@ pub struct Args {
     /// Failure domain, such as a rack or zone.
     #[arg(long, value_name = "NAME")]
     domain: Option<String>,
+    /// The first of five ports for this host's coordinator, as for `plimsoll init`. Default: 7100. If
+    /// those ports are taken, or with --agent-port, the default is to run no coordinator here.
+    #[arg(long, value_name = "PORT", value_parser = first_port())]
+    coordinator_port: Option<u16>,
     #[command(flatten)]
     tables: Tables,
     #[command(flatten)]
@@ -230,6 +238,7 @@ impl Join {
         say(format!("Member:  {name}, a {role} in the cluster {}", clean(cluster)))?;
         say(format!("Address: {} (other hosts connect here; --address changes it)", address.host))?;
         let host = Host { cluster, name, address, agent_port: args.host.agent_port };
+        let coordinator = self.coordinator_ports(&offer, &host)?;
         let mut server =
             Box::pin(self.confirm(found, &offer, &host, &inherited.server_tls)).await?;
 
@@ -237,7 +246,7 @@ impl Join {
             Confirmed::Standby(standby) => standby.plan.layout.clone(),
             _ => layout.clone(),
         };
-        let _lock = layout.create(false)?;
+        let _lock = layout.create(coordinator.is_some())?;
         match &mut server {
             Confirmed::Replica(replica) => replica.apply_settings(layout).await?,
             Confirmed::Standby(standby) => standby.apply().await?,
@@ -246,7 +255,31 @@ impl Join {
         layout.write_secret(JOIN_KEY, &format!("{} {}", self.invitation_hash(), request.key))?;
         request.commit = true;
         let offer = Channel::open(invitation).await?.ask(&request).await?;
-        Box::pin(finish(&host, layout, offer, inherited, server)).await
+        Box::pin(finish((&host, coordinator), layout, offer, inherited, server)).await
+    }
+
+    /// `None` if this host runs no coordinator.
+    fn coordinator_ports(&self, offer: &Offer, host: &Host<'_>) -> anyhow::Result<Option<Ports>> {
+        let ports = match (&offer.coordinator_keys, self.args.coordinator_port) {
+            (None, None) => return Ok(None),
+            (None, Some(_)) => {
+                let text = "--coordinator-port needs coordinator.managed_etcd on the inviting host";
+                return Err(Usage(text.to_owned()).into());
+            }
+            (_, Some(port)) if port.abs_diff(host.agent_port) < 3 => {
+                let text = "--agent-port and --coordinator-port must be at least 3 apart";
+                return Err(Usage(text.to_owned()).into());
+            }
+            (_, Some(port)) => Some(Ports::check(host, port)?),
+            // Another agent port means a second member here. The first has the coordinator, running or not.
+            (_, None) if host.agent_port != DEFAULT_AGENT_PORT => None,
+            (_, None) => Ports::check(host, DEFAULT_PORT).ok(),
+        };
+        match ports {
+            Some(ports) => ports.warn(),
+            None => note("This member runs no coordinator; --coordinator-port gives it one."),
+        }
+        Ok(ports.filter(|ports| ports.etcd))
     }
 
     /// Logs in to the member's server. Also returns the role in words.
@@ -308,7 +341,7 @@ impl Join {
 
 /// With the invitation used: writes what the agent needs.
 async fn finish(
-    host: &Host<'_>,
+    (host, coordinator): (&Host<'_>, Option<Ports>),
     layout: &Layout,
     offer: Offer,
     inherited: Inherited,
@@ -328,7 +361,16 @@ async fn finish(
         Confirmed::Standby(standby) => standby.finish(&password?).await?,
         Confirmed::Witness => String::new(),
     };
-    layout.write_config(&(host.agent(&layout.agent_dir(), &offer.coordinators, &keys) + &table))
+    let (mut coordinators, mut own) = (offer.coordinators, String::new());
+    if let Some((ports, shared)) = coordinator.zip(offer.coordinator_keys) {
+        // A reinstalled host may be listed already.
+        let address = host.address.with_port(ports.first);
+        coordinators.retain(|other| *other != address);
+        coordinators.push(address);
+        own = ports.further_table(host, &layout.coordinator_dir(), &shared);
+    }
+    layout
+        .write_config(&[host.agent(&layout.agent_dir(), &coordinators, &keys), table, own].concat())
 }
 
 /// `--address`, or else this host's address on the way to the coordinator.

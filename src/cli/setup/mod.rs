@@ -12,6 +12,7 @@ mod address;
 mod certificates;
 mod channel;
 mod config_text;
+mod coordinator_table;
 mod files;
 mod gtid_trial;
 mod inherited;
@@ -46,6 +47,8 @@ use super::terminal::output::say;
 use crate::cluster::MemberName;
 use crate::explain::{Code, Coded};
 
+const DEFAULT_AGENT_PORT: u16 = 7001;
+
 /// The options that `init` and `join` share.
 #[derive(Debug, clap::Args)]
 struct HostArgs {
@@ -64,7 +67,7 @@ struct HostArgs {
     address: Option<String>,
     /// The agent's port for other members. Its HTTP API gets the next port, and the server's spare
     /// port, if one is added, the port after that.
-    #[arg(long, value_name = "PORT", default_value_t = 7001, value_parser = first_port())]
+    #[arg(long, value_name = "PORT", default_value_t = DEFAULT_AGENT_PORT, value_parser = first_port())]
     agent_port: u16,
     /// The configuration file to write; the secrets go beside it. Default: $PLIMSOLL_CONFIG, or
     /// /etc/plimsoll/plimsoll.toml.

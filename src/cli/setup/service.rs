@@ -22,6 +22,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, info};
 
 use super::channel::{self, Offer, Reply, Request, Secrets};
+use super::coordinator_table::shared_keys;
 use super::inherited::ClusterSettings;
 use super::invitation_store::{InvitationStore, Joiner, Record};
 use super::plan::SourceSettings;
@@ -153,6 +154,7 @@ impl JoinService {
         let mut offer = Offer {
             cluster: config.cluster.name.clone(),
             coordinators: coordinators(&config, &self.listen),
+            coordinator_keys: shared_keys(&config)?,
             server: None,
             postgres: request.postgres.then(|| facts_for_postgres(&config, &status)).transpose()?,
             primary: None,
@@ -207,6 +209,11 @@ pub(super) fn check_joinable(
 ) -> Result<Option<&ServerConfig>, Coded> {
     let server = config.agent.as_ref().and_then(|agent| agent.server_connection());
     let server = server.filter(|_| !witness);
+    let has_joined = config.coordinator.as_ref().is_some_and(|table| !table.is_first_host());
+    if has_joined && !witness && server.is_none() {
+        let text = "this host has no database password to pass on: invite a replica on a host that has a server";
+        return Err(invitation_refused(text));
+    }
     let why = if config.http.as_ref().is_none_or(|http| http.tokens.is_empty()) {
         "this cluster has no HTTP token"
     } else if !witness && server.is_none() {

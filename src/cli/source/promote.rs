@@ -1,16 +1,20 @@
 //! `plimsoll promote --force`: another server becomes the source although writes may be lost by that.
 
 use std::process::ExitCode;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use serde::Deserialize;
 
 use super::switchover::opens;
 use crate::cli::client::api::{Api, CoordinatorAddress};
+use crate::cli::client::takeover::ensure_leader;
 use crate::cli::terminal::confirm::confirmed;
 use crate::cli::terminal::output::say;
 use crate::cluster::MemberName;
 use crate::coordinator::{Outlook, Status};
+
+/// A new leader gives running agents 10 s to connect before it allows a forced promotion.
+const AGENTS_CONNECT: Duration = Duration::from_secs(11);
 
 /// Force a failover that may lose acknowledged writes.
 ///
@@ -46,6 +50,10 @@ struct Begun {}
 pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     let to = args.to.map(MemberName::new).transpose()?;
     let api = Api::new(args.coordinator)?;
+    if ensure_leader(&api, args.yes)? {
+        say("waiting for the running agents to connect")?;
+        std::thread::sleep(AGENTS_CONNECT);
+    }
     let Status { source: from, name: cluster, .. } = api.get_json("/v1/status")?;
     let asked = to.map_or(String::new(), |to| format!("?to={to}"));
     let Outlook { to, lost, here, .. } = api.get_json(&format!("/v1/promote{asked}"))?;

@@ -19,7 +19,7 @@ use crate::report::Protection;
 
 const POLL: Duration = Duration::from_millis(50);
 /// How long members that have just joined get to become voters, before the cluster's limits are listed.
-const GROWTH: Duration = Duration::from_secs(10);
+const GROWTH: Duration = Duration::from_secs(20);
 /// What was corrected just before a command is still reported for a moment.
 const REPORT_LAG: Duration = Duration::from_secs(3);
 /// Reasons that only an operator can remove.
@@ -116,7 +116,7 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
 fn warn_of_limits(api: &Api) -> anyhow::Result<()> {
     let began = Instant::now();
     let (mut status, mut extras) = crate::cli::inspect::status::fetch(api)?;
-    while limits::is_growing(&status) && began.elapsed() < GROWTH {
+    while limits::is_growing(&status, &extras) && began.elapsed() < GROWTH {
         std::thread::sleep(POLL);
         (status, extras) = crate::cli::inspect::status::fetch(api)?;
     }

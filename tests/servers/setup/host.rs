@@ -10,7 +10,7 @@ use mysql_async::{Conn, OptsBuilder};
 use plimsoll::playground::{Installation, ServerFamily, copy_template};
 use plimsoll_driver::{Signal, send};
 
-use crate::support::network::Network;
+use crate::support::network::{Cable, Network, Way};
 use crate::support::playground::PLIMSOLL;
 use crate::support::{Context, Family, Result, ensure, footprint, sql, wait};
 
@@ -221,6 +221,27 @@ impl<'a> Host<'a> {
     pub async fn stop_service(&mut self) -> Result<()> {
         ensure!(stop(self.service.take(), Signal::Terminate).await?, "up failed to stop");
         Ok(())
+    }
+
+    /// Kills everything, and nobody else is told.
+    pub async fn power_off(&mut self) -> Result<()> {
+        self.network.between(&[self.name], Way::Both, Cable::Cut);
+        let up = self.service.as_ref().context("not started")?.id();
+        send(up, Signal::Stop)?;
+        for role in fs::read_to_string(format!("/proc/{up}/task/{up}/children"))?.split_whitespace()
+        {
+            send(role.parse()?, Signal::Kill)?;
+        }
+        for process in [self.service.take(), self.server.take()].into_iter().flatten() {
+            stop(Some(process), Signal::Kill).await?;
+        }
+        Ok(())
+    }
+
+    pub async fn power_on(&mut self) -> Result<()> {
+        self.network.between(&[self.name], Way::Both, Cable::Whole);
+        self.start_service()?;
+        if self.installation.is_some() { self.start_server().await } else { Ok(()) }
     }
 
     /// Waits until the service has logged this.

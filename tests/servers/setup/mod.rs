@@ -1,6 +1,7 @@
 //! The getting-started page, run on three hosts with stock servers, with the mistakes that a user can make on the way.
 
 pub(super) mod host;
+mod host_loss;
 mod page;
 mod settings;
 pub(super) mod tls;
@@ -56,14 +57,14 @@ async fn follow_the_page(family: Family, [db1, db2, db3]: &mut [Host<'_>; 3]) ->
     .await?;
 
     db2.logs("db2 is seeded and replicating").await?;
+    host_loss::until_three_can_lead(db3).await?;
     // Fails if seeding has dropped it.
     db2.value("SET sql_log_bin=0; DROP USER only_here").await?;
 
     let protect = page.next(db1)?;
     for _ in 0..2 {
         let warnings = db1.run(protect).await?.succeeded()?.err;
-        ensure!(warnings.contains("the only coordinator runs on the host of the source db1"));
-        ensure!(warnings.matches("PLM782").count() == 1, "{warnings}");
+        ensure!(!warnings.contains("PLM782"), "{warnings}");
     }
     until_status(db2, "the cluster has its full strength", is_at_full_strength).await?;
     let status = db1.run(page.next(db1)?).await?.succeeded()?.out;
@@ -138,6 +139,7 @@ async fn one_host_is_useful(db1: &Host<'_>, writer: &Writer) -> Result<()> {
     ensure!(!starts_read_only()?);
     let warnings = db1.run("plimsoll protect on").await?.succeeded()?.err;
     ensure!(warnings.contains("with 1 member") && warnings.contains("no replica"), "{warnings}");
+    ensure!(warnings.contains("the only coordinator runs on the host of the source db1"));
     ensure!(starts_read_only()?);
     writer.goes_on().await?;
     db1.run("plimsoll protect off").await?.succeeded()?;
@@ -262,7 +264,7 @@ async fn the_replica_takes_over(db1: &mut Host<'_>, db2: &Host<'_>, writer: Writ
     Ok(())
 }
 
-/// `source` is protected, and the coordinator is down.
+/// `source` is protected. Without its host, no coordinator can lead.
 async fn release_restores_the_event_scheduler(source: &mut Host<'_>) -> Result<()> {
     source.value("SET GLOBAL event_scheduler=ON").await?;
     wait::until("the agent notices", PATIENCE, async || {

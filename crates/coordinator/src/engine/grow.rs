@@ -24,7 +24,7 @@ impl Engine {
         self.differences = state.differences(&grown);
         // A degraded cluster may be down to one server, and gets three again when it is restored.
         if timestamps >= FULL || state.degraded.is_some() && state.members.len() >= FULL {
-            self.timestamp_servers = self.timestamp_servers.max(FULL);
+            self.timestamp_servers = self.timestamp_servers.max(timestamps).max(FULL);
         }
     }
 

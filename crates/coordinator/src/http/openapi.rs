@@ -139,6 +139,20 @@ fn failover(api: &mut Api) {
             "here",
             "The plan's `here`, separated by commas. The request fails if one is now unreachable.",
         )]);
+    api.post("/v1/coordinators/take-over", "takeOver", "Continue with this coordinator alone")
+        .details(
+            "Removes the other nodes from a managed etcd that has lost its quorum (PLM754). Their \
+             hosts must be down.",
+        )
+        .json::<TakingOver>(202, "This coordinator leads within a few seconds.")
+        .errors(&[(409, "It is not the last running coordinator of a managed etcd.")]);
+}
+
+/// A takeover has begun.
+#[derive(JsonSchema)]
+struct TakingOver {
+    /// `taking_over`.
+    state: String,
 }
 
 fn modes(api: &mut Api) {

@@ -11,6 +11,7 @@ use super::Status;
 use crate::board::Board;
 use crate::engine::Member;
 use crate::failover::choose;
+use crate::managed::{CoordinatorState, CoordinatorStatus};
 use crate::picture::Picture;
 use crate::routing::DatabaseEngine;
 
@@ -39,6 +40,8 @@ pub struct Extras {
     pub automatic_failover: Option<bool>,
     /// Why the source canceled the last switchover.
     pub switchover_refused: Option<String>,
+    /// Each host's coordinator; empty without `coordinator.managed_etcd`.
+    pub coordinators: Vec<CoordinatorStatus>,
     #[schemars(skip)]
     pub members: Vec<MemberExtras>,
 }
@@ -102,8 +105,18 @@ impl Extras {
             paused: controls.paused,
             automatic_failover: Some(automatic && !controls.observe && !controls.paused),
             switchover_refused: source.and_then(|entry| entry.details.switchover_refused.clone()),
+            coordinators: board.coordinators.clone(),
             members: picture.state.members.iter().map(member).collect(),
         }
+    }
+
+    /// Whether no managed coordinator could lead without the host of `member`.
+    pub fn store_needs(&self, member: &str) -> bool {
+        let can_lead = |one: &&CoordinatorStatus| {
+            matches!(one.state, CoordinatorState::Leader | CoordinatorState::Standby)
+        };
+        let working = || self.coordinators.iter().filter(can_lead);
+        working().count() < 3 && working().any(|one| one.member.as_str() == member)
     }
 
     /// The body of `/v1/status`.

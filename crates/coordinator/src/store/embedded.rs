@@ -12,7 +12,7 @@ use super::{
 use crate::engine::State;
 
 /// The file in `data_dir`.
-const FILE: &str = "coordinator.redb";
+pub(crate) const FILE: &str = "coordinator.redb";
 /// One row, [`KEY`]: revision and the state as JSON. `-1` is the version of this layout.
 const TABLE: TableDefinition<&str, (u64, &[u8])> = TableDefinition::new("state-1");
 const KEY: &str = "cluster";

@@ -41,7 +41,8 @@ impl Configured {
     }
 }
 
-fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
+/// Writes a whole file, or leaves the old one.
+pub(crate) fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let new = path.with_extension("new");
     let mut file = File::create(&new)?;
     let written = file.write_all(bytes).and_then(|()| file.sync_all());

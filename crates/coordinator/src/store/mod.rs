@@ -26,7 +26,10 @@ use crate::engine::State;
 
 pub(crate) use document::{Document, DocumentStore, load_state, save_state};
 pub use embedded::EmbeddedStore;
+pub(crate) use embedded::FILE as EMBEDDED_FILE;
+pub(crate) use etcd::EtcdMember;
 pub use etcd::EtcdStore;
+pub(crate) use history::replace as replace_file;
 
 /// Grows with each write of a store.
 pub type Revision = u64;

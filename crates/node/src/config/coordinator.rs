@@ -11,7 +11,7 @@ use super::error::Problem;
 use super::load::{Fault, Files, at};
 use super::raw::{RawCoordinator, RawMember, RawMode};
 use super::units::{DurationText, in_range};
-use super::{ClusterConfig, EtcdConfig, HttpAccess, address, etcd, http};
+use super::{AgentConfig, ClusterConfig, EtcdConfig, HttpAccess, address, etcd, http};
 use crate::cluster::{AckWhen, DomainName, MemberName, Rule};
 
 /// The coordinator, and the cluster as it is first made.
@@ -57,6 +57,25 @@ pub struct CoordinatorConfig {
     pub starts_observing: bool,
     /// Members are added with `plimsoll join`, and become voters by themselves. Default: none.
     pub join: Option<JoinConfig>,
+    /// The coordinators run etcd themselves. `store` is then the embedded store, which etcd replaces. Default: none.
+    pub managed_etcd: Option<ManagedEtcd>,
+}
+
+/// `coordinator.managed_etcd`.
+#[derive(Debug, Clone)]
+pub struct ManagedEtcd {
+    /// `host:port` for the other etcd nodes.
+    pub listen: String,
+    /// On 127.0.0.1, for this coordinator.
+    pub client_port: u16,
+    /// The coordinator's directory.
+    pub data_dir: PathBuf,
+    /// The member on this host.
+    pub member: MemberName,
+    /// Its `agent.coordinators`.
+    pub coordinators: Vec<String>,
+    /// This host creates the cluster. On the others, `source` and `members` only name the host's own member.
+    pub first: bool,
 }
 
 /// The coordinator's side of `plimsoll join`.
@@ -89,6 +108,11 @@ const PATIENCE: (DurationText, DurationText) =
     (DurationText(Duration::ZERO), DurationText(Duration::from_secs(86_400)));
 
 impl CoordinatorConfig {
+    /// Whether this file describes a new cluster. A host that has joined takes everything from the store.
+    pub fn is_first_host(&self) -> bool {
+        self.managed_etcd.as_ref().is_none_or(|managed| managed.first)
+    }
+
     /// `tolerate` + 1 members, in as many `domains` as are asked for: never more than there are.
     pub fn rule(&self) -> Rule {
         let (k, least) = (self.tolerate + 1, self.domains);
@@ -135,13 +159,67 @@ fn validate_join(raw: &RawCoordinator, files: &Files) -> Result<Option<JoinConfi
     }))
 }
 
+fn validate_managed_etcd(
+    raw: &RawCoordinator,
+    agent: Option<&AgentConfig>,
+    files: &Files,
+) -> Result<Option<ManagedEtcd>, Fault> {
+    const KEY: &str = "coordinator.managed_etcd";
+    let Some(listen) = raw.managed_etcd.clone() else { return Ok(None) };
+    at(KEY, address::check(&listen).and_then(|()| address::check_reachable(&listen)))?;
+    let client_port =
+        listen.rsplit_once(':').and_then(|(_, port)| port.parse::<u16>().ok()?.checked_add(1));
+    let missing = |key, fix| at(key, Err(Problem::Empty(fix)));
+    match (client_port, &raw.data_dir, agent) {
+        _ if raw.etcd.is_some() => at(KEY, Err(Problem::Twice("etcd".to_owned()))),
+        (None, ..) => at(KEY, Err(Problem::Address(listen))),
+        (_, None, _) => {
+            missing("coordinator.data_dir", "coordinator.managed_etcd keeps its data there")
+        }
+        (.., None) => {
+            missing("agent", "coordinator.managed_etcd needs this host's agent in the same file")
+        }
+        (Some(client_port), Some(data_dir), Some(agent)) => Ok(Some(ManagedEtcd {
+            listen,
+            client_port,
+            data_dir: files.path(data_dir.clone()),
+            member: agent.name.clone(),
+            coordinators: agent.coordinators.clone(),
+            first: raw.source.is_some(),
+        })),
+    }
+}
+
+/// A host that has joined has no `source` and `members`. Its own member stands in for both.
+fn validate_source(
+    raw: &mut RawCoordinator,
+    agent: Option<&AgentConfig>,
+) -> Result<MemberName, Fault> {
+    match (&raw.source, agent) {
+        (Some(source), _) => Ok(source.clone()),
+        (None, Some(agent)) if raw.managed_etcd.is_some() && raw.members.is_empty() => {
+            let (name, listen) = (agent.name.clone(), agent.listen.clone());
+            raw.members = vec![RawMember { name, listen, witness: false, domain: None }];
+            (raw.tolerate, raw.domains, raw.timestamps) = (0, 1, None);
+            Ok(agent.name.clone())
+        }
+        (None, _) => {
+            let missing = Problem::Empty("name the member whose server is the initial source");
+            at("coordinator.source", Err(missing))
+        }
+    }
+}
+
 pub(super) fn validate(
-    raw: RawCoordinator,
+    mut raw: RawCoordinator,
     cluster: ClusterConfig,
     access: Option<HttpAccess>,
+    agent: Option<&AgentConfig>,
     files: &Files,
 ) -> Result<CoordinatorConfig, Fault> {
     let join = validate_join(&raw, files)?;
+    let managed_etcd = validate_managed_etcd(&raw, agent, files)?;
+    let source = validate_source(&mut raw, agent)?;
     let store = match raw.etcd {
         Some(raw) => StoreConfig::Etcd(etcd::validate(raw, files)?),
         None => {
@@ -150,7 +228,7 @@ pub(super) fn validate(
             StoreConfig::Folder(files.path(folder))
         }
     };
-    if matches!(store, StoreConfig::Etcd(_)) {
+    if matches!(store, StoreConfig::Etcd(_)) || managed_etcd.is_some() {
         at("coordinator.listen", address::check_reachable(&raw.listen))?;
         at("coordinator.http", address::check_reachable(&raw.http))?;
     }
@@ -162,7 +240,7 @@ pub(super) fn validate(
     }
     let access = http::required(access, "coordinator.http", &raw.http)?;
     at("coordinator.members", check_members(&raw.members))?;
-    at("coordinator.source", check_source(&raw.members, &raw.source))?;
+    at("coordinator.source", check_source(&raw.members, &source))?;
     let (tolerate, members) = (raw.tolerate, raw.members.len());
     if tolerate >= members {
         return at("coordinator.tolerate", Err(Problem::TooFewMembers { tolerate, members }));
@@ -191,7 +269,7 @@ pub(super) fn validate(
         listen: raw.listen,
         http: raw.http,
         access,
-        source: raw.source,
+        source,
         tolerate,
         domains: raw.domains,
         ack: raw.ack,
@@ -205,6 +283,7 @@ pub(super) fn validate(
         on_promoted: raw.on_promoted,
         starts_observing: raw.initial_mode == RawMode::Observe,
         join,
+        managed_etcd,
     })
 }
 

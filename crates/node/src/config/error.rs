@@ -81,7 +81,7 @@ pub enum Problem {
     Address(String),
     /// Every address of the machine, and so none.
     #[error(
-        "{0:?} is a wildcard address; with coordinator.etcd, write the address at which others \
+        "{0:?} is a wildcard address; with several coordinators, write the address at which others \
          reach this coordinator"
     )]
     Nowhere(String),

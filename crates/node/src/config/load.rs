@@ -184,12 +184,19 @@ fn validate(raw: RawConfig, files: &Files) -> Result<Config, Fault> {
         .transpose()?;
     let coordinator = raw
         .coordinator
-        .map(|raw| coordinator::validate(raw, cluster.clone(), http.clone(), files))
+        .map(|raw| coordinator::validate(raw, cluster.clone(), http.clone(), agent.as_ref(), files))
         .transpose()?;
-    let router = raw
+    let mut router = raw
         .router
         .map(|raw| router::validate(raw, cluster.clone(), http.clone(), files))
         .transpose()?;
+    let own = coordinator.as_ref().filter(|own| own.managed_etcd.is_some());
+    if let Some((router, own)) = router.as_mut().zip(own)
+        && !router.coordinators.contains(&own.listen)
+    {
+        // It names the leader, also when every listed host is down.
+        router.coordinators.push(own.listen.clone());
+    }
     let config =
         Config { path: files.config.to_owned(), cluster, http, agent, coordinator, router };
     check_ports(&config)?;
@@ -222,6 +229,8 @@ fn check_ports(config: &Config) -> Result<(), Fault> {
     if let Some(coordinator) = &config.coordinator {
         listeners.push(("coordinator.listen", &coordinator.listen));
         listeners.push(("coordinator.http", &coordinator.http));
+        let etcd = coordinator.managed_etcd.iter();
+        listeners.extend(etcd.map(|etcd| ("coordinator.managed_etcd", &*etcd.listen)));
     }
     if let Some(router) = &config.router {
         listeners.push(("router.listen", &router.listen));
@@ -245,6 +254,8 @@ fn check_membership(config: &Config) -> Result<(), Problem> {
     };
     let disagree = |what| Err(Problem::Disagree { name: agent.name.to_string(), what });
     match coordinator.members.iter().find(|member| member.name == agent.name) {
+        _ if !coordinator.is_first_host() => Ok(()),
+        None if coordinator.join.is_some() => Ok(()),
         None => disagree("is not in coordinator.members"),
         Some(member) if member.witness && agent.server_connection().is_some() => {
             disagree("has an [agent.server] but is listed as a witness")

@@ -42,7 +42,9 @@ use std::path::PathBuf;
 pub use address::check as check_address;
 pub use agent::{AgentConfig, AgentServer, Backend, Keep};
 pub use archive::{ArchiveConfig, ArchivePlace};
-pub use coordinator::{CoordinatorConfig, JoinConfig, MemberConfig, Promote, StoreConfig};
+pub use coordinator::{
+    CoordinatorConfig, JoinConfig, ManagedEtcd, MemberConfig, Promote, StoreConfig,
+};
 pub use error::{Error, Problem};
 pub use etcd::EtcdConfig;
 pub use http::{HttpAccess, HttpTls};

@@ -232,6 +232,10 @@ pub(super) struct RawCoordinator {
     pub data_dir: Option<PathBuf>,
     /// Keeps the store in etcd, which several coordinators can share and use to elect a leader.
     pub etcd: Option<RawEtcd>,
+    /// `host:port` for an etcd node that this coordinator runs itself, once three hosts have this key and the
+    /// `etcd` program. The node also takes the next port, on 127.0.0.1. Needs `data_dir` and `[agent]`. Only the
+    /// cluster's first host has `source` and `members`.
+    pub managed_etcd: Option<String>,
     /// `host:port` on which the coordinator listens for agents.
     pub listen: String,
     /// `host:port` of the coordinator's HTTP API.
@@ -240,8 +244,8 @@ pub(super) struct RawCoordinator {
     /// become voters by themselves, `members`, `tolerate` and `timestamps` need not be kept up to date, and
     /// a cluster with one timestamp server gets three, and `tolerate` of at least 1, once it has three voters.
     pub join: Option<String>,
-    /// The member whose server is the initial source.
-    pub source: MemberName,
+    /// The member whose server is the initial source. Required, except on a further host with `managed_etcd`.
+    pub source: Option<MemberName>,
     /// How many members can be lost without losing an acknowledged commit. COMMIT returns when `tolerate` +
     /// 1 members have flushed the transaction. Default: 1.
     #[serde(default = "tolerate")]
@@ -258,7 +262,8 @@ pub(super) struct RawCoordinator {
     /// How many agents run a timestamp server: an odd number up to 9. A majority of them must be available.
     /// Default: 3, or 1 with fewer than three members.
     pub timestamps: Option<usize>,
-    /// All members, including witnesses.
+    /// All members, including witnesses. Required with `source`.
+    #[serde(default)]
     pub members: Vec<RawMember>,
     /// The mode of a new cluster. With "observe", COMMITs do not wait for the quorum and there is no
     /// automatic failover. `plimsoll protect on|off` changes it later. Default: "protect".

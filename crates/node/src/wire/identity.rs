@@ -4,6 +4,8 @@ use std::fmt;
 use std::net::SocketAddr;
 use std::sync::{Arc, PoisonError, RwLock};
 
+use ring::hmac;
+
 use super::{Error, TlsMaterial};
 use crate::certificate::Expiry;
 use crate::cluster::MemberName;
@@ -111,6 +113,21 @@ impl Identity {
     /// Until when the certificates are good; none without TLS.
     pub fn expiries(&self) -> Vec<Expiry> {
         self.keys().tls.as_ref().map(|tls| tls.expiries.clone()).unwrap_or_default()
+    }
+
+    /// A key for `purpose` from each cluster secret, the first secret's first. Every host derives the same ones.
+    #[doc(hidden)]
+    pub fn derived_keys(&self, purpose: &str) -> Vec<Vec<u8>> {
+        let text = format!("plimsoll {purpose} of {}", self.cluster);
+        let mut keys = Vec::new();
+        for secret in &self.keys().secrets {
+            let secret = hmac::Key::new(hmac::HMAC_SHA256, secret.cleaned().reveal().as_bytes());
+            let key = hmac::sign(&secret, text.as_bytes()).as_ref().to_vec();
+            if !keys.contains(&key) {
+                keys.push(key);
+            }
+        }
+        keys
     }
 
     pub(super) fn keys(&self) -> Arc<Keys> {

@@ -30,6 +30,9 @@ pub struct Controls {
     pub lost: BTreeSet<MemberName>,
     /// Whether the source runs the event scheduler, as last reported.
     pub event_scheduler: Option<bool>,
+    /// `coordinator.listen` on each member's host, with `coordinator.managed_etcd`.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub coordinators: BTreeMap<MemberName, String>,
     /// At an agent: the source named by the view that these controls came with.
     #[serde(skip)]
     pub source: Option<MemberName>,

@@ -1,7 +1,6 @@
 //! The connection to a coordinator: made again for ever, one session after another.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 
 use plimsoll_node::backoff::Backoff;
@@ -19,7 +18,7 @@ use super::message::{
     ANSWER, Answer, Ask, KNOWN, MAX_BODY, MemberRole, REPORT, REQUEST, Registration, Reply, Report,
     Request, VIEW, View,
 };
-use super::{Controls, Details};
+use super::{Controls, CoordinatorList, Details, REDIRECT};
 
 /// A handshake that takes longer is tried elsewhere.
 const CONNECT_WITHIN: Duration = Duration::from_secs(3);
@@ -41,7 +40,7 @@ const ASKS: usize = 8;
 /// The link of one agent.
 #[derive(Debug)]
 pub struct CoordinatorLink {
-    coordinators: Arc<[String]>,
+    coordinators: CoordinatorList,
     identity: Identity,
     asks: mpsc::Receiver<Asking>,
     report: watch::Receiver<Option<Report>>,
@@ -71,7 +70,6 @@ impl CoordinatorLink {
         identity: Identity,
         registration: Registration,
     ) -> (CoordinatorLink, Handle, watch::Receiver<Option<View>>) {
-        let coordinators: Arc<[String]> = coordinators.into();
         let member = registration.member.clone();
         let (ask_sender, asks) = mpsc::channel(ASKS);
         let (report_sender, report) = watch::channel(None);
@@ -83,7 +81,7 @@ impl CoordinatorLink {
         let (controls, controls_receiver) = watch::channel(Controls::default());
         let handle = Handle {
             member,
-            coordinators: coordinators.clone(),
+            coordinators: coordinators.as_slice().into(),
             asks: ask_sender,
             report: report_sender,
             registration: registration_sender,
@@ -92,7 +90,7 @@ impl CoordinatorLink {
             state: state_receiver,
         };
         let link = CoordinatorLink {
-            coordinators,
+            coordinators: CoordinatorList::new(coordinators),
             identity,
             asks,
             report,
@@ -140,16 +138,12 @@ impl CoordinatorLink {
         let mut backoff = Backoff::new(PAUSE_AT_LEAST, PAUSE_AT_MOST);
         let mut failures = 0usize;
         let mut standing_by = false;
-        let all = self.coordinators.len();
-        for attempt in 0usize.. {
-            let Some(address) = self.coordinators.get(attempt % all.max(1)) else {
-                return;
-            };
-            let address = address.clone();
+        while let Some(address) = self.coordinators.next_address() {
             let end = tokio::select! {
                 () = stop.cancelled() => End::Stopped,
                 end = self.session(&address) => end,
             };
+            let all = self.coordinators.count();
             let was_registered = matches!(*self.state.borrow(), LinkState::Registered { .. });
             if was_registered {
                 failures = 0;
@@ -369,7 +363,13 @@ impl Session<'_> {
         match message.kind {
             VIEW => {
                 let view = message.json().map_err(|error| error.to_string())?;
-                Ok(link.keep_view(view, Controls::of(message)?))
+                let controls = Controls::of(message)?;
+                link.coordinators.learn(&controls);
+                Ok(link.keep_view(view, controls))
+            }
+            REDIRECT => {
+                link.coordinators.redirect(message.json().map_err(|error| error.to_string())?);
+                Ok(None)
             }
             ANSWER => {
                 let answer: Answer = message.json().map_err(|error| error.to_string())?;

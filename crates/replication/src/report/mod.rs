@@ -9,6 +9,7 @@
 
 mod consumer;
 mod controls;
+mod coordinators;
 mod details;
 mod error;
 mod handle;
@@ -21,6 +22,8 @@ pub mod phase;
 pub use consumer::{Consumer, ConsumerAsk};
 #[doc(hidden)]
 pub use controls::Controls;
+#[doc(hidden)]
+pub use coordinators::{CoordinatorList, REDIRECT, Redirect};
 #[doc(hidden)]
 pub use details::{CommitTotals, Commits, Details, PostgresServer, Probe, Seeding};
 pub use error::Error;

@@ -9,7 +9,7 @@ use std::time::Duration;
 use plimsoll_node::backoff::Backoff;
 use plimsoll_node::cluster::MemberName;
 use plimsoll_node::wire::{self, Identity, PeerRole};
-use plimsoll_replication::report::{Controls, MAX_BODY, VIEW, View};
+use plimsoll_replication::report::{Controls, CoordinatorList, MAX_BODY, REDIRECT, VIEW, View};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -28,7 +28,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// Follows the coordinators, and keeps a link to each agent that has a server.
 pub(super) struct Following {
-    pub coordinators: Vec<String>,
+    pub coordinators: CoordinatorList,
     pub identity: Identity,
     pub shared: Arc<Shared>,
     /// By member: the agent's address, and what ends its link when dropped.
@@ -41,8 +41,8 @@ impl Following {
     /// Until `stop`.
     pub async fn run(mut self, stop: CancellationToken) {
         let mut pause = Backoff::new(PAUSE_MIN, PAUSE_MAX);
-        for address in self.coordinators.clone().iter().cycle() {
-            let ended = stop.run_until_cancelled(self.session(address, &stop, &mut pause)).await;
+        while let Some(address) = self.coordinators.next_address() {
+            let ended = stop.run_until_cancelled(self.session(&address, &stop, &mut pause)).await;
             let Some(Err(why)) = ended else { return };
             tracing::debug!(address, why, "no connection to a coordinator");
             if stop.run_until_cancelled(pause.wait()).await.is_none() {
@@ -68,6 +68,10 @@ impl Following {
                 .map_err(|_| "the coordinator is not responding")?;
             let message = message.map_err(|error| error.to_string())?;
             let message = message.ok_or("the coordinator closed the connection")?;
+            if message.kind == REDIRECT {
+                self.coordinators.redirect(message.json().map_err(|error| error.to_string())?);
+                return Err("the coordinator is a standby".to_owned());
+            }
             if message.kind != VIEW {
                 return Err(format!("message of unknown kind {}", message.kind));
             }
@@ -78,6 +82,7 @@ impl Following {
             }
             pause.reset();
             let (source, controls) = (view.source.clone(), Controls::of(&message)?);
+            self.coordinators.learn(&controls);
             self.take(view, stop);
             self.shared.change(|state, _| state.picture.controlled(&source, &controls));
         }

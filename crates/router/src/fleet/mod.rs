@@ -220,7 +220,7 @@ impl Fleet {
         let stop = CancellationToken::new();
         let (links, postgres) = (BTreeMap::new(), CancellationToken::new());
         let following = Following {
-            coordinators,
+            coordinators: plimsoll_replication::report::CoordinatorList::new(coordinators),
             identity,
             shared: shared.clone(),
             links,

@@ -1,6 +1,6 @@
 //! Asks the coordinators' wire ports for the leader's HTTP address.
 //!
-//! The leader sends its view to any peer that connects as a router; a standby closes the connection.
+//! The leader sends its view to any peer that connects as a router; a standby may name the leader.
 //! The handshake proves that both sides know the cluster secret, so the answer can be trusted.
 
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs, UdpSocket};
@@ -14,7 +14,7 @@ use serde::Deserialize;
 
 use super::address::of_member;
 use crate::cluster::causes;
-use crate::report::MAX_BODY;
+use crate::report::{MAX_BODY, REDIRECT, Redirect};
 use crate::wire::{self, Identity, PeerRole};
 
 /// The leading coordinator.
@@ -90,15 +90,39 @@ impl Leader {
     }
 }
 
+/// A standby that redirects is asked again until the leader that it names answers.
 async fn ask(address: &str, identity: &Identity, timeout: Duration) -> anyhow::Result<Leader> {
-    let connection = wire::connect(address, identity, PeerRole::Coordinator, timeout).await?;
+    let began = std::time::Instant::now();
+    loop {
+        let (peer, message) = first_message(address, identity, timeout).await?;
+        if message.kind != REDIRECT {
+            return Ok(Leader { wire: address.to_owned(), peer, view: message.json()? });
+        }
+        if let Some(wire) = message.json::<Redirect>()?.leader
+            && let Ok((peer, message)) = first_message(&wire, identity, timeout).await
+            && message.kind != REDIRECT
+        {
+            return Ok(Leader { wire, peer, view: message.json()? });
+        }
+        ensure!(began.elapsed() < timeout, "the coordinator at {address} knows no running leader");
+        tokio::time::sleep(Duration::from_millis(200)).await;
+    }
+}
+
+async fn first_message(
+    address: &str,
+    identity: &Identity,
+    timeout: Duration,
+) -> anyhow::Result<(SocketAddr, wire::Message)> {
+    let connection =
+        Box::pin(wire::connect(address, identity, PeerRole::Coordinator, timeout)).await?;
     let peer = connection.peer().address;
     let (_sender, receiver) = connection.split();
     let mut receiver = receiver.with_limit(MAX_BODY);
     let Ok(Ok(Some(message))) = tokio::time::timeout(timeout, receiver.next()).await else {
         bail!("the coordinator at {address} is not the leader");
     };
-    Ok(Leader { wire: address.to_owned(), peer, view: message.json()? })
+    Ok((peer, message))
 }
 
 /// Whether `http` is a loopback address of a member that listens on another host. Here it is some other program's port.

@@ -2,17 +2,22 @@
 
 use std::net::ToSocketAddrs;
 
-use crate::coordinator::{Extras, Status};
+use crate::coordinator::CoordinatorState::{Leader, Spare, Standby, Starting};
+use crate::coordinator::{CoordinatorState, Extras, Status};
 
 /// The fewest members that survive the loss of one.
 const FULL: usize = 3;
 
 /// Whether running members are about to strengthen the cluster, as after `plimsoll join`.
-pub(super) fn is_growing(status: &Status) -> bool {
+pub(super) fn is_growing(status: &Status, extras: &Extras) -> bool {
     let live = || status.members.iter().filter(|member| member.live);
+    let count = |states: &[CoordinatorState]| {
+        extras.coordinators.iter().filter(|one| states.contains(&one.state)).count()
+    };
     let grew = status.generation > Some(1);
     live().any(|member| member.standing != "counts")
         || grew && live().count() >= FULL && status.timestamps.servers.len() < FULL
+        || count(&[Leader, Standby, Starting, Spare]) >= FULL && count(&[Leader, Standby]) < FULL
 }
 
 /// One sentence each. `tolerate` is the quorum policy's; `coordinators` are their addresses.
@@ -53,6 +58,12 @@ pub(super) fn warnings(
         );
     }
     let member = status.members.iter().find(|member| member.name == *source);
+    let can_lead = extras.coordinators.iter().filter(|one| matches!(one.state, Leader | Standby));
+    let managed: Vec<String> = can_lead.map(|one| one.listen.clone()).collect();
+    let (coordinators, several) = match managed.is_empty() {
+        true => (coordinators, "run several coordinators"),
+        false => (&managed[..], "have three hosts with etcd installed"),
+    };
     if let Some(member) = member
         && !coordinators.is_empty()
         && coordinators.iter().all(|coordinator| same_host(coordinator, &member.listen))
@@ -61,7 +72,7 @@ pub(super) fn warnings(
         found.push(format!(
             "{which} coordinator runs on the host of the source {source}. A failed server is \
              replaced, but no failover can happen when that whole host dies. Move the source to \
-             another host with `plimsoll switchover`, or run several coordinators"
+             another host with `plimsoll switchover`, or {several}"
         ));
     }
     found

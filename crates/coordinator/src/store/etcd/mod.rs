@@ -6,6 +6,7 @@
 
 mod answer;
 mod gateway;
+mod members;
 
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -19,6 +20,7 @@ use tokio::time::Instant;
 
 use self::answer::{Granted, Kept, KeyValue, Range, Transaction};
 use self::gateway::Gateway;
+pub(crate) use self::members::EtcdMember;
 use super::{
     Document, DocumentStore, Error, Leader, Lease, Revision, Store, load_state, save_state,
 };

@@ -65,6 +65,11 @@ impl ConfigFile {
         &self.path
     }
 
+    /// The TOML, without a byte order mark.
+    pub fn text(&self) -> &str {
+        self.text.trim_start_matches(text_file::BOM)
+    }
+
     pub fn addresses(&self) -> Result<Addresses, Error> {
         self.validate(|RawConfig { http, agent, coordinator, router, .. }, _| {
             let of_agent = agent.iter().flat_map(|agent| &agent.coordinators);

@@ -1,0 +1,113 @@
+//! Carries out the [`plan`](super::plan), while this coordinator leads.
+
+use std::time::Duration;
+
+use plimsoll_node::cluster::causes;
+use tokio::time::Instant;
+use tracing::{debug, info};
+
+use super::peers::{Peers, Roster};
+use super::plan::{Facts, Step};
+use crate::engine;
+use crate::seat::Term;
+use crate::store::{Error, EtcdStore};
+
+/// Longer than a hello is valid, so that no node is removed because of an old one.
+const REMOVE_AFTER: Duration = Duration::from_secs(3);
+/// Lets the former source see the new one, and keeps handovers apart.
+const RESIGN_AFTER: Duration = Duration::from_secs(2);
+/// Longer than an election or a node's start.
+const ALARM_AFTER: Duration = Duration::from_secs(5);
+
+/// Since when a value has been the same.
+#[derive(Debug, Default)]
+struct Steady<T>(Option<(T, Instant)>);
+
+impl<T: PartialEq> Steady<T> {
+    fn age(&mut self, value: T) -> Duration {
+        match &self.0 {
+            Some((known, since)) if *known == value => since.elapsed(),
+            _ => {
+                self.0 = Some((value, Instant::now()));
+                Duration::ZERO
+            }
+        }
+    }
+}
+
+/// The leader's memory between two looks.
+#[derive(Debug, Default)]
+pub(super) struct Duties {
+    step: Steady<Option<Step>>,
+    resign: Steady<bool>,
+    alarmed: Steady<bool>,
+}
+
+/// What a look has found. Both are false during a change of source.
+#[derive(Debug, Default)]
+pub(super) struct Due {
+    pub resign: bool,
+    /// There are enough hosts to replace the embedded store.
+    pub start_etcd: bool,
+}
+
+impl Duties {
+    /// Publishes the roster and the status, and takes the next step. `etcd` is `None` with the embedded store.
+    pub async fn look(&mut self, term: &Term, peers: &Peers, etcd: Option<&EtcdStore>) -> Due {
+        let nodes = match etcd {
+            Some(etcd) => etcd.members().await,
+            None => Ok(Vec::new()),
+        };
+        let (Ok(nodes), picture) = (nodes, term.core.picture()) else { return Due::default() };
+        let state = &picture.state;
+        let facts = Facts {
+            own: peers.own(),
+            others: peers.live(),
+            known: picture.controls.coordinators.clone(),
+            members: state.members.iter().map(|member| member.name.clone()).collect(),
+            source: state.source.clone(),
+            nodes,
+        };
+        let roster = Roster {
+            cluster: state.cluster.to_string(),
+            source: facts.source.clone(),
+            coordinators: facts.known.values().cloned().collect(),
+            nodes: facts.nodes.clone(),
+        };
+        peers.update(|own| own.roster = Some(roster));
+        let mut alarms = facts.alarms();
+        if self.alarmed.age(alarms.is_empty()) < ALARM_AFTER {
+            alarms.clear();
+        }
+        let calm = {
+            let mut board = term.board.lock();
+            (board.coordinators, board.coordinator_alarms) = (facts.statuses(), alarms);
+            let open = state.succession.as_ref().is_none_or(|last| last.step == engine::Step::Open);
+            open && board.doubted().is_none() && picture.old.is_none()
+        };
+        let step = facts.next_step();
+        let age = self.step.age(step.clone());
+        if let (Some(etcd), Some(step)) = (etcd, step)
+            && (age >= REMOVE_AFTER || !matches!(step, Step::Remove(_)))
+        {
+            match take(etcd, &step).await {
+                Ok(()) => info!(?step, "changed the nodes of etcd"),
+                // For example in the 5 s after another change.
+                Err(error) => debug!(?step, error = causes(&error), "etcd refused a change"),
+            }
+        }
+        let resign = calm && facts.should_resign();
+        Due {
+            resign: self.resign.age(resign) >= RESIGN_AFTER && resign,
+            start_etcd: calm && facts.can_be_full(),
+        }
+    }
+}
+
+async fn take(etcd: &EtcdStore, step: &Step) -> Result<(), Error> {
+    match step {
+        Step::Add(url) => etcd.add_learner(url).await,
+        Step::Promote(id) => etcd.promote(id).await,
+        Step::Remove(id) => etcd.remove(id).await,
+    }
+}

@@ -1,0 +1,413 @@
+//! `coordinator.managed_etcd`: every host runs a coordinator, and three of them an etcd node.
+//!
+//! The first host starts with the embedded store. When two more hosts have etcd, it copies that store into a
+//! new node and renames the store's file. That rename is the commit point: before it, the node is scratch.
+//! The leader then adds the others, one learner at a time. etcd does all consensus.
+//!
+//! [`peers`]: what the coordinators tell each other. [`plan`]: the leader's decisions, which [`leader`] carries
+//! out. [`node`]: this host's etcd. This file: which store the coordinator uses.
+
+mod certificates;
+mod leader;
+mod node;
+mod peers;
+mod plan;
+
+use std::fs;
+use std::time::Duration;
+
+use anyhow::{Context, bail};
+use plimsoll_node::cluster::causes;
+use plimsoll_node::config::{CoordinatorConfig, ManagedEtcd, StoreConfig};
+use plimsoll_node::explain::Code;
+use plimsoll_node::wire::Identity;
+use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
+use tracing::{debug, info, warn};
+
+use self::leader::Duties;
+pub use self::node::etcd_is_installed;
+use self::node::{Directory, Node, Process};
+pub(crate) use self::peers::Peers;
+pub use self::peers::SHARED_KEYS;
+pub use self::plan::{CoordinatorState, CoordinatorStatus};
+use crate::run::Outputs;
+use crate::seat::Seat;
+use crate::store::{
+    Configured, DocumentStore, EMBEDDED_FILE, EmbeddedStore, EtcdStore, Leader, Lease, Store,
+};
+
+/// The embedded store's name after its content has moved to etcd.
+const MOVED: &str = "coordinator.redb.moved";
+const LOOK_EVERY: Duration = Duration::from_millis(500);
+/// For conditions that cost nothing to check.
+const POLL: Duration = Duration::from_millis(50);
+/// Running coordinators have sent a hello by then, and a standby has taken a released lease.
+const HEARD_WITHIN: Duration = Duration::from_secs(2);
+/// A node that has no quorum by then is reported.
+const QUORUM_WITHIN: Duration = Duration::from_secs(15);
+/// After a failed attempt to leave the embedded store.
+const RETRY_AFTER: Duration = Duration::from_secs(60);
+
+/// Runs the coordinator on the store that this host has at the moment.
+pub(crate) struct Manager {
+    pub config: CoordinatorConfig,
+    pub managed: ManagedEtcd,
+    pub identity: Identity,
+    pub peers: Peers,
+    pub outputs: Outputs,
+}
+
+/// Why the coordinator stops using its etcd node for a moment.
+enum Interruption {
+    Resign,
+    Removed,
+    Takeover,
+    NewSecret,
+}
+
+/// The coordinator's connection to this host's node.
+struct Local {
+    config: CoordinatorConfig,
+    store: EtcdStore,
+    seeds: Vec<Vec<u8>>,
+}
+
+impl Manager {
+    /// Until `stop`, or until this host's files cannot be used.
+    pub async fn run(self, stop: CancellationToken) -> anyhow::Result<()> {
+        let directory = Directory::new(&self.managed);
+        // The first hello must name the node, or the leader would take it for lost.
+        let node = directory.load()?;
+        self.peers.update(|own| own.node = node.map(|node| node.id));
+        let announcing = stop.child_token();
+        let _ends_it = announcing.clone().drop_guard();
+        let announce = self.peers.clone().announce(self.identity.clone());
+        tokio::spawn(announcing.run_until_cancelled_owned(announce));
+
+        if let Some(store) = self.embedded_store(&directory).await? {
+            Box::pin(self.use_embedded(&store, &directory, &stop)).await?;
+        }
+        while !stop.is_cancelled() {
+            let node = match directory.load()? {
+                Some(node) => node,
+                None => {
+                    self.forget_node(&directory)?;
+                    let Some(node) = stop.run_until_cancelled(self.wait_as_spare()).await else {
+                        break;
+                    };
+                    directory.save(&node)?;
+                    node
+                }
+            };
+            Box::pin(self.use_etcd(&node, &directory, &stop)).await?;
+        }
+        Ok(())
+    }
+
+    fn forget_node(&self, directory: &Directory) -> anyhow::Result<()> {
+        self.peers.update(|own| own.node = None);
+        directory.delete()
+    }
+
+    /// The embedded store, if it has content or this host is to create the cluster.
+    async fn embedded_store(&self, directory: &Directory) -> anyhow::Result<Option<EmbeddedStore>> {
+        let folder = &self.managed.data_dir;
+        if folder.join(EMBEDDED_FILE).exists() {
+            let store = EmbeddedStore::open(folder)?;
+            if store.load_document().await?.is_some() {
+                return Ok(Some(store));
+            }
+        }
+        if !self.managed.first || folder.join(MOVED).exists() || directory.load()?.is_some() {
+            return Ok(None);
+        }
+        // After the loss of its disk, this host must not create a second cluster with its server as the source.
+        sleep(HEARD_WITHIN).await;
+        if self.peers.live().iter().any(|other| other.node.is_some() || other.roster.is_some()) {
+            return Ok(None);
+        }
+        Ok(Some(EmbeddedStore::open(folder)?))
+    }
+
+    /// Campaigns on `store` once `before` has ended, and until `until` has. `None`: `stop` came first.
+    async fn campaign<T>(
+        &self,
+        (config, store): (&CoordinatorConfig, Configured),
+        before: impl Future<Output = ()>,
+        until: impl Future<Output = T>,
+        stop: &CancellationToken,
+    ) -> anyhow::Result<Option<T>> {
+        let turn = stop.child_token();
+        let campaigning = async {
+            let _ends_the_other = turn.clone().drop_guard();
+            turn.run_until_cancelled(before).await;
+            Box::pin(self.outputs.campaign(config.clone(), store, turn.clone())).await
+        };
+        let watching = async {
+            let _ends_the_other = turn.clone().drop_guard();
+            turn.run_until_cancelled(until).await
+        };
+        let (ended, reason) = tokio::join!(campaigning, watching);
+        self.outputs.seat.send_replace(Seat::Begins);
+        self.peers.update(|own| (own.ready, own.roster) = (false, None));
+        ended?;
+        Ok(reason)
+    }
+
+    /// Until its content is in etcd, or `stop`.
+    async fn use_embedded(
+        &self,
+        embedded: &EmbeddedStore,
+        directory: &Directory,
+        stop: &CancellationToken,
+    ) -> anyhow::Result<()> {
+        let source = Configured::Embedded(embedded.clone());
+        let mut pause = Duration::ZERO;
+        loop {
+            self.forget_node(directory)?;
+            let preparing = Box::pin(self.prepare_etcd(directory, pause));
+            let prepared = self.campaign((&self.config, source.clone()), async {}, preparing, stop);
+            let Some((process, target)) = prepared.await? else { return Ok(()) };
+            let copied = Box::pin(copy(&source, &target)).await;
+            process.stop().await;
+            match copied.and_then(|node| directory.save(&node)) {
+                Ok(()) => break,
+                Err(error) => warn_of_failed_move(&error),
+            }
+            pause = RETRY_AFTER;
+        }
+        let folder = &self.managed.data_dir;
+        fs::rename(folder.join(EMBEDDED_FILE), folder.join(MOVED))
+            .and_then(|()| fs::File::open(folder)?.sync_all())
+            .with_context(|| format!("cannot rename {EMBEDDED_FILE} in {}", folder.display()))?;
+        info!("the coordinator's store has moved to etcd");
+        Ok(())
+    }
+
+    /// Does the leader's duties, and returns an empty, working etcd once there are enough hosts.
+    async fn prepare_etcd(
+        &self,
+        directory: &Directory,
+        mut pause: Duration,
+    ) -> (Process, EtcdStore) {
+        let due = tokio::sync::watch::Sender::new(false);
+        let mut is_due = due.subscribe();
+        let looking = async {
+            let mut duties = Duties::default();
+            loop {
+                let term = self.outputs.seat.borrow().term();
+                if let Ok(term) = &term {
+                    due.send_replace(duties.look(term, &self.peers, None).await.start_etcd);
+                }
+                sleep(if term.is_ok() { LOOK_EVERY } else { POLL }).await;
+            }
+        };
+        let preparing = async {
+            loop {
+                sleep(std::mem::replace(&mut pause, RETRY_AFTER)).await;
+                drop(is_due.wait_for(|due| *due).await);
+                match self.start_first_node(directory).await {
+                    Ok(started) => return started,
+                    Err(error) => warn_of_failed_move(&error),
+                }
+            }
+        };
+        tokio::select! {
+            never = looking => never,
+            started = preparing => started,
+        }
+    }
+
+    async fn start_first_node(
+        &self,
+        directory: &Directory,
+    ) -> anyhow::Result<(Process, EtcdStore)> {
+        directory.delete()?;
+        let Local { store, .. } = self.connect(directory)?;
+        let process = directory.run(&[], false);
+        wait_for_quorum(&store).await;
+        if let Err(error) = store.check_quorum().await {
+            process.stop().await;
+            return Err(error.into());
+        }
+        Ok((process, store))
+    }
+
+    fn seeds(&self) -> Vec<Vec<u8>> {
+        self.identity.derived_keys("etcd CA")
+    }
+
+    fn connect(&self, directory: &Directory) -> anyhow::Result<Local> {
+        let seeds = self.seeds();
+        let etcd = directory.certify(&seeds)?;
+        let own: Leader = self.peers.own().address;
+        let store = EtcdStore::new(&etcd, &self.config.cluster.name, &own)?;
+        let config = CoordinatorConfig { store: StoreConfig::Etcd(etcd), ..self.config.clone() };
+        Ok(Local { config, store, seeds })
+    }
+
+    /// Names the leader to whoever asks, until that has added a node for this host.
+    async fn wait_as_spare(&self) -> Node {
+        let (own, began) = (self.peers.own(), tokio::time::Instant::now());
+        loop {
+            match self.peers.leader() {
+                Some((leader, roster)) => {
+                    self.outputs.seat.send_replace(Seat::Behind(leader.address));
+                    let (ours, others): (Vec<_>, Vec<_>) =
+                        roster.nodes.into_iter().partition(|node| node.urls.contains(&own.url()));
+                    // A node that has run before must not start again without its data.
+                    if let Some(node) = ours.into_iter().find(|node| node.name.is_empty()) {
+                        let others =
+                            others.iter().map(|one| format!("{}={}", one.name, one.urls.concat()));
+                        self.outputs.seat.send_replace(Seat::Begins);
+                        return Node {
+                            cluster: roster.cluster,
+                            id: node.id,
+                            others: others.collect(),
+                        };
+                    }
+                }
+                None if began.elapsed() < HEARD_WITHIN => {}
+                None => drop(self.outputs.seat.send_replace(Seat::Alone)),
+            }
+            sleep(4 * POLL).await;
+        }
+    }
+
+    /// Until the leader has removed the node, or `stop`.
+    async fn use_etcd(
+        &self,
+        node: &Node,
+        directory: &Directory,
+        stop: &CancellationToken,
+    ) -> anyhow::Result<()> {
+        self.peers.update(|own| own.node = Some(node.id.clone()));
+        let mut alone = false;
+        loop {
+            let local = self.connect(directory)?;
+            let process = directory.run(&node.others, alone);
+            let ended = self.serve(&local, node, stop).await;
+            process.stop().await;
+            alone = match ended? {
+                None => return Ok(()),
+                Some(Interruption::Removed) => {
+                    info!("this host's etcd node was removed; deleting its data");
+                    return self.forget_node(directory);
+                }
+                Some(Interruption::Takeover) => {
+                    warn!(code = %Code::COORDINATORS_LOST, "removing the other nodes from etcd");
+                    true
+                }
+                Some(Interruption::NewSecret | Interruption::Resign) => false,
+            };
+        }
+    }
+
+    /// Until etcd must be stopped.
+    async fn serve(
+        &self,
+        local: &Local,
+        node: &Node,
+        stop: &CancellationToken,
+    ) -> anyhow::Result<Option<Interruption>> {
+        let mut resigned = false;
+        loop {
+            let before = async move {
+                if resigned {
+                    drop(timeout(HEARD_WITHIN, self.another_leads()).await);
+                }
+                wait_for_quorum(&local.store).await;
+            };
+            let until = async {
+                tokio::select! {
+                    () = self.peers.takeover_requested() => Interruption::Takeover,
+                    reason = self.watch(local, node) => reason,
+                }
+            };
+            let store = (&local.config, Configured::Etcd(local.store.clone()));
+            match self.campaign(store, Box::pin(before), Box::pin(until), stop).await? {
+                Some(Interruption::Resign) => info!("passing the leadership to another host"),
+                other => return Ok(other),
+            }
+            resigned = true;
+        }
+    }
+
+    async fn another_leads(&self) {
+        while self.peers.leader().is_none() {
+            sleep(POLL).await;
+        }
+    }
+
+    /// Does the duties of a leader or a standby.
+    async fn watch(&self, local: &Local, node: &Node) -> Interruption {
+        let (mut duties, mut seats) = (Duties::default(), self.outputs.seat.subscribe());
+        while local.seeds == self.seeds() {
+            let seat = seats.borrow_and_update().clone();
+            let term = seat.term();
+            self.peers.update(|own| own.ready = term.is_ok() || seat.leader().is_some());
+            if let Ok(term) = term {
+                if duties.look(&term, &self.peers, Some(&local.store)).await.resign {
+                    return Interruption::Resign;
+                }
+            } else {
+                duties = Duties::default();
+                self.peers.update(|own| own.roster = None);
+                if self.is_removed(node) {
+                    return Interruption::Removed;
+                }
+                self.keep_etcd_leader_off_the_source(&local.store, node).await;
+            }
+            drop(timeout(LOOK_EVERY, seats.changed()).await);
+        }
+        Interruption::NewSecret
+    }
+
+    /// A node that has a quorum is not given up, whatever a former leader's last hello says.
+    fn is_removed(&self, node: &Node) -> bool {
+        let Some((_, roster)) = self.peers.leader() else { return false };
+        let listed = roster.nodes.iter().any(|listed| listed.id == node.id);
+        roster.cluster == node.cluster && !listed && !self.peers.own().ready
+    }
+
+    /// An election in etcd would add more than a second to a failover.
+    async fn keep_etcd_leader_off_the_source(&self, store: &EtcdStore, node: &Node) {
+        if let Some((leader, roster)) = self.peers.leader()
+            && roster.source == self.managed.member
+            && let Some(target) = leader.node
+            && let Err(error) = store.pass_leadership(&node.id, &target).await
+        {
+            debug!(error = causes(&error), "etcd's leader may be on the source's host");
+        }
+    }
+}
+
+/// Gives up after [`QUORUM_WITHIN`].
+async fn wait_for_quorum(store: &EtcdStore) {
+    let answers = async {
+        while store.check_quorum().await.is_err() {
+            sleep(2 * POLL).await;
+        }
+    };
+    drop(timeout(QUORUM_WITHIN, answers).await);
+}
+
+/// Copies the state and the event history into an empty etcd, and returns its node.
+async fn copy(from: &Configured, to: &EtcdStore) -> anyhow::Result<Node> {
+    let (_, document) = from.load_document().await?.context("the embedded store is empty")?;
+    let history = from.load_history().await?;
+    let Lease::Ours(_) = to.lease().await? else { bail!("the new etcd has a leader already") };
+    to.save_document(None, &document).await?;
+    if let Some(history) = history {
+        Configured::Etcd(to.clone()).save_history(history).await?;
+    }
+    to.release().await;
+    let id = to.members().await?.pop().context("etcd lists no node")?.id;
+    Ok(Node { cluster: document.state.cluster.to_string(), id, others: Vec::new() })
+}
+
+fn warn_of_failed_move(error: &anyhow::Error) {
+    warn!(code = %Code::COORDINATORS_DEGRADED, error = causes(error.as_ref()),
+        "cannot move the coordinator's store to etcd; it stays on this host");
+}

@@ -1,0 +1,295 @@
+//! What the coordinators of a managed etcd tell each other. Each sends its [`Hello`] to every address that it knows.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use plimsoll_node::cluster::MemberName;
+use plimsoll_node::config::{CoordinatorConfig, ManagedEtcd};
+use plimsoll_node::explain::{Code, Coded};
+use plimsoll_node::wire::{self, Connection, Identity, PeerRole};
+use plimsoll_replication::report::{MAX_BODY, Redirect};
+use serde::{Deserialize, Serialize};
+use tokio::sync::{Notify, watch};
+use tokio::time::{Instant, sleep, timeout};
+use tokio_util::sync::{CancellationToken, DropGuard};
+
+use crate::store::{EtcdMember, Leader};
+
+/// Coordinator to coordinator, unanswered: [`Hello`].
+const HELLO: u8 = 70;
+/// A hello is also sent whenever it changes.
+const SEND_EVERY: Duration = Duration::from_millis(500);
+/// A coordinator whose last hello is older is down.
+const LIVE_FOR: Duration = Duration::from_secs(2);
+/// Ends a connection. A takeover needs the other nodes to be silent for as long.
+const SILENCE: Duration = Duration::from_secs(5);
+/// For so long after a leader has gone, clients are told to try again.
+const ELECTED_WITHIN: Duration = Duration::from_secs(8);
+const CONNECT_WITHIN: Duration = Duration::from_secs(1);
+/// Until then a silent coordinator gets hellos, even if no leader lists it.
+const FORGET_AFTER: Duration = Duration::from_secs(3600);
+
+/// The `[coordinator]` keys that must be equal on all hosts, since any of them may lead.
+pub const SHARED_KEYS: [&str; 6] =
+    ["promote", "silence", "agent_grace", "promote_pause", "rebalance", "on_promoted"];
+
+/// A coordinator's state.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Hello {
+    pub member: MemberName,
+    pub address: Leader,
+    /// `coordinator.managed_etcd`.
+    pub etcd: String,
+    /// Its host has the etcd program.
+    pub installed: bool,
+    /// The id of its etcd node, once it has one.
+    pub node: Option<String>,
+    /// Its node is a voter and has a quorum, so it can lead.
+    pub ready: bool,
+    /// The values of [`SHARED_KEYS`].
+    pub settings: Vec<String>,
+    /// The coordinators that it hears.
+    pub hears: BTreeSet<String>,
+    /// Only from the leader.
+    pub roster: Option<Roster>,
+}
+
+/// What the leader knows.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Roster {
+    pub cluster: String,
+    pub source: MemberName,
+    /// Every member's coordinator, running or not.
+    pub coordinators: Vec<String>,
+    /// Empty with the embedded store.
+    pub nodes: Vec<EtcdMember>,
+}
+
+impl Hello {
+    /// How etcd names this host's node.
+    pub fn url(&self) -> String {
+        format!("https://{}", self.etcd)
+    }
+}
+
+/// This coordinator's hello, and the last one of each other.
+#[derive(Debug, Clone)]
+pub(crate) struct Peers(Arc<Shared>);
+
+#[derive(Debug)]
+struct Shared {
+    own: watch::Sender<Hello>,
+    heard: Mutex<BTreeMap<MemberName, (Instant, Hello)>>,
+    configured: Vec<String>,
+    /// When this host got its node, or that gained or lost its quorum.
+    node_changed: Mutex<Instant>,
+    /// When a leader was last heard, this coordinator included.
+    led: Mutex<Option<Instant>>,
+    takeover: Notify,
+}
+
+impl Peers {
+    pub fn new(config: &CoordinatorConfig, managed: &ManagedEtcd) -> Peers {
+        let values: [&dyn std::fmt::Debug; SHARED_KEYS.len()] = [
+            &config.promote,
+            &config.silence,
+            &config.agent_grace,
+            &config.promote_pause,
+            &config.rebalance,
+            &config.on_promoted,
+        ];
+        let own = Hello {
+            member: managed.member.clone(),
+            address: Leader { http: config.http.clone(), listen: config.listen.clone() },
+            etcd: managed.listen.clone(),
+            installed: false,
+            node: None,
+            ready: false,
+            settings: values.iter().map(|value| format!("{value:?}")).collect(),
+            hears: BTreeSet::new(),
+            roster: None,
+        };
+        Peers(Arc::new(Shared {
+            own: watch::Sender::new(own),
+            heard: Mutex::default(),
+            configured: managed.coordinators.clone(),
+            node_changed: Mutex::new(Instant::now()),
+            led: Mutex::default(),
+            takeover: Notify::new(),
+        }))
+    }
+
+    fn heard(&self) -> MutexGuard<'_, BTreeMap<MemberName, (Instant, Hello)>> {
+        lock(&self.0.heard)
+    }
+
+    pub(super) fn own(&self) -> Hello {
+        self.0.own.borrow().clone()
+    }
+
+    pub(super) fn update(&self, change: impl FnOnce(&mut Hello)) {
+        self.0.own.send_if_modified(|own| {
+            let before = own.clone();
+            change(own);
+            if (own.ready, &own.node) != (before.ready, &before.node) {
+                *lock(&self.0.node_changed) = Instant::now();
+            }
+            self.note_leader(own);
+            *own != before
+        });
+    }
+
+    fn note_leader(&self, hello: &Hello) {
+        if hello.roster.is_some() {
+            *lock(&self.0.led) = Some(Instant::now());
+        }
+    }
+
+    fn heard_within(&self, age: Duration) -> Vec<Hello> {
+        let heard = self.heard();
+        heard.values().filter(|(at, _)| at.elapsed() < age).map(|(_, one)| one.clone()).collect()
+    }
+
+    /// The other running coordinators.
+    pub(super) fn live(&self) -> Vec<Hello> {
+        self.heard_within(LIVE_FOR)
+    }
+
+    /// The leader, if that is another running coordinator.
+    pub(super) fn leader(&self) -> Option<(Hello, Roster)> {
+        let heard = self.heard();
+        let leaders =
+            heard.values().filter(|(at, one)| one.roster.is_some() && at.elapsed() < LIVE_FOR);
+        let (_, newest) = leaders.max_by_key(|(at, _)| *at)?;
+        Some((newest.clone(), newest.roster.clone()?))
+    }
+
+    /// Every other coordinator's address that is known here.
+    fn addresses(&self) -> BTreeSet<String> {
+        let (own, heard) = (self.own(), self.heard_within(FORGET_AFTER));
+        let rosters = heard.iter().chain([&own]).filter_map(|one| one.roster.as_ref());
+        let mut all: BTreeSet<String> = self.0.configured.iter().cloned().collect();
+        all.extend(rosters.flat_map(|roster| roster.coordinators.clone()));
+        all.extend(heard.iter().map(|one| one.address.listen.clone()));
+        all.extend(self.live().into_iter().flat_map(|one| one.hears));
+        all.remove(&own.address.listen);
+        all
+    }
+
+    /// For an agent or router that has come to a standby.
+    pub fn redirect(&self) -> Redirect {
+        let leader = self.leader().map(|(leader, _)| leader.address.listen);
+        Redirect { leader, coordinators: self.addresses().into_iter().collect() }
+    }
+
+    /// What an HTTP client is told in place of `why`, and the leader's HTTP address.
+    pub fn refusal(&self, why: Coded) -> (Coded, Option<String>) {
+        if let Some((Hello { address: Leader { http, .. }, .. }, _)) = self.leader() {
+            let text =
+                format!("this coordinator is a standby: send the request to the leader at {http}");
+            return (Coded::new(Code::STANDING_BY, text), Some(http));
+        }
+        if self.is_last() {
+            let text = "the other coordinators are down, and this one cannot lead alone. Start \
+                 Plimsoll on one of their hosts. If they are lost, run `plimsoll promote --force` \
+                 here, or `plimsoll quorum degrade` if the source still runs";
+            return (Coded::new(Code::COORDINATORS_LOST, text), None);
+        }
+        let just_led = lock(&self.0.led).is_some_and(|at| at.elapsed() < ELECTED_WITHIN);
+        if just_led || self.live().iter().any(|one| one.ready) {
+            let text = "the coordinators are electing a leader: try again";
+            return (Coded::new(Code::STANDING_BY, text), None);
+        }
+        (why, None)
+    }
+
+    /// Whether this host has the only running etcd node, and that has no quorum.
+    fn is_last(&self) -> bool {
+        let (own, recent) = (self.own(), self.heard_within(SILENCE));
+        own.node.is_some()
+            && !own.ready
+            && lock(&self.0.node_changed).elapsed() > SILENCE
+            && recent.iter().all(|one| one.node.is_none() && one.roster.is_none())
+    }
+
+    /// Has etcd continue with this host's node alone. `false`: it is not the last one.
+    pub fn take_over(&self) -> bool {
+        let allowed = self.is_last();
+        if allowed {
+            self.0.takeover.notify_waiters();
+        }
+        allowed
+    }
+
+    pub(super) async fn takeover_requested(&self) {
+        self.0.takeover.notified().await;
+    }
+
+    /// Records another coordinator's hellos until its connection ends.
+    pub async fn listen(&self, connection: Connection) {
+        let (_sender, receiver) = connection.split();
+        let (mut receiver, own) = (receiver.with_limit(MAX_BODY), self.own().member);
+        while let Ok(Ok(Some(message))) = timeout(SILENCE, receiver.next()).await {
+            match message.json::<Hello>() {
+                // A configured address can be another name of this host.
+                Ok(hello) if message.kind == HELLO && hello.member != own => {
+                    self.note_leader(&hello);
+                    self.heard().insert(hello.member.clone(), (Instant::now(), hello));
+                }
+                _ => {}
+            }
+        }
+    }
+
+    /// Sends hellos until it is dropped.
+    pub(super) async fn announce(self, identity: Identity) {
+        let mut links: BTreeMap<String, DropGuard> = BTreeMap::new();
+        loop {
+            let hears = self.live().into_iter().map(|one| one.address.listen).collect();
+            let installed = super::etcd_is_installed();
+            self.update(|own| (own.hears, own.installed) = (hears, installed));
+            let addresses = self.addresses();
+            links.retain(|address, _| addresses.contains(address));
+            for address in addresses {
+                links.entry(address.clone()).or_insert_with(|| {
+                    let end = CancellationToken::new();
+                    let link = send(address, identity.clone(), self.0.own.subscribe());
+                    tokio::spawn(end.clone().run_until_cancelled_owned(link));
+                    end.drop_guard()
+                });
+            }
+            sleep(SEND_EVERY).await;
+        }
+    }
+}
+
+fn lock<T>(value: &Mutex<T>) -> MutexGuard<'_, T> {
+    value.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+async fn send(address: String, identity: Identity, mut own: watch::Receiver<Hello>) {
+    loop {
+        let connecting = wire::connect(&address, &identity, PeerRole::Coordinator, CONNECT_WITHIN);
+        if let Ok(connection) = Box::pin(connecting).await {
+            let (sender, mut receiver) = connection.split();
+            let mut sender = sender.with_deadline(SILENCE);
+            // TCP takes minutes to notice a dead host, and then retries seldom. A new connection finds it at once.
+            let renew_at = Instant::now() + 2 * SILENCE;
+            while Instant::now() < renew_at {
+                let hello = own.borrow_and_update().clone();
+                if sender.send_json(HELLO, &hello).await.is_err() {
+                    break;
+                }
+                tokio::select! {
+                    _ = timeout(SEND_EVERY, own.changed()) => {}
+                    _ = receiver.next() => break,
+                }
+            }
+            if Instant::now() >= renew_at {
+                continue;
+            }
+        }
+        sleep(SEND_EVERY).await;
+    }
+}

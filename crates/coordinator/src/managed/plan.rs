@@ -1,0 +1,286 @@
+//! The leader's decisions about etcd's nodes and about who should lead. [pure]
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use plimsoll_node::cluster::MemberName;
+use plimsoll_node::explain::{Code, Coded};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::peers::{Hello, SHARED_KEYS};
+use crate::store::EtcdMember;
+
+/// etcd's size. Two nodes would be less available than one, so it grows only when it can have three.
+const NODES: usize = 3;
+
+/// The coordinator on a member's host.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct CoordinatorStatus {
+    /// The member.
+    pub member: MemberName,
+    /// Where agents and routers reach the coordinator.
+    pub listen: String,
+    /// What it does.
+    pub state: CoordinatorState,
+}
+
+/// What a coordinator does.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum CoordinatorState {
+    /// It makes the decisions.
+    Leader,
+    /// It has a copy of the store, and can lead.
+    Standby,
+    /// Its etcd node is catching up, or does not run.
+    Starting,
+    /// It gets an etcd node when one is needed.
+    Spare,
+    /// Its host lacks the etcd program.
+    NoEtcd,
+    /// It does not answer.
+    Down,
+}
+
+/// A change of etcd's nodes.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Step {
+    /// A learner, by its URL.
+    Add(String),
+    /// By id.
+    Promote(String),
+    /// By id.
+    Remove(String),
+}
+
+/// What the leader sees.
+#[derive(Debug, Clone)]
+pub(super) struct Facts {
+    pub own: Hello,
+    /// The other running coordinators.
+    pub others: Vec<Hello>,
+    /// The stored address of each coordinator.
+    pub known: BTreeMap<MemberName, String>,
+    pub members: Vec<MemberName>,
+    pub source: MemberName,
+    /// Empty with the embedded store.
+    pub nodes: Vec<EtcdMember>,
+}
+
+impl Facts {
+    fn voters(&self) -> usize {
+        self.nodes.iter().filter(|node| !node.learner).count().max(1)
+    }
+
+    fn other_members(&self) -> impl Iterator<Item = &Hello> {
+        self.others.iter().filter(|one| self.members.contains(&one.member))
+    }
+
+    /// The running coordinator that has `node`, or should have it.
+    fn owner(&self, node: &EtcdMember) -> Option<&Hello> {
+        let owns =
+            |one: &&Hello| one.member.as_str() == node.name || node.urls.contains(&one.url());
+        [&self.own].into_iter().chain(&self.others).find(owns)
+    }
+
+    /// The coordinators that could get a node, each on a host that has none.
+    fn spares(&self) -> Vec<&Hello> {
+        let host = |url: &str| url.rsplit_once(':').map(|(host, _)| host.to_owned());
+        let urls = self.nodes.iter().flat_map(|node| node.urls.clone()).chain([self.own.url()]);
+        let mut hosts: BTreeSet<_> = urls.map(|url| host(&url)).collect();
+        let free = self.other_members().filter(|one| one.installed && one.node.is_none());
+        free.filter(|one| hosts.insert(host(&one.url()))).collect()
+    }
+
+    /// Whether there are enough hosts for all nodes.
+    pub fn can_be_full(&self) -> bool {
+        self.own.installed && self.nodes.len().max(1) + self.spares().len() >= NODES
+    }
+
+    /// Whether its member was removed, its host has lost its data or moved, or it was never needed.
+    fn is_obsolete(&self, node: &EtcdMember) -> bool {
+        let started = !node.name.is_empty();
+        match self.owner(node) {
+            _ if self.own.node.as_ref() == Some(&node.id) => false,
+            _ if started && self.members.iter().all(|name| name.as_str() != node.name) => true,
+            Some(owner) => {
+                started
+                    && (owner.node.as_ref() != Some(&node.id) || !node.urls.contains(&owner.url()))
+            }
+            None => node.learner,
+        }
+    }
+
+    pub fn next_step(&self) -> Option<Step> {
+        if let Some(node) = self.nodes.iter().find(|node| self.is_obsolete(node)) {
+            return Some(Step::Remove(node.id.clone()));
+        }
+        if self.nodes.is_empty() || !self.can_be_full() {
+            return None;
+        }
+        // etcd allows one learner at a time.
+        match self.nodes.iter().find(|node| node.learner) {
+            Some(node) => (!node.name.is_empty()).then(|| Step::Promote(node.id.clone())),
+            None if self.nodes.len() < NODES => Some(Step::Add(self.spares().first()?.url())),
+            None => None,
+        }
+    }
+
+    /// A leader that dies with the source delays the failover by 15 s.
+    pub fn should_resign(&self) -> bool {
+        let misplaced = self.own.member == self.source || !self.members.contains(&self.own.member);
+        misplaced && self.other_members().any(|one| one.ready && one.member != self.source)
+    }
+
+    /// In the order of the members.
+    pub fn statuses(&self) -> Vec<CoordinatorStatus> {
+        let status = |member: &MemberName| {
+            let running =
+                [&self.own].into_iter().chain(&self.others).find(|one| one.member == *member);
+            let state = match running {
+                None => CoordinatorState::Down,
+                Some(one) if one.member == self.own.member => CoordinatorState::Leader,
+                Some(one) if one.ready => CoordinatorState::Standby,
+                Some(one) if !one.installed => CoordinatorState::NoEtcd,
+                Some(one) if one.node.is_some() => CoordinatorState::Starting,
+                Some(_) => CoordinatorState::Spare,
+            };
+            let listen = running.map(|one| &one.address.listen).or(self.known.get(member))?;
+            Some(CoordinatorStatus { member: member.clone(), listen: listen.clone(), state })
+        };
+        self.members.iter().filter_map(status).collect()
+    }
+
+    pub fn alarms(&self) -> Vec<Coded> {
+        let mut found = Vec::new();
+        for node in &self.nodes {
+            let url = node.urls.join(", ");
+            let what = match self.owner(node) {
+                Some(owner) if owner.ready => continue,
+                Some(Hello { member, .. }) => format!(
+                    "the etcd node of {member} does not work: see that host's log, and check that \
+                     the other hosts can reach {url}"
+                ),
+                None => format!("the coordinator of {} is down: start Plimsoll there", node.name),
+            };
+            found.push(format!("{what}. Until then, the loss of another host stops failover"));
+        }
+        if self.voters() == 2 && !self.can_be_full() {
+            found.push(
+                "only two coordinators have a copy of the store, so the loss of either host stops \
+                 failover: join a third host that has etcd installed"
+                    .to_owned(),
+            );
+        }
+        for other in self.other_members() {
+            let values = self.own.settings.iter().zip(&other.settings);
+            for (key, _) in SHARED_KEYS.iter().zip(values).filter(|(_, (ours, its))| ours != its) {
+                found.push(format!(
+                    "coordinator.{key} differs between {} and {}, and only the leader's value counts: \
+                     set it on every host, and restart Plimsoll there",
+                    self.own.member, other.member
+                ));
+            }
+        }
+        found.into_iter().map(|text| Coded::new(Code::COORDINATORS_DEGRADED, text)).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::store::Leader;
+
+    fn name(index: usize) -> MemberName {
+        MemberName::new(format!("db{index}")).unwrap()
+    }
+
+    /// db1 leads and is the source. The first `voters` of `hosts` have a node, whose id is their number.
+    fn cluster(hosts: usize, voters: usize) -> Facts {
+        let hello = |index: usize| Hello {
+            member: name(index),
+            address: Leader { http: format!("h{index}:2"), listen: format!("h{index}:1") },
+            etcd: format!("h{index}:3"),
+            installed: true,
+            node: (index <= voters).then(|| index.to_string()),
+            ready: index <= voters,
+            settings: vec!["Auto".into()],
+            hears: BTreeSet::new(),
+            roster: None,
+        };
+        let node = |index: usize| EtcdMember {
+            id: index.to_string(),
+            name: name(index).to_string(),
+            urls: vec![hello(index).url()],
+            learner: false,
+        };
+        Facts {
+            own: hello(1),
+            others: (2..=hosts).map(hello).collect(),
+            known: (1..=hosts).map(|index| (name(index), format!("h{index}:1"))).collect(),
+            members: (1..=hosts).map(name).collect(),
+            source: name(1),
+            nodes: (1..=voters).map(node).collect(),
+        }
+    }
+
+    #[test]
+    fn etcd_grows_only_towards_three_hosts() {
+        assert!(!cluster(2, 0).can_be_full() && cluster(3, 0).can_be_full());
+        assert_eq!(cluster(2, 1).next_step(), None);
+        assert_eq!(cluster(3, 1).next_step(), Some(Step::Add("https://h2:3".into())));
+        assert_eq!(cluster(5, 3).next_step(), None);
+        let spoilers: [fn(&mut Facts); 4] = [
+            |facts| facts.others[1].installed = false,
+            |facts| facts.others[1].etcd = "h2:13".into(),
+            |facts| facts.own.installed = false,
+            |facts| facts.members.truncate(2),
+        ];
+        for spoil in spoilers {
+            let mut facts = cluster(3, 0);
+            spoil(&mut facts);
+            assert!(!facts.can_be_full(), "{facts:?}");
+        }
+    }
+
+    #[test]
+    fn a_learner_is_promoted_only_while_a_third_host_is_there() {
+        let mut facts = cluster(3, 2);
+        facts.nodes[1].learner = true;
+        assert_eq!(facts.next_step(), Some(Step::Promote("2".into())));
+        facts.others.truncate(1);
+        assert_eq!(facts.next_step(), None);
+        facts.others.clear();
+        assert_eq!(facts.next_step(), Some(Step::Remove("2".into())));
+    }
+
+    #[test]
+    fn a_voter_is_removed_only_if_it_cannot_return() {
+        let mut facts = cluster(4, 3);
+        facts.others.remove(0);
+        assert_eq!(facts.next_step(), None);
+        assert!(facts.alarms()[0].text.contains("db2 is down"));
+        assert_eq!(facts.statuses()[1].state, CoordinatorState::Down);
+        facts.members.remove(1);
+        assert_eq!(facts.next_step(), Some(Step::Remove("2".into())));
+
+        let mut facts = cluster(3, 3);
+        facts.others[1].node = None;
+        assert_eq!(facts.next_step(), Some(Step::Remove("3".into())));
+    }
+
+    #[test]
+    fn the_leader_leaves_the_sources_host_only_for_a_ready_standby() {
+        assert!(cluster(3, 3).should_resign() && !cluster(3, 1).should_resign());
+        assert!(!Facts { source: name(2), ..cluster(3, 3) }.should_resign());
+    }
+
+    #[test]
+    fn two_voters_and_differing_settings_are_alarms() {
+        assert!(cluster(3, 3).alarms().is_empty() && cluster(2, 0).alarms().is_empty());
+        assert!(cluster(2, 2).alarms()[0].text.contains("only two"));
+        let mut facts = cluster(3, 3);
+        facts.others[0].settings[0] = "Manual".into();
+        assert!(facts.alarms()[0].text.contains("coordinator.promote differs between db1 and db2"));
+    }
+}

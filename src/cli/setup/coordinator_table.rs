@@ -1,0 +1,97 @@
+//! The `[coordinator]` table that `init` and `join` write.
+
+use std::path::Path;
+
+use plimsoll_coordinator::{SHARED_KEYS, etcd_is_installed};
+use plimsoll_node::config::{Config, ConfigFile};
+
+use super::address::Address;
+use super::config_text::{Host, path, string};
+use crate::cli::terminal::output::note;
+use crate::explain::Coded;
+
+pub(super) const DEFAULT_PORT: u16 = 7100;
+/// For agents, HTTP and `join`.
+const OWN_PORTS: u16 = 3;
+
+/// The ports of this host's coordinator.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Ports {
+    pub first: u16,
+    /// The fourth and fifth, which etcd needs, are free too.
+    pub etcd: bool,
+}
+
+impl Ports {
+    /// Fails unless the coordinator's own ports are free.
+    pub fn check(host: &Host<'_>, first: u16) -> Result<Ports, Coded> {
+        host.address.check_ports(first, OWN_PORTS, "--coordinator-port")?;
+        let is_free = |offset, address: &Address| {
+            first.checked_add(offset).is_some_and(|port: u16| {
+                !(host.agent_port..=host.agent_port + 2).contains(&port)
+                    && address.check_ports(port, 1, "").is_ok()
+            })
+        };
+        let loopback = Address::of([127, 0, 0, 1].into());
+        Ok(Ports {
+            first,
+            etcd: is_free(OWN_PORTS, host.address) && is_free(OWN_PORTS + 1, &loopback),
+        })
+    }
+
+    /// Says what keeps this host from sharing the coordinator's store.
+    pub fn warn(self) {
+        let why = if !self.etcd {
+            let port = u32::from(self.first + (OWN_PORTS - 1)) + 1;
+            format!("port {port} or {} is taken; --coordinator-port moves them", port + 1)
+        } else if !etcd_is_installed() {
+            "etcd is not installed; install it now or later (Debian: etcd-server)".to_owned()
+        } else {
+            return;
+        };
+        note(format!(
+            "warning: {why}. Failover survives the loss of any host only if three hosts can run etcd."
+        ));
+    }
+
+    fn table(self, host: &Host<'_>, data_dir: &Path) -> String {
+        let address = |offset| string(&host.address.with_port(self.first + offset));
+        let etcd = self.etcd.then(|| format!("managed_etcd = {}\n", address(OWN_PORTS)));
+        format!(
+            "\n[coordinator]\ndata_dir = {}\nlisten = {}\nhttp = {}\njoin = {}\n{}",
+            path(data_dir),
+            address(0),
+            address(1),
+            address(2),
+            etcd.unwrap_or_default()
+        )
+    }
+
+    /// For a new cluster whose source is this member.
+    pub fn first_table(self, host: &Host<'_>, data_dir: &Path) -> String {
+        format!(
+            "{}# How the cluster began. `plimsoll status` shows what it is now.\n\
+             source = {name}\ninitial_mode = \"observe\"\ntolerate = 0\n\
+             members = [{{ name = {name}, listen = {agent} }}]\n",
+            self.table(host, data_dir),
+            name = string(host.name.as_str()),
+            agent = string(&host.listen()),
+        )
+    }
+
+    /// For a host that joins. `shared` is from [`shared_keys`].
+    pub fn further_table(self, host: &Host<'_>, data_dir: &Path, shared: &str) -> String {
+        self.table(host, data_dir) + shared
+    }
+}
+
+/// The lines that a new host's table must repeat; `None` if the cluster has no managed etcd.
+pub(super) fn shared_keys(config: &Config) -> anyhow::Result<Option<String>> {
+    if config.coordinator.as_ref().is_none_or(|table| table.managed_etcd.is_none()) {
+        return Ok(None);
+    }
+    let file = ConfigFile::read(&config.path)?;
+    let file: toml::Table = file.text().parse()?;
+    let line = |key: &&str| Some(format!("{key} = {}\n", file.get("coordinator")?.get(*key)?));
+    Ok(Some(SHARED_KEYS.iter().filter_map(line).collect()))
+}
