@@ -43,7 +43,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(500);
 /// For conditions that cost nothing to check.
 const POLL: Duration = Duration::from_millis(50);
 /// Running coordinators have sent a hello by then, and a standby has taken a released lease.
-const HEARD_WITHIN: Duration = Duration::from_secs(2);
+const HEARD_WITHIN: Duration = Duration::from_secs(3);
 /// A node that has no quorum by then is reported.
 const QUORUM_WITHIN: Duration = Duration::from_secs(15);
 /// After a failed attempt to leave the embedded store.

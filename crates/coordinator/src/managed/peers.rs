@@ -11,7 +11,7 @@ use plimsoll_node::wire::{self, Connection, Identity, PeerRole};
 use plimsoll_replication::report::{MAX_BODY, Redirect};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Notify, watch};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::store::{EtcdMember, Leader};
@@ -270,15 +270,17 @@ fn lock<T>(value: &Mutex<T>) -> MutexGuard<'_, T> {
 
 async fn send(address: String, identity: Identity, mut own: watch::Receiver<Hello>) {
     loop {
+        let began = Instant::now();
         let connecting = wire::connect(&address, &identity, PeerRole::Coordinator, CONNECT_WITHIN);
         if let Ok(connection) = Box::pin(connecting).await {
             let (sender, mut receiver) = connection.split();
             let mut sender = sender.with_deadline(SILENCE);
-            // TCP takes minutes to notice a dead host, and then retries seldom. A new connection finds it at once.
-            let renew_at = Instant::now() + 2 * SILENCE;
-            while Instant::now() < renew_at {
+            loop {
                 let hello = own.borrow_and_update().clone();
-                if sender.send_json(HELLO, &hello).await.is_err() {
+                // TCP retries ever more seldom on a dead connection. A new one finds a restarted host at once.
+                if sender.send_json(HELLO, &hello).await.is_err()
+                    || !hello.hears.contains(&address) && began.elapsed() > LIVE_FOR
+                {
                     break;
                 }
                 tokio::select! {
@@ -286,10 +288,7 @@ async fn send(address: String, identity: Identity, mut own: watch::Receiver<Hell
                     _ = receiver.next() => break,
                 }
             }
-            if Instant::now() >= renew_at {
-                continue;
-            }
         }
-        sleep(SEND_EVERY).await;
+        sleep_until(began + SEND_EVERY).await;
     }
 }
