@@ -117,9 +117,11 @@ pub async fn restore_a_backup(db2: &Stock<'_>) -> Result<()> {
     Ok(())
 }
 
-/// With the source's agent and the coordinator away: once with a COMMIT that waits, and once after a restart.
+/// With the source's agent away and no failover: once with a COMMIT that waits, and once after a restart.
 pub async fn release(db1: &mut Stock<'_>, db2: &Stock<'_>, mut writer: Writer) -> Result<Writer> {
     db2.run("plimsoll release --yes").await?.failed_with("the cluster's source is db1")?;
+    // The other hosts' coordinators would replace db1 while its server restarts.
+    db1.ok("plimsoll pause").await?;
     db1.stop_service().await?;
     db1.until_sql(WAITING, "1").await?;
     ensure!(db1.run("plimsoll doctor").await?.out.contains("COMMITs wait (PLM262)"));
@@ -136,6 +138,7 @@ pub async fn release(db1: &mut Stock<'_>, db2: &Stock<'_>, mut writer: Writer) -
     let mut writer = Writer::start(db1)?;
     writer.reaches(db1, &[]).await?;
     protect_again(db1, db2, &mut writer).await?;
+    db1.ok("plimsoll resume").await?;
     Ok(writer)
 }
 
