@@ -50,6 +50,8 @@ use tokio_util::task::TaskTracker;
 use wal::{Disk, Log};
 
 #[doc(hidden)]
+pub use coordinator::addresses::load as saved_coordinators;
+#[doc(hidden)]
 pub use coordinator::view_cache::load as last_view;
 #[doc(hidden)]
 pub use engine::mysql::eligibility::findings::Verified;

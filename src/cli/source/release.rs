@@ -1,5 +1,6 @@
 //! `plimsoll release`: the emergency exit. Makes a source writable without the rest of the cluster.
 
+mod check;
 mod postgres;
 
 use std::path::PathBuf;
@@ -7,17 +8,15 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::Context;
-use plimsoll_node::config::{AgentConfig, AgentPart, ConfigFile, ServerConfig};
-use tokio::time::timeout;
+use plimsoll_node::config::{AgentPart, ConfigFile, ServerConfig};
 
+use self::check::claim_source;
 use crate::apply::{self, Role};
 use crate::cli::terminal::confirm::confirmed;
 use crate::cli::terminal::default_config;
 use crate::cli::terminal::output::{note, say};
 use crate::explain::{Code, Coded};
-use crate::report::{MAX_BODY, View};
 use crate::server::{self, CommitGate, Session, scheduled_events};
-use crate::wire::{self, Identity, PeerRole};
 
 /// For each statement.
 const ANSWER: Duration = Duration::from_secs(5);
@@ -50,7 +49,7 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     let agent = file.agent(&[AgentPart::ClusterSecret, AgentPart::Server, AgentPart::Postgres])?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     if let Some(server) = agent.postgres_server() {
-        return runtime.block_on(Box::pin(postgres::run(&args, &agent, server)));
+        return runtime.block_on(Box::pin(postgres::run(&args, &file, &agent, server)));
     }
     let name = &agent.name;
     let server = &agent
@@ -76,7 +75,8 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     }
     // After the question: a failover may have happened while it was open.
     if !args.force {
-        runtime.block_on(check_is_source(&agent, &mut session))?;
+        let is_replica = runtime.block_on(is_replica(&mut session));
+        runtime.block_on(claim_source(&file, &agent, is_replica))?;
     }
     runtime.block_on(release(server, session, crate::agent::scheduler_ran(&agent.data_dir)))?;
     crate::cli::setup::startup::set_on_this_host(&file, false);
@@ -88,42 +88,10 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-async fn check_is_source(agent: &AgentConfig, session: &mut Session) -> anyhow::Result<()> {
+async fn is_replica(session: &mut Session) -> bool {
     // Without a readable checkpoint no agent has made it a replica.
     let role = apply::read_checkpoint(session).await.ok().flatten().map(|found| found.role);
-    check_view(agent, matches!(role, Some(Role::Replica))).await
-}
-
-/// Refuses a member that is not the source. `is_replica` is what its server says.
-async fn check_view(agent: &AgentConfig, is_replica: bool) -> anyhow::Result<()> {
-    let name = &agent.name;
-    let why = match view(agent).await {
-        Some(View { source, .. }) if source != *name => format!("the cluster's source is {source}"),
-        Some(View { handover: Some(to), .. }) => format!("a switchover to {to} may have completed"),
-        _ if is_replica => "it is a replica".to_owned(),
-        _ => return Ok(()),
-    };
-    let text = format!(
-        "{name} was not released: {why}, so it may lack committed transactions and two servers could take \
-         writes. Release the source instead, or pass --force if no other server can take writes"
-    );
-    Err(Coded::new(Code::RELEASE, text).into())
-}
-
-/// The cluster according to a coordinator, or else to what the agent heard last.
-async fn view(agent: &AgentConfig) -> Option<View> {
-    for address in &agent.coordinators {
-        let asking = async {
-            let identity = Identity::new(&agent.cluster, PeerRole::Router, "release").ok()?;
-            let connection = wire::connect(address, &identity, PeerRole::Coordinator, BRIEFLY);
-            let (_sender, receiver) = connection.await.ok()?.split();
-            receiver.with_limit(MAX_BODY).next().await.ok()??.json::<View>().ok()
-        };
-        if let Ok(Some(view)) = timeout(BRIEFLY, Box::pin(asking)).await {
-            return Some(view);
-        }
-    }
-    crate::agent::last_view(&wal::Disk::system(), &agent.data_dir)
+    matches!(role, Some(Role::Replica))
 }
 
 async fn release(

@@ -120,8 +120,6 @@ pub async fn restore_a_backup(db2: &Stock<'_>) -> Result<()> {
 /// With the source's agent away and no failover: once with a COMMIT that waits, and once after a restart.
 pub async fn release(db1: &mut Stock<'_>, db2: &Stock<'_>, mut writer: Writer) -> Result<Writer> {
     db2.run("plimsoll release --yes").await?.failed_with("the cluster's source is db1")?;
-    // The other hosts' coordinators would replace db1 while its server restarts.
-    db1.ok("plimsoll pause").await?;
     db1.stop_service().await?;
     db1.until_sql(WAITING, "1").await?;
     ensure!(db1.run("plimsoll doctor").await?.out.contains("COMMITs wait (PLM262)"));
@@ -131,6 +129,8 @@ pub async fn release(db1: &mut Stock<'_>, db2: &Stock<'_>, mut writer: Writer) -
     protect_again(db1, db2, &mut writer).await?;
 
     drop(writer);
+    // The other hosts' coordinators would replace db1 while its server restarts.
+    db1.ok("plimsoll pause").await?;
     db1.stop_service().await?;
     db1.pg_ctl("restart").await?;
     ensure!(db1.sql(&["SELECT pg_is_in_recovery()"]).await? == "t");

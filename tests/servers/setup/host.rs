@@ -244,6 +244,12 @@ impl<'a> Host<'a> {
         if self.installation.is_some() { self.start_server().await } else { Ok(()) }
     }
 
+    /// As if Plimsoll's service were disabled.
+    pub async fn power_on_server(&mut self) -> Result<()> {
+        self.network.between(&[self.name], Way::Both, Cable::Whole);
+        self.start_server().await
+    }
+
     /// Waits until the service has logged this.
     pub async fn logs(&self, words: &str) -> Result<()> {
         wait::until(words, PATIENCE, async || {

@@ -24,6 +24,7 @@ async fn the_cluster_survives_the_loss_of_each_host(family: Family) -> Result<()
         Box::pin(build(family, &mut hosts)).await?;
         Box::pin(the_first_host_is_lost(&mut hosts)).await?;
         Box::pin(the_leaders_host_is_lost_with_its_store(&mut hosts)).await?;
+        Box::pin(a_release_stops_failover(&mut hosts)).await?;
         Box::pin(the_secret_is_rotated(&hosts)).await?;
         Box::pin(two_hosts_are_lost(&mut hosts)).await
     };
@@ -124,8 +125,30 @@ async fn the_first_host_is_lost([db1, db2, db3]: &mut [Host<'_>; 3]) -> Result<(
     db3.stop_service().await?;
     db3.start_service()?;
     write_through_router(db3, 1_000_003).await?;
-    db1.power_on().await?;
+
+    // db1's file names only its own coordinator, and its last view says that it is the source.
+    db1.power_on_server().await?;
+    db1.run("plimsoll release --yes").await?.failed_with("the cluster's source is db2")?;
+    db1.run("plimsoll events").await?.succeeded()?;
+    db1.start_service()?;
     until_whole(db1).await
+}
+
+/// Once `release` has accepted the source, the other hosts must not replace it.
+async fn a_release_stops_failover([db1, db2, _]: &mut [Host<'_>; 3]) -> Result<()> {
+    db1.run("plimsoll pause").await?.succeeded()?;
+    db2.stop_service().await?;
+    db2.run("plimsoll release --yes").await?.succeeded()?;
+    let status: Value = serde_json::from_str(&db1.run("plimsoll status --json").await?.out)?;
+    ensure!(status["mode"] == "observe" && status["source"] == "db2", "{status}");
+    db2.start_service()?;
+    until_status(db2, "the release is known", |status| {
+        status["healthy"] == true && status["reasons"].to_string().contains("PLM240")
+    })
+    .await?;
+    db2.run("plimsoll protect on").await?.succeeded()?;
+    db2.run("plimsoll resume").await?.succeeded()?;
+    until_whole(db2).await
 }
 
 /// db2 is the source. If db1 leads, it must not take its empty directory for a new cluster.

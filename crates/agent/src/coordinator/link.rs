@@ -13,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use wal::Disk;
 
-use super::view_cache;
+use super::{addresses, view_cache};
 use crate::storage::open::is_made;
 
 /// What this agent says of itself; `log` once it is open.
@@ -71,6 +71,8 @@ pub(crate) fn link(
     let (shown, view) = watch::channel(None);
     let place = (disk.clone(), config.data_dir.clone());
     tasks.spawn(view_cache::keep(heard, shown, place, known, stop.clone()));
+    let saving = addresses::save(handle.watch_controls(), disk.clone(), config.data_dir.clone());
+    tasks.spawn(stop.clone().run_until_cancelled_owned(saving));
     (handle, view)
 }
 

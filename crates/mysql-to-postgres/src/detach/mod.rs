@@ -33,6 +33,7 @@ const UNINSTALL: &str = "DROP PROCEDURE plimsoll.wait_for; DROP FUNCTION plimsol
 
 /// How to detach.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
 #[schemars(rename = "PostgresDetachRequest")]
 pub struct Request {
     /// How long the replica may take to catch up with the source.

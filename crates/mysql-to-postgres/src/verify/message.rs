@@ -9,6 +9,7 @@ use wal::Lsn;
 
 /// What to compare, and how fast.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
 #[schemars(rename = "PostgresVerifyRequest")]
 pub struct Request {
     /// Names the run. It ends unless its lease is renewed at `/v1/verify`.

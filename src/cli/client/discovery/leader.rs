@@ -13,7 +13,7 @@ use plimsoll_node::config::ClusterConfig;
 use serde::Deserialize;
 
 use super::address::of_member;
-use crate::cluster::causes;
+use crate::cluster::{MemberName, causes};
 use crate::report::{MAX_BODY, REDIRECT, Redirect};
 use crate::wire::{self, Identity, PeerRole};
 
@@ -28,6 +28,8 @@ pub struct Leader {
 /// The part of a view message that is needed here.
 #[derive(Deserialize)]
 struct View {
+    source: Option<MemberName>,
+    handover: Option<MemberName>,
     /// Older coordinators do not send it.
     coordinator_http: Option<String>,
     members: Vec<Member>,
@@ -64,6 +66,11 @@ impl Leader {
         // A DNS query for another coordinator may still be running.
         runtime.shutdown_background();
         found
+    }
+
+    /// The source, and the target of a switchover that is under way.
+    pub fn roles(&self) -> Option<(MemberName, Option<MemberName>)> {
+        Some((self.view.source.clone()?, self.view.handover.clone()))
     }
 
     /// Its HTTP address, as seen from this host.

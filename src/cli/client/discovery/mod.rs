@@ -14,8 +14,7 @@ use anyhow::Context;
 use plimsoll_node::config::{Addresses, ConfigFile, HttpAccess};
 
 pub(crate) use self::address::of_member;
-use self::leader::Leader;
-pub(crate) use self::leader::is_foreign_loopback;
+pub(crate) use self::leader::{Leader, is_foreign_loopback};
 use crate::cli::terminal::default_config;
 use crate::cli::terminal::failure::Usage;
 use crate::cluster::causes;
@@ -171,15 +170,26 @@ impl Discovery {
         let cluster = file
             .cluster()
             .context("asking a coordinator for its HTTP address needs the cluster secret")?;
-        let own = self.addresses.coordinator.iter().map(|own| address::dialable(&own.listen));
-        let wire: Vec<String> =
-            self.addresses.coordinators_wire.iter().cloned().chain(own).collect();
-        Leader::find(&cluster, &wire, timeout)
+        Leader::find(&cluster, &wire_addresses(file)?, timeout)
     }
 
     pub fn file_name(&self) -> String {
         self.file.as_ref().map_or_else(String::new, |file| file.path().display().to_string())
     }
+}
+
+/// The wire ports of the coordinators that `file` names, and of those that its agent has been told of.
+pub(crate) fn wire_addresses(file: &ConfigFile) -> anyhow::Result<Vec<String>> {
+    let Addresses { coordinators_wire: mut all, coordinator, .. } = file.addresses()?;
+    let own = coordinator.map(|own| address::dialable(&own.listen));
+    let disk = wal::Disk::system();
+    let saved = file.agent(&[]).map(|own| crate::agent::saved_coordinators(&disk, &own.data_dir));
+    for address in own.into_iter().chain(saved.unwrap_or_default()) {
+        if !all.contains(&address) {
+            all.push(address);
+        }
+    }
+    Ok(all)
 }
 
 const ADD_COORDINATOR: &str = "pass --coordinator HOST:PORT, or add coordinators = [\"HOST:PORT\"] \

@@ -4,14 +4,14 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::Context;
-use plimsoll_node::config::{AgentConfig, PostgresServerConfig};
+use plimsoll_node::config::{AgentConfig, ConfigFile, PostgresServerConfig};
 use plimsoll_postgres::directory::DataDirectory;
 use plimsoll_postgres::facts::State;
 use plimsoll_postgres::session::{RELEASE_MARK, Session};
 use plimsoll_postgres::{Kind, REWIND_SLOT, SLOT};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{Args, check_view};
+use super::{Args, claim_source};
 use crate::cli::terminal::confirm::confirmed;
 use crate::cli::terminal::output::{note, say};
 use crate::explain::{Code, Coded};
@@ -23,6 +23,7 @@ const POLL: Duration = Duration::from_millis(20);
 
 pub(super) async fn run(
     args: &Args,
+    file: &ConfigFile,
     agent: &AgentConfig,
     server: &PostgresServerConfig,
 ) -> anyhow::Result<ExitCode> {
@@ -49,7 +50,7 @@ pub(super) async fn run(
     // After the question: a failover may have happened while it was open.
     let session = match session {
         Some(session) => session,
-        None => Box::pin(promote_without_login(args, agent, &directory)).await?,
+        None => Box::pin(promote_without_login(args, file, agent, &directory)).await?,
     };
     let state = State::read(&session).await?;
     if !args.force {
@@ -57,7 +58,7 @@ pub(super) async fn run(
             .holds("SELECT EXISTS(SELECT FROM pg_stat_wal_receiver WHERE status='streaming')");
         // A standby that was chosen as the next source may still lack WAL.
         let is_standby = state.in_recovery && (receives.await? || !was_primary);
-        check_view(agent, is_standby).await?;
+        claim_source(file, agent, is_standby).await?;
     }
     if let Some(error) = session.reload_error().await? {
         return Err(error.into());
@@ -93,11 +94,12 @@ pub(super) async fn run(
 
 async fn promote_without_login(
     args: &Args,
+    file: &ConfigFile,
     agent: &AgentConfig,
     directory: &DataDirectory,
 ) -> anyhow::Result<Session> {
     if !args.force {
-        check_view(agent, false).await?;
+        claim_source(file, agent, false).await?;
     }
     note(format!("{} accepts no logins; promoting it with pg_ctl", agent.name));
     directory.promote().await.map_err(|error| {
