@@ -127,9 +127,7 @@ fn carry_out(command: Command) -> anyhow::Result<ExitCode> {
         Command::Invite(args) => printed(setup::invite::run(args)),
         Command::Join(args) => setup::join::run(args),
         Command::Up(args) => up::run(args),
-        Command::Agent(args) => {
-            role::run(args, |file| Config::load(file)?.into_agent(), plimsoll_agent::run)
-        }
+        Command::Agent(args) => daemon::agent::run(args),
         Command::Coordinator(args) => coordinator::run(args),
         Command::Playground(args) => playground::run(args),
         Command::Doctor(args) => printed(doctor::run(args)),

@@ -257,5 +257,29 @@ async fn gaps_and_uncommitted_records_are_refused(
     plimsoll::log::commit_point::store(&wal::LogReader::open(dir)?, middle)?;
     from_log.refuses(&[], "only known to be committed up to").await?;
     from_log.says(&["--assume-committed", "--dry-run"], "DROP TABLE").await?;
-    Ok(fs::write(note, kept)?)
+    fs::write(note, kept)?;
+    a_copy_of_a_growing_log_is_enough(onto, past).await
+}
+
+/// Such a copy has the flush mark of a later moment than its segments.
+async fn a_copy_of_a_growing_log_is_enough(onto: &Restore, past: &Past) -> Result<()> {
+    let copy = onto.temporary.with_file_name("copy");
+    ensure!(
+        Command::new("cp")
+            .arg("-a")
+            .arg(&onto.server.agent.log)
+            .arg(&copy)
+            .status()
+            .await?
+            .success()
+    );
+    let segments = wal::LogReader::open(&copy)?.segments();
+    let newest = segments.iter().rfind(|one| one.last_lsn.is_some()).context("no segment")?;
+    ensure!(!newest.sealed && newest.last_lsn.map(wal::Lsn::get) > past.drop["lsn"].as_u64());
+    fs::OpenOptions::new().write(true).open(&newest.path)?.set_len(newest.bytes - 1)?;
+    let copy = copy.to_string_lossy();
+    let found = plimsoll(&["log", "find", &copy, "--gtid", past.dropped("gtid")]).await?;
+    ensure!(found.contains("a copy taken during writes"), "{found}");
+    let restore = onto.with(&["--backup", &past.dump, "--log", &copy]);
+    restore.says(&["--before", past.dropped("gtid"), "--dry-run"], "DROP TABLE").await
 }

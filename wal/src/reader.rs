@@ -6,12 +6,12 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::beginning::Beginning;
-use crate::recover;
 use crate::view::{FormatKnown, Segment, Shared, View};
 use crate::{
     Body, ClusterId, Cursor, Disk, Epoch, Error, Frame, Incarnation, LogPoint, Lsn, Record,
     Timestamp,
 };
+use crate::{folder, recover};
 
 /// Reads a log. Cheap to clone; any thread.
 #[derive(Debug, Clone)]
@@ -60,9 +60,22 @@ impl LogReader {
     /// # Errors
     /// Those of [`LogReader::open`].
     pub fn open_on(disk: &Disk, dir: &Path) -> Result<LogReader, Error> {
-        let looked = recover::beside_writer(disk, dir, || recover::read_only(disk, dir));
+        let looked = recover::beside_writer(disk, dir, || recover::read_only(disk, dir, false));
         let (identity, view) = looked?;
         Ok(LogReader { shared: Shared::new(disk.clone(), dir.to_owned(), identity, view) })
+    }
+
+    /// As [`LogReader::open`], for a directory that may have been copied while it grew. The log then ends with its last
+    /// whole frame. Also returns the last record that the writer had flushed, if the copy lacks it.
+    #[doc(hidden)]
+    pub fn open_copy(dir: &Path) -> Result<(LogReader, Option<Lsn>), Error> {
+        let disk = Disk::system();
+        // First, because a running writer raises it. The next step reports a failure.
+        let flushed = folder::flushed(&disk, dir).ok().flatten().and_then(|flushed| flushed.last);
+        let looked = recover::beside_writer(&disk, dir, || recover::read_only(&disk, dir, true));
+        let (identity, view) = looked?;
+        let missing = flushed.filter(|last| Some(*last) > view.written.map(|end| end.lsn));
+        Ok((LogReader { shared: Shared::new(disk, dir.to_owned(), identity, view) }, missing))
     }
 
     /// The cluster that this log belongs to.

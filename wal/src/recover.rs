@@ -300,10 +300,14 @@ fn files(disk: &Disk, dir: &Path) -> Result<Vec<(PathBuf, u64, u64)>, Error> {
     Ok(files)
 }
 
-/// Opens a folder without its lock, as it is now.
-pub(crate) fn read_only(disk: &Disk, dir: &Path) -> Result<(folder::Identity, View), Error> {
+/// Opens a folder without its lock, as it is now. Unless it is a `copy`, a log that ends before its flush mark is corrupt.
+pub(crate) fn read_only(
+    disk: &Disk,
+    dir: &Path,
+    copy: bool,
+) -> Result<(folder::Identity, View), Error> {
     let identity = folder::identity(disk, dir)?;
-    let flushed = folder::flushed(disk, dir)?;
+    let flushed = folder::flushed(disk, dir)?.filter(|_| !copy);
     let segments = segments(disk, folder::segments(disk, dir)?, identity.cluster)?;
     let beginning = Beginning::load(disk, dir, identity.cluster)?.map(Arc::new);
     Beginning::check(beginning.as_deref(), dir, segments.first())?;

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use anyhow::Context;
+use plimsoll_node::config::ConfigFile;
 use plimsoll_node::explain::MysqlOnly;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -17,6 +18,8 @@ use crate::http::{Answer, Client};
 pub(crate) struct Agents {
     client: Client,
     pub status: Status,
+    /// The configuration file that applies to this command.
+    pub file: Option<ConfigFile>,
 }
 
 #[derive(Deserialize)]
@@ -33,7 +36,7 @@ impl Agents {
     pub fn of(coordinator: CoordinatorAddress, within: Duration) -> anyhow::Result<Agents> {
         let api = Api::new(coordinator)?;
         let (client, status) = (api.discovery.client(within)?, api.get_json("/v1/status")?);
-        Ok(Agents { client, status })
+        Ok(Agents { client, status, file: api.discovery.file().cloned() })
     }
 
     /// As [`Agents::of`], for a subcommand that a PostgreSQL source does not offer.

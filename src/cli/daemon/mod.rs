@@ -1,5 +1,6 @@
 //! The subcommands that keep running: `up`, `agent`, `coordinator` and `router`.
 
+pub(crate) mod agent;
 pub(crate) mod coordinator;
 pub(crate) mod log_filter;
 pub(crate) mod role;

@@ -25,6 +25,7 @@ use wal::postgres::{self, holds_wal};
 use wal::{BinlogPosition, Find, Gtid, LogReader, Lsn, Timestamp};
 
 use self::rows::{Look, Printer};
+use crate::cli::terminal::output::note;
 use crate::explain::{Code, Coded};
 use crate::wall_clock::Time;
 
@@ -174,6 +175,21 @@ pub(crate) fn open(dir: &Path) -> anyhow::Result<LogReader> {
     LogReader::open(dir).with_context(|| format!("cannot open the log at {}", dir.display()))
 }
 
+/// For searching and restoring, which also work on a copy of a growing log.
+pub(crate) fn open_copy(dir: &Path) -> anyhow::Result<LogReader> {
+    let (reader, missing) = LogReader::open_copy(dir)
+        .with_context(|| format!("cannot open the log at {}", dir.display()))?;
+    if let Some(flushed) = missing {
+        note(format!(
+            "warning: the log at {} lacks LSN {} to {flushed}, which its agent had flushed. That is \
+             normal for a copy taken during writes; otherwise run `plimsoll log verify`",
+            dir.display(),
+            Lsn::after(reader.written().map(|end| end.lsn)),
+        ));
+    }
+    Ok(reader)
+}
+
 fn dump(
     out: &mut impl Write,
     dir: &Path,
@@ -239,7 +255,7 @@ fn verify(out: &mut impl Write, dir: &Path, json: bool) -> anyhow::Result<ExitCo
 }
 
 fn find(out: &mut impl Write, dir: &Path, what: &What, json: bool) -> anyhow::Result<ExitCode> {
-    let reader = open(dir)?;
+    let reader = open_copy(dir)?;
     if holds_wal(&reader) && (what.gtid.is_some() || what.statement.is_some()) {
         let feature = if what.gtid.is_some() { MysqlOnly::Gtid } else { MysqlOnly::Statements };
         return Err(feature.refusal().into());

@@ -7,9 +7,11 @@ use anyhow::Context;
 
 use crate::agent::{NativeAsk as Ask, NativeDone as Done};
 use crate::cli::client::agents::{Agents, has_server};
-use crate::cli::client::api::CoordinatorAddress;
+use crate::cli::client::api::{Api, CoordinatorAddress};
+use crate::cli::inspect::status;
+use crate::cli::setup::startup;
 use crate::cli::terminal::output::say;
-use crate::coordinator::MemberStatus;
+use crate::coordinator::{MemberStatus, Mode};
 use crate::explain::{Code, Coded};
 
 /// A replica may have to wait for the log's first record, and each search reads the log.
@@ -31,7 +33,7 @@ pub struct Args {
 /// # Errors
 /// An agent does not answer or refuses: what was taken until then stays so, the rest replicates on.
 pub fn run(args: Args) -> anyhow::Result<ExitCode> {
-    let agents = Agents::of(args.coordinator, WITHIN)?;
+    let agents = Agents::of(args.coordinator.clone(), WITHIN)?;
     let source = agents.with_server(&agents.status.source)?;
     let ask = |member: &MemberStatus, ask: Ask| -> anyhow::Result<()> {
         let done: Done = agents
@@ -52,5 +54,10 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     }
     shipped?;
     ask(source, Ask::Hold)?;
+    // `detach` has made the source start writable.
+    let (status, extras) = status::fetch(&Api::new(args.coordinator)?)?;
+    if !status.log_format.is_postgres() {
+        startup::follow(agents.file.as_ref(), &status, extras.mode == Mode::Protect);
+    }
     Ok(ExitCode::SUCCESS)
 }

@@ -11,6 +11,7 @@ use anyhow::Context;
 use crate::agent::{NativeAsk as Ask, NativeDone as Done, NativePlace as Place};
 use crate::cli::client::agents::{Agents, has_server};
 use crate::cli::client::api::CoordinatorAddress;
+use crate::cli::setup::startup;
 use crate::cli::terminal::output::{note, say};
 use crate::cluster::reachable;
 use crate::coordinator::{MemberStatus, Status};
@@ -114,12 +115,14 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     }
     if all {
         ask(source, Ask::Leave)?;
-        say(match agents.status.log_format.is_postgres() {
-            true => "now stop the agents and coordinators",
-            false => {
-                "now stop the agents, coordinators and routers, and remove read_only from the \
-                 source's option file: no agent will make it writable after a restart"
-            }
+        say(if agents.status.log_format.is_postgres() {
+            "now stop the agents and coordinators"
+        } else if startup::follow(agents.file.as_ref(), &agents.status, false) {
+            "now stop Plimsoll on all hosts. From now on the source's server starts writable"
+        } else {
+            "now stop the agents, coordinators and routers, and remove read_only from the source's \
+             option file: no agent will make it writable after a restart. After `init` or `join`, \
+             repeating this command as root on its host removes it"
         })?;
     }
     Ok(ExitCode::SUCCESS)

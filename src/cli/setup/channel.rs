@@ -50,6 +50,9 @@ pub(super) struct Request {
     #[serde(default)]
     pub standby: bool,
     pub domain: Option<DomainName>,
+    /// `--replace`.
+    #[serde(default)]
+    pub replace: bool,
     /// Use the invitation: register the member and send the secrets.
     pub commit: bool,
 }
@@ -70,6 +73,9 @@ pub(super) struct Offer {
     pub postgres: Option<ClusterFacts>,
     /// Only for a standby.
     pub primary: Option<Primary>,
+    /// The host takes the place of a lost member with its name and address.
+    #[serde(default)]
+    pub replaces: bool,
     /// TLS and the archive.
     pub settings: ClusterSettings,
     /// Only with `commit`.

@@ -73,6 +73,9 @@ pub struct Args {
     /// Let seeding delete the databases that this server has now, without asking. --yes does not imply this.
     #[arg(long)]
     overwrite: bool,
+    /// Take the place of the lost member with this name, although it had another address. Its old host must stay off.
+    #[arg(long)]
+    replace: bool,
     /// Failure domain, such as a rack or zone.
     #[arg(long, value_name = "NAME")]
     domain: Option<String>,
@@ -228,6 +231,7 @@ impl Join {
             postgres: matches!(self.role, Role::Postgres(_)),
             standby: matches!(self.role, Role::Standby(_)),
             domain,
+            replace: args.replace,
             commit: false,
         };
         let offer = channel.ask(&request).await?;
@@ -237,6 +241,9 @@ impl Join {
         let cluster = offer.cluster.as_str();
         say(format!("Member:  {name}, a {role} in the cluster {}", clean(cluster)))?;
         say(format!("Address: {} (other hosts connect here; --address changes it)", address.host))?;
+        if offer.replaces {
+            say(format!("This host takes the place of the member {name}, which is down."))?;
+        }
         let host = Host { cluster, name, address, agent_port: args.host.agent_port };
         let coordinator = self.coordinator_ports(&offer, &host)?;
         let mut server =
@@ -361,6 +368,9 @@ async fn finish(
         Confirmed::Standby(standby) => standby.finish(&password?).await?,
         Confirmed::Witness => String::new(),
     };
+    if offer.replaces {
+        super::replacement::request(&layout.agent_dir())?;
+    }
     let (mut coordinators, mut own) = (offer.coordinators, String::new());
     if let Some((ports, shared)) = coordinator.zip(offer.coordinator_keys) {
         // A reinstalled host may be listed already.

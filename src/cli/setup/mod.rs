@@ -29,6 +29,7 @@ mod postgres;
 pub(crate) mod postgres_source;
 pub(crate) mod postgres_url;
 mod prepare;
+pub(super) mod replacement;
 mod replica;
 pub(crate) mod service;
 pub(super) mod startup;

@@ -150,7 +150,7 @@ impl JoinService {
             Api::with(Discovery::with_file(&credentials, ConfigFile::read(&self.config)?)?, None)?;
         let status: Status = api.get_json("/v1/status")?;
         check_engine(&status, request)?;
-        check_unique(&status, request)?;
+        let replaces = check_unique(&status, request)?;
         let mut offer = Offer {
             cluster: config.cluster.name.clone(),
             coordinators: coordinators(&config, &self.listen),
@@ -158,6 +158,7 @@ impl JoinService {
             server: None,
             postgres: request.postgres.then(|| facts_for_postgres(&config, &status)).transpose()?,
             primary: None,
+            replaces,
             settings: ClusterSettings::of(&config, server)?,
             secrets: None,
         };
@@ -224,14 +225,30 @@ pub(super) fn check_joinable(
     Err(invitation_refused(format!("{why}; add the member by hand (docs/start/manual-setup.md)")))
 }
 
-/// A name or address may be taken only by an earlier attempt to add the same member, whose agent never ran.
-fn check_unique(status: &Status, request: &Request) -> Result<(), Coded> {
+/// A name or address may be taken only by the same member: one whose agent never ran, or one that is lost.
+/// Returns whether the host replaces a lost one.
+fn check_unique(status: &Status, request: &Request) -> Result<bool, Coded> {
+    let mut replaces = false;
     for member in &status.members {
         let same = (member.name == request.name.as_str(), member.listen == request.listen);
         let never_ran = member.standing == "excluded" && member.http.is_none();
+        let same_kind = (member.role == "witness") == request.witness;
+        let is_lost = same_kind && !member.live && member.name != status.source;
         let why = match same {
             (false, false) => continue,
-            (true, true) if never_ran && (member.role == "witness") == request.witness => continue,
+            (true, true) if never_ran && same_kind => continue,
+            // At another address, the old host might return beside the new one.
+            (true, here) if is_lost && (here || request.replace) => {
+                replaces = true;
+                continue;
+            }
+            (true, false) if is_lost => {
+                return Err(invitation_refused(format!(
+                    "{} is already a member, at {}, and is down. If that host is lost for good, pass \
+                     --replace; otherwise pass another --name",
+                    member.name, member.listen
+                )));
+            }
             (true, _) => format!("{} is already a member; pass another --name", member.name),
             (false, true) => {
                 format!(
@@ -243,7 +260,7 @@ fn check_unique(status: &Status, request: &Request) -> Result<(), Coded> {
         let remove = format!("or first run `plimsoll member remove {}`", member.name);
         return Err(invitation_refused(format!("{why}, {remove}")));
     }
-    Ok(())
+    Ok(replaces)
 }
 
 /// The coordinators' addresses for another host. `join` is this one's, and never a wildcard.

@@ -9,7 +9,17 @@ use crate::support::playground::{PLIMSOLL, exists};
 use crate::support::postgres_source::{Cluster, on_postgres};
 use crate::support::{Context, Result, Signal, ensure, wait};
 
-on_postgres!(restarts_and_a_switchover_cost_nothing);
+on_postgres!(restarts_and_a_switchover_cost_nothing, a_server_outside_its_unit_is_stopped);
+
+async fn a_server_outside_its_unit_is_stopped() -> Result<()> {
+    let without_effect = ["--postgres-agent-option", "stop_command=\"true\""];
+    let cluster = Cluster::start_with_witness(&without_effect).await?;
+    cluster.protected("").await?;
+    order(&cluster, &["switchover", "--to", "s2"]).await?;
+    cluster.rows("s2", "CREATE TABLE later ()").await?;
+    ensure!(cluster.words("s1-agent").contains("stop_command has had no effect"));
+    cluster.end().await
+}
 
 async fn restarts_and_a_switchover_cost_nothing() -> Result<()> {
     let settings = ["archive_mode=on", "wal_level=logical", "wal_sender_timeout=0"];

@@ -244,6 +244,13 @@ impl<'a> Host<'a> {
         if self.installation.is_some() { self.start_server().await } else { Ok(()) }
     }
 
+    /// After `power_off`: the host is back on the network, with empty disks.
+    pub fn wipe(&mut self) -> Result<()> {
+        self.network.between(&[self.name], Way::Both, Cable::Whole);
+        fs::remove_dir_all(&self.home)?;
+        Ok(fs::create_dir_all(self.home.join("mysql/conf.d"))?)
+    }
+
     /// As if Plimsoll's service were disabled.
     pub async fn power_on_server(&mut self) -> Result<()> {
         self.network.between(&[self.name], Way::Both, Cable::Whole);

@@ -14,6 +14,8 @@ use crate::support::{Context, Family, Result, Signal, ensure, on_one_family, sql
 on_one_family!(mariadb, Mariadb, the_cluster_survives_the_loss_of_each_host);
 
 const ROUTER_PORT: u16 = 3307;
+/// Server options with which `init` and `join` need no restart.
+const READY: &str = "log_bin=binlog\nbind-address=0.0.0.0";
 
 async fn the_cluster_survives_the_loss_of_each_host(family: Family) -> Result<()> {
     let names = ["db1", "db2", "db3"];
@@ -25,6 +27,7 @@ async fn the_cluster_survives_the_loss_of_each_host(family: Family) -> Result<()
         Box::pin(the_first_host_is_lost(&mut hosts)).await?;
         Box::pin(the_leaders_host_is_lost_with_its_store(&mut hosts)).await?;
         Box::pin(a_release_stops_failover(&mut hosts)).await?;
+        Box::pin(the_first_host_is_reinstalled(family, &mut hosts)).await?;
         Box::pin(the_secret_is_rotated(&hosts)).await?;
         Box::pin(two_hosts_are_lost(&mut hosts)).await
     };
@@ -38,8 +41,7 @@ fn append(host: &Host, text: &str) -> Result<()> {
 
 /// db3 is a witness, with a router that lists only the first host.
 async fn build(family: Family, [db1, db2, db3]: &mut [Host<'_>; 3]) -> Result<()> {
-    let ready = "log_bin=binlog\nbind-address=0.0.0.0";
-    tokio::try_join!(db1.install_with(family, true, ready), db2.install_with(family, true, ready))?;
+    tokio::try_join!(db1.install_with(family, true, READY), db2.install_with(family, true, READY))?;
     db1.value(writer::EXISTING_DATA).await?;
     db1.value("CREATE USER remote IDENTIFIED BY 'remote'; GRANT INSERT ON shop.* TO remote")
         .await?;
@@ -174,6 +176,29 @@ async fn the_leaders_host_is_lost_with_its_store(
         ensure!(!store.join("coordinator.redb").exists() && store.join("etcd/data").exists());
     }
     writer.finish_at(db2).await
+}
+
+/// It is promoted in the last step, so it must have every row.
+async fn the_first_host_is_reinstalled(
+    family: Family,
+    [db1, db2, _]: &mut [Host<'_>; 3],
+) -> Result<()> {
+    let writer = Writer::start(db2);
+    db1.power_off().await?;
+    until_status(db2, "db1 is missed", |status| status["members"][0]["live"] == false).await?;
+    db1.wipe()?;
+    db1.install_with(family, true, READY).await?;
+    let printed = db2.run("plimsoll invite --replicas 1").await?.succeeded()?.out;
+    let join = format!("{} --yes --agent-port 7011 --coordinator-port 7100", printed.trim());
+    db1.run(&join).await?.failed_with("pass --replace")?;
+    db1.run(&format!("{join} --replace --name db2")).await?.failed_with("already a member")?;
+    let said = db1.run(&format!("{join} --replace")).await?.succeeded()?.out;
+    ensure!(said.contains("takes the place of the member db1"), "{said}");
+    db1.start_service()?;
+    db1.logs("has replaced the lost member").await?;
+    until_whole(db1).await?;
+    writer.finish_at(db2).await?;
+    db2.run("plimsoll verify").await?.succeeded().map(drop)
 }
 
 /// The steps of docs/operate/security.md. etcd's CA changes with the secret.

@@ -78,6 +78,7 @@ async fn follow_the_page(family: Family, [db1, db2, db3]: &mut [Host<'_>; 3]) ->
 
     a_host_that_never_starts_blocks_nothing(db1, db3, &writer).await?;
     up_supervises_its_roles(db1, &writer).await?;
+    a_detached_source_starts_writable(db1).await?;
     the_replica_takes_over(db1, db2, writer).await?;
     release_restores_the_event_scheduler(db2).await
 }
@@ -237,6 +238,23 @@ async fn up_supervises_its_roles(db1: &Host<'_>, writer: &Writer) -> Result<()> 
     until_status(db1, "the coordinator is back", is_at_full_strength).await?;
     ensure!(started("agent").len() == 1, "the agent was restarted too");
     Ok(())
+}
+
+async fn a_detached_source_starts_writable(source: &Host<'_>) -> Result<()> {
+    let starts_read_only = || -> Result<bool> {
+        let file = fs::read_dir(source.home.join("mysql/conf.d"))?.next().context("no file")??;
+        Ok(fs::read_to_string(file.path())?.contains("read_only=ON"))
+    };
+    source
+        .value("CREATE USER repl IDENTIFIED BY 'pw'; GRANT REPLICATION SLAVE ON *.* TO repl")
+        .await?;
+    fs::write(source.home.join("repl"), "pw")?;
+    ensure!(starts_read_only()?);
+    source.run("plimsoll detach --user repl --password-file repl").await?.succeeded()?;
+    ensure!(!starts_read_only()?);
+    source.run("plimsoll attach").await?.succeeded()?;
+    ensure!(starts_read_only()?);
+    until_status(source, "the cluster has its full strength again", is_at_full_strength).await
 }
 
 async fn the_replica_takes_over(db1: &mut Host<'_>, db2: &Host<'_>, writer: Writer) -> Result<()> {

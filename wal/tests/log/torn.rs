@@ -114,3 +114,27 @@ fn the_log_goes_on_after_each_of_many_restarts() {
     assert_eq!(read_all(&folder.open()).len(), 40);
     assert!(folder.segments().len() < 8, "a restart begins no segment");
 }
+
+#[test]
+fn a_copy_that_is_older_than_its_flush_mark_ends_with_its_last_whole_frame() {
+    let folder = Folder::fast();
+    filled(&folder, 4, 40).sync().unwrap();
+    let path = folder.segments().pop().unwrap();
+    let (whole, frames) = (fs::read(&path).unwrap(), frames_in(&path));
+    let open = || wal::LogReader::open_copy(&folder.path).unwrap();
+    let (last, (start, end)) = (open().0.written().unwrap().lsn, *frames.last().unwrap());
+    assert_eq!(open().1, None);
+    let search = |reader: &wal::LogReader| reader.find(&wal::Find::Gtid(mariadb(99)));
+    for cut in [start, start + 10, start + 70] {
+        fs::write(&path, &whole).unwrap();
+        overwrite(&path, cut, &vec![0; (end - cut) as usize]);
+        let (copy, missing) = open();
+        assert_eq!((copy.written().unwrap().lsn.next(), missing), (last, Some(last)));
+        assert_eq!(search(&copy).unwrap(), None);
+        damage(search(&wal::LogReader::open(&folder.path).unwrap()));
+    }
+    // A copy has no holes.
+    fs::write(&path, &whole).unwrap();
+    overwrite(&path, frames[frames.len() - 2].0, &[0; 8]);
+    damage(search(&open().0));
+}

@@ -19,6 +19,8 @@ use crate::error::{Error, Kind};
 
 /// For a shutdown checkpoint.
 const STOP: Duration = Duration::from_secs(600);
+/// For a service manager to pass the signal on.
+const STOP_BEGINS: Duration = Duration::from_secs(3);
 const POLL: Duration = Duration::from_millis(10);
 /// The server's environment at its last stop, in the agent's `data_dir`.
 const ENVIRONMENT: &str = "postgres-environment";
@@ -127,22 +129,19 @@ impl DataDirectory {
         if let Err(error) = self.save_environment() {
             tracing::info!(%error, "cannot save the server's environment for its next start");
         }
-        let signalled = match &self.config.stop_command {
+        let mut signalled = match &self.config.stop_command {
             Some(command) => self.hook("stop_command", command).await,
-            None => {
-                let arguments = [
-                    "stop".as_ref(),
-                    "-W".as_ref(),
-                    "-mfast".as_ref(),
-                    "-D".as_ref(),
-                    self.path().as_os_str(),
-                ];
-                self.output("pg_ctl", self.major(), &arguments).await.map(drop)
-            }
+            None => self.signal_stop().await,
         };
-        let began = Instant::now();
+        let (began, mut by_command) = (Instant::now(), self.config.stop_command.is_some());
         while self.is_running() {
             signalled.clone()?;
+            // `systemctl stop` succeeds without effect on a server that was started outside its unit.
+            if by_command && began.elapsed() > STOP_BEGINS && !self.is_stopping() {
+                tracing::info!("stop_command has had no effect; stopping the server with pg_ctl");
+                (signalled, by_command) = (self.signal_stop().await, false);
+                continue;
+            }
             if began.elapsed() > STOP {
                 return Err(Error::new(
                     Kind::Program,
@@ -152,6 +151,17 @@ impl DataDirectory {
             sleep(POLL).await;
         }
         Ok(())
+    }
+
+    async fn signal_stop(&self) -> Result<(), Error> {
+        let arguments = [
+            "stop".as_ref(),
+            "-W".as_ref(),
+            "-mfast".as_ref(),
+            "-D".as_ref(),
+            self.path().as_os_str(),
+        ];
+        self.output("pg_ctl", self.major(), &arguments).await.map(drop)
     }
 
     /// The value that `name` would have if the server started now, with the options of its last start.

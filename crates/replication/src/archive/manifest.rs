@@ -55,7 +55,10 @@ impl Archive {
         };
         // Names and numbers are always JSON.
         let text = serde_json::to_vec(&manifest).unwrap_or_default();
-        let put = self.store()?.put(&self.path(NAME), text.into()).await;
-        put.map(drop).map_err(self.failed("store its manifest"))
+        match self.store()?.put(&self.path(NAME), text.into()).await {
+            // Google Cloud Storage replaces an object only with the permission to delete.
+            Err(object_store::Error::PermissionDenied { .. }) => Ok(()),
+            put => put.map(drop).map_err(self.failed("store its manifest")),
+        }
     }
 }

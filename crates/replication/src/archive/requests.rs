@@ -3,6 +3,7 @@
 //! Each request has a thread of its own while it lasts. There is one at a time, for megabytes, and a
 //! storage that hangs holds up neither the runtime nor the end of the process.
 
+use std::net::IpAddr;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -69,23 +70,41 @@ impl HttpConnector for Requests {
             .root_certs(self.roots.clone())
             .unversioned_rustls_crypto_provider(Arc::new(default_provider()))
             .build();
-        let config = ureq::Agent::config_builder()
-            .https_only(plain.as_deref() != Some("true"))
-            .tls_config(tls)
-            .http_status_as_error(false)
-            .max_redirects(0)
-            .max_redirects_will_error(false)
-            .timeout_connect(Some(CONNECT))
-            .timeout_per_read(Some(STALLED))
-            .timeout_per_write(Some(STALLED))
-            .timeout_recv_response(Some(ANSWER))
-            .timeout_global(Some(OVER_ALL));
-        Ok(HttpClient::new(Service(config.build().into())))
+        let config = || {
+            ureq::Agent::config_builder()
+                .https_only(plain.as_deref() != Some("true"))
+                .tls_config(tls.clone())
+                .http_status_as_error(false)
+                .max_redirects(0)
+                .max_redirects_will_error(false)
+                .timeout_connect(Some(CONNECT))
+                .timeout_per_read(Some(STALLED))
+                .timeout_per_write(Some(STALLED))
+                .timeout_recv_response(Some(ANSWER))
+                .timeout_global(Some(OVER_ALL))
+        };
+        let direct = config().proxy(None).build().into();
+        Ok(HttpClient::new(Service { usual: config().build().into(), direct }))
     }
 }
 
 #[derive(Debug)]
-struct Service(ureq::Agent);
+struct Service {
+    /// Uses the environment's proxy.
+    usual: ureq::Agent,
+    direct: ureq::Agent,
+}
+
+/// Whether only this host can reach `host`, like the services that hand out a cloud instance's credentials.
+/// A proxy would fail, or answer with its own credentials.
+fn bypasses_proxy(host: &str) -> bool {
+    match host.trim_matches(['[', ']']).parse() {
+        Ok(IpAddr::V4(ip)) => ip.is_link_local() || ip.is_loopback(),
+        // fd00:ec2::/32 has the IPv6 endpoints of EC2 and EKS.
+        Ok(IpAddr::V6(ip)) => ip.segments().starts_with(&[0xfd00, 0xec2]) || ip.is_loopback(),
+        Err(_) => ["localhost", "metadata.google.internal"].contains(&host),
+    }
+}
 
 #[async_trait]
 impl HttpService for Service {
@@ -96,7 +115,8 @@ impl HttpService for Service {
         let conditional = parts.method == Method::PUT
             && CONDITIONS.iter().any(|name| parts.headers.contains_key(*name));
         let (answer, answered) = oneshot::channel();
-        let agent = self.0.clone();
+        let direct = parts.uri.host().is_some_and(bypasses_proxy);
+        let agent = if direct { self.direct.clone() } else { self.usual.clone() };
         let asking = move || {
             let answered = match body.is_empty() {
                 true => agent.run(Request::from_parts(parts, ())),
@@ -130,5 +150,26 @@ fn kind(error: &ureq::Error) -> HttpErrorKind {
         ureq::Error::Io(_) => HttpErrorKind::Interrupted,
         ureq::Error::HostNotFound | ureq::Error::ConnectionFailed => HttpErrorKind::Connect,
         _ => HttpErrorKind::Unknown,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::bypasses_proxy;
+
+    #[test]
+    fn only_services_of_this_host_bypass_the_proxy() {
+        for host in [
+            "169.254.169.254",
+            "169.254.170.2",
+            "[fd00:ec2::23]",
+            "metadata.google.internal",
+            "127.0.0.1",
+        ] {
+            assert!(bypasses_proxy(host), "{host}");
+        }
+        for host in ["bucket.example", "192.0.2.1", "[2001:db8::1]", "169.254.example"] {
+            assert!(!bypasses_proxy(host), "{host}");
+        }
     }
 }

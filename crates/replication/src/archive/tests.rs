@@ -31,6 +31,24 @@ impl Place {
         Archive::new(&ArchiveConfig::of(&url).unwrap(), CLUSTER)
     }
 
+    fn mock_s3(&self, storage: axum::Router) -> Archive {
+        let listener = self.runtime.block_on(tokio::net::TcpListener::bind("127.0.0.1:0")).unwrap();
+        let endpoint = format!("http://{}", listener.local_addr().unwrap());
+        self.runtime.spawn(async { axum::serve(listener, storage).await });
+
+        let mut config = ArchiveConfig::of("s3://bucket/log").unwrap();
+        let options = [
+            ("AWS_ENDPOINT", endpoint.as_str()),
+            ("AWS_ALLOW_HTTP", "true"),
+            ("AWS_ACCESS_KEY_ID", "test"),
+            ("AWS_SECRET_ACCESS_KEY", "test"),
+        ];
+        config.options = options
+            .map(|(name, value)| (name.to_owned(), plimsoll_node::config::Secret::new(value)))
+            .into();
+        Archive::new(&config, CLUSTER)
+    }
+
     fn objects(&self) -> Vec<PathBuf> {
         let folder = self.folder.path().join("archive").join(CLUSTER.to_string());
         let files = fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
@@ -282,25 +300,27 @@ fn a_storage_that_answers_501_to_a_conditional_put_gets_a_plain_one() {
     };
     let get = move || async move { (headers, read.lock().unwrap().last().unwrap().1.clone()) };
     let storage = axum::Router::new().route("/{*name}", axum::routing::put(put).get(get));
-    let listener = place.runtime.block_on(tokio::net::TcpListener::bind("127.0.0.1:0")).unwrap();
-    let endpoint = format!("http://{}", listener.local_addr().unwrap());
-    place.runtime.spawn(async { axum::serve(listener, storage).await });
-
-    let mut config = ArchiveConfig::of("s3://bucket/log").unwrap();
-    let options = [
-        ("AWS_ENDPOINT", endpoint.as_str()),
-        ("AWS_ALLOW_HTTP", "true"),
-        ("AWS_ACCESS_KEY_ID", "test"),
-        ("AWS_SECRET_ACCESS_KEY", "test"),
-    ];
-    config.options = options
-        .map(|(name, value)| (name.to_owned(), plimsoll_node::config::Secret::new(value)))
-        .into();
+    let archive = place.mock_s3(storage);
     let log = place.log("log", &[(1, 3), (2, 1)]);
     let through = sealed(&log.reader()).unwrap();
     let parcel =
         log.reader().parcel(Lsn::FIRST, through, PARCEL_RAW, LEVEL, |_| true).unwrap().unwrap();
-    assert!(place.runtime.block_on(Archive::new(&config, CLUSTER).put(&parcel)).unwrap());
+    assert!(place.runtime.block_on(archive.put(&parcel)).unwrap());
     let bytes = parcel.bytes();
     assert_eq!(*uploads.lock().unwrap(), [(true, bytes.clone()), (false, bytes.clone())]);
+}
+
+#[test]
+fn a_manifest_that_may_not_be_replaced_is_no_error() {
+    use axum::http::StatusCode;
+
+    let place = Place::new();
+    place.upload(&place.archive(), &place.log("log", &[(1, 3), (2, 1)]).reader()).unwrap();
+    let catalog = place.runtime.block_on(place.archive().look_at_all()).unwrap();
+    for (status, passes) in [(StatusCode::FORBIDDEN, true), (StatusCode::BAD_REQUEST, false)] {
+        let methods = axum::routing::put(move || async move { status });
+        let methods = methods.get(|| async { StatusCode::NOT_FOUND });
+        let archive = place.mock_s3(axum::Router::new().route("/{*name}", methods));
+        assert_eq!(place.runtime.block_on(archive.note(&catalog)).is_ok(), passes);
+    }
 }

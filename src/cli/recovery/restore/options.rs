@@ -78,7 +78,7 @@ impl Records {
             has_archive.then(|| place(self.archive.as_deref(), configured)).transpose()?;
         let own =
             agent.as_ref().map(|agent| agent.log_dir()).filter(|dir| !has_archive || dir.exists());
-        let reader = self.log.clone().or(own).map(|dir| log::open(&dir)).transpose()?;
+        let reader = self.log.clone().or(own).map(|dir| log::open_copy(&dir)).transpose()?;
         let cluster = match (&reader, self.cluster) {
             (Some(reader), Some(cluster)) if reader.cluster() != cluster => {
                 let text = format!("the log is of cluster {}, not {cluster}", reader.cluster());

@@ -16,7 +16,7 @@ use crate::cli::setup::{host_refused, list};
 
 /// Exists while systemd is the service manager.
 const RUNNING: &str = "/run/systemd/system";
-const DROP_IN: &str = "/etc/systemd/system/plimsoll.service.d/postgresql.conf";
+const UNITS: &str = "/etc/systemd/system";
 const SUDOERS: &str = "/etc/sudoers.d";
 const POLKIT_RULES: &str = "/etc/polkit-1/rules.d";
 const HEADER: &str = "Written by plimsoll init or join.";
@@ -66,7 +66,14 @@ impl Service {
     ) -> anyhow::Result<Service> {
         let mut service = Service::default();
         if packaged {
-            service.files.push((DROP_IN.into(), 0o644, drop_in(unit, data_directory, owner)));
+            // All units need the same user: `StateDirectory=` hands the whole directory to that of the unit that starts.
+            let (agent, other) = (drop_in(unit, data_directory, owner), user_only(owner));
+            for (role, text) in
+                [("", &agent), ("-agent", &agent), ("-coordinator", &other), ("-router", &other)]
+            {
+                let path = format!("{UNITS}/plimsoll{role}.service.d/postgresql.conf");
+                service.files.push((path.into(), 0o644, text.clone()));
+            }
         }
         let Some(unit) = unit else { return Ok(service) };
         let refused =
@@ -147,6 +154,10 @@ impl Service {
     }
 }
 
+fn user_only(Owner { user, group }: Owner) -> String {
+    format!("# {HEADER}\n[Service]\nUser={user}\nGroup={group}\n")
+}
+
 fn drop_in(unit: Option<&str>, data_directory: &Path, Owner { user, group }: Owner) -> String {
     let mut text = format!("# {HEADER}\n");
     // Writing to a String cannot fail.
@@ -200,6 +211,17 @@ mod tests {
             ("0::/system.slice/a;b.service\n", None),
         ] {
             assert_eq!(unit_in(groups).as_deref(), unit);
+        }
+    }
+
+    #[test]
+    fn every_packaged_unit_runs_as_the_servers_user() {
+        let server = (Path::new("/srv"), Owner { user: 26, group: 27 });
+        let files = Service::plan(None, server, true).unwrap().files;
+        for unit in fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/ops/systemd")).unwrap() {
+            let directory = format!("{UNITS}/{}.d", unit.unwrap().file_name().display());
+            let (_, _, text) = files.iter().find(|file| file.0.starts_with(&directory)).unwrap();
+            assert!(text.contains("[Service]\nUser=26\nGroup=27\n"), "{directory}");
         }
     }
 

@@ -1,0 +1,21 @@
+//! `plimsoll agent`.
+
+use std::process::ExitCode;
+
+use plimsoll_node::config::Config;
+
+use super::role;
+use crate::cli::setup::replacement;
+use crate::cli::terminal::default_config;
+
+pub(crate) fn run(args: role::Args) -> anyhow::Result<ExitCode> {
+    let file = default_config::or(args.config.clone())?;
+    role::run(
+        args,
+        |file| Config::load(file)?.into_agent(),
+        |config, renewals, stop| async move {
+            replacement::start(&file, &config)?;
+            plimsoll_agent::run(config, renewals, stop).await
+        },
+    )
+}
