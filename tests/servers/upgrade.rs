@@ -93,6 +93,17 @@ impl Upgrade {
         Ok(())
     }
 
+    /// Asks for the ranking, because the first release's status has no `promotable`.
+    async fn until_promotable(&self, name: &str) -> Result<()> {
+        wait::until(&format!("{name} can be promoted"), SOON, async || {
+            let ranking = http::json(&self.play.coordinator()?, "/v1/successors").await?;
+            let fits = |one: &Value| one["member"] == name && one["why_not"].is_null();
+            ensure!(ranking.as_array().is_some_and(|all| all.iter().any(fits)), "{ranking}");
+            Ok(())
+        })
+        .await
+    }
+
     /// Runs a subcommand of `binary` against the coordinator.
     async fn order(&self, binary: &Path, arguments: &[&str]) -> Result<()> {
         let mut command = tokio::process::Command::new(binary);
@@ -130,7 +141,7 @@ async fn a_rolling_upgrade_loses_nothing(family: Family) -> Result<()> {
     upgrade.roll(&BEFORE_SWITCHOVER).await?;
     // From an old agent to a new one and back, ordered by each version's command line.
     for (binary, to) in [(Path::new(PLIMSOLL), "s2"), (&released, "s1")] {
-        operator::promotable(&upgrade.play, to).await?;
+        upgrade.until_promotable(to).await?;
         upgrade.order(binary, &["switchover", "--to", to]).await?;
         upgrade.works(to).await.with_context(|| format!("after the switchover to {to}"))?;
     }
