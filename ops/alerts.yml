@@ -3,6 +3,8 @@
 #
 #   scrape_configs:
 #     - job_name: plimsoll
+#       scheme: https
+#       tls_config: { ca_file: /etc/prometheus/plimsoll-ca.pem }   # from `plimsoll config ca`
 #       authorization: { credentials_file: /etc/prometheus/plimsoll-read-token }
 #       static_configs:
 #         - targets: ["db1:7002", "db2:7002", "db3:7002", "db1:7101", "app1:6447"]
@@ -48,6 +50,14 @@ groups:
         annotations:
           summary: "A member is down or is not a voter: one more failure may block COMMITs"
           action: "Find it with plimsoll status. Start its agent, or run plimsoll member replace"
+
+      - alert: PlimsollFailureNotSurvived
+        expr: plimsoll_cluster_risks > 0
+        for: 10m
+        labels: { severity: ticket }
+        annotations:
+          summary: "One failure would stop writes until an operator acts"
+          action: "Run plimsoll status, which names each such failure and the reason"
 
       - alert: PlimsollQuorumDegraded
         expr: plimsoll_cluster_quorum_degraded == 1

@@ -90,6 +90,9 @@ pub(super) struct Start {
     /// Start in observe mode: COMMITs do not wait for the quorum until `plimsoll protect on`.
     #[arg(long)]
     pub observe: bool,
+    /// Encrypt the connections between the processes, as `plimsoll init` does. HTTP stays available.
+    #[arg(long)]
+    pub encrypt: bool,
     /// Append a line to every MySQL or MariaDB server's option file. Can be repeated.
     #[arg(long, value_name = "NAME=VALUE")]
     pub server_option: Vec<String>,

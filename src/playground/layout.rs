@@ -38,6 +38,8 @@ pub struct Layout {
     pub bare: bool,
     /// The cluster starts in observe mode.
     pub observe: bool,
+    /// `cluster.encryption` is on.
+    pub encrypt: bool,
     /// Lines for every server's option file.
     pub server_options: Vec<String>,
     /// Lines for every agent's `[agent]` table.
@@ -173,6 +175,7 @@ impl Layout {
             promote: start.promote.clone(),
             bare: start.bare,
             observe: start.observe,
+            encrypt: start.encrypt,
             server_options: start.server_option.clone(),
             agent_options: start.agent_option.clone(),
             postgres_options: start.postgres_option.clone(),

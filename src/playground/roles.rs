@@ -25,7 +25,7 @@ pub fn agent(
     server: Option<&Server>,
     instance: Option<&Instance>,
 ) -> String {
-    let mut text = cluster() + OPEN;
+    let mut text = cluster(layout) + OPEN;
     text += &format!(
         "[agent]\nname = {name}\ndata_dir = {data}\nlisten = {listen}\nhttp = {http}\n\
          coordinators = [{coordinators}]\n",
@@ -122,7 +122,7 @@ pub fn coordinator(layout: &Layout, own: &Coordinator) -> String {
         "{cluster}{OPEN}[coordinator]\n{store}\nlisten = {listen}\nhttp = {http}\n\
          source = {source}\ntolerate = 1\nack = \"{ack}\"\n{timestamps}{mode}\
          promote = \"{promote}\"\nmembers = [\n{members}]\n",
-        cluster = cluster(),
+        cluster = cluster(layout),
         promote = layout.promote,
         mode = if layout.observe { "initial_mode = \"observe\"\n" } else { "" },
         listen = quoted(&own.listen.to_string()),
@@ -137,7 +137,7 @@ pub fn router(layout: &Layout, index: usize) -> String {
     format!(
         "{cluster}{OPEN}[router]\nlisten = {listen}\nhttp = {monitoring}\ncoordinators = [{coordinators}]\n\
          users = [{{ name = {user}, password_file = \"{PLAYER_FILE}\" }}]\nquery = {{ http = {http} }}\n",
-        cluster = cluster(),
+        cluster = cluster(layout),
         listen = quoted(&layout.routers[index].listen.to_string()),
         http = quoted(&layout.routers[index].http.to_string()),
         monitoring = quoted(&layout.routers[index].monitoring.to_string()),
@@ -146,8 +146,12 @@ pub fn router(layout: &Layout, index: usize) -> String {
     )
 }
 
-fn cluster() -> String {
-    format!("[cluster]\nname = {}\nsecret_file = \"{SECRET_FILE}\"\n\n", quoted(CLUSTER))
+fn cluster(layout: &Layout) -> String {
+    let encryption = if layout.encrypt { "encryption = \"on\"\n" } else { "" };
+    format!(
+        "[cluster]\nname = {}\nsecret_file = \"{SECRET_FILE}\"\n{encryption}\n",
+        quoted(CLUSTER)
+    )
 }
 
 /// A TOML basic string; JSON's escapes are a subset of its.

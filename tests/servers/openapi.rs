@@ -182,6 +182,8 @@ fn verify(client: &mut Client, play: &Playground) -> Result<()> {
     let (table, range) = (json!({ "schema": "d", "name": "t" }), json!({}));
     for (mut body, status) in [
         (json!({ "do": "unknown" }), 422),
+        (json!({ "do": "source_snapshot", "after": 1 }), 422),
+        (json!({ "do": "rows", "table": table, "range": { "misspelled": 1 } }), 422),
         (json!({ "do": "catalog" }), 503),
         (json!({ "do": "source_snapshot" }), 200),
         (json!({ "do": "catalog" }), 200),

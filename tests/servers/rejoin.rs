@@ -51,12 +51,16 @@ async fn committed_writes_are_held_until_they_are_replayed(family: Family) -> Re
     let id = waiter(&s1).await?;
     // Past the half second in which a server counts as having died with its agent.
     tokio::time::sleep(Duration::from_secs(2)).await;
+    // A probe that saw semi-sync switched off would rightly prevent the failover.
+    play.signal("s2-agent", Signal::Stop).await?;
+    tokio::time::sleep(Duration::from_millis(100)).await;
     match family {
         Family::Mariadb => sql::run(&s1, &[&format!("KILL QUERY {id}")]).await?,
         Family::Mysql => sql::unprotect(&s1, family).await?,
     }
     commit.await?.context("the server answers OK")?;
     play.signal("s1", Signal::Kill).await?;
+    play.signal("s2-agent", Signal::Continue).await?;
     is_source(&play, "s2").await?;
     for name in ["s1-agent", "s1"] {
         play.restart(name).await?;

@@ -281,5 +281,6 @@ async fn a_copy_of_a_growing_log_is_enough(onto: &Restore, past: &Past) -> Resul
     let found = plimsoll(&["log", "find", &copy, "--gtid", past.dropped("gtid")]).await?;
     ensure!(found.contains("a copy taken during writes"), "{found}");
     let restore = onto.with(&["--backup", &past.dump, "--log", &copy]);
+    restore.refuses(&["--until", "end"], "a target other than `end`").await?;
     restore.says(&["--before", past.dropped("gtid"), "--dry-run"], "DROP TABLE").await
 }

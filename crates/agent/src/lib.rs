@@ -115,6 +115,7 @@ async fn run_member(
     let _stops = stop.clone().drop_guard();
     let config = Arc::new(config);
     let identity = Identity::new(&config.cluster, PeerRole::Member, config.name.as_str())?;
+    identity.set_encryption(config.encryption);
     let exporter = Exporter::install()?;
     let tasks = TaskTracker::new();
     // The doors open before the log is there: an address that is taken ends the start at once.

@@ -69,6 +69,8 @@ pub(super) struct Api {
     turn: AtomicUsize,
     /// Another server takes over by itself.
     automatic: bool,
+    /// `coordinator.listen`, if this coordinator has a store of its own.
+    sole: Option<String>,
     history: watch::Receiver<history::Current>,
 }
 
@@ -76,13 +78,13 @@ impl Api {
     /// `name` is the cluster's, from the configuration.
     pub(super) fn new(
         name: String,
-        automatic: bool,
+        (automatic, sole): (bool, Option<String>),
         (seats, peers): (watch::Receiver<Seat>, Option<Peers>),
         doors: Doors,
         history: watch::Receiver<history::Current>,
     ) -> Api {
         let (metrics, turn) = (Metrics::new(), AtomicUsize::new(0));
-        Api { name, seats, peers, doors, metrics, turn, automatic, history }
+        Api { name, seats, peers, doors, metrics, turn, automatic, sole, history }
     }
 }
 
@@ -180,15 +182,26 @@ pub(super) async fn serve(
 }
 
 async fn get_status(api: Leading) -> Json<serde_json::Value> {
-    let picture = api.core.picture();
-    let extras = Extras::of(&picture, &api.board.lock(), api.api.automatic, Instant::now());
-    Json(extras.with(&api.status_of(&picture)))
+    let (status, extras) = full_status(&api);
+    Json(extras.with(&status))
+}
+
+fn full_status(leading: &Leading) -> (Status, Extras) {
+    let picture = leading.core.picture();
+    let status = leading.status_of(&picture);
+    let board = leading.board.lock();
+    let extras = Extras::of(&picture, &board, leading.api.automatic, Instant::now())
+        .with_risks((&picture, &board, &status), leading.api.sole.as_deref());
+    (status, extras)
 }
 
 /// Also where another one leads.
 async fn metrics(State(api): State<Arc<Api>>, leading: Result<Leading, Response>) -> Response {
     let text = match leading {
-        Ok(leading) => api.metrics.render(&leading.status()),
+        Ok(leading) => {
+            let (status, extras) = full_status(&leading);
+            api.metrics.render(&status, &extras)
+        }
         Err(_) => Metrics::standing_by(),
     };
     ([(header::CONTENT_TYPE, "text/plain; version=0.0.4")], text).into_response()

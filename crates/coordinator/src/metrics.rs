@@ -7,7 +7,7 @@ use plimsoll_node::explain::Code;
 use plimsoll_node::metrics as names;
 use plimsoll_replication::report::Protection;
 
-use super::status::{MemberStatus, Status};
+use super::status::{Extras, MemberStatus, Status};
 
 /// A recorder of this coordinator's own; nothing is installed globally.
 pub(super) struct Metrics {
@@ -32,9 +32,10 @@ impl Metrics {
     }
 
     /// Prometheus' text format.
-    pub(super) fn render(&self, status: &Status) -> String {
+    pub(super) fn render(&self, status: &Status, extras: &Extras) -> String {
         with_local_recorder(&self.recorder, || {
             set(status);
+            gauge!(names::CLUSTER_RISKS).set(number(u64::try_from(extras.risks.len()).ok()));
             status.certificates.iter().for_each(set_certificate);
             status.members.iter().for_each(set_member);
         });
@@ -62,6 +63,7 @@ fn describe() {
         Unit::Count,
         "Members that the cluster is waiting for"
     );
+    describe_gauge!(names::CLUSTER_RISKS, Unit::Count, "Single failures that would stop writes");
     describe_gauge!(names::MEMBER_LIVE, "1 if the member's agent is connected and reports");
     describe_gauge!(names::MEMBER_COUNTS, "1 if the member is a voter");
     describe_gauge!(names::MEMBER_SERVING, "1 if the member's server may serve reads");

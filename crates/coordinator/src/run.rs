@@ -61,6 +61,7 @@ impl Coordinator {
     /// The store cannot be opened, or an address cannot be bound.
     pub async fn bind(config: CoordinatorConfig) -> anyhow::Result<Coordinator> {
         let identity = Identity::new(&config.cluster, PeerRole::Coordinator, "coordinator")?;
+        identity.set_encryption(config.encryption);
         let store = match &config.managed_etcd {
             Some(managed) => StoreSource::Managed(managed.clone()),
             None => StoreSource::Fixed(Configured::of(&config)?),
@@ -113,6 +114,8 @@ impl Coordinator {
         let (seat, seats) = watch::channel(Seat::Begins);
         let doors = Doors { identity: identity.clone(), http: Some(door.clone()) };
         let automatic = config.promote == Promote::Auto;
+        let has_own_store = matches!(config.store, plimsoll_node::config::StoreConfig::Folder(_));
+        let sole = (has_own_store && config.managed_etcd.is_none()).then(|| config.listen.clone());
         let (recorded, events) = watch::channel(None);
         let name = config.cluster.name.clone();
         let (outputs, token) = (Outputs { seat, recorded }, parts.clone());
@@ -128,7 +131,13 @@ impl Coordinator {
                 Some(peers)
             }
         };
-        let api = Api::new(name, automatic, (seats.clone(), peers.clone()), doors.clone(), events);
+        let api = Api::new(
+            name,
+            (automatic, sole),
+            (seats.clone(), peers.clone()),
+            doors.clone(),
+            events,
+        );
         let token = parts.clone();
         tasks.spawn(async move {
             doors.follow(renewals, token).await;

@@ -19,6 +19,7 @@ use super::picture::Picture;
 mod findings;
 mod full;
 mod member;
+mod risks;
 mod timestamps;
 
 #[doc(hidden)]

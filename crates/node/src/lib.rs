@@ -9,6 +9,8 @@ pub mod blocking;
 pub mod certificate;
 mod chain_only;
 pub mod cluster;
+#[doc(hidden)]
+pub mod cluster_ca;
 pub mod explain;
 pub mod config;
 pub mod compat;

@@ -70,6 +70,9 @@ pub const CERTIFICATE_EXPIRY: &str = "plimsoll_certificate_expiry_seconds";
 pub const COORDINATOR_LEADS: &str = "plimsoll_coordinator_leads";
 /// 1 if commits can go on.
 pub const CLUSTER_HEALTHY: &str = "plimsoll_cluster_healthy";
+/// Single failures that would stop writes.
+#[doc(hidden)]
+pub const CLUSTER_RISKS: &str = "plimsoll_cluster_risks";
 /// 1 if a COMMIT returns only when the quorum has it.
 pub const CLUSTER_PROTECTED: &str = "plimsoll_cluster_protected";
 /// 1 while the rule is one that was weakened by hand.

@@ -2,8 +2,8 @@
 //!
 //! In: the configuration, loaded anew at each signal ([`Renewals`]). Out: the doors of the process
 //! (handshakes, HTTP) with the new secrets, tokens and certificates. All are taken over, or none and an
-//! ERROR says why; connections that are there live on. Does not: look at any other key of the file;
-//! those need a restart.
+//! ERROR says why; connections that are there live on. `cluster.encryption` is applied too. Other keys
+//! of the file need a restart.
 
 use std::sync::Arc;
 use std::time::SystemTime;
@@ -86,6 +86,7 @@ impl Doors {
             door.put(door.reload(access)?);
         }
         self.identity.put(keys);
+        self.identity.set_encryption(config.encryption);
         Ok(())
     }
 

@@ -58,6 +58,7 @@ async fn run_router(
     stop: CancellationToken,
 ) -> anyhow::Result<()> {
     let identity = Identity::new(&config.cluster, PeerRole::Router, "router")?;
+    identity.set_encryption(config.encryption);
     let fleet = Fleet::start(config.coordinators.clone(), identity.clone());
     let (query, postgres) = (config.query.clone(), fleet.postgres_source());
     let http = config.http.clone();

@@ -1,8 +1,10 @@
 """psycopg connections to a cluster whose source is PostgreSQL. It has no router, so the agents' HTTP API decides."""
 
+import functools
 import http.client
 import json
 import random
+import ssl
 import urllib.request
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
@@ -13,9 +15,14 @@ import psycopg
 
 from .timestamp import UNKNOWN, current
 
-_HTTP = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 # Seconds after which an agent or the coordinator counts as unreachable.
 _TIMEOUT = 2.0
+
+
+@functools.cache
+def _opener(ca: str | None) -> urllib.request.OpenerDirector:
+    https = urllib.request.HTTPSHandler(context=ssl.create_default_context(cafile=ca))
+    return urllib.request.build_opener(urllib.request.ProxyHandler({}), https)
 
 
 @dataclass(frozen=True)
@@ -41,6 +48,8 @@ class Cluster:
     bearer: str = ""
     # Seconds that a read waits for a standby before it goes to the primary.
     max_wait: float = 0.5
+    # For HTTPS, a file with the output of `plimsoll config ca`. Default: the system's CAs.
+    ca: str | None = None
 
     @contextmanager
     def write(self) -> Iterator[psycopg.Connection[Any]]:
@@ -79,7 +88,7 @@ class Cluster:
         for member in self.members:
             if self._get(f"{member.agent}/v1/role"):
                 return member
-        raise psycopg.OperationalError("no agent reports a primary; see `plimsoll status`, and check the bearer token")
+        raise psycopg.OperationalError("no agent reports a primary; see `plimsoll status`, and check `bearer` and `ca`")
 
     def _token(self, primary: Member) -> str:
         """Asks only this server's agent: a former primary's token would not cover the write."""
@@ -92,8 +101,9 @@ class Cluster:
     def _get(self, url: str, timeout: float = _TIMEOUT) -> dict[str, Any] | None:
         """The body of a 200, or None."""
         headers = {"Authorization": f"Bearer {self.bearer}"} if self.bearer else {}
+        opener = _opener(self.ca)
         try:
-            with _HTTP.open(urllib.request.Request(url, headers=headers), timeout=timeout) as response:
+            with opener.open(urllib.request.Request(url, headers=headers), timeout=timeout) as response:
                 return dict(json.load(response))
         except (OSError, http.client.HTTPException):
             return None

@@ -88,7 +88,7 @@ pub(crate) fn run(args: role::Args) -> anyhow::Result<ExitCode> {
 
 /// The dashboard's URL.
 pub(crate) fn dashboard(coordinator: &CoordinatorConfig) -> String {
-    let scheme = if coordinator.access.tls.is_some() { "https" } else { "http" };
+    let scheme = coordinator.access.scheme();
     format!("{scheme}://{}/", of_member(&coordinator.http, &coordinator.listen))
 }
 

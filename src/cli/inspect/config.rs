@@ -4,11 +4,12 @@ use std::io::Write;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use plimsoll_node::config::{Backend, Config, EXAMPLE, schema};
+use plimsoll_node::cluster_ca::{CaSeeds, ClusterCa};
+use plimsoll_node::config::{Backend, Config, ConfigFile, EXAMPLE, schema};
 
 use crate::cli::terminal::default_config;
 
-/// Check a configuration file, or print an example or the schema.
+/// Check a configuration file, or print an example, the schema or the cluster's CA.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     #[command(subcommand)]
@@ -27,6 +28,12 @@ enum What {
         #[arg(long, value_name = "FILE", conflicts_with = "file")]
         config: Option<PathBuf>,
     },
+    /// Print the certificate of the cluster's own CA, for HTTPS clients such as curl and Prometheus.
+    Ca {
+        /// The configuration file. Default: $PLIMSOLL_CONFIG, or /etc/plimsoll/plimsoll.toml.
+        #[arg(long, value_name = "FILE")]
+        config: Option<PathBuf>,
+    },
     /// Print a commented example with every key.
     Example,
     /// Print the JSON schema of the configuration file.
@@ -41,6 +48,10 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     let text = match args.what {
         What::Check { file, config } => {
             summary(&Config::load(&default_config::or(file.or(config))?)?)
+        }
+        What::Ca { config } => {
+            let cluster = ConfigFile::read(&default_config::or(config)?)?.cluster()?;
+            ClusterCa::derive(&CaSeeds::of(&cluster))?.roots_pem()
         }
         What::Example => EXAMPLE.to_owned(),
         What::Schema => schema(),

@@ -122,8 +122,16 @@ fn load(path: PathBuf) -> anyhow::Result<Config> {
     if agent.server().is_none() {
         agent = file.agent(&[AgentPart::ClusterSecret, AgentPart::Postgres])?;
     }
-    let cluster = agent.cluster.clone();
-    Ok(Config { path, cluster, http: None, agent: Some(agent), coordinator: None, router: None })
+    let (cluster, encryption) = (agent.cluster.clone(), agent.encryption);
+    Ok(Config {
+        path,
+        cluster,
+        encryption,
+        http: None,
+        agent: Some(agent),
+        coordinator: None,
+        router: None,
+    })
 }
 
 async fn doctor(args: &Args, configs: &[Config]) -> anyhow::Result<ExitCode> {

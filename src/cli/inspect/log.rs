@@ -176,17 +176,21 @@ pub(crate) fn open(dir: &Path) -> anyhow::Result<LogReader> {
 }
 
 /// For searching and restoring, which also work on a copy of a growing log.
-pub(crate) fn open_copy(dir: &Path) -> anyhow::Result<LogReader> {
+pub(crate) fn open_copy(dir: &Path, needs_end: bool) -> anyhow::Result<LogReader> {
     let (reader, missing) = LogReader::open_copy(dir)
         .with_context(|| format!("cannot open the log at {}", dir.display()))?;
-    if let Some(flushed) = missing {
-        note(format!(
-            "warning: the log at {} lacks LSN {} to {flushed}, which its agent had flushed. That is \
-             normal for a copy taken during writes; otherwise run `plimsoll log verify`",
-            dir.display(),
-            Lsn::after(reader.written().map(|end| end.lsn)),
-        ));
+    let Some(flushed) = missing else { return Ok(reader) };
+    let lacks = format!(
+        "the log at {} lacks LSN {} to {flushed}, which its agent had flushed. That is normal for a copy \
+         taken during writes; otherwise run `plimsoll log verify`",
+        dir.display(),
+        Lsn::after(reader.written().map(|end| end.lsn)),
+    );
+    if needs_end {
+        let text = format!("{lacks}. Use another member's log, or name a target other than `end`");
+        return Err(Coded::new(Code::RESTORE_TARGET, text).into());
     }
+    note(format!("warning: {lacks}"));
     Ok(reader)
 }
 
@@ -255,7 +259,7 @@ fn verify(out: &mut impl Write, dir: &Path, json: bool) -> anyhow::Result<ExitCo
 }
 
 fn find(out: &mut impl Write, dir: &Path, what: &What, json: bool) -> anyhow::Result<ExitCode> {
-    let reader = open_copy(dir)?;
+    let reader = open_copy(dir, false)?;
     if holds_wal(&reader) && (what.gtid.is_some() || what.statement.is_some()) {
         let feature = if what.gtid.is_some() { MysqlOnly::Gtid } else { MysqlOnly::Statements };
         return Err(feature.refusal().into());

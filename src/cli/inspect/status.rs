@@ -10,6 +10,7 @@ use serde::Deserialize;
 
 use crate::cli::client::api::{Api, CoordinatorAddress};
 use crate::cli::terminal::failure::coded;
+use crate::cli::terminal::output::note;
 use crate::cluster::AckWhen;
 use crate::coordinator::{
     Candidate, CoordinatorState, Extras, MemberExtras, MemberStatus, Mode, Status, successor_lines,
@@ -20,6 +21,10 @@ use crate::report::{PostgresServer, Protection};
 /// Exits with 1 if nobody could follow.
 fn successors(api: &Api) -> anyhow::Result<ExitCode> {
     let ranking: Vec<Candidate> = api.get_json("/v1/successors")?;
+    let (status, extras) = fetch(api)?;
+    for risk in extras.risks.iter().filter(|risk| risk.member == status.source) {
+        note(clean(&format!("no automatic failover if {}: {}", risk.failure, risk.reason)));
+    }
     let mut out = std::io::stdout().lock();
     for line in successor_lines(&ranking) {
         writeln!(out, "{}", clean(&line))?;
@@ -157,6 +162,8 @@ fn failover(status: &Status, extras: &Extras) -> Vec<(&'static str, String)> {
         Mode::Protect => "protect",
         Mode::Observe => "observe: COMMITs do not wait for the quorum",
     };
+    let mut risks = extras.risks.iter().peekable();
+    let of_source = risks.next_if(|risk| risk.member == status.source);
     let failover = match (extras.mode, extras.paused) {
         (Mode::Observe, true) => {
             "no automatic failover in observe mode, and paused; turn it on with `plimsoll protect on` and `plimsoll resume`"
@@ -171,13 +178,17 @@ fn failover(status: &Status, extras: &Extras) -> Vec<(&'static str, String)> {
         _ if !extras.members.iter().any(|member| member.promotable) => {
             &format!("automatic, but no replica could replace {} now", status.source)
         }
-        _ if extras.store_needs(&status.source) => &format!(
-            "automatic, but not if the host of {} is lost: the coordinators need it",
-            status.source
-        ),
-        _ => "automatic",
+        _ => &of_source.map_or("automatic".to_owned(), |risk| {
+            format!("automatic, but not if {}: {}", risk.failure, risk.reason)
+        }),
     };
     let mut lines = vec![("mode", mode.to_owned()), ("failover", failover.to_owned())];
+    lines
+        .extend(risks.map(|risk| ("writes stop", format!("if {}: {}", risk.failure, risk.reason))));
+    for (member, more) in status.members.iter().zip(&extras.members) {
+        let differences = more.differences.iter();
+        lines.extend(differences.map(|text| ("differs", format!("{} in {text}", member.name))));
+    }
     lines.extend((!extras.coordinators.is_empty()).then(|| ("coordinators", coordinators(extras))));
     lines
 }

@@ -34,6 +34,7 @@ pub struct Args {
 /// An agent does not answer or refuses: what was taken until then stays so, the rest replicates on.
 pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     let agents = Agents::of(args.coordinator.clone(), WITHIN)?;
+    let (status, extras) = status::fetch(&Api::new(args.coordinator)?)?;
     let source = agents.with_server(&agents.status.source)?;
     let ask = |member: &MemberStatus, ask: Ask| -> anyhow::Result<()> {
         let done: Done = agents
@@ -55,7 +56,6 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     shipped?;
     ask(source, Ask::Hold)?;
     // `detach` has made the source start writable.
-    let (status, extras) = status::fetch(&Api::new(args.coordinator)?)?;
     if !status.log_format.is_postgres() {
         startup::follow(agents.file.as_ref(), &status, extras.mode == Mode::Protect);
     }

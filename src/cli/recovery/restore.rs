@@ -73,7 +73,8 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     }
     let server = runtime.block_on(Box::pin(args.login.log_in(&args.server)))?;
     let origin = args.position.origin()?;
-    let history = args.records.open(&runtime, args.assume_committed)?;
+    let history =
+        args.records.open(&runtime, args.assume_committed, matches!(target.point, Point::End))?;
     let temporary = args.records.temp_dir();
     let restore =
         Restore::prepare(runtime.handle(), server, origin, (&history, &temporary), &target)?;

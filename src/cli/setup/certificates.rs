@@ -18,11 +18,11 @@ use rustls::sign::CertifiedKey;
 use super::invitation_refused;
 use crate::certificate;
 
-/// `join` issues no certificates, because Plimsoll does not have the CA's key.
+/// Only for a cluster with the user's own CA, whose key Plimsoll does not have.
 #[derive(Debug, clap::Args)]
 pub(super) struct CertificateArgs {
-    /// This host's certificate chain (PEM), if the cluster uses TLS. It is copied to the
-    /// configuration's directory.
+    /// This host's certificate chain (PEM), if the cluster uses your own certificates. It is
+    /// copied to the configuration's directory.
     #[arg(long, value_name = "FILE", requires = "key")]
     cert: Option<PathBuf>,
     /// The private key of --cert.
@@ -54,7 +54,7 @@ impl CertificateArgs {
             _ => return Ok(()),
         };
         let text = format!(
-            "the cluster has no TLS that would use {flag}; leave it out, or configure TLS first (docs/operate/security.md)"
+            "the cluster has no certificate files, so {flag} would not be used; leave it out, or configure them first (docs/operate/security.md)"
         );
         Err(invitation_refused(text).into())
     }

@@ -2,7 +2,9 @@
 
 use std::path::Path;
 
-use plimsoll_node::config::{PostgresConfig, PostgresServerConfig, ServerConfig, TlsMode};
+use plimsoll_node::config::{
+    Encryption, PostgresConfig, PostgresServerConfig, ServerConfig, TlsMode,
+};
 
 use super::address::Address;
 use super::files::{PASSWORD, SECRET, TOKEN};
@@ -23,6 +25,17 @@ pub(super) struct Keys {
     pub cluster: String,
     pub http: String,
     pub agent: String,
+}
+
+impl Keys {
+    pub fn new(encryption: Encryption) -> Keys {
+        let cluster = match encryption {
+            Encryption::Off => "",
+            Encryption::On => "encryption = \"on\"\n",
+            Encryption::Required => "encryption = \"required\"\n",
+        };
+        Keys { cluster: cluster.to_owned(), ..Keys::default() }
+    }
 }
 
 impl Host<'_> {

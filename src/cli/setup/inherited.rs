@@ -1,6 +1,6 @@
 //! The optional settings that a joining host takes over from the coordinator's: TLS, the read-only token and the archive.
 
-use plimsoll_node::config::{Config, ServerConfig, TlsMode};
+use plimsoll_node::config::{Config, Encryption, ServerConfig, TlsMode};
 use serde::{Deserialize, Serialize};
 
 use super::certificates::{CertificateArgs, Identity, read_ca};
@@ -34,6 +34,8 @@ pub(super) const FILES: [&str; 10] = [
 /// What the coordinator sends. It holds no secret. Each CA is PEM text.
 #[derive(Serialize, Deserialize)]
 pub(super) struct ClusterSettings {
+    #[serde(default)]
+    encryption: Encryption,
     cluster_ca: Option<String>,
     https: Option<Https>,
     server_tls: Option<ServerTls>,
@@ -72,6 +74,7 @@ impl ClusterSettings {
         };
         let archive = config.agent.as_ref().and_then(|agent| agent.archive.as_ref());
         Ok(ClusterSettings {
+            encryption: config.encryption,
             cluster_ca: config.cluster.tls.as_ref().map(|tls| read_ca(&tls.ca)).transpose()?,
             https,
             server_tls,
@@ -99,10 +102,12 @@ impl Inherited {
         layout: &Layout,
     ) -> anyhow::Result<Inherited> {
         own.check_needed(settings.cluster_ca.is_some(), settings.https.is_some())?;
-        let mut all = Inherited { archive: settings.archive.clone(), ..Inherited::default() };
+        let (keys, archive) = (Keys::new(settings.encryption), settings.archive.clone());
+        let mut all = Inherited { keys, archive, ..Inherited::default() };
         if let Some(ca) = &settings.cluster_ca {
             let authority = [("ca", CLUSTER_CA, Some(ca))];
-            all.keys.cluster = all.tls(CLUSTER_FILES, &own.for_cluster(ca)?, &authority);
+            let line = all.tls(CLUSTER_FILES, &own.for_cluster(ca)?, &authority);
+            all.keys.cluster += &line;
         }
         if let Some(Https { ca, client_ca }) = &settings.https {
             let authorities =

@@ -204,7 +204,11 @@ fn write_config(
 ) -> anyhow::Result<()> {
     let coordinator = host.address.with_port(ports.first);
     let text = [
-        host.agent(&layout.agent_dir(), &[coordinator], &Keys::default()),
+        host.agent(
+            &layout.agent_dir(),
+            &[coordinator],
+            &Keys::new(plimsoll_node::config::Encryption::Required),
+        ),
         server,
         ports.first_table(host, &layout.coordinator_dir()),
     ];

@@ -82,7 +82,9 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     let valid = config::duration_text(args.valid_for);
     note(format!("Run each command as root on one new host. Each works once, within {valid}."));
     if config.cluster.tls.is_some() || config.http.is_some_and(|http| http.tls.is_some()) {
-        note("The cluster uses TLS: add --cert and --key with that host's certificate.");
+        note(
+            "The cluster uses your own certificates: add --cert and --key with that host's certificate.",
+        );
     }
     if replicas > 0 && postgres_source {
         note("On a host without a running server, give --data-directory DIR in place of --server.");

@@ -28,6 +28,15 @@ pub(super) struct SourceSettings {
     /// The cluster has binlog readers of its own, or is set up for them.
     #[serde(default)]
     pub replica_binlog: bool,
+    /// The variables that a new replica copies.
+    #[serde(default)]
+    pub defaults: std::collections::BTreeMap<String, String>,
+}
+
+/// Each variable that `join` copies, and its name in an option file.
+fn copied() -> impl Iterator<Item = (&'static str, &'static str)> {
+    let all = plimsoll_mysql::server::SHARED_SETTINGS.into_iter();
+    all.filter_map(|(name, option)| Some((name, option?)))
 }
 
 impl SourceSettings {
@@ -40,6 +49,9 @@ impl SourceSettings {
             lower_case_table_names: get("lower_case_table_names").to_owned(),
             max_allowed_packet: get("max_allowed_packet").parse().unwrap_or(0),
             replica_binlog: false,
+            defaults: copied()
+                .filter_map(|(name, _)| Some((name.to_owned(), variables.get(name)?.to_owned())))
+                .collect(),
         }
     }
 
@@ -73,8 +85,6 @@ pub(super) struct Needs<'a> {
     pub server_id: u32,
     /// For a replica.
     pub source: Option<&'a SourceSettings>,
-    /// The cluster's agents use TLS to connect to servers.
-    pub server_tls: bool,
     /// The server accepts connections at the member's address.
     pub reachable: bool,
     /// A free port for `extra_port` or `admin_port`.
@@ -111,6 +121,7 @@ impl Plan {
         plan.gtid_mode(facts, needs);
         if let Some(source) = needs.source {
             plan.packet_size(facts, source);
+            plan.defaults(facts, source);
         }
         plan.network(facts, needs);
         plan
@@ -214,6 +225,35 @@ impl Plan {
         }
     }
 
+    /// What is left different shows in `plimsoll status`.
+    fn defaults(&mut self, facts: &Facts, source: &SourceSettings) {
+        let series = |version: &str| numbers(version).map(|(major, minor, _)| (major, minor));
+        for (name, option) in copied() {
+            let own = facts.variables.get(name);
+            let Some(value) =
+                source.defaults.get(name).filter(|value| own.is_some_and(|own| own != *value))
+            else {
+                continue;
+            };
+            let is_plain =
+                value.chars().all(|one| one.is_ascii_alphanumeric() || "_,+-:".contains(one));
+            let is_accepted = match name {
+                // A server does not start with a named zone that its tables lack.
+                "time_zone" => value == "SYSTEM" || value.starts_with(['+', '-']),
+                // Newer versions have removed some modes.
+                "sql_mode" => series(&facts.version) == series(&source.version),
+                _ => true,
+            };
+            if is_plain && is_accepted {
+                self.reasons.push(format!("{name} must be as on the source, for the same results"));
+                let quote = if value.parse::<u64>().is_ok() { "" } else { "'" };
+                let scope = if facts.family == Family::Mysql { "PERSIST" } else { "GLOBAL" };
+                self.statements.push(format!("SET {scope} {name}={quote}{value}{quote}"));
+                self.options.push(format!("{option}={quote}{value}{quote}"));
+            }
+        }
+    }
+
     fn network(&mut self, facts: &Facts, needs: &Needs) {
         let variables = &facts.variables;
         if !needs.reachable {
@@ -228,11 +268,6 @@ impl Plan {
             if variables.is_on("skip_networking") {
                 self.options.push("skip_networking=OFF".to_owned());
             }
-        }
-        if variables.is_on("require_secure_transport") && !needs.server_tls {
-            let text = "require_secure_transport is ON: set tls and tls_ca in [agent.server] on every \
-                 member, or the other members cannot log in to check this server before a failover";
-            self.warnings.push(text.to_owned());
         }
         // A spare port is not worth a restart of its own.
         let Some(port) = needs.spare_port.filter(|_| !self.restart.is_empty()) else { return };
@@ -269,13 +304,7 @@ mod tests {
     }
 
     fn plan(facts: &Facts) -> Plan {
-        let needs = Needs {
-            server_id: 7,
-            source: None,
-            server_tls: false,
-            reachable: true,
-            spare_port: Some(7003),
-        };
+        let needs = Needs { server_id: 7, source: None, reachable: true, spare_port: Some(7003) };
         Plan::new(facts, &doctor::quick(facts), &needs)
     }
 

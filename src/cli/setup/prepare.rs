@@ -71,7 +71,6 @@ impl Preparation {
             // Derived from the names, so that a repeated run chooses the same.
             server_id: crc32fast::hash(seed.as_bytes()) / 2 + 2,
             source: member.source,
-            server_tls: member.server_tls,
             reachable: server_listens(&facts.variables, member.address.ip),
             spare_port: TcpListener::bind(("0.0.0.0", spare_port)).is_ok().then_some(spare_port),
         };

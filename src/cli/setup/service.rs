@@ -38,8 +38,10 @@ use crate::explain::{Code, Coded};
 use crate::http::Credentials;
 use crate::renewal::Renewals;
 use crate::server::{Family, Session, Variables, binlog_readers};
-use crate::wire;
+use crate::wire::{self, Identity, PeerRole};
 
+/// How long a member that is to be replaced must not answer.
+const SILENT_FOR: Duration = Duration::from_secs(1);
 /// Connections at a time. More wait in the kernel's queue.
 const CONNECTIONS: usize = 16;
 /// For the handshake with the request, for the reply, and for the source's server.
@@ -151,6 +153,9 @@ impl JoinService {
         let status: Status = api.get_json("/v1/status")?;
         check_engine(&status, request)?;
         let replaces = check_unique(&status, request)?;
+        if replaces {
+            check_silent(&config, &status, request)?;
+        }
         let mut offer = Offer {
             cluster: config.cluster.name.clone(),
             coordinators: coordinators(&config, &self.listen),
@@ -261,6 +266,20 @@ fn check_unique(status: &Status, request: &Request) -> Result<bool, Coded> {
         return Err(invitation_refused(format!("{why}, {remove}")));
     }
     Ok(replaces)
+}
+
+/// A running member is not `live` either, until it has found a newly elected coordinator.
+fn check_silent(config: &Config, status: &Status, request: &Request) -> anyhow::Result<()> {
+    let identity = Identity::new(&config.cluster, PeerRole::Client, "join")?;
+    for member in status.members.iter().filter(|member| member.name == request.name.as_str()) {
+        let asked = wire::connect(&member.listen, &identity, PeerRole::Member, SILENT_FOR);
+        if Handle::current().block_on(asked).is_ok() {
+            let text =
+                format!("{} still runs at {}; pass another --name", member.name, member.listen);
+            return Err(invitation_refused(text).into());
+        }
+    }
+    Ok(())
 }
 
 /// The coordinators' addresses for another host. `join` is this one's, and never a wildcard.

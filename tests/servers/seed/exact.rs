@@ -27,6 +27,7 @@ async fn a_copy_without_gtids_is_exact_or_refused(family: Family) -> Result<()> 
         a_long_query_blocks_neither_the_snapshot_nor_writers(&play).await?;
     }
     a_write_that_is_logged_late_is_applied_once(&play).await?;
+    busy_non_transactional_tables_are_copied(&play).await?;
     other_generated_values_are_refused(&play).await?;
     play.end().await
 }
@@ -104,6 +105,37 @@ async fn a_write_that_is_logged_late_is_applied_once(play: &Playground) -> Resul
     .await?;
     open.query_drop("COMMIT").await?;
     sql::run(&s1, &["SET GLOBAL binlog_format=ROW"]).await?;
+    operator::promotable(play, "s2").await?;
+    compare::all_equal(play).await
+}
+
+/// The table without a key takes several batches.
+async fn busy_non_transactional_tables_are_copied(play: &Playground) -> Result<()> {
+    let s1 = play.server("s1")?;
+    let setup = [
+        "CREATE TABLE d.hits (id INT AUTO_INCREMENT PRIMARY KEY, n INT) ENGINE=MyISAM",
+        "CREATE TABLE d.wide (n INT, filler TEXT) ENGINE=MyISAM",
+        "INSERT INTO d.wide VALUES (0, REPEAT('x', 50000))",
+    ];
+    sql::run(&s1, &setup).await?;
+    sql::run(&s1, &["INSERT INTO d.wide SELECT n + 1, filler FROM d.wide"; 6]).await?;
+    let mut writer = sql::connect(&s1).await?;
+    let writing = async {
+        loop {
+            writer
+                .query_drop(
+                    "SET binlog_format=ROW; INSERT INTO d.hits (n) VALUES (1); \
+                     SET binlog_format=STATEMENT; UPDATE d.wide SET n = n + 100 WHERE n % 100 = 6",
+                )
+                .await?;
+            tokio::time::sleep(std::time::Duration::from_millis(10)).await;
+        }
+    };
+    tokio::select! {
+        copied = rebuild(play, "s2", &[]) => drop(copied?),
+        failed = writing => return failed,
+    }
+    writer.disconnect().await?;
     operator::promotable(play, "s2").await?;
     compare::all_equal(play).await
 }

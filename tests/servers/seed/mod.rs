@@ -230,10 +230,11 @@ async fn an_interrupted_copy_starts_over_and_never_serves(family: Family) -> Res
 /// `s2` is half seeded.
 async fn finish_despite_locks(play: &Playground, ledger: Ledger) -> Result<()> {
     let (s1, s2) = (play.server("s1")?, play.server("s2")?);
-    // A table that is written all the time is refused by name.
+    // A table that is written all the time, and that an open transaction keeps from being locked, is refused by name.
     sql::run(&s1, &["CREATE TABLE d.hot (n INT, filler TEXT) ENGINE=MyISAM"]).await?;
     sql::run(&s1, &["INSERT INTO d.hot SELECT n, filler FROM d.keyless LIMIT 300"]).await?;
     let mut writer = sql::connect(&s1).await?;
+    writer.query_drop("BEGIN").await?;
     let writing = async {
         while writer.query_drop("UPDATE d.hot SET n=n+1 LIMIT 1").await.is_ok() {
             tokio::time::sleep(Duration::from_millis(5)).await;
@@ -247,6 +248,8 @@ async fn finish_despite_locks(play: &Playground, ledger: Ledger) -> Result<()> {
         refused.contains("PLM543") && refused.contains("stopped") && refused.contains("`d`.`hot`"),
         "{refused}"
     );
+
+    drop(writer);
 
     // The scan is interrupted and goes on where it was. DDL on a table that is already copied does no harm.
     let before = play.words("s2-agent").matches("replacing the server's data").count();

@@ -1,5 +1,6 @@
 //! The getting-started page, run on three hosts with stock servers, with the mistakes that a user can make on the way.
 
+mod encrypted;
 pub(super) mod host;
 mod host_loss;
 mod page;
@@ -119,7 +120,7 @@ async fn one_host_is_useful(db1: &Host<'_>, writer: &Writer) -> Result<()> {
         status["healthy"] == true && status["mode"] == "observe"
     })
     .await?;
-    ensure!(db1.log().contains("Dashboard: http://10.77.0.1:7101/"));
+    ensure!(db1.log().contains("Dashboard: https://10.77.0.1:7101/"));
     db1.run("plimsoll up").await?.failed_with("already")?;
     let mut tail = db1.command("plimsoll tail --from earliest")?;
     let lines = db1.home.join("feed");
@@ -186,6 +187,7 @@ fn is_at_full_strength(status: &Value) -> bool {
         && status["protection"] == "protected"
         && status["automatic_failover"] == true
         && status["alarms"] == Value::Array(Vec::new())
+        && status["risks"] == Value::Array(Vec::new())
 }
 
 async fn a_host_that_never_starts_blocks_nothing(

@@ -24,6 +24,7 @@ use self::mysql::parts::MysqlParts;
 use self::mysql::source::confirm::Confirming;
 use self::native::NativeParts;
 use crate::error::Error;
+use crate::health::rehearsal;
 use crate::parts::Parts;
 
 /// This member's database server.
@@ -71,8 +72,11 @@ impl Engine {
         let parts = &self.parts;
         tasks.spawn(reach::reach(parts.health(), stop.clone()));
         match &self.backend {
-            Backend::Mysql(_) => {
+            Backend::Mysql(server) => {
                 mysql::start_tasks(parts, tasks, stop).await?;
+                let logins = mysql::health::rehearsal::MysqlLogins::default();
+                let rehearsing = rehearsal::run(parts.health(), server.connection.clone(), logins);
+                tasks.spawn(stop.clone().run_until_cancelled_owned(Box::pin(rehearsing)));
                 tasks.spawn(
                     stop.clone()
                         .run_until_cancelled_owned(self.confirming.clone().close_when_idle()),
@@ -80,6 +84,10 @@ impl Engine {
             }
             Backend::Postgres(server) => {
                 tasks.spawn(postgres::probe::run(parts.health(), server.clone(), stop.clone()));
+                let own = server.config();
+                let logins = postgres::rehearsal::PostgresLogins { database: own.database.clone() };
+                let rehearsing = rehearsal::run(parts.health(), own.connection.clone(), logins);
+                tasks.spawn(stop.clone().run_until_cancelled_owned(Box::pin(rehearsing)));
                 let feed =
                     postgres::replica::feed::run(parts.replica(), server.clone(), stop.clone());
                 tasks.spawn(on_own_thread(feed));

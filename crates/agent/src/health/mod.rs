@@ -1,9 +1,11 @@
 //! Failure detection for any engine. The results go to the coordinator, which decides on a failover.
 //!
 //! `gone` watches the source's own server. `doubted` looks at a source whose agent is silent, from another member.
+//! `rehearsal` finds beforehand what would stop a failover.
 
 pub(crate) mod doubted;
 pub(crate) mod gone;
+pub(crate) mod rehearsal;
 
 use std::sync::Arc;
 

@@ -30,7 +30,7 @@ pub(crate) async fn bind(listen: &str, identity: Identity) -> anyhow::Result<Lis
 
 /// Answers other members until stopped. Strangers prove themselves on the process's common threads:
 /// whoever knocks, and however often, takes no time of the log's. Only a member that has done so goes
-/// over to the log's thread (see [`Connection::hand_to`] for TLS), and a timestamp client to that of the
+/// over to the log's thread, and a timestamp client to that of the
 /// timestamp server.
 pub(crate) async fn serve(listener: Listener, parts: PeerParts, stop: CancellationToken) {
     let room = Arc::new(Semaphore::new(CONNECTIONS));

@@ -228,6 +228,9 @@ pub(super) fn not_ready(
     if report.role != MemberRole::Replica || !ready {
         return Some(format!("its server is not replicating: {}", report.state));
     }
+    if let Some(refusal) = entry.and_then(|entry| entry.details.rehearsal.own_refusal.as_ref()) {
+        return Some(format!("its server refuses new logins of its agent: {refusal}"));
+    }
     report.unfit.as_ref().map(|unfit| unfit.text.clone())
 }
 

@@ -7,7 +7,6 @@
 //! [`peers`]: what the coordinators tell each other. [`plan`]: the leader's decisions, which [`leader`] carries
 //! out. [`node`]: this host's etcd. This file: which store the coordinator uses.
 
-mod certificates;
 mod leader;
 mod node;
 mod peers;
@@ -18,6 +17,7 @@ use std::time::Duration;
 
 use anyhow::{Context, bail};
 use plimsoll_node::cluster::causes;
+use plimsoll_node::cluster_ca::CaSeeds;
 use plimsoll_node::config::{CoordinatorConfig, ManagedEtcd, StoreConfig};
 use plimsoll_node::explain::Code;
 use plimsoll_node::wire::Identity;
@@ -70,7 +70,7 @@ enum Interruption {
 struct Local {
     config: CoordinatorConfig,
     store: EtcdStore,
-    seeds: Vec<Vec<u8>>,
+    seeds: CaSeeds,
 }
 
 impl Manager {
@@ -234,8 +234,8 @@ impl Manager {
         Ok((process, store))
     }
 
-    fn seeds(&self) -> Vec<Vec<u8>> {
-        self.identity.derived_keys("etcd CA")
+    fn seeds(&self) -> CaSeeds {
+        self.identity.etcd_ca()
     }
 
     fn connect(&self, directory: &Directory) -> anyhow::Result<Local> {

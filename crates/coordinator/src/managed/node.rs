@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use plimsoll_node::cluster::causes;
+use plimsoll_node::cluster_ca::{CaSeeds, ClusterCa};
 use plimsoll_node::config::{EtcdConfig, ManagedEtcd};
 use plimsoll_node::explain::Code;
 use rustix::process::{Pid, Signal, kill_process, set_parent_process_death_signal};
@@ -19,7 +20,6 @@ use tokio::time::{sleep, timeout};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tracing::{info, warn};
 
-use super::certificates;
 use crate::store::replace_file;
 
 const PROGRAM: &str = "etcd";
@@ -115,13 +115,13 @@ impl Directory {
     }
 
     /// Writes new certificates, and returns how the coordinator reaches the node.
-    pub fn certify(&self, seeds: &[Vec<u8>]) -> anyhow::Result<EtcdConfig> {
+    pub fn certify(&self, seeds: &CaSeeds) -> anyhow::Result<EtcdConfig> {
         let host = self.managed.listen.rsplit_once(':').unwrap_or_default().0;
-        let issued = certificates::issue(seeds, host.trim_matches(['[', ']']))
-            .context("cannot create a certificate for etcd")?;
-        self.write(AUTHORITIES, issued.authorities.as_bytes())?;
-        self.write(CERTIFICATE, issued.chain.as_bytes())?;
-        self.write(KEY, issued.key.as_bytes())?;
+        let ca = ClusterCa::derive(seeds)?;
+        let issued = ca.issue([host.trim_matches(['[', ']']), "127.0.0.1"].map(str::to_owned))?;
+        self.write(AUTHORITIES, ca.roots_pem().as_bytes())?;
+        self.write(CERTIFICATE, issued.chain_pem().as_bytes())?;
+        self.write(KEY, issued.key_pem().as_bytes())?;
         Ok(EtcdConfig {
             endpoints: vec![self.client_url()],
             login: None,

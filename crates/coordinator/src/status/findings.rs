@@ -45,6 +45,7 @@ pub(super) fn look(
     found.degraded(picture);
     found.members(picture, members);
     found.postgres(picture, board);
+    found.logins(picture, board, members);
     for difference in &picture.differences {
         found.alarm(Code::CONFIG_DIFFERS, difference.as_str());
     }
@@ -248,6 +249,22 @@ impl Findings {
                  `plimsoll member remove {name}`, then `plimsoll member add {name} --listen {listen} --witness`"
             );
             self.alarm(Code::CONFIG_DIFFERS, text);
+        }
+    }
+
+    /// The agent's open sessions still work, so it may have no alarm of its own.
+    fn logins(&mut self, picture: &Picture, board: &Board, members: &[MemberStatus]) {
+        for (member, known) in members.iter().zip(&picture.state.members) {
+            let entry =
+                board.member(&known.name).filter(|_| member.live && member.alarms.is_empty());
+            if let Some(refusal) = entry.and_then(|one| one.details.rehearsal.own_refusal.as_ref())
+            {
+                let text = format!(
+                    "{}: its server refuses new logins of its agent: {refusal}",
+                    member.name
+                );
+                self.alarm(Code::SERVER_LOGIN, text);
+            }
         }
     }
 

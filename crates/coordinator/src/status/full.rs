@@ -8,10 +8,11 @@ use serde_json::Value;
 use tokio::time::Instant;
 
 use super::Status;
+use super::risks::{Cluster, Risk, differences};
 use crate::board::Board;
 use crate::engine::Member;
 use crate::failover::choose;
-use crate::managed::{CoordinatorState, CoordinatorStatus};
+use crate::managed::CoordinatorStatus;
 use crate::picture::Picture;
 use crate::routing::DatabaseEngine;
 
@@ -42,6 +43,8 @@ pub struct Extras {
     pub switchover_refused: Option<String>,
     /// Each host's coordinator; empty without `coordinator.managed_etcd`.
     pub coordinators: Vec<CoordinatorStatus>,
+    /// Each single failure after which writes would not resume by themselves, the source's first.
+    pub risks: Vec<Risk>,
     #[schemars(skip)]
     pub members: Vec<MemberExtras>,
 }
@@ -62,6 +65,8 @@ pub struct MemberExtras {
     pub not_promotable: Option<String>,
     /// Findings against its data or accounts. Each excludes it from promotion.
     pub findings: Vec<Coded>,
+    /// The settings in which its server differs from the source's.
+    pub differences: Vec<String>,
     /// The lock that keeps its server from taking writes, and the session that holds it.
     pub blocked: Option<String>,
     /// Present while its server is being seeded.
@@ -93,6 +98,7 @@ impl Extras {
                 promotable: candidate.is_some_and(|candidate| candidate.why_not.is_none()),
                 not_promotable: candidate.and_then(|candidate| candidate.why_not.clone()),
                 findings: details.findings,
+                differences: differences(board, name, &picture.state.source),
                 blocked: details.locked,
                 seeding: details.seeding,
                 engine: postgres.is_some().then_some(DatabaseEngine::Postgresql).or(engine),
@@ -106,17 +112,19 @@ impl Extras {
             automatic_failover: Some(automatic && !controls.observe && !controls.paused),
             switchover_refused: source.and_then(|entry| entry.details.switchover_refused.clone()),
             coordinators: board.coordinators.clone(),
+            risks: Vec::new(),
             members: picture.state.members.iter().map(member).collect(),
         }
     }
 
-    /// Whether no managed coordinator could lead without the host of `member`.
-    pub fn store_needs(&self, member: &str) -> bool {
-        let can_lead = |one: &&CoordinatorStatus| {
-            matches!(one.state, CoordinatorState::Leader | CoordinatorState::Standby)
-        };
-        let working = || self.coordinators.iter().filter(can_lead);
-        working().count() < 3 && working().any(|one| one.member.as_str() == member)
+    /// Adds `risks`. `sole_coordinator` is this one's address, if no other can take over.
+    pub(crate) fn with_risks(
+        self,
+        (picture, board, status): (&Picture, &Board, &Status),
+        sole_coordinator: Option<&str>,
+    ) -> Extras {
+        let risks = Cluster { picture, board, status, extras: &self, sole_coordinator }.risks();
+        Extras { risks, ..self }
     }
 
     /// The body of `/v1/status`.

@@ -343,3 +343,25 @@ fn a_blocked_replica_ranks_last_and_one_with_findings_is_not_promotable() {
     assert_eq!(body["members"][2]["not_promotable"], "no accounts (PLM534)");
     assert_eq!(serde_json::from_value::<Status>(body).unwrap(), rig.status());
 }
+
+#[test]
+fn the_failures_that_would_stop_writes_are_named() {
+    let mut rig = Rig::well();
+    let risks = |rig: &Rig, sole| {
+        let (picture, status) = (rig.picture(), rig.status());
+        let extras = Extras::of(&picture, &rig.board, true, rig.now);
+        let risks = extras.with_risks((&picture, &rig.board, &status), sole).risks;
+        let of_source = risks.into_iter().filter(|risk| risk.member == "s1");
+        of_source.map(|risk| format!("{}: {}", risk.failure, risk.reason)).collect::<Vec<_>>()
+    };
+    assert_eq!(risks(&rig, Some("w1:7100")), [""; 0]);
+    assert_eq!(risks(&rig, Some("s1:7100")), ["the host of s1 is lost: the coordinators need it"]);
+    let mut refused = Details::default();
+    refused.rehearsal.source_refusal = Some((name("s1"), "denied".to_owned()));
+    rig.board.details(&name("s2"), ConnectionId(1), refused.clone());
+    assert_eq!(risks(&rig, None), [""; 0], "one replica's probe is enough");
+    rig.board.details(&name("s3"), ConnectionId(1), refused);
+    let expected =
+        "the agent of s1 stops: no replica's agent can log in at its server (PLM760): denied";
+    assert_eq!(risks(&rig, None), [expected]);
+}

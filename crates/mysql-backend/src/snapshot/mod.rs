@@ -5,12 +5,13 @@
 //!
 //! Only InnoDB rows are versioned. Definitions, accounts and non-transactional tables are read as they are now, so
 //! they belong to the snapshot only if the log shows no change to them since: that is [`Later`]. The agent opens the
-//! snapshot at a known LSN and makes these checks.
+//! snapshot at a known LSN and makes these checks. Small non-transactional tables can be [`held`] instead.
 
 mod accounts;
 mod catalog;
 mod checks;
 mod error;
+pub mod held;
 pub(crate) mod labels;
 mod later;
 pub mod locked;

@@ -27,7 +27,7 @@ const VALUE_OVERHEAD: usize = 32;
 const INTERRUPTED: [u16; 2] = [1317, 1205];
 
 /// Values come as they are stored. An abandoned snapshot ends, because it keeps the server from purging undo logs.
-const SETTINGS: &str = "SET character_set_results=binary, sql_mode='ALLOW_INVALID_DATES', sql_buffer_result=0, \
+pub(super) const SETTINGS: &str = "SET character_set_results=binary, sql_mode='ALLOW_INVALID_DATES', sql_buffer_result=0, \
                         wait_timeout=900 /*!80000 , information_schema_stats_expiry=0 */";
 
 /// Consecutive rows of one table.
@@ -99,7 +99,7 @@ impl<'a> Scan<'a> {
             )
         };
         Ok(format!(
-            "SELECT /*M! SQL_NO_CACHE */ {list} FROM {}{history} {rest};{RELEASE}",
+            "SELECT /*M! SQL_NO_CACHE */ {list} FROM {}{history} {rest}",
             self.table.quoted()
         ))
     }
@@ -129,6 +129,19 @@ impl<'a> Scan<'a> {
         self.rows += self.pending.len() as u64;
         self.pending_bytes = 0;
         Batch { table: self.number, rows: take(&mut self.pending), last }
+    }
+
+    /// The next rows and their size, from a session that has locked the table.
+    pub(super) async fn read_locked(
+        &mut self,
+        session: &mut Session,
+    ) -> Result<(Batch, usize), Error> {
+        // An interrupted scan sends nothing, and keeps the rows that fit in one batch.
+        let ((unused, _), interrupted) = (mpsc::channel(1), CancellationToken::new());
+        interrupted.cancel();
+        let complete = self.run(session, &self.select()?, &unused, &interrupted).await?;
+        let bytes = self.pending_bytes;
+        Ok((self.batch(complete), bytes))
     }
 
     /// Runs one statement, and returns whether it has reached the table's end. Stops keeping rows when `interrupted`.
@@ -280,7 +293,7 @@ impl Snapshot {
         scan: &mut Scan<'_>,
         to: &mpsc::Sender<Batch>,
     ) -> Result<bool, Error> {
-        let sql = scan.select()?;
+        let sql = format!("{};{RELEASE}", scan.select()?);
         let (finished, interrupted) = (CancellationToken::new(), CancellationToken::new());
         self.reading = true;
         let (session, second) = self.sessions();

@@ -32,6 +32,7 @@ pub mod scheduled_events;
 mod schema;
 mod semi_sync;
 mod session;
+mod shared_settings;
 #[doc(hidden)]
 pub mod session_state;
 mod variables;
@@ -64,4 +65,6 @@ pub use schema::is_own_table;
 pub use semi_sync::install_semi_sync;
 pub use semi_sync::{SemiSync, disable_semi_sync, enable_semi_sync, leave_semi_sync, semi_sync};
 pub use session::{Row, Session, options, quote, quote_bytes, quote_name, text};
+#[doc(hidden)]
+pub use shared_settings::SHARED_SETTINGS;
 pub use variables::Variables;

@@ -290,6 +290,11 @@ pub fn options(config: &ServerConfig, port: u16) -> OptsBuilder {
         return builder.socket(Some(path.to_string_lossy()));
     }
     match &config.tls {
+        TlsMode::Disabled if config.unverified_tls => builder.ssl_opts(
+            SslOpts::default()
+                .with_danger_accept_invalid_certs(true)
+                .with_danger_skip_domain_validation(true),
+        ),
         TlsMode::Disabled => builder,
         TlsMode::VerifyCa { ca } => {
             // The driver ignores a wrong name only if the error's text contains this word. In current

@@ -18,6 +18,8 @@ use crate::cluster::MemberName;
 pub struct AgentConfig {
     /// Shared by all processes of the cluster.
     pub cluster: ClusterConfig,
+    /// `cluster.encryption`
+    pub encryption: super::Encryption,
     /// Who it is.
     pub name: MemberName,
     /// Folder of its state; the log lies in `log` under it.
@@ -126,7 +128,7 @@ const HEARTBEAT: (DurationText, DurationText) =
 
 pub(super) fn validate(
     raw: RawAgent,
-    cluster: ClusterConfig,
+    (cluster, encryption): (ClusterConfig, super::Encryption),
     access: Option<HttpAccess>,
     files: &Files,
 ) -> Result<AgentConfig, Fault> {
@@ -163,6 +165,7 @@ pub(super) fn validate(
     };
     Ok(AgentConfig {
         cluster,
+        encryption,
         name: raw.name,
         data_dir: files.path(raw.data_dir),
         listen: raw.listen,
@@ -211,8 +214,15 @@ fn validate_server(raw: RawServer, default_id: u32, files: &Files) -> Result<Age
         return at("agent.server.server_id", Err(Problem::Range { value, least, most }));
     }
     let fallback_port = raw.fallback_port;
-    let mut connection =
-        ServerConfig { host, port: raw.port, fallback_port, user, password, tls, socket: None };
+    let mut connection = ServerConfig {
+        host,
+        port: raw.port,
+        fallback_port,
+        user,
+        password,
+        tls,
+        ..ServerConfig::default()
+    };
     if let Some(path) = raw.socket {
         connection.set_socket(at("agent.server.socket", socket(path, files))?);
     }

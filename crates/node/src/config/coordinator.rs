@@ -19,6 +19,8 @@ use crate::cluster::{AckWhen, DomainName, MemberName, Rule};
 pub struct CoordinatorConfig {
     /// Shared by all processes of the cluster.
     pub cluster: ClusterConfig,
+    /// `cluster.encryption`
+    pub encryption: super::Encryption,
     /// Where its state is kept.
     pub store: StoreConfig,
     /// `host:port` for the agents.
@@ -212,7 +214,7 @@ fn validate_source(
 
 pub(super) fn validate(
     mut raw: RawCoordinator,
-    cluster: ClusterConfig,
+    (cluster, encryption): (ClusterConfig, super::Encryption),
     access: Option<HttpAccess>,
     agent: Option<&AgentConfig>,
     files: &Files,
@@ -265,6 +267,7 @@ pub(super) fn validate(
     };
     Ok(CoordinatorConfig {
         cluster,
+        encryption,
         store,
         listen: raw.listen,
         http: raw.http,

@@ -6,7 +6,8 @@ use std::path::PathBuf;
 use super::error::Problem;
 use super::load::{Fault, Files, at, check_length};
 use super::raw::RawHttp;
-use super::{Origin, Secret};
+use super::{ClusterConfig, Encryption, Origin, Secret};
+use crate::cluster_ca::CaSeeds;
 
 /// What a request must show. Where tokens and `client_ca` are set, both; where neither is, nothing:
 /// only the playground does that, on loopback.
@@ -20,6 +21,17 @@ pub struct HttpAccess {
     pub trusted_origins: Vec<Origin>,
     /// HTTPS. Default: none, plain HTTP.
     pub tls: Option<HttpTls>,
+    /// From `cluster.encryption`. `tls` overrides it.
+    pub own_https: Option<OwnHttps>,
+}
+
+/// HTTPS with the cluster's own CA, on the same port as plain HTTP.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[doc(hidden)]
+pub struct OwnHttps {
+    pub ca: CaSeeds,
+    /// Plain HTTP from other hosts is refused.
+    pub is_required: bool,
 }
 
 /// PEM files of HTTPS.
@@ -36,13 +48,22 @@ pub struct HttpTls {
 }
 
 impl HttpAccess {
+    /// The scheme of the ports' URLs.
+    pub fn scheme(&self) -> &'static str {
+        if self.tls.is_some() || self.own_https.is_some() { "https" } else { "http" }
+    }
+
     fn is_open(&self) -> bool {
         let mutual = self.tls.as_ref().is_some_and(|tls| tls.client_ca.is_some());
         self.tokens.is_empty() && !mutual
     }
 }
 
-pub(super) fn validate(raw: RawHttp, files: &Files) -> Result<HttpAccess, Fault> {
+pub(super) fn validate(
+    raw: RawHttp,
+    (cluster, encryption): (ClusterConfig, Encryption),
+    files: &Files,
+) -> Result<HttpAccess, Fault> {
     at("http.coordinators", super::address::check_list(&raw.coordinators))?;
     let tls = raw.tls.map(|tls| HttpTls {
         cert: files.path(tls.cert),
@@ -64,7 +85,12 @@ pub(super) fn validate(raw: RawHttp, files: &Files) -> Result<HttpAccess, Fault>
         let fix = "a read-only token needs a full token too: set token_file or token_env";
         return at("http.token_file", Err(Problem::Empty(fix)));
     }
-    let access = HttpAccess { tokens, read_tokens, trusted_origins: raw.trusted_origins, tls };
+    let own_https = (encryption != Encryption::Off).then(|| OwnHttps {
+        ca: CaSeeds::of(&cluster),
+        is_required: encryption == Encryption::Required,
+    });
+    let trusted_origins = raw.trusted_origins;
+    let access = HttpAccess { tokens, read_tokens, trusted_origins, tls, own_https };
     match (access.is_open(), raw.open) {
         (true, false) => at("http", Err(Problem::NoCredential)),
         (false, true) => at("http.open", Err(Problem::OpenWithCredential)),

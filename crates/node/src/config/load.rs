@@ -176,20 +176,18 @@ fn parse_raw(text: &str, path: &Path) -> Result<RawConfig, Error> {
 }
 
 fn validate(raw: RawConfig, files: &Files) -> Result<Config, Fault> {
+    let encryption = raw.cluster.encryption;
     let cluster = validate_cluster(raw.cluster, files)?;
-    let http = raw.http.map(|raw| http::validate(raw, files)).transpose()?;
-    let agent = raw
-        .agent
-        .map(|raw| agent::validate(raw, cluster.clone(), http.clone(), files))
-        .transpose()?;
+    let shared = || (cluster.clone(), encryption);
+    let http = raw.http.map(|raw| http::validate(raw, shared(), files)).transpose()?;
+    let agent =
+        raw.agent.map(|raw| agent::validate(raw, shared(), http.clone(), files)).transpose()?;
     let coordinator = raw
         .coordinator
-        .map(|raw| coordinator::validate(raw, cluster.clone(), http.clone(), agent.as_ref(), files))
+        .map(|raw| coordinator::validate(raw, shared(), http.clone(), agent.as_ref(), files))
         .transpose()?;
-    let mut router = raw
-        .router
-        .map(|raw| router::validate(raw, cluster.clone(), http.clone(), files))
-        .transpose()?;
+    let mut router =
+        raw.router.map(|raw| router::validate(raw, shared(), http.clone(), files)).transpose()?;
     let own = coordinator.as_ref().filter(|own| own.managed_etcd.is_some());
     if let Some((router, own)) = router.as_mut().zip(own)
         && !router.coordinators.contains(&own.listen)
@@ -197,8 +195,8 @@ fn validate(raw: RawConfig, files: &Files) -> Result<Config, Fault> {
         // It names the leader, also when every listed host is down.
         router.coordinators.push(own.listen.clone());
     }
-    let config =
-        Config { path: files.config.to_owned(), cluster, http, agent, coordinator, router };
+    let path = files.config.to_owned();
+    let config = Config { path, cluster, encryption, http, agent, coordinator, router };
     check_ports(&config)?;
     at("agent.name", check_membership(&config))?;
     Ok(config)

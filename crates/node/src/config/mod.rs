@@ -39,6 +39,9 @@ mod tests;
 
 use std::path::PathBuf;
 
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
 pub use address::check as check_address;
 pub use agent::{AgentConfig, AgentServer, Backend, Keep};
 pub use archive::{ArchiveConfig, ArchivePlace};
@@ -47,7 +50,7 @@ pub use coordinator::{
 };
 pub use error::{Error, Problem};
 pub use etcd::EtcdConfig;
-pub use http::{HttpAccess, HttpTls};
+pub use http::{HttpAccess, HttpTls, OwnHttps};
 pub use load::partial::{Addresses, AgentPart, ConfigFile, Listeners};
 pub use origin::Origin;
 pub use postgres::{PostgresConfig, TypeOverride};
@@ -72,6 +75,8 @@ pub struct Config {
     pub path: PathBuf,
     /// `[cluster]`
     pub cluster: ClusterConfig,
+    /// `cluster.encryption`
+    pub encryption: Encryption,
     /// `[http]`
     pub http: Option<HttpAccess>,
     /// `[agent]`
@@ -92,6 +97,17 @@ pub struct ClusterConfig {
     pub secrets: Vec<Secret>,
     /// Mutual TLS between the processes of the cluster. Default: none, plain TCP.
     pub tls: Option<TlsFiles>,
+}
+
+/// TLS with the cluster's own CA.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+#[doc(hidden)]
+pub enum Encryption {
+    #[default]
+    Off,
+    On,
+    Required,
 }
 
 /// PEM files for mutual TLS between the processes of a cluster.

@@ -47,7 +47,13 @@ pub(super) struct RawCluster {
     pub secret_file: Option<PathBuf>,
     /// Environment variable with the shared secret.
     pub secret_env: Option<String>,
-    /// Mutual TLS between the cluster's processes.
+    /// TLS with the cluster's own CA, which is derived from the secret. `on` encrypts this host's connections
+    /// to the cluster, and adds HTTPS to its HTTP ports. `required` also refuses plain HTTP from other hosts;
+    /// `plimsoll init` sets it. A reload applies a change. Default: "off".
+    #[serde(default)]
+    #[schemars(with = "Option<super::Encryption>", !default)]
+    pub encryption: super::Encryption,
+    /// Mutual TLS between the cluster's processes with your own certificates.
     pub tls: Option<RawTls>,
 }
 
@@ -78,7 +84,7 @@ pub(super) struct RawHttp {
     pub read_token_file: Option<PathBuf>,
     /// Environment variable with the read-only token, instead of `read_token_file`.
     pub read_token_env: Option<String>,
-    /// HTTPS instead of plain HTTP.
+    /// Only HTTPS, with your own certificate.
     pub tls: Option<RawHttpTls>,
     /// Disables authentication. Allowed only on loopback addresses; use it only on a host without other
     /// users. Default: false.

@@ -20,6 +20,8 @@ use super::{
 pub struct RouterConfig {
     /// Shared by all processes of the cluster.
     pub cluster: ClusterConfig,
+    /// `cluster.encryption`
+    pub encryption: super::Encryption,
     /// `host:port` of the MySQL protocol.
     pub listen: String,
     /// `host:port` of each coordinator.
@@ -118,7 +120,7 @@ const MAX_WAIT: (DurationText, DurationText) =
 
 pub(super) fn validate(
     raw: RawRouter,
-    cluster: ClusterConfig,
+    (cluster, encryption): (ClusterConfig, super::Encryption),
     access: Option<HttpAccess>,
     files: &Files,
 ) -> Result<RouterConfig, Fault> {
@@ -158,6 +160,7 @@ pub(super) fn validate(
     let query = raw.query.map(|raw| query::validate(raw, shared, access)).transpose()?;
     Ok(RouterConfig {
         cluster,
+        encryption,
         listen: raw.listen,
         coordinators: raw.coordinators,
         connections: raw.connections,

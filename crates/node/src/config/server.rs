@@ -40,13 +40,16 @@ pub struct ServerConfig {
     pub tls: TlsMode,
     /// Replaces `host` and `port` for logins.
     pub socket: Option<LocalSocket>,
+    /// With [`TlsMode::Disabled`]: SQL sessions use TLS all the same, and accept any certificate.
+    pub unverified_tls: bool,
 }
 
 impl Default for ServerConfig {
     fn default() -> ServerConfig {
         let (host, user, password) = (String::new(), String::new(), Secret::new(""));
         let tls = TlsMode::Disabled;
-        ServerConfig { host, port: 0, fallback_port: None, user, password, tls, socket: None }
+        let (fallback_port, socket, unverified_tls) = (None, None, false);
+        ServerConfig { host, port: 0, fallback_port, user, password, tls, socket, unverified_tls }
     }
 }
 

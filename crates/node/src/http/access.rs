@@ -16,6 +16,7 @@ use serde::Serialize;
 
 use super::Error;
 use super::cross_site::Proof;
+use super::own_certificate::OwnCertificates;
 use crate::certificate::{self, Expiry};
 use crate::config::{HttpAccess, HttpTls, Origin, Secret};
 
@@ -40,6 +41,9 @@ pub struct Keys {
     read_tokens: Tokens,
     origins: Arc<[Origin]>,
     tls: Option<Arc<ServerConfig>>,
+    /// Only without `tls`.
+    own_certificates: Option<Arc<OwnCertificates>>,
+    requires_https: bool,
     expiries: Vec<Expiry>,
 }
 
@@ -77,6 +81,14 @@ impl Door {
         self.keys().tls.clone()
     }
 
+    pub(super) fn own_certificates(&self) -> Option<Arc<OwnCertificates>> {
+        self.keys().own_certificates.clone()
+    }
+
+    pub(super) fn requires_https(&self) -> bool {
+        self.keys().requires_https
+    }
+
     pub(super) fn trusted_origins(&self) -> Arc<[Origin]> {
         self.keys().origins.clone()
     }
@@ -108,18 +120,24 @@ impl Keys {
             (!access.tokens.is_empty()).then(|| Tokens::new(&access.tokens)).transpose()?;
         let read_tokens = Tokens::new(&access.read_tokens)?;
         let origins = access.trusted_origins.as_slice().into();
-        let Some(tls) = &access.tls else {
-            return Ok(Keys { tokens, read_tokens, origins, tls: None, expiries: Vec::new() });
-        };
-        let mut expiries = vec![certificate::expiry("http.tls.cert", &tls.cert)?];
-        if let Some(ca) = &tls.client_ca {
-            expiries.push(certificate::expiry("http.tls.client_ca", ca)?);
+        let own = access.own_https.as_ref().filter(|_| access.tls.is_none());
+        let mut expiries = Vec::new();
+        if let Some(tls) = &access.tls {
+            expiries.push(certificate::expiry("http.tls.cert", &tls.cert)?);
+            if let Some(ca) = &tls.client_ca {
+                expiries.push(certificate::expiry("http.tls.client_ca", ca)?);
+            }
         }
         Ok(Keys {
             tokens,
             read_tokens,
             origins,
-            tls: Some(Arc::new(server_config(tls)?)),
+            tls: access.tls.as_ref().map(server_config).transpose()?.map(Arc::new),
+            own_certificates: own
+                .map(|own| OwnCertificates::new(&own.ca))
+                .transpose()?
+                .map(Arc::new),
+            requires_https: own.is_some_and(|own| own.is_required),
             expiries,
         })
     }

@@ -5,10 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rustls::crypto::ring::default_provider;
+use rustls::pki_types::CertificateDer;
 use serde::Serialize;
 use ureq::tls::{Certificate, ClientCert, PrivateKey, RootCerts, TlsConfig};
 
 use super::Error;
+use crate::cluster_ca::ClusterCa;
 use crate::config::{Config, HttpAccess, Secret};
 use crate::{certificate, text_file};
 
@@ -223,7 +225,8 @@ fn first_token(text: &str) -> Option<Secret> {
 fn tls(given: &Credentials, access: &HttpAccess) -> Result<Option<TlsConfig>, Error> {
     let configured = access.tls.as_ref();
     if given.ca.is_none() && given.cert.is_none() && configured.is_none() {
-        return Ok(None);
+        let Some(own) = &access.own_https else { return Ok(None) };
+        return Ok(Some(tls_config(trusting(ClusterCa::derive(&own.ca)?.roots()), None)));
     }
     let ca = given.ca.as_ref().or(configured.and_then(|tls| tls.ca.as_ref()));
     let ca = ca.ok_or(Error::NoAuthority)?;
@@ -245,18 +248,23 @@ fn tls(given: &Credentials, access: &HttpAccess) -> Result<Option<TlsConfig>, Er
 pub fn client_tls(ca: Option<&Path>, own: Option<(&Path, &Path)>) -> Result<TlsConfig, Error> {
     let roots = match ca {
         None => RootCerts::WebPki,
-        Some(ca) => {
-            let chain = certificate::chain(ca)?;
-            let roots = chain.iter().map(|der| Certificate::from_der(der).to_owned());
-            RootCerts::new_with_certs(&roots.collect::<Vec<_>>())
-        }
+        Some(ca) => trusting(certificate::chain(ca)?.iter()),
     };
     let own = own.map(|(cert, key)| client_certificate(cert, key)).transpose()?;
-    Ok(TlsConfig::builder()
+    Ok(tls_config(roots, own))
+}
+
+fn trusting<'a>(roots: impl Iterator<Item = &'a CertificateDer<'static>>) -> RootCerts {
+    let roots = roots.map(|der| Certificate::from_der(der).to_owned());
+    RootCerts::new_with_certs(&roots.collect::<Vec<_>>())
+}
+
+fn tls_config(roots: RootCerts, own: Option<ClientCert>) -> TlsConfig {
+    TlsConfig::builder()
         .root_certs(roots)
         .client_cert(own)
         .unversioned_rustls_crypto_provider(Arc::new(default_provider()))
-        .build())
+        .build()
 }
 
 fn client_certificate(cert: &Path, key: &Path) -> Result<ClientCert, Error> {

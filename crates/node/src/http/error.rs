@@ -2,6 +2,7 @@
 
 use crate::certificate;
 use crate::cluster::ErrorClass;
+use crate::cluster_ca;
 use crate::explain::Code;
 
 /// An HTTP port or client that cannot be, or an answer that did not come.
@@ -29,7 +30,8 @@ pub enum Error {
     Token(String),
     /// A verb that is to use HTTPS knows no authority.
     #[error(
-        "no CA is configured for HTTPS; pass --ca FILE, or set ca (or client_ca) in [http] tls"
+        "no CA is available for HTTPS; pass --ca FILE, make the cluster secret readable, or with [http] tls \
+         set its ca (or client_ca)"
     )]
     NoAuthority,
     /// One of a pair.
@@ -47,6 +49,15 @@ pub enum Error {
         #[source]
         source: Box<ureq::Error>,
     },
+}
+
+impl From<cluster_ca::Error> for Error {
+    fn from(error: cluster_ca::Error) -> Error {
+        match error {
+            cluster_ca::Error::NoSecret => Error::NoAuthority,
+            other => Error::Tls(rustls::Error::General(other.to_string())),
+        }
+    }
 }
 
 impl Error {

@@ -16,6 +16,7 @@ use tokio_rustls::server::TlsStream;
 use tokio_rustls::{Accept, TlsAcceptor};
 
 use super::Door;
+use super::own_certificate::OwnCertificates;
 use super::serve::UnderWay;
 use crate::explain::Code;
 
@@ -26,6 +27,9 @@ const CONNECTIONS: usize = 256;
 const IDLE: Duration = Duration::from_secs(30);
 /// Before accepting again after an error (most likely: out of file descriptors).
 const PAUSE: Duration = Duration::from_millis(100);
+
+/// The first byte that a TLS client sends.
+const TLS_HANDSHAKE: u8 = 0x16;
 
 /// A TCP listener for HTTP or HTTPS.
 pub struct BoundedListener {
@@ -76,15 +80,22 @@ impl axum::serve::Listener for BoundedListener {
             let place = place.expect("the semaphore is never closed");
             match self.listener.accept().await {
                 Ok((stream, peer)) => {
-                    let stream = match self.door.tls() {
-                        None => Stream::Plain(stream),
-                        Some(tls) => Stream::Knocking(TlsAcceptor::from(tls).accept(stream)),
+                    // With TLS, a response takes several writes.
+                    let _ = stream.set_nodelay(true);
+                    let is_local = peer.ip().to_canonical().is_loopback()
+                        || stream.local_addr().is_ok_and(|local| local.ip() == peer.ip());
+                    let under_way = UnderWay::default();
+                    under_way.set_exposed(!is_local);
+                    let stream = match (self.door.tls(), self.door.own_certificates()) {
+                        (Some(tls), _) => Stream::Knocking(TlsAcceptor::from(tls).accept(stream)),
+                        (None, Some(own)) => Stream::Undecided(Some(stream), own),
+                        (None, None) => Stream::Plain(stream),
                     };
                     let stream = BoundedStream {
                         stream: Box::pin(stream),
                         patience: self.idle,
                         idle: Box::pin(tokio::time::sleep(self.idle)),
-                        under_way: UnderWay::default(),
+                        under_way,
                         seen: 0,
                         _place: place,
                     };
@@ -106,6 +117,8 @@ impl axum::serve::Listener for BoundedListener {
 /// The TLS handshake happens on the connection's own task, at its first read or write: a slow peer
 /// holds up nobody.
 enum Stream {
+    /// The first byte decides between HTTP and HTTPS.
+    Undecided(Option<TcpStream>, Arc<OwnCertificates>),
     Plain(TcpStream),
     Knocking(Accept<TcpStream>),
     Secure(TlsStream<TcpStream>),
@@ -116,15 +129,33 @@ trait Duplex: AsyncRead + AsyncWrite + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Unpin> Duplex for T {}
 
 impl Stream {
-    fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<io::Result<Pin<&mut dyn Duplex>>> {
+    fn poll_ready(
+        &mut self,
+        context: &mut Context<'_>,
+        under_way: &UnderWay,
+    ) -> Poll<io::Result<Pin<&mut dyn Duplex>>> {
+        if let Stream::Undecided(stream, own) = self {
+            let mut first = [0];
+            let waiting = stream.as_ref().ok_or(io::ErrorKind::NotConnected)?;
+            std::task::ready!(waiting.poll_peek(context, &mut ReadBuf::new(&mut first)))?;
+            let stream = stream.take().ok_or(io::ErrorKind::NotConnected)?;
+            *self = if first == [TLS_HANDSHAKE] {
+                let local = stream.local_addr()?.ip().to_canonical();
+                let tls = own.clone().server_config(local).map_err(io::Error::other)?;
+                Stream::Knocking(TlsAcceptor::from(Arc::new(tls)).accept(stream))
+            } else {
+                Stream::Plain(stream)
+            };
+        }
         if let Stream::Knocking(accepting) = self {
             let secure = std::task::ready!(Pin::new(accepting).poll(context))?;
             *self = Stream::Secure(secure);
+            under_way.set_exposed(false);
         }
         Poll::Ready(match self {
             Stream::Plain(stream) => Ok(Pin::new(stream)),
             Stream::Secure(stream) => Ok(Pin::new(stream)),
-            Stream::Knocking(_) => Err(io::ErrorKind::NotConnected.into()),
+            Stream::Undecided(..) | Stream::Knocking(_) => Err(io::ErrorKind::NotConnected.into()),
         })
     }
 }
@@ -151,7 +182,7 @@ impl BoundedStream {
         context: &mut Context<'_>,
         act: impl FnOnce(Pin<&mut dyn Duplex>, &mut Context<'_>) -> Poll<io::Result<T>>,
     ) -> Poll<io::Result<T>> {
-        let moved = match self.stream.poll_ready(context) {
+        let moved = match self.stream.poll_ready(context, &self.under_way) {
             Poll::Ready(Ok(stream)) => act(stream, context),
             Poll::Ready(Err(error)) => return Poll::Ready(Err(error)),
             Poll::Pending => Poll::Pending,

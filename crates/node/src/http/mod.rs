@@ -15,6 +15,7 @@ mod cross_site;
 mod described;
 mod error;
 mod listener;
+mod own_certificate;
 mod read_only;
 mod serve;
 mod throttle;

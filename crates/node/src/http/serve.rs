@@ -1,15 +1,16 @@
 //! A router behind the door.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use axum::body::to_bytes;
 use axum::extract::connect_info::Connected;
 use axum::extract::{ConnectInfo, Request, State};
+use axum::http::uri::Authority;
 use axum::http::{StatusCode, header};
 use axum::middleware::{Next, from_fn_with_state};
-use axum::response::{IntoResponse, Response};
+use axum::response::{IntoResponse, Redirect, Response};
 use axum::serve::IncomingStream;
 use axum::{Json, Router};
 use serde_json::json;
@@ -21,7 +22,11 @@ use crate::explain::{Code, Coded};
 
 /// Health checks, and the dashboard's static files. They say nothing about the cluster.
 fn is_public(path: &str) -> bool {
-    matches!(path, "/healthz" | "/readyz" | "/") || path.starts_with("/dashboard/")
+    is_health_check(path) || path == "/" || path.starts_with("/dashboard/")
+}
+
+fn is_health_check(path: &str) -> bool {
+    matches!(path, "/healthz" | "/readyz")
 }
 
 /// Bytes of a request's body: a few words of JSON, or a key of a table in a verification.
@@ -35,9 +40,15 @@ pub(super) struct UnderWay(Arc<Requests>);
 struct Requests {
     begun: AtomicUsize,
     under_way: AtomicUsize,
+    /// The connection is unencrypted, and from another host.
+    exposed: AtomicBool,
 }
 
 impl UnderWay {
+    pub fn set_exposed(&self, exposed: bool) {
+        self.0.exposed.store(exposed, Ordering::Relaxed);
+    }
+
     pub fn any(&self) -> bool {
         self.0.under_way.load(Ordering::Relaxed) > 0
     }
@@ -102,6 +113,12 @@ async fn admit(
     mut request: Request,
     next: Next,
 ) -> Response {
+    if under_way.0.exposed.load(Ordering::Relaxed)
+        && door.requires_https()
+        && !is_health_check(request.uri().path())
+    {
+        return demand_https(&request);
+    }
     let access = match authorize(&door, &request) {
         Ok(access) => access,
         Err(Coded { code, text }) => {
@@ -136,6 +153,18 @@ async fn admit(
         Err(_) => (StatusCode::REQUEST_TIMEOUT, late()),
     };
     (status, Json(json!({ "error": error, "code": Code::HTTP_REQUEST }))).into_response()
+}
+
+/// Only the dashboard is redirected: a program that followed would go on sending its token unencrypted first.
+fn demand_https(request: &Request) -> Response {
+    let host = request.headers().get(header::HOST).map(|host| Authority::try_from(host.as_bytes()));
+    if let (Some(Ok(host)), "/") = (host, request.uri().path()) {
+        return Redirect::temporary(&format!("https://{host}/")).into_response();
+    }
+    let text = "this port requires HTTPS from other hosts: use https:// and the CA that `plimsoll config ca` \
+                prints; `plimsoll` subcommands take --ca FILE";
+    let body = Json(json!({ "error": text, "code": Code::HTTPS_REQUIRED }));
+    (StatusCode::FORBIDDEN, body).into_response()
 }
 
 fn authorize(door: &Door, request: &Request) -> Result<Access, Coded> {

@@ -2,7 +2,9 @@
 
 use std::io;
 use std::net::SocketAddr;
+use std::os::fd::AsFd;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use rustls::pki_types::ServerName;
@@ -14,6 +16,7 @@ use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 
 use super::handshake::{self, Met};
 use super::identity::Keys;
+use super::tls;
 use super::{Error, HANDSHAKE_DEADLINE, Identity, Peer, PeerRole, Receiver, STRANGERS_MAX, Sender};
 use crate::config::Secret;
 use crate::explain::Code;
@@ -35,7 +38,8 @@ pub struct Connection {
 }
 
 enum Stream {
-    Plain(TcpStream),
+    /// With the flag that says that encryption has been turned on since.
+    Plain(TcpStream, Arc<AtomicBool>),
     Tls(Box<TlsStream<TcpStream>>),
     #[cfg(feature = "sim")]
     Simulated(turmoil::net::TcpStream),
@@ -57,13 +61,15 @@ impl Connection {
     /// the end as soon as the sender is.
     pub fn split(self) -> (Sender, Receiver) {
         let address = self.peer.address.to_string();
+        let mut ends_when = None;
         let (reader, writer): (Reader, Writer) = match self.stream {
-            Stream::Plain(stream) => {
+            Stream::Plain(stream, encrypts) => {
+                ends_when = Some(encrypts);
                 let (reader, writer) = stream.into_split();
                 (Box::new(reader), Box::new(writer))
             }
             Stream::Tls(stream) => {
-                let (reader, writer) = tokio::io::split(stream);
+                let (reader, writer) = tls::split(*stream);
                 (Box::new(reader), Box::new(writer))
             }
             #[cfg(feature = "sim")]
@@ -72,38 +78,41 @@ impl Connection {
                 (Box::new(reader), Box::new(writer))
             }
         };
-        (Sender::new(writer, address.clone()), Receiver::new(reader, address))
+        (
+            Sender::new(writer, address.clone()).ending_when(ends_when),
+            Receiver::new(reader, address),
+        )
     }
 
     /// Ends it in good order: the peer sees an end and no error, with TLS too.
     pub async fn close(self) {
         // It may have ended by itself.
         let _ = match self.stream {
-            Stream::Plain(mut stream) => stream.shutdown().await,
+            Stream::Plain(mut stream, _) => stream.shutdown().await,
             Stream::Tls(mut stream) => stream.shutdown().await,
             #[cfg(feature = "sim")]
             Stream::Simulated(mut stream) => stream.shutdown().await,
         };
     }
 
-    /// Has what arrives wake `runtime`'s thread and no other. Gives the runtime to serve it on: with
-    /// TLS that is the present one, for a session cannot be taken out of the stream that it began
-    /// with, nor should a thread that waits for a disk decrypt what comes in bulk.
+    /// Makes incoming data wake `runtime`'s thread and no other. Returns the runtime to serve it on.
     ///
     /// # Errors
     /// [`Error::Lost`].
-    pub fn hand_to(self, runtime: &Handle) -> Result<(Connection, Handle), Error> {
-        let Connection { peer, stream } = self;
-        match stream {
-            Stream::Plain(stream) => {
-                let address = peer.address.to_string();
-                let _there = runtime.enter();
-                let moved = stream.into_std().and_then(TcpStream::from_std);
-                let moved = moved.map_err(|source| Error::Lost { peer: address, source })?;
-                Ok((Connection { peer, stream: Stream::Plain(moved) }, runtime.clone()))
-            }
-            stays => Ok((Connection { peer, stream: stays }, Handle::current())),
-        }
+    pub fn hand_to(mut self, runtime: &Handle) -> Result<(Connection, Handle), Error> {
+        let socket = match &mut self.stream {
+            Stream::Plain(socket, _) => socket,
+            Stream::Tls(stream) => stream.get_mut().0,
+            #[cfg(feature = "sim")]
+            Stream::Simulated(_) => return Ok((self, Handle::current())),
+        };
+        // A TLS stream only lends its socket, so a duplicate takes its place.
+        let _there = runtime.enter();
+        let moved =
+            socket.as_fd().try_clone_to_owned().and_then(|fd| TcpStream::from_std(fd.into()));
+        *socket =
+            moved.map_err(|source| Error::Lost { peer: self.peer.address.to_string(), source })?;
+        Ok((self, runtime.clone()))
     }
 
     fn new(met: Met, address: SocketAddr, stream: Stream) -> Connection {
@@ -157,15 +166,18 @@ async fn connect_with(
         let mut stream = turmoil::net::TcpStream::connect(address).await.map_err(failed)?;
         let remote = stream.peer_addr().map_err(failed)?;
         let met = handshake::connect(&mut stream, me, secret, wanted, address, Vec::new()).await?;
-        return Ok(Connection::new(met, remote, Stream::Simulated(stream)));
+        return Ok(Connection::new(finished(met, address)?, remote, Stream::Simulated(stream)));
     }
     let mut stream = TcpStream::connect(address).await.map_err(failed)?;
     stream.set_nodelay(true).map_err(failed)?;
     let remote = stream.peer_addr().map_err(failed)?;
-    let Some(tls) = &keys.tls else {
-        let met = handshake::connect(&mut stream, me, secret, wanted, address, Vec::new()).await?;
-        return Ok(Connection::new(met, remote, Stream::Plain(stream)));
-    };
+    if keys.tls.is_none()
+        && let Some(met) =
+            handshake::connect(&mut stream, me, secret, wanted, address, Vec::new()).await?
+    {
+        return Ok(Connection::new(met, remote, Stream::Plain(stream, me.encrypts.clone())));
+    }
+    let tls = keys.tls.as_ref().map_or_else(|| keys.own_tls(), Ok)?;
     let refused = |source| Error::TlsHandshake { peer: address.to_owned(), source };
     let connector = TlsConnector::from(tls.client.clone());
     let name = ServerName::IpAddress(remote.ip().into());
@@ -173,7 +185,12 @@ async fn connect_with(
     let binding = stream.get_ref().1.export_keying_material(vec![0; 32], BINDING_LABEL, None);
     let binding = binding.map_err(Error::TlsSetup)?;
     let met = handshake::connect(&mut stream, me, secret, wanted, address, binding).await?;
-    Ok(Connection::new(met, remote, Stream::Tls(Box::new(stream.into()))))
+    Ok(Connection::new(finished(met, address)?, remote, Stream::Tls(Box::new(stream.into()))))
+}
+
+/// For a handshake in which TLS cannot start.
+fn finished(met: Option<Met>, peer: &str) -> Result<Met, Error> {
+    met.ok_or_else(|| Error::Garbage { peer: peer.to_owned() })
 }
 
 /// A port that peers connect to.
@@ -346,18 +363,21 @@ async fn accept_now(
         #[cfg(feature = "sim")]
         Accepted::Simulated(mut stream) => {
             let met = handshake::accept(&mut stream, me, &keys.secrets, &peer, Vec::new()).await?;
-            return Ok(Connection::new(met, address, Stream::Simulated(stream)));
+            return Ok(Connection::new(finished(met, &peer)?, address, Stream::Simulated(stream)));
         }
     };
     stream.set_nodelay(true).map_err(lost)?;
-    let Some(tls) = &keys.tls else {
-        let met = handshake::accept(&mut stream, me, &keys.secrets, &peer, Vec::new()).await?;
-        return Ok(Connection::new(met, address, Stream::Plain(stream)));
-    };
+    if keys.tls.is_none()
+        && let Some(met) =
+            handshake::accept(&mut stream, me, &keys.secrets, &peer, Vec::new()).await?
+    {
+        return Ok(Connection::new(met, address, Stream::Plain(stream, me.encrypts.clone())));
+    }
+    let tls = keys.tls.as_ref().map_or_else(|| keys.own_tls(), Ok)?;
     let refused = |source| Error::TlsHandshake { peer: peer.clone(), source };
     let mut stream = TlsAcceptor::from(tls.server.clone()).accept(stream).await.map_err(refused)?;
     let binding = stream.get_ref().1.export_keying_material(vec![0; 32], BINDING_LABEL, None);
     let binding = binding.map_err(Error::TlsSetup)?;
     let met = handshake::accept(&mut stream, me, &keys.secrets, &peer, binding).await?;
-    Ok(Connection::new(met, address, Stream::Tls(Box::new(stream.into()))))
+    Ok(Connection::new(finished(met, &peer)?, address, Stream::Tls(Box::new(stream.into()))))
 }

@@ -58,7 +58,9 @@ pub enum Error {
         deadline: Duration,
     },
     /// The TLS handshake failed.
-    #[error("{peer}: TLS handshake failed; both sides need TLS and certificates from the same CA")]
+    #[error(
+        "{peer}: TLS handshake failed; both sides need a version with `encryption`, or [cluster] tls with the same CA"
+    )]
     TlsHandshake {
         /// Address.
         peer: String,

@@ -6,6 +6,8 @@
 //!   checks, closes on any fault      ◀──        hello_l, proof(listener)
 //!   proof(connector)                 ──▶        checks, closes on any fault
 //! ```
+//!
+//! Either side may send [`START_TLS`] in place of the second or third message. It all starts again inside TLS.
 
 use std::io;
 
@@ -19,8 +21,10 @@ use crate::config::Secret;
 /// A peer's hello, checked, and the version to speak.
 pub(super) type Met = (Hello, u16);
 
+const START_TLS: &[u8; PROOF_LEN] = b"plimsoll wire 1: please use TLS.";
+
 /// The side that connected, proving `secret`. `binding` is the TLS session's key material, empty
-/// without TLS.
+/// without TLS. `None`: TLS must start.
 pub(super) async fn connect<S: AsyncRead + AsyncWrite + Unpin>(
     stream: &mut S,
     me: &Identity,
@@ -28,13 +32,16 @@ pub(super) async fn connect<S: AsyncRead + AsyncWrite + Unpin>(
     wanted: PeerRole,
     peer: &str,
     binding: Vec<u8>,
-) -> Result<Met, Error> {
+) -> Result<Option<Met>, Error> {
     let connector = own_hello(me, VERSIONS)?.encode();
     let mut transcript = Transcript { binding, connector, listener: Vec::new() };
     let knock = transcript.prove(secret, Step::Knock);
     write(stream, &[&transcript.connector, &knock], peer).await?;
 
     let answer = read(stream, peer).await?;
+    if answer == START_TLS {
+        return Ok(None);
+    }
     let (theirs, proof) = split(&answer, peer)?;
     theirs.clone_into(&mut transcript.listener);
     let hello = check_hello(theirs, me, peer)?;
@@ -45,9 +52,12 @@ pub(super) async fn connect<S: AsyncRead + AsyncWrite + Unpin>(
     if hello.role != wanted {
         return Err(Error::Role { peer: peer.to_owned(), wanted, found: hello.role });
     }
+    if transcript.binding.is_empty() && me.insists_on_tls() {
+        return write(stream, &[START_TLS], peer).await.map(|()| None);
+    }
     let proof = transcript.prove(secret, Step::Connector);
     write(stream, &[&proof], peer).await?;
-    Ok((hello, version))
+    Ok(Some((hello, version)))
 }
 
 /// The side that was connected to. `secrets`: whichever the peer proves, of them, is proven back.
@@ -57,7 +67,7 @@ pub(super) async fn accept<S: AsyncRead + AsyncWrite + Unpin>(
     secrets: &[Secret],
     peer: &str,
     binding: Vec<u8>,
-) -> Result<Met, Error> {
+) -> Result<Option<Met>, Error> {
     let knock = read(stream, peer).await?;
     let (theirs, proof) = split(&knock, peer)?;
     let connector = theirs.to_owned();
@@ -65,16 +75,22 @@ pub(super) async fn accept<S: AsyncRead + AsyncWrite + Unpin>(
     let mut transcript = Transcript { binding, connector, listener: Vec::new() };
     let known = secrets.iter().find(|secret| transcript.holds(secret, Step::Knock, proof));
     let secret = known.ok_or_else(|| Error::BadProof { peer: peer.to_owned() })?;
+    if transcript.binding.is_empty() && me.insists_on_tls() {
+        return write(stream, &[START_TLS], peer).await.map(|()| None);
+    }
     transcript.listener = own_hello(me, VERSIONS)?.encode();
     let proof = transcript.prove(secret, Step::Listener);
     write(stream, &[&transcript.listener, &proof], peer).await?;
     // Only now, so that the peer learns of our versions and can name the fault too.
     let version = check_version(&hello, peer)?;
     let proof = read(stream, peer).await?;
+    if proof == START_TLS {
+        return Ok(None);
+    }
     if !transcript.holds(secret, Step::Connector, &proof) {
         return Err(Error::BadProof { peer: peer.to_owned() });
     }
-    Ok((hello, version))
+    Ok(Some((hello, version)))
 }
 
 pub(super) fn own_hello(me: &Identity, versions: Versions) -> Result<Hello, Error> {

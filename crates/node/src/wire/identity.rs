@@ -2,14 +2,14 @@
 
 use std::fmt;
 use std::net::SocketAddr;
-use std::sync::{Arc, PoisonError, RwLock};
-
-use ring::hmac;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock, PoisonError, RwLock};
 
 use super::{Error, TlsMaterial};
 use crate::certificate::Expiry;
 use crate::cluster::MemberName;
-use crate::config::{ClusterConfig, Secret};
+use crate::cluster_ca::CaSeeds;
+use crate::config::{ClusterConfig, Encryption, Secret};
 
 /// What a process is to its peers. The numbers are on the wire.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -54,6 +54,8 @@ pub struct Identity {
     pub(super) role: PeerRole,
     pub(super) name: String,
     keys: Arc<RwLock<Arc<Keys>>>,
+    /// Whether it insists on TLS. Without that, it still agrees when a peer does.
+    pub(super) encrypts: Arc<AtomicBool>,
 }
 
 /// What is proven and shown in handshakes: one state of it, as of the start or a renewal.
@@ -61,13 +63,26 @@ pub struct Identity {
 pub struct Keys {
     /// At least one. The first is proven, each is accepted.
     pub(super) secrets: Vec<Secret>,
+    /// From `[cluster] tls`.
     pub(super) tls: Option<TlsMaterial>,
+    cluster: ClusterConfig,
+    own_tls: OnceLock<TlsMaterial>,
 }
 
 impl Keys {
     fn load(cluster: &ClusterConfig) -> Result<Keys, Error> {
         let tls = cluster.tls.as_ref().map(TlsMaterial::load).transpose()?;
-        Ok(Keys { secrets: cluster.handshake_secrets(), tls })
+        let secrets = cluster.handshake_secrets();
+        Ok(Keys { secrets, tls, cluster: cluster.clone(), own_tls: OnceLock::new() })
+    }
+
+    /// From the cluster's own CA, issued at the first use.
+    pub(super) fn own_tls(&self) -> Result<&TlsMaterial, Error> {
+        if let Some(known) = self.own_tls.get() {
+            return Ok(known);
+        }
+        let new = TlsMaterial::issue(&CaSeeds::of(&self.cluster))?;
+        Ok(self.own_tls.get_or_init(|| new))
     }
 }
 
@@ -85,7 +100,19 @@ impl Identity {
             role,
             name: name.to_owned(),
             keys: Arc::new(RwLock::new(Arc::new(Keys::load(cluster)?))),
+            encrypts: Arc::default(),
         })
+    }
+
+    /// Applies `cluster.encryption` to every clone. Turning it on ends each unencrypted connection at its next
+    /// message, and its owner connects again.
+    #[doc(hidden)]
+    pub fn set_encryption(&self, encryption: Encryption) {
+        self.encrypts.store(encryption != Encryption::Off, Ordering::Relaxed);
+    }
+
+    pub(super) fn insists_on_tls(&self) -> bool {
+        self.encrypts.load(Ordering::Relaxed)
     }
 
     /// The same process in another role; renewed with this one.
@@ -115,19 +142,10 @@ impl Identity {
         self.keys().tls.as_ref().map(|tls| tls.expiries.clone()).unwrap_or_default()
     }
 
-    /// A key for `purpose` from each cluster secret, the first secret's first. Every host derives the same ones.
+    /// For the managed etcd, which must not accept the certificates of other connections.
     #[doc(hidden)]
-    pub fn derived_keys(&self, purpose: &str) -> Vec<Vec<u8>> {
-        let text = format!("plimsoll {purpose} of {}", self.cluster);
-        let mut keys = Vec::new();
-        for secret in &self.keys().secrets {
-            let secret = hmac::Key::new(hmac::HMAC_SHA256, secret.cleaned().reveal().as_bytes());
-            let key = hmac::sign(&secret, text.as_bytes()).as_ref().to_vec();
-            if !keys.contains(&key) {
-                keys.push(key);
-            }
-        }
-        keys
+    pub fn etcd_ca(&self) -> CaSeeds {
+        CaSeeds::with_purpose(&self.keys().cluster, "etcd CA")
     }
 
     pub(super) fn keys(&self) -> Arc<Keys> {

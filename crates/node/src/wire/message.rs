@@ -1,6 +1,8 @@
 //! Whole messages, one direction each.
 
 use std::io::{self, IoSlice};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
@@ -47,6 +49,8 @@ pub struct Sender {
     deadline: Duration,
     small: BytesMut,
     torn: bool,
+    /// On an unencrypted connection: set once this process insists on TLS.
+    ends_when: Option<Arc<AtomicBool>>,
 }
 
 impl std::fmt::Debug for Sender {
@@ -58,7 +62,11 @@ impl std::fmt::Debug for Sender {
 impl Sender {
     pub(super) fn new(writer: Box<dyn AsyncWrite + Send + Sync + Unpin>, peer: String) -> Sender {
         let small = BytesMut::new();
-        Sender { writer, peer, deadline: SEND_DEADLINE, small, torn: false }
+        Sender { writer, peer, deadline: SEND_DEADLINE, small, torn: false, ends_when: None }
+    }
+
+    pub(super) fn ending_when(self, ends_when: Option<Arc<AtomicBool>>) -> Sender {
+        Sender { ends_when, ..self }
     }
 
     /// Gives each message this long to go out, instead of [`SEND_DEADLINE`].
@@ -77,6 +85,10 @@ impl Sender {
     pub async fn send(&mut self, kind: u8, parts: &[&[u8]]) -> Result<(), Error> {
         if self.torn {
             return Err(Error::Torn { peer: self.peer.clone() });
+        }
+        if self.ends_when.as_ref().is_some_and(|flag| flag.load(Ordering::Relaxed)) {
+            let source = io::Error::other("encryption was turned on, which needs a new connection");
+            return Err(Error::Lost { peer: self.peer.clone(), source });
         }
         let bytes = parts.iter().map(|part| part.len()).sum::<usize>() + 1;
         let len = u32::try_from(bytes).map_err(|_| Error::Unsendable { bytes })?;

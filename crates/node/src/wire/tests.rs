@@ -3,6 +3,8 @@ use std::path::Path;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
+mod encryption;
+
 use super::hello::{Hello, Step, Transcript};
 use super::*;
 use crate::config::{ClusterConfig, Secret, TlsFiles};
@@ -335,16 +337,13 @@ fn other_thread() -> (tokio::runtime::Handle, tokio::sync::oneshot::Sender<()>) 
 }
 
 #[tokio::test]
-async fn a_connection_goes_over_to_another_thread_unless_it_has_tls() {
+async fn a_connection_moves_to_another_thread() {
     let (there, _end) = other_thread();
-    let here = tokio::runtime::Handle::current();
     let tls = || with_tls(PeerRole::Coordinator, "ca", "member");
-    for (connector, accepter, expected) in
-        [(member(), coordinator(), there.id()), (tls(), tls(), here.id())]
-    {
+    for (connector, accepter) in [(member(), coordinator()), (tls(), tls())] {
         let (connector, accepter) = meet(connector, accepter, PeerRole::Coordinator).await;
         let (accepter, runtime) = accepter.unwrap().hand_to(&there).unwrap();
-        assert_eq!(runtime.id(), expected);
+        assert_eq!(runtime.id(), there.id());
         let (mut to, _from) = connector.unwrap().split();
         let (_back, mut other) = accepter.split();
         let reading = runtime.spawn(async move { other.next().await.unwrap().unwrap() });

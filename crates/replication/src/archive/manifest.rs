@@ -57,7 +57,10 @@ impl Archive {
         let text = serde_json::to_vec(&manifest).unwrap_or_default();
         match self.store()?.put(&self.path(NAME), text.into()).await {
             // Google Cloud Storage replaces an object only with the permission to delete.
-            Err(object_store::Error::PermissionDenied { .. }) => Ok(()),
+            Err(error @ object_store::Error::PermissionDenied { .. }) => {
+                tracing::info!(%error, "the archive's manifest is not updated, so opening it lists more objects");
+                Ok(())
+            }
             put => put.map(drop).map_err(self.failed("store its manifest")),
         }
     }

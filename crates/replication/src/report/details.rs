@@ -1,5 +1,8 @@
 //! What an agent reports beyond the public [`Report`].
 
+use std::collections::BTreeMap;
+
+use plimsoll_node::cluster::MemberName;
 use plimsoll_node::explain::Coded;
 use serde::{Deserialize, Serialize};
 
@@ -46,6 +49,21 @@ pub struct Details {
     /// At a member that applies to PostgreSQL. To the quorum and to failover it is a witness.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub postgres: Option<PostgresServer>,
+    /// At a member whose server can be the source.
+    pub rehearsal: Rehearsal,
+}
+
+/// What the latest fresh logins have shown.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[doc(hidden)]
+pub struct Rehearsal {
+    /// Why the member's own server refuses the agent.
+    pub own_refusal: Option<String>,
+    /// The source, and why its server refuses this agent.
+    pub source_refusal: Option<(MemberName, String)>,
+    /// The server's settings that all servers should share.
+    pub settings: BTreeMap<String, String>,
 }
 
 /// The database of a PostgreSQL replica.

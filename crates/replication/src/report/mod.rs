@@ -25,7 +25,7 @@ pub use controls::Controls;
 #[doc(hidden)]
 pub use coordinators::{CoordinatorList, REDIRECT, Redirect};
 #[doc(hidden)]
-pub use details::{CommitTotals, Commits, Details, PostgresServer, Probe, Seeding};
+pub use details::{CommitTotals, Commits, Details, PostgresServer, Probe, Rehearsal, Seeding};
 pub use error::Error;
 pub use handle::{Handle, LinkState};
 pub use knowledge::Knowledge;

@@ -129,7 +129,7 @@ impl Server {
         self.shared.issue(configuration, tick).await
     }
 
-    /// Serves a client until it goes, on the server's own thread (see [`Connection::hand_to`] for TLS).
+    /// Serves a client until it goes, on the server's own thread.
     pub fn serve(&self, connection: Connection) {
         let peer = connection.peer().clone();
         let shared = self.shared.clone();

@@ -63,7 +63,13 @@ pub(super) struct Records {
 }
 
 impl Records {
-    pub fn open(&self, runtime: &Runtime, assume_committed: bool) -> anyhow::Result<History> {
+    /// `needs_end` refuses a log that has lost its last records.
+    pub fn open(
+        &self,
+        runtime: &Runtime,
+        assume_committed: bool,
+        needs_end: bool,
+    ) -> anyhow::Result<History> {
         let file = match &self.config {
             None if self.log.is_none() && self.archive.is_none() => {
                 Some(default_config::existing("--log DIR, --archive URL or --config FILE")?)
@@ -78,7 +84,8 @@ impl Records {
             has_archive.then(|| place(self.archive.as_deref(), configured)).transpose()?;
         let own =
             agent.as_ref().map(|agent| agent.log_dir()).filter(|dir| !has_archive || dir.exists());
-        let reader = self.log.clone().or(own).map(|dir| log::open_copy(&dir)).transpose()?;
+        let reader =
+            self.log.clone().or(own).map(|dir| log::open_copy(&dir, needs_end)).transpose()?;
         let cluster = match (&reader, self.cluster) {
             (Some(reader), Some(cluster)) if reader.cluster() != cluster => {
                 let text = format!("the log is of cluster {}, not {cluster}", reader.cluster());

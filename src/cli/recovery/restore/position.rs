@@ -45,7 +45,7 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
         None => runtime.block_on(Box::pin(on_server(&args)))?,
     };
     // A replica applies only committed records.
-    let history = args.records.open(&runtime, true)?;
+    let history = args.records.open(&runtime, true, false)?;
     if cluster != history.cluster.to_string() {
         let text =
             format!("the backup is of cluster {cluster:?}, but the log is of {}", history.cluster);

@@ -47,11 +47,16 @@ fn claim(file: &ConfigFile, agent: &AgentConfig, is_replica: bool) -> anyhow::Re
         ));
         return Ok(());
     }
+    note("the cluster is now in observe mode; `plimsoll protect on` turns protection back on");
     // A failover may have begun just before.
-    check(find().unwrap_or(leader).roles()).map_err(|refusal| {
-        let text = format!("{}. Protection is now off: run `plimsoll protect on`", refusal.text);
-        Coded::new(refusal.code, text).into()
-    })
+    let Ok(leader) = find() else {
+        note(format!(
+            "warning: the coordinator has stopped answering, so check afterwards that {} is still the source",
+            agent.name
+        ));
+        return Ok(());
+    };
+    check(leader.roles()).map_err(Into::into)
 }
 
 /// The release would lead to observe mode too, but only when the source's agent reports it.

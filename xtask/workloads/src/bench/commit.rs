@@ -11,7 +11,8 @@ use super::side::Side;
 use super::sysbench::{Load, Tables, Until};
 use crate::cluster::Cluster;
 
-const SIDES: [Side; 4] = [Side::Ours, Side::SemiSync, Side::SemiSyncFlushed, Side::Alone];
+const SIDES: [Side; 5] =
+    [Side::Ours, Side::Encrypted, Side::SemiSync, Side::SemiSyncFlushed, Side::Alone];
 /// Threads, and the least that ours should reach of semi-sync as shipped.
 const THREADS: [(u32, f64); 3] = [(1, 0.8), (16, 1.0), (64, 1.0)];
 /// Of semi-sync as durable as ours.
@@ -36,6 +37,7 @@ pub async fn run(bench: Bench, report: &mut Report) -> Result<()> {
         report.compare(&tps, ours, Side::SemiSync.name(), Aim::AtLeast(aim))?;
         report.compare(&tps, ours, Side::SemiSyncFlushed.name(), Aim::AtLeast(AS_DURABLE))?;
         report.compare(&tps, ours, Side::Alone.name(), Aim::None)?;
+        report.compare(&tps, Side::Encrypted.name(), ours, Aim::None)?;
         report.compare(&shown(threads), ours, Side::SemiSync.name(), Aim::None)?;
     }
     Ok(())

@@ -20,6 +20,8 @@ const WAIT: Duration = Duration::from_secs(50);
 pub enum Side {
     /// Plimsoll: COMMIT returns when two of three members have flushed it.
     Ours,
+    /// The same, with TLS between the members.
+    Encrypted,
     /// Native semi-sync: COMMIT returns when a replica has *received* it.
     SemiSync,
     /// Native semi-sync with `sync_relay_log=1`: when a replica has flushed it.
@@ -34,6 +36,7 @@ impl Side {
     pub fn name(self) -> &'static str {
         match self {
             Side::Ours => "ours",
+            Side::Encrypted => "ours, with TLS",
             Side::SemiSync => "native semi-sync",
             Side::SemiSyncFlushed => "native semi-sync, relay log flushed",
             Side::Asynchronous => "native asynchronous",
@@ -43,7 +46,7 @@ impl Side {
 
     fn follow(self, workers: Option<u32>) -> Option<Follow> {
         let (semi_sync, flush_relay_log) = match self {
-            Side::Ours | Side::Alone => return None,
+            Side::Ours | Side::Encrypted | Side::Alone => return None,
             Side::SemiSync => (true, false),
             Side::SemiSyncFlushed => (true, true),
             Side::Asynchronous => (false, false),
@@ -59,6 +62,7 @@ impl Side {
         let mut arguments = bench.server_options();
         match self {
             Side::Ours => {}
+            Side::Encrypted => arguments.push("--encrypt"),
             Side::Alone => arguments.extend(["--bare", "--replicas", "0"]),
             _ => arguments.push("--bare"),
         }
@@ -106,7 +110,7 @@ impl Running {
         let source = self.source()?;
         for replica in self.replicas()? {
             match self.side {
-                Side::Ours => ours_caught_up(&source, &replica).await?,
+                Side::Ours | Side::Encrypted => ours_caught_up(&source, &replica).await?,
                 _ => native::caught_up(self.bench.family, &source, &replica, CATCH_UP_MAX).await?,
             }
         }

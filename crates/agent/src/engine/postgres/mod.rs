@@ -6,6 +6,7 @@
 pub(crate) mod former_settings;
 pub(crate) mod native;
 pub(crate) mod probe;
+pub(crate) mod rehearsal;
 pub(crate) mod replica;
 pub(crate) mod server;
 pub(crate) mod source;

@@ -9,7 +9,7 @@
  * @typedef {{name: string, role: string, standing: string, live: boolean, serving: boolean, state: string,
  *   listen: string, server: {host: string, port: number} | null, flushed_lsn: number | null,
  *   applied_lsn: number | null, lag_records: number | null, lag_seconds: number | null, gtid: string | null,
- *   position: string | null, engine: string | null,
+ *   position: string | null, engine: string | null, differences: string[],
  *   postgres?: {host: string, port: number, database: string, version: string | null},
  *   alarms: Coded[], seeding?: Seeding | null, performance: {flush: {most_us: number} | null}}} Member
  */
@@ -18,6 +18,7 @@
  * @typedef {{name: string, healthy: boolean, protection: string, reasons: Coded[], alarms: Coded[], source: string,
  *   epoch: number | null, generation: number | null, commit_lsn: number | null, handing_over: boolean,
  *   mode: string, paused: boolean, automatic_failover: boolean, switchover_refused: string | null,
+ *   risks: {member: string, failure: string, reason: string}[],
  *   waiting_for: string[], rule: string, members: Member[], consumers: Consumer[]}} Status
  */
 /**

@@ -37,6 +37,8 @@ function outcome({ status, quorum }, best) {
   if (loss?.writes === 'wait') return `No quorum would remain: writes would wait for ${loss.waits_for}.`;
   const down = status.members.filter(({ name, standing, live }) => name !== status.source && standing === 'counts' && !live);
   if (down.length > 0) return `${best.member} is first in line, but only if a quorum remains without ${down.map(({ name }) => name).join(', ')}.`;
+  const gap = status.risks.find(({ member }) => member === status.source);
+  if (status.automatic_failover && gap) return `${best.member} is first in line, but is not promoted if ${gap.failure}.`;
   if (status.automatic_failover) return `${best.member} is first in line for automatic promotion.`;
   const why = status.mode === 'observe' ? 'off in observe mode' : status.paused ? 'paused' : 'manual';
   return `Failover is ${why}. ${isProtected(status) ? `A switchover would promote ${best.member}.` : risk}`;
@@ -56,6 +58,8 @@ export function failoverView(snapshot) {
     html('p', { class: 'outcome' }, outcome(snapshot, best)),
     html('ol', { class: 'ranking' }, ...candidates.map(item)),
     best && note('Ranked by time until writable, then recent failures, commit latency and name.'),
+    ...status.risks.map(({ failure, reason }) => note(`Writes stop if ${failure}: ${reason}.`)),
+    ...status.members.flatMap(({ name, differences }) => differences.map((text) => note(`${name} differs in ${text}.`))),
     status.rule && note(`Quorum policy: ${status.rule}.`),
     ...(quorum?.warnings ?? []).map((warning) => note(`\`plimsoll quorum explain\` warns: ${warning}`)),
     status.switchover_refused && note(`The last switchover was canceled: ${status.switchover_refused}`),

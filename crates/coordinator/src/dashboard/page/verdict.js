@@ -63,8 +63,8 @@ function judgeProtected({ status, quorum, candidates }) {
   if (candidates.every((candidate) => candidate.why_not !== null)) {
     return warning('no replica can take over', 'See the reasons under “If the source failed now”.');
   }
-  if (status.automatic_failover && quorum?.may_fail === 0) {
-    return warning('one failure can stop writes', 'Run `plimsoll quorum explain` to see which.');
+  if (status.automatic_failover && status.risks.length > 0) {
+    return warning('one failure can stop writes', 'See which under “If the source failed now”.');
   }
   return { level: 'ok', title: 'Your data is protected', detail };
 }
@@ -103,7 +103,8 @@ export function verdictView({ level, title, detail, advice, leader }) {
 /** @param {Status} status */
 function failoverMode(status) {
   const { automatic_failover, mode, paused } = status;
-  if (automatic_failover) return isProtected(status) ? 'Automatic' : 'Not assured';
+  const assured = isProtected(status) && !status.risks.some(({ member }) => member === status.source);
+  if (automatic_failover) return assured ? 'Automatic' : 'Not assured';
   if (mode === 'observe') return 'Off';
   return paused ? 'Paused' : 'Manual';
 }

@@ -7,7 +7,7 @@
 use std::path::{Path, PathBuf};
 
 use super::{Fault, Files, parse_raw, validate_cluster};
-use crate::config::raw::{RawConfig, RawMode};
+use crate::config::raw::{RawCluster, RawConfig, RawMode};
 use crate::config::{AgentConfig, ClusterConfig, Error, HttpAccess, Secret, agent, http};
 use crate::text_file;
 
@@ -96,14 +96,17 @@ impl ConfigFile {
 
     /// `[http]`. The token is read only `with_token`.
     pub fn http(&self, with_token: bool) -> Result<HttpAccess, Error> {
-        self.validate(|raw, files| {
-            let Some(mut raw) = raw.http else { return Ok(HttpAccess::default()) };
+        self.validate(|RawConfig { cluster, http, .. }, files| {
+            let Some(mut raw) = http else { return Ok(HttpAccess::default()) };
             (raw.read_token_file, raw.read_token_env) = (None, None);
             if !with_token {
                 (raw.token_file, raw.token_env) = (None, None);
                 raw.open = raw.tls.as_ref().is_none_or(|tls| tls.client_ca.is_none());
             }
-            http::validate(raw, files)
+            // `--ca` can stand in for an unreadable secret.
+            let (encryption, without_secret) = (cluster.encryption, without_secret(&cluster));
+            let cluster = validate_cluster(cluster, files).unwrap_or(without_secret);
+            http::validate(raw, (cluster, encryption), files)
         })
     }
 
@@ -111,9 +114,10 @@ impl ConfigFile {
     pub fn agent(&self, parts: &[AgentPart]) -> Result<AgentConfig, Error> {
         let agent = self.validate(|RawConfig { cluster, agent, .. }, files| {
             let Some(mut raw) = agent else { return Ok(None) };
+            let encryption = cluster.encryption;
             let cluster = match parts.contains(&AgentPart::ClusterSecret) {
                 true => validate_cluster(cluster, files)?,
-                false => ClusterConfig { name: cluster.name, secrets: Vec::new(), tls: None },
+                false => without_secret(&cluster),
             };
             if !parts.contains(&AgentPart::Server) {
                 raw.server = None;
@@ -126,7 +130,7 @@ impl ConfigFile {
             }
             // The validation demands a credential for the HTTP port, which a subcommand never opens.
             let unused = HttpAccess { tokens: vec![Secret::new("")], ..HttpAccess::default() };
-            let agent = agent::validate(raw, cluster, Some(unused), files)?;
+            let agent = agent::validate(raw, (cluster, encryption), Some(unused), files)?;
             Ok(Some(AgentConfig { access: HttpAccess::default(), ..agent }))
         })?;
         agent.ok_or_else(|| Error::NoTable { file: self.path.clone(), table: "agent" })
@@ -157,4 +161,8 @@ impl ConfigFile {
             problem,
         })
     }
+}
+
+fn without_secret(raw: &RawCluster) -> ClusterConfig {
+    ClusterConfig { name: raw.name.clone(), secrets: Vec::new(), tls: None }
 }

@@ -4,9 +4,8 @@ use std::time::Duration;
 
 use plimsoll_mysql::server::{self, CommitGate, Session};
 use plimsoll_node::cluster::causes;
-use plimsoll_node::config::ServerConfig;
-use plimsoll_node::explain::Code;
-use plimsoll_replication::report::{Handle, Probe};
+use plimsoll_node::config::{ServerConfig, TlsMode};
+use plimsoll_replication::report::Probe;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
@@ -15,7 +14,7 @@ use crate::health::doubted::{self, at};
 
 const POLL: Duration = Duration::from_millis(200);
 /// A server that takes longer for a login or a status query counts as frozen.
-const ANSWER: Duration = Duration::from_secs(5);
+pub(super) const ANSWER: Duration = Duration::from_secs(5);
 /// A source counts as committing for so long after its last COMMIT returned.
 const QUIET: Duration = Duration::from_secs(3);
 /// Between refused logins, which can lock an account.
@@ -27,20 +26,20 @@ pub(crate) async fn run(parts: HealthParts, stop: CancellationToken) {
     doubted::probe(&parts, stop, |address| probe(&parts, own, address)).await;
 }
 
-/// Warns if a later probe of the source would be refused.
-pub(crate) async fn check_login(link: Handle, own: ServerConfig) {
-    let mut controls = link.watch_controls();
-    let source = |now: &plimsoll_replication::report::Controls| {
-        at(&own, now.servers.get(now.source.as_ref()?)?)
-    };
-    let known = controls.wait_for(|now| source(now).is_some()).await.ok();
-    let Some(source) = known.and_then(|now| source(&now)) else { return };
-    // Not in the way of a promotion.
-    sleep(ANSWER).await;
-    match Session::open(&source, ANSWER).await {
-        Ok(session) => session.close().await,
-        Err(error) => tracing::warn!(code = %Code::SOURCE_MAY_COMMIT, error = causes(&error),
-            "cannot log in at the source: no automatic failover if only its agent fails"),
+/// Logs in at another member's server. Without TLS settings, a server with `require_secure_transport` gets
+/// unverified TLS. Older MariaDB refuses as for a wrong password, so any refusal is retried the other way.
+pub(super) async fn log_in(
+    source: &ServerConfig,
+    tls_first: &mut bool,
+) -> Result<Session, server::Error> {
+    let with = |unverified_tls| ServerConfig { unverified_tls, ..source.clone() };
+    match Session::open(&with(*tls_first), ANSWER).await {
+        Err(refusal) if refusal.is_denial() && source.tls == TlsMode::Disabled => {
+            let session = Session::open(&with(!*tls_first), ANSWER).await.map_err(|_| refusal)?;
+            *tls_first = !*tls_first;
+            Ok(session)
+        }
+        done => done,
     }
 }
 
@@ -74,7 +73,7 @@ async fn read(
 ) -> Result<(CommitGate, bool), server::Error> {
     let mut session = match kept.take() {
         Some(session) => session,
-        None => Session::open(source, ANSWER).await?,
+        None => Box::pin(log_in(source, &mut false)).await?,
     };
     let gate = CommitGate::read(&mut session).await?;
     let released = match gate.read_only {

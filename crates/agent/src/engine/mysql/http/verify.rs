@@ -10,6 +10,7 @@ use plimsoll_mysql_backend::verify::{
     Ask, Error, Held, Nothing, Reading, Refusal, Request, Rows, Snapshot,
 };
 use plimsoll_node::cluster::{ErrorClass, causes};
+use serde::{Deserialize, Deserializer, de};
 
 use crate::engine::mysql::parts::MysqlParts;
 use crate::engine::mysql::verify::VerifyParts;
@@ -18,11 +19,31 @@ use crate::engine::mysql::verify::snapshot::{hold, replica_snapshot, source_snap
 /// Most that a replica may be waited for: its applier is held for as long.
 const WAIT_MAX: Duration = Duration::from_secs(3600);
 
+/// A request without unknown fields. `deny_unknown_fields` does not work with a flattened enum.
+pub(super) struct Exact(Request);
+
+impl<'de> Deserialize<'de> for Exact {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Exact, D::Error> {
+        let given = serde_json::Value::deserialize(deserializer)?;
+        let request = Request::deserialize(&given).map_err(de::Error::custom)?;
+        match unknown_field(&given, &serde_json::json!(request)) {
+            Some(name) => Err(de::Error::custom(format!("unknown field `{name}`"))),
+            None => Ok(Exact(request)),
+        }
+    }
+}
+
+fn unknown_field<'a>(given: &'a serde_json::Value, known: &serde_json::Value) -> Option<&'a str> {
+    given.as_object()?.iter().find_map(|(name, value)| match known.get(name) {
+        Some(known) => unknown_field(value, known),
+        None => Some(name.as_str()),
+    })
+}
+
 pub(super) async fn verify(
     State(parts): State<MysqlParts>,
-    Json(request): Json<Request>,
+    Json(Exact(Request { id, ask })): Json<Exact>,
 ) -> Response {
-    let Request { id, ask } = request;
     match Box::pin(answer(&parts.verify(), &id, ask)).await {
         Ok(answer) => answer,
         Err(error) => {

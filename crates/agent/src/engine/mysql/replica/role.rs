@@ -20,7 +20,6 @@ use super::{blocked, promotion_check};
 use crate::engine::mysql::applier::applier_options;
 use crate::engine::mysql::eligibility::handle::Event;
 use crate::engine::mysql::event_scheduler;
-use crate::engine::mysql::health::source_probe;
 use crate::engine::mysql::parts::MysqlParts;
 use crate::engine::mysql::rejoin::demote::{or_still_open, rejoin};
 use crate::engine::mysql::rejoin::fence::fence;
@@ -57,7 +56,6 @@ pub(crate) async fn run(
     let feeding = tokio::spawn(relay.run(commits_wait));
     let looking = tokio::spawn(promotion_check::look(parts.clone(), server.connection.clone()));
     // Ends with this role's thread.
-    tokio::spawn(source_probe::check_login(parts.link.clone(), server.connection.clone()));
     tokio::spawn(blocked::watch(parts.clone(), server.connection.clone()));
     let seed = parts.seed();
     while stop.run_until_cancelled(Box::pin(supervise::run(&seed, &server))).await.is_some() {

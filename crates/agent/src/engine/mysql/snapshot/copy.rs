@@ -4,6 +4,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
 use plimsoll_mysql::server::Session;
+use plimsoll_mysql_backend::snapshot::held::Held;
 use plimsoll_mysql_backend::snapshot::{Batch, Error, Later, Scan, Snapshot, Storage, Table};
 use plimsoll_replication::report::MemberRole;
 use tokio::sync::mpsc;
@@ -34,11 +35,19 @@ pub(crate) struct Copy {
     snapshot: Snapshot,
     /// The records up to here change none of the tables that are not proven yet.
     checked: Lsn,
+    /// Rows that were read when the snapshot was opened.
+    held: Vec<Held>,
 }
 
 impl Copy {
-    pub(super) fn new(parts: VerifyParts, role: MemberRole, snapshot: Snapshot, lsn: Lsn) -> Copy {
-        Copy { parts, role, snapshot, checked: lsn }
+    pub(super) fn new(
+        parts: VerifyParts,
+        role: MemberRole,
+        snapshot: Snapshot,
+        lsn: Lsn,
+        held: Vec<Held>,
+    ) -> Copy {
+        Copy { parts, role, snapshot, checked: lsn, held }
     }
 
     /// A session at the same server, outside the snapshot.
@@ -60,15 +69,15 @@ impl Copy {
     ) -> Result<(), Error> {
         let unversioned = |at: &usize| tables[*at].storage == Storage::NonTransactional;
         // A table can be changed freely once it is copied. So the quick and the vulnerable ones go first.
-        let mut order: Vec<usize> = (0..tables.len()).collect();
+        let mut unproven = self.send_held(tables, &to).await?;
+        let mut order: Vec<usize> = unproven.iter().copied().collect();
         order.sort_by_key(|at| (!unversioned(at), tables[*at].bytes));
         let mut waiting = order.into_iter().map(|at| Scan::new(&tables[at], at, batch_bytes));
-        let mut unproven: BTreeSet<usize> = (0..tables.len()).collect();
         let (mut turns, mut complete) = (VecDeque::new(), Vec::new());
         let mut last_check = Instant::now();
         // A replica's server has only changes that are in the log.
         let exposed =
-            (0..tables.len()).find(unversioned).filter(|_| self.role == MemberRole::Source);
+            unproven.iter().copied().find(unversioned).filter(|_| self.role == MemberRole::Source);
         let mut unlogged = Unlogged::new(exposed.map(|at| &tables[at]));
         loop {
             turns.extend(waiting.by_ref().take(interleave.max(1).saturating_sub(turns.len())));
@@ -100,6 +109,25 @@ impl Copy {
                 last_check = Instant::now();
             }
         }
+    }
+
+    /// Returns the tables that are left to read.
+    async fn send_held(
+        &mut self,
+        tables: &[Table],
+        to: &mpsc::Sender<Batch>,
+    ) -> Result<BTreeSet<usize>, Error> {
+        let mut left: BTreeSet<usize> = (0..tables.len()).collect();
+        for held in std::mem::take(&mut self.held) {
+            let Some(table) = tables.iter().position(|table| held.is_of(table)) else { continue };
+            left.remove(&table);
+            for batch in held.batches {
+                let gone =
+                    |_| Error::Unavailable("the receiver of the snapshot has gone".to_owned());
+                to.send(Batch { table, ..batch }).await.map_err(gone)?;
+            }
+        }
+        Ok(left)
     }
 
     /// After the last row, waits for the transactions that may still log a write that the copy has.

@@ -6,7 +6,11 @@ use std::time::Duration;
 use plimsoll_mysql::binlog::MysqlGtidSet;
 use plimsoll_mysql::server::{self, Family};
 use plimsoll_mysql_backend::apply::applied_gtids;
-use plimsoll_mysql_backend::snapshot::{Catalog, Contents, Error, Later, Snapshot, prepared_at};
+use plimsoll_mysql_backend::snapshot::held::{self, Lock};
+use plimsoll_mysql_backend::snapshot::{
+    Catalog, Contents, Error, Later, Snapshot, Table, prepared_at,
+};
+use plimsoll_node::cluster::causes;
 use plimsoll_node::explain::Code;
 use plimsoll_replication::report::MemberRole;
 use wal::{Gtid, LogReader, Lsn, Timestamp};
@@ -34,30 +38,52 @@ pub(crate) struct Opened {
     pub copy: Copy,
 }
 
-/// Takes no lock, except on a MySQL source that gives no other way ([`plimsoll_mysql_backend::snapshot::locked`]).
+/// Locks only small non-transactional tables ([`held`]), and a MySQL source that gives no other way
+/// ([`plimsoll_mysql_backend::snapshot::locked`]).
 ///
 /// # Errors
 /// This member is not a healthy source or replica, or DDL keeps changing the definitions.
 pub(crate) async fn open(parts: &VerifyParts, contents: Contents) -> Result<Opened, Error> {
+    let mut to_hold = Vec::new();
     for _ in 1..ATTEMPTS {
-        match Box::pin(attempt(parts, contents)).await {
+        let is_first = to_hold.is_empty();
+        match Box::pin(attempt(parts, contents, &mut to_hold)).await {
+            // Only a catalog tells which tables to hold.
+            Ok(_) if is_first && !to_hold.is_empty() => {}
             Err(error) if error.code() == Code::SEED_CHANGED => tokio::time::sleep(PAUSE).await,
             opened => return opened,
         }
     }
-    Box::pin(attempt(parts, contents)).await
+    Box::pin(attempt(parts, contents, &mut to_hold)).await
 }
 
-async fn attempt(parts: &VerifyParts, contents: Contents) -> Result<Opened, Error> {
+/// `to_hold` are the tables to read under a lock. It is set for the next attempt.
+async fn attempt(
+    parts: &VerifyParts,
+    contents: Contents,
+    to_hold: &mut Vec<Table>,
+) -> Result<Opened, Error> {
     let witness =
         || Error::Refused(format!("{} is a witness: it has no server", parts.config.name));
     let server = &parts.config.server().ok_or_else(witness)?.connection;
     let role = position::healthy_role(parts)?;
     let mut session = reading_session(server).await?;
     let family = session.family();
+    let lock = match to_hold.is_empty() {
+        true => None,
+        false => optional(Box::pin(Lock::take(reading_session(server).await?, to_hold)).await),
+    };
     let (lsn, timestamp) = Box::pin(position::open(parts, role, server, &mut session)).await?;
+    let held = match lock {
+        Some(lock) => optional(lock.release().await).unwrap_or_default(),
+        None => Vec::new(),
+    };
     let mut snapshot = Snapshot::begin(session, server).await?;
     let catalog = Box::pin(snapshot.catalog(contents)).await?;
+    // At a replica, the lock could stop the applier in the middle of a transaction.
+    if contents == Contents::Everything && role == MemberRole::Source {
+        *to_hold = held::candidates(&catalog.tables);
+    }
     let listed = snapshot.listed_xids().await?;
     let executed = server::gtids_in_use(snapshot.outside()).await?;
     position::catch_up(parts, role).await?;
@@ -75,12 +101,22 @@ async fn attempt(parts: &VerifyParts, contents: Contents) -> Result<Opened, Erro
     later.check_catalog(family)?;
     if contents == Contents::Everything {
         // A table that is written all the time is found here, before the target is emptied.
-        catalog.tables.iter().try_for_each(|table| later.check_table(table))?;
+        let mut exposed =
+            catalog.tables.iter().filter(|table| !held.iter().any(|one| one.is_of(table)));
+        exposed.try_for_each(|table| later.check_table(table))?;
     }
     let at_source = role == MemberRole::Source;
     tracing::info!(%lsn, at_source, tables = catalog.tables.len(), "opened a snapshot");
-    let copy = Copy::new(parts.clone(), role, snapshot, lsn);
+    let copy = Copy::new(parts.clone(), role, snapshot, lsn, held);
     Ok(Opened { lsn, timestamp, catalog, prepared, gtids, copy })
+}
+
+/// Without the lock, the copy still succeeds if the tables are not written meanwhile.
+fn optional<T>(locked: Result<T, Error>) -> Option<T> {
+    let note = |error: &Error| {
+        tracing::info!(error = causes(error), "cannot hold the non-transactional tables")
+    };
+    locked.inspect_err(note).ok()
 }
 
 /// Only a server that is loaded with the snapshot needs them. The change feed finds them by itself.

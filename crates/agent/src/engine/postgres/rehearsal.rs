@@ -1,0 +1,36 @@
+//! The logins of a [rehearsal](crate::health::rehearsal), and the settings that it compares.
+
+use std::collections::BTreeMap;
+
+use plimsoll_node::config::ServerConfig;
+use plimsoll_postgres::session::{Session, text};
+use plimsoll_postgres::{Error, Kind};
+
+use crate::health::rehearsal::{Failure, Logins};
+
+/// The settings that change an application's results. `reset_val` is the value before this session's `SET`s.
+const SETTINGS: &str = "SELECT name, reset_val FROM pg_settings WHERE name IN \
+    ('TimeZone', 'DateStyle', 'IntervalStyle', 'search_path', 'bytea_output', \
+    'default_text_search_config', 'standard_conforming_strings', 'lc_monetary', 'lc_numeric', 'lc_time', \
+    'shared_preload_libraries', 'ssl', 'wal_level', 'archive_mode', 'max_connections', \
+    'max_prepared_transactions', 'max_locks_per_transaction', 'max_worker_processes', 'max_wal_senders')";
+
+pub(crate) struct PostgresLogins {
+    pub database: String,
+}
+
+impl Logins for PostgresLogins {
+    async fn own_settings(&self, own: &ServerConfig) -> Result<BTreeMap<String, String>, Failure> {
+        let session = Session::connect_to(own, &self.database).await.map_err(failure)?;
+        let rows = session.rows(SETTINGS).await.map_err(|_| Failure::Unavailable)?;
+        Ok(rows.iter().map(|row| (text(row, 0).to_owned(), text(row, 1).to_owned())).collect())
+    }
+
+    async fn source(&mut self, source: &ServerConfig) -> Result<(), Failure> {
+        Session::connect_to(source, &self.database).await.map(drop).map_err(failure)
+    }
+}
+
+fn failure(error: Error) -> Failure {
+    if error.kind == Kind::Login { Failure::Refused(error.text) } else { Failure::Unavailable }
+}

@@ -1,0 +1,76 @@
+//! Repeats the logins that a failover needs. The sessions that are open prove nothing: they outlive a password,
+//! a grant and a TLS setting.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use plimsoll_node::config::ServerConfig;
+use plimsoll_node::explain::Code;
+use plimsoll_replication::report::Rehearsal;
+use tokio::time::sleep;
+
+use super::HealthParts;
+use super::doubted::at;
+
+/// Not in the way of the agent's start.
+const FIRST: Duration = Duration::from_secs(5);
+const PERIOD: Duration = Duration::from_secs(15);
+/// Rounds between logins at the source, which every replica makes, and which can lock an account if refused.
+const SOURCE_ROUNDS: u64 = 4;
+
+/// What an engine does for a rehearsal.
+pub(crate) trait Logins {
+    /// Logs in at this member's server, and reads the settings that the servers should share.
+    async fn own_settings(&self, own: &ServerConfig) -> Result<BTreeMap<String, String>, Failure>;
+
+    /// Logs in as a probe of the source does.
+    async fn source(&mut self, source: &ServerConfig) -> Result<(), Failure>;
+}
+
+pub(crate) enum Failure {
+    /// It will stay so until an operator acts.
+    Refused(String),
+    /// The server is down or busy, which other checks report.
+    Unavailable,
+}
+
+impl Failure {
+    fn refusal(self) -> Option<String> {
+        match self {
+            Failure::Refused(reason) => Some(reason),
+            Failure::Unavailable => None,
+        }
+    }
+}
+
+/// Runs until it is dropped. `own` is the login at this member's server.
+pub(crate) async fn run(parts: HealthParts, own: ServerConfig, mut logins: impl Logins) {
+    let (mut found, mut tried) = (Rehearsal::default(), None);
+    sleep(FIRST).await;
+    for round in 0_u64.. {
+        found.own_refusal = match logins.own_settings(&own).await {
+            Ok(settings) => {
+                found.settings = settings;
+                None
+            }
+            Err(failure) => failure.refusal(),
+        };
+        let controls = parts.link.controls();
+        let source = controls.source.filter(|source| *source != parts.config.name);
+        if source != tried || round % SOURCE_ROUNDS == 0 {
+            let login = source.as_ref().and_then(|source| at(&own, controls.servers.get(source)?));
+            let refusal = match &login {
+                Some(login) => logins.source(login).await.err().and_then(Failure::refusal),
+                None => None,
+            };
+            if let Some(error) = refusal.as_ref().filter(|_| found.source_refusal.is_none()) {
+                tracing::warn!(code = %Code::SOURCE_MAY_COMMIT, error,
+                    "cannot log in at the source: no automatic failover if only its agent fails");
+            }
+            tried = source.filter(|_| login.is_some());
+            found.source_refusal = tried.clone().zip(refusal);
+        }
+        parts.link.details(|details| details.rehearsal.clone_from(&found));
+        sleep(PERIOD).await;
+    }
+}

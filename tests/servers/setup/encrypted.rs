@@ -1,0 +1,90 @@
+//! What `init` and `join` encrypt with no option, on servers that require TLS and have settings of their own.
+
+use std::fs;
+use std::time::Duration;
+
+use serde_json::{Value, json};
+
+use super::host::{Host, PATIENCE, Site, with_logs};
+use super::tls::Authority;
+use super::until_status;
+use crate::support::{Family, Result, ensure, http, on_one_family, wait};
+
+on_one_family!(mariadb, Mariadb, a_new_cluster_uses_tls_and_the_sources_defaults);
+
+async fn a_new_cluster_uses_tls_and_the_sources_defaults(family: Family) -> Result<()> {
+    let site = Site::new(&["db1", "db2"]).await?;
+    let mut hosts = [Host::new("db1", &site)?, Host::new("db2", &site)?];
+    let done = Box::pin(set_up(family, &mut hosts)).await;
+    with_logs(done, &hosts)
+}
+
+async fn set_up(family: Family, [db1, db2]: &mut [Host<'_>; 2]) -> Result<()> {
+    let ca = Authority::new("servers")?;
+    let secure = |host, address| {
+        anyhow::Ok(ca.sign(host, "own", address)? + "\nrequire_secure_transport=ON")
+    };
+    let own =
+        "\ndefault_time_zone='+09:00'\nsql_mode=''\ngroup_concat_max_len=4096\nft_min_word_len=2";
+    let options = [secure(db1, "10.77.0.1")? + own, secure(db2, "10.77.0.2")?];
+    tokio::try_join!(
+        db1.install_with(family, true, &options[0]),
+        db2.install_with(family, true, &options[1])
+    )?;
+    db1.run("plimsoll init --source mysql://root@localhost --yes").await?.succeeded()?;
+    // Where the test reaches it.
+    let config = fs::read_to_string(db1.config())?;
+    fs::write(db1.config(), config.replace("10.77.0.1:7002", "0.0.0.0:7002"))?;
+    db1.start_service()?;
+    until_status(db1, "the cluster runs", |status| status["healthy"] == true).await?;
+    only_https_is_served(db1).await?;
+
+    let join = db1.run("plimsoll invite").await?.succeeded()?.out + " --yes";
+    db2.run(&join).await?.succeeded()?;
+    ensure!(fs::read_to_string(db2.config())?.contains("encryption = \"required\""));
+    db2.stop_server(crate::support::Signal::Terminate).await?;
+    db2.start_server().await?;
+    db2.start_service()?;
+    until_status(db2, "only a setting that needs a restart differs", |status| {
+        let db2 = &status["members"][1];
+        db2["promotable"] == true
+            && db2["differences"] == json!(["ft_min_word_len: '4', but '2' at the source"])
+    })
+    .await?;
+    wait::until("db2's agent logs in at db1 with TLS", PATIENCE, async || {
+        let accepted = "SELECT VARIABLE_VALUE FROM information_schema.GLOBAL_STATUS \
+                        WHERE VARIABLE_NAME = 'SSL_FINISHED_ACCEPTS'";
+        ensure!(db1.value(accepted).await? != "0", "none");
+        Ok(())
+    })
+    .await?;
+    ensure!(!db2.log().contains("cannot log in at the source"));
+    Ok(())
+}
+
+async fn only_https_is_served(db1: &Host<'_>) -> Result<()> {
+    let at = format!("{}:7002", db1.address_for_tests()?);
+    let token = fs::read_to_string(db1.home.join("etc/http-token"))?;
+    let (code, body) = http::get_with(&at, "/v1/status", Some(token.trim())).await?;
+    ensure!(code == 403 && body.contains("PLM829"), "{code} {body}");
+    ensure!(http::get(&at, "/healthz").await?.0 == 200);
+    let ca = db1.home.join("cluster-ca.pem");
+    fs::write(&ca, db1.run("plimsoll config ca").await?.succeeded()?.out)?;
+    let client = ureq::Agent::config_builder()
+        .timeout_global(Some(Duration::from_secs(30)))
+        .proxy(None)
+        .http_status_as_error(false)
+        .tls_config(plimsoll::http::client_tls(Some(&ca), None)?)
+        .build()
+        .new_agent();
+    tokio::task::spawn_blocking(move || {
+        let request = client.get(format!("https://{at}/v1/status"));
+        let mut answer =
+            request.header("authorization", format!("Bearer {}", token.trim())).call()?;
+        ensure!(answer.body_mut().read_json::<Value>()?["role"] == "source");
+        let dashboard = client.get(format!("http://{at}/")).call()?;
+        ensure!(ureq::ResponseExt::get_uri(&dashboard).scheme_str() == Some("https"));
+        Ok(())
+    })
+    .await?
+}
