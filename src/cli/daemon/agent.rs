@@ -7,6 +7,7 @@ use plimsoll_node::config::Config;
 use super::role;
 use crate::cli::setup::replacement;
 use crate::cli::terminal::default_config;
+use crate::cli::terminal::owner::KeepOwner;
 
 pub(crate) fn run(args: role::Args) -> anyhow::Result<ExitCode> {
     let file = default_config::or(args.config.clone())?;
@@ -14,6 +15,7 @@ pub(crate) fn run(args: role::Args) -> anyhow::Result<ExitCode> {
         args,
         |file| Config::load(file)?.into_agent(),
         |config, renewals, stop| async move {
+            let _owner = KeepOwner::of(&config.data_dir);
             replacement::start(&file, &config)?;
             plimsoll_agent::run(config, renewals, stop).await
         },

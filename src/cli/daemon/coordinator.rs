@@ -9,6 +9,7 @@ use tokio_util::sync::CancellationToken;
 use super::role;
 use crate::cli::setup::service::JoinableCoordinator;
 use crate::cli::terminal::output::say;
+use crate::cli::terminal::owner::KeepOwner;
 use crate::cluster::MemberName;
 use crate::renewal::Renewals;
 
@@ -43,11 +44,19 @@ pub fn run(args: CoordinatorArgs) -> anyhow::Result<ExitCode> {
     };
     let lost = lost.into_iter().map(MemberName::new).collect::<Result<_, _>>()?;
     role::run(role, load, |config, _, stop| async move {
+        let _owner = keep_owner(&config);
         if let Some(done) = plimsoll_coordinator::recover(config, lost, stop).await? {
             say(done)?;
         }
         Ok(())
     })
+}
+
+fn keep_owner(config: &CoordinatorConfig) -> Option<KeepOwner> {
+    match &config.store {
+        config::StoreConfig::Folder(directory) => KeepOwner::of(directory),
+        config::StoreConfig::Etcd(_) => None,
+    }
 }
 
 fn load(file: &Path) -> Result<CoordinatorConfig, config::Error> {
@@ -59,5 +68,6 @@ async fn serve(
     renewals: Renewals,
     stop: CancellationToken,
 ) -> anyhow::Result<()> {
+    let _owner = keep_owner(&config);
     JoinableCoordinator::bind(config).await?.run(renewals, stop).await
 }

@@ -12,6 +12,8 @@ use crate::cli::client::agents::Agents;
 use crate::cli::client::api::CoordinatorAddress;
 use crate::cli::inspect::seed_progress;
 use crate::cli::inspect::status::clean;
+use crate::cli::setup::lost_server;
+use crate::cli::setup::url::ServerUrl;
 use crate::cli::terminal::confirm::confirmed;
 use crate::cli::terminal::failure::Usage;
 use crate::cli::terminal::output::note;
@@ -34,6 +36,13 @@ pub struct Args {
     /// Number of sessions that load rows, from 1 to 32. Default: 4. Not for PostgreSQL.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=32))]
     parallel: Option<u8>,
+    /// For a MySQL or MariaDB server that was initialized anew: an administrator's account there, as for
+    /// `plimsoll join`, to create the agent's accounts first. Run it on that member's host.
+    #[arg(long, value_name = "URL", conflicts_with = "cancel")]
+    server: Option<String>,
+    /// File with the password of that account. Default: $PLIMSOLL_PASSWORD, or a prompt.
+    #[arg(long, value_name = "FILE", requires = "server")]
+    password_file: Option<std::path::PathBuf>,
     /// Do not ask for confirmation.
     #[arg(long)]
     yes: bool,
@@ -69,6 +78,24 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
             "{name} is a PostgreSQL replica, for which --parallel has no effect: leave it out"
         );
         return Err(Usage(text).into());
+    }
+    if let Some(url) = &args.server {
+        // Not parsed by clap, whose errors would quote a password in the URL.
+        let url = ServerUrl::parse(url).map_err(|why| Usage(format!("--server: {why}")))?;
+        let own = agents
+            .file
+            .as_ref()
+            .filter(|file| file.agent(&[]).is_ok_and(|own| own.name.as_str() == name));
+        let own = own.ok_or_else(|| Usage(format!("--server works only on the host of {name}")))?;
+        lost_server::restore_accounts(own, (&url, args.password_file.as_deref()), args.yes)?;
+    } else if member.alarms.iter().any(|alarm| alarm.code == Code::SERVER_LOGIN)
+        && member.server.is_some()
+        && !agents.status.log_format.is_postgres()
+    {
+        note(format!(
+            "The server of {name} has refused its agent. If it was initialized anew, run this command on its host, \
+             with --server mysql://root@localhost"
+        ));
     }
     let databases = list_databases(&agents, member);
     if !args.yes && !ask(&agents, member, donor)? {

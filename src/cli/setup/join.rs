@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use anyhow::Context;
-use plimsoll_node::config::{Config, Secret, TlsMode};
+use plimsoll_node::config::{Config, ConfigFile, Secret, TlsMode};
 
 use self::role::Role;
 use super::address::Address;
@@ -18,6 +18,7 @@ use super::files::{JOIN_KEY, Layout, SECRET, TOKEN, cannot};
 use super::inherited::Inherited;
 use super::invitation::Invitation;
 use super::login::{Admin, is_same_server};
+use super::lost_server;
 use super::postgres::{self, Database, Tables};
 use super::postgres_source;
 use super::postgres_source::standby::Standby;
@@ -105,6 +106,17 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     let join = Join { invitation, layout: Layout::of(&args.host)?, role, args };
     let file = join.layout.config.display();
     if join.layout.is_configured()? {
+        if let Role::Replica(url) = &join.role {
+            let (config, host) = (ConfigFile::read(&join.layout.config)?, &join.args.host);
+            if lost_server::restore_accounts(
+                &config,
+                (url, host.password_file.as_deref()),
+                host.yes,
+            )? {
+                say(format!("Now run `plimsoll member rebuild {}`.", config.agent(&[])?.name))?;
+                return Ok(ExitCode::SUCCESS);
+            }
+        }
         super::block_on(join.check_repeated())?;
         say(format!("{file} is already set up; nothing was changed."))?;
     } else {

@@ -22,6 +22,7 @@ mod invitation_store;
 pub(super) mod invite;
 pub(super) mod join;
 pub(super) mod login;
+pub(super) mod lost_server;
 mod option_file;
 mod other_servers;
 mod plan;

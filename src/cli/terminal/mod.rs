@@ -5,3 +5,4 @@ pub(crate) mod default_config;
 pub(crate) mod durations;
 pub(crate) mod failure;
 pub(crate) mod output;
+pub(crate) mod owner;

@@ -59,7 +59,17 @@ async fn set_up(family: Family, [db1, db2]: &mut [Host<'_>; 2]) -> Result<()> {
     })
     .await?;
     ensure!(!db2.log().contains("cannot log in at the source"));
-    Ok(())
+    Box::pin(a_lost_data_directory_is_rebuilt(db1, db2)).await
+}
+
+async fn a_lost_data_directory_is_rebuilt(db1: &Host<'_>, db2: &mut Host<'_>) -> Result<()> {
+    db1.value("CREATE DATABASE kept; CREATE TABLE kept.t (id INT PRIMARY KEY) SELECT 1 id").await?;
+    db2.lose_data_directory().await?;
+    let rebuild = "plimsoll member rebuild db2 --server mysql://root@localhost --yes";
+    db1.run(rebuild).await?.failed_with("only on the host of db2")?;
+    db2.run(rebuild).await?.succeeded()?;
+    ensure!(db2.value("SELECT id FROM kept.t").await? == "1");
+    until_status(db2, "db2 is back", |status| status["members"][1]["promotable"] == true).await
 }
 
 async fn only_https_is_served(db1: &Host<'_>) -> Result<()> {

@@ -151,6 +151,15 @@ impl<'a> Host<'a> {
             .map(drop)
     }
 
+    /// Kills a MariaDB server, and starts it on a new data directory.
+    pub async fn lose_data_directory(&mut self) -> Result<()> {
+        self.stop_server(Signal::Kill).await?;
+        let data = self.home.join("mysql/data");
+        fs::remove_dir_all(&data)?;
+        copy_template(self.installation.as_ref().context("no server")?, &data)?;
+        self.start_server().await
+    }
+
     pub fn socket(&self) -> PathBuf {
         self.home.join("mysql/socket")
     }

@@ -341,3 +341,14 @@ fn a_binlog_number_near_its_rollover_is_a_warning() {
         [false, false, true, true, false]
     );
 }
+
+#[test]
+fn a_server_that_encrypts_its_data_is_told_that_the_log_does_not() {
+    let mut facts = source(Family::Mariadb);
+    for (value, expected) in [("OFF", None), ("FORCE", Some(Verdict::Warning))] {
+        set(&mut facts, "innodb_encrypt_tables", value);
+        let found = all(&facts, &Inventory::default());
+        let found = found.iter().find(|finding| finding.topic == "encryption_at_rest");
+        assert_eq!(found.map(|finding| finding.verdict), expected);
+    }
+}

@@ -129,6 +129,7 @@ pub(super) fn fetch(args: &Fetch) -> anyhow::Result<()> {
     };
     let config = place(args.archive.as_deref(), configured.as_ref())?;
     let runtime = runtime()?;
+    let _owner = crate::cli::terminal::owner::KeepOwner::of(&args.dir);
     let made = std::fs::read_dir(&args.dir).is_ok_and(|mut entries| entries.next().is_some());
     let mut log = if made {
         if PromiseFile::new(&wal::Disk::system(), &args.dir).load()?.is_some() {

@@ -10,6 +10,7 @@ use wal::{Damage, Lsn, Mended, Mender};
 
 use crate::archive::Archive;
 use crate::cli::terminal::default_config;
+use crate::cli::terminal::owner::KeepOwner;
 use crate::cluster::{MemberName, causes};
 use crate::explain::{Code, Coded};
 use crate::ship;
@@ -45,6 +46,7 @@ pub(super) fn run(out: &mut impl Write, args: &Args) -> anyhow::Result<()> {
     let identity = Identity::new(&agent.cluster, PeerRole::Member, agent.name.as_str())?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.context("cannot start the runtime")?;
+    let _owner = KeepOwner::of(&args.dir);
     let opened = Mender::open(&args.dir);
     let mender = opened.with_context(|| format!("cannot repair {}", args.dir.display()))?;
     let (mut at, mut last) = (Lsn::FIRST, None);

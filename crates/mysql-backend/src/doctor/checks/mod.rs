@@ -36,6 +36,7 @@ pub fn all(facts: &Facts, inventory: &Inventory) -> Vec<Finding> {
     let mut found = vec![server::version(facts)];
     found.extend(quick(facts));
     found.extend(server::plugin(facts));
+    found.extend(server::encryption_at_rest(facts));
     found.push(server::spare_port(facts, inventory));
     found.extend(privileges::privileges(facts, &inventory.account));
     found.extend(tables::tables(inventory));

@@ -19,6 +19,24 @@ pub(super) fn version(facts: &Facts) -> Finding {
     Finding::new("version", verdict, format!("{what} is {word}. Supported: {SUPPORTED}"))
 }
 
+/// The log has every changed row, unencrypted.
+pub(super) fn encryption_at_rest(facts: &Facts) -> Option<Finding> {
+    let names = [
+        "encrypt_binlog",
+        "innodb_encrypt_tables",
+        "binlog_encryption",
+        "default_table_encryption",
+    ];
+    let name = names
+        .into_iter()
+        .find(|name| facts.variables.get(name).is_some_and(|value| value != "OFF"))?;
+    let what = format!("{name} is on, but Plimsoll's log and archive are not encrypted at rest");
+    let finding = Finding::new("encryption_at_rest", Verdict::Warning, what);
+    Some(finding.by_hand(
+        "keep every member's data_dir, a witness's too, and the archive on encrypted storage",
+    ))
+}
+
 /// Warns before the number of the current binlog `file` gets a seventh digit.
 pub(in super::super) fn binlog_number(file: &str) -> Option<Finding> {
     let number: u32 = file.rsplit_once('.')?.1.parse().ok()?;
