@@ -148,7 +148,8 @@ impl Api {
     fn body(&self, answer: Result<Answer, crate::http::Error>) -> anyhow::Result<String> {
         let unreachable = || {
             let text = format!(
-                "cannot reach {} (check that it is running, and that this is its coordinator.http address)",
+                "cannot reach {} (check that it is running, and that this is its coordinator.http address; \
+                 for HTTPS, `plimsoll config ca` prints the CA)",
                 self.name()
             );
             self.found.take();

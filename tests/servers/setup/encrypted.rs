@@ -1,14 +1,14 @@
 //! What `init` and `join` encrypt with no option, on servers that require TLS and have settings of their own.
 
 use std::fs;
-use std::time::Duration;
+use std::process::Command;
 
-use serde_json::{Value, json};
+use serde_json::json;
 
-use super::host::{Host, PATIENCE, Site, with_logs};
+use super::host::{Host, PATIENCE, Site, outcome, with_logs};
 use super::tls::Authority;
 use super::until_status;
-use crate::support::{Family, Result, ensure, http, on_one_family, wait};
+use crate::support::{Family, Result, ensure, on_one_family, wait};
 
 on_one_family!(mariadb, Mariadb, a_new_cluster_uses_tls_and_the_sources_defaults);
 
@@ -32,12 +32,9 @@ async fn set_up(family: Family, [db1, db2]: &mut [Host<'_>; 2]) -> Result<()> {
         db2.install_with(family, true, &options[1])
     )?;
     db1.run("plimsoll init --source mysql://root@localhost --yes").await?.succeeded()?;
-    // Where the test reaches it.
-    let config = fs::read_to_string(db1.config())?;
-    fs::write(db1.config(), config.replace("10.77.0.1:7002", "0.0.0.0:7002"))?;
     db1.start_service()?;
     until_status(db1, "the cluster runs", |status| status["healthy"] == true).await?;
-    only_https_is_served(db1).await?;
+    only_https_is_served(db1, db2).await?;
 
     let join = db1.run("plimsoll invite").await?.succeeded()?.out + " --yes";
     db2.run(&join).await?.succeeded()?;
@@ -59,7 +56,19 @@ async fn set_up(family: Family, [db1, db2]: &mut [Host<'_>; 2]) -> Result<()> {
     })
     .await?;
     ensure!(!db2.log().contains("cannot log in at the source"));
-    Box::pin(a_lost_data_directory_is_rebuilt(db1, db2)).await
+    Box::pin(a_lost_data_directory_is_rebuilt(db1, db2)).await?;
+
+    // An audit table that only applications may write.
+    db1.value("SET GLOBAL init_connect='INSERT INTO kept.t VALUES (CONNECTION_ID())'").await?;
+    db2.stop_service().await?;
+    db2.start_service()?;
+    db1.run("plimsoll protect on").await?.succeeded()?;
+    until_status(db1, "the failed login is a risk", |status| {
+        let risk = &status["risks"][1];
+        risk["failure"] == "the agent of db1 stops"
+            && risk["reason"].to_string().contains("init_connect")
+    })
+    .await
 }
 
 async fn a_lost_data_directory_is_rebuilt(db1: &Host<'_>, db2: &mut Host<'_>) -> Result<()> {
@@ -72,29 +81,20 @@ async fn a_lost_data_directory_is_rebuilt(db1: &Host<'_>, db2: &mut Host<'_>) ->
     until_status(db2, "db2 is back", |status| status["members"][1]["promotable"] == true).await
 }
 
-async fn only_https_is_served(db1: &Host<'_>) -> Result<()> {
-    let at = format!("{}:7002", db1.address_for_tests()?);
-    let token = fs::read_to_string(db1.home.join("etc/http-token"))?;
-    let (code, body) = http::get_with(&at, "/v1/status", Some(token.trim())).await?;
-    ensure!(code == 403 && body.contains("PLM829"), "{code} {body}");
-    ensure!(http::get(&at, "/healthz").await?.0 == 200);
-    let ca = db1.home.join("cluster-ca.pem");
-    fs::write(&ca, db1.run("plimsoll config ca").await?.succeeded()?.out)?;
-    let client = ureq::Agent::config_builder()
-        .timeout_global(Some(Duration::from_secs(30)))
-        .proxy(None)
-        .http_status_as_error(false)
-        .tls_config(plimsoll::http::client_tls(Some(&ca), None)?)
-        .build()
-        .new_agent();
-    tokio::task::spawn_blocking(move || {
-        let request = client.get(format!("https://{at}/v1/status"));
-        let mut answer =
-            request.header("authorization", format!("Bearer {}", token.trim())).call()?;
-        ensure!(answer.body_mut().read_json::<Value>()?["role"] == "source");
-        let dashboard = client.get(format!("http://{at}/")).call()?;
-        ensure!(ureq::ResponseExt::get_uri(&dashboard).scheme_str() == Some("https"));
-        Ok(())
-    })
-    .await?
+/// db2 is not a member yet.
+async fn only_https_is_served(db1: &Host<'_>, db2: &Host<'_>) -> Result<()> {
+    const BROWSE: &str = "import ssl, urllib.request as r
+tls = ssl.create_default_context(cafile='ca.pem'); tls.verify_flags |= ssl.VERIFY_X509_STRICT
+http = r.build_opener(r.ProxyHandler({}), r.HTTPSHandler(context=tls))
+print(*(http.open('http://10.77.0.1:7101' + path).url for path in ('/healthz', '/')))";
+    fs::copy(db1.home.join("etc/http-token"), db2.home.join("token"))?;
+    fs::write(db2.home.join("ca.pem"), db1.run("plimsoll config ca").await?.succeeded()?.out)?;
+    let status = "plimsoll status --coordinator 10.77.0.1:7101 --token-file token";
+    db2.run(status).await?.failed_with("PLM829")?;
+    db2.run(&format!("{status} --ca ca.pem")).await?.succeeded()?;
+    let mut python = db2.wrap(Command::new("python3").args(["-c", BROWSE]))?;
+    python.current_dir(&db2.home);
+    let reached = outcome(python).await?.succeeded()?.out;
+    ensure!(reached == "http://10.77.0.1:7101/healthz https://10.77.0.1:7101/\n", "{reached}");
+    Ok(())
 }

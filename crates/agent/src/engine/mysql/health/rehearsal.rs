@@ -29,7 +29,15 @@ impl Logins for MysqlLogins {
     }
 
     async fn source(&mut self, source: &ServerConfig) -> Result<(), Failure> {
-        source_probe::log_in(source, &mut self.tls_first).await.map_err(failure)?.close().await;
+        match source_probe::log_in(source, &mut self.tls_first).await {
+            Ok(session) => session.close().await,
+            // `init_connect` runs for this account, which has no privileges. If it fails, the server disconnects.
+            Err(error @ (server::Error::Lost { .. } | server::Error::Server { .. })) => {
+                let hint = "check that init_connect succeeds for this account";
+                return Err(Failure::Refused(format!("{}; {hint}", causes(&error))));
+            }
+            Err(error) => return Err(failure(error)),
+        }
         Ok(())
     }
 }
