@@ -4,22 +4,43 @@ error. Arguments: host, user, port, and the port of the source; the password by 
 import io
 import os
 import sys
+import time
 
 import mysql.connector
 
 host, user, port, source = sys.argv[1:5]
 LOGIN = {"host": host, "user": user, "password": os.environ["CLIENT_PASSWORD"], "use_pure": True}
+direct = mysql.connector.connect(**LOGIN, port=int(source), autocommit=True)
 
 
-def end_sessions():
-    direct = mysql.connector.connect(**LOGIN, port=int(source))
+def rows(query, *values):
     cursor = direct.cursor()
-    cursor.execute(
-        "SELECT id FROM information_schema.processlist WHERE user = %s AND id <> CONNECTION_ID()", (user,)
-    )
-    for (session,) in cursor.fetchall():
-        cursor.execute(f"KILL {session}")
-    direct.close()
+    cursor.execute(query, values)
+    return cursor.fetchall() if cursor.with_rows else []
+
+
+def parts_received():
+    return rows("SHOW GLOBAL STATUS LIKE 'Com_stmt_send_long_data'")
+
+
+def sessions():
+    return set(rows("SELECT id FROM information_schema.processlist WHERE user = %s AND id <> CONNECTION_ID()", user))
+
+
+def wait_until(what, holds):
+    deadline = time.monotonic() + 30
+    while not holds():
+        assert time.monotonic() < deadline, what
+        time.sleep(0.01)
+
+
+def end_sessions(received_before):
+    # A part gets no reply, so the router may not even have connected to the source yet.
+    wait_until("a part reaches the source", lambda: parts_received() != received_before)
+    ended = sessions()
+    for (session,) in ended:
+        rows(f"KILL {session}")
+    wait_until("the sessions end", lambda: not ended & sessions())
 
 
 class Parts(io.BytesIO):
@@ -28,11 +49,12 @@ class Parts(io.BytesIO):
     def __init__(self, ends):
         super().__init__(b"x" * 100_000)
         self.ends = ends
+        self.received_before = parts_received()
 
     def read(self, size=-1):
         if self.ends and self.tell() > 50_000:
             self.ends = False
-            end_sessions()
+            end_sessions(self.received_before)
         return super().read(size)
 
 
