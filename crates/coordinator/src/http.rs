@@ -172,7 +172,6 @@ pub(super) async fn serve(
         .route("/v1/protect/off", post(|api| control(api, |now| now.observe = true)))
         .route("/v1/pause", post(|api| control(api, |now| now.paused = true)))
         .route("/v1/resume", post(|api| control(api, |now| now.paused = false)))
-        .route("/v1/secrets", post(plimsoll_node::rotation::serve))
         .route("/metrics", get(metrics))
         .route("/healthz", get(|| async { "ok\n" }))
         .fallback(|| async { error(StatusCode::NOT_FOUND, Code::HTTP_REQUEST, "no such path") })

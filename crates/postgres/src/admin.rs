@@ -46,13 +46,6 @@ impl Session {
         self.rows(&sql).await.map(drop).map_err(|error| error.during(format!("create {role}")))
     }
 
-    /// Sets the password of this session's own role.
-    pub async fn set_own_password(&self, password: &str) -> Result<(), Error> {
-        let hash = escape_literal(&scram_sha_256(password.as_bytes()));
-        let done = self.rows(&format!("ALTER ROLE SESSION_USER PASSWORD {hash}")).await;
-        done.map(drop).map_err(|error| error.during("change the agents' password"))
-    }
-
     /// The errors that keep the server from loading `pg_hba.conf`.
     pub async fn hba_errors(&self) -> Result<Vec<String>, Error> {
         let sql = "SELECT format('line %s: %s', line_number, error) FROM pg_hba_file_rules \

@@ -39,7 +39,7 @@ impl LocalServer for Engine {
             (Inquiry::Inventory { known }, _) => {
                 to_vec(&mysql::inquiries::inventory(parts, known).await.as_deref())
             }
-            (inquiry @ (Inquiry::Gtids | Inquiry::BinlogReaders | Inquiry::Accounts { .. }), _) => {
+            (Inquiry::Gtids | Inquiry::BinlogReaders, _) => {
                 let answer = mysql::inquiries::ask_server(parts, inquiry).await;
                 to_vec(&answer.map_err(serde_json::Error::custom)?)
             }

@@ -59,14 +59,8 @@ pub(crate) async fn run(parts: HealthParts, own: ServerConfig, mut logins: impl 
         let source = controls.source.filter(|source| *source != parts.config.name);
         if source != tried || round % SOURCE_ROUNDS == 0 {
             let login = source.as_ref().and_then(|source| at(&own, controls.servers.get(source)?));
-            let earlier = found.source_refusal.clone().filter(|_| source == tried);
             let refusal = match &login {
-                Some(login) => match logins.source(login).await {
-                    Ok(()) => None,
-                    Err(Failure::Refused(reason)) => Some(reason),
-                    // A timeout does not show that a refusal has ended.
-                    Err(Failure::Unavailable) => earlier.map(|(_, reason)| reason),
-                },
+                Some(login) => logins.source(login).await.err().and_then(Failure::refusal),
                 None => None,
             };
             if let Some(error) = refusal.as_ref().filter(|_| found.source_refusal.is_none()) {

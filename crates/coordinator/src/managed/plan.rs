@@ -20,9 +20,6 @@ pub struct CoordinatorStatus {
     pub member: MemberName,
     /// Where agents and routers reach the coordinator.
     pub listen: String,
-    /// Its `coordinator.http`; `null` while it is down.
-    #[serde(default)]
-    pub http: Option<String>,
     /// What it does.
     pub state: CoordinatorState,
 }
@@ -149,8 +146,7 @@ impl Facts {
                 Some(_) => CoordinatorState::Spare,
             };
             let listen = running.map(|one| &one.address.listen).or(self.known.get(member))?;
-            let http = running.map(|one| one.address.http.clone());
-            Some(CoordinatorStatus { member: member.clone(), listen: listen.clone(), http, state })
+            Some(CoordinatorStatus { member: member.clone(), listen: listen.clone(), state })
         };
         self.members.iter().filter_map(status).collect()
     }

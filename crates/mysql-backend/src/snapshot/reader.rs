@@ -183,8 +183,7 @@ impl<'a> Scan<'a> {
     }
 }
 
-/// Nobody takes the batches any more.
-pub fn receiver_gone() -> Error {
+fn receiver_gone() -> Error {
     Error::Unavailable("the receiver of the snapshot has gone".to_owned())
 }
 

@@ -8,8 +8,7 @@ use mysql_common::auth::plugins::{AuthProc, ChallengeResponsePlugin, Context};
 use mysql_common::constants::{CapabilityFlags, MariadbCapabilities};
 use mysql_common::packets::{AuthPlugin, HandshakeResponse, SslRequest};
 use mysql_common::proto::MySerialize;
-use plimsoll_node::config::{PasswordSha1, ServerConfig, TlsMode};
-use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
+use plimsoll_node::config::{ServerConfig, TlsMode};
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::UnixStream;
@@ -30,21 +29,8 @@ const COLLATION_AT: usize = 8;
 /// Rounds of an authentication: a switch, a key, an answer, and some to spare.
 const MAX_ROUNDS: usize = 8;
 const ER_ACCESS_DENIED: u16 = 1045;
-const NATIVE: &[u8] = b"mysql_native_password";
 const PLUGINS: [&[u8]; 4] =
-    [b"caching_sha2_password", NATIVE, b"client_ed25519", b"sha256_password"];
-
-pub fn sha1(bytes: &[u8]) -> [u8; 20] {
-    let mut hash = [0; 20];
-    hash.copy_from_slice(digest(&SHA1_FOR_LEGACY_USE_ONLY, bytes).as_ref());
-    hash
-}
-
-/// For `mysql_native_password`: turns a password's SHA-1 into the proof, and back. `stored` is that SHA-1's SHA-1.
-pub fn native_mask(bytes: &[u8; 20], nonce: &[u8], stored: &[u8; 20]) -> [u8; 20] {
-    let mask = sha1(&[nonce, stored].concat());
-    std::array::from_fn(|index| bytes[index] ^ mask[index])
-}
+    [b"caching_sha2_password", b"mysql_native_password", b"client_ed25519", b"sha256_password"];
 
 /// Likely causes of a refused login that the server cannot name, to append to its message.
 pub(crate) fn refusal_notes(server: &ServerConfig, port: u16) -> String {
@@ -102,33 +88,11 @@ impl Connection {
     /// [`Error`]; nothing of the connection is left.
     #[doc(hidden)]
     pub async fn connect(server: &ServerConfig, manner: &Manner) -> Result<Connection, Error> {
-        let attempt = |server: ServerConfig| async move {
-            match (Self::open_at(&server, manner, server.port).await, server.fallback_port) {
-                (Err(error), Some(port)) if error.is_full() => {
-                    Self::open_at(&server, manner, port).await
-                }
-                (result, _) => result,
+        match (Self::open_at(server, manner, server.port).await, server.fallback_port) {
+            (Err(error), Some(port)) if error.is_full() => {
+                Self::open_at(server, manner, port).await
             }
-        };
-        server.log_in(Error::is_refused_login, attempt).await
-    }
-
-    /// Reads a server's greeting without logging in. The server counts that as an aborted connection.
-    ///
-    /// # Errors
-    /// [`Error`].
-    pub async fn greeting_of(host: &str, port: u16) -> Result<Greeting, Error> {
-        let unreachable = |source| Error::Unreachable { address: format!("{host}:{port}"), source };
-        let stream = connect(host, port).await.map_err(unreachable)?;
-        Greeting::decode(&Connection::new(stream).answer().await?)
-    }
-
-    fn new(stream: Box<dyn Stream>) -> Connection {
-        Connection {
-            stream,
-            packets: PacketBuffer::new(LOGIN_PACKET_BYTES),
-            greeting: Greeting::default(),
-            doing: "logging in",
+            (result, _) => result,
         }
     }
 
@@ -162,7 +126,12 @@ impl Connection {
         server: &ServerConfig,
         manner: &Manner,
     ) -> Result<Connection, Error> {
-        let mut connection = Connection::new(stream);
+        let mut connection = Connection {
+            stream,
+            packets: PacketBuffer::new(LOGIN_PACKET_BYTES),
+            greeting: Greeting::default(),
+            doing: "logging in",
+        };
         connection.login(transport, server, manner).await?;
         Ok(connection)
     }
@@ -226,25 +195,17 @@ impl Connection {
         let packet = self.answer().await?;
         self.greeting = Greeting::decode(&packet)?;
         let greeting = &self.greeting;
-        let plugin = if server.password_sha1.is_some() { NATIVE } else { &greeting.plugin };
-        let (plugin, nonce) = (plugin.to_vec(), greeting.nonce.clone());
+        let (plugin, nonce) = (greeting.plugin.clone(), greeting.nonce.clone());
         let mut capabilities = CapabilityFlags::CLIENT_PROTOCOL_41
             | CapabilityFlags::CLIENT_SECURE_CONNECTION
             | CapabilityFlags::CLIENT_PLUGIN_AUTH
             | manner.capabilities;
         // As in the servers' own clients and the SQL driver, a Unix socket is not encrypted.
-        let offers_tls = greeting.capabilities.contains(CapabilityFlags::CLIENT_SSL);
-        let connector = match &server.tls {
-            _ if transport == Transport::Socket => None,
-            TlsMode::Disabled if server.unverified_tls && offers_tls => {
-                Some(tls::unverified_connector(&server.host)?)
-            }
-            mode => tls::connector(mode)?,
-        };
-        let transport = match connector {
+        let tls = if transport == Transport::Socket { &TlsMode::Disabled } else { &server.tls };
+        let transport = match tls::connector(tls)? {
             None => transport,
             Some(connector) => {
-                if !offers_tls {
+                if !greeting.capabilities.contains(CapabilityFlags::CLIENT_SSL) {
                     return Err(Error::NoTls);
                 }
                 capabilities |= CapabilityFlags::CLIENT_SSL;
@@ -344,8 +305,6 @@ pub struct Greeting {
     pub capabilities: CapabilityFlags,
     pub mariadb_capabilities: MariadbCapabilities,
     pub collation: u8,
-    /// The status flags of a new session.
-    pub status: u16,
     plugin: Vec<u8>,
     nonce: Vec<u8>,
 }
@@ -360,7 +319,6 @@ impl Default for Greeting {
             capabilities: CapabilityFlags::empty(),
             mariadb_capabilities: MariadbCapabilities::empty(),
             collation: 0,
-            status: 0,
             plugin: Vec::new(),
             nonce: Vec::new(),
         }
@@ -384,7 +342,7 @@ impl Greeting {
         reader.u8()?;
         let low = u32::from(reader.u16()?);
         let collation = reader.u8()?;
-        let status = reader.u16()?;
+        reader.u16()?;
         let high = u32::from(reader.u16()?);
         let nonce_len = usize::from(reader.u8()?);
         reader.take(6)?;
@@ -404,7 +362,6 @@ impl Greeting {
             capabilities,
             mariadb_capabilities,
             collation,
-            status,
             plugin,
             nonce,
         })
@@ -431,7 +388,6 @@ struct Authentication<'a> {
     plugin: Vec<u8>,
     nonce: Vec<u8>,
     password: &'a [u8],
-    sha1: Option<PasswordSha1>,
     transport: Transport,
     procedure: AuthProc,
 }
@@ -447,28 +403,16 @@ impl<'a> Authentication<'a> {
         if plugin == b"mysql_clear_password" || plugin == b"mysql_old_password" {
             return Err(Error::ClearPassword { plugin: name });
         }
-        if !PLUGINS.contains(&plugin.as_slice())
-            || server.password_sha1.is_some() && plugin != NATIVE
-        {
+        if !PLUGINS.contains(&plugin.as_slice()) {
             return Err(Error::Plugin { plugin: name });
         }
         let procedure = AuthProc::init(&AuthPlugin::from_bytes(&plugin))
             .map_err(|_| Error::Plugin { plugin: name })?;
         let password = server.password.reveal().as_bytes();
-        Ok(Authentication {
-            plugin,
-            nonce,
-            password,
-            sha1: server.password_sha1,
-            transport,
-            procedure,
-        })
+        Ok(Authentication { plugin, nonce, password, transport, procedure })
     }
 
     fn first_answer(&mut self) -> Result<Vec<u8>, Error> {
-        if let Some(PasswordSha1(once)) = self.sha1 {
-            return Ok(native_mask(&once, &self.nonce, &sha1(&once)).to_vec());
-        }
         let nonce = self.nonce.clone();
         Ok(self.answer(&nonce)?.unwrap_or_default())
     }

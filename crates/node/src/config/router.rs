@@ -36,9 +36,7 @@ pub struct RouterConfig {
     pub tls: Option<RouterTls>,
     /// TLS towards the servers.
     pub server_tls: TlsMode,
-    /// Names that are not in `users` are the servers' accounts.
-    pub server_accounts: bool,
-    /// Their names differ. At least one, unless `server_accounts` is set.
+    /// Who may come in; at least one, names differ.
     pub users: Vec<RouterUser>,
     /// SQL over HTTP. Default: none.
     pub query: Option<QueryConfig>,
@@ -150,12 +148,10 @@ pub(super) fn validate(
         }
         users.push(user);
     }
-    if users.is_empty() && !raw.server_accounts {
+    if users.is_empty() {
         return at(
             "router.users",
-            Err(Problem::Empty(
-                "list the accounts that may log in to the router, or set server_accounts = true",
-            )),
+            Err(Problem::Empty("list the accounts that may log in to the router")),
         );
     }
     let consistency = raw.consistency.unwrap_or(DefaultLevel::Session);
@@ -172,7 +168,6 @@ pub(super) fn validate(
         max_wait: raw.max_wait.0,
         tls,
         server_tls,
-        server_accounts: raw.server_accounts,
         users,
         query,
         http,

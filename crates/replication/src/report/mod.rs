@@ -23,7 +23,7 @@ pub use consumer::{Consumer, ConsumerAsk};
 #[doc(hidden)]
 pub use controls::Controls;
 #[doc(hidden)]
-pub use coordinators::{CoordinatorList, REDIRECT, ROUTER_PORTS, Redirect, RouterPorts};
+pub use coordinators::{CoordinatorList, REDIRECT, Redirect};
 #[doc(hidden)]
 pub use details::{CommitTotals, Commits, Details, PostgresServer, Probe, Rehearsal, Seeding};
 pub use error::Error;

@@ -98,7 +98,6 @@ mod tests {
         tokio::spawn(run(shared.clone(), stop.clone()));
         (
             Fleet {
-                lookups: None,
                 shared,
                 postgres: CancellationToken::new(),
                 _tasks: Arc::new(stop.drop_guard()),

@@ -9,10 +9,7 @@ use std::time::Duration;
 use plimsoll_node::backoff::Backoff;
 use plimsoll_node::cluster::MemberName;
 use plimsoll_node::wire::{self, Identity, PeerRole};
-use plimsoll_replication::report::{
-    Controls, CoordinatorList, MAX_BODY, REDIRECT, ROUTER_PORTS, RouterPorts, VIEW, View,
-};
-use serde_json::Value;
+use plimsoll_replication::report::{Controls, CoordinatorList, MAX_BODY, REDIRECT, VIEW, View};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -33,7 +30,6 @@ const PAUSE_MAX: Duration = Duration::from_secs(1);
 pub(super) struct Following {
     pub coordinators: CoordinatorList,
     pub identity: Identity,
-    pub ports: RouterPorts,
     pub shared: Arc<Shared>,
     /// By member: the agent's address, and what ends its link when dropped.
     pub links: BTreeMap<MemberName, (String, DropGuard)>,
@@ -63,8 +59,8 @@ impl Following {
     ) -> Result<(), String> {
         let connecting =
             wire::connect(address, &self.identity, PeerRole::Coordinator, CONNECT_WITHIN);
-        let (to, from) = connecting.await.map_err(|error| error.to_string())?.split();
-        let (mut to, mut is_listed) = (to.with_deadline(SILENCE), false);
+        // The sending half stays: with it the connection would end.
+        let (_to, from) = connecting.await.map_err(|error| error.to_string())?.split();
         let mut from = from.with_limit(MAX_BODY);
         loop {
             let message = timeout(SILENCE, from.next())
@@ -85,11 +81,6 @@ impl Following {
                 return Ok(());
             }
             pause.reset();
-            if !is_listed && message.json::<Value>().is_ok_and(|view| view["lists_routers"] == true)
-            {
-                to.send_json(ROUTER_PORTS, &self.ports).await.map_err(|error| error.to_string())?;
-                is_listed = true;
-            }
             let (source, controls) = (view.source.clone(), Controls::of(&message)?);
             self.coordinators.learn(&controls);
             self.take(view, stop);

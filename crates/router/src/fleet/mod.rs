@@ -52,7 +52,6 @@
 //!
 //! Does not: connect to servers, know sessions or SQL, or decide who is source.
 
-mod accounts;
 mod acknowledged;
 mod agents;
 mod closed;
@@ -104,7 +103,6 @@ use plimsoll_node::freshness::message::Standing;
 use plimsoll_node::metrics::ROUTER_WAIT;
 use plimsoll_node::token::Token;
 use plimsoll_node::wire::Identity;
-use plimsoll_replication::report::RouterPorts;
 use search::{Search, Step, Wish};
 use server::{NO_LIFE, Server, Sight};
 
@@ -204,7 +202,6 @@ impl Shared {
 pub struct Fleet {
     shared: Arc<Shared>,
     postgres: CancellationToken,
-    lookups: Option<Arc<accounts::Lookups>>,
     _tasks: Arc<DropGuard>,
 }
 
@@ -213,16 +210,6 @@ impl Fleet {
     /// when it returns. `identity` is of the role [`Router`](plimsoll_node::wire::PeerRole::Router). Must be
     /// called inside a tokio runtime.
     pub fn start(coordinators: Vec<String>, identity: Identity) -> Fleet {
-        Fleet::start_with(coordinators, identity, RouterPorts::default())
-    }
-
-    /// `ports` are for the cluster's status.
-    pub(crate) fn start_with(
-        coordinators: Vec<String>,
-        identity: Identity,
-        ports: RouterPorts,
-    ) -> Fleet {
-        let lookups = Some(Arc::new(accounts::Lookups::new(&identity)));
         let picture = Picture::new(coordinators.join(", "), Instant::now());
         let state = State { picture, closed: Closed::default(), names: Names::default() };
         let shared = Arc::new(Shared {
@@ -235,14 +222,13 @@ impl Fleet {
         let following = Following {
             coordinators: plimsoll_replication::report::CoordinatorList::new(coordinators),
             identity,
-            ports,
             shared: shared.clone(),
             links,
             postgres: postgres.clone(),
         };
         tokio::spawn(following.run(stop.clone()));
         tokio::spawn(closer::run(shared.clone(), stop.clone()));
-        Fleet { shared, postgres, lookups, _tasks: Arc::new(stop.drop_guard()) }
+        Fleet { shared, postgres, _tasks: Arc::new(stop.drop_guard()) }
     }
 
     /// Cancelled when the source turns out to be PostgreSQL. No server is ever known then.

@@ -11,6 +11,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::Shared;
 use super::backend::Backend;
+use super::command::{Command, QUIT};
 use super::ok::Status;
 use super::session_defaults::Defaults;
 use super::state::query;
@@ -81,7 +82,7 @@ pub async fn close_idle(shared: Arc<Shared>) {
         for catalog in all {
             let idle = catalog.connection.lock().await.take_if(|one| one.used.elapsed() >= IDLE);
             if let Some(connection) = idle {
-                connection.backend.close().await;
+                connection.close().await;
             }
         }
     }
@@ -178,14 +179,11 @@ impl Connection {
             {
                 return Ok(Connection { used: Instant::now(), ..kept });
             }
-            kept.backend.close().await;
+            kept.close().await;
         }
         let (manner, tls) = (Manner::default(), &shared.config.server_tls);
-        let opened = Backend::open(source, user, &manner, tls, ConnectionNumber(0)).await;
-        if opened.as_ref().is_err_and(Error::is_refused_login) {
-            shared.users.forget(user);
-        }
-        let (mut backend, outcome) = opened?;
+        let (mut backend, outcome) =
+            Backend::open(source, user, &manner, tls, ConnectionNumber(0)).await?;
         let global = variables(&mut backend, Scope::Global).await?;
         let login = variables(&mut backend, Scope::Session).await?;
         let status = outcome.status.unwrap_or(Status::FRESH).lasting();
@@ -193,6 +191,11 @@ impl Connection {
         backend.run(&setup.map(|sql| query(sql.as_bytes(), false))).await?;
         let defaults = Arc::new(Defaults { global, login, status });
         Ok(Connection { backend, defaults, used: Instant::now() })
+    }
+
+    async fn close(mut self) {
+        self.backend.pipe.put(&Command::of(&[QUIT]).bytes);
+        drop(self.backend.pipe.flush().await);
     }
 }
 

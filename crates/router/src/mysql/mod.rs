@@ -56,9 +56,7 @@ mod readers;
 mod reads;
 mod record;
 mod relay;
-mod release_probe;
 mod replication;
-mod rsa_key;
 mod session;
 mod session_defaults;
 mod sessions;
@@ -92,7 +90,6 @@ struct Shared {
     fleet: Fleet,
     users: Users,
     tls: Option<Tls>,
-    rsa_key: rsa_key::LazyRsaKey,
     sessions: Arc<Sessions>,
     cancels: cancel::Cancels,
     catalogs: catalog::Catalogs,
