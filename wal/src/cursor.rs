@@ -1,6 +1,5 @@
 //! Frames in order, from any LSN on, beside the writer.
 
-use std::io::ErrorKind;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -83,7 +82,7 @@ impl Cursor {
     /// [`Error::Gone`] if a writer in another process has deleted the next record's segment. The view then
     /// loses the deleted segments, as the writer's own has.
     fn removed_by_writer(&self, error: &Error) -> Option<Error> {
-        if !matches!(error, Error::Io { source, .. } if source.kind() == ErrorKind::NotFound) {
+        if !error.is_not_found() {
             return None;
         }
         let Shared { disk, dir, identity, .. } = &*self.shared;

@@ -122,6 +122,10 @@ impl Error {
         }
     }
 
+    pub(crate) fn is_not_found(&self) -> bool {
+        matches!(self, Error::Io { source, .. } if source.kind() == io::ErrorKind::NotFound)
+    }
+
     pub(crate) fn sync(path: &Path, source: io::Error) -> Error {
         Error::Sync { path: path.to_owned(), source }
     }

@@ -278,12 +278,13 @@ pub(crate) fn beside_writer<T>(
     dir: &Path,
     mut look: impl FnMut() -> Result<T, Error>,
 ) -> Result<T, Error> {
-    const TRIES: u32 = 5;
+    const TRIES: u32 = 20;
     for _ in 1..TRIES {
         let before = files(disk, dir)?;
-        let looked = look();
-        if looked.is_ok() || files(disk, dir)? == before {
-            return looked;
+        match look() {
+            // A segment can be created and deleted between the two listings, which are then equal.
+            Err(error) if error.is_not_found() || files(disk, dir)? != before => {}
+            looked => return looked,
         }
     }
     look()
@@ -392,5 +393,19 @@ pub(crate) fn not_empty(
     match flushed.and_then(|flushed| flushed.last).filter(|_| segments.is_empty()) {
         Some(last) => Err(Error::damaged(dir, 0, Fault::Missing(last))),
         None => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_segment_that_came_and_went_is_no_failure() {
+        let (disk, dir) = (Disk::system(), tempfile::tempdir().unwrap());
+        let open = || disk.open(&dir.path().join("gone.seg")).map(drop);
+        let mut outcomes = [open(), Ok(())].into_iter();
+        beside_writer(&disk, dir.path(), || outcomes.next().unwrap()).unwrap();
+        assert!(beside_writer(&disk, dir.path(), open).unwrap_err().is_not_found());
     }
 }
