@@ -7,6 +7,7 @@ use serde_json::Value;
 use tokio_util::sync::CancellationToken;
 
 use super::failover::{follows, succeeded, verb};
+use crate::support::operator;
 use crate::support::{
     Context, Family, Playground, Result, Signal, compare, ensure, http, on_both_families, sql,
     verify, wait,
@@ -129,7 +130,7 @@ async fn diverged_replicas_are_excluded_until_verified(family: Family) -> Result
     play.restart("s3-agent").await?;
     sql::run(&s1, &DATA).await?;
     shows_positions(&play, family).await?;
-    verb(&play, &["switchover", "--to", "s2"]).await?;
+    operator::switchover(&play, "s2").await?;
     for replica in [&s1, &s3] {
         follows(&play, &replica.name).await?;
         sql::unprotect(replica, family).await?;
@@ -283,6 +284,6 @@ async fn locks_refuse_a_switchover(family: Family) -> Result<()> {
     .await?;
     holder.disconnect().await?;
     write.await??;
-    verb(&play, &["switchover", "--to", "s2"]).await?;
+    operator::switchover(&play, "s2").await?;
     play.end().await
 }

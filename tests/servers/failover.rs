@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use anyhow::Error;
 
 use crate::support::ledger::Ledger;
-use crate::support::operator::promotable;
+use crate::support::operator::{self, promotable};
 use crate::support::playground::{PLIMSOLL, Server, send};
 use crate::support::{
     Context, Family, Playground, Result, Signal, compare, ensure, http, on_both_families, sql, wait,
@@ -190,7 +190,7 @@ async fn a_prepared_transaction_keeps_its_source(family: Family) -> Result<()> {
     ensure!(refused.is_err(), "{refused:?}");
     ensure!(play.words("s1-agent").contains("a prepared XA transaction"), "the reason is told");
     sql::run(&s1, &["INSERT INTO k.t VALUES (2)", "XA COMMIT 'x'"]).await?;
-    verb(&play, &["switchover", "--to", "s2"]).await?;
+    operator::switchover(&play, "s2").await?;
     succeeded(&play, "s1").await?;
     wait::until("the ready file names the source", SOON, async || {
         ensure!(play.source()?.name == "s2", "not yet");

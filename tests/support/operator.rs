@@ -24,6 +24,17 @@ pub async fn order(play: &Playground, arguments: &[&str]) -> Result<String> {
     plimsoll(&[arguments, &["--coordinator", &play.coordinator()?]].concat()).await
 }
 
+/// Runs a switchover that must succeed. The coordinator's reports lag behind the replica, so it may refuse at first.
+pub async fn switchover(play: &Playground, to: &str) -> Result<String> {
+    wait::until(&format!("{to} can be promoted"), SOON, async || {
+        match order(play, &["switchover", "--to", to]).await {
+            Err(error) if error.to_string().contains("cannot be promoted now") => Err(error),
+            outcome => Ok(outcome),
+        }
+    })
+    .await?
+}
+
 /// `plimsoll release` of this server.
 pub async fn release(play: &Playground, server: &str) -> Result<String> {
     let file = config(play, &format!("{server}-agent"));

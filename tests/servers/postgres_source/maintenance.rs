@@ -15,7 +15,7 @@ async fn a_server_outside_its_unit_is_stopped() -> Result<()> {
     let without_effect = ["--postgres-agent-option", "stop_command=\"true\""];
     let cluster = Cluster::start_with_witness(&without_effect).await?;
     cluster.protected("").await?;
-    order(&cluster, &["switchover", "--to", "s2"]).await?;
+    operator::switchover(&cluster, "s2").await?;
     cluster.rows("s2", "CREATE TABLE later ()").await?;
     ensure!(cluster.words("s1-agent").contains("stop_command has had no effect"));
     cluster.end().await
@@ -93,8 +93,7 @@ async fn a_switchover_waits_for_no_other_reader(cluster: &Cluster) -> Result<()>
     write(cluster).await?;
 
     let postmaster = cluster.pid_of("s1")?;
-    operator::promotable(cluster, "s2").await?;
-    order(cluster, &["switchover", "--to", "s2"]).await?;
+    operator::switchover(cluster, "s2").await?;
     cluster.rows("s2", "INSERT INTO orders DEFAULT VALUES").await?;
     ensure!(exists(postmaster), "the former primary did not wait for its archiver");
     drop(hold);
@@ -102,7 +101,6 @@ async fn a_switchover_waits_for_no_other_reader(cluster: &Cluster) -> Result<()>
     cluster.shows("s1", "SELECT count(*) FROM orders", &["5"]).await?;
     let environment =
         "CREATE TEMP TABLE seen (value text); COPY seen FROM PROGRAM 'printenv BUCKET'; TABLE seen";
-    operator::promotable(cluster, "s1").await?;
-    order(cluster, &["switchover", "--to", "s1"]).await?;
+    operator::switchover(cluster, "s1").await?;
     cluster.shows("s1", environment, &["backups"]).await
 }

@@ -75,9 +75,7 @@ impl Run {
             self.writers.commit(4).await?;
         }
         match action {
-            Action::Switchover => {
-                order(&self.play, &["switchover", "--to", &replica]).await.map(drop)
-            }
+            Action::Switchover => operator::switchover(&self.play, &replica).await.map(drop),
             Action::Rebuild => self.rebuild(&replica).await,
             Action::Crash => self.crash(&[&source.name]).await,
             Action::CrashWithTail => self.crash(&[&source.name, &agent(&source)]).await,

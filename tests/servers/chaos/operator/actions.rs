@@ -80,7 +80,7 @@ pub async fn run(
         Action::PauseAndSwitchOver => {
             order(play, &["pause"]).await?;
             compare::caught_up(play).await?;
-            order(play, &["switchover", "--to", &replica.name]).await?;
+            operator::switchover(play, &replica.name).await?;
             order(play, &["resume"]).await.map(drop)
         }
         Action::ProtectOffAndOn => {

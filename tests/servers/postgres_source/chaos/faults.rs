@@ -100,7 +100,7 @@ impl Injection<'_> {
             Fault::FailoverInsideRecord => self.fail_over_inside_record(false).await,
             Fault::FailoverAtSegmentEnd => self.fail_over_inside_record(true).await,
             Fault::FailoverDuringBulkLoad => self.fail_over_during_bulk_load().await,
-            Fault::Switchover => order(cluster, &["switchover", "--to", &standby]).await.map(drop),
+            Fault::Switchover => operator::switchover(cluster, &standby).await.map(drop),
             Fault::Restart(Role::Primary) => cluster.restart(&primary).await,
             Fault::Restart(Role::Standby) => cluster.restart(&standby).await,
             Fault::PauseAndResume => {
