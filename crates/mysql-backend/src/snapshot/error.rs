@@ -35,6 +35,9 @@ pub enum Error {
     /// Something that the snapshot does not version has changed since it was opened.
     #[error("{0}")]
     Changed(String),
+    /// That was a write to a non-transactional table.
+    #[error("{0}")]
+    Written(String),
     /// The server holds data, and overwriting it was not confirmed.
     #[error(
         "the server holds data in {0}, whose deletion was not confirmed; `plimsoll member rebuild NAME` asks and overwrites it"
@@ -74,7 +77,7 @@ impl Error {
             | Error::Statement { source, .. }
             | Error::Checkpoint(apply::Error::Server(source))
             | Error::Position(verify::Error::Server(source)) => of_server(source),
-            Error::Changed(_) => Code::SEED_CHANGED,
+            Error::Changed(_) | Error::Written(_) => Code::SEED_CHANGED,
             Error::HasData(_) => Code::SEED_HAS_DATA,
             Error::Refused(_) => Code::SEED_REFUSED,
             Error::Checkpoint(_) | Error::Log(_) | Error::Failed(_) => Code::SEED_FAILED,

@@ -221,7 +221,7 @@ impl Later {
     }
 
     /// # Errors
-    /// [`Error::Changed`]: the rows that are read from this table may not be the snapshot's.
+    /// [`Error::Changed`], [`Error::Written`]: the rows that are read from this table may not be the snapshot's.
     pub fn check_table(&self, table: &Table) -> Result<(), Error> {
         let Table { database, name, storage, .. } = table;
         if let Some(ddl) = self.ddl.iter().find(|ddl| ddl.changes_table(database, name)) {
@@ -242,7 +242,7 @@ impl Later {
     }
 
     /// # Errors
-    /// [`Error::Changed`]: a statement may have written to this non-transactional table.
+    /// [`Error::Written`]: a statement may have written to this non-transactional table.
     pub fn check_statements(&self, table: &Table) -> Result<(), Error> {
         let Some(statement) = &self.statement else { return Ok(()) };
         Err(written(table, &format!("may have been written by {statement} in statement format")))
@@ -250,7 +250,7 @@ impl Later {
 }
 
 fn written(table: &Table, how: &str) -> Error {
-    Error::Changed(format!(
+    Error::Written(format!(
         "the non-transactional table {} {how} before it was copied: stop writing to it, or convert it to InnoDB",
         table.quoted()
     ))

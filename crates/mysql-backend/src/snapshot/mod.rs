@@ -29,7 +29,7 @@ pub use error::Error;
 pub use later::Later;
 pub use prepared::prepared_at;
 pub use programs::{Program, ProgramKind};
-pub use reader::{Batch, Scan, Snapshot};
+pub use reader::{Batch, Scan, Snapshot, receiver_gone};
 pub use table::{Column, Storage, Table};
 pub use writers::Writer;
 

@@ -183,7 +183,8 @@ impl<'a> Scan<'a> {
     }
 }
 
-fn receiver_gone() -> Error {
+/// Nobody takes the batches any more.
+pub fn receiver_gone() -> Error {
     Error::Unavailable("the receiver of the snapshot has gone".to_owned())
 }
 

@@ -16,6 +16,7 @@ use super::rejoin::discarded::Discarded;
 use super::rejoin::held_tail::Slot;
 use super::seed::SeedParts;
 use super::semi_sync::SemiSyncParts;
+use super::snapshot::open::BusyTables;
 use super::verify::VerifyParts;
 use super::verify::lease::Verifications;
 use crate::parts::Parts;
@@ -30,6 +31,7 @@ pub(crate) struct MysqlParts {
     pub eligibility: Eligibility,
     pub verifications: Verifications,
     pub feeds: Feeds,
+    busy_tables: BusyTables,
     /// At a replica: why its applier is stopped, until it is restarted.
     pub applier_stop: watch::Sender<Option<Arc<Stop>>>,
 }
@@ -67,6 +69,7 @@ impl MysqlParts {
             },
             eligibility: Eligibility::default(),
             verifications: Verifications::default(),
+            busy_tables: BusyTables::default(),
             feeds: Feeds::new(&agent.config.data_dir.join("feeds"), stop.clone()),
             applier_stop: watch::Sender::default(),
             agent: Arc::new(agent),
@@ -116,6 +119,7 @@ impl MysqlParts {
             acks: self.acks.clone(),
             hold: self.hold.clone(),
             verifications: self.verifications.clone(),
+            busy_tables: self.busy_tables.clone(),
             eligibility: self.eligibility.clone(),
         }
     }

@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use plimsoll_mysql::server::Session;
 use plimsoll_mysql_backend::snapshot::held::Held;
-use plimsoll_mysql_backend::snapshot::{Batch, Error, Later, Scan, Snapshot, Storage, Table};
+use plimsoll_mysql_backend::snapshot::{
+    Batch, Error, Later, Scan, Snapshot, Storage, Table, receiver_gone,
+};
 use plimsoll_replication::report::MemberRole;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
@@ -122,9 +124,7 @@ impl Copy {
             let Some(table) = tables.iter().position(|table| held.is_of(table)) else { continue };
             left.remove(&table);
             for batch in held.batches {
-                let gone =
-                    |_| Error::Unavailable("the receiver of the snapshot has gone".to_owned());
-                to.send(Batch { table, ..batch }).await.map_err(gone)?;
+                to.send(Batch { table, ..batch }).await.map_err(|_| receiver_gone())?;
             }
         }
         Ok(left)

@@ -107,7 +107,9 @@ async fn seed(to: &mut Sender, message: &Message, parts: &VerifyParts) -> Result
     let (family, tables) = (copy.outside().family(), catalog.tables.clone());
     let start = Start { lsn, timestamp, family, lower_case_table_names, gtids, prepared, catalog };
     to.send_json(SEED_NOTE, &Note::Start(Box::new(start))).await.map_err(lost)?;
-    send_rows(to, copy, &tables, ask).await
+    let sent = send_rows(to, copy, &tables, ask).await;
+    parts.busy_tables.note(&tables, &sent);
+    sent
 }
 
 async fn send_rows(to: &mut Sender, copy: Copy, tables: &[Table], ask: Ask) -> Result<(), Error> {

@@ -1,6 +1,7 @@
 //! Opens a snapshot, and reads the definitions that belong to it.
 
 use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use plimsoll_mysql::binlog::MysqlGtidSet;
@@ -38,40 +39,53 @@ pub(crate) struct Opened {
     pub copy: Copy,
 }
 
-/// Locks only small non-transactional tables ([`held`]), and a MySQL source that gives no other way
+/// A source's small non-transactional tables, from when a write to one has failed a copy until a copy succeeds.
+#[derive(Clone, Default)]
+pub(crate) struct BusyTables(Arc<Mutex<Vec<Table>>>);
+
+impl BusyTables {
+    fn get(&self) -> MutexGuard<'_, Vec<Table>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// `checked` is how a copy of `tables` has ended, or was found to be about to.
+    pub fn note(&self, tables: &[Table], checked: &Result<(), Error>) {
+        match checked {
+            Ok(()) => self.get().clear(),
+            Err(Error::Written(_)) => *self.get() = held::candidates(tables),
+            Err(_) => {}
+        }
+    }
+}
+
+/// Locks only [`BusyTables`] ([`held`]), and a MySQL source that gives no other way
 /// ([`plimsoll_mysql_backend::snapshot::locked`]).
 ///
 /// # Errors
 /// This member is not a healthy source or replica, or DDL keeps changing the definitions.
 pub(crate) async fn open(parts: &VerifyParts, contents: Contents) -> Result<Opened, Error> {
-    let mut to_hold = Vec::new();
     for _ in 1..ATTEMPTS {
-        let is_first = to_hold.is_empty();
-        match Box::pin(attempt(parts, contents, &mut to_hold)).await {
-            // Only a catalog tells which tables to hold.
-            Ok(_) if is_first && !to_hold.is_empty() => {}
+        match Box::pin(attempt(parts, contents)).await {
             Err(error) if error.code() == Code::SEED_CHANGED => tokio::time::sleep(PAUSE).await,
             opened => return opened,
         }
     }
-    Box::pin(attempt(parts, contents, &mut to_hold)).await
+    Box::pin(attempt(parts, contents)).await
 }
 
-/// `to_hold` are the tables to read under a lock. It is set for the next attempt.
-async fn attempt(
-    parts: &VerifyParts,
-    contents: Contents,
-    to_hold: &mut Vec<Table>,
-) -> Result<Opened, Error> {
+async fn attempt(parts: &VerifyParts, contents: Contents) -> Result<Opened, Error> {
     let witness =
         || Error::Refused(format!("{} is a witness: it has no server", parts.config.name));
     let server = &parts.config.server().ok_or_else(witness)?.connection;
     let role = position::healthy_role(parts)?;
     let mut session = reading_session(server).await?;
     let family = session.family();
-    let lock = match to_hold.is_empty() {
-        true => None,
-        false => optional(Box::pin(Lock::take(reading_session(server).await?, to_hold)).await),
+    // At a replica, the lock could stop the applier in the middle of a transaction.
+    let may_lock = contents == Contents::Everything && role == MemberRole::Source;
+    let busy = parts.busy_tables.get().clone();
+    let lock = match may_lock && !busy.is_empty() {
+        true => optional(Box::pin(Lock::take(reading_session(server).await?, &busy)).await),
+        false => None,
     };
     let (lsn, timestamp) = Box::pin(position::open(parts, role, server, &mut session)).await?;
     let held = match lock {
@@ -80,10 +94,6 @@ async fn attempt(
     };
     let mut snapshot = Snapshot::begin(session, server).await?;
     let catalog = Box::pin(snapshot.catalog(contents)).await?;
-    // At a replica, the lock could stop the applier in the middle of a transaction.
-    if contents == Contents::Everything && role == MemberRole::Source {
-        *to_hold = held::candidates(&catalog.tables);
-    }
     let listed = snapshot.listed_xids().await?;
     let executed = server::gtids_in_use(snapshot.outside()).await?;
     position::catch_up(parts, role).await?;
@@ -103,7 +113,11 @@ async fn attempt(
         // A table that is written all the time is found here, before the target is emptied.
         let mut exposed =
             catalog.tables.iter().filter(|table| !held.iter().any(|one| one.is_of(table)));
-        exposed.try_for_each(|table| later.check_table(table))?;
+        let checked = exposed.try_for_each(|table| later.check_table(table));
+        if checked.is_err() {
+            parts.busy_tables.note(&catalog.tables, &checked);
+        }
+        checked?;
     }
     let at_source = role == MemberRole::Source;
     tracing::info!(%lsn, at_source, tables = catalog.tables.len(), "opened a snapshot");

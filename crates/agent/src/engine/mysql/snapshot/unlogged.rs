@@ -49,7 +49,7 @@ impl<'a> Unlogged<'a> {
             return Ok(false);
         }
         if since.elapsed() > WAIT_MAX {
-            return Err(Error::Changed(format!(
+            return Err(Error::Written(format!(
                 "the open transaction of session {id} may have written to a non-transactional table such as {}: end it",
                 table.quoted()
             )));

@@ -26,4 +26,5 @@ pub(crate) struct VerifyParts {
     pub hold: Hold,
     pub verifications: Verifications,
     pub eligibility: Eligibility,
+    pub busy_tables: super::snapshot::open::BusyTables,
 }
