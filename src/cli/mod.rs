@@ -14,6 +14,7 @@ mod manual;
 mod membership;
 mod migration;
 mod recovery;
+mod secrets;
 pub(crate) mod setup;
 mod source;
 pub(crate) mod terminal;
@@ -51,10 +52,12 @@ enum Command {
     Init(setup::init::Args),
     Invite(setup::invite::Args),
     Join(setup::join::Args),
+    Leave(setup::leave::Args),
     /// Run all roles of the configuration file: agent, coordinator and router.
     ///
     /// Each role is a child process, and is restarted if it exits. SIGTERM or Ctrl-C stops the
-    /// router, then the agent, then the coordinator. SIGHUP is passed on to all of them.
+    /// router, then the agent, then the coordinator. SIGHUP is passed on to all of them, and starts a router
+    /// or a managed coordinator that has been added to the file.
     Up(role::Args),
     /// Run an agent, beside a server or as a witness.
     Agent(role::Args),
@@ -88,6 +91,8 @@ enum Command {
     Quorum(quorum::Args),
     Timestamp(timestamp::Args),
     Upgrade(upgrade::Args),
+    Rotate(secrets::RotateArgs),
+    Encrypt(secrets::Args),
     Log(log::LogArgs),
     Config(config::Args),
     Explain(explain::Args),
@@ -126,6 +131,9 @@ fn carry_out(command: Command) -> anyhow::Result<ExitCode> {
         Command::Init(args) => setup::init::run(args),
         Command::Invite(args) => printed(setup::invite::run(args)),
         Command::Join(args) => setup::join::run(args),
+        Command::Leave(args) => printed(setup::leave::run(args)),
+        Command::Rotate(args) => printed(secrets::rotate(args)),
+        Command::Encrypt(args) => printed(secrets::encrypt(args)),
         Command::Up(args) => up::run(args),
         Command::Agent(args) => daemon::agent::run(args),
         Command::Coordinator(args) => coordinator::run(args),

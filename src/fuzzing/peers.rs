@@ -92,6 +92,7 @@ fn read_message(message: &Message) {
         kind::ANSWER => {
             json::<agent::Inventory>(message);
             json::<agent::Readiness>(message);
+            let _ = message.json::<freshness::message::Accounts>();
         }
         kind::SEED => json::<seed::message::Ask>(message),
         kind::SEED_NOTE => json::<seed::message::Note>(message),
@@ -107,6 +108,7 @@ fn read_message(message: &Message) {
         report::ANSWER => json::<report::Answer>(message),
         report::VIEW => json::<report::View>(message),
         report::REPORT => json::<report::Report>(message),
+        report::ROUTER_PORTS => json::<report::RouterPorts>(message),
         96.. => router_message(message),
         _ => {
             if let Some(welcome) = timestamp::Welcome::decode(*which, body) {
@@ -122,6 +124,7 @@ fn read_message(message: &Message) {
             // Over HTTP, and so without a kind.
             let _ = message.json::<verify::Request>();
             let _ = message.json::<verify::Refusal>();
+            let _ = message.json::<plimsoll_node::rotation::Request>();
             json::<agent::Verified>(message);
         }
     }

@@ -216,9 +216,12 @@ async fn logs_weigh_for_a_while(play: &Playground, ledger: &Ledger) -> Result<()
 async fn a_server_goes_and_comes_back(play: &Playground, ledger: &Ledger) -> Result<()> {
     let listen = &listen(play, "s3").await?;
     let remove = ["member", "remove", "s3"];
-    refused(play, &remove, "plimsoll timestamp replace s3 --with").await?;
-    change(play, ledger, &["timestamp", "replace", "s3", "--with", "w1"]).await?;
+    let timestamp_servers =
+        async || anyhow::Ok(status(play).await?["timestamps"]["servers"].to_string());
+    ensure!(timestamp_servers().await?.contains("\"s3\""));
     change(play, ledger, &remove).await?;
+    let moved = timestamp_servers().await?;
+    ensure!(!moved.contains("\"s3\"") && moved.contains("\"w1\""), "{moved}");
     explained(play, "2 of s1, s2, w1, w2 flushed").await?;
     ledger.grows(100, SOON).await.context("without s3")?;
     change(play, ledger, &["member", "add", "s3", "--listen", listen]).await?;

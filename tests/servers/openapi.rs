@@ -122,6 +122,11 @@ async fn unknown_input_is_refused(play: &Playground) -> Result<()> {
     Ok(())
 }
 
+/// The HTTP token alone must not let a client choose a secret.
+fn without_proof() -> Value {
+    json!({ "subject": "secret", "step": "add", "value": "chosen-by-the-client", "proofs": [] })
+}
+
 async fn ask_agents(client: &mut Client, play: &Playground, token: &str) -> Result<()> {
     let (source, replica) = (play.source()?, play.replicas()?.remove(0));
     let (at_source, at_replica) = (&source.agent.http, &replica.agent.http);
@@ -133,6 +138,7 @@ async fn ask_agents(client: &mut Client, play: &Playground, token: &str) -> Resu
     for (at, request, body, status) in [
         (at_source, "get /healthz", &none, 200),
         (at_source, "get /metrics", &none, 200),
+        (at_source, "post /v1/secrets", &without_proof(), 409),
         (at_source, "get /v1/token", &none, 200),
         (at_source, "get /v1/token?gtid=9-9-9", &none, 404),
         (at_replica, format!("get /v1/wait?after={token}&timeout=25s").as_str(), &none, 200),
@@ -241,6 +247,9 @@ async fn ask_coordinator(client: &mut Client, play: &Playground, token: &str) ->
         ensure!(found == status, "{request} with {name}: {found}: {body}");
     }
     client.expect(&at, "post /v1/coordinators/take-over", &none, 409)?;
+    client.expect(&at, "post /v1/coordinators/move?to=s2", &none, 409)?;
+    let refusal = client.expect(&at, "post /v1/secrets", &without_proof(), 409)?;
+    ensure!(refusal["error"].to_string().contains("lacks the cluster secret"), "{refusal}");
     for request in ["get /v1/promote", "post /v1/quorum/degrade"] {
         client.send(&at, request, "", &none)?;
     }

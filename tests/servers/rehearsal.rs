@@ -8,7 +8,7 @@ use crate::support::{Family, Playground, Result, Signal, ensure, on_both_familie
 on_both_families!(a_refused_login_and_different_settings_are_named);
 on_postgres!(a_refused_login_and_different_settings_are_named_on_postgres);
 
-const REFUSED: &str = "refuses new logins of its agent";
+const REFUSED: &str = "a new session of its agent fails";
 
 fn differences(status: &Value) -> String {
     status["members"][1]["differences"].to_string()
@@ -43,6 +43,10 @@ async fn a_refused_login_and_different_settings_are_named(family: Family) -> Res
     sql::run(&s1, &["ALTER USER plimsoll@'%' ACCOUNT LOCK"]).await?;
     nobody_can_be_promoted(&play).await?;
     sql::run(&s1, &["ALTER USER plimsoll@'%' ACCOUNT UNLOCK"]).await?;
+    let unlogged = "SET sql_log_bin=0";
+    sql::run(&s2, &[unlogged, "REVOKE REPLICATION SLAVE ON *.* FROM plimsoll@'%'"]).await?;
+    operator::not_promotable(&play, "s2", "lacks REPLICATION SLAVE").await?;
+    sql::run(&s2, &[unlogged, "GRANT REPLICATION SLAVE ON *.* TO plimsoll@'%'"]).await?;
     operator::status(&play, "nothing is at risk", |now| now["risks"] == json!([])).await?;
 
     play.signal("witness-1", Signal::Kill).await?;

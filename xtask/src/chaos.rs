@@ -33,6 +33,9 @@ pub struct Args {
     #[arg(long, value_name = "ACTIONS", num_args = 0..=1, default_missing_value = "300")]
     #[arg(conflicts_with_all = ["faults", "actions", "postgres", "server"])]
     aging: Option<usize>,
+    /// Instead, lose whole hosts of a cluster that `init` and `join` have built, `--faults` times on each engine. Needs root.
+    #[arg(long, conflicts_with_all = ["actions", "postgres", "server", "aging"])]
+    hosts: bool,
     /// Repeat the faults of the run that printed this seed.
     #[arg(long)]
     seed: Option<u64>,
@@ -47,6 +50,9 @@ pub fn run(args: &Args) -> Result<()> {
     servers::install(servers::Mysql::Wanted)?;
     if let Some(Server::Postgresql) = args.server {
         return on_postgres(args);
+    }
+    if args.hosts {
+        return plan(args, "setup::chaos::", ("PLIMSOLL_TEST_FAULTS", args.faults), &[], "1");
     }
     if let Some(actions) = args.aging {
         return plan(args, "chaos::aging::", ("PLIMSOLL_TEST_AGING", actions), &[], "2");
@@ -84,6 +90,6 @@ fn plan(
     let mut variables = vec![(variable, count.to_string())];
     variables.extend(args.seed.map(|seed| ("PLIMSOLL_TEST_SEED", seed.to_string())));
     variables.extend(more.iter().map(|(name, value)| (*name, (*value).to_owned())));
-    let arguments = ["--test", "main", "--", "--test-threads", threads];
+    let arguments = ["--test", "main", "--", "--include-ignored", "--test-threads", threads];
     cargo::run_tests(&variables, &arguments, &format!("servers::{tests}"))
 }

@@ -16,7 +16,7 @@ const CONNECT: Duration = Duration::from_secs(3);
 const TIMEOUT: Duration = Duration::from_secs(15);
 /// The largest inventory, with names of the greatest length (I14).
 const ANSWER_MAX: usize = 128 << 20;
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 #[doc(hidden)]
 pub enum Inquiry {
@@ -32,6 +32,8 @@ pub enum Inquiry {
     Gtids,
     /// Answer: the names of the other clients that read the server's binlog, or `null` without a server.
     BinlogReaders,
+    /// From a router. Answer: how the accounts with this name authenticate, or `null` without a server.
+    Accounts { user: String },
 }
 
 /// Asks on a connection of its own. `None` if there is no answer soon.

@@ -50,8 +50,6 @@ use tokio_util::task::TaskTracker;
 use wal::{Disk, Log};
 
 #[doc(hidden)]
-pub use coordinator::addresses::load as saved_coordinators;
-#[doc(hidden)]
 pub use coordinator::view_cache::load as last_view;
 #[doc(hidden)]
 pub use engine::mysql::eligibility::findings::Verified;
@@ -65,6 +63,8 @@ pub use engine::mysql::http::rewind::RewindAnswer;
 #[doc(hidden)]
 pub use engine::mysql::rejoin::{evidence, held_tail, replay};
 pub use engine::native::request::{Ask as NativeAsk, Done as NativeDone, Place as NativePlace};
+#[doc(hidden)]
+pub use engine::postgres::leave::{is_detached_standby, restore_postgres};
 #[doc(hidden)]
 pub use engine::postgres::stored::was_primary;
 pub use error::Error;

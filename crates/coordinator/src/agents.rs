@@ -7,8 +7,8 @@ use plimsoll_node::cluster::MemberName;
 use plimsoll_node::explain::{Code, Coded};
 use plimsoll_node::wire::{Connection, Incoming, Listener, Message, PeerRole, Receiver, Sender};
 use plimsoll_replication::report::{
-    ANSWER, Answer, Ask, Details, MAX_BODY, MemberRole, REDIRECT, REPORT, REQUEST, Registration,
-    Reply, Report, Request, VIEW,
+    ANSWER, Answer, Ask, Details, MAX_BODY, MemberRole, REDIRECT, REPORT, REQUEST, ROUTER_PORTS,
+    Registration, Reply, Report, Request, RouterPorts, VIEW,
 };
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -76,8 +76,13 @@ async fn connection(
         Err(why) => return turn_away(connection, why, peers).await,
     };
     if peer.role == PeerRole::Router {
-        let told = tell_router(connection, term.core.watch(), term.tenure.clone(), &term.http);
+        // Subcommands connect in this role too, under another name.
+        if peer.name == "router" {
+            term.board.lock().routers.insert(peer.address, RouterPorts::default());
+        }
+        let told = tell_router(connection, &term);
         let why = term.over.run_until_cancelled(told).await.unwrap_or_else(over);
+        term.board.lock().routers.remove(&peer.address);
         info!(router = peer.name, peer = %address, %why, "router disconnected");
         return;
     }
@@ -136,36 +141,40 @@ struct RouterView<'a, V> {
     #[serde(flatten)]
     view: V,
     coordinator_http: &'a str,
+    /// An older coordinator would close the connection at [`ROUTER_PORTS`].
+    lists_routers: bool,
 }
 
-/// Pushes the view to a router, which says nothing itself, until the connection is over; says why.
-async fn tell_router(
-    connection: Connection,
-    mut view: watch::Receiver<Arc<Picture>>,
-    tenure: Tenure,
-    coordinator_http: &str,
-) -> String {
-    let (sender, mut receiver) = connection.split();
+/// Pushes the view to a router until the connection ends. Returns the reason.
+async fn tell_router(connection: Connection, term: &Term) -> String {
+    let (mut view, peer) = (term.core.watch(), connection.peer().address);
+    let (sender, receiver) = connection.split();
+    let mut receiver = receiver.with_limit(MAX_BODY);
     let mut sender = sender.with_deadline(SILENCE);
     let mut sign_of_life = tokio::time::interval(VIEW_EVERY);
     sign_of_life.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         tokio::select! {
-            message = receiver.next() => return match message {
-                Ok(None) => "closed".to_owned(),
-                Ok(Some(message)) => format!("message of unknown kind {}", message.kind),
-                Err(error) => error.to_string(),
+            message = receiver.next() => match message {
+                Ok(Some(message)) if message.kind == ROUTER_PORTS => {
+                    term.board.lock().routers.insert(peer, message.json().unwrap_or_default());
+                    continue;
+                }
+                Ok(Some(message)) => return format!("message of unknown kind {}", message.kind),
+                Ok(None) => return "closed".to_owned(),
+                Err(error) => return error.to_string(),
             },
             changed = view.changed() => if changed.is_err() {
                 return "stopping".to_owned();
             },
             _ = sign_of_life.tick() => {}
         }
-        if !tenure.holds() {
+        if !term.tenure.holds() {
             return over();
         }
         let view = view.borrow_and_update().clone();
-        let body = RouterView { view: view.controls.with(&view.view), coordinator_http };
+        let view = view.controls.with(&view.view);
+        let body = RouterView { view, coordinator_http: &term.http, lists_routers: true };
         if let Err(error) = sender.send_json(VIEW, &body).await {
             return error.to_string();
         }

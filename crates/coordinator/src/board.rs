@@ -3,7 +3,9 @@
 //! In: connections that come and go, reports, the time. Out: facts for status, routing and I16. Plain
 //! data, lost with the process: it fills again within a second.
 
+use plimsoll_replication::report::RouterPorts;
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use plimsoll_node::cluster::{MemberName, Shipper, Voter, reachable};
@@ -84,6 +86,8 @@ pub struct Board {
     /// With `coordinator.managed_etcd`: each host's coordinator, and what is wrong with them.
     pub(crate) coordinators: Vec<CoordinatorStatus>,
     pub(crate) coordinator_alarms: Vec<Coded>,
+    /// The connected routers.
+    pub(crate) routers: BTreeMap<SocketAddr, RouterPorts>,
 }
 
 /// A member that has not said by then whether it reaches a doubted server will not.

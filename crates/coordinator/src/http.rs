@@ -168,10 +168,12 @@ pub(super) async fn serve(
         .route("/v1/switchover", post(switchover))
         .route("/v1/promote", get(outlook).post(promote))
         .route("/v1/coordinators/take-over", post(take_over))
+        .route("/v1/coordinators/move", post(move_store))
         .route("/v1/protect/on", post(protect_on))
         .route("/v1/protect/off", post(|api| control(api, |now| now.observe = true)))
         .route("/v1/pause", post(|api| control(api, |now| now.paused = true)))
         .route("/v1/resume", post(|api| control(api, |now| now.paused = false)))
+        .route("/v1/secrets", post(plimsoll_node::rotation::serve))
         .route("/metrics", get(metrics))
         .route("/healthz", get(|| async { "ok\n" }))
         .fallback(|| async { error(StatusCode::NOT_FOUND, Code::HTTP_REQUEST, "no such path") })
@@ -492,6 +494,24 @@ async fn take_over(State(api): State<Arc<Api>>) -> Response {
     }
     let text = "this is not the last running coordinator of a managed etcd; nothing was changed";
     error(StatusCode::CONFLICT, Code::CHANGE_REFUSED, text)
+}
+
+async fn move_store(leading: Leading, Query(To { to }): Query<To>) -> Response {
+    let to = match MemberName::new(to.unwrap_or_default()) {
+        Ok(to) => to,
+        Err(bad) => return error(StatusCode::BAD_REQUEST, Code::WRONG_MEMBER, &bad.to_string()),
+    };
+    let requested = match &leading.api.peers {
+        _ if leading.core.picture().state.member(&to).is_none() => {
+            Err(format!("{to} is not a member of this cluster"))
+        }
+        Some(peers) => peers.request_move(&to),
+        None => Err("this coordinator has no managed_etcd: run `plimsoll coordinator enable` on its host, and then on the other".to_owned()),
+    };
+    match requested {
+        Ok(()) => (StatusCode::ACCEPTED, Json(json!({"to": to}))).into_response(),
+        Err(why) => error(StatusCode::CONFLICT, Code::CHANGE_REFUSED, &why),
+    }
 }
 
 async fn protect_on(api: Leading) -> Response {

@@ -43,7 +43,9 @@ pub use history::HistoryEvent;
 #[doc(hidden)]
 pub use http::openapi::describe;
 #[doc(hidden)]
-pub use managed::{CoordinatorState, CoordinatorStatus, SHARED_KEYS, etcd_is_installed};
+pub use managed::{
+    CoordinatorState, CoordinatorStatus, SHARED_KEYS, etcd_is_installed, has_managed_store,
+};
 pub use recover::recover;
 #[doc(hidden)]
 pub use routing::DatabaseEngine;

@@ -26,6 +26,8 @@ pub mod http;
 #[doc(hidden)]
 pub mod openapi;
 pub mod renewal;
+#[doc(hidden)]
+pub mod rotation;
 pub mod freshness;
 #[doc(hidden)]
 pub mod hook;

@@ -5,10 +5,11 @@
 //! ERROR says why; connections that are there live on. `cluster.encryption` is applied too. Other keys
 //! of the file need a restart.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use tokio::sync::watch;
+use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
 use crate::certificate::{CertificateStatus, Expiry};
@@ -17,11 +18,12 @@ use crate::compat;
 use crate::config::Config;
 use crate::explain::{Code, Coded};
 use crate::http::{self, Door};
+use crate::rotation::{self, Editor, Reply, Request};
 use crate::wire::{self, Identity};
 
 /// The newest configuration that was read after the start.
 #[derive(Debug, Clone)]
-pub struct Renewals(watch::Receiver<Option<Arc<compat::Config>>>);
+pub struct Renewals(watch::Receiver<Option<Arc<compat::Config>>>, Option<(PathBuf, Editor)>);
 
 /// Where such a configuration is put.
 pub type Renewer = watch::Sender<Option<Arc<compat::Config>>>;
@@ -30,7 +32,13 @@ impl Renewals {
     /// Both ends.
     pub fn channel() -> (Renewer, Renewals) {
         let (renewer, renewals) = watch::channel(None);
-        (renewer, Renewals(renewals))
+        (renewer, Renewals(renewals, None))
+    }
+
+    /// Also serves [`rotation`] requests, for the configuration in `file`.
+    #[doc(hidden)]
+    pub fn with_editor(self, file: PathBuf, editor: Editor) -> Renewals {
+        Renewals(self.0, Some((file, editor)))
     }
 
     /// Never any: for tests, and for roles in another's process.
@@ -60,23 +68,45 @@ impl Doors {
     /// Renews at each new configuration, until `stop`.
     pub async fn follow(self, mut renewals: Renewals, stop: CancellationToken) {
         self.tell_expiries();
-        while let Some(Ok(())) = stop.run_until_cancelled(renewals.0.changed()).await {
-            let config = renewals.0.borrow_and_update().clone();
-            let Some(config) = config else { continue };
-            match self.renew(&config.settings()) {
-                Ok(()) => {
-                    tracing::info!("secrets and certificates renewed");
-                    self.tell_expiries();
+        let (jobs, mut requests) = mpsc::channel(1);
+        if let Some(door) = self.http.as_ref().filter(|_| renewals.1.is_some()) {
+            door.1.get_or_init(|| jobs);
+        }
+        loop {
+            tokio::select! {
+                () = stop.cancelled() => return,
+                Ok(()) = renewals.0.changed() => {
+                    let config = renewals.0.borrow_and_update().clone();
+                    if let Some(Err(error)) = config.map(|config| self.renew(&config.settings())) {
+                        tracing::error!(
+                            code = %Code::NOT_RENEWED,
+                            error = causes(&error),
+                            "secrets and certificates not renewed; the previous settings stay active"
+                        );
+                    }
                 }
-                Err(error) => tracing::error!(
-                    code = %Code::NOT_RENEWED,
-                    error = causes(&error),
-                    "secrets and certificates not renewed; the previous settings stay active"
-                ),
+                Some((request, answer)) = requests.recv() => {
+                    let Some((file, editor)) = renewals.1.clone() else { continue };
+                    let Some(reply) = stop.run_until_cancelled(self.edit(file, editor, request)).await else { return };
+                    drop(answer.send(reply));
+                }
             }
         }
-        // Nobody renews any more: as long as the process lives, this is no reason to end it.
-        stop.cancelled().await;
+    }
+
+    /// Returns when the process uses the edited files.
+    async fn edit(&self, file: PathBuf, editor: Editor, request: Request) -> Result<Reply, Coded> {
+        let failed = |error: &dyn std::error::Error| Coded::new(Code::ROTATION, causes(error));
+        let edit = move || {
+            let reply = editor(&file, &request)?;
+            let is_changed = request.step != rotation::Step::Check && reply.invitation.is_none();
+            let config = is_changed.then(|| Config::load(&file)).transpose();
+            Ok((reply, config.map_err(|error| failed(&error))?))
+        };
+        let (reply, config) =
+            tokio::task::spawn_blocking(edit).await.unwrap_or_else(|error| Err(failed(&error)))?;
+        config.iter().try_for_each(|config| self.renew(config)).map_err(|error| failed(&error))?;
+        Ok(reply)
     }
 
     /// All, or nothing.
@@ -87,6 +117,8 @@ impl Doors {
         }
         self.identity.put(keys);
         self.identity.set_encryption(config.encryption);
+        tracing::info!(encryption = ?config.encryption, "secrets and certificates renewed");
+        self.tell_expiries();
         Ok(())
     }
 

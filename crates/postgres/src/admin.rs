@@ -46,6 +46,27 @@ impl Session {
         self.rows(&sql).await.map(drop).map_err(|error| error.during(format!("create {role}")))
     }
 
+    /// Sets the password of this session's own role.
+    pub async fn set_own_password(&self, password: &str) -> Result<(), Error> {
+        let hash = escape_literal(&scram_sha_256(password.as_bytes()));
+        let done = self.rows(&format!("ALTER ROLE SESSION_USER PASSWORD {hash}")).await;
+        done.map(drop).map_err(|error| error.during("change the agents' password"))
+    }
+
+    /// Drops this session's own role, which must be a superuser. The session goes on as the bootstrap superuser.
+    pub async fn drop_own_role(&self) -> Result<(), Error> {
+        let own = escape_identifier(&self.value("SELECT SESSION_USER").await?);
+        let other =
+            escape_identifier(&self.value("SELECT rolname FROM pg_roles WHERE oid=10").await?);
+        let sql = format!(
+            "SET SESSION AUTHORIZATION {other}; SET synchronous_commit=local; DROP ROLE {own}"
+        );
+        self.rows(&sql)
+            .await
+            .map(drop)
+            .map_err(|error| error.during(format!("drop the role {own}")))
+    }
+
     /// The errors that keep the server from loading `pg_hba.conf`.
     pub async fn hba_errors(&self) -> Result<Vec<String>, Error> {
         let sql = "SELECT format('line %s: %s', line_number, error) FROM pg_hba_file_rules \

@@ -80,10 +80,11 @@ pub struct Client {
 impl Client {
     /// Logs in.
     pub async fn connect(server: &ServerConfig) -> Result<Client, Error> {
-        let login = Box::pin(async {
-            let mut client = Client::open(server).await?;
-            client.log_in(server).await.map(|()| client)
-        });
+        let attempt = |server: ServerConfig| async move {
+            let mut client = Client::open(&server).await?;
+            client.log_in(&server).await.map(|()| client)
+        };
+        let login = Box::pin(server.log_in(|error: &Error| error.kind == Kind::Login, attempt));
         let action = format!("open a replication connection to {}:{}", server.host, server.port);
         within(ANSWER, login).await.map_err(|error| error.during(action))
     }

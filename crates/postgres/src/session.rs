@@ -65,6 +65,11 @@ impl Session {
 
     /// Logs in to this database, or fails.
     pub async fn connect_exactly(server: &ServerConfig, database: &str) -> Result<Session, Error> {
+        let attempt = |server| async move { Session::connect_once(&server, database).await };
+        server.log_in(|error: &Error| error.kind == Kind::Login, attempt).await
+    }
+
+    async fn connect_once(server: &ServerConfig, database: &str) -> Result<Session, Error> {
         let login = Box::pin(async {
             let tls = server_tls::connector(&server.tls)
                 .map_err(|error| Error::new(Kind::Unfit, causes(&error)))?;
@@ -85,7 +90,7 @@ impl Session {
         database: &str,
     ) -> Result<Session, Error> {
         let mut config = tokio_postgres::Config::new();
-        config.user(&login.user).password(login.password.reveal());
+        config.user(&login.user).password(login.last_password().reveal());
         config.dbname(database).application_name(NAME).options(OPTIONS);
         let login = Box::pin(async {
             let (client, connection) = config.connect_raw(socket, tokio_postgres::NoTls).await?;

@@ -9,7 +9,6 @@ pub mod fleet;
 pub mod level;
 pub mod mysql;
 pub mod query;
-mod release_probe;
 mod unreplicated;
 mod defaults;
 pub mod statement;
@@ -24,6 +23,7 @@ use plimsoll_node::http::Door;
 use plimsoll_node::metrics::Exporter;
 use plimsoll_node::renewal::{Doors, Renewals};
 use plimsoll_node::wire::{Identity, PeerRole};
+use plimsoll_replication::report::RouterPorts;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tracing::info;
@@ -59,7 +59,16 @@ async fn run_router(
 ) -> anyhow::Result<()> {
     let identity = Identity::new(&config.cluster, PeerRole::Router, "router")?;
     identity.set_encryption(config.encryption);
-    let fleet = Fleet::start(config.coordinators.clone(), identity.clone());
+    let ports = RouterPorts {
+        listen: Some(config.listen.clone()),
+        http: config.http.as_ref().map(|(address, _)| address.clone()),
+    };
+    let fleet = Fleet::start_with(
+        config.coordinators.clone(),
+        identity.clone(),
+        ports,
+        config.data_dir.clone(),
+    );
     let (query, postgres) = (config.query.clone(), fleet.postgres_source());
     let http = config.http.clone();
     // Both ports have the credentials of `[http]`.
@@ -67,7 +76,6 @@ async fn run_router(
     let door = access.or(http.as_ref().map(|(_, access)| access)).map(Door::open).transpose()?;
     let doors = Doors { identity, http: door.clone() };
     let limit = config.connections;
-    let probe = release_probe::run(config.clone(), fleet.clone());
     let front = mysql::Front::open(config, fleet.clone()).await?;
     let (serving, mut ports) = (stop.child_token(), JoinSet::new());
     if let Some(door) = door {
@@ -86,7 +94,6 @@ async fn run_router(
     }
     info!(address = %front.address()?, "listening for MySQL clients");
     let following = tokio::spawn(doors.follow(renewals, serving.clone()));
-    tokio::spawn(serving.clone().run_until_cancelled_owned(probe));
     let served = postgres.run_until_cancelled(Box::pin(front.serve(stop))).await;
     serving.cancel();
     while let Some(ended) = ports.join_next().await {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use axum::extract::State;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use axum::routing::get;
+use axum::routing::{get, post};
 use axum::{Json, Router};
 use metrics::{counter, gauge};
 use plimsoll_node::certificate::CertificateStatus;
@@ -46,6 +46,7 @@ impl Watched {
     /// Those that both ports have.
     pub fn routes(self) -> Router {
         let routes = Router::new().route("/v1/status", get(status)).route("/metrics", get(metrics));
+        let routes = routes.route("/v1/secrets", post(plimsoll_node::rotation::serve));
         routes.route("/readyz", get(ready)).with_state(Arc::new(self))
     }
 }

@@ -89,7 +89,7 @@ impl Api {
         format!("plimsoll status{}", address.chain(file).collect::<String>())
     }
 
-    fn address(&self) -> Option<String> {
+    pub(crate) fn address(&self) -> Option<String> {
         self.named.clone().or_else(|| self.found.borrow().clone())
     }
 

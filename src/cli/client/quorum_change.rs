@@ -12,6 +12,7 @@ use crate::explain::{Code, Coded};
 
 /// How often the change is looked at.
 const EVERY: Duration = Duration::from_millis(250);
+const WAIT_SECONDS: u64 = 60;
 
 /// Whom to ask, and how long to wait.
 #[derive(Debug, clap::Args)]
@@ -20,11 +21,15 @@ pub(crate) struct Patience {
     coordinator: CoordinatorAddress,
     /// How long to wait, in seconds or as a duration such as 5m. The change continues after a
     /// timeout.
-    #[arg(long, default_value_t = 60, value_name = "SECONDS", value_parser = crate::cli::terminal::durations::seconds)]
+    #[arg(long, default_value_t = WAIT_SECONDS, value_name = "SECONDS", value_parser = crate::cli::terminal::durations::seconds)]
     wait: u64,
 }
 
 impl Patience {
+    pub(crate) fn usual(coordinator: CoordinatorAddress) -> Patience {
+        Patience { coordinator, wait: WAIT_SECONDS }
+    }
+
     /// Whom to ask.
     pub(crate) fn coordinator(&self) -> CoordinatorAddress {
         self.coordinator.clone()

@@ -1,4 +1,4 @@
-//! `plimsoll coordinator`: the role, and how its store is rebuilt.
+//! `plimsoll coordinator`: the role, and the actions on its store.
 
 use std::path::Path;
 use std::process::ExitCode;
@@ -6,18 +6,23 @@ use std::process::ExitCode;
 use plimsoll_node::config::{self, Config, CoordinatorConfig};
 use tokio_util::sync::CancellationToken;
 
-use super::role;
+use super::{recovery_lock, role};
+use crate::cli::client::api::{Api, CoordinatorAddress};
+use crate::cli::membership::move_coordinator;
 use crate::cli::setup::service::JoinableCoordinator;
+use crate::cli::setup::{enable_coordinator, first_port};
+use crate::cli::terminal::default_config;
+use crate::cli::terminal::failure::Usage;
 use crate::cli::terminal::output::say;
 use crate::cli::terminal::owner::KeepOwner;
 use crate::cluster::MemberName;
+use crate::explain::{Code, Coded};
 use crate::renewal::Renewals;
 
-/// Run the coordinator, or rebuild its store.
+/// Run the coordinator, move it, add one to this host, or rebuild its store.
 #[derive(Debug, clap::Args)]
 pub struct CoordinatorArgs {
-    /// `recover` rebuilds a store that was lost, or restored from an old backup, from the members'
-    /// state, and then exits. Stop all coordinators first.
+    /// Do this and exit, instead of running the coordinator.
     #[arg(value_enum, value_name = "ACTION")]
     verb: Option<Verb>,
     #[command(flatten)]
@@ -26,11 +31,23 @@ pub struct CoordinatorArgs {
     /// repeated.
     #[arg(long, value_name = "NAME", requires = "verb")]
     lost: Vec<String>,
+    /// With `move`: the member whose host gets the coordinator. Default: a witness, or else a replica.
+    #[arg(long, value_name = "NAME", requires = "verb")]
+    to: Option<String>,
+    /// With `enable`, on a host without a coordinator: the first of its five ports. Default: 7100.
+    #[arg(long, value_name = "PORT", requires = "verb", value_parser = first_port())]
+    coordinator_port: Option<u16>,
 }
 
 #[derive(Debug, Clone, Copy, clap::ValueEnum)]
 enum Verb {
+    /// Rebuild a store that was lost, or restored from an old backup, from the members' state. Stop
+    /// all coordinators that have a store first, but not the agents.
     Recover,
+    /// Move the only coordinator of a cluster without etcd to another host. Writes go on.
+    Move,
+    /// Let this host of an older cluster take part in a managed etcd. Start on the coordinator's host.
+    Enable,
 }
 
 /// Runs the role, or the verb.
@@ -38,11 +55,32 @@ enum Verb {
 /// # Errors
 /// The configuration's, the role's, or why the store cannot be rebuilt.
 pub fn run(args: CoordinatorArgs) -> anyhow::Result<ExitCode> {
-    let CoordinatorArgs { verb, role, lost } = args;
-    let Some(Verb::Recover) = verb else {
-        return role::run(role, load, serve);
-    };
+    let CoordinatorArgs { verb, role, lost, to, coordinator_port } = args;
+    let file = || default_config::or(role.config.clone());
+    match (verb, &lost[..], to, coordinator_port) {
+        (None, ..) => return role::run(role, load, serve),
+        (Some(Verb::Move), [], to, None) => {
+            return move_coordinator::run(&file()?, to.map(MemberName::new).transpose()?);
+        }
+        (Some(Verb::Enable), [], None, port) => return enable_coordinator::run(&file()?, port),
+        (Some(Verb::Recover), _, None, None) => {}
+        _ => {
+            let text =
+                "--lost is for `recover`, --to for `move`, and --coordinator-port for `enable`";
+            return Err(Usage(text.to_owned()).into());
+        }
+    }
     let lost = lost.into_iter().map(MemberName::new).collect::<Result<_, _>>()?;
+    let config = load(&file()?)?;
+    let _lock = match &config.managed_etcd {
+        Some(managed) => {
+            let text = "a coordinator leads, so there is nothing to recover; if its store is outdated, stop it first";
+            let api = Api::new(CoordinatorAddress::of(&file()?))?;
+            anyhow::ensure!(api.get("/v1/status").is_err(), Coded::new(Code::RECOVER, text));
+            Some(recovery_lock::take(managed, &config.listen)?)
+        }
+        None => None,
+    };
     role::run(role, load, |config, _, stop| async move {
         let _owner = keep_owner(&config);
         if let Some(done) = plimsoll_coordinator::recover(config, lost, stop).await? {
@@ -69,5 +107,16 @@ async fn serve(
     stop: CancellationToken,
 ) -> anyhow::Result<()> {
     let _owner = keep_owner(&config);
+    if let Some(managed) = config.managed_etcd.clone() {
+        if stop.run_until_cancelled(recovery_lock::until_free(&managed)).await.is_none() {
+            return Ok(());
+        }
+        let stop = stop.clone();
+        tokio::spawn(async move {
+            recovery_lock::until_wanted(&managed).await;
+            tracing::info!("stopping for `plimsoll coordinator recover`");
+            stop.cancel();
+        });
+    }
     JoinableCoordinator::bind(config).await?.run(renewals, stop).await
 }

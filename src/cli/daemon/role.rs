@@ -53,6 +53,7 @@ where
         let stop = CancellationToken::new();
         let signals = cancel_on_signal(stop.clone())?;
         let (renewer, renewals) = Renewals::channel();
+        let renewals = renewals.with_editor(file.clone(), crate::cli::secrets::editor::edit);
         let hangups = renew_on_hangup(file, renewer)?;
         let ended = Box::pin(role(config, renewals, stop)).await;
         signals.abort();

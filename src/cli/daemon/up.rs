@@ -37,6 +37,7 @@ struct Role {
     name: &'static str,
     listen: String,
     stop_timeout: Duration,
+    manages_etcd: bool,
     process: Process,
 }
 
@@ -117,7 +118,9 @@ fn roles(config: &Config) -> Vec<Role> {
     ];
     let role = |(name, listen, stop_timeout): (_, Option<&String>, _)| {
         let process = Process::StartsAt(Instant::now());
-        Some(Role { name, listen: listen?.clone(), stop_timeout, process })
+        let manages_etcd =
+            name == "coordinator" && config.coordinator.as_ref()?.managed_etcd.is_some();
+        Some(Role { name, listen: listen?.clone(), stop_timeout, manages_etcd, process })
     };
     roles.into_iter().filter_map(role).collect()
 }
@@ -145,7 +148,15 @@ fn data_owner(config: &Config) -> Option<Account> {
         StoreConfig::Folder(directory) => Some(directory),
         StoreConfig::Etcd(_) => None,
     });
-    let found = config.agent.as_ref().map(|agent| &agent.data_dir).or(store)?.metadata().ok()?;
+    let of_router = config.router.as_ref().and_then(|router| router.data_dir.as_ref());
+    let found = config
+        .agent
+        .as_ref()
+        .map(|agent| &agent.data_dir)
+        .or(store)
+        .or(of_router)?
+        .metadata()
+        .ok()?;
     (rustix::process::geteuid().is_root() && found.uid() != 0).then(|| Account {
         user: found.uid(),
         group: found.gid(),
@@ -172,7 +183,7 @@ async fn supervise(mut roles: Vec<Role>, launcher: &Launcher) -> anyhow::Result<
         tokio::select! {
             _ = interrupt.recv() => break,
             _ = terminate.recv() => break,
-            _ = hangup.recv() => roles.iter().for_each(|role| role.send(Signal::HUP)),
+            _ = hangup.recv() => reload(&mut roles, &launcher.config).await,
             _ = child_exited.recv() => {}
             () = sleep_until(next_start.unwrap_or_else(Instant::now)), if next_start.is_some() => {}
         }
@@ -181,6 +192,25 @@ async fn supervise(mut roles: Vec<Role>, launcher: &Launcher) -> anyhow::Result<
         role.stop().await;
     }
     Ok(())
+}
+
+/// Applies what `plimsoll join --router` or `plimsoll coordinator enable` has added to the file. The roles themselves
+/// report a file that cannot be used.
+async fn reload(running: &mut Vec<Role>, file: &Path) {
+    running.iter().for_each(|role| role.send(Signal::HUP));
+    let Ok(config) = Config::load(file) else { return };
+    for new in roles(&config) {
+        match running.iter_mut().find(|old| old.name == new.name) {
+            Some(old) if new.manages_etcd && !old.manages_etcd => {
+                old.stop().await;
+                *old = new;
+            }
+            Some(_) => {}
+            None if new.name == "router" => running.insert(0, new),
+            None if new.manages_etcd => running.push(new),
+            None => {}
+        }
+    }
 }
 
 impl Role {

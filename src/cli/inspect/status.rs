@@ -190,6 +190,12 @@ fn failover(status: &Status, extras: &Extras) -> Vec<(&'static str, String)> {
         lines.extend(differences.map(|text| ("differs", format!("{} in {text}", member.name))));
     }
     lines.extend((!extras.coordinators.is_empty()).then(|| ("coordinators", coordinators(extras))));
+    let routers = extras.routers.iter().map(|one| match &one.listen {
+        Some(listen) => crate::cli::client::discovery::of_member(listen, &one.peer),
+        None => format!("one that connects from {}", one.peer),
+    });
+    let routers = routers.collect::<Vec<_>>().join(", ");
+    lines.extend((!routers.is_empty()).then_some(("routers", routers)));
     lines
 }
 

@@ -23,7 +23,7 @@ pub(super) const NEEDS_PRIVILEGES: &str =
 const MISSING: [u16; 2] = [1049, 1146];
 
 /// 32 characters, the most that native replication accepts. The end satisfies password validation plugins.
-pub(super) fn new_password() -> String {
+pub(in crate::cli) fn new_password() -> String {
     format!("{}aA1-", Alphanumeric.sample_string(&mut rand::rng(), 28))
 }
 
@@ -137,6 +137,43 @@ pub(super) async fn create(
         ServerConfig { user: user.into(), password: Secret::new(password), ..agent.clone() };
     let session = Session::open(&login, TIMEOUT).await;
     session.context(server_refused("the agent's new account cannot log in"))?.close().await;
+    Ok(())
+}
+
+/// `user` at each of its hosts.
+async fn all_named(session: &mut Session, user: &str) -> anyhow::Result<Vec<String>> {
+    let rows =
+        session.rows(format!("SELECT Host FROM mysql.user WHERE User = {}", quote(user))).await?;
+    Ok(rows.iter().map(|row| format!("{}@{}", literal(user), literal(&text(row, 0)))).collect())
+}
+
+/// Changes the password of all of the agents' accounts on this server, outside the binlog.
+pub(in crate::cli) async fn set_agent_password(
+    session: &mut Session,
+    user: &str,
+    password: &str,
+) -> anyhow::Result<()> {
+    session.without_binlog().await?;
+    for account in all_named(session, user).await? {
+        // MariaDB's ALTER USER would also change the authentication plugin.
+        let sql = match session.family() {
+            Family::Mariadb => {
+                format!("SET PASSWORD FOR {account} = PASSWORD({})", literal(password))
+            }
+            Family::Mysql => format!("ALTER USER {account} IDENTIFIED BY {}", literal(password)),
+        };
+        session.execute(sql).await.map_err(|error| {
+            let reason = crate::cluster::causes(&error).replace(password, "...");
+            anyhow::anyhow!("cannot change the password of {account}: {reason}")
+        })?;
+    }
+    Ok(())
+}
+
+/// In one statement, because the session's own account is among them.
+pub(super) async fn drop_all(session: &mut Session, user: &str) -> anyhow::Result<()> {
+    let accounts = all_named(session, user).await?.join(", ");
+    session.execute(format!("DROP USER {accounts}")).await?;
     Ok(())
 }
 

@@ -36,6 +36,12 @@ impl Address {
         Ok(Address { host: host.to_owned(), ip })
     }
 
+    /// The host in a configured `host:port`, unless that is a wildcard.
+    pub fn of_listener(listen: &str) -> Address {
+        let host = listen.rsplit_once(':').map_or("", |(host, _)| host);
+        Address::named(host).unwrap_or_else(|_| Address::detect())
+    }
+
     /// An address of the default route's interface, or else of any interface; IPv4 first.
     pub fn detect() -> Address {
         let routes = std::fs::read_to_string("/proc/net/route").unwrap_or_default();

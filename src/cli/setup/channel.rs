@@ -49,6 +49,9 @@ pub(super) struct Request {
     /// It is a standby of a PostgreSQL source.
     #[serde(default)]
     pub standby: bool,
+    /// It runs only a router, and does not become a member. `witness` is set too.
+    #[serde(default)]
+    pub router: bool,
     pub domain: Option<DomainName>,
     /// `--replace`.
     #[serde(default)]
@@ -76,6 +79,9 @@ pub(super) struct Offer {
     /// The host takes the place of a lost member with its name and address.
     #[serde(default)]
     pub replaces: bool,
+    /// The coordinator has understood `Request::router`.
+    #[serde(default)]
+    pub router: bool,
     /// TLS and the archive.
     pub settings: ClusterSettings,
     /// Only with `commit`.

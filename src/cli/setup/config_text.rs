@@ -11,6 +11,9 @@ use super::files::{PASSWORD, SECRET, TOKEN};
 use super::inherited::SERVER_CA;
 use crate::cluster::MemberName;
 
+/// How each such file begins.
+pub(super) const HEADER: &str = "# Written by plimsoll init or join";
+
 /// A member's host.
 pub(super) struct Host<'a> {
     pub cluster: &'a str,
@@ -45,23 +48,59 @@ impl Host<'_> {
 
     /// `[cluster]`, `[http]` and `[agent]`.
     pub fn agent(&self, data_dir: &Path, coordinators: &[String], more: &Keys) -> String {
-        let Keys { cluster: more_cluster, http: more_http, agent: more_agent } = more;
-        let coordinators: Vec<String> = coordinators.iter().map(|one| string(one)).collect();
         format!(
-            "# Written by plimsoll init or join. `plimsoll config example` shows more keys.\n\n\
-             [cluster]\nname = {cluster}\nsecret_file = \"{SECRET}\"\n{more_cluster}\n\
-             [http]\ntoken_file = \"{TOKEN}\"\n{more_http}\n\
-             [agent]\nname = {name}\ndata_dir = {data_dir}\nlisten = {listen}\nhttp = {http}\n\
+            "{cluster}\n[agent]\nname = {name}\ndata_dir = {data_dir}\nlisten = {listen}\nhttp = {http}\n\
              coordinators = [{coordinators}]\n\
              keep_age = \"7d\"\nkeep_bytes = \"100GiB\"\nkeep_free = \"1GiB\"\n{more_agent}",
-            cluster = string(self.cluster),
+            cluster = cluster(self.cluster, more),
+            more_agent = more.agent,
             name = string(self.name.as_str()),
             data_dir = path(data_dir),
             listen = string(&self.listen()),
             http = string(&self.address.with_port(self.agent_port + 1)),
-            coordinators = coordinators.join(", "),
+            coordinators = strings(coordinators),
         )
     }
+}
+
+/// The header, `[cluster]` and `[http]`.
+pub(super) fn cluster(name: &str, Keys { cluster, http, .. }: &Keys) -> String {
+    format!(
+        "{HEADER}. `plimsoll config example` shows more keys.\n\n\
+         [cluster]\nname = {name}\nsecret_file = \"{SECRET}\"\n{cluster}\n\
+         [http]\ntoken_file = \"{TOKEN}\"\n{http}",
+        name = string(name),
+    )
+}
+
+/// `[router]`.
+pub(super) fn router(
+    (listen, http): (&str, &str),
+    coordinators: &[String],
+    data_dir: &Path,
+    tls: &TlsMode,
+) -> String {
+    format!(
+        "\n[router]\ndata_dir = {data_dir}\nlisten = {listen}\nhttp = {http}\ncoordinators = [{coordinators}]\n\
+         server_accounts = true\nself_signed_tls = true\n{tls}",
+        listen = string(listen),
+        http = string(http),
+        data_dir = path(data_dir),
+        coordinators = strings(coordinators),
+        tls = tls_keys("server_tls", tls),
+    )
+}
+
+fn tls_keys(key: &str, tls: &TlsMode) -> String {
+    match tls {
+        TlsMode::Disabled => String::new(),
+        TlsMode::VerifyCa { ca } => format!("{key} = \"verify-ca\"\n{key}_ca = {}\n", path(ca)),
+        TlsMode::VerifyFull { ca } => format!("{key} = \"verify-full\"\n{key}_ca = {}\n", path(ca)),
+    }
+}
+
+fn strings(all: &[String]) -> String {
+    all.iter().map(|one| string(one)).collect::<Vec<_>>().join(", ")
 }
 
 /// `[agent.server]`.
@@ -73,11 +112,7 @@ pub(super) fn server(
 ) -> String {
     let socket = connection.socket().map(|socket| format!("socket = {}\n", path(socket)));
     let fallback = connection.fallback_port.map(|port| format!("fallback_port = {port}\n"));
-    let tls = match &connection.tls {
-        TlsMode::Disabled => String::new(),
-        TlsMode::VerifyCa { ca } => format!("tls = \"verify-ca\"\ntls_ca = {}\n", path(ca)),
-        TlsMode::VerifyFull { ca } => format!("tls = \"verify-full\"\ntls_ca = {}\n", path(ca)),
-    };
+    let tls = tls_keys("tls", &connection.tls);
     format!(
         "\n[agent.server]\nhost = {host}\nport = {port}\n{socket}{fallback}{tls}user = {user}\n\
          password_file = \"{PASSWORD}\"\noption_file = {option_file}\nreplica_binlog = {replica_binlog}\n",

@@ -2,7 +2,9 @@
 
 use std::fs::{self, DirBuilder, File, Permissions};
 use std::io::{self, ErrorKind, Write};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt, fchown, lchown};
+use std::os::unix::fs::{
+    DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt, fchown, lchown,
+};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -81,6 +83,13 @@ impl Layout {
         self.data.join("coordinator")
     }
 
+    /// Creates the directory of a router that has no agent beside it.
+    pub fn create_router_dir(&self) -> anyhow::Result<PathBuf> {
+        let directory = self.data.join("router");
+        create_dir(&self.data, self.service).and_then(|()| create_dir(&directory, self.service))?;
+        Ok(directory)
+    }
+
     pub fn beside_config(&self, name: &str) -> PathBuf {
         self.config.with_file_name(name)
     }
@@ -109,8 +118,8 @@ impl Layout {
         .into())
     }
 
-    /// Creates the directories. No other `init` or `join` gets further until the result is dropped.
-    pub fn create(&self, with_coordinator: bool) -> anyhow::Result<File> {
+    /// No other `init` or `join` gets further until the result is dropped.
+    pub fn create_config_directory(&self) -> anyhow::Result<File> {
         let directory = self.config.parent().context("the configuration has no directory")?;
         create_dir(directory, self.service.map(|service| Owner { user: 0, ..service }))?;
         let lock = File::open(directory).with_context(|| cannot("read", directory))?;
@@ -118,15 +127,19 @@ impl Layout {
             let text = "another `plimsoll init` or `join` is setting up this host";
             return Err(host_refused(text).into());
         }
+        check_writable(directory)?;
+        Ok(lock)
+    }
+
+    /// The same, with the data directories.
+    pub fn create(&self, with_coordinator: bool) -> anyhow::Result<File> {
+        let lock = self.create_config_directory()?;
         create_dir(&self.data, self.service)?;
         create_dir(&self.agent_dir(), self.service)?;
         if with_coordinator {
             create_dir(&self.coordinator_dir(), self.service)?;
         }
-        for directory in [directory, &self.agent_dir()] {
-            let probe = directory.join(".plimsoll-probe");
-            replace(&probe, "", 0o600, None).and_then(|()| Ok(fs::remove_file(probe)?))?;
-        }
+        check_writable(&self.agent_dir())?;
         Ok(lock)
     }
 
@@ -138,8 +151,11 @@ impl Layout {
 
     /// Writes a file that only its owner and the service can read.
     fn write(&self, path: &Path, text: &str) -> anyhow::Result<()> {
+        // For `plimsoll rotate`, the service rewrites these.
+        let is_rotated = [SECRET, TOKEN, PASSWORD].iter().any(|name| path.ends_with(name));
+        let mode = if is_rotated { 0o660 } else { 0o640 };
         match self.service {
-            Some(service) => replace(path, text, 0o640, Some(Owner { user: 0, ..service })),
+            Some(service) => replace(path, text, mode, Some(Owner { user: 0, ..service })),
             None => replace(path, text, 0o600, None),
         }
     }
@@ -192,6 +208,31 @@ impl Layout {
     }
 }
 
+/// Replaces the text of an existing configuration, unless the new one is unusable.
+pub(super) fn edit_config(path: &Path, text: &str) -> anyhow::Result<()> {
+    Config::parse(text, path, &|name| std::env::var(name).ok())?;
+    rewrite(path, text.as_bytes())
+}
+
+/// Creates the directory of another `role` on the host of an agent, with the same owner.
+pub(super) fn create_role_dir(agent_dir: &Path, role: &str) -> anyhow::Result<PathBuf> {
+    // A service can write only below its own directory.
+    let directory = if agent_dir.ends_with("agent") {
+        agent_dir.with_file_name(role)
+    } else {
+        agent_dir.join(role)
+    };
+    let found = agent_dir.metadata().with_context(|| cannot("read", agent_dir))?;
+    let owner = Owner { user: found.uid(), group: found.gid() };
+    create_dir(&directory, rustix::process::geteuid().is_root().then_some(owner))?;
+    Ok(directory)
+}
+
+fn check_writable(directory: &Path) -> anyhow::Result<()> {
+    let probe = directory.join(".plimsoll-probe");
+    replace(&probe, "", 0o600, None).and_then(|()| Ok(fs::remove_file(probe)?))
+}
+
 /// The name and IDs of the user with this name or number.
 pub(super) fn system_user(key: &str) -> Option<(String, Owner)> {
     let found = Command::new("getent").args(["passwd", key]).output().ok()?;
@@ -231,8 +272,20 @@ pub(super) fn replace(
     replace_bytes(path, text.as_bytes(), mode, owner)
 }
 
-/// The same for content that need not be UTF-8.
-pub(super) fn replace_bytes(
+/// The same for an existing file, which keeps its mode, its owner and the symbolic links to it.
+pub(super) fn rewrite(path: &Path, content: &[u8]) -> anyhow::Result<()> {
+    let file = path.canonicalize().with_context(|| cannot("read", path))?;
+    let found = file.metadata()?;
+    let owner = Owner { user: found.uid(), group: found.gid() };
+    replace_bytes(
+        &file,
+        content,
+        found.mode() & 0o777,
+        rustix::process::geteuid().is_root().then_some(owner),
+    )
+}
+
+fn replace_bytes(
     path: &Path,
     content: &[u8],
     mode: u32,

@@ -81,6 +81,10 @@ impl ClusterSettings {
             archive: archive.map(|archive| archive.url.clone()),
         })
     }
+
+    pub fn without_archive(self) -> ClusterSettings {
+        ClusterSettings { archive: None, ..self }
+    }
 }
 
 /// The keys and files that these settings need on this host.

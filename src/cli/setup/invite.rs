@@ -5,12 +5,14 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use plimsoll_node::config::{self, Config, JoinConfig};
+use plimsoll_node::config::{self, Config, ConfigFile, JoinConfig};
+use plimsoll_node::explain::MysqlOnly;
 
 use super::invitation::Invitation;
 use super::invitation_refused;
 use super::invitation_store::{InvitationStore, Record};
 use super::service::check_joinable;
+use crate::cli::secrets::remote_invitation;
 use crate::cli::terminal::default_config;
 use crate::cli::terminal::failure::Usage;
 use crate::cli::terminal::output::note;
@@ -22,17 +24,20 @@ const VALID_MAX: Duration = Duration::from_secs(24 * 3600);
 
 /// Print `plimsoll join` commands for new hosts, each with a single-use invitation.
 ///
-/// Run it on a host with a coordinator; for a replica, that host also needs a server. Whoever has an invitation can get the cluster's secrets, so
+/// Run it on a host with a coordinator. Whoever has an invitation can get the cluster's secrets, so
 /// treat it as a password until it is used or has expired. A PostgreSQL replica of a MySQL source can
 /// use either kind.
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// How many hosts with a server to invite. Default: 1, or 0 with --witnesses.
+    /// How many hosts with a server to invite. Default: 1, or 0 with --witnesses or --routers.
     #[arg(long, value_name = "COUNT")]
     replicas: Option<u8>,
     /// How many witnesses to invite. A witness stores the log and has no server.
     #[arg(long, value_name = "COUNT", default_value_t = 0)]
     witnesses: u8,
+    /// How many hosts to invite that run only a router.
+    #[arg(long, value_name = "COUNT", default_value_t = 0)]
+    routers: u8,
     /// How long the invitations are valid, at most 24h.
     #[arg(long, value_name = "DURATION", default_value = "1h", value_parser = validity)]
     valid_for: Duration,
@@ -51,35 +56,29 @@ fn validity(text: &str) -> Result<Duration, String> {
 }
 
 pub fn run(args: Args) -> anyhow::Result<ExitCode> {
-    let replicas = usize::from(args.replicas.unwrap_or(u8::from(args.witnesses == 0)));
-    let count = replicas + usize::from(args.witnesses);
-    if count == 0 {
-        return Err(Usage("pass --replicas or --witnesses with a count above 0".to_owned()).into());
-    }
-    let config = Config::load(&default_config::or(args.config)?)?;
-    let join = config.coordinator.as_ref().and_then(|coordinator| coordinator.join.clone());
-    let Some(JoinConfig { listen: address, data_dir, .. }) = join else {
-        return Err(invitation_refused(format!(
-            "{} has no coordinator.join: run this on the coordinator's host, or add that key there \
-             and restart the coordinator",
-            config.path.display()
-        ))
+    let (witnesses, routers) = (usize::from(args.witnesses), usize::from(args.routers));
+    let replicas = args.replicas.map_or(usize::from(witnesses + routers == 0), usize::from);
+    if replicas + witnesses + routers == 0 {
+        return Err(Usage(
+            "pass --replicas, --witnesses or --routers with a count above 0".to_owned(),
+        )
         .into());
-    };
-    check_joinable(&config, replicas == 0)?;
-    let postgres_source =
-        config.agent.as_ref().is_some_and(|agent| agent.postgres_server().is_some());
-    let store = InvitationStore::new(&data_dir);
-    let _lock = store.lock()?;
-    if store.count() + count > OPEN_MAX {
-        let text = format!(
-            "at most {OPEN_MAX} invitations can be open: ask for fewer, or wait until some expire"
-        );
-        return Err(invitation_refused(text).into());
     }
-    let (pin, expires) =
-        (store.pin()?, Time::now().micros() + i64::try_from(args.valid_for.as_micros())?);
-    let valid = config::duration_text(args.valid_for);
+    let path = default_config::or(args.config)?;
+    let (config, valid) = (Config::load(&path)?, config::duration_text(args.valid_for));
+    let mut invitations = Vec::new();
+    if lacks_password(&config) {
+        for _ in 0..replicas {
+            let text = remote_invitation(&ConfigFile::read(&path)?, &valid)?;
+            invitations.push(Invitation::parse(&text).map_err(invitation_refused)?);
+        }
+    }
+    let postgres_source =
+        has_postgres_server(&config) || invitations.iter().any(|one| one.postgres_source);
+    anyhow::ensure!(routers == 0 || !postgres_source, MysqlOnly::Router.refusal());
+    let own = (replicas - invitations.len(), witnesses + routers);
+    invitations.extend(issue(&config, own, args.valid_for)?);
+
     note(format!("Run each command as root on one new host. Each works once, within {valid}."));
     if config.cluster.tls.is_some() || config.http.is_some_and(|http| http.tls.is_some()) {
         note(
@@ -91,16 +90,69 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     } else if replicas > 0 {
         note("For a PostgreSQL replica, give --server postgres://USER@HOST/DATABASE instead.");
     }
-    for witness in (0..count).map(|index| index >= replicas) {
-        let invitation =
-            Invitation { address: address.clone(), pin, secret: rand::random(), postgres_source };
-        store.save(&invitation.secret, &Record { expires, witness, used_by: None })?;
-        let role = match (witness, postgres_source) {
-            (true, _) => "--witness",
-            (false, true) => "--server postgres://postgres@localhost",
-            (false, false) => "--server mysql://root@localhost",
+    for (index, invitation) in invitations.iter().enumerate() {
+        let role = match index {
+            _ if index >= replicas + witnesses => "--router",
+            _ if index >= replicas => "--witness",
+            _ if postgres_source => "--server postgres://postgres@localhost",
+            _ => "--server mysql://root@localhost",
         };
         writeln!(std::io::stdout(), "plimsoll join {role} --invitation {}", invitation.encode())?;
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// A replica's invitation, for `plimsoll invite` on a host that has no server.
+pub(in crate::cli) fn for_another_host(config: &Config, valid_for: &str) -> anyhow::Result<String> {
+    let issued = issue(config, (1, 0), validity(valid_for).map_err(invitation_refused)?)?;
+    Ok(issued.iter().map(Invitation::encode).collect())
+}
+
+/// Whether this host has joined without a server.
+fn lacks_password(config: &Config) -> bool {
+    config.coordinator.as_ref().is_some_and(|table| table.managed_etcd.is_some())
+        && config.agent.as_ref().is_some_and(|agent| agent.server_connection().is_none())
+}
+
+fn has_postgres_server(config: &Config) -> bool {
+    config.agent.as_ref().is_some_and(|agent| agent.postgres_server().is_some())
+}
+
+/// Stores invitations for so many replicas, and then for so many hosts that get no database password.
+fn issue(
+    config: &Config,
+    (replicas, others): (usize, usize),
+    valid_for: Duration,
+) -> anyhow::Result<Vec<Invitation>> {
+    let join = config.coordinator.as_ref().and_then(|coordinator| coordinator.join.clone());
+    let Some(JoinConfig { listen: address, data_dir, .. }) = join else {
+        return Err(invitation_refused(format!(
+            "{} has no coordinator.join: run this on a host with a coordinator, or add that key there \
+             and restart the coordinator",
+            config.path.display()
+        ))
+        .into());
+    };
+    check_joinable(config, replicas == 0)?;
+    let store = InvitationStore::new(&data_dir);
+    let _lock = store.lock()?;
+    if store.count() + replicas + others > OPEN_MAX {
+        let text = format!(
+            "at most {OPEN_MAX} invitations can be open: ask for fewer, or wait until some expire"
+        );
+        return Err(invitation_refused(text).into());
+    }
+    let (pin, expires) =
+        (store.pin()?, Time::now().micros() + i64::try_from(valid_for.as_micros())?);
+    let postgres_source = has_postgres_server(config);
+    let one = |index| {
+        let invitation =
+            Invitation { address: address.clone(), pin, secret: rand::random(), postgres_source };
+        store.save(
+            &invitation.secret,
+            &Record { expires, witness: index >= replicas, used_by: None },
+        )?;
+        Ok(invitation)
+    };
+    (0..replicas + others).map(one).collect()
 }

@@ -1,6 +1,7 @@
 //! `plimsoll join`: adds this host to a cluster, with an invitation.
 
 mod role;
+mod router;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -36,19 +37,20 @@ use crate::cli::terminal::output::{note, say};
 use crate::cluster::DomainName;
 use crate::explain::Coded;
 
-/// Add this host to a cluster, as a replica or a witness.
+/// Add this host to a cluster, as a replica, a witness or a router.
 ///
 /// Needs an invitation from `plimsoll invite`. Prepares the server as `plimsoll init` does, receives
 /// the cluster's secrets over TLS, and writes the configuration. Once `plimsoll up` runs here, the
 /// server is seeded from the cluster, and the member becomes a voter when it has caught up.
 ///
-/// If the source is PostgreSQL, an existing standby of it is kept as it is. Any other server, or an
+/// If the source is PostgreSQL, an existing standby of it is kept as it is, unless it gets no WAL and
+/// you pass --overwrite. Any other server, or an
 /// empty --data-directory, is filled with pg_basebackup.
 ///
 /// A PostgreSQL replica of a MySQL source is only checked here. It votes like a witness, and is never
 /// promoted.
 #[derive(Debug, clap::Args)]
-#[command(group = clap::ArgGroup::new("role").required(true).args(["server", "data_directory", "witness"]))]
+#[command(group = clap::ArgGroup::new("role").required(true).args(["server", "data_directory", "witness", "router"]))]
 pub struct Args {
     /// The server on this host and an administrator's account, as for `plimsoll init --source`. For a
     /// PostgreSQL replica of a MySQL source, `postgres://USER@HOST:PORT/DATABASE` with the agent's own role, which needs only CREATE on the
@@ -58,13 +60,18 @@ pub struct Args {
     /// For a PostgreSQL source: create a standby in this empty or missing directory.
     #[arg(long, value_name = "DIR", conflicts_with_all = ["overwrite", "password_file"])]
     data_directory: Option<PathBuf>,
-    /// With --data-directory: the new standby's port. Default: 5432.
+    /// With --data-directory: the new standby's port. Default: 5432. With --router: the port for
+    /// applications; the router's HTTP API gets the next one. Default: 6446.
     #[arg(long, value_name = "PORT", conflicts_with_all = ["server", "witness"],
           value_parser = clap::value_parser!(u16).range(1..))]
     port: Option<u16>,
     /// Join without a server, only to store the log and vote.
     #[arg(long, conflicts_with_all = ["overwrite", "password_file", "option_file"])]
     witness: bool,
+    /// Run a router here, at which applications log in with their accounts on the servers. A host
+    /// that is a member already needs no invitation.
+    #[arg(long, conflicts_with_all = ["overwrite", "password_file", "option_file", "replace", "domain", "coordinator_port"])]
+    router: bool,
     /// The invitation. Default: $PLIMSOLL_INVITATION.
     #[arg(long, value_name = "TEXT")]
     invitation: Option<String>,
@@ -95,6 +102,9 @@ pub struct Args {
 }
 
 pub fn run(args: Args) -> anyhow::Result<ExitCode> {
+    if args.router {
+        return router::run(args);
+    }
     let invitation = invitation(&args);
     let role = match &invitation {
         Ok(invitation) if invitation.postgres_source => Role::with_postgres_source(&args)?,
@@ -189,6 +199,24 @@ impl Join {
         Ok(saved.strip_prefix(&self.invitation_hash()).map(|key| key.trim().to_owned()))
     }
 
+    /// The first request, which only checks.
+    fn request(&self, address: &Address) -> anyhow::Result<Request> {
+        let Join { args, role, invitation, .. } = self;
+        Ok(Request {
+            secret: invitation.secret,
+            key: self.earlier_key()?.unwrap_or_else(random_secret),
+            name: args.host.member_name()?,
+            listen: address.with_port(args.host.agent_port),
+            witness: matches!(role, Role::Postgres(_) | Role::Witness),
+            postgres: matches!(role, Role::Postgres(_)),
+            standby: matches!(role, Role::Standby(_)),
+            router: args.router,
+            domain: args.domain.clone().map(DomainName::new).transpose()?,
+            replace: args.replace,
+            commit: false,
+        })
+    }
+
     async fn check_repeated(&self) -> anyhow::Result<()> {
         let agent = Config::load(&self.layout.config)?.agent;
         let database = agent.as_ref().and_then(|agent| agent.postgres());
@@ -229,23 +257,11 @@ impl Join {
         let Join { args, layout, invitation, .. } = self;
         let name = &args.host.member_name()?;
         let named = args.host.address.as_deref().map(Address::named).transpose()?;
-        let domain = args.domain.clone().map(DomainName::new).transpose()?;
         let (role, found) = Box::pin(self.find_server()).await?;
         layout.check_unused(true)?;
         let channel = Channel::open(invitation).await?;
         let address = &own_address(named, &channel)?;
-        let mut request = Request {
-            secret: invitation.secret,
-            key: self.earlier_key()?.unwrap_or_else(random_secret),
-            name: name.clone(),
-            listen: address.with_port(args.host.agent_port),
-            witness: matches!(self.role, Role::Postgres(_) | Role::Witness),
-            postgres: matches!(self.role, Role::Postgres(_)),
-            standby: matches!(self.role, Role::Standby(_)),
-            domain,
-            replace: args.replace,
-            commit: false,
-        };
+        let mut request = self.request(address)?;
         let offer = channel.ask(&request).await?;
         address.check_ports(args.host.agent_port, 2, "--agent-port")?;
         check_coordinators(&offer).await?;
@@ -347,8 +363,12 @@ impl Join {
             }
             Found::Standby(candidate) => {
                 let primary = offer.primary.as_ref().context(lacking)?;
-                let standby =
-                    Standby::inspect(candidate, (primary, tls), (&args.postgres, address), layout);
+                let standby = Standby::inspect(
+                    candidate,
+                    (primary, tls),
+                    (&args.postgres, address, args.overwrite),
+                    layout,
+                );
                 let standby = Box::new(Box::pin(standby).await?);
                 standby.confirm(args.host.yes, args.overwrite)?;
                 Confirmed::Standby(standby)

@@ -13,6 +13,7 @@ mod certificates;
 mod channel;
 mod config_text;
 mod coordinator_table;
+pub(super) mod enable_coordinator;
 mod files;
 mod gtid_trial;
 mod inherited;
@@ -21,6 +22,8 @@ pub(crate) mod invitation;
 mod invitation_store;
 pub(super) mod invite;
 pub(super) mod join;
+pub(super) mod leave;
+mod left_settings;
 pub(super) mod login;
 pub(super) mod lost_server;
 mod option_file;
@@ -33,6 +36,7 @@ mod prepare;
 pub(super) mod replacement;
 mod replica;
 pub(crate) mod service;
+mod socket_unit;
 pub(super) mod startup;
 mod tls;
 pub(crate) mod url;
@@ -42,6 +46,7 @@ use std::path::PathBuf;
 
 use anyhow::Context;
 
+pub(super) use self::accounts::{new_password, set_agent_password};
 use super::inspect::status::clean;
 use super::terminal::confirm::confirmed;
 use super::terminal::failure::Usage;
@@ -98,7 +103,7 @@ fn list(heading: &str, lines: &[impl AsRef<str>]) -> std::io::Result<()> {
 }
 
 /// The first of three consecutive ports.
-fn first_port() -> clap::builder::RangedI64ValueParser<u16> {
+pub(super) fn first_port() -> clap::builder::RangedI64ValueParser<u16> {
     clap::value_parser!(u16).range(1..=65_533)
 }
 
@@ -114,7 +119,7 @@ impl HostArgs {
 }
 
 /// Succeeds if `flag` was `given` or the user agrees on a terminal.
-fn confirm(given: bool, question: &str, flag: &str) -> anyhow::Result<()> {
+pub(super) fn confirm(given: bool, question: &str, flag: &str) -> anyhow::Result<()> {
     if given || std::io::stdin().is_terminal() && confirmed(question)? {
         return Ok(());
     }
@@ -140,7 +145,7 @@ fn block_on<T>(work: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<
 }
 
 /// 256 random bits, in hexadecimal.
-fn random_secret() -> String {
+pub(super) fn random_secret() -> String {
     hex::encode(rand::random::<[u8; 32]>())
 }
 

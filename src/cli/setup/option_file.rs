@@ -2,12 +2,11 @@
 
 use std::fs::{self, File};
 use std::io::{ErrorKind, Write};
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
 
-use super::files::{self, Owner, cannot};
+use super::files::{self, cannot};
 use super::host_refused;
 use super::other_servers::{self, DEFAULTS, argument};
 use crate::doctor::{self, Finding};
@@ -91,12 +90,16 @@ impl OptionFile {
     }
 }
 
-/// The file that the server's process was started with, or else the last of the global ones; and the process id.
-fn main_file(variables: &Variables) -> Result<(PathBuf, u32), String> {
+pub(super) fn server_pid(variables: &Variables) -> Result<u32, String> {
     let variable = |name| variables.get(name).unwrap_or_default();
     let pid_file = Path::new(variable("datadir")).join(variable("pid_file"));
     let pid = fs::read_to_string(&pid_file).map_err(|error| format!("{pid_file:?}: {error}"))?;
-    let pid: u32 = pid.trim().parse().map_err(|error| format!("{pid_file:?}: {error}"))?;
+    pid.trim().parse().map_err(|error| format!("{pid_file:?}: {error}"))
+}
+
+/// The file that the server's process was started with, or else the last of the global ones; and the process id.
+fn main_file(variables: &Variables) -> Result<(PathBuf, u32), String> {
+    let pid = server_pid(variables)?;
     let command = other_servers::command_line(pid);
     let arguments: Vec<&str> = command.split('\0').collect();
     if !arguments.iter().any(|word| word.contains("mysqld") || word.contains("mariadbd")) {
@@ -133,12 +136,43 @@ pub(super) fn edit(path: &Path, set: &[String], unset: &[String]) -> anyhow::Res
     let new = doctor::merged_option_file(&kept, &[lines]).unwrap_or(kept);
     match fs::metadata(path) {
         Ok(_) if new == old => Ok(()),
-        Ok(found) => {
-            let owner = Owner { user: found.uid(), group: found.gid() };
-            files::replace(&path.canonicalize()?, &new, found.mode() & 0o777, Some(owner))
-        }
+        Ok(_) => files::rewrite(path, new.as_bytes()),
         Err(_) => files::replace(path, &new, 0o644, None),
     }
+}
+
+/// The options in a file that set-up has created. `None` for a file that the operator had before.
+pub(super) fn own_lines(path: &Path) -> anyhow::Result<Option<Vec<String>>> {
+    let text = read(path)?;
+    let is_option = |line: &&str| !line.is_empty() && !line.starts_with(['#', ';', '[']);
+    let options =
+        |rest: &str| rest.lines().map(str::trim).filter(is_option).map(str::to_owned).collect();
+    Ok(text.strip_prefix(HEADER).map(options))
+}
+
+/// Deletes such a file, and the `!include` line for it. A file that the operator has named is only emptied, because
+/// the server may not start without it.
+pub(super) fn remove(path: &Path) -> anyhow::Result<()> {
+    let name = path.file_name().unwrap_or_default().to_string_lossy();
+    let (Some(stem), Some(directory)) = (name.strip_suffix("-plimsoll.cnf"), path.parent()) else {
+        return files::rewrite(path, HEADER.as_bytes());
+    };
+    let line = format!("\n!include {}\n", path.display());
+    for entry in fs::read_dir(directory).with_context(|| cannot("read", directory))? {
+        let main = entry?.path();
+        if main.file_stem().is_some_and(|own| own == stem)
+            && let Ok(text) = fs::read(&main)
+            && let Some(at) = text.windows(line.len()).position(|part| part == line.as_bytes())
+        {
+            let (before, after) = (&text[..at], &text[at + line.len()..]);
+            let needs_break = !after.is_empty() && !before.ends_with(b"\n");
+            files::rewrite(
+                &main,
+                &[before, if needs_break { b"\n" } else { b"" }, after].concat(),
+            )?;
+        }
+    }
+    fs::remove_file(path).with_context(|| cannot("delete", path))
 }
 
 #[cfg(test)]
@@ -160,6 +194,25 @@ mod tests {
             let expected = OptionFile { path: path.into(), include_in };
             assert_eq!(OptionFile::included_by(main(), text), expected, "{text}");
         }
+    }
+
+    #[test]
+    fn removal_restores_the_servers_own_file() {
+        let directory = tempfile::tempdir().unwrap();
+        let (main, lines) = (directory.path().join("my.cnf"), ["b=2".to_owned()]);
+        for (before, added, expected) in
+            [("a=1\r\n", "", "a=1\r\n"), ("a=1", "", "a=1"), ("a=1", "c=3", "a=1\nc=3")]
+        {
+            fs::write(&main, before).unwrap();
+            let file = OptionFile::included_by(main.clone(), before);
+            file.write(&lines).unwrap();
+            fs::write(&main, fs::read_to_string(&main).unwrap() + added).unwrap();
+            assert_eq!(own_lines(&file.path).unwrap().unwrap(), lines);
+            remove(&file.path).unwrap();
+            assert_eq!(fs::read_to_string(&main).unwrap(), expected);
+            assert!(!file.path.exists());
+        }
+        assert_eq!(own_lines(&main).unwrap(), None);
     }
 
     #[test]

@@ -139,6 +139,14 @@ impl Plan {
             Some(Mend::Run(statements)) => {
                 self.reasons.push(finding.what.clone());
                 self.statements.extend(statements.iter().cloned());
+                if finding.option.is_none() {
+                    // The option file is also the list of what `plimsoll leave` takes back.
+                    let persisted = statements.iter().filter_map(|one| {
+                        one.strip_prefix("SET PERSIST ")
+                            .or_else(|| one.strip_prefix("SET PERSIST_ONLY "))
+                    });
+                    self.options.extend(persisted.map(|setting| format!("loose-{setting}")));
+                }
             }
             _ if finding.option.is_some() => {}
             _ if blocks => self.blockers.push(finding.sentence()),

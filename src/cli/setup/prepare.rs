@@ -12,7 +12,7 @@ use super::address::{Address, server_listens};
 use super::login::{Admin, TIMEOUT};
 use super::option_file::{self, OptionFile};
 use super::plan::{Needs, Plan, SourceSettings};
-use super::{HostArgs, files, gtid_trial, list, server_refused};
+use super::{HostArgs, files, gtid_trial, left_settings, list, server_refused, socket_unit};
 use crate::cli::inspect::status::clean;
 use crate::cli::terminal::output::{note, say};
 use crate::cluster::MemberName;
@@ -43,6 +43,7 @@ pub(super) struct Preparation {
     /// Without the agent's user and password.
     pub connection: ServerConfig,
     pub replica_binlog: bool,
+    has_socket_unit: bool,
 }
 
 impl Preparation {
@@ -74,7 +75,8 @@ impl Preparation {
             reachable: server_listens(&facts.variables, member.address.ip),
             spare_port: TcpListener::bind(("0.0.0.0", spare_port)).is_ok().then_some(spare_port),
         };
-        let plan = Plan::new(&facts, &findings, &needs);
+        let mut plan = Plan::new(&facts, &findings, &needs);
+        plan.options.extend(left_settings::besides(&facts.variables, &plan.options));
         if !plan.blockers.is_empty() {
             return Err(server_refused(clean(&plan.blockers.join(". "))).into());
         }
@@ -83,6 +85,7 @@ impl Preparation {
             !facts.readers.is_empty() || member.source.is_some_and(|it| it.replica_binlog);
         Ok(Preparation {
             replica_binlog: args.replica_binlog.unwrap_or(has_readers),
+            has_socket_unit: socket_unit::is_enabled(&facts.variables),
             plan,
             name: member.name.as_str().to_owned(),
             option_file: OptionFile::locate(args.option_file.as_deref(), &facts.variables)?,
@@ -122,6 +125,12 @@ impl Preparation {
         if let Some(main) = &option_file.include_in {
             list(&format!("Line to append to {}", main.display()), &[format!("!include {path}")])?;
         }
+        if self.has_socket_unit {
+            list(
+                "Command to run, so that Plimsoll's connections do not start a stopped server",
+                &[socket_unit::COMMAND],
+            )?;
+        }
         let accounts = [
             format!("{user}, from this host, with all privileges"),
             format!("{user}, from any host, with no privileges"),
@@ -133,6 +142,9 @@ impl Preparation {
 
     /// Fails with PLM142 if a restart is needed. `config` is the member's configuration file.
     pub async fn apply(&self, admin: &mut Admin, config: &Path) -> anyhow::Result<()> {
+        if self.has_socket_unit {
+            socket_unit::disable(config)?;
+        }
         // First: once a statement has run, a repeated run no longer sees that its line is needed.
         self.option_file.write(&self.plan.options)?;
         for statement in &self.plan.statements {

@@ -8,10 +8,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
-use plimsoll_coordinator::Coordinator;
+use plimsoll_coordinator::{Coordinator, Extras};
 use plimsoll_node::config::{
     Config, ConfigFile, CoordinatorConfig, JoinConfig, Secret, ServerConfig, check_address,
 };
+use plimsoll_node::explain::MysqlOnly;
 use serde::de::IgnoredAny;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Handle;
@@ -31,6 +32,7 @@ use super::postgres_source::primary::{Primary, check_engine};
 use super::{invitation_refused, sha256, tls};
 use crate::cli::client::api::Api;
 use crate::cli::client::discovery::{Discovery, of_member};
+use crate::cli::inspect::status::fetch;
 use crate::cli::terminal::failure::coded;
 use crate::cluster::{causes, reachable};
 use crate::coordinator::Status;
@@ -150,7 +152,16 @@ impl JoinService {
         let credentials = Credentials::of(&self.config);
         let api =
             Api::with(Discovery::with_file(&credentials, ConfigFile::read(&self.config)?)?, None)?;
-        let status: Status = api.get_json("/v1/status")?;
+        let (status, extras) = fetch(&api)?;
+        let used = Record { used_by: Some(joiner), ..record };
+        if request.router {
+            anyhow::ensure!(!status.log_format.is_postgres(), MysqlOnly::Router.refusal());
+            let offer = self.offer_for_router(&config, &extras, request.commit)?;
+            if request.commit {
+                self.store.save(&request.secret, &used)?;
+            }
+            return Ok(offer);
+        }
         check_engine(&status, request)?;
         let replaces = check_unique(&status, request)?;
         if replaces {
@@ -164,6 +175,7 @@ impl JoinService {
             postgres: request.postgres.then(|| facts_for_postgres(&config, &status)).transpose()?,
             primary: None,
             replaces,
+            router: false,
             settings: ClusterSettings::of(&config, server)?,
             secrets: None,
         };
@@ -183,16 +195,44 @@ impl JoinService {
                 domain.as_ref().map(|domain| format!("&domain={domain}")).unwrap_or_default();
             let path = format!("/v1/members/{name}/add?listen={listen}&witness={witness}{domain}");
             api.post_json::<IgnoredAny>(&path)?;
-            self.store.save(&request.secret, &Record { used_by: Some(joiner), ..record })?;
+            self.store.save(&request.secret, &used)?;
             offer.secrets = Some(secrets(&config, server));
         }
         Ok(offer)
     }
+
+    /// A router keeps no state, so its file must list every coordinator.
+    fn offer_for_router(
+        &self,
+        config: &Config,
+        extras: &Extras,
+        commit: bool,
+    ) -> anyhow::Result<Offer> {
+        let mut all: Vec<String> =
+            extras.coordinators.iter().map(|one| one.listen.clone()).collect();
+        if all.is_empty() {
+            all = coordinators(config, &self.listen);
+        }
+        let server = config.agent.as_ref().and_then(|agent| agent.server_connection());
+        let secrets = || Secrets { archive_credentials: String::new(), ..secrets(config, None) };
+        Ok(Offer {
+            cluster: config.cluster.name.clone(),
+            coordinators: all,
+            coordinator_keys: None,
+            server: None,
+            postgres: None,
+            primary: None,
+            replaces: false,
+            router: true,
+            settings: ClusterSettings::of(config, server)?.without_archive(),
+            secrets: commit.then(secrets),
+        })
+    }
 }
 
 fn admit(record: Option<Record>, joiner: &Joiner, request: &Request) -> Result<Record, Coded> {
-    // A PostgreSQL replica gets only what a witness gets, so either kind of invitation covers it.
-    let takes_any = request.witness && request.postgres;
+    // A PostgreSQL replica or a router gets no more than a witness, so either kind of invitation covers it.
+    let takes_any = request.witness && (request.postgres || request.router);
     let again = "run `plimsoll invite` on the coordinator's host for a new one";
     let why = match &record {
         None => format!("the invitation is unknown or has expired; {again}"),
@@ -215,11 +255,6 @@ pub(super) fn check_joinable(
 ) -> Result<Option<&ServerConfig>, Coded> {
     let server = config.agent.as_ref().and_then(|agent| agent.server_connection());
     let server = server.filter(|_| !witness);
-    let has_joined = config.coordinator.as_ref().is_some_and(|table| !table.is_first_host());
-    if has_joined && !witness && server.is_none() {
-        let text = "this host has no database password to pass on: invite a replica on a host that has a server";
-        return Err(invitation_refused(text));
-    }
     let why = if config.http.as_ref().is_none_or(|http| http.tokens.is_empty()) {
         "this cluster has no HTTP token"
     } else if !witness && server.is_none() {

@@ -12,10 +12,12 @@ use crate::cli::terminal::output::note;
 use crate::cluster::causes;
 use crate::coordinator::Status;
 
+pub(super) const LINES: [&str; 2] = ["read_only=ON", "event_scheduler=OFF"];
+
 /// Sets it in the option file that `init` or `join` wrote. The agent of a read-only source makes it
 /// writable, and starts its event scheduler if that ran before.
 pub(super) fn set_read_only(option_file: &Path, read_only: bool) -> anyhow::Result<()> {
-    let lines = ["read_only=ON", "event_scheduler=OFF"].map(str::to_owned);
+    let lines = LINES.map(str::to_owned);
     match read_only {
         true => option_file::edit(option_file, &lines, &[]),
         false => option_file::edit(option_file, &[], &lines),

@@ -94,7 +94,7 @@ async fn is_replica(session: &mut Session) -> bool {
     matches!(role, Some(Role::Replica))
 }
 
-async fn release(
+pub(in crate::cli) async fn release(
     server: &ServerConfig,
     mut session: Session,
     scheduler_ran: Option<bool>,

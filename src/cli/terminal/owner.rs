@@ -25,11 +25,9 @@ impl KeepOwner {
             directory.canonicalize().or_else(|_| std::path::absolute(directory)).ok()?;
         let found = directory.metadata().ok().or_else(|| directory.parent()?.metadata().ok())?;
         let (user, group) = (Uid::from_raw(found.uid()), Gid::from_raw(found.gid()));
-        (rustix::process::geteuid().is_root() && !user.is_root()).then_some(KeepOwner {
-            directory,
-            user,
-            group,
-        })
+        (rustix::process::geteuid().is_root() && !user.is_root())
+            // Lazily: dropping one changes owners.
+            .then(|| KeepOwner { directory, user, group })
     }
 
     /// Follows no link, since the directory's owner could point one anywhere.

@@ -16,6 +16,6 @@ mod refusals;
 mod retention;
 mod setup;
 mod socket;
-mod stock;
+pub(super) mod stock;
 mod takeover;
 mod wal_log;

@@ -4,9 +4,12 @@ use std::fs;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 
 use super::operators;
-use super::stock::{NOBODY, Programs, Stock, URL, Writer};
-use crate::servers::setup::host::Site;
+use super::stock::{NOBODY, Programs, Stock, URL, Writer, with_logs};
+use crate::servers::setup::host::{Site, outcome};
+use crate::support::operator::all_registered;
 use crate::support::{Context, Family, Result, ensure, run};
+
+const REPLICATION_RULE: &str = "host replication repl 10.77.0.0/24 scram-sha-256\n";
 
 #[test]
 fn from_stock_servers_to_a_protected_cluster_and_back() {
@@ -16,18 +19,7 @@ fn from_stock_servers_to_a_protected_cluster_and_back() {
         let [db1, db2, db3, db4, db5] = names.map(|name| Stock::new(name, &site, &programs));
         let mut hosts = [db1?, db2?, db3?, db4?, db5?];
         let done = Box::pin(whole_path(&mut hosts)).await;
-        for Stock { host, .. } in hosts.iter().filter(|_| done.is_err()) {
-            for file in ["plimsoll.log", "pg/server.log", "etc/data/agent/postgresql.log"] {
-                let log = fs::read_to_string(host.home.join(file)).unwrap_or_default();
-                let lines: Vec<&str> = log.lines().collect();
-                eprintln!(
-                    "--- {} {file}\n{}",
-                    host.name,
-                    lines[lines.len().saturating_sub(15)..].join("\n")
-                );
-            }
-        }
-        done
+        with_logs(done, &hosts)
     });
 }
 
@@ -41,6 +33,8 @@ async fn whole_path([db1, db2, db3, db4, db5]: &mut [Stock<'_>; 5]) -> Result<()
     ])
     .await?;
     db2.sql(&["CREATE DATABASE old"]).await?;
+    let hba = db1.host.home.join("pg/pg_hba.conf");
+    let rules = fs::read_to_string(&hba)?;
     Box::pin(init(db1)).await?;
     Box::pin(join_other_data(db1, db2)).await?;
     let mut writer = Writer::start(db1)?;
@@ -68,7 +62,67 @@ async fn whole_path([db1, db2, db3, db4, db5]: &mut [Stock<'_>; 5]) -> Result<()
     Box::pin(operators::rewind_and_rebuild(db1, db2)).await?;
     Box::pin(operators::restore_a_backup(db2)).await?;
     let writer = Box::pin(operators::release(db1, db2, writer)).await?;
-    Box::pin(operators::detach_and_attach(db1, [db2, db4], writer)).await
+    Box::pin(operators::detach_and_attach(db1, [db2, db4], writer)).await?;
+    db5.stop_service().await?;
+    Box::pin(rotate_the_password(db1, [db2, db4])).await?;
+    Box::pin(leave(db1, db2)).await?;
+    ensure!(fs::read_to_string(&hba)? == rules + REPLICATION_RULE, "pg_hba.conf is not as it was");
+    for host in [db3, db4] {
+        host.stop_service().await?;
+    }
+    Box::pin(a_standby_that_has_left_joins_a_new_cluster(db1, db2)).await
+}
+
+/// It has the old cluster's role, and gets no WAL.
+async fn a_standby_that_has_left_joins_a_new_cluster<'a>(
+    db1: &mut Stock<'a>,
+    db2: &mut Stock<'a>,
+) -> Result<()> {
+    db1.ok(&format!("plimsoll init --source {URL} --yes")).await?;
+    db1.start_service()?;
+    db1.until_status("the new cluster runs", |status| status["healthy"] == true).await?;
+    db2.ok(&(invite(db1).await? + " --overwrite")).await?;
+    db2.start_service()?;
+    Writer::start(db1)?.reaches(db1, &[db2]).await
+}
+
+async fn rotate_the_password(db1: &Stock<'_>, standbys: [&Stock<'_>; 2]) -> Result<()> {
+    let password = |server: &Stock| fs::read_to_string(server.host.home.join("etc/password"));
+    let (old, mut writer) = (password(db1)?, Writer::start(db1)?);
+    db1.until_status("all agents have registered", all_registered).await?;
+    standbys[0].ok("plimsoll rotate password --yes").await?;
+    for server in [db1, standbys[0], standbys[1]] {
+        ensure!(password(server)? == password(db1)? && password(server)? != old);
+        let mut psql =
+            server.program("psql", &["-Xw", "-h", "127.0.0.1", "-U", "plimsoll", "-c", ""])?;
+        psql.env("PGPASSWORD", password(db1)?.trim());
+        outcome(psql).await?.succeeded()?;
+    }
+    writer.reaches(db1, &standbys).await
+}
+
+/// The other hosts go on running.
+async fn leave<'a>(db1: &mut Stock<'a>, db2: &mut Stock<'a>) -> Result<()> {
+    let mut writer = Writer::start(db1)?;
+    db1.run("plimsoll leave --yes").await?.failed_with("db1 is the source")?;
+    for (server, option) in [(&mut *db2, ""), (&mut *db1, "--all")] {
+        let command = server.command(&format!("plimsoll leave --yes {option}"))?;
+        let leaving = server.host.start_leaving(command).await?;
+        server.stop_service().await?;
+        leaving.finish().await?;
+        ensure!(
+            !server.host.config().exists() && !server.host.home.join("etc/data/agent").exists()
+        );
+    }
+    writer.reaches(db1, &[]).await?;
+    drop(writer);
+    db1.pg_ctl("restart").await?;
+    let left = "SELECT rolname FROM pg_roles WHERE rolname LIKE 'plimsoll%' \
+                UNION SELECT slot_name FROM pg_replication_slots WHERE slot_name LIKE 'plimsoll%' \
+                UNION SELECT name FROM pg_file_settings WHERE setting LIKE '%plimsoll%'";
+    let left = db1.sql(&["INSERT INTO counter DEFAULT VALUES", left]).await?;
+    ensure!(left.is_empty(), "{left}");
+    Ok(())
 }
 
 async fn init(db1: &mut Stock<'_>) -> Result<()> {
@@ -152,10 +206,7 @@ async fn join_other_data(db1: &Stock<'_>, db2: &mut Stock<'_>) -> Result<()> {
 
 async fn join_native_standby(db1: &Stock<'_>, db4: &mut Stock<'_>) -> Result<()> {
     let hba = db1.host.home.join("pg/pg_hba.conf");
-    fs::write(
-        &hba,
-        fs::read_to_string(&hba)? + "host replication repl 10.77.0.0/24 scram-sha-256\n",
-    )?;
+    fs::write(&hba, fs::read_to_string(&hba)? + REPLICATION_RULE)?;
     db1.sql(&["SELECT pg_reload_conf()", "CREATE ROLE repl LOGIN REPLICATION PASSWORD 'repl'"])
         .await?;
     db4.install_standby(db1).await?;

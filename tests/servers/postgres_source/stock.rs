@@ -10,9 +10,10 @@ use plimsoll::playground::postgres::Installation;
 use plimsoll_driver::{Signal, send};
 use serde_json::Value;
 
-use crate::servers::setup::host::{Host, Outcome, PATIENCE, Site, outcome};
+use crate::servers::setup::host::{Host, Outcome, PATIENCE, Site, kill_roles, outcome};
 use crate::servers::setup::until_status;
-use crate::support::playground::PLIMSOLL;
+use crate::support::network::Cable;
+use crate::support::playground::{PLIMSOLL, exists};
 use crate::support::postgres::VERSION;
 use crate::support::{Context, Result, ensure, footprint, wait};
 
@@ -53,6 +54,22 @@ impl Programs {
         }
         Ok(Programs { bin, mounts: steps.into_iter().flatten().collect(), _stage: stage })
     }
+}
+
+/// Prints the end of each host's logs if a test has failed.
+pub fn with_logs(done: Result<()>, hosts: &[Stock]) -> Result<()> {
+    for Stock { host, .. } in hosts.iter().filter(|_| done.is_err()) {
+        for file in ["plimsoll.log", "pg/server.log", "etc/data/agent/postgresql.log"] {
+            let log = fs::read_to_string(host.home.join(file)).unwrap_or_default();
+            let lines: Vec<&str> = log.lines().collect();
+            eprintln!(
+                "--- {} {file}\n{}",
+                host.name,
+                lines[lines.len().saturating_sub(15)..].join("\n")
+            );
+        }
+    }
+    done
 }
 
 pub struct Stock<'a> {
@@ -155,9 +172,13 @@ impl<'a> Stock<'a> {
 
     /// `start`, `restart` or `promote`.
     pub async fn pg_ctl(&self, action: &str) -> Result<()> {
+        self.pg_ctl_with(action, "--wait").await
+    }
+
+    async fn pg_ctl_with(&self, action: &str, wait: &str) -> Result<()> {
         let file =
             format!("-c config_file={}", self.host.home.join("pg/postgresql.conf").display());
-        outcome(self.program("pg_ctl", &[action, "-l", "server.log", "-o", &file])?)
+        outcome(self.program("pg_ctl", &[action, wait, "-l", "server.log", "-o", &file])?)
             .await?
             .succeeded()
             .map(drop)
@@ -180,7 +201,7 @@ impl<'a> Stock<'a> {
         .await
     }
 
-    fn command(&self, line: &str) -> Result<Command> {
+    pub fn command(&self, line: &str) -> Result<Command> {
         let mut command = self.mounted(PLIMSOLL);
         command.args(line.strip_prefix("plimsoll ").context(line.to_owned())?.split_whitespace());
         let mut command = self.host.wrap(&command)?;
@@ -212,6 +233,44 @@ impl<'a> Stock<'a> {
         Ok(())
     }
 
+    /// Ends the server without a checkpoint, if there is one.
+    pub async fn quit_server(&self) -> Result<()> {
+        let Some(pid) = self.postmaster() else { return Ok(()) };
+        send(pid, Signal::Quit)?;
+        wait::until("the server ends", PATIENCE, async || {
+            ensure!(!exists(pid), "it runs");
+            Ok(())
+        })
+        .await
+    }
+
+    /// As its unit would. A standby's start can wait for its agent.
+    pub async fn boot_server(&self) -> Result<()> {
+        if self.data.exists() && self.postmaster().is_none() {
+            self.pg_ctl_with("start", "--no-wait").await?;
+        }
+        Ok(())
+    }
+
+    fn postmaster(&self) -> Option<u32> {
+        fs::read_to_string(self.data.join("postmaster.pid")).ok()?.lines().next()?.parse().ok()
+    }
+
+    /// Ends everything, and nobody else is told.
+    pub async fn power_off(&mut self) -> Result<()> {
+        self.host.set_cable(Cable::Cut);
+        let mut service = self.service.take().context("not started")?;
+        kill_roles(&service)?;
+        service.kill().and_then(|()| service.wait())?;
+        self.quit_server().await
+    }
+
+    pub async fn power_on(&mut self) -> Result<()> {
+        self.host.set_cable(Cable::Whole);
+        self.boot_server().await?;
+        self.start_service()
+    }
+
     pub async fn stop_service(&mut self) -> Result<()> {
         let mut service = self.service.take().context("not started")?;
         send(service.id(), Signal::Terminate)?;
@@ -227,8 +286,7 @@ impl Drop for Stock<'_> {
             drop(service.kill());
             drop(service.wait());
         }
-        let pid_file = fs::read_to_string(self.data.join("postmaster.pid")).unwrap_or_default();
-        if let Some(pid) = pid_file.lines().next().and_then(|line| line.parse().ok()) {
+        if let Some(pid) = self.postmaster() {
             drop(send(pid, Signal::Quit));
         }
     }

@@ -50,7 +50,7 @@ async fn all_connect(play: &Playground, family: Family) -> Result<()> {
 }
 
 /// It runs with the loader and the libraries of its own distribution.
-fn mariadb_11() -> Result<Command> {
+pub fn mariadb_11() -> Result<Command> {
     let root = cache()?.join("mariadb-11.8/root");
     let libraries = root.join(format!("usr/lib/{}-linux-gnu", std::env::consts::ARCH));
     let files = std::fs::read_dir(&libraries).context("run: cargo xtask servers")?;

@@ -58,8 +58,7 @@ async fn set_up(family: Family, [db1, db2]: &mut [Host<'_>; 2]) -> Result<()> {
     ensure!(!db2.log().contains("cannot log in at the source"));
     Box::pin(a_lost_data_directory_is_rebuilt(db1, db2)).await?;
 
-    // An audit table that only applications may write. Of two reasons, status would give the first.
-    db1.value("SET GLOBAL require_secure_transport=OFF").await?;
+    // An audit table that only applications may write.
     db1.value("SET GLOBAL init_connect='INSERT INTO kept.t VALUES (CONNECTION_ID())'").await?;
     db2.stop_service().await?;
     db2.start_service()?;

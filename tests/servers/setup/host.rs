@@ -16,6 +16,9 @@ use crate::support::{Context, Family, Result, ensure, footprint, sql, wait};
 
 pub const PATIENCE: Duration = Duration::from_secs(120);
 
+/// Server options with which `init` and `join` need no restart on MariaDB.
+pub const READY: &str = "log_bin=binlog\nbind-address=0.0.0.0";
+
 /// MySQL's root has a password. MariaDB's logs in through the socket without one.
 const ROOT_PASSWORD: &str = "it's \\ a pässword";
 
@@ -214,6 +217,35 @@ impl<'a> Host<'a> {
         outcome(self.command(line)?).await
     }
 
+    /// Runs `init` or `join`, with a restart of the server if it asks for one.
+    pub async fn set_up(&mut self, line: &str) -> Result<()> {
+        let mut done = self.run(line).await?;
+        if done.code != Some(0) && done.err.contains("PLM142") {
+            self.stop_server(Signal::Terminate).await?;
+            self.start_server().await?;
+            done = self.run(line).await?;
+        }
+        done.succeeded().map(drop)
+    }
+
+    /// Starts a `plimsoll leave`, and returns when that waits for the service to be stopped.
+    pub async fn start_leaving(&self, command: Command) -> Result<Leaving> {
+        let log = self.home.join("leave.log");
+        let mut leaving = Leaving { process: self.spawn(command, "leave.log")?, log };
+        let waits = wait::until("leave waits for the service", PATIENCE, async || {
+            let said = fs::read_to_string(&leaving.log)?;
+            let waits = said.contains("Stop `plimsoll up`");
+            ensure!(waits || leaving.process.try_wait()?.is_some(), "{said}");
+            Ok(waits)
+        });
+        ensure!(waits.await?, "{}", fs::read_to_string(&leaving.log)?);
+        Ok(leaving)
+    }
+
+    pub fn set_cable(&self, cable: Cable) {
+        self.network.between(&[self.name], Way::Both, cable);
+    }
+
     /// What `systemctl start plimsoll` runs.
     pub fn start_service(&mut self) -> Result<()> {
         let unit = include_str!("../../../ops/systemd/plimsoll.service");
@@ -234,13 +266,8 @@ impl<'a> Host<'a> {
 
     /// Kills everything, and nobody else is told.
     pub async fn power_off(&mut self) -> Result<()> {
-        self.network.between(&[self.name], Way::Both, Cable::Cut);
-        let up = self.service.as_ref().context("not started")?.id();
-        send(up, Signal::Stop)?;
-        for role in fs::read_to_string(format!("/proc/{up}/task/{up}/children"))?.split_whitespace()
-        {
-            send(role.parse()?, Signal::Kill)?;
-        }
+        self.set_cable(Cable::Cut);
+        kill_roles(self.service.as_ref().context("not started")?)?;
         for process in [self.service.take(), self.server.take()].into_iter().flatten() {
             stop(Some(process), Signal::Kill).await?;
         }
@@ -248,21 +275,21 @@ impl<'a> Host<'a> {
     }
 
     pub async fn power_on(&mut self) -> Result<()> {
-        self.network.between(&[self.name], Way::Both, Cable::Whole);
+        self.set_cable(Cable::Whole);
         self.start_service()?;
         if self.installation.is_some() { self.start_server().await } else { Ok(()) }
     }
 
     /// After `power_off`: the host is back on the network, with empty disks.
     pub fn wipe(&mut self) -> Result<()> {
-        self.network.between(&[self.name], Way::Both, Cable::Whole);
+        self.set_cable(Cable::Whole);
         fs::remove_dir_all(&self.home)?;
         Ok(fs::create_dir_all(self.home.join("mysql/conf.d"))?)
     }
 
     /// As if Plimsoll's service were disabled.
     pub async fn power_on_server(&mut self) -> Result<()> {
-        self.network.between(&[self.name], Way::Both, Cable::Whole);
+        self.set_cable(Cable::Whole);
         self.start_server().await
     }
 
@@ -277,6 +304,30 @@ impl<'a> Host<'a> {
 
     pub fn log(&self) -> String {
         fs::read_to_string(self.home.join("plimsoll.log")).unwrap_or_default()
+    }
+}
+
+/// Stops `plimsoll up`, which would restart them, and kills its children.
+pub fn kill_roles(up: &Child) -> Result<()> {
+    let up = up.id();
+    send(up, Signal::Stop)?;
+    let roles = fs::read_to_string(format!("/proc/{up}/task/{up}/children"))?;
+    roles.split_whitespace().try_for_each(|role| send(role.parse()?, Signal::Kill))
+}
+
+/// A running `plimsoll leave`.
+pub struct Leaving {
+    process: Child,
+    log: PathBuf,
+}
+
+impl Leaving {
+    pub async fn finish(mut self) -> Result<()> {
+        let ended = wait::until("leave ends", PATIENCE, async || {
+            self.process.try_wait()?.context("it runs")
+        });
+        ensure!(ended.await?.success(), "{}", fs::read_to_string(&self.log)?);
+        Ok(())
     }
 }
 

@@ -6,16 +6,14 @@ use mysql_async::OptsBuilder;
 use mysql_async::prelude::Queryable;
 use serde_json::{Value, json};
 
-use super::host::{Host, PATIENCE, Site, with_logs};
+use super::host::{Host, PATIENCE, READY, Site, with_logs};
 use super::until_status;
 use super::writer::{self, Writer};
-use crate::support::{Context, Family, Result, Signal, ensure, on_one_family, sql, wait};
+use crate::support::{Context, Family, Result, ensure, on_one_family, sql, wait};
 
 on_one_family!(mariadb, Mariadb, the_cluster_survives_the_loss_of_each_host);
 
 const ROUTER_PORT: u16 = 3307;
-/// Server options with which `init` and `join` need no restart.
-const READY: &str = "log_bin=binlog\nbind-address=0.0.0.0";
 
 async fn the_cluster_survives_the_loss_of_each_host(family: Family) -> Result<()> {
     let names = ["db1", "db2", "db3"];
@@ -63,7 +61,7 @@ async fn build(family: Family, [db1, db2, db3]: &mut [Host<'_>; 3]) -> Result<()
 
     fs::write(db3.home.join("etc/remote"), "remote")?;
     let router = format!(
-        "\n[router]\nlisten = \"0.0.0.0:{ROUTER_PORT}\"\ncoordinators = [\"10.77.0.1:7100\"]\n\
+        "\n[router]\nlisten = \"0.0.0.0:{ROUTER_PORT}\"\nhttp = \"10.77.0.3:3308\"\ncoordinators = [\"10.77.0.1:7100\"]\n\
          users = [{{ name = \"remote\", password_file = \"remote\" }}]\n"
     );
     append(db3, &router)?;
@@ -88,7 +86,7 @@ pub(crate) async fn until_three_can_lead(host: &Host<'_>) -> Result<()> {
     .await
 }
 
-async fn until_whole(host: &Host<'_>) -> Result<()> {
+pub(super) async fn until_whole(host: &Host<'_>) -> Result<()> {
     until_three_can_lead(host).await?;
     until_status(host, "any host may be lost", |status| {
         let mut members = status["members"].as_array().into_iter().flatten();
@@ -121,7 +119,6 @@ async fn the_first_host_is_lost([db1, db2, db3]: &mut [Host<'_>; 3]) -> Result<(
     })
     .await?;
     db2.run("plimsoll invite").await?.succeeded()?;
-    db3.run("plimsoll invite").await?.failed_with("on a host that has a server")?;
 
     // Everything on db3 finds the leader without the host that its file names.
     db3.stop_service().await?;
@@ -181,14 +178,15 @@ async fn the_leaders_host_is_lost_with_its_store(
 /// It is promoted in the last step, so it must have every row.
 async fn the_first_host_is_reinstalled(
     family: Family,
-    [db1, db2, _]: &mut [Host<'_>; 3],
+    [db1, db2, db3]: &mut [Host<'_>; 3],
 ) -> Result<()> {
     let writer = Writer::start(db2);
     db1.power_off().await?;
     until_status(db2, "db1 is missed", |status| status["members"][0]["live"] == false).await?;
     db1.wipe()?;
     db1.install_with(family, true, READY).await?;
-    let printed = db2.run("plimsoll invite --replicas 1").await?.succeeded()?.out;
+    // The witness lacks the agents' password, and has db2 issue the invitation.
+    let printed = db3.run("plimsoll invite --replicas 1").await?.succeeded()?.out;
     let join = format!("{} --yes --agent-port 7011 --coordinator-port 7100", printed.trim());
     db1.run(&join).await?.failed_with("pass --replace")?;
     db1.run(&format!("{join} --replace --name db2")).await?.failed_with("already a member")?;
@@ -201,26 +199,20 @@ async fn the_first_host_is_reinstalled(
     db2.run("plimsoll verify").await?.succeeded().map(drop)
 }
 
-/// The steps of docs/operate/security.md. etcd's CA changes with the secret.
+/// etcd's CA changes with the secret.
 async fn the_secret_is_rotated(hosts: &[Host<'_>; 3]) -> Result<()> {
-    let old = fs::read_to_string(hosts[0].home.join("etc/secret"))?;
-    let (old, new) = (old.trim(), "a new secret of sufficient length");
-    for lines in [&[new, old][..], &[new]] {
-        for host in hosts {
-            let starts = || host.log().matches("started etcd").count();
-            let before = starts();
-            fs::write(host.home.join("etc/secret"), lines.join("\n"))?;
-            host.signal_service(Signal::Hangup)?;
-            wait::until("etcd restarts", PATIENCE, async || {
-                ensure!(starts() > before, "not yet");
-                Ok(())
-            })
-            .await?;
-            // The other hosts still have the previous lines.
-            until_three_can_lead(host).await?;
-        }
+    let secret = |host: &Host| fs::read_to_string(host.home.join("etc/secret"));
+    let starts = |host: &Host| host.log().matches("started etcd").count();
+    let (old, before) = (secret(&hosts[0])?, hosts.each_ref().map(starts));
+    let writer = Writer::start(&hosts[1]);
+    hosts[2].run("plimsoll rotate secret --yes").await?.succeeded()?;
+    for (host, before) in hosts.iter().zip(before) {
+        ensure!(secret(host)? != old && secret(host)? == secret(&hosts[0])?);
+        ensure!(starts(host) >= before + 2, "etcd has not restarted at {}", host.name);
     }
-    until_whole(&hosts[1]).await
+    until_whole(&hosts[1]).await?;
+    writer.goes_on().await?;
+    writer.finish_at(&hosts[1]).await
 }
 
 async fn two_hosts_are_lost([db1, db2, db3]: &mut [Host<'_>; 3]) -> Result<()> {

@@ -1,9 +1,11 @@
 //! The getting-started page, run on three hosts with stock servers, with the mistakes that a user can make on the way.
 
+mod chaos;
 mod encrypted;
 pub(super) mod host;
 mod host_loss;
 mod page;
+mod routine;
 mod settings;
 pub(super) mod tls;
 mod writer;

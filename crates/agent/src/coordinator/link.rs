@@ -4,6 +4,7 @@ use plimsoll_node::cluster::LogFormats;
 use plimsoll_node::config::AgentConfig;
 use plimsoll_node::wire::Identity;
 use plimsoll_replication::log::{LogHandle, Progress};
+use plimsoll_replication::report::saved_coordinators;
 use plimsoll_replication::report::{
     CoordinatorLink, Handle, Knowledge, LogIdentity, Registration, ServerAddress, View,
 };
@@ -13,7 +14,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use wal::Disk;
 
-use super::{addresses, view_cache};
+use super::view_cache;
 use crate::storage::open::is_made;
 
 /// What this agent says of itself; `log` once it is open.
@@ -57,7 +58,7 @@ pub(crate) fn link(
     stop: &CancellationToken,
 ) -> (Handle, watch::Receiver<Option<View>>) {
     let (mut link, handle, heard) = CoordinatorLink::new(
-        config.coordinators.clone(),
+        saved_coordinators::after(&config.coordinators, disk, &config.data_dir),
         identity.clone(),
         registration(config, None, None),
     );
@@ -71,7 +72,8 @@ pub(crate) fn link(
     let (shown, view) = watch::channel(None);
     let place = (disk.clone(), config.data_dir.clone());
     tasks.spawn(view_cache::keep(heard, shown, place, known, stop.clone()));
-    let saving = addresses::save(handle.watch_controls(), disk.clone(), config.data_dir.clone());
+    let saving =
+        saved_coordinators::save(handle.watch_controls(), disk.clone(), config.data_dir.clone());
     tasks.spawn(stop.clone().run_until_cancelled_owned(saving));
     (handle, view)
 }

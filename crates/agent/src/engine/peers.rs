@@ -39,7 +39,7 @@ impl LocalServer for Engine {
             (Inquiry::Inventory { known }, _) => {
                 to_vec(&mysql::inquiries::inventory(parts, known).await.as_deref())
             }
-            (Inquiry::Gtids | Inquiry::BinlogReaders, _) => {
+            (inquiry @ (Inquiry::Gtids | Inquiry::BinlogReaders | Inquiry::Accounts { .. }), _) => {
                 let answer = mysql::inquiries::ask_server(parts, inquiry).await;
                 to_vec(&answer.map_err(serde_json::Error::custom)?)
             }

@@ -20,7 +20,7 @@ const SOURCE_ROUNDS: u64 = 4;
 
 /// What an engine does for a rehearsal.
 pub(crate) trait Logins {
-    /// Logs in at this member's server, and reads the settings that the servers should share.
+    /// Logs in at this member's server, checks the privileges, and reads the settings that the servers should share.
     async fn own_settings(&self, own: &ServerConfig) -> Result<BTreeMap<String, String>, Failure>;
 
     /// Logs in as a probe of the source does.
@@ -59,8 +59,14 @@ pub(crate) async fn run(parts: HealthParts, own: ServerConfig, mut logins: impl 
         let source = controls.source.filter(|source| *source != parts.config.name);
         if source != tried || round % SOURCE_ROUNDS == 0 {
             let login = source.as_ref().and_then(|source| at(&own, controls.servers.get(source)?));
+            let earlier = found.source_refusal.clone().filter(|_| source == tried);
             let refusal = match &login {
-                Some(login) => logins.source(login).await.err().and_then(Failure::refusal),
+                Some(login) => match logins.source(login).await {
+                    Ok(()) => None,
+                    Err(Failure::Refused(reason)) => Some(reason),
+                    // A timeout does not show that a refusal has ended.
+                    Err(Failure::Unavailable) => earlier.map(|(_, reason)| reason),
+                },
                 None => None,
             };
             if let Some(error) = refusal.as_ref().filter(|_| found.source_refusal.is_none()) {

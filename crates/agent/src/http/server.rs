@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::Context;
 use axum::Router;
 use axum::http::StatusCode;
-use axum::routing::get;
+use axum::routing::{get, post};
 use plimsoll_node::explain::Code;
 use plimsoll_node::http::{BoundedListener, Door};
 use plimsoll_node::wire;
@@ -36,6 +36,7 @@ pub(crate) fn routes(parts: Parts) -> Router {
         .route("/v1/wait", get(token::wait))
         .route("/v1/throttle", get(throttle::throttle))
         .route("/v1/role", get(status::role))
+        .route("/v1/secrets", post(plimsoll_node::rotation::serve))
         .with_state(parts)
 }
 

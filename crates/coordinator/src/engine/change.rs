@@ -93,6 +93,10 @@ impl Engine {
             Wanted::Replaced(member) => Some(member.clone()),
             _ => None,
         };
+        let removed = match &wanted {
+            Wanted::Removed(member) => Some(member.clone()),
+            _ => None,
+        };
         let next = self.next(&config, wanted, ready)?;
         let generation = next.generation;
         if let Some(incoming) = &self.state.incoming {
@@ -114,6 +118,8 @@ impl Engine {
             Some(member) => Self::check_without(&config, &member)?,
             None => self.check_commits(&config, &next, ready)?,
         }
+        // Last, so that a refused removal changes nothing.
+        removed.iter().try_for_each(|member| self.vacate(member, ready))?;
         self.state.incoming = Some(next);
         self.state.widen();
         Ok(generation)
@@ -144,7 +150,7 @@ impl Engine {
                 }
             }
             Wanted::Removed(member) => {
-                self.let_go(&member, config.generation)?;
+                self.let_go(&member, config.generation, ready)?;
                 voters.retain(|voter| voter.member != member);
             }
             Wanted::Rule { tolerate, domains, weights } => {
@@ -269,7 +275,12 @@ impl Engine {
     }
 
     /// Whether the cluster can do without this member. One that was named and never counted is gone at once.
-    fn let_go(&mut self, member: &MemberName, generation: u64) -> Result<(), Replacing> {
+    fn let_go(
+        &mut self,
+        member: &MemberName,
+        generation: u64,
+        ready: &[Voter],
+    ) -> Result<(), Replacing> {
         if self.state.member(member).is_none() {
             return Err(Replacing::Unknown);
         }
@@ -279,14 +290,8 @@ impl Engine {
                 "{member} is the source: make another server the source first, with `plimsoll switchover`"
             )));
         }
-        if self.state.timestamps.needs(member) {
-            return Err(refused(format!(
-                "{member} runs an active timestamp server: move it first with `plimsoll timestamp \
-                 replace {member} --with NAME`; if every other member already runs one, add a \
-                 member before that"
-            )));
-        }
         if !self.state.counts(member) {
+            self.vacate(member, ready)?;
             self.state.members.retain(|known| known.name != *member);
             return Err(Replacing::Counts { generation });
         }

@@ -11,16 +11,22 @@ use plimsoll_replication::quorum::weights::Weighing;
 use super::{Asker, Command, Engine, Settings, Step, Wanted};
 
 /// The fewest voters that survive the loss of one.
-const FULL: usize = 3;
+pub(super) const FULL: usize = 3;
 
 impl Engine {
     /// At the start: the file describes only how the cluster began, so growth is no difference.
     pub(crate) fn outgrow(&mut self, settings: &Settings) {
+        self.grows = true;
         let state = &self.state;
         let timestamps = self.timestamp_servers_in_force().unwrap_or(settings.timestamps);
         let rule = state.newest().map_or(&state.rule, |config| &config.rule).clone();
-        let grown =
-            Settings { rule, members: state.members.clone(), timestamps, ..settings.clone() };
+        let grown = Settings {
+            rule,
+            source: state.source.clone(),
+            members: state.members.clone(),
+            timestamps,
+            ..settings.clone()
+        };
         self.differences = state.differences(&grown);
         // A degraded cluster may be down to one server, and gets three again when it is restored.
         if timestamps >= FULL || state.degraded.is_some() && state.members.len() >= FULL {

@@ -189,6 +189,10 @@ pub struct Engine {
     ahead: Option<String>,
     /// N, for the first appointment.
     timestamp_servers: usize,
+    /// Members come through `plimsoll join`, so a third voter brings three timestamp servers.
+    grows: bool,
+    /// It has given up its timestamp server to be removed, and must not get one back before that.
+    vacated: Option<MemberName>,
 }
 
 impl Engine {
@@ -216,7 +220,11 @@ impl Engine {
         }
         let differences = state.differences(settings);
         let (registered, timestamp_servers) = (BTreeMap::new(), settings.timestamps);
-        (Engine { state, registered, differences, ahead: None, timestamp_servers }, commands)
+        let (ahead, grows, vacated) = (None, false, None);
+        (
+            Engine { state, registered, differences, ahead, timestamp_servers, grows, vacated },
+            commands,
+        )
     }
 
     /// Takes one event in.

@@ -9,6 +9,8 @@ use plimsoll_replication::quorum::rule;
 use plimsoll_replication::timestamp::{Configuration, Replaced, Seat};
 use wal::Incarnation;
 
+use super::change;
+use super::grow::FULL;
 use super::{Asker, Command, Engine, Member, Replacing};
 
 impl Engine {
@@ -45,6 +47,7 @@ impl Engine {
         // Whoever was left out may be gone for good.
         let stays = |name: &MemberName| self.state.counts(name) && !self.state.leaves(name);
         members.retain(|one| self.host(&one.name).is_some() && stays(&one.name));
+        members.retain(|one| self.vacated.as_ref() != Some(&one.name));
         members.sort_by_key(|member| self.rank(member));
         // One of each failure domain before a second one of any: the time shall outlive a domain.
         let mut seen: BTreeMap<&DomainName, usize> = BTreeMap::new();
@@ -133,6 +136,52 @@ impl Engine {
                  store has only {known}: the store is an older copy; restore the newest one"
             )
         })
+    }
+
+    /// Succeeds once `member`, which is to be removed, runs no timestamp server. That server moves to another member.
+    /// Without one, a cluster that can grow again goes back to a single server.
+    pub(super) fn vacate(&mut self, member: &MemberName, ready: &[Voter]) -> Result<(), Replacing> {
+        const MOVING: Replacing = Replacing::Expected("its timestamp server is being moved");
+        let timestamps = &self.state.timestamps;
+        if !timestamps.needs(member) {
+            self.vacated.take_if(|vacated| vacated == member);
+            return Ok(());
+        }
+        if timestamps.change.is_some() {
+            return Err(MOVING);
+        }
+        if let Some(text) = self.lacks_configuration() {
+            return Err(Replacing::Refused(Coded::new(Code::STORE_OLD, text)));
+        }
+        let stays = |one: &&Member| {
+            one.name != *member && self.state.counts(&one.name) && !self.state.leaves(&one.name)
+        };
+        let mut others: Vec<&Member> = self.state.members.iter().filter(stays).collect();
+        let may_shrink = self.grows && others.len() < FULL;
+        let in_domain = |one: &Member| {
+            let shares =
+                |other: &&Member| other.domain == one.domain && timestamps.needs(&other.name);
+            self.state.members.iter().filter(stays).filter(shares).count()
+        };
+        others.retain(|one| is_among(&one.name, ready));
+        others.sort_by_key(|one| (timestamps.needs(&one.name), in_domain(one), self.rank(one)));
+        let best = others.iter().find_map(|one| self.host(&one.name));
+        match best.filter(|_| self.has_time(ready)) {
+            Some((with, instance)) if !timestamps.needs(&with) => {
+                self.state.timestamps.replace(member, &with, instance);
+            }
+            Some(only) if may_shrink => {
+                self.state.timestamps.follow([only]);
+                self.vacated = Some(member.clone());
+            }
+            _ => {
+                return Err(change::refused(format!(
+                    "{member} runs an active timestamp server, which no other member can take now: \
+                     start the stopped members, or add a member first"
+                )));
+            }
+        }
+        Err(MOVING)
     }
 
     /// Starts the change that has the timestamp server of `with` follow the one of `member`.

@@ -229,7 +229,7 @@ pub(super) fn not_ready(
         return Some(format!("its server is not replicating: {}", report.state));
     }
     if let Some(refusal) = entry.and_then(|entry| entry.details.rehearsal.own_refusal.as_ref()) {
-        return Some(format!("its server refuses new logins of its agent: {refusal}"));
+        return Some(format!("a new session of its agent fails at its server: {refusal}"));
     }
     report.unfit.as_ref().map(|unfit| unfit.text.clone())
 }

@@ -146,6 +146,21 @@ fn failover(api: &mut Api) {
         )
         .json::<TakingOver>(202, "This coordinator leads within a few seconds.")
         .errors(&[(409, "It is not the last running coordinator of a managed etcd.")]);
+    parsed(api.post(
+        "/v1/coordinators/move",
+        "moveCoordinator",
+        "Move the only coordinator to another host",
+    ))
+    .query::<To>(&[("to", "The member on that host. Required.")])
+    .json::<Moving>(202, "Started. That host's coordinator leads within a few seconds.")
+    .errors(&[(409, "The store is in etcd, or that host runs no coordinator."), STANDBY]);
+}
+
+/// A move of the coordinator has begun.
+#[derive(JsonSchema)]
+struct Moving {
+    /// The member whose host gets it.
+    to: MemberName,
 }
 
 /// A takeover has begun.

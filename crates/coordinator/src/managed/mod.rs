@@ -5,12 +5,13 @@
 //! The leader then adds the others, one learner at a time. etcd does all consensus.
 //!
 //! [`peers`]: what the coordinators tell each other. [`plan`]: the leader's decisions, which [`leader`] carries
-//! out. [`node`]: this host's etcd. This file: which store the coordinator uses.
+//! out. [`node`]: this host's etcd. [`transfer`]: the embedded store's way to another host. This file: which store the coordinator uses.
 
 mod leader;
 mod node;
 mod peers;
 mod plan;
+mod transfer;
 
 use std::fs;
 use std::time::Duration;
@@ -31,13 +32,14 @@ use self::node::{Directory, Node, Process};
 pub(crate) use self::peers::Peers;
 pub use self::peers::SHARED_KEYS;
 pub use self::plan::{CoordinatorState, CoordinatorStatus};
+use self::transfer::Transfer;
 use crate::run::Outputs;
 use crate::seat::Seat;
 use crate::store::{
     Configured, DocumentStore, EMBEDDED_FILE, EmbeddedStore, EtcdStore, Leader, Lease, Store,
 };
 
-/// The embedded store's name after its content has moved to etcd.
+/// The embedded store's name after its content has moved to etcd, or to another host.
 const MOVED: &str = "coordinator.redb.moved";
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 /// For conditions that cost nothing to check.
@@ -48,6 +50,12 @@ const HEARD_WITHIN: Duration = Duration::from_secs(3);
 const QUORUM_WITHIN: Duration = Duration::from_secs(15);
 /// After a failed attempt to leave the embedded store.
 const RETRY_AFTER: Duration = Duration::from_secs(60);
+
+/// Whether this host has the embedded store, or an etcd node.
+pub fn has_managed_store(managed: &ManagedEtcd) -> bool {
+    managed.data_dir.join(EMBEDDED_FILE).exists()
+        || !matches!(Directory::new(managed).load(), Ok(None))
+}
 
 /// Runs the coordinator on the store that this host has at the moment.
 pub(crate) struct Manager {
@@ -64,6 +72,13 @@ enum Interruption {
     Removed,
     Takeover,
     NewSecret,
+}
+
+/// Where the embedded store's content goes.
+enum Destination {
+    Etcd(Process, EtcdStore),
+    /// Another coordinator's address.
+    Host(String),
 }
 
 /// The coordinator's connection to this host's node.
@@ -85,24 +100,59 @@ impl Manager {
         let announce = self.peers.clone().announce(self.identity.clone());
         tokio::spawn(announcing.run_until_cancelled_owned(announce));
 
-        if let Some(store) = self.embedded_store(&directory).await? {
-            Box::pin(self.use_embedded(&store, &directory, &stop)).await?;
-        }
+        let mut may_create = self.managed.first;
         while !stop.is_cancelled() {
-            let node = match directory.load()? {
-                Some(node) => node,
-                None => {
-                    self.forget_node(&directory)?;
-                    let Some(node) = stop.run_until_cancelled(self.wait_as_spare()).await else {
-                        break;
-                    };
-                    directory.save(&node)?;
-                    node
-                }
-            };
-            Box::pin(self.use_etcd(&node, &directory, &stop)).await?;
+            if let Some(store) =
+                self.embedded_store(&directory, std::mem::take(&mut may_create)).await?
+            {
+                Box::pin(self.use_embedded(&store, &directory, &stop)).await?;
+            } else if let Some(node) = directory.load()? {
+                Box::pin(self.use_etcd(&node, &directory, &stop)).await?;
+            } else {
+                stop.run_until_cancelled(Box::pin(self.wait_for_a_store(&directory)))
+                    .await
+                    .transpose()?;
+            }
         }
         Ok(())
+    }
+
+    /// Until this host has an etcd node, or the embedded store.
+    async fn wait_for_a_store(&self, directory: &Directory) -> anyhow::Result<()> {
+        self.forget_node(directory)?;
+        let folder = &self.managed.data_dir;
+        let sending = async {
+            if let Some(transfer) = Transfer::pending(folder)? {
+                tokio::select! {
+                    () = transfer.send(&self.identity) => {}
+                    () = self.another_leads() => Transfer::forget(folder)?,
+                }
+            }
+            std::future::pending().await
+        };
+        let receiving = async {
+            loop {
+                let transfer = self.peers.next_transfer().await;
+                if self.peers.leader().is_none()
+                    && transfer
+                        .install(folder)
+                        .await
+                        .context("cannot save the coordinator's store")?
+                {
+                    info!("the coordinator's store has moved to this host");
+                    return Ok(());
+                }
+            }
+        };
+        let joining = async {
+            let node = self.wait_as_spare().await;
+            Transfer::forget(folder).and_then(|()| directory.save(&node))
+        };
+        tokio::select! {
+            failed = sending => failed,
+            done = receiving => done,
+            done = joining => done,
+        }
     }
 
     fn forget_node(&self, directory: &Directory) -> anyhow::Result<()> {
@@ -111,7 +161,11 @@ impl Manager {
     }
 
     /// The embedded store, if it has content or this host is to create the cluster.
-    async fn embedded_store(&self, directory: &Directory) -> anyhow::Result<Option<EmbeddedStore>> {
+    async fn embedded_store(
+        &self,
+        directory: &Directory,
+        may_create: bool,
+    ) -> anyhow::Result<Option<EmbeddedStore>> {
         let folder = &self.managed.data_dir;
         if folder.join(EMBEDDED_FILE).exists() {
             let store = EmbeddedStore::open(folder)?;
@@ -119,7 +173,7 @@ impl Manager {
                 return Ok(Some(store));
             }
         }
-        if !self.managed.first || folder.join(MOVED).exists() || directory.load()?.is_some() {
+        if !may_create || folder.join(MOVED).exists() || directory.load()?.is_some() {
             return Ok(None);
         }
         // After the loss of its disk, this host must not create a second cluster with its server as the source.
@@ -155,7 +209,7 @@ impl Manager {
         Ok(reason)
     }
 
-    /// Until its content is in etcd, or `stop`.
+    /// Until its content has moved, or `stop`.
     async fn use_embedded(
         &self,
         embedded: &EmbeddedStore,
@@ -163,25 +217,39 @@ impl Manager {
         stop: &CancellationToken,
     ) -> anyhow::Result<()> {
         let source = Configured::Embedded(embedded.clone());
-        let mut pause = Duration::ZERO;
-        loop {
+        let (folder, mut pause) = (&self.managed.data_dir, Duration::ZERO);
+        let destination = loop {
             self.forget_node(directory)?;
-            let preparing = Box::pin(self.prepare_etcd(directory, pause));
-            let prepared = self.campaign((&self.config, source.clone()), async {}, preparing, stop);
-            let Some((process, target)) = prepared.await? else { return Ok(()) };
-            let copied = Box::pin(copy(&source, &target)).await;
-            process.stop().await;
-            match copied.and_then(|node| directory.save(&node)) {
-                Ok(()) => break,
+            Transfer::forget(folder)?;
+            // Only an operator's request cancels the preparation, and `Process` stops etcd when it is dropped.
+            let until = async {
+                tokio::select! {
+                    (process, target) = Box::pin(self.prepare_etcd(directory, pause)) => Destination::Etcd(process, target),
+                    to = self.peers.move_requested() => Destination::Host(to),
+                }
+            };
+            let ended = self.campaign((&self.config, source.clone()), async {}, until, stop);
+            let moved = match ended.await? {
+                None => return Ok(()),
+                Some(Destination::Etcd(process, target)) => {
+                    let copied = Box::pin(copy(&source, &target)).await;
+                    process.stop().await;
+                    copied.and_then(|node| directory.save(&node)).map(|()| "etcd".to_owned())
+                }
+                Some(Destination::Host(to)) => {
+                    Transfer::prepare(&source, folder, to.clone()).await.map(|()| to)
+                }
+            };
+            match moved {
+                Ok(destination) => break destination,
                 Err(error) => warn_of_failed_move(&error),
             }
             pause = RETRY_AFTER;
-        }
-        let folder = &self.managed.data_dir;
+        };
         fs::rename(folder.join(EMBEDDED_FILE), folder.join(MOVED))
-            .and_then(|()| fs::File::open(folder)?.sync_all())
+            .and_then(|()| transfer::sync(folder))
             .with_context(|| format!("cannot rename {EMBEDDED_FILE} in {}", folder.display()))?;
-        info!("the coordinator's store has moved to etcd");
+        info!("the coordinator's store has moved to {destination}");
         Ok(())
     }
 
@@ -409,5 +477,5 @@ async fn copy(from: &Configured, to: &EtcdStore) -> anyhow::Result<Node> {
 
 fn warn_of_failed_move(error: &anyhow::Error) {
     warn!(code = %Code::COORDINATORS_DEGRADED, error = causes(error.as_ref()),
-        "cannot move the coordinator's store to etcd; it stays on this host");
+        "cannot move the coordinator's store; it stays on this host");
 }

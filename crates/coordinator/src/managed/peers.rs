@@ -8,16 +8,19 @@ use plimsoll_node::cluster::MemberName;
 use plimsoll_node::config::{CoordinatorConfig, ManagedEtcd};
 use plimsoll_node::explain::{Code, Coded};
 use plimsoll_node::wire::{self, Connection, Identity, PeerRole};
-use plimsoll_replication::report::{MAX_BODY, Redirect};
+use plimsoll_replication::report::Redirect;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
+use super::transfer::{STORE, Transfer};
 use crate::store::{EtcdMember, Leader};
 
 /// Coordinator to coordinator, unanswered: [`Hello`].
 const HELLO: u8 = 70;
+/// A store with its whole event history.
+const MESSAGE_MAX: usize = 8 << 20;
 /// A hello is also sent whenever it changes.
 const SEND_EVERY: Duration = Duration::from_millis(500);
 /// A coordinator whose last hello is older is down.
@@ -87,6 +90,9 @@ struct Shared {
     /// When a leader was last heard, this coordinator included.
     led: Mutex<Option<Instant>>,
     takeover: Notify,
+    /// The last address that an operator has named for the embedded store.
+    destination: watch::Sender<String>,
+    transfer: watch::Sender<Option<Transfer>>,
 }
 
 impl Peers {
@@ -117,6 +123,8 @@ impl Peers {
             node_changed: Mutex::new(Instant::now()),
             led: Mutex::default(),
             takeover: Notify::new(),
+            destination: watch::Sender::default(),
+            transfer: watch::Sender::default(),
         }))
     }
 
@@ -226,11 +234,45 @@ impl Peers {
         self.0.takeover.notified().await;
     }
 
+    /// Has the leader move the embedded store to the host of `to`. An error says why not.
+    pub fn request_move(&self, to: &MemberName) -> Result<(), String> {
+        if self.own().node.is_some() {
+            return Err("the store is in etcd, and the leader leaves the source's host by itself"
+                .to_owned());
+        }
+        let target = self.live().into_iter().find(|one| one.member == *to && one.node.is_none());
+        let target = target.ok_or_else(|| {
+            format!("no other coordinator runs on the host of {to}: start Plimsoll there, or run `plimsoll coordinator enable`")
+        })?;
+        self.0.destination.send_replace(target.address.listen);
+        Ok(())
+    }
+
+    /// The address in the next such request.
+    pub(super) async fn move_requested(&self) -> String {
+        let mut requests = self.0.destination.subscribe();
+        drop(requests.changed().await);
+        requests.borrow().clone()
+    }
+
+    pub(super) async fn next_transfer(&self) -> Transfer {
+        let mut transfers = self.0.transfer.subscribe();
+        loop {
+            drop(transfers.changed().await);
+            if let Some(transfer) = transfers.borrow_and_update().clone() {
+                return transfer;
+            }
+        }
+    }
+
     /// Records another coordinator's hellos until its connection ends.
     pub async fn listen(&self, connection: Connection) {
         let (_sender, receiver) = connection.split();
-        let (mut receiver, own) = (receiver.with_limit(MAX_BODY), self.own().member);
+        let (mut receiver, own) = (receiver.with_limit(MESSAGE_MAX), self.own().member);
         while let Ok(Ok(Some(message))) = timeout(SILENCE, receiver.next()).await {
+            if message.kind == STORE {
+                self.0.transfer.send_replace(message.json().ok());
+            }
             match message.json::<Hello>() {
                 // A configured address can be another name of this host.
                 Ok(hello) if message.kind == HELLO && hello.member != own => {

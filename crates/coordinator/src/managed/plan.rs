@@ -20,6 +20,9 @@ pub struct CoordinatorStatus {
     pub member: MemberName,
     /// Where agents and routers reach the coordinator.
     pub listen: String,
+    /// Its `coordinator.http`; `null` while it is down.
+    #[serde(default)]
+    pub http: Option<String>,
     /// What it does.
     pub state: CoordinatorState,
 }
@@ -146,7 +149,8 @@ impl Facts {
                 Some(_) => CoordinatorState::Spare,
             };
             let listen = running.map(|one| &one.address.listen).or(self.known.get(member))?;
-            Some(CoordinatorStatus { member: member.clone(), listen: listen.clone(), state })
+            let http = running.map(|one| one.address.http.clone());
+            Some(CoordinatorStatus { member: member.clone(), listen: listen.clone(), http, state })
         };
         self.members.iter().filter_map(status).collect()
     }

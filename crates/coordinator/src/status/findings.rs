@@ -260,7 +260,7 @@ impl Findings {
             if let Some(refusal) = entry.and_then(|one| one.details.rehearsal.own_refusal.as_ref())
             {
                 let text = format!(
-                    "{}: its server refuses new logins of its agent: {refusal}",
+                    "{}: a new session of its agent fails at its server: {refusal}",
                     member.name
                 );
                 self.alarm(Code::SERVER_LOGIN, text);

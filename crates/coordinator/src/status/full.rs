@@ -43,10 +43,24 @@ pub struct Extras {
     pub switchover_refused: Option<String>,
     /// Each host's coordinator; empty without `coordinator.managed_etcd`.
     pub coordinators: Vec<CoordinatorStatus>,
+    /// The routers that are connected to the leading coordinator.
+    pub routers: Vec<RouterStatus>,
     /// Each single failure after which writes would not resume by themselves, the source's first.
     pub risks: Vec<Risk>,
     #[schemars(skip)]
     pub members: Vec<MemberExtras>,
+}
+
+/// A connected router.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[doc(hidden)]
+pub struct RouterStatus {
+    /// The address that it connects from.
+    pub peer: String,
+    /// Its `router.listen`; `null` for a router older than 0.2.0.
+    pub listen: Option<String>,
+    /// Its `router.http`, if it has one.
+    pub http: Option<String>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -112,6 +126,11 @@ impl Extras {
             automatic_failover: Some(automatic && !controls.observe && !controls.paused),
             switchover_refused: source.and_then(|entry| entry.details.switchover_refused.clone()),
             coordinators: board.coordinators.clone(),
+            routers: Vec::from_iter(board.routers.iter().map(|(peer, ports)| RouterStatus {
+                peer: peer.to_string(),
+                listen: ports.listen.clone(),
+                http: ports.http.clone(),
+            })),
             risks: Vec::new(),
             members: picture.state.members.iter().map(member).collect(),
         }

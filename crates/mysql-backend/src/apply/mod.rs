@@ -69,6 +69,8 @@ pub use adopt::{At, adopt};
 pub(crate) use checkpoint::UNFINISHED_SEED;
 pub use checkpoint::{Checkpoint, Role, mark_source, place, read as read_checkpoint};
 #[doc(hidden)]
+pub use ddl::overrides::revert as revert_temporary_changes;
+#[doc(hidden)]
 pub use ddl::{fuzz_statement, rewrite::APPLIER_COMMENT};
 pub use error::{Error, Place};
 pub use feed::Seen;

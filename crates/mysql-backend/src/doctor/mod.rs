@@ -43,6 +43,8 @@ pub use finding::{Finding, Mend, Verdict, sound};
 #[doc(hidden)]
 pub use fix::merged_option_file;
 pub use fix::{option_file, run, statements};
+#[doc(hidden)]
+pub use probe::lacking_privileges;
 pub use probe::{facts, inventory};
 #[doc(hidden)]
 pub use waiting::read_only_source;

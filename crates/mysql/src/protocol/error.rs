@@ -114,6 +114,12 @@ impl Error {
         matches!(self, Error::Server { code: ER_CON_COUNT, .. })
     }
 
+    /// The server does not accept this user and password.
+    #[doc(hidden)]
+    pub fn is_refused_login(&self) -> bool {
+        matches!(self, Error::Server { code, .. } if crate::server::LOGIN_REFUSED.contains(code))
+    }
+
     /// Whatever a new connection may cure is `Reconnect`.
     pub fn class(&self) -> ErrorClass {
         match self {

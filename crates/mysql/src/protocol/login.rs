@@ -6,9 +6,10 @@ use std::io;
 use bytes::BytesMut;
 use mysql_common::auth::plugins::{AuthProc, ChallengeResponsePlugin, Context};
 use mysql_common::constants::{CapabilityFlags, MariadbCapabilities};
-use mysql_common::packets::{AuthPlugin, HandshakeResponse, SslRequest};
+use mysql_common::packets::{AuthPlugin, HandshakeResponse};
 use mysql_common::proto::MySerialize;
-use plimsoll_node::config::{ServerConfig, TlsMode};
+use plimsoll_node::config::{PasswordSha1, ServerConfig, TlsMode};
+use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::UnixStream;
@@ -26,11 +27,25 @@ const MAX_PACKET: u32 = 1 << 30;
 const COLLATION_UTF8MB4: u8 = 45;
 /// Behind the capabilities and the largest packet.
 const COLLATION_AT: usize = 8;
+const SSL_REQUEST_BYTES: usize = 32;
 /// Rounds of an authentication: a switch, a key, an answer, and some to spare.
 const MAX_ROUNDS: usize = 8;
 const ER_ACCESS_DENIED: u16 = 1045;
+const NATIVE: &[u8] = b"mysql_native_password";
 const PLUGINS: [&[u8]; 4] =
-    [b"caching_sha2_password", b"mysql_native_password", b"client_ed25519", b"sha256_password"];
+    [b"caching_sha2_password", NATIVE, b"client_ed25519", b"sha256_password"];
+
+pub fn sha1(bytes: &[u8]) -> [u8; 20] {
+    let mut hash = [0; 20];
+    hash.copy_from_slice(digest(&SHA1_FOR_LEGACY_USE_ONLY, bytes).as_ref());
+    hash
+}
+
+/// For `mysql_native_password`: turns a password's SHA-1 into the proof, and back. `stored` is that SHA-1's SHA-1.
+pub fn native_mask(bytes: &[u8; 20], nonce: &[u8], stored: &[u8; 20]) -> [u8; 20] {
+    let mask = sha1(&[nonce, stored].concat());
+    std::array::from_fn(|index| bytes[index] ^ mask[index])
+}
 
 /// Likely causes of a refused login that the server cannot name, to append to its message.
 pub(crate) fn refusal_notes(server: &ServerConfig, port: u16) -> String {
@@ -88,11 +103,33 @@ impl Connection {
     /// [`Error`]; nothing of the connection is left.
     #[doc(hidden)]
     pub async fn connect(server: &ServerConfig, manner: &Manner) -> Result<Connection, Error> {
-        match (Self::open_at(server, manner, server.port).await, server.fallback_port) {
-            (Err(error), Some(port)) if error.is_full() => {
-                Self::open_at(server, manner, port).await
+        let attempt = |server: ServerConfig| async move {
+            match (Self::open_at(&server, manner, server.port).await, server.fallback_port) {
+                (Err(error), Some(port)) if error.is_full() => {
+                    Self::open_at(&server, manner, port).await
+                }
+                (result, _) => result,
             }
-            (result, _) => result,
+        };
+        server.log_in(Error::is_refused_login, attempt).await
+    }
+
+    /// Reads a server's greeting without logging in. The server counts that as an aborted connection.
+    ///
+    /// # Errors
+    /// [`Error`].
+    pub async fn greeting_of(host: &str, port: u16) -> Result<Greeting, Error> {
+        let unreachable = |source| Error::Unreachable { address: format!("{host}:{port}"), source };
+        let stream = connect(host, port).await.map_err(unreachable)?;
+        Greeting::decode(&Connection::new(stream).answer().await?)
+    }
+
+    fn new(stream: Box<dyn Stream>) -> Connection {
+        Connection {
+            stream,
+            packets: PacketBuffer::new(LOGIN_PACKET_BYTES),
+            greeting: Greeting::default(),
+            doing: "logging in",
         }
     }
 
@@ -126,12 +163,7 @@ impl Connection {
         server: &ServerConfig,
         manner: &Manner,
     ) -> Result<Connection, Error> {
-        let mut connection = Connection {
-            stream,
-            packets: PacketBuffer::new(LOGIN_PACKET_BYTES),
-            greeting: Greeting::default(),
-            doing: "logging in",
-        };
+        let mut connection = Connection::new(stream);
         connection.login(transport, server, manner).await?;
         Ok(connection)
     }
@@ -195,24 +227,26 @@ impl Connection {
         let packet = self.answer().await?;
         self.greeting = Greeting::decode(&packet)?;
         let greeting = &self.greeting;
-        let (plugin, nonce) = (greeting.plugin.clone(), greeting.nonce.clone());
+        let plugin = if server.password_sha1.is_some() { NATIVE } else { &greeting.plugin };
+        let (plugin, nonce) = (plugin.to_vec(), greeting.nonce.clone());
         let mut capabilities = CapabilityFlags::CLIENT_PROTOCOL_41
             | CapabilityFlags::CLIENT_SECURE_CONNECTION
             | CapabilityFlags::CLIENT_PLUGIN_AUTH
             | manner.capabilities;
         // As in the servers' own clients and the SQL driver, a Unix socket is not encrypted.
-        let tls = if transport == Transport::Socket { &TlsMode::Disabled } else { &server.tls };
-        let transport = match tls::connector(tls)? {
-            None => transport,
-            Some(connector) => {
-                if !greeting.capabilities.contains(CapabilityFlags::CLIENT_SSL) {
-                    return Err(Error::NoTls);
-                }
-                capabilities |= CapabilityFlags::CLIENT_SSL;
-                self.upgrade(&connector, capabilities, &server.host).await?;
-                Transport::Tls
+        let offers_tls = greeting.capabilities.contains(CapabilityFlags::CLIENT_SSL);
+        let connector = match &server.tls {
+            _ if transport == Transport::Socket => None,
+            TlsMode::Disabled if server.unverified_tls && offers_tls => {
+                Some(tls::unverified_connector(&server.host)?)
             }
+            mode => tls::connector(mode)?,
         };
+        if connector.is_some() && !offers_tls {
+            return Err(Error::NoTls);
+        }
+        capabilities.set(CapabilityFlags::CLIENT_SSL, connector.is_some());
+        let transport = if connector.is_some() { Transport::Tls } else { transport };
         let mut authentication = Authentication::start(plugin, nonce, server, transport)?;
         let proof = authentication.first_answer()?;
         let response = HandshakeResponse::new(
@@ -230,20 +264,23 @@ impl Connection {
         response.serialize(&mut payload);
         // mysql_common takes no collation.
         payload[COLLATION_AT] = manner.collation;
+        if let Some(connector) = connector {
+            self.upgrade(&connector, &payload[..SSL_REQUEST_BYTES], &server.host).await?;
+        }
         self.send(&payload).await?;
         self.authenticate(authentication, server, transport).await
     }
 
+    /// `request` must be how the handshake response begins. Servers take the capabilities from it, and MySQL refuses
+    /// another collation later.
     async fn upgrade(
         &mut self,
         connector: &tokio_rustls::TlsConnector,
-        capabilities: CapabilityFlags,
+        request: &[u8],
         host: &str,
     ) -> Result<(), Error> {
         let fail = |source| Error::Tls { host: host.to_owned(), source };
-        let mut payload = Vec::new();
-        SslRequest::new(capabilities, MAX_PACKET, COLLATION_UTF8MB4).serialize(&mut payload);
-        self.send(&payload).await?;
+        self.send(request).await?;
         self.packets.sequence = self.packets.sequence.wrapping_add(1);
         let name = ServerName::try_from(host.to_owned())
             .map_err(|error| fail(io::Error::new(io::ErrorKind::InvalidInput, error)))?;
@@ -305,6 +342,8 @@ pub struct Greeting {
     pub capabilities: CapabilityFlags,
     pub mariadb_capabilities: MariadbCapabilities,
     pub collation: u8,
+    /// The status flags of a new session.
+    pub status: u16,
     plugin: Vec<u8>,
     nonce: Vec<u8>,
 }
@@ -319,6 +358,7 @@ impl Default for Greeting {
             capabilities: CapabilityFlags::empty(),
             mariadb_capabilities: MariadbCapabilities::empty(),
             collation: 0,
+            status: 0,
             plugin: Vec::new(),
             nonce: Vec::new(),
         }
@@ -342,7 +382,7 @@ impl Greeting {
         reader.u8()?;
         let low = u32::from(reader.u16()?);
         let collation = reader.u8()?;
-        reader.u16()?;
+        let status = reader.u16()?;
         let high = u32::from(reader.u16()?);
         let nonce_len = usize::from(reader.u8()?);
         reader.take(6)?;
@@ -362,6 +402,7 @@ impl Greeting {
             capabilities,
             mariadb_capabilities,
             collation,
+            status,
             plugin,
             nonce,
         })
@@ -388,6 +429,7 @@ struct Authentication<'a> {
     plugin: Vec<u8>,
     nonce: Vec<u8>,
     password: &'a [u8],
+    sha1: Option<PasswordSha1>,
     transport: Transport,
     procedure: AuthProc,
 }
@@ -403,16 +445,28 @@ impl<'a> Authentication<'a> {
         if plugin == b"mysql_clear_password" || plugin == b"mysql_old_password" {
             return Err(Error::ClearPassword { plugin: name });
         }
-        if !PLUGINS.contains(&plugin.as_slice()) {
+        if !PLUGINS.contains(&plugin.as_slice())
+            || server.password_sha1.is_some() && plugin != NATIVE
+        {
             return Err(Error::Plugin { plugin: name });
         }
         let procedure = AuthProc::init(&AuthPlugin::from_bytes(&plugin))
             .map_err(|_| Error::Plugin { plugin: name })?;
         let password = server.password.reveal().as_bytes();
-        Ok(Authentication { plugin, nonce, password, transport, procedure })
+        Ok(Authentication {
+            plugin,
+            nonce,
+            password,
+            sha1: server.password_sha1,
+            transport,
+            procedure,
+        })
     }
 
     fn first_answer(&mut self) -> Result<Vec<u8>, Error> {
+        if let Some(PasswordSha1(once)) = self.sha1 {
+            return Ok(native_mask(&once, &self.nonce, &sha1(&once)).to_vec());
+        }
         let nonce = self.nonce.clone();
         Ok(self.answer(&nonce)?.unwrap_or_default())
     }

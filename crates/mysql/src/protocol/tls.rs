@@ -1,4 +1,4 @@
-//! TLS towards a server: verify-ca and verify-full.
+//! TLS towards a server.
 
 use plimsoll_node::config::TlsMode;
 use plimsoll_node::server_tls::{self, BadCaFile};
@@ -13,4 +13,10 @@ use super::Error;
 pub fn connector(mode: &TlsMode) -> Result<Option<TlsConnector>, Error> {
     server_tls::connector(mode)
         .map_err(|BadCaFile { path, source }| Error::CertificateFile { path, source })
+}
+
+/// Accepts any certificate of `host`.
+pub fn unverified_connector(host: &str) -> Result<TlsConnector, Error> {
+    server_tls::unverified_connector()
+        .map_err(|error| Error::Tls { host: host.to_owned(), source: std::io::Error::other(error) })
 }

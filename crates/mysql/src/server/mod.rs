@@ -11,6 +11,7 @@
 //!
 //! Does not: read the binlog (tail), apply anything (apply), decide who is source (agent).
 
+mod accounts;
 mod binlog_end;
 #[doc(hidden)]
 pub mod binlog_readers;
@@ -40,6 +41,8 @@ mod variables;
 pub mod version;
 
 #[doc(hidden)]
+pub use accounts::accounts;
+#[doc(hidden)]
 pub use binlog_end::status as binlog_status;
 pub use binlog_end::{binlog_end, first_binlog_file};
 #[doc(hidden)]
@@ -54,7 +57,8 @@ pub use mysql_async::InfileData;
 pub use native::{Native, Upstream, native, replicate, resume, stop_replicating, withdraw};
 #[doc(hidden)]
 pub use release::{
-    clear_release_mark, is_released, release_mark, signal_release, write_release_mark,
+    RELEASE_MARK_QUERY, RELEASE_VARIABLES, clear_release_mark, release_mark, release_signal,
+    signal_release, write_release_mark,
 };
 #[doc(hidden)]
 pub use row_stream::RowStream;
@@ -64,6 +68,7 @@ pub use schema::is_own_table;
 #[doc(hidden)]
 pub use semi_sync::install_semi_sync;
 pub use semi_sync::{SemiSync, disable_semi_sync, enable_semi_sync, leave_semi_sync, semi_sync};
+pub(crate) use session::LOGIN_REFUSED;
 pub use session::{Row, Session, options, quote, quote_bytes, quote_name, text};
 #[doc(hidden)]
 pub use shared_settings::SHARED_SETTINGS;

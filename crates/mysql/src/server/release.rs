@@ -1,6 +1,6 @@
 //! The mark that `plimsoll release` leaves on a source: the row in `plimsoll.released`.
 
-use super::{Error, Session};
+use super::{Error, Session, Variables};
 
 /// No such database; no such table.
 const MISSING: [u16; 2] = [1049, 1146];
@@ -17,15 +17,22 @@ pub async fn signal_release(session: &mut Session) -> Result<(), Error> {
     Ok(())
 }
 
-/// Whether semi-sync is off because of a release, by that signal or by the mark.
+/// Reads what [`release_signal`] needs, and whether the server takes writes.
 #[doc(hidden)]
-pub async fn is_released(session: &mut Session) -> Result<bool, Error> {
-    let timeout = match super::semi_sync(session).await? {
-        Some(now) if now.enabled => return Ok(false),
-        Some(now) => session.value(format!("SELECT @@GLOBAL.{}", timeout_name(&now))).await?,
-        None => None,
-    };
-    Ok(timeout.as_deref() == Some(RELEASED_TIMEOUT) || release_mark(session).await?.is_some())
+pub const RELEASE_VARIABLES: &str = "SHOW GLOBAL VARIABLES WHERE Variable_name LIKE 'rpl_semi_sync_%' \
+     OR Variable_name IN ('read_only', 'super_read_only', 'offline_mode')";
+
+/// Returns a row if the server has the mark.
+#[doc(hidden)]
+pub const RELEASE_MARK_QUERY: &str =
+    "SELECT released_at FROM plimsoll.released WHERE server_id = @@GLOBAL.server_id";
+
+/// Whether semi-sync is off because of a release. `None` if only the mark can tell.
+#[doc(hidden)]
+pub fn release_signal(variables: &Variables) -> Option<bool> {
+    let now = super::SemiSync::of(variables, &Variables::default())?;
+    let is_signaled = variables.get(&timeout_name(&now)) == Some(RELEASED_TIMEOUT);
+    (now.enabled || is_signaled).then_some(!now.enabled)
 }
 
 fn timeout_name(now: &super::SemiSync) -> String {
@@ -36,8 +43,7 @@ fn timeout_name(now: &super::SemiSync) -> String {
 /// with a backup of another server does not count.
 #[doc(hidden)]
 pub async fn release_mark(session: &mut Session) -> Result<Option<String>, Error> {
-    let sql = "SELECT released_at FROM plimsoll.released WHERE server_id = @@GLOBAL.server_id";
-    match session.value(sql).await {
+    match session.value(RELEASE_MARK_QUERY).await {
         Err(error) if error.number().is_some_and(|number| MISSING.contains(&number)) => Ok(None),
         found => found.map_err(|error| error.or_privilege("read its schema plimsoll", "SELECT")),
     }

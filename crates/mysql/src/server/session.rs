@@ -22,7 +22,7 @@ type Call<'a, T> = Pin<Box<dyn Future<Output = Result<T, Error>> + Send + 'a>>;
 /// Too many connections.
 const TOO_MANY_CONNECTIONS: u16 = 1040;
 /// Access denied; the account's plugin is unknown; the account is locked; the password expired.
-const LOGIN_REFUSED: [u16; 5] = [1045, 1524, 1698, 3118, 1862];
+pub(crate) const LOGIN_REFUSED: [u16; 5] = [1045, 1524, 1698, 3118, 1862];
 /// A dead peer is noticed although nothing is sent.
 const KEEPALIVE: Duration = Duration::from_secs(30);
 /// The protocol's limit. The server enforces its own `max_allowed_packet`.
@@ -53,17 +53,22 @@ impl Session {
     /// [`Error::Connect`], [`Error::Login`], [`Error::Full`], [`Error::Deadline`].
     #[doc(hidden)]
     pub async fn open(config: &ServerConfig, deadline: Duration) -> Result<Session, Error> {
-        match Session::connect_to(config, config.port, deadline).await {
-            Err(full @ Error::Full { .. }) => match config.fallback_port {
-                Some(port) => Session::connect_to(config, port, deadline).await,
-                None => Err(full),
-            },
-            done => done,
-        }
+        Session::with_each_password(config, deadline).await
     }
 
-    fn connect_to(config: &ServerConfig, port: u16, deadline: Duration) -> Call<'_, Session> {
-        Box::pin(Session::log_in(config, port, deadline))
+    fn with_each_password(config: &ServerConfig, deadline: Duration) -> Call<'_, Session> {
+        let attempt = move |config: ServerConfig| async move {
+            match (
+                Box::pin(Session::log_in(&config, config.port, deadline)).await,
+                config.fallback_port,
+            ) {
+                (Err(Error::Full { .. }), Some(port)) => {
+                    Box::pin(Session::log_in(&config, port, deadline)).await
+                }
+                (done, _) => done,
+            }
+        };
+        Box::pin(config.log_in(|error| matches!(error, Error::Login { .. }), attempt))
     }
 
     async fn log_in(

@@ -199,6 +199,7 @@ fn validate_server(raw: RawServer, default_id: u32, files: &Files) -> Result<Age
         let other = "agent.server.port".to_owned();
         return at("agent.server.fallback_port", Err(Problem::SameAddress { address, other }));
     }
+    let password_file = raw.password_file.clone().map(|path| files.path(path));
     let password = at(
         "agent.server.password_file",
         files.secret(raw.password_file, raw.password_env, ("password_file", "password_env")),
@@ -222,7 +223,8 @@ fn validate_server(raw: RawServer, default_id: u32, files: &Files) -> Result<Age
         password,
         tls,
         ..ServerConfig::default()
-    };
+    }
+    .with_password_file(password_file);
     if let Some(path) = raw.socket {
         connection.set_socket(at("agent.server.socket", socket(path, files))?);
     }

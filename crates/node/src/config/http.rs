@@ -21,7 +21,7 @@ pub struct HttpAccess {
     pub trusted_origins: Vec<Origin>,
     /// HTTPS. Default: none, plain HTTP.
     pub tls: Option<HttpTls>,
-    /// From `cluster.encryption`. `tls` overrides it.
+    /// `tls` overrides it.
     pub own_https: Option<OwnHttps>,
 }
 
@@ -30,8 +30,8 @@ pub struct HttpAccess {
 #[doc(hidden)]
 pub struct OwnHttps {
     pub ca: CaSeeds,
-    /// Plain HTTP from other hosts is refused.
-    pub is_required: bool,
+    /// `cluster.encryption`. A port accepts HTTPS even if it is off.
+    pub encryption: Encryption,
 }
 
 /// PEM files of HTTPS.
@@ -50,7 +50,12 @@ pub struct HttpTls {
 impl HttpAccess {
     /// The scheme of the ports' URLs.
     pub fn scheme(&self) -> &'static str {
-        if self.tls.is_some() || self.own_https.is_some() { "https" } else { "http" }
+        if self.tls.is_some() || self.own_ca().is_some() { "https" } else { "http" }
+    }
+
+    /// The cluster's own CA, if clients are to use it.
+    pub fn own_ca(&self) -> Option<&CaSeeds> {
+        self.own_https.as_ref().filter(|own| own.encryption != Encryption::Off).map(|own| &own.ca)
     }
 
     fn is_open(&self) -> bool {
@@ -85,10 +90,7 @@ pub(super) fn validate(
         let fix = "a read-only token needs a full token too: set token_file or token_env";
         return at("http.token_file", Err(Problem::Empty(fix)));
     }
-    let own_https = (encryption != Encryption::Off).then(|| OwnHttps {
-        ca: CaSeeds::of(&cluster),
-        is_required: encryption == Encryption::Required,
-    });
+    let own_https = Some(OwnHttps { ca: CaSeeds::of(&cluster), encryption });
     let trusted_origins = raw.trusted_origins;
     let access = HttpAccess { tokens, read_tokens, trusted_origins, tls, own_https };
     match (access.is_open(), raw.open) {

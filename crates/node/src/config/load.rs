@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 use super::error::Problem;
 use super::raw::{RawCluster, RawConfig};
 use super::{
-    AgentConfig, ClusterConfig, Config, CoordinatorConfig, Error, RouterConfig, Secret, TlsFiles,
-    agent, coordinator, http, router,
+    AgentConfig, ClusterConfig, Config, CoordinatorConfig, ENCRYPTION_MARKER, Encryption, Error,
+    RouterConfig, Secret, TlsFiles, agent, coordinator, http, router,
 };
 use crate::text_file::{self, BOM};
 
@@ -176,7 +176,7 @@ fn parse_raw(text: &str, path: &Path) -> Result<RawConfig, Error> {
 }
 
 fn validate(raw: RawConfig, files: &Files) -> Result<Config, Fault> {
-    let encryption = raw.cluster.encryption;
+    let encryption = encryption(&raw, files);
     let cluster = validate_cluster(raw.cluster, files)?;
     let shared = || (cluster.clone(), encryption);
     let http = raw.http.map(|raw| http::validate(raw, shared(), files)).transpose()?;
@@ -200,6 +200,21 @@ fn validate(raw: RawConfig, files: &Files) -> Result<Config, Fault> {
     check_ports(&config)?;
     at("agent.name", check_membership(&config))?;
     Ok(config)
+}
+
+/// Where the [`ENCRYPTION_MARKER`] of each role would be.
+fn encryption_markers(raw: &RawConfig, files: &Files) -> Vec<PathBuf> {
+    let of_agent = raw.agent.iter().map(|agent| &agent.data_dir);
+    let all = of_agent.chain(raw.coordinator.iter().flat_map(|table| &table.data_dir));
+    let all = all.chain(raw.router.iter().flat_map(|table| &table.data_dir));
+    all.map(|directory| files.path(directory.join(ENCRYPTION_MARKER))).collect()
+}
+
+fn encryption(raw: &RawConfig, files: &Files) -> Encryption {
+    match encryption_markers(raw, files).iter().any(|marker| marker.exists()) {
+        true => Encryption::Required,
+        false => raw.cluster.encryption,
+    }
 }
 
 fn validate_cluster(raw: RawCluster, files: &Files) -> Result<ClusterConfig, Fault> {

@@ -22,6 +22,7 @@ mod etcd;
 mod http;
 mod load;
 mod origin;
+mod password_file;
 mod postgres;
 mod postgres_server;
 mod query;
@@ -51,8 +52,9 @@ pub use coordinator::{
 pub use error::{Error, Problem};
 pub use etcd::EtcdConfig;
 pub use http::{HttpAccess, HttpTls, OwnHttps};
-pub use load::partial::{Addresses, AgentPart, ConfigFile, Listeners};
+pub use load::partial::{Addresses, AgentPart, ConfigFile, Listeners, SecretFiles};
 pub use origin::Origin;
+pub use password_file::PasswordFile;
 pub use postgres::{PostgresConfig, TypeOverride};
 pub use postgres_server::PostgresServerConfig;
 pub use query::QueryConfig;
@@ -60,13 +62,17 @@ pub use raw::schema;
 pub use reference::reference;
 pub use router::{DefaultLevel, RouterConfig, RouterTls, RouterUser};
 pub use secret::Secret;
-pub use server::{LocalSocket, ServerConfig, TlsMode};
+pub use server::{LocalSocket, PasswordSha1, ServerConfig, TlsMode};
 pub use start::StartAt;
 pub use units::size;
 pub use units::{duration, duration_text};
 
 /// The commented example: what `plimsoll config example` prints and docs/reference/configuration.md shows.
 pub const EXAMPLE: &str = include_str!("example.toml");
+
+/// In a role's `data_dir`, this file makes `cluster.encryption` "required". `plimsoll encrypt` has the service create
+/// it, since that cannot write the configuration.
+pub const ENCRYPTION_MARKER: &str = "encryption-required";
 
 /// A validated file: the roles that it has a table for.
 #[derive(Debug, Clone)]

@@ -43,7 +43,7 @@ pub(super) struct RawPostgresServer {
     #[serde(default = "user")]
     user: String,
     /// File with the role's password. Set this or `password_env`.
-    password_file: Option<PathBuf>,
+    pub password_file: Option<PathBuf>,
     /// Environment variable with the role's password.
     password_env: Option<String>,
     /// The database that the agent logs in to. All databases are replicated. Default: "postgres".
@@ -81,6 +81,7 @@ pub(super) fn validate(
     files: &Files,
 ) -> Result<PostgresServerConfig, Fault> {
     at("agent.postgres_server.port", port(raw.port))?;
+    let password_file = raw.password_file.clone().map(|path| files.path(path));
     let password =
         files.secret(raw.password_file, raw.password_env, ("password_file", "password_env"));
     let connection = ServerConfig {
@@ -93,7 +94,8 @@ pub(super) fn validate(
         password: at("agent.postgres_server.password_file", password)?,
         tls: at("agent.postgres_server.tls_ca", tls_mode(raw.tls, raw.tls_ca, files))?,
         ..Default::default()
-    };
+    }
+    .with_password_file(password_file);
     let directory = raw.data_directory.to_string_lossy().into_owned();
     at(
         "agent.postgres_server.data_directory",

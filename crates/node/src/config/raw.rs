@@ -48,8 +48,9 @@ pub(super) struct RawCluster {
     /// Environment variable with the shared secret.
     pub secret_env: Option<String>,
     /// TLS with the cluster's own CA, which is derived from the secret. `on` encrypts this host's connections
-    /// to the cluster, and adds HTTPS to its HTTP ports. `required` also refuses plain HTTP from other hosts;
-    /// `plimsoll init` sets it. A reload applies a change. Default: "off".
+    /// to the cluster, and those of its subcommands. `required` also refuses plain HTTP from other hosts.
+    /// `plimsoll init` sets it, and so does the file that `plimsoll encrypt` leaves in `data_dir`. A reload applies
+    /// a change. Default: "off".
     #[serde(default)]
     #[schemars(with = "Option<super::Encryption>", !default)]
     pub encryption: super::Encryption,
@@ -380,7 +381,15 @@ pub(super) struct RawRouter {
     pub server_tls: RawTlsMode,
     /// PEM file of the CA, for "verify-ca" and "verify-full".
     pub server_tls_ca: Option<PathBuf>,
-    /// The accounts that may log in.
+    /// Directory in which the router remembers the coordinators, so that it starts although those in `coordinators` are
+    /// lost. `plimsoll join --router` sets it. Default: none.
+    pub data_dir: Option<PathBuf>,
+    /// Lets clients log in with their accounts on the servers, which need not be listed. `plimsoll join --router`
+    /// sets it. Default: false.
+    #[serde(default)]
+    pub server_accounts: bool,
+    /// Logins with a password of their own. Required without `server_accounts`.
+    #[serde(default)]
     pub users: Vec<RawRouterUser>,
     /// SQL over HTTP.
     pub query: Option<RawQuery>,

@@ -36,7 +36,11 @@ pub struct RouterConfig {
     pub tls: Option<RouterTls>,
     /// TLS towards the servers.
     pub server_tls: TlsMode,
-    /// Who may come in; at least one, names differ.
+    /// For the coordinators' addresses. Default: none.
+    pub data_dir: Option<std::path::PathBuf>,
+    /// Names that are not in `users` are the servers' accounts.
+    pub server_accounts: bool,
+    /// Their names differ. At least one, unless `server_accounts` is set.
     pub users: Vec<RouterUser>,
     /// SQL over HTTP. Default: none.
     pub query: Option<QueryConfig>,
@@ -148,10 +152,12 @@ pub(super) fn validate(
         }
         users.push(user);
     }
-    if users.is_empty() {
+    if users.is_empty() && !raw.server_accounts {
         return at(
             "router.users",
-            Err(Problem::Empty("list the accounts that may log in to the router")),
+            Err(Problem::Empty(
+                "list the accounts that may log in to the router, or set server_accounts = true",
+            )),
         );
     }
     let consistency = raw.consistency.unwrap_or(DefaultLevel::Session);
@@ -168,6 +174,8 @@ pub(super) fn validate(
         max_wait: raw.max_wait.0,
         tls,
         server_tls,
+        data_dir: raw.data_dir.map(|path| files.path(path)),
+        server_accounts: raw.server_accounts,
         users,
         query,
         http,

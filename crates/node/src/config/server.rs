@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use super::Secret;
+use super::{PasswordFile, Secret};
 
 /// How far the server's certificate is trusted.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -40,16 +40,38 @@ pub struct ServerConfig {
     pub tls: TlsMode,
     /// Replaces `host` and `port` for logins.
     pub socket: Option<LocalSocket>,
-    /// With [`TlsMode::Disabled`]: SQL sessions use TLS all the same, and accept any certificate.
+    /// With [`TlsMode::Disabled`]: logins use TLS all the same, and accept any certificate.
     pub unverified_tls: bool,
+    /// Where `password` came from, if it can change while the process runs.
+    pub password_file: Option<PasswordFile>,
+    /// Replaces `password` for a `mysql_native_password` login of the router.
+    pub password_sha1: Option<PasswordSha1>,
 }
 
 impl Default for ServerConfig {
     fn default() -> ServerConfig {
-        let (host, user, password) = (String::new(), String::new(), Secret::new(""));
-        let tls = TlsMode::Disabled;
-        let (fallback_port, socket, unverified_tls) = (None, None, false);
-        ServerConfig { host, port: 0, fallback_port, user, password, tls, socket, unverified_tls }
+        ServerConfig {
+            host: String::new(),
+            port: 0,
+            fallback_port: None,
+            user: String::new(),
+            password: Secret::new(""),
+            tls: TlsMode::Disabled,
+            socket: None,
+            unverified_tls: false,
+            password_file: None,
+            password_sha1: None,
+        }
+    }
+}
+
+/// The SHA-1 of a password, which is all that `mysql_native_password` needs.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub struct PasswordSha1(pub [u8; 20]);
+
+impl std::fmt::Debug for PasswordSha1 {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("<secret>")
     }
 }
 

@@ -59,6 +59,8 @@ codes! {
     SETUP_RESTART = 142,
     SETUP_HOST = 143,
     ROLE_EXITED = 144,
+    ROTATION = 145,
+    LEAVE = 146,
     SYSTEM = 199,
 
     SERVER_UNREACHABLE = 201,

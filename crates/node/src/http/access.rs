@@ -1,6 +1,6 @@
 //! Who may come in: tokens and certificates, renewed while the port is open.
 
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::{Arc, OnceLock, PoisonError, RwLock};
 
 use axum::http::HeaderMap;
 use axum::http::header::AUTHORIZATION;
@@ -18,7 +18,8 @@ use super::Error;
 use super::cross_site::Proof;
 use super::own_certificate::OwnCertificates;
 use crate::certificate::{self, Expiry};
-use crate::config::{HttpAccess, HttpTls, Origin, Secret};
+use crate::config::{Encryption, HttpAccess, HttpTls, Origin, Secret};
+use crate::rotation::Jobs;
 
 /// What the request's credentials allow.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, JsonSchema)]
@@ -33,7 +34,7 @@ pub enum Access {
 
 /// What a request must show, as of now. Clones are one door.
 #[derive(Clone)]
-pub struct Door(Arc<RwLock<Arc<Keys>>>);
+pub struct Door(Arc<RwLock<Arc<Keys>>>, pub(crate) Arc<OnceLock<Jobs>>);
 
 /// One state of the door: what was read at the start, or at a renewal.
 pub struct Keys {
@@ -54,7 +55,7 @@ impl Door {
     /// A file that cannot be used is named; so are certificate and key that do not fit.
     #[doc(hidden)]
     pub fn open(access: &HttpAccess) -> Result<Door, Error> {
-        Ok(Door(Arc::new(RwLock::new(Arc::new(Keys::load(access)?)))))
+        Ok(Door(Arc::new(RwLock::new(Arc::new(Keys::load(access)?))), Arc::default()))
     }
 
     /// Reads new tokens and certificates, for [`Door::put`].
@@ -133,11 +134,8 @@ impl Keys {
             read_tokens,
             origins,
             tls: access.tls.as_ref().map(server_config).transpose()?.map(Arc::new),
-            own_certificates: own
-                .map(|own| OwnCertificates::new(&own.ca))
-                .transpose()?
-                .map(Arc::new),
-            requires_https: own.is_some_and(|own| own.is_required),
+            own_certificates: own.map(|own| Arc::new(OwnCertificates::new(own.ca.clone()))),
+            requires_https: own.is_some_and(|own| own.encryption == Encryption::Required),
             expiries,
         })
     }

@@ -225,8 +225,8 @@ fn first_token(text: &str) -> Option<Secret> {
 fn tls(given: &Credentials, access: &HttpAccess) -> Result<Option<TlsConfig>, Error> {
     let configured = access.tls.as_ref();
     if given.ca.is_none() && given.cert.is_none() && configured.is_none() {
-        let Some(own) = &access.own_https else { return Ok(None) };
-        return Ok(Some(tls_config(trusting(ClusterCa::derive(&own.ca)?.roots()), None)));
+        let Some(ca) = access.own_ca() else { return Ok(None) };
+        return Ok(Some(tls_config(trusting(ClusterCa::derive(ca)?.roots()), None)));
     }
     let ca = given.ca.as_ref().or(configured.and_then(|tls| tls.ca.as_ref()));
     let ca = ca.ok_or(Error::NoAuthority)?;

@@ -5,27 +5,28 @@
 
 use std::collections::HashMap;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use rustls::ServerConfig;
 use rustls::crypto::ring::default_provider;
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 
-use super::Error;
 use crate::cluster_ca::{CaSeeds, ClusterCa};
 
 /// Certificates are kept because a browser's exception is for one certificate. Clients choose the names.
 const KEPT_MAX: usize = 64;
 
 pub(super) struct OwnCertificates {
-    ca: ClusterCa,
+    seeds: CaSeeds,
+    /// Derived for the first HTTPS client.
+    ca: OnceLock<Option<ClusterCa>>,
     kept: Mutex<HashMap<Vec<String>, Arc<CertifiedKey>>>,
 }
 
 impl OwnCertificates {
-    pub fn new(seeds: &CaSeeds) -> Result<OwnCertificates, Error> {
-        Ok(OwnCertificates { ca: ClusterCa::derive(seeds)?, kept: Mutex::default() })
+    pub fn new(seeds: CaSeeds) -> OwnCertificates {
+        OwnCertificates { seeds, ca: OnceLock::new(), kept: Mutex::default() }
     }
 
     /// For one connection, which came to the address `local`.
@@ -45,7 +46,8 @@ impl OwnCertificates {
         if let Some(known) = kept.get(&names) {
             return Some(known.clone());
         }
-        let issued = self.ca.issue(names.clone()).ok()?;
+        let ca = self.ca.get_or_init(|| ClusterCa::derive(&self.seeds).ok()).as_ref()?;
+        let issued = ca.issue(names.clone()).ok()?;
         let new = CertifiedKey::from_der(issued.chain(), issued.key(), &default_provider()).ok()?;
         if kept.len() >= KEPT_MAX {
             kept.clear();

@@ -132,6 +132,7 @@ async fn admit(
         }
     };
     request.extensions_mut().insert(access);
+    request.extensions_mut().insert(door);
     let busy = Arc::new(under_way.one());
     request.extensions_mut().insert(Arc::clone(&busy));
     // Here, so that no handler waits for a body that comes byte by byte, or never.

@@ -16,6 +16,7 @@ pub use route::Route;
 use crate::certificate::CertificateStatus;
 use crate::cluster::MemberName;
 use crate::explain::{Code, Coded};
+use crate::rotation;
 
 /// Descriptions by the name of a field, parameter or enumerated value.
 pub type Texts = &'static [(&'static str, &'static str)];
@@ -67,6 +68,15 @@ impl Api {
         );
         let metrics = api.get("/metrics", "metrics", "Get metrics");
         metrics.text(200, "text/plain", "Prometheus text format.");
+        api.post(
+            "/v1/secrets",
+            "changeSecret",
+            "Run one step of a change of secrets at this process",
+        )
+        .details("For `plimsoll rotate`, `encrypt` and `invite`. It needs the cluster secret too.")
+        .body::<rotation::Request>(true)
+        .json::<rotation::Reply>(200, "The process uses the new value.")
+        .errors(&[(409, "The step was refused, or has failed.")]);
         api.reword::<Code>("An error code. `plimsoll explain CODE` prints its page.", &[]);
         api.reword::<Coded>("A message with its error code.", &[]);
         api.reword::<MemberName>("A member's name: 1 to 63 of `[A-Za-z0-9_.-]`.", &[]);

@@ -160,7 +160,7 @@ impl DataDirectory {
             .stderr(output);
         command
             .env("LC_ALL", "C")
-            .env("PGPASSWORD", source.password.reveal())
+            .env("PGPASSWORD", source.last_password().reveal())
             .env("PGOPTIONS", crate::login::OPTIONS)
             .arg("--progress")
             .arg("-D")
@@ -194,7 +194,7 @@ impl DataDirectory {
         let Ok(mut psql) = self.command("psql", self.major()) else { return false };
         psql.args(["-Xwc", "IDENTIFY_SYSTEM"])
             .arg(conninfo(source, "plimsoll_detach") + " replication=true");
-        let output = psql.env("PGPASSWORD", source.password.reveal()).output().await;
+        let output = psql.env("PGPASSWORD", source.last_password().reveal()).output().await;
         output.is_ok_and(|output| output.status.success())
     }
 

@@ -7,6 +7,19 @@ use super::Controls;
 /// A standby to an agent or router, before it refuses them: [`Redirect`].
 pub const REDIRECT: u8 = 69;
 
+/// A router to the leader, once a view has `lists_routers`: [`RouterPorts`].
+pub const ROUTER_PORTS: u8 = 71;
+
+/// Where a router listens, as in its configuration.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RouterPorts {
+    /// `router.listen`.
+    pub listen: Option<String>,
+    /// `router.http`.
+    pub http: Option<String>,
+}
+
 /// Where the other coordinators listen.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Redirect {

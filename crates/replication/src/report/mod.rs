@@ -18,12 +18,14 @@ mod link;
 mod message;
 #[doc(hidden)]
 pub mod phase;
+#[doc(hidden)]
+pub mod saved_coordinators;
 
 pub use consumer::{Consumer, ConsumerAsk};
 #[doc(hidden)]
 pub use controls::Controls;
 #[doc(hidden)]
-pub use coordinators::{CoordinatorList, REDIRECT, Redirect};
+pub use coordinators::{CoordinatorList, REDIRECT, ROUTER_PORTS, Redirect, RouterPorts};
 #[doc(hidden)]
 pub use details::{CommitTotals, Commits, Details, PostgresServer, Probe, Rehearsal, Seeding};
 pub use error::Error;

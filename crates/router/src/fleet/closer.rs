@@ -98,6 +98,7 @@ mod tests {
         tokio::spawn(run(shared.clone(), stop.clone()));
         (
             Fleet {
+                lookups: None,
                 shared,
                 postgres: CancellationToken::new(),
                 _tasks: Arc::new(stop.drop_guard()),

@@ -8,9 +8,13 @@ use std::time::Duration;
 
 use plimsoll_node::backoff::Backoff;
 use plimsoll_node::cluster::MemberName;
+use plimsoll_node::explain::Code;
 use plimsoll_node::wire::{self, Identity, PeerRole};
-use plimsoll_replication::report::{Controls, CoordinatorList, MAX_BODY, REDIRECT, VIEW, View};
-use tokio::sync::mpsc;
+use plimsoll_replication::report::{
+    Controls, CoordinatorList, MAX_BODY, REDIRECT, ROUTER_PORTS, RouterPorts, VIEW, View,
+};
+use serde_json::Value;
+use tokio::sync::{mpsc, watch};
 use tokio::time::timeout;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
@@ -24,12 +28,17 @@ const CONNECT_WITHIN: Duration = Duration::from_secs(3);
 const SILENCE: Duration = Duration::from_secs(5);
 /// Pauses between attempts, each at the next coordinator of the list.
 const PAUSE_MIN: Duration = Duration::from_millis(50);
+/// An election is over by then.
+const WARN_AFTER_ROUNDS: usize = 8;
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// Follows the coordinators, and keeps a link to each agent that has a server.
 pub(super) struct Following {
     pub coordinators: CoordinatorList,
     pub identity: Identity,
+    pub ports: RouterPorts,
+    /// Those of the last view.
+    pub controls: watch::Sender<Controls>,
     pub shared: Arc<Shared>,
     /// By member: the agent's address, and what ends its link when dropped.
     pub links: BTreeMap<MemberName, (String, DropGuard)>,
@@ -41,10 +50,17 @@ impl Following {
     /// Until `stop`.
     pub async fn run(mut self, stop: CancellationToken) {
         let mut pause = Backoff::new(PAUSE_MIN, PAUSE_MAX);
+        let (mut views, mut failures) = (self.controls.subscribe(), 0);
         while let Some(address) = self.coordinators.next_address() {
             let ended = stop.run_until_cancelled(self.session(&address, &stop, &mut pause)).await;
             let Some(Err(why)) = ended else { return };
-            tracing::debug!(address, why, "no connection to a coordinator");
+            failures = if views.borrow_and_update().has_changed() { 1 } else { failures + 1 };
+            if failures == WARN_AFTER_ROUNDS * self.coordinators.count() {
+                tracing::warn!(code = %Code::NO_COORDINATOR, coordinator = address, why,
+                    "no coordinator is reachable; continuing without one");
+            } else {
+                tracing::debug!(address, why, "no connection to a coordinator");
+            }
             if stop.run_until_cancelled(pause.wait()).await.is_none() {
                 return;
             }
@@ -59,8 +75,8 @@ impl Following {
     ) -> Result<(), String> {
         let connecting =
             wire::connect(address, &self.identity, PeerRole::Coordinator, CONNECT_WITHIN);
-        // The sending half stays: with it the connection would end.
-        let (_to, from) = connecting.await.map_err(|error| error.to_string())?.split();
+        let (to, from) = connecting.await.map_err(|error| error.to_string())?.split();
+        let (mut to, mut is_listed) = (to.with_deadline(SILENCE), false);
         let mut from = from.with_limit(MAX_BODY);
         loop {
             let message = timeout(SILENCE, from.next())
@@ -81,10 +97,16 @@ impl Following {
                 return Ok(());
             }
             pause.reset();
+            if !is_listed && message.json::<Value>().is_ok_and(|view| view["lists_routers"] == true)
+            {
+                to.send_json(ROUTER_PORTS, &self.ports).await.map_err(|error| error.to_string())?;
+                is_listed = true;
+            }
             let (source, controls) = (view.source.clone(), Controls::of(&message)?);
             self.coordinators.learn(&controls);
             self.take(view, stop);
             self.shared.change(|state, _| state.picture.controlled(&source, &controls));
+            self.controls.send_replace(controls);
         }
     }
 

@@ -52,6 +52,7 @@
 //!
 //! Does not: connect to servers, know sessions or SQL, or decide who is source.
 
+mod accounts;
 mod acknowledged;
 mod agents;
 mod closed;
@@ -74,6 +75,7 @@ mod sim;
 mod status;
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -103,6 +105,7 @@ use plimsoll_node::freshness::message::Standing;
 use plimsoll_node::metrics::ROUTER_WAIT;
 use plimsoll_node::token::Token;
 use plimsoll_node::wire::Identity;
+use plimsoll_replication::report::{RouterPorts, saved_coordinators};
 use search::{Search, Step, Wish};
 use server::{NO_LIFE, Server, Sight};
 
@@ -202,6 +205,7 @@ impl Shared {
 pub struct Fleet {
     shared: Arc<Shared>,
     postgres: CancellationToken,
+    lookups: Option<Arc<accounts::Lookups>>,
     _tasks: Arc<DropGuard>,
 }
 
@@ -210,6 +214,17 @@ impl Fleet {
     /// when it returns. `identity` is of the role [`Router`](plimsoll_node::wire::PeerRole::Router). Must be
     /// called inside a tokio runtime.
     pub fn start(coordinators: Vec<String>, identity: Identity) -> Fleet {
+        Fleet::start_with(coordinators, identity, RouterPorts::default(), None)
+    }
+
+    /// `ports` are for the cluster's status. `data_dir` keeps the coordinators' addresses.
+    pub(crate) fn start_with(
+        coordinators: Vec<String>,
+        identity: Identity,
+        ports: RouterPorts,
+        data_dir: Option<PathBuf>,
+    ) -> Fleet {
+        let lookups = Some(Arc::new(accounts::Lookups::new(&identity)));
         let picture = Picture::new(coordinators.join(", "), Instant::now());
         let state = State { picture, closed: Closed::default(), names: Names::default() };
         let shared = Arc::new(Shared {
@@ -219,16 +234,24 @@ impl Fleet {
         });
         let stop = CancellationToken::new();
         let (links, postgres) = (BTreeMap::new(), CancellationToken::new());
+        let (mut coordinators, controls) = (coordinators, watch::Sender::default());
+        if let Some(directory) = data_dir {
+            let disk = wal::Disk::system();
+            coordinators = saved_coordinators::after(&coordinators, &disk, &directory);
+            tokio::spawn(saved_coordinators::save(controls.subscribe(), disk, directory));
+        }
         let following = Following {
+            controls,
             coordinators: plimsoll_replication::report::CoordinatorList::new(coordinators),
             identity,
+            ports,
             shared: shared.clone(),
             links,
             postgres: postgres.clone(),
         };
         tokio::spawn(following.run(stop.clone()));
         tokio::spawn(closer::run(shared.clone(), stop.clone()));
-        Fleet { shared, postgres, _tasks: Arc::new(stop.drop_guard()) }
+        Fleet { shared, postgres, lookups, _tasks: Arc::new(stop.drop_guard()) }
     }
 
     /// Cancelled when the source turns out to be PostgreSQL. No server is ever known then.

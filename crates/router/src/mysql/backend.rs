@@ -7,12 +7,12 @@ use plimsoll_mysql::protocol::Error;
 use plimsoll_mysql::protocol::login::{Connection, Greeting, Manner};
 use plimsoll_mysql::protocol::packets::refused;
 use plimsoll_mysql::server::Family;
-use plimsoll_node::config::{ServerConfig, TlsMode};
+use plimsoll_node::config::TlsMode;
 use tokio::time::timeout;
 
 use super::answer::{Answer, Expected, Seen};
 use super::cancel::Markers;
-use super::command::{Command, PING, QUERY, RESET_CONNECTION, SET_OPTION, STMT_CLOSE};
+use super::command::{Command, PING, QUERY, QUIT, RESET_CONNECTION, SET_OPTION, STMT_CLOSE};
 use super::exchange::Outcome;
 use super::literal::Rows;
 use super::ok::OkPacket;
@@ -77,14 +77,7 @@ impl Backend {
         tls: &TlsMode,
         number: ConnectionNumber,
     ) -> Result<(Backend, Outcome), Error> {
-        let server = ServerConfig {
-            host: target.host.clone(),
-            port: target.port,
-            user: user.server_user.clone(),
-            password: user.server_password.clone(),
-            tls: tls.clone(),
-            ..Default::default()
-        };
+        let server = user.at(target, tls);
         let mut manner = manner.clone();
         manner.capabilities.remove(CapabilityFlags::CLIENT_SSL);
         manner.capabilities.insert(CapabilityFlags::CLIENT_SESSION_TRACK);
@@ -278,6 +271,12 @@ impl Backend {
     pub async fn keep_alive(&mut self) {
         self.pipe.put(&Command::of(&[STMT_CLOSE, 0, 0, 0, 0]).bytes);
         // The next command finds a broken connection.
+        drop(self.pipe.flush().await);
+    }
+
+    /// Logs out, so that the server counts no aborted client.
+    pub async fn close(mut self) {
+        self.pipe.put(&Command::of(&[QUIT]).bytes);
         drop(self.pipe.flush().await);
     }
 

@@ -11,7 +11,6 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::Shared;
 use super::backend::Backend;
-use super::command::{Command, QUIT};
 use super::ok::Status;
 use super::session_defaults::Defaults;
 use super::state::query;
@@ -82,7 +81,7 @@ pub async fn close_idle(shared: Arc<Shared>) {
         for catalog in all {
             let idle = catalog.connection.lock().await.take_if(|one| one.used.elapsed() >= IDLE);
             if let Some(connection) = idle {
-                connection.close().await;
+                connection.backend.close().await;
             }
         }
     }
@@ -179,11 +178,14 @@ impl Connection {
             {
                 return Ok(Connection { used: Instant::now(), ..kept });
             }
-            kept.close().await;
+            kept.backend.close().await;
         }
         let (manner, tls) = (Manner::default(), &shared.config.server_tls);
-        let (mut backend, outcome) =
-            Backend::open(source, user, &manner, tls, ConnectionNumber(0)).await?;
+        let opened = Backend::open(source, user, &manner, tls, ConnectionNumber(0)).await;
+        if opened.as_ref().is_err_and(Error::is_refused_login) {
+            shared.users.forget(user);
+        }
+        let (mut backend, outcome) = opened?;
         let global = variables(&mut backend, Scope::Global).await?;
         let login = variables(&mut backend, Scope::Session).await?;
         let status = outcome.status.unwrap_or(Status::FRESH).lasting();
@@ -191,11 +193,6 @@ impl Connection {
         backend.run(&setup.map(|sql| query(sql.as_bytes(), false))).await?;
         let defaults = Arc::new(Defaults { global, login, status });
         Ok(Connection { backend, defaults, used: Instant::now() })
-    }
-
-    async fn close(mut self) {
-        self.backend.pipe.put(&Command::of(&[QUIT]).bytes);
-        drop(self.backend.pipe.flush().await);
     }
 }
 

@@ -1,8 +1,10 @@
 //! The front door: a client's login, as a server of the cluster would take it.
 //!
-//! Passwords come from the configuration, so that every proof can be checked at once, as a server does
-//! with an account in its cache. A proof that does not hold is asked for in full where TLS covers it, as
-//! a server does then. There is no RSA key for clients without TLS: with the password known, none is needed.
+//! The passwords of `router.users` come from the configuration, so a proof is checked at once, as a server does with
+//! an account in its cache. Under TLS, a wrong proof is followed by a request for the password. Other names go to
+//! `server_account`.
+
+mod server_account;
 
 use std::io;
 use std::net::IpAddr;
@@ -15,15 +17,16 @@ use mysql_common::io::ParseBuf;
 use mysql_common::packets::{AuthSwitchRequest, HandshakePacket, HandshakeResponse};
 use mysql_common::proto::MySerialize;
 use plimsoll_mysql::binlog::reader::Reader;
-use plimsoll_mysql::protocol::login::Manner;
+use plimsoll_mysql::protocol::login::{Manner, sha1};
+use plimsoll_node::config::PasswordSha1;
 use rand::RngExt;
 use ring::{digest, hmac};
 
+use super::Shared;
 use super::error::Error;
 use super::face::{Face, NATIVE, SHA2};
 use super::pipe::Pipe;
-use super::tls::Tls;
-use super::users::{User, Users};
+use super::users::{Credential, User};
 
 /// A client's program may say much of itself, and nothing else here is long.
 const LOGIN_PACKET_MAX: usize = 64 << 10;
@@ -62,10 +65,9 @@ pub struct Guest {
 }
 
 /// One login.
-pub struct Door<'a> {
+pub(super) struct Door<'a> {
     pub face: &'a Face,
-    pub users: &'a Users,
-    pub tls: Option<&'a Tls>,
+    pub shared: &'a Shared,
     /// Of the session.
     pub id: u32,
     pub from: IpAddr,
@@ -79,12 +81,12 @@ impl Door<'_> {
     pub async fn admit(&self, pipe: &mut Pipe, status: StatusFlags) -> Result<Guest, Refused> {
         let nonce = nonce();
         let mut offered = self.face.capabilities();
-        offered.set(CapabilityFlags::CLIENT_SSL, self.tls.is_some());
+        offered.set(CapabilityFlags::CLIENT_SSL, self.shared.tls.is_some());
         pipe.put_packet(0, &self.greeting(&nonce, offered, status));
         pipe.flush().await?;
         let (mut sequence, mut packet) = self.packet(pipe).await?;
         if packet.len() == SSL_REQUEST && flags(&packet).contains(CapabilityFlags::CLIENT_SSL) {
-            let Some(tls) = self.tls else {
+            let Some(tls) = &self.shared.tls else {
                 let what = "the client requested TLS, which is not configured on the router";
                 return Err(told(sequence, Error::Handshake { what }));
             };
@@ -138,9 +140,14 @@ impl Door<'_> {
     }
 
     fn guest(&self, user: User, manner: Manner, trial: &Trial<'_>) -> Guest {
-        let password = user.password.reveal().as_bytes();
-        let binds = trial.pipe.is_secure() && trial.plugin == NATIVE && !password.is_empty();
-        let proof = self.tls.filter(|_| binds).map(|tls| tls.proof(password, &trial.nonce));
+        let password = match user.credential() {
+            Credential::Password(text) if text.reveal().is_empty() => None,
+            Credential::Password(text) => Some(PasswordSha1(sha1(text.reveal().as_bytes()))),
+            Credential::Sha1(known) => Some(known),
+        };
+        let tls =
+            self.shared.tls.as_ref().filter(|_| trial.pipe.is_secure() && trial.plugin == NATIVE);
+        let proof = tls.zip(password).map(|(tls, password)| tls.proof(password, &trial.nonce));
         let message = proof.unwrap_or_default();
         Guest { user, manner, sequence: trial.sequence, nonce: trial.nonce, message }
     }
@@ -184,6 +191,13 @@ impl Door<'_> {
         named: Option<&[u8]>,
         proof: Option<Vec<u8>>,
     ) -> Result<User, Refused> {
+        let user = self.shared.users.find(name);
+        if user.is_none()
+            && self.shared.config.server_accounts
+            && let Ok(name) = std::str::from_utf8(name)
+        {
+            return Box::pin(self.check_server_account(trial, name, proof)).await;
+        }
         let proof = match proof {
             Some(proof) => proof,
             None => {
@@ -193,7 +207,6 @@ impl Door<'_> {
                 trial.switch().await?
             }
         };
-        let user = self.users.find(name);
         // A name that does not exist goes the same way as a wrong password.
         let password = user.map(|user| user.password.reveal().as_bytes());
         if trial.holds(&proof, password).await?
@@ -201,9 +214,11 @@ impl Door<'_> {
         {
             return Ok(user.clone());
         }
-        let user = String::from_utf8_lossy(name).into_owned();
-        let (host, password) = (self.from.to_string(), !proof.is_empty());
-        Err(told(trial.sequence, Error::Denied { user, host, password }))
+        Err(told(trial.sequence, self.denied(&String::from_utf8_lossy(name), !proof.is_empty())))
+    }
+
+    fn denied(&self, user: &str, password: bool) -> Error {
+        Error::Denied { user: user.to_owned(), host: self.from.to_string(), password }
     }
 }
 
@@ -264,12 +279,8 @@ impl Trial<'_> {
             let holds = self.same(proof, expected.as_ref().map(<[u8; 20]>::as_slice));
             return Ok(holds && password.is_some());
         }
-        let expected = scramble_sha256(&self.nonce, against);
-        if self.same(proof, expected.as_ref().map(<[u8; 32]>::as_slice)) && password.is_some() {
-            if !proof.is_empty() {
-                self.sequence = self.sequence.wrapping_add(1);
-                self.pipe.put_packet(self.sequence, &[1, PROVEN]);
-            }
+        // Nobody has the proof of a random password.
+        if self.holds_sha2(proof, password.unwrap_or(&nonce())) {
             return Ok(true);
         }
         if proof.is_empty() {
@@ -283,6 +294,17 @@ impl Trial<'_> {
         let clear = self.ask(&[1, ASK_IN_FULL]).await?;
         let clear = clear.strip_suffix(&[0]).unwrap_or(&clear);
         Ok(self.same(clear, Some(against)) && password.is_some())
+    }
+
+    /// The fast path of `caching_sha2_password`, whose success the client is told of.
+    fn holds_sha2(&mut self, proof: &[u8], password: &[u8]) -> bool {
+        let expected = scramble_sha256(&self.nonce, password);
+        let holds = self.same(proof, expected.as_ref().map(<[u8; 32]>::as_slice));
+        if holds && !proof.is_empty() {
+            self.sequence = self.sequence.wrapping_add(1);
+            self.pipe.put_packet(self.sequence, &[1, PROVEN]);
+        }
+        holds
     }
 
     /// Compares HMACs, in constant time whatever the lengths are. Nothing proves the empty password.

@@ -6,11 +6,11 @@ use std::time::Duration;
 use mysql_common::collations::{Collation, CollationId};
 use mysql_common::constants::{CapabilityFlags, MariadbCapabilities, StatusFlags};
 use plimsoll_mysql::protocol;
-use plimsoll_mysql::protocol::login::{Greeting, Manner};
+use plimsoll_mysql::protocol::login::{Connection, Greeting, Manner};
 use plimsoll_mysql::server::Family;
 use plimsoll_node::cluster::causes;
 use plimsoll_node::explain::Code;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use super::Shared;
 use super::backend::Backend;
@@ -33,8 +33,8 @@ pub struct Face {
     /// What a session begins with.
     sql_mode: String,
     pub status: Status,
-    /// One who can log in there.
-    user: User,
+    /// One of `router.users` who can log in there.
+    user: Option<User>,
 }
 
 /// A login waits for it.
@@ -43,7 +43,7 @@ const LEARN_WITHIN: Duration = Duration::from_secs(5);
 /// Asks the source, or where there is none any server.
 ///
 /// # Errors
-/// Nobody lets any of the router's users in.
+/// No server answers, or accepts any of the router's users.
 pub async fn learn(shared: &Shared, source: Option<Target>) -> Result<(Target, Face), Error> {
     let deadline = Instant::now() + LEARN_WITHIN;
     let target = match source {
@@ -52,7 +52,7 @@ pub async fn learn(shared: &Shared, source: Option<Target>) -> Result<(Target, F
     };
     let (manner, tls) = (Manner::default(), &shared.config.server_tls);
     let mut failed = None;
-    for user in shared.users.any() {
+    for user in shared.users.listed() {
         match Backend::open(&target, user, &manner, tls, ConnectionNumber(0)).await {
             Ok((backend, outcome)) => {
                 let mode = outcome.variables.into_iter().find(|(name, _)| name == "sql_mode");
@@ -60,7 +60,7 @@ pub async fn learn(shared: &Shared, source: Option<Target>) -> Result<(Target, F
                 let status = outcome.status.unwrap_or(Status::FRESH).lasting();
                 return Ok((
                     target,
-                    Face { greeting: backend.greeting, sql_mode, status, user: user.clone() },
+                    Face { greeting: backend.greeting, sql_mode, status, user: Some(user.clone()) },
                 ));
             }
             Err(error) => {
@@ -75,16 +75,27 @@ pub async fn learn(shared: &Shared, source: Option<Target>) -> Result<(Target, F
             }
         }
     }
-    // There is one user at least.
-    let source = failed.unwrap_or(protocol::Error::Closed { during: "logging in" });
-    Err(Error::Server { server: target.name.to_string(), source })
+    let late = protocol::Error::Closed { during: "logging in" };
+    let greeting = match failed {
+        Some(error) if !shared.config.server_accounts => Err(error),
+        _ => timeout(LEARN_WITHIN, Connection::greeting_of(&target.host, target.port))
+            .await
+            .unwrap_or(Err(late)),
+    };
+    let greeting =
+        greeting.map_err(|source| Error::Server { server: target.name.to_string(), source })?;
+    // A session gets its `sql_mode` with its account's defaults.
+    let status = Status(greeting.status).lasting();
+    Ok((target, Face { greeting, sql_mode: String::new(), status, user: None }))
 }
 
 impl Face {
     /// The source's global settings, for a greeting. Drivers set autocommit only if this differs from what they want.
     pub(super) async fn greeting_status(&self, shared: &Shared) -> StatusFlags {
-        let catalog = shared.catalogs.of(&self.user);
-        let defaults = catalog.defaults(shared, &self.user, Duration::ZERO).await;
+        let defaults = match self.user.clone().or_else(|| shared.users.last_accepted()) {
+            Some(user) => shared.catalogs.of(&user).defaults(shared, &user, Duration::ZERO).await,
+            None => None,
+        };
         let Some(defaults) = defaults else {
             return StatusFlags::from_bits_truncate(self.status.0);
         };

@@ -20,11 +20,12 @@ use super::client::Client;
 use super::door::{Door, Refused};
 use super::error::Error;
 use super::pipe::Pipe;
+use super::rsa_key::LazyRsaKey;
 use super::session::Session;
 use super::sessions::{Seat, Sessions};
 use super::tls::Tls;
 use super::users::Users;
-use super::{Shared, table};
+use super::{Shared, release_probe, table};
 use crate::fleet::Fleet;
 
 /// Who has not said who he is by then is gone: as the servers' own `connect_timeout`.
@@ -63,6 +64,7 @@ impl Front {
         let shared = Arc::new(Shared {
             cancels: Cancels::default(),
             catalogs: Catalogs::default(),
+            rsa_key: LazyRsaKey::default(),
             config,
             fleet,
             users,
@@ -91,6 +93,8 @@ impl Front {
         let tasks = TaskTracker::new();
         tasks.spawn(stop.clone().run_until_cancelled_owned(announce(self.shared.clone())));
         tasks.spawn(stop.clone().run_until_cancelled_owned(close_idle(self.shared.clone())));
+        tasks
+            .spawn(stop.clone().run_until_cancelled_owned(release_probe::run(self.shared.clone())));
         let logins = Arc::new(Semaphore::new(LOGINS));
         loop {
             let place = logins.clone().acquire_owned();
@@ -158,7 +162,7 @@ async fn enter(
         }
     };
     let (id, from) = (seat.id, from.ip());
-    let door = Door { face: &face, users: &shared.users, tls: shared.tls.as_ref(), id, from };
+    let door = Door { face: &face, shared, id, from };
     let connected = Instant::now();
     let guest = match door.admit(&mut pipe, face.greeting_status(shared).await).await {
         Ok(guest) => guest,

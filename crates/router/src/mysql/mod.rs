@@ -56,7 +56,9 @@ mod readers;
 mod reads;
 mod record;
 mod relay;
+mod release_probe;
 mod replication;
+mod rsa_key;
 mod session;
 mod session_defaults;
 mod sessions;
@@ -90,6 +92,7 @@ struct Shared {
     fleet: Fleet,
     users: Users,
     tls: Option<Tls>,
+    rsa_key: rsa_key::LazyRsaKey,
     sessions: Arc<Sessions>,
     cancels: cancel::Cancels,
     catalogs: catalog::Catalogs,

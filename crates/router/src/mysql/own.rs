@@ -206,13 +206,8 @@ impl Session {
     pub(super) async fn change_user(&mut self, command: &mut Command) -> Result<(), Stopped> {
         let shared = self.shared.clone();
         let face = shared.face().await?;
-        let door = Door {
-            face: &face,
-            users: &shared.users,
-            tls: shared.tls.as_ref(),
-            id: self.client.id,
-            from: self.client.from,
-        };
+        let door =
+            Door { face: &face, shared: &shared, id: self.client.id, from: self.client.from };
         let payload = command.payload().get(1..).unwrap_or_default().to_vec();
         let (before, nonce) = (self.client.manner.clone(), self.client.nonce);
         let mut guest = match door.change(&mut self.client.pipe, &payload, &before, nonce).await {

@@ -54,8 +54,8 @@ impl Session {
         for entry in self.shared.sessions.all() {
             let Some(thread) = entry.activity.unlearned_thread(source) else { continue };
             // Another router user with the same account can be killed only by its thread id.
-            let user = self.shared.users.find(entry.user.as_bytes());
-            if user.is_some_and(|user| user.name == me.name || user.server_user != me.server_user) {
+            if entry.user == me.name || self.shared.users.server_user(&entry.user) != me.server_user
+            {
                 // A busy session may not have noticed that the source has restarted and reused its thread id.
                 ids.entry(u64::from(thread)).and_modify(|id| *id = thread).or_insert(entry.id);
             }

@@ -7,9 +7,10 @@ use std::fmt::Write;
 use std::sync::Arc;
 
 use anyhow::Context;
+use plimsoll_mysql::protocol::login::sha1;
 use plimsoll_node::certificate;
-use plimsoll_node::config::RouterTls;
-use ring::digest::{Digest, SHA1_FOR_LEGACY_USE_ONLY, SHA256, digest};
+use plimsoll_node::config::{PasswordSha1, RouterTls};
+use ring::digest::{Digest, SHA256, digest};
 use rustls::ServerConfig;
 use rustls::crypto::ring::default_provider;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -40,10 +41,9 @@ impl Tls {
     }
 
     /// The message of the OK packet that binds the certificate to a `mysql_native_password` login.
-    pub fn proof(&self, password: &[u8], nonce: &[u8]) -> String {
-        let sha1 = |bytes: &[u8]| digest(&SHA1_FOR_LEGACY_USE_ONLY, bytes);
-        let stored = sha1(sha1(password).as_ref());
-        let proof = digest(&SHA256, &[stored.as_ref(), nonce, self.fingerprint.as_ref()].concat());
+    pub fn proof(&self, password: PasswordSha1, nonce: &[u8]) -> String {
+        let stored = sha1(&password.0);
+        let proof = digest(&SHA256, &[&stored[..], nonce, self.fingerprint.as_ref()].concat());
         proof.as_ref().iter().fold("\x01".to_owned(), |mut text, byte| {
             let _ = write!(text, "{byte:02X}");
             text

@@ -178,13 +178,16 @@ impl Discovery {
     }
 }
 
-/// The wire ports of the coordinators that `file` names, and of those that its agent has been told of.
+/// The wire ports of the coordinators that `file` names, and of those that its agent or router has been told of.
 pub(crate) fn wire_addresses(file: &ConfigFile) -> anyhow::Result<Vec<String>> {
-    let Addresses { coordinators_wire: mut all, coordinator, .. } = file.addresses()?;
+    let Addresses { coordinators_wire: mut all, coordinator, router_data_dir, .. } =
+        file.addresses()?;
     let own = coordinator.map(|own| address::dialable(&own.listen));
     let disk = wal::Disk::system();
-    let saved = file.agent(&[]).map(|own| crate::agent::saved_coordinators(&disk, &own.data_dir));
-    for address in own.into_iter().chain(saved.unwrap_or_default()) {
+    let directories = file.agent(&[]).map(|own| own.data_dir).into_iter().chain(router_data_dir);
+    let saved = directories
+        .flat_map(|directory| crate::report::saved_coordinators::load(&disk, &directory));
+    for address in own.into_iter().chain(saved) {
         if !all.contains(&address) {
             all.push(address);
         }

@@ -3,14 +3,14 @@
 use std::fs;
 use std::net::IpAddr;
 use std::os::unix::fs::MetadataExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use anyhow::Context;
 use plimsoll_node::config::{ServerConfig, TlsMode};
 
 use super::local_server::LocalServer;
 use crate::cli::inspect::status::clean;
-use crate::cli::setup::files::{Owner, cannot, replace_bytes};
+use crate::cli::setup::files::{cannot, rewrite};
 use crate::cli::setup::{list, server_refused};
 
 const COMMENT: &str = "# Plimsoll's agents. The first matching line counts, so keep these on top.";
@@ -82,17 +82,34 @@ impl Addition {
             return Ok(());
         }
         let file = &self.file;
-        let (old, found) =
-            (fs::read(file).with_context(|| cannot("read", file))?, file.metadata()?);
+        let old = fs::read(file).with_context(|| cannot("read", file))?;
         let new = [format!("{COMMENT}\n{}\n\n", self.lines.join("\n")).into_bytes(), old].concat();
-        let owner = Owner { user: found.uid(), group: found.gid() };
-        replace_bytes(
-            file,
-            &new,
-            found.mode() & 0o777,
-            rustix::process::geteuid().is_root().then_some(owner),
-        )
+        rewrite(file, &new)
     }
+}
+
+/// Deletes the lines that set-up has written for `login`.
+pub(in crate::cli::setup) fn remove(file: &Path, login: &ServerConfig) -> anyhow::Result<()> {
+    let old = fs::read(file).with_context(|| cannot("read", file))?;
+    let new = without(&old, login);
+    if new == old { Ok(()) } else { rewrite(file, &new) }
+}
+
+fn without(content: &[u8], login: &ServerConfig) -> Vec<u8> {
+    let own = line(login, "all");
+    let (mut kept, mut follows_own) = (Vec::new(), false);
+    for bytes in content.split_inclusive(|byte| *byte == b'\n') {
+        let text = String::from_utf8_lossy(bytes);
+        let databases_and_role =
+            |line: &str| line.split_whitespace().skip(1).take(2).collect::<Vec<_>>().join(" ");
+        let is_own = text.trim() == COMMENT
+            || text.starts_with("host") && databases_and_role(&text) == databases_and_role(&own);
+        if !(is_own || follows_own && text.trim().is_empty()) {
+            kept.extend(bytes);
+        }
+        follows_own = is_own;
+    }
+    kept
 }
 
 fn missing(content: &str, wanted: &[String]) -> Vec<String> {
@@ -112,6 +129,16 @@ mod tests {
         for bad in ["", "10.0.0.0/33", "10.0.0.0/", "all trust", "all\nhost", "db1"] {
             assert!(network(bad).is_err(), "{bad}");
         }
+    }
+
+    #[test]
+    fn only_the_agents_lines_are_removed() {
+        let login = ServerConfig { user: "plimsoll".to_owned(), ..ServerConfig::default() };
+        let before =
+            b"\n# caf\xe9\r\nhost all,replication \"other\" all md5\nhost all plimsoll all reject";
+        let added =
+            format!("{COMMENT}\n{}\n{}\n\n", line(&login, "samenet"), line(&login, "::1/128"));
+        assert_eq!(without(&[added.as_bytes(), before].concat(), &login), before);
     }
 
     #[test]

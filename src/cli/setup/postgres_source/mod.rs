@@ -12,7 +12,7 @@ pub(in crate::cli) mod primary;
 pub(in crate::cli) mod settings;
 pub(super) mod source;
 pub(super) mod standby;
-mod systemd;
+pub(super) mod systemd;
 pub(super) mod target;
 pub(crate) mod url;
 

@@ -244,7 +244,8 @@ impl Plan {
             [own.clone()].into_iter().chain(public.map(|host| ServerConfig { host, ..own.clone() }))
         {
             let text = format!(
-                "the agents' role cannot log in. The server's pg_hba.conf needs these lines at its top: {}",
+                "the agents' role cannot log in. The server's pg_hba.conf needs these lines at its top: {}. \
+                 A standby that gets no WAL lacks the role or its password: pass --overwrite to copy it again",
                 self.hba_lines.join("; ")
             );
             self.wait_for_login(&login).await.context(server_refused(clean(&text)))?;

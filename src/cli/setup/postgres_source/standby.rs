@@ -38,7 +38,7 @@ impl Standby {
     pub async fn inspect(
         candidate: Candidate,
         (primary, tls): (&Primary, &TlsMode),
-        (options, address): (&Options, &Address),
+        (options, address, overwrite): (&Options, &Address, bool),
         layout: &Layout,
     ) -> anyhow::Result<Standby> {
         let (mut config, owner, pid_file) = match &candidate {
@@ -64,9 +64,14 @@ impl Standby {
             config.connection.host.clone_from(&address.host);
         }
         let mut plan = Plan::new((config, owner), (pid_file, &primary.networks), options, layout)?;
+        // A standby that gets no WAL may never get the agents' role and password.
+        let is_streaming =
+            "SELECT EXISTS(SELECT FROM pg_stat_wal_receiver WHERE status = 'streaming')";
         let replaced = match &candidate {
             Candidate::Running(server)
-                if server.state.in_recovery && server.facts.system == primary.system =>
+                if server.state.in_recovery
+                    && server.facts.system == primary.system
+                    && (!overwrite || server.session.holds(is_streaming).await?) =>
             {
                 plan.fix_settings(server, address).await?;
                 plan.admit_agents(server).await?;

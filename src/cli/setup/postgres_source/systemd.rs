@@ -30,9 +30,9 @@ pub(super) fn unit_name(text: &str) -> Result<String, &'static str> {
     Ok(format!("{}.service", text.strip_suffix(".service").unwrap_or(text)))
 }
 
-/// The system unit whose main process is the postmaster of `pid_file`.
-pub(super) fn unit_of(pid_file: &str) -> Option<String> {
-    let pid: u32 = pid_file.lines().next()?.parse().ok().filter(|_| Path::new(RUNNING).exists())?;
+/// The system unit whose main process has the id in the first line of `pid_file`.
+pub(in crate::cli::setup) fn unit_of(pid_file: &str) -> Option<String> {
+    let pid: u32 = pid_file.lines().next()?.parse().ok().filter(|_| is_running())?;
     let unit = unit_in(&fs::read_to_string(format!("/proc/{pid}/cgroup")).ok()?)?;
     (property(&unit, "MainPID")? == pid.to_string()).then_some(unit)
 }
@@ -46,6 +46,40 @@ fn property(unit: &str, name: &str) -> Option<String> {
     let output =
         Command::new("systemctl").args(["show", "--value", "-p", name, unit]).output().ok()?;
     Some(String::from_utf8(output.stdout).ok()?.trim().to_owned())
+}
+
+pub(in crate::cli::setup) fn is_running() -> bool {
+    Path::new(RUNNING).exists()
+}
+
+/// Whether it has succeeded.
+pub(in crate::cli::setup) fn systemctl(arguments: &[&str]) -> bool {
+    Command::new("systemctl")
+        .arg("--quiet")
+        .args(arguments)
+        .status()
+        .is_ok_and(|status| status.success())
+}
+
+fn drop_ins() -> [PathBuf; 4] {
+    ["", "-agent", "-coordinator", "-router"]
+        .map(|role| format!("{UNITS}/plimsoll{role}.service.d/postgresql.conf").into())
+}
+
+/// For sudo, and for polkit.
+fn permission_files(unit: &str) -> [PathBuf; 2] {
+    let name = format!("plimsoll-{}", unit.trim_end_matches(".service").replace(['.', '@'], "-"));
+    [Path::new(SUDOERS).join(&name), Path::new(POLKIT_RULES).join(format!("50-{name}.rules"))]
+}
+
+/// The files that set-up has written for a server with this `start_command`.
+pub(in crate::cli::setup) fn written(start_command: Option<&str>, packaged: bool) -> Vec<PathBuf> {
+    let unit = start_command.and_then(|command| unit_name(command.rsplit(' ').next()?).ok());
+    let all = unit
+        .iter()
+        .flat_map(|unit| permission_files(unit))
+        .chain(drop_ins().into_iter().filter(|_| packaged));
+    all.filter(|path| fs::read_to_string(path).is_ok_and(|text| text.contains(HEADER))).collect()
 }
 
 /// What this host's service needs.
@@ -68,11 +102,8 @@ impl Service {
         if packaged {
             // All units need the same user: `StateDirectory=` hands the whole directory to that of the unit that starts.
             let (agent, other) = (drop_in(unit, data_directory, owner), user_only(owner));
-            for (role, text) in
-                [("", &agent), ("-agent", &agent), ("-coordinator", &other), ("-router", &other)]
-            {
-                let path = format!("{UNITS}/plimsoll{role}.service.d/postgresql.conf");
-                service.files.push((path.into(), 0o644, text.clone()));
+            for (path, text) in drop_ins().into_iter().zip([&agent, &agent, &other, &other]) {
+                service.files.push((path, 0o644, text.clone()));
             }
         }
         let Some(unit) = unit else { return Ok(service) };
@@ -91,18 +122,16 @@ impl Service {
         // A standby's start can wait for WAL from the agent, which watches the server itself.
         let [start, stop] =
             ["start", "stop"].map(|verb| format!("{systemctl} --no-block {verb} {unit}"));
-        let name =
-            format!("plimsoll-{}", unit.trim_end_matches(".service").replace(['.', '@'], "-"));
+        let [sudoers, polkit] = permission_files(unit);
         let prefix = if Path::new("/usr/bin/sudo").exists() && Path::new(SUDOERS).is_dir() {
             let rule =
                 format!("# {HEADER}\n#{} ALL=(root) NOPASSWD: {start}, {stop}\n", owner.user);
-            service.files.push((Path::new(SUDOERS).join(name), 0o440, rule));
+            service.files.push((sudoers, 0o440, rule));
             "sudo -n "
         } else if let Some((user, _)) = system_user(&owner.user.to_string())
             && Path::new(POLKIT_RULES).is_dir()
         {
-            let file = Path::new(POLKIT_RULES).join(format!("50-{name}.rules"));
-            service.files.push((file, 0o644, polkit_rule(unit, &user)));
+            service.files.push((polkit, 0o644, polkit_rule(unit, &user)));
             ""
         } else {
             return Err(refused("install sudo or polkit, and run this command again").into());
@@ -127,7 +156,7 @@ impl Service {
                 .with_context(|| cannot("create", path))?;
             replace(path, text, *mode, None)?;
         }
-        if !self.files.is_empty() && Path::new(RUNNING).exists() {
+        if !self.files.is_empty() && self::is_running() {
             let reloaded = Command::new("systemctl").arg("daemon-reload").status();
             anyhow::ensure!(reloaded?.success(), host_refused("`systemctl daemon-reload` failed"));
         }
@@ -165,9 +194,9 @@ fn drop_in(unit: Option<&str>, data_directory: &Path, Owner { user, group }: Own
         let _ = writeln!(text, "[Unit]\nBefore={unit}");
     }
     let _ = writeln!(text, "[Service]\nUser={user}\nGroup={group}");
+    text += "# pg_rewind, and a server that the agent starts, must outlive a restart of this unit.\nKillMode=process\n";
     if unit.is_none() {
-        return text
-            + "# The agent starts the server itself, which must outlive it.\nKillMode=process\nOOMPolicy=continue\nProtectSystem=no\n";
+        return text + "OOMPolicy=continue\nProtectSystem=no\n";
     }
     let path = data_directory
         .to_string_lossy()
@@ -226,13 +255,13 @@ mod tests {
     }
 
     #[test]
-    fn a_server_without_a_unit_outlives_the_agent() {
+    fn the_agents_programs_outlive_it() {
         let (path, owner) = (Path::new("/srv/50% \"a\""), Owner { user: 26, group: 27 });
         let managed = drop_in(Some("postgresql-18.service"), path, owner);
         assert!(managed.contains("Before=postgresql-18.service\n[Service]\nUser=26\nGroup=27\n"));
         assert!(
             managed.ends_with("ReadWritePaths=\"-/srv/50%% \\\"a\\\"\"\n")
-                && !managed.contains("KillMode")
+                && managed.contains("KillMode=process")
         );
         assert!(drop_in(None, path, owner).contains("KillMode=process"));
     }

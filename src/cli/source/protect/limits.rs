@@ -62,7 +62,7 @@ pub(super) fn warnings(
     let managed: Vec<String> = can_lead.map(|one| one.listen.clone()).collect();
     let (coordinators, several) = match managed.is_empty() {
         true => (coordinators, "run several coordinators"),
-        false => (&managed[..], "have three hosts with etcd installed"),
+        false => (&managed[..], "run `plimsoll coordinator move`, or install etcd on three hosts"),
     };
     if let Some(member) = member
         && !coordinators.is_empty()

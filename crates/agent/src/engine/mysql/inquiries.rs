@@ -1,9 +1,9 @@
-//! Answers other agents' questions about the server's objects, GTIDs and binlog readers.
+//! Answers questions about the server's objects, accounts, GTIDs and binlog readers.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use plimsoll_mysql::server::{Error, binlog_readers};
+use plimsoll_mysql::server::{Error, accounts, binlog_readers};
 use plimsoll_mysql_backend::gtids::recovery::Replica;
 use plimsoll_mysql_backend::gtids::server::ServerGtids;
 use serde_json::{Value, json};
@@ -33,6 +33,7 @@ pub(crate) async fn ask_server(parts: &MysqlParts, inquiry: Inquiry) -> Result<V
             let was_source = parts.config.data_dir.join(gtid_baseline::FILE).exists();
             json!(Replica { gtids: ServerGtids::read(&mut session).await?, was_source })
         }
+        Inquiry::Accounts { user } => json!(accounts(&mut session, &user).await?),
         _ => json!(binlog_readers::list(&mut session, &server.connection.user).await?),
     };
     session.close().await;

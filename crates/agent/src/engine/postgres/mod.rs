@@ -4,6 +4,7 @@
 //! server must be rewound or seeded. `server`, `stored` and `former_settings` are the state that they share.
 
 pub(crate) mod former_settings;
+pub(crate) mod leave;
 pub(crate) mod native;
 pub(crate) mod probe;
 pub(crate) mod rehearsal;

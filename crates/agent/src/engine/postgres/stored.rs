@@ -33,8 +33,14 @@ pub(crate) struct NativeSlot {
 
 /// Whether the agent with this `data_dir` last knew its server as a primary.
 pub fn was_primary(data_dir: &Path) -> bool {
-    let text = std::fs::read(data_dir.join(FILE)).unwrap_or_default();
-    serde_json::from_slice::<Stored>(&text).is_ok_and(|stored| stored.wrote.is_some())
+    Stored::read(data_dir).is_some_and(|stored| stored.wrote.is_some())
+}
+
+impl Stored {
+    /// For subcommands. `None` if the file is missing or unusable.
+    pub(super) fn read(data_dir: &Path) -> Option<Stored> {
+        serde_json::from_slice(&std::fs::read(data_dir.join(FILE)).ok()?).ok()
+    }
 }
 
 /// The server is or was a primary.

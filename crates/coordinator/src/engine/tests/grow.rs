@@ -53,3 +53,42 @@ fn the_third_voter_strengthens_the_cluster_once() {
     assert_eq!(rig.engine.differences(), [""; 0]);
     assert_eq!(rig.engine.timestamp_servers, 3);
 }
+
+#[test]
+fn removing_a_member_moves_its_timestamp_server_or_leaves_one() {
+    let mut rig = Rig::of(Settings { timestamps: 1, ..settings(1, 1) });
+    rig.register_at(0, 0);
+    let shipper = rig.granted(0, 1).shipper;
+    rig.complete(shipper);
+    for index in 1..4 {
+        rig.change(Wanted::Added(member(index, None)));
+        rig.register_at(index, 0);
+    }
+    assert_eq!(rig.grow(shipper, 4), [4, 2, 3]);
+    let remove = |rig: &mut Rig, index: usize, ready: usize| {
+        let moving = ["save", "expected: its timestamp server is being moved", "publish"];
+        assert_eq!(rig.change(Wanted::Removed(name(index))), moving);
+        let number = rig.engine.state().timestamps.change.as_ref().unwrap().number;
+        (0..ready).for_each(|index| rig.register_at(index, number));
+        let before = rig.grow(shipper, ready);
+        assert!(!rig.engine.state().timestamps.needs(&name(index)), "growth has put it back");
+        assert!(rig.change(Wanted::Removed(name(index)))[1].starts_with("started"));
+        (before, rig.grow(shipper, ready - 1))
+    };
+    assert_eq!(remove(&mut rig, 3, 4), ([4, 2, 3], [3, 2, 3]));
+    assert!(
+        rig.change(Wanted::Removed(name(2)))[0].contains("no other member can take"),
+        "it could not grow again"
+    );
+    rig.engine.outgrow(&rig.settings);
+    assert_eq!(remove(&mut rig, 2, 3), ([3, 2, 1], [2, 2, 1]));
+
+    rig.change(Wanted::Added(member(2, None)));
+    rig.register_at(2, 0);
+    let commands = rig.engine.grow(&[voter(0, 1), voter(1, 1), voter(2, 1)]);
+    rig.keep(&commands);
+    let generation = rig.engine.state().incoming.as_ref().unwrap().generation;
+    rig.changed(shipper, generation);
+    rig.engine.grow(&[voter(0, 1), voter(1, 1), voter(2, 1)]);
+    assert_eq!(rig.engine.state().timestamps.change.as_ref().unwrap().servers.len(), 3);
+}

@@ -12,6 +12,7 @@ use super::facts::{Facts, Inventory, Role};
 use super::finding::Finding;
 
 pub use members::{Examined, members};
+pub(super) use privileges::lacking_for_promotion;
 pub use readers::replica_binlog;
 pub(super) use readers::semi_sync;
 pub(super) use replica::inbound_channel;

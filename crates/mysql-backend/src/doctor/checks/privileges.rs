@@ -10,6 +10,8 @@ struct Need {
     family: Option<Family>,
     what: &'static str,
     any_of: &'static [&'static str],
+    /// A promotion fails without it.
+    promotes: bool,
 }
 
 const MYSQL: Option<Family> = Some(Family::Mysql);
@@ -17,15 +19,15 @@ const MARIADB: Option<Family> = Some(Family::Mariadb);
 
 /// What a source's agent does, on `*.*`. The first of each is granted: the least.
 const SOURCE: [Need; 12] = [
-    need(None, "read the binlog", &["REPLICATION SLAVE"]),
-    need(MYSQL, "read the binlog position", &["REPLICATION CLIENT", "SUPER"]),
-    need(MARIADB, "read the binlog position", &["BINLOG MONITOR"]),
+    vital(None, "read the binlog", &["REPLICATION SLAVE"]),
+    vital(MYSQL, "read the binlog position", &["REPLICATION CLIENT", "SUPER"]),
+    vital(MARIADB, "read the binlog position", &["BINLOG MONITOR"]),
     need(None, "list other binlog readers", &["PROCESS"]),
     need(None, "inspect the tables", &["SELECT"]),
-    need(MYSQL, "set up semi-sync", &["SYSTEM_VARIABLES_ADMIN", "SUPER"]),
-    need(MARIADB, "set up semi-sync", &["REPLICATION MASTER ADMIN"]),
-    need(MYSQL, "write while the server is read-only", &["CONNECTION_ADMIN", "SUPER"]),
-    need(MARIADB, "write while the server is read-only", &["READ_ONLY ADMIN"]),
+    vital(MYSQL, "set up semi-sync", &["SYSTEM_VARIABLES_ADMIN", "SUPER"]),
+    vital(MARIADB, "set up semi-sync", &["REPLICATION MASTER ADMIN"]),
+    vital(MYSQL, "write while the server is read-only", &["CONNECTION_ADMIN", "SUPER"]),
+    vital(MARIADB, "write while the server is read-only", &["READ_ONLY ADMIN"]),
     need(MARIADB, "keep its own writes out of the binlog", &["BINLOG ADMIN"]),
     need(MYSQL, "log in on the admin port", &["SERVICE_CONNECTION_ADMIN", "SUPER"]),
     need(MARIADB, "log in when all connections are in use", &["CONNECTION ADMIN"]),
@@ -72,7 +74,32 @@ const APPLY: [Need; 5] = [
 const NEVER_USED: [&str; 1] = ["SHUTDOWN"];
 
 const fn need(family: Option<Family>, what: &'static str, any_of: &'static [&'static str]) -> Need {
-    Need { family, what, any_of }
+    Need { family, what, any_of, promotes: false }
+}
+
+const fn vital(
+    family: Option<Family>,
+    what: &'static str,
+    any_of: &'static [&'static str],
+) -> Need {
+    Need { promotes: true, ..need(family, what, any_of) }
+}
+
+/// What keeps this account from making its server the source.
+pub(in crate::doctor) fn lacking_for_promotion(
+    family: Family,
+    account: &Account,
+) -> Option<String> {
+    // Older MariaDB versions accept SUPER for all but reading the binlog.
+    let has = |need: &Need| {
+        need.any_of.iter().any(|name| account.may(name))
+            || need.family.is_some() && account.may("SUPER")
+    };
+    let applies = |need: &&Need| need.promotes && need.family.is_none_or(|own| own == family);
+    let lacking = SOURCE.iter().filter(applies).filter(|need| !has(need));
+    let names: Vec<String> =
+        lacking.map(|need| format!("{} (to {})", need.any_of[0], need.what)).collect();
+    (!names.is_empty()).then(|| format!("{} lacks {}", account.grantee, names.join(", ")))
 }
 
 pub(super) fn privileges(facts: &Facts, account: &Account) -> Vec<Finding> {

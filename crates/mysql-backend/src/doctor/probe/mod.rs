@@ -43,6 +43,15 @@ pub async fn facts(
     })
 }
 
+/// Names the privileges that this session's account lacks, and that a promotion needs.
+///
+/// # Errors
+/// As [`Session::rows`].
+pub async fn lacking_privileges(session: &mut Session) -> Result<Option<String>, Error> {
+    let account = account::account(session).await?;
+    Ok(super::checks::lacking_for_promotion(session.family(), &account))
+}
+
 /// What takes time: every table is looked at.
 ///
 /// # Errors

@@ -6,7 +6,7 @@
 
 use std::path::{Path, PathBuf};
 
-use super::{Fault, Files, parse_raw, validate_cluster};
+use super::{Fault, Files, encryption, encryption_markers, parse_raw, validate_cluster};
 use crate::config::raw::{RawCluster, RawConfig, RawMode};
 use crate::config::{AgentConfig, ClusterConfig, Error, HttpAccess, Secret, agent, http};
 use crate::text_file;
@@ -31,6 +31,8 @@ pub struct Addresses {
     pub coordinator: Option<Listeners>,
     /// The file's own agent.
     pub agent: Option<Listeners>,
+    /// `router.data_dir`.
+    pub router_data_dir: Option<PathBuf>,
 }
 
 /// The `listen` and `http` keys of a role.
@@ -39,6 +41,17 @@ pub struct Addresses {
 pub struct Listeners {
     pub listen: String,
     pub http: String,
+}
+
+/// The files that `plimsoll rotate` and `plimsoll encrypt` write. A secret from a variable has none.
+#[doc(hidden)]
+#[derive(Debug, Clone)]
+pub struct SecretFiles {
+    pub cluster: Option<PathBuf>,
+    pub token: Option<PathBuf>,
+    /// Of the account that all agents share.
+    pub password: Option<PathBuf>,
+    pub encryption_markers: Vec<PathBuf>,
 }
 
 /// A part of `[agent]` that has a secret of its own.
@@ -71,7 +84,9 @@ impl ConfigFile {
     }
 
     pub fn addresses(&self) -> Result<Addresses, Error> {
-        self.validate(|RawConfig { http, agent, coordinator, router, .. }, _| {
+        self.validate(|RawConfig { http, agent, coordinator, router, .. }, files| {
+            let router_data_dir =
+                router.as_ref().and_then(|raw| Some(files.path(raw.data_dir.clone()?)));
             let of_agent = agent.iter().flat_map(|agent| &agent.coordinators);
             let mut coordinators_wire: Vec<String> = of_agent.cloned().collect();
             for address in router.into_iter().flat_map(|router| router.coordinators) {
@@ -82,6 +97,7 @@ impl ConfigFile {
             Ok(Addresses {
                 coordinators_http: http.map(|http| http.coordinators).unwrap_or_default(),
                 coordinators_wire,
+                router_data_dir,
                 coordinator: coordinator
                     .map(|raw| Listeners { listen: raw.listen, http: raw.http }),
                 agent: agent.map(|raw| Listeners { listen: raw.listen, http: raw.http }),
@@ -96,7 +112,9 @@ impl ConfigFile {
 
     /// `[http]`. The token is read only `with_token`.
     pub fn http(&self, with_token: bool) -> Result<HttpAccess, Error> {
-        self.validate(|RawConfig { cluster, http, .. }, files| {
+        self.validate(|raw, files| {
+            let encryption = encryption(&raw, files);
+            let RawConfig { cluster, http, .. } = raw;
             let Some(mut raw) = http else { return Ok(HttpAccess::default()) };
             (raw.read_token_file, raw.read_token_env) = (None, None);
             if !with_token {
@@ -104,7 +122,7 @@ impl ConfigFile {
                 raw.open = raw.tls.as_ref().is_none_or(|tls| tls.client_ca.is_none());
             }
             // `--ca` can stand in for an unreadable secret.
-            let (encryption, without_secret) = (cluster.encryption, without_secret(&cluster));
+            let without_secret = without_secret(&cluster);
             let cluster = validate_cluster(cluster, files).unwrap_or(without_secret);
             http::validate(raw, (cluster, encryption), files)
         })
@@ -112,9 +130,10 @@ impl ConfigFile {
 
     /// `[agent]`. Its `access`, and the parts that are not in `parts`, are left empty.
     pub fn agent(&self, parts: &[AgentPart]) -> Result<AgentConfig, Error> {
-        let agent = self.validate(|RawConfig { cluster, agent, .. }, files| {
+        let agent = self.validate(|raw, files| {
+            let encryption = encryption(&raw, files);
+            let RawConfig { cluster, agent, .. } = raw;
             let Some(mut raw) = agent else { return Ok(None) };
-            let encryption = cluster.encryption;
             let cluster = match parts.contains(&AgentPart::ClusterSecret) {
                 true => validate_cluster(cluster, files)?,
                 false => without_secret(&cluster),
@@ -147,6 +166,20 @@ impl ConfigFile {
     pub fn option_file(&self) -> Result<Option<PathBuf>, Error> {
         self.validate(|raw, files| {
             Ok(raw.agent.and_then(|agent| agent.server?.option_file).map(|path| files.path(path)))
+        })
+    }
+
+    pub fn secret_files(&self) -> Result<SecretFiles, Error> {
+        self.validate(|raw, files| {
+            let encryption_markers = encryption_markers(&raw, files);
+            let password = raw.agent.and_then(|agent| match agent.postgres_server {
+                Some(server) => server.password_file,
+                None => agent.server?.password_file,
+            });
+            let [cluster, token, password] =
+                [raw.cluster.secret_file, raw.http.and_then(|http| http.token_file), password]
+                    .map(|path| path.map(|path| files.path(path)));
+            Ok(SecretFiles { cluster, token, password, encryption_markers })
         })
     }
 

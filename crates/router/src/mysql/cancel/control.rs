@@ -9,7 +9,6 @@ use tokio::time::timeout;
 use crate::fleet::Target;
 use crate::mysql::Shared;
 use crate::mysql::backend::Backend;
-use crate::mysql::command::{Command, QUIT};
 use crate::mysql::literal::number;
 use crate::mysql::own_sql::KillMode;
 use crate::mysql::statements::ConnectionNumber;
@@ -86,8 +85,7 @@ impl Control {
     }
 
     /// Without `COM_QUIT` the server would log an aborted connection.
-    pub async fn close(mut self) {
-        self.0.pipe.put(&Command::of(&[QUIT]).bytes);
-        drop(self.0.pipe.flush().await);
+    pub async fn close(self) {
+        self.0.close().await;
     }
 }

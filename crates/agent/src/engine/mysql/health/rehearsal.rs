@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use plimsoll_mysql::server::{self, SHARED_SETTINGS, Session, text};
+use plimsoll_mysql_backend::doctor;
 use plimsoll_node::cluster::causes;
 use plimsoll_node::config::ServerConfig;
 
@@ -24,8 +25,12 @@ impl Logins for MysqlLogins {
     async fn own_settings(&self, own: &ServerConfig) -> Result<BTreeMap<String, String>, Failure> {
         let mut session = Session::open(own, ANSWER).await.map_err(failure)?;
         let settings = settings(&mut session).await.map_err(|_| Failure::Unavailable);
+        let lacking = doctor::lacking_privileges(&mut session).await;
         session.close().await;
-        settings
+        match lacking.map_err(|_| Failure::Unavailable)? {
+            Some(reason) => Err(Failure::Refused(reason)),
+            None => settings,
+        }
     }
 
     async fn source(&mut self, source: &ServerConfig) -> Result<(), Failure> {

@@ -35,7 +35,12 @@ pub(super) async fn log_in(
     let with = |unverified_tls| ServerConfig { unverified_tls, ..source.clone() };
     match Session::open(&with(*tls_first), ANSWER).await {
         Err(refusal) if refusal.is_denial() && source.tls == TlsMode::Disabled => {
-            let session = Session::open(&with(!*tls_first), ANSWER).await.map_err(|_| refusal)?;
+            let session =
+                Session::open(&with(!*tls_first), ANSWER).await.map_err(|error| match error {
+                    // The login itself has succeeded, and `init_connect` has failed.
+                    server::Error::Lost { .. } | server::Error::Server { .. } => error,
+                    _ => refusal,
+                })?;
             *tls_first = !*tls_first;
             Ok(session)
         }

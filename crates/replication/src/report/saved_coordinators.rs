@@ -1,25 +1,32 @@
-//! Saves the coordinators' addresses that the leader lists, so that subcommands find it while Plimsoll is stopped on this host.
+//! Saves the coordinators' addresses that the leader lists, so that a restarted agent or router, and subcommands, find
+//! it when the configured ones are lost.
 
 use std::path::{Path, PathBuf};
 
 use plimsoll_node::blocking::blocking;
 use plimsoll_node::cluster::causes;
 use plimsoll_node::explain::Code;
-use plimsoll_replication::report::Controls;
 use tokio::sync::watch;
 use wal::Disk;
+
+use super::Controls;
 
 const FILE: &str = "coordinators.json";
 
 /// The saved addresses; none if the file cannot be read.
-#[doc(hidden)]
 pub fn load(disk: &Disk, data_dir: &Path) -> Vec<String> {
     let json = disk.read(&data_dir.join(FILE)).ok().flatten();
     json.and_then(|json| serde_json::from_slice(&json).ok()).unwrap_or_default()
 }
 
+/// `configured`, and then the other saved ones.
+pub fn after(configured: &[String], disk: &Disk, data_dir: &Path) -> Vec<String> {
+    let others = load(disk, data_dir).into_iter().filter(|one| !configured.contains(one));
+    configured.iter().cloned().chain(others).collect()
+}
+
 /// Returns when the link to the coordinators has ended. A failed write is repeated at the next change.
-pub(crate) async fn save(mut controls: watch::Receiver<Controls>, disk: Disk, data_dir: PathBuf) {
+pub async fn save(mut controls: watch::Receiver<Controls>, disk: Disk, data_dir: PathBuf) {
     let mut saved = load(&disk, &data_dir);
     while controls.changed().await.is_ok() {
         let listed: Vec<String> =

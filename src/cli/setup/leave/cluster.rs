@@ -1,0 +1,176 @@
+//! What the rest of the cluster must do before a member's host can leave.
+
+use std::time::{Duration, Instant};
+
+use anyhow::Context;
+use plimsoll_coordinator::{CoordinatorState, Extras};
+use plimsoll_node::config::{AgentConfig, ConfigFile};
+use serde::de::IgnoredAny;
+
+use super::refused;
+use crate::cli::client::api::{Api, CoordinatorAddress};
+use crate::cli::client::quorum_change::{Patience, change};
+use crate::cli::inspect::status::{clean, fetch};
+use crate::cli::terminal::output::note;
+use crate::coordinator::{Mode, Status};
+use crate::report::Protection;
+
+/// For the source to report observe mode.
+const SWITCHES_WITHIN: Duration = Duration::from_secs(10);
+const POLL: Duration = Duration::from_millis(100);
+
+pub(super) struct Membership {
+    pub is_source: bool,
+    pub log: Log,
+    name: String,
+    coordinator: CoordinatorAddress,
+    step: Step,
+}
+
+/// Whether this host's log may have acknowledged transactions that no server has.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Log {
+    Redundant,
+    /// The cluster is protected, and has no writable source.
+    Needed,
+    /// No coordinator answers.
+    Unknown,
+}
+
+enum Step {
+    Remove {
+        is_third: bool,
+    },
+    Observe,
+    /// No coordinator answers.
+    Unreachable,
+    Nothing,
+}
+
+impl Membership {
+    /// `all`: the whole cluster is given up.
+    pub fn read(file: &ConfigFile, agent: &AgentConfig, all: bool) -> anyhow::Result<Membership> {
+        let (name, coordinator) = (agent.name.to_string(), CoordinatorAddress::of(file.path()));
+        let (status, extras) = match fetch(&Api::new(coordinator.clone())?) {
+            Ok(found) => found,
+            // Other hosts have left already.
+            Err(_) if all => {
+                let view = crate::agent::last_view(&wal::Disk::system(), &agent.data_dir);
+                let is_source =
+                    view.is_some_and(|view| view.source == agent.name && view.handover.is_none());
+                return Ok(Membership {
+                    is_source,
+                    log: Log::Unknown,
+                    name,
+                    coordinator,
+                    step: Step::Unreachable,
+                });
+            }
+            Err(error) => {
+                let text = "no coordinator can remove this member; if the cluster is being given up, pass --all";
+                return Err(error).context(refused(text));
+            }
+        };
+        let is_source = status.source == name;
+        let step = if status.handing_over {
+            return Err(refused("a switchover is running; wait for its end").into());
+        } else if all || is_source && status.members.len() == 1 {
+            Step::Observe
+        } else if is_source {
+            let text = format!(
+                "{name} is the source: run `plimsoll switchover` first, or pass --all to give up the cluster"
+            );
+            return Err(refused(text).into());
+        } else if is_only_coordinator(&name, file, &extras)? {
+            let text = "this host has the only coordinator: run `plimsoll coordinator move --to NAME` first, or pass --all to give up the cluster";
+            return Err(refused(text).into());
+        } else if status.members.iter().any(|member| member.name == name) {
+            Step::Remove { is_third: status.members.len() == 3 }
+        } else {
+            Step::Nothing
+        };
+        let is_needed =
+            matches!(step, Step::Observe) && !status.healthy && extras.mode == Mode::Protect;
+        let log = if is_needed { Log::Needed } else { Log::Redundant };
+        Ok(Membership { is_source, log, name, coordinator, step })
+    }
+
+    pub fn change(&self) -> Option<String> {
+        match self.step {
+            Step::Remove { is_third } => {
+                let effect = if is_third {
+                    " Two members remain, and COMMITs may then need both."
+                } else {
+                    ""
+                };
+                Some(format!("Remove the member {} from the cluster.{effect}", self.name))
+            }
+            Step::Observe => {
+                Some("Turn protection and automatic failover off for the whole cluster.".to_owned())
+            }
+            Step::Unreachable | Step::Nothing => None,
+        }
+    }
+
+    /// Afterwards no COMMIT waits for this host.
+    pub fn end(self) -> anyhow::Result<()> {
+        let Membership { name, coordinator, .. } = &self;
+        match self.step {
+            Step::Remove { .. } => change(
+                name,
+                &format!("/v1/members/{name}/remove"),
+                Patience::usual(coordinator.clone()),
+            )
+            .map(drop),
+            Step::Observe => self.observe(&Api::new(coordinator.clone())?),
+            Step::Unreachable => {
+                self.warn_of_waits();
+                Ok(())
+            }
+            Step::Nothing => Ok(()),
+        }
+    }
+
+    /// Without a coordinator, only the source's own `leave` ends the waits.
+    fn observe(&self, api: &Api) -> anyhow::Result<()> {
+        if api.post_json::<IgnoredAny>("/v1/protect/off").is_err() {
+            self.warn_of_waits();
+            return Ok(());
+        }
+        let began = Instant::now();
+        while let Ok(Status { source, protection, members, .. }) = api.get_json("/v1/status") {
+            if !members.iter().any(|member| member.name == source && member.live) {
+                break;
+            }
+            if protection != Protection::Protected {
+                return Ok(());
+            }
+            let text = format!(
+                "the source is still protected; run `plimsoll leave --all` at {} first",
+                clean(&source)
+            );
+            if began.elapsed() > SWITCHES_WITHIN {
+                anyhow::ensure!(self.is_source, refused(text));
+                break;
+            }
+            std::thread::sleep(POLL);
+        }
+        self.warn_of_waits();
+        Ok(())
+    }
+
+    fn warn_of_waits(&self) {
+        if !self.is_source {
+            note(
+                "warning: nobody has confirmed that protection is off. If COMMITs wait at the source, run `plimsoll leave --all` there",
+            );
+        }
+    }
+}
+
+fn is_only_coordinator(name: &str, file: &ConfigFile, extras: &Extras) -> anyhow::Result<bool> {
+    let can_lead = |state| matches!(state, CoordinatorState::Leader | CoordinatorState::Standby);
+    let has_other =
+        extras.coordinators.iter().any(|one| one.member.as_str() != name && can_lead(one.state));
+    Ok(file.addresses()?.coordinator.is_some() && !has_other)
+}

@@ -1,0 +1,110 @@
+//! `plimsoll leave`: undoes `init` or `join` on this host.
+//!
+//! The order keeps writes going, and lets an interrupted run be repeated: tell the cluster, stop the service, clean up
+//! the server, delete the data, and delete the configuration last.
+
+mod cluster;
+mod host;
+mod mysql;
+mod postgres;
+
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use anyhow::Context;
+use plimsoll_node::config::{Config, ConfigFile};
+
+use self::cluster::{Log, Membership};
+use self::host::HostFiles;
+use super::{block_on, config_text, confirm, list};
+use crate::cli::terminal::default_config;
+use crate::cli::terminal::output::say;
+use crate::explain::{Code, Coded};
+
+/// Take this host out of the cluster, and undo `init` or `join`.
+///
+/// Lists the changes and asks. Then it removes the member, stops Plimsoll, drops the agent's accounts and
+/// schema, takes back the server's settings, and deletes Plimsoll's log, secrets and configuration. The
+/// server keeps running, and keeps its data. To keep it replicating, run `plimsoll detach` first.
+#[derive(Debug, clap::Args)]
+pub struct Args {
+    /// Give up the whole cluster, so that the source may leave too. COMMITs stop waiting for the quorum.
+    /// Run it on every host, best on the source's last.
+    #[arg(long)]
+    all: bool,
+    /// MySQL and MariaDB: keep the settings that `init` or `join` gave the server, such as the binlog. That is
+    /// the default if it uses native replication.
+    #[arg(long)]
+    keep_settings: bool,
+    /// Keep the agent's directory, with this host's log. That is the default if no coordinator can confirm that a
+    /// server has all of the log.
+    #[arg(long)]
+    keep_log: bool,
+    /// Leave the server alone, because it is gone or has been cleaned up.
+    #[arg(long)]
+    skip_server: bool,
+    /// Do not ask for confirmation.
+    #[arg(long)]
+    yes: bool,
+    /// The configuration file. Default: $PLIMSOLL_CONFIG, or /etc/plimsoll/plimsoll.toml.
+    #[arg(long, value_name = "FILE")]
+    config: Option<PathBuf>,
+}
+
+pub fn run(args: Args) -> anyhow::Result<ExitCode> {
+    let file = ConfigFile::read(&std::path::absolute(default_config::or(args.config.clone())?)?)?;
+    let text = format!(
+        "{} was not written by `plimsoll init` or `join`, so their changes are not known",
+        file.path().display()
+    );
+    anyhow::ensure!(file.text().starts_with(config_text::HEADER), refused(text));
+    let config = Config::load(file.path())?;
+    let agent = config.agent.as_ref();
+    let membership = agent.map(|agent| Membership::read(&file, agent, args.all)).transpose()?;
+    let is_source = membership.as_ref().is_some_and(|member| member.is_source);
+    let with_server = agent.filter(|_| !args.skip_server);
+    let unreachable = || refused("cannot inspect the server; start it, or pass --skip-server");
+    let mysql = block_on(mysql::Cleanup::plan(with_server, &file, is_source, args.keep_settings));
+    let mysql = mysql.with_context(unreachable)?;
+    let postgres =
+        block_on(postgres::Cleanup::plan(with_server, is_source)).with_context(unreachable)?;
+
+    let has_everything =
+        mysql.as_ref().map_or(postgres.is_some() && is_source, mysql::Cleanup::is_source);
+    let log =
+        membership.as_ref().filter(|_| !has_everything).map_or(Log::Redundant, |member| member.log);
+    let text = "no source takes writes, so the log may have acknowledged transactions that no server has applied. \
+                Wait for the failover (`plimsoll status`), or pass --keep-log";
+    anyhow::ensure!(log != Log::Needed || args.keep_log, refused(text));
+    let host = HostFiles::of(&config, args.keep_log || log != Log::Redundant)?;
+
+    let mut changes: Vec<String> = membership.iter().flat_map(Membership::change).collect();
+    changes.push("Stop Plimsoll on this host.".to_owned());
+    changes.extend(mysql.iter().flat_map(mysql::Cleanup::changes));
+    changes.extend(postgres.iter().flat_map(postgres::Cleanup::changes));
+    changes.extend(host.changes());
+    list("Changes", &changes)?;
+    confirm(args.yes, "\nMake these changes?", "--yes")?;
+
+    // The source may have changed while the question was open.
+    if let Some(agent) = agent {
+        let now = Membership::read(&file, agent, args.all)?;
+        anyhow::ensure!(
+            now.is_source == is_source
+                && (log != Log::Redundant || now.log != Log::Needed || has_everything),
+            refused("the source has changed; run this command again")
+        );
+        now.end()?;
+    }
+    mysql.iter().try_for_each(|server| block_on(server.release()))?;
+    host::stop(&config)?;
+    mysql.iter().try_for_each(|server| block_on(server.run()))?;
+    postgres.iter().try_for_each(|server| block_on(server.run()))?;
+    host.delete()?;
+    say("This host has left the cluster.")?;
+    Ok(ExitCode::SUCCESS)
+}
+
+fn refused(text: impl Into<String>) -> Coded {
+    Coded::new(Code::LEAVE, text)
+}

@@ -1,0 +1,170 @@
+//! Removes Plimsoll's accounts, schema and settings from a MySQL or MariaDB server.
+
+use std::path::PathBuf;
+
+use plimsoll_mysql_backend::apply::revert_temporary_changes;
+use plimsoll_node::config::{AgentConfig, ConfigFile, ServerConfig};
+
+use crate::apply::{self, Role};
+use crate::cli::inspect::status::clean;
+use crate::cli::setup::login::TIMEOUT;
+use crate::cli::setup::{accounts, left_settings, option_file, startup};
+use crate::cli::source::release;
+use crate::cli::terminal::output::note;
+use crate::server::{self, Family, Session, Variables, binlog_readers};
+
+/// No operator's semi-sync timeout is longer than a day. The agent's is.
+const OWN_TIMEOUT_MILLIS: u64 = 86_400_000;
+
+pub(super) struct Cleanup {
+    server: ServerConfig,
+    data_dir: PathBuf,
+    is_source: bool,
+    is_native_replica: bool,
+    option_file: Option<PathBuf>,
+    /// The option file's lines, unless they stay.
+    settings: Option<Vec<String>>,
+}
+
+impl Cleanup {
+    /// Changes nothing. `None` for a member without such a server.
+    pub async fn plan(
+        agent: Option<&AgentConfig>,
+        file: &ConfigFile,
+        is_source: bool,
+        keep_settings: bool,
+    ) -> anyhow::Result<Option<Cleanup>> {
+        let Some((agent, own)) = agent.and_then(|agent| Some((agent, agent.server()?))) else {
+            return Ok(None);
+        };
+        let mut session = Session::open(&own.connection, TIMEOUT).await?;
+        let checkpoint = apply::read_checkpoint(&mut session).await.ok().flatten();
+        let is_native_replica = !server::native(&mut session).await?.is_empty();
+        let has_readers =
+            !binlog_readers::list(&mut session, &own.connection.user).await?.is_empty();
+        session.close().await;
+        let option_file = file.option_file()?.filter(|path| path.exists());
+        let keeps = keep_settings || is_native_replica && !is_source || has_readers;
+        let settings =
+            option_file.as_deref().filter(|_| !keeps).map(option_file::own_lines).transpose()?;
+        Ok(Some(Cleanup {
+            server: own.connection.clone(),
+            data_dir: agent.data_dir.clone(),
+            is_source: is_source && checkpoint.is_none_or(|found| found.role != Role::Replica),
+            is_native_replica,
+            option_file,
+            settings: settings.flatten(),
+        }))
+    }
+
+    /// A promotion that is still applying the log does not count.
+    pub fn is_source(&self) -> bool {
+        self.is_source
+    }
+
+    pub fn changes(&self) -> Vec<String> {
+        let role = match (self.is_source, self.is_native_replica) {
+            (true, _) => "The server stays writable, and its COMMITs wait for nobody.",
+            (false, true) => "The server stays a read-only native replica.",
+            (false, false) => {
+                "The server keeps its data, but GETS NO MORE CHANGES. It is read-only until it restarts."
+            }
+        };
+        let objects =
+            format!("Drop the accounts named {} and the database plimsoll.", self.server.user);
+        let settings = self.option_file.as_ref().map(|path| match &self.settings {
+            Some(lines) => format!(
+                "Remove the settings in {}, which end at the server's next restart (--keep-settings keeps them): {}",
+                path.display(),
+                clean(&lines.join(", "))
+            ),
+            None => format!("Keep the settings in {}.", path.display()),
+        });
+        [role.to_owned(), objects].into_iter().chain(settings).collect()
+    }
+
+    /// Before the agent stops, so that no COMMIT waits for it. Semi-sync that the operator has set up stays on.
+    pub async fn release(&self) -> anyhow::Result<()> {
+        if !self.is_source {
+            return Ok(());
+        }
+        let mut session = Session::open(&self.server, TIMEOUT).await?;
+        if waits_for_agent(&mut session).await? || server::is_read_only(&mut session).await? {
+            return release::release(
+                &self.server,
+                session,
+                crate::agent::scheduler_ran(&self.data_dir),
+            )
+            .await;
+        }
+        session.close().await;
+        Ok(())
+    }
+
+    /// The accounts go last, since a repeated run needs them.
+    pub async fn run(&self) -> anyhow::Result<()> {
+        self.release().await?;
+        let mut session = Session::open(&self.server, TIMEOUT).await?;
+        session.without_binlog().await?;
+        if session
+            .row("SHOW TABLES FROM plimsoll LIKE 'intent'")
+            .await
+            .is_ok_and(|row| !row.is_empty())
+        {
+            Box::pin(revert_temporary_changes(&mut session)).await?;
+        }
+        if has_own_timeout(&mut session).await? {
+            server::leave_semi_sync(&mut session).await?;
+        }
+        self.remove_settings(&mut session).await?;
+        session.execute("DROP DATABASE IF EXISTS plimsoll").await?;
+        accounts::drop_all(&mut session, &self.server.user).await?;
+        session.close().await;
+        Ok(())
+    }
+
+    async fn remove_settings(&self, session: &mut Session) -> anyhow::Result<()> {
+        let starts_read_only = self.is_native_replica && !self.is_source;
+        let mut names: Vec<String> =
+            self.settings.iter().flatten().filter_map(|line| variable(line)).collect();
+        names.extend((!starts_read_only).then(|| "read_only".to_owned()));
+        // MySQL's persisted values override its option files. It does not start with gtid_mode=ON alone.
+        names.sort_by_key(|name| name != "gtid_mode");
+        for name in names.iter().filter(|_| session.family() == Family::Mysql).collect::<Vec<_>>() {
+            session.execute(format!("RESET PERSIST IF EXISTS {name}")).await?;
+        }
+        match (&self.option_file, &self.settings) {
+            (Some(path), Some(lines)) => {
+                if !left_settings::save(&Variables::global(session).await?, lines) {
+                    note(
+                        "warning: restart the server before you run `plimsoll init` or `join` for it again",
+                    );
+                }
+                option_file::remove(path)
+            }
+            (Some(path), None) => startup::set_read_only(path, starts_read_only),
+            (None, _) => Ok(()),
+        }
+    }
+}
+
+/// The system variable that an option sets.
+fn variable(line: &str) -> Option<String> {
+    let name = line.split('=').next()?.trim().replace('-', "_");
+    let name = name.trim_start_matches("loose_").replace("default_time_zone", "time_zone");
+    (!name.is_empty() && name.chars().all(|one| one.is_ascii_alphanumeric() || one == '_'))
+        .then_some(name)
+}
+
+async fn has_own_timeout(session: &mut Session) -> anyhow::Result<bool> {
+    let Some(now) = server::semi_sync(session).await? else { return Ok(false) };
+    let timeout = session
+        .value(format!("SELECT @@GLOBAL.{}", now.switch.replace("_enabled", "_timeout")))
+        .await?;
+    Ok(timeout.and_then(|millis| millis.parse().ok()) > Some(OWN_TIMEOUT_MILLIS))
+}
+
+async fn waits_for_agent(session: &mut Session) -> anyhow::Result<bool> {
+    Ok(server::semi_sync(session).await?.is_some_and(|now| now.enabled)
+        && has_own_timeout(session).await?)
+}

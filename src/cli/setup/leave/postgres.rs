@@ -1,0 +1,76 @@
+//! Removes Plimsoll's role, slots and settings from a PostgreSQL source or standby.
+
+use std::path::Path;
+
+use plimsoll_node::config::{AgentConfig, PostgresServerConfig};
+use plimsoll_postgres::Kind;
+use plimsoll_postgres::session::Session;
+
+use super::refused;
+use crate::cli::setup::postgres_source::hba;
+use crate::cli::terminal::output::note;
+
+pub(super) struct Cleanup<'a> {
+    agent: &'a AgentConfig,
+    server: &'a PostgresServerConfig,
+    is_source: bool,
+}
+
+impl<'a> Cleanup<'a> {
+    /// Changes nothing. `None` for a member without such a server, or with nothing left that can be removed.
+    pub async fn plan(
+        agent: Option<&'a AgentConfig>,
+        is_source: bool,
+    ) -> anyhow::Result<Option<Cleanup<'a>>> {
+        let Some((agent, server)) = agent.and_then(|agent| Some((agent, agent.postgres_server()?)))
+        else {
+            return Ok(None);
+        };
+        let session = match Session::connect(server).await {
+            // The source has left, and has dropped the role on its native standbys too.
+            Err(error)
+                if error.kind == Kind::Login
+                    && crate::agent::is_detached_standby(&agent.data_dir) =>
+            {
+                note(format!(
+                    "warning: remove the lines for the role {} from pg_hba.conf yourself",
+                    server.connection.user
+                ));
+                return Ok(None);
+            }
+            session => session?,
+        };
+        let text = "the source has restarted as a standby; run `plimsoll release` first";
+        anyhow::ensure!(!(is_source && session.in_recovery().await?), refused(text));
+        Ok(Some(Cleanup { agent, server, is_source }))
+    }
+
+    pub fn changes(&self) -> Vec<String> {
+        let role = &self.server.connection.user;
+        let first = match (self.is_source, crate::agent::is_detached_standby(&self.agent.data_dir))
+        {
+            (true, _) => format!(
+                "The server stays writable, and its COMMITs wait for nobody. Drop the role {role}."
+            ),
+            (false, true) => "The server stays a native standby.".to_owned(),
+            (false, false) => "The server keeps its data, but GETS NO MORE WAL.".to_owned(),
+        };
+        vec![
+            first,
+            format!("Drop the agent's slots, restore the settings that it changed, and remove {role} from pg_hba.conf."),
+            "Keep what init or join has set with ALTER SYSTEM, such as listen_addresses and wal_log_hints.".to_owned(),
+        ]
+    }
+
+    pub async fn run(&self) -> anyhow::Result<()> {
+        let session = Session::connect(self.server).await?;
+        Box::pin(crate::agent::restore_postgres(self.agent, self.server, &session, self.is_source))
+            .await?;
+        hba::remove(Path::new(&session.value("SHOW hba_file").await?), &self.server.connection)?;
+        session.value("SELECT pg_reload_conf()").await?;
+        if self.is_source {
+            session.drop_own_role().await?;
+        }
+        Ok(())
+    }
+}
