@@ -10,6 +10,7 @@ mod model;
 mod released;
 mod simulation;
 mod test;
+mod test_package;
 mod timestamps;
 mod workloads;
 
@@ -28,6 +29,8 @@ enum Task {
     Example(example::Args),
     /// Check format and lints, and run the tests.
     Test(test::Args),
+    /// Install, use, upgrade and remove the .deb under systemd, beside Debian's MariaDB and PostgreSQL.
+    TestPackage(test_package::Args),
     /// Check the dependencies' licenses, sources and security advisories with cargo-deny.
     Audit(audit::Args),
     /// Build a .deb and a tarball in target/dist.
@@ -56,6 +59,7 @@ fn main() -> ExitCode {
         Task::Demo(args) => workloads::demo(&args),
         Task::Example(args) => example::run(&args),
         Task::Test(args) => test::run(&args),
+        Task::TestPackage(args) => test_package::run(&args),
         Task::Audit(args) => audit::run(&args),
         Task::Dist(args) => dist::run(&args),
         Task::Servers => servers::install(servers::Mysql::Wanted)

@@ -26,7 +26,13 @@ quorum commits and automatic failover for MySQL and MariaDB
  the agent, the coordinator, the router and the command line tools.";
 
 /// Moves the staged `prefix` to `/usr` of a package, and returns the package's path.
-pub(super) fn build(prefix: &Path, staging: &Path, version: &str, out: &Path) -> Result<PathBuf> {
+pub(super) fn build(
+    prefix: &Path,
+    staging: &Path,
+    version: &str,
+    gzip_level: u8,
+    out: &Path,
+) -> Result<PathBuf> {
     let root = staging.join("debian/plimsoll");
     let usr = root.join("usr");
     make_parent(&usr)?;
@@ -62,7 +68,8 @@ pub(super) fn build(prefix: &Path, staging: &Path, version: &str, out: &Path) ->
     capture(Command::new("chmod").args(["-R", "u=rwX,go=rX,a-s"]).arg(&root))?;
     let file = out.join(format!("plimsoll_{version}_{architecture}.deb"));
     let mut pack = Command::new("dpkg-deb");
-    capture(pack.args(["--root-owner-group", "-Zgzip", "-z6", "--build"]).arg(&root).arg(&file))?;
+    pack.args(["--root-owner-group", "-Zgzip", &format!("-z{gzip_level}"), "--build"]);
+    capture(pack.arg(&root).arg(&file))?;
     Ok(file)
 }
 

@@ -30,11 +30,42 @@ pub struct Args {
 /// # Errors
 /// A tool is missing and cannot be installed, or fails.
 pub fn run(args: &Args) -> Result<()> {
-    let has_dpkg = output_of("dpkg", &["--version"]).is_some();
-    if has_dpkg {
+    let out = std::path::absolute(args.out.clone().unwrap_or(cargo::target_dir()?.join("dist")))?;
+    with_staged_files(args.binary.as_deref(), &out, |staging, name, version| {
+        println!("{}", tarball(staging, name, &out)?.display());
+        if has_dpkg() {
+            println!("{}", deb::build(&staging.join(name), staging, version, 6, &out)?.display());
+        } else {
+            eprintln!("warning: no .deb was built: that needs Debian or Ubuntu");
+        }
+        Ok(())
+    })
+}
+
+/// Builds only the `.deb`, with the fastest compression, and returns its path.
+///
+/// # Errors
+/// As [`run`].
+pub fn quick_deb(binary: Option<&Path>, out: &Path) -> Result<PathBuf> {
+    with_staged_files(binary, out, |staging, name, version| {
+        deb::build(&staging.join(name), staging, version, 1, out)
+    })
+}
+
+fn has_dpkg() -> bool {
+    output_of("dpkg", &["--version"]).is_some()
+}
+
+/// Calls `pack` with the staging directory, the name of the prefix in it, and the version.
+fn with_staged_files<T>(
+    binary: Option<&Path>,
+    out: &Path,
+    pack: impl FnOnce(&Path, &str, &str) -> Result<T>,
+) -> Result<T> {
+    if has_dpkg() {
         servers::install_packages(&["gcc", "libc6-dev", "binutils", "dpkg-dev"])?;
     }
-    let binary = match &args.binary {
+    let binary = match binary {
         Some(binary) => std::path::absolute(binary)?,
         None => {
             cargo::run(&[
@@ -51,21 +82,15 @@ pub fn run(args: &Args) -> Result<()> {
     let version = said.strip_prefix("plimsoll ").and_then(|rest| rest.split_whitespace().next());
     let version = version.with_context(|| format!("{} is not plimsoll", binary.display()))?;
 
-    let out = std::path::absolute(args.out.clone().unwrap_or(cargo::target_dir()?.join("dist")))?;
     let staging = out.join(".plimsoll-staging");
     if staging.exists() {
         fs::remove_dir_all(&staging).with_context(|| format!("remove {}", staging.display()))?;
     }
     let name = format!("plimsoll-{version}-{}-linux", std::env::consts::ARCH);
-    let prefix = staging.join(&name);
-    files::stage(&binary, &prefix)?;
-    println!("{}", tarball(&staging, &name, &out)?.display());
-    if has_dpkg {
-        println!("{}", deb::build(&prefix, &staging, version, &out)?.display());
-    } else {
-        eprintln!("warning: no .deb was built: that needs Debian or Ubuntu");
-    }
-    fs::remove_dir_all(&staging).with_context(|| format!("remove {}", staging.display()))
+    files::stage(&binary, &staging.join(&name))?;
+    let packed = pack(&staging, &name, version)?;
+    fs::remove_dir_all(&staging).with_context(|| format!("remove {}", staging.display()))?;
+    Ok(packed)
 }
 
 fn tarball(staging: &Path, name: &str, out: &Path) -> Result<PathBuf> {

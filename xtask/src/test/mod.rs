@@ -149,8 +149,13 @@ fn install_servers(args: &Args) -> Result<Vec<Skip>> {
 }
 
 fn lint_scripts() -> Result<()> {
-    let shell_scripts =
-        [".ci/run", "ops/debian/postinst", "ops/debian/postrm", "ops/tarball/install.sh"];
+    let shell_scripts = [
+        ".ci/run",
+        "ops/debian/postinst",
+        "ops/debian/postrm",
+        "ops/tarball/install.sh",
+        "xtask/src/test_package/boot.sh",
+    ];
     for (linter, arguments) in [
         (servers::tools::ruff()?, &["check", "--no-cache"][..]),
         ("shellcheck".into(), &shell_scripts),
