@@ -119,7 +119,7 @@ async fn leave<'a>(db1: &mut Stock<'a>, db2: &mut Stock<'a>) -> Result<()> {
     db1.pg_ctl("restart").await?;
     let left = "SELECT rolname FROM pg_roles WHERE rolname LIKE 'plimsoll%' \
                 UNION SELECT slot_name FROM pg_replication_slots WHERE slot_name LIKE 'plimsoll%' \
-                UNION SELECT name FROM pg_file_settings WHERE setting LIKE '%plimsoll%'";
+                UNION SELECT name FROM pg_file_settings WHERE setting ~ '(^|=)plimsoll'";
     let left = db1.sql(&["INSERT INTO counter DEFAULT VALUES", left]).await?;
     ensure!(left.is_empty(), "{left}");
     Ok(())

@@ -28,7 +28,18 @@ const MINIMAL: &str = "
 /// A table's defaults, as the parser fills them in.
 pub(super) fn defaults<T: Clone>(table: impl Fn(&Config) -> Option<&T>) -> T {
     static DEFAULTS: LazyLock<Config> = LazyLock::new(|| {
-        Config::parse(MINIMAL, Path::new(""), &|_| Some("x".repeat(16))).expect("MINIMAL is valid")
+        let parsed = Config::parse(MINIMAL, Path::new(""), &|_| Some("x".repeat(16)));
+        let mut file = parsed.expect("MINIMAL is valid");
+        let query = file.router.as_mut().and_then(|router| router.query.as_mut());
+        let all = [
+            file.http.as_mut(),
+            file.agent.as_mut().map(|agent| &mut agent.access),
+            file.coordinator.as_mut().map(|coordinator| &mut coordinator.access),
+            query.map(|query| &mut query.access),
+        ];
+        // No port may use a CA that comes from the placeholder secret.
+        all.into_iter().flatten().for_each(|access| access.own_https = None);
+        file
     });
     table(&DEFAULTS).expect("MINIMAL has every table").clone()
 }

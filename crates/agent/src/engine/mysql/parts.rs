@@ -8,6 +8,7 @@ use plimsoll_mysql_backend::feed::Feeds;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
+use super::busy_tables::BusyTables;
 use super::eligibility::EligibilityParts;
 use super::eligibility::handle::Eligibility;
 use super::monitor::Monitor;
@@ -16,7 +17,6 @@ use super::rejoin::discarded::Discarded;
 use super::rejoin::held_tail::Slot;
 use super::seed::SeedParts;
 use super::semi_sync::SemiSyncParts;
-use super::snapshot::open::BusyTables;
 use super::verify::VerifyParts;
 use super::verify::lease::Verifications;
 use crate::parts::Parts;

@@ -1,16 +1,13 @@
 //! Opens a snapshot, and reads the definitions that belong to it.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use plimsoll_mysql::binlog::MysqlGtidSet;
 use plimsoll_mysql::server::{self, Family};
 use plimsoll_mysql_backend::apply::applied_gtids;
-use plimsoll_mysql_backend::snapshot::held::{self, Lock};
-use plimsoll_mysql_backend::snapshot::{
-    Catalog, Contents, Error, Later, Snapshot, Table, prepared_at,
-};
+use plimsoll_mysql_backend::snapshot::held::Lock;
+use plimsoll_mysql_backend::snapshot::{Catalog, Contents, Error, Later, Snapshot, prepared_at};
 use plimsoll_node::cluster::causes;
 use plimsoll_node::explain::Code;
 use plimsoll_replication::report::MemberRole;
@@ -39,26 +36,7 @@ pub(crate) struct Opened {
     pub copy: Copy,
 }
 
-/// A source's small non-transactional tables, from when a write to one has failed a copy until a copy succeeds.
-#[derive(Clone, Default)]
-pub(crate) struct BusyTables(Arc<Mutex<Vec<Table>>>);
-
-impl BusyTables {
-    fn get(&self) -> MutexGuard<'_, Vec<Table>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// `checked` is how a copy of `tables` has ended, or was found to be about to.
-    pub fn note(&self, tables: &[Table], checked: &Result<(), Error>) {
-        match checked {
-            Ok(()) => self.get().clear(),
-            Err(Error::Written(_)) => *self.get() = held::candidates(tables),
-            Err(_) => {}
-        }
-    }
-}
-
-/// Locks only [`BusyTables`] ([`held`]), and a MySQL source that gives no other way
+/// Locks only the busy tables ([`Lock`]), and a MySQL source that gives no other way
 /// ([`plimsoll_mysql_backend::snapshot::locked`]).
 ///
 /// # Errors

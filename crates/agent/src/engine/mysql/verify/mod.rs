@@ -26,5 +26,5 @@ pub(crate) struct VerifyParts {
     pub hold: Hold,
     pub verifications: Verifications,
     pub eligibility: Eligibility,
-    pub busy_tables: super::snapshot::open::BusyTables,
+    pub busy_tables: super::busy_tables::BusyTables,
 }
