@@ -6,11 +6,12 @@ use std::time::Duration;
 
 use plimsoll_node::config::ServerConfig;
 use plimsoll_node::explain::Code;
-use plimsoll_replication::report::Rehearsal;
-use tokio::time::sleep;
+use plimsoll_replication::report::{MemberRole, Rehearsal};
+use tokio::time::{sleep, timeout};
 
 use super::HealthParts;
 use super::doubted::at;
+use crate::state::Shared;
 
 /// Not in the way of the agent's start.
 const FIRST: Duration = Duration::from_secs(5);
@@ -77,6 +78,39 @@ pub(crate) async fn run(parts: HealthParts, own: ServerConfig, mut logins: impl 
             found.source_refusal = tried.clone().zip(refusal);
         }
         parts.link.details(|details| details.rehearsal.clone_from(&found));
-        sleep(PERIOD).await;
+        until_due(&parts.shared).await;
+    }
+}
+
+/// Sooner than usual when a replica's server is back, since it may have another version or other settings.
+async fn until_due(shared: &Shared) {
+    let mut state = shared.watch();
+    let returns = async {
+        drop(state.wait_for(|now| !now.serving).await);
+        drop(state.wait_for(|now| now.serving && now.role == MemberRole::Replica).await);
+    };
+    drop(timeout(PERIOD, returns).await);
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::Instant;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_restarted_replica_is_looked_at_at_once() {
+        let (shared, began) = (Shared::of("s2"), Instant::now());
+        shared.change(|state| (state.role, state.serving) = (MemberRole::Replica, true));
+        until_due(&shared).await;
+        assert_eq!(began.elapsed(), PERIOD);
+        let restart = async {
+            for serving in [false, true] {
+                sleep(Duration::from_secs(1)).await;
+                shared.change(|state| state.serving = serving);
+            }
+        };
+        tokio::join!(until_due(&shared), restart);
+        assert_eq!(began.elapsed(), PERIOD + Duration::from_secs(2));
     }
 }
