@@ -76,6 +76,7 @@ impl Scenario<'_> {
         }
         host.run(&init)?;
         host.run("systemctl enable --now plimsoll")?;
+        retry(|| host.run("plimsoll status").map(drop))?;
         host.run("plimsoll protect on")?;
         self.check_protected()
     }
