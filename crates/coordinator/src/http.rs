@@ -515,7 +515,14 @@ async fn move_store(leading: Leading, Query(To { to }): Query<To>) -> Response {
 }
 
 async fn protect_on(api: Leading) -> Response {
-    let waiting_for = api.status().waiting_for;
+    // An agent that has just started registers here before the source has reconnected to it, and the source
+    // reports that up to a second later. Clients wait 5 s for the answer.
+    let until = Instant::now() + Duration::from_secs(4);
+    let mut waiting_for = api.status().waiting_for;
+    while !waiting_for.is_empty() && Instant::now() < until {
+        tokio::time::sleep(Duration::from_millis(50)).await;
+        waiting_for = api.status().waiting_for;
+    }
     if !waiting_for.is_empty() {
         let text = format!(
             "COMMITs would wait for {}: start the missing agents, then run this again",
