@@ -48,10 +48,6 @@ impl fmt::Display for Processes<'_> {
     }
 }
 
-fn can_lead(state: CoordinatorState) -> bool {
-    matches!(state, CoordinatorState::Leader | CoordinatorState::Standby)
-}
-
 impl<'a> Processes<'a> {
     /// Fails if one of them is down.
     pub fn find(file: &'a ConfigFile, subject: Subject) -> anyhow::Result<Processes<'a>> {
@@ -130,7 +126,7 @@ impl<'a> Processes<'a> {
         std::thread::sleep(ETCD_STOPS);
         let began = Instant::now();
         let is_whole = |(_, extras): (Status, Extras)| {
-            extras.coordinators.iter().filter(|one| can_lead(one.state)).count() >= nodes
+            extras.coordinators.iter().filter(|one| one.state.can_lead()).count() >= nodes
         };
         while !fetch(&Api::new(CoordinatorAddress::of(self.file.path()))?).is_ok_and(is_whole) {
             let late = refused("a node of etcd has not returned; see `plimsoll status`");
@@ -188,7 +184,7 @@ fn coordinators(api: &Api, file: &ConfigFile, extras: &Extras) -> anyhow::Result
     for one in &extras.coordinators {
         let name = format!("the coordinator of {}", one.member);
         let http = of_member(one.http.as_deref().ok_or_else(|| is_down(&name))?, &one.listen);
-        all.push(Process { name, http, runs_etcd: has_etcd && can_lead(one.state) });
+        all.push(Process { name, http, runs_etcd: has_etcd && one.state.can_lead() });
     }
     if !all.is_empty() {
         return Ok(all);

@@ -291,7 +291,27 @@ async fn every_host_leaves([db1, db2, app]: [&mut Host<'_>; 3]) -> Result<()> {
     db2.stop_server(Signal::Kill).await?;
     until_status(db1, "the source is missed", |status| status["healthy"] == false).await?;
     db1.run("plimsoll leave --all --yes").await?.failed_with("--keep-log")?;
+    // As `leave --all --keep-log` on a third host would.
+    db1.run("plimsoll protect off --wait 0").await?;
+    until_status(db1, "protection is off", |status| status["mode"] == "observe").await?;
+    let kept = db1.run("plimsoll leave --all --keep-log").await?.failed_with("--yes")?.out;
+    let unasked = db1.run("plimsoll leave --all").await?.failed_with("--yes")?.out;
+    ensure!(unasked == kept, "the log would be deleted: {unasked}");
     db2.start_server().await?;
+    until_settled(db2).await?;
+    db2.run("plimsoll protect on").await?.succeeded()?;
+
+    db2.value("CREATE USER reader; GRANT REPLICATION SLAVE ON *.* TO reader").await?;
+    let plan = db2.run("plimsoll leave --all").await?.failed_with("--yes")?.out;
+    ensure!(
+        plan.contains("Keep the settings"),
+        "a disconnected reader would lose the binlog: {plan}"
+    );
+    db2.value("DROP USER reader").await?;
+
+    db2.stop_service().await?;
+    db2.run("plimsoll leave --all --yes").await?.failed_with("run `plimsoll release` first")?;
+    db2.start_service()?;
     until_settled(db2).await?;
 
     let writer = Writer::start(db2);

@@ -271,7 +271,10 @@ impl Peers {
         let (mut receiver, own) = (receiver.with_limit(MESSAGE_MAX), self.own().member);
         while let Ok(Ok(Some(message))) = timeout(SILENCE, receiver.next()).await {
             if message.kind == STORE {
-                self.0.transfer.send_replace(message.json().ok());
+                let transfer = message.json().inspect_err(|error| {
+                    tracing::info!(%error, "cannot read the store that another coordinator has sent");
+                });
+                self.0.transfer.send_replace(transfer.ok());
             }
             match message.json::<Hello>() {
                 // A configured address can be another name of this host.

@@ -45,6 +45,13 @@ pub enum CoordinatorState {
     Down,
 }
 
+impl CoordinatorState {
+    /// Whether it leads, or could take over.
+    pub fn can_lead(self) -> bool {
+        matches!(self, CoordinatorState::Leader | CoordinatorState::Standby)
+    }
+}
+
 /// A change of etcd's nodes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Step {

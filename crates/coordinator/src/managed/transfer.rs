@@ -10,6 +10,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::Context;
+use plimsoll_node::cluster::causes;
 use plimsoll_node::wire::{self, Identity, PeerRole};
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
@@ -69,15 +70,25 @@ impl Transfer {
 
     /// Sends it again and again, until it is dropped.
     pub async fn send(&self, identity: &Identity) {
+        let mut logged = None;
         loop {
-            let connecting = wire::connect(&self.to, identity, PeerRole::Coordinator, SENT_WITHIN);
-            let mut open = None;
-            if let Ok(connection) = Box::pin(connecting).await {
+            let sending = async {
+                let connection =
+                    wire::connect(&self.to, identity, PeerRole::Coordinator, SENT_WITHIN).await?;
                 let (sender, receiver) = connection.split();
                 let mut sender = sender.with_deadline(SENT_WITHIN);
-                drop(sender.send_json(STORE, self).await);
-                open = Some((sender, receiver));
+                sender.send_json(STORE, self).await.map(|()| (sender, receiver))
+            };
+            let open = Box::pin(sending).await;
+            let error = open.as_ref().err().map(|error| causes(error));
+            if error.is_some() && error != logged {
+                tracing::info!(
+                    to = self.to,
+                    error,
+                    "cannot send the store yet; no coordinator leads until it arrives"
+                );
             }
+            logged = error;
             sleep(SEND_EVERY).await;
             drop(open);
         }

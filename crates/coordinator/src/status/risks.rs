@@ -8,7 +8,6 @@ use serde::{Deserialize, Serialize};
 
 use super::{Extras, Mode, Status};
 use crate::board::Board;
-use crate::managed::{CoordinatorState, CoordinatorStatus};
 use crate::picture::Picture;
 
 /// One failure that the cluster would not survive now.
@@ -106,10 +105,7 @@ impl Cluster<'_> {
 
     /// Whether no coordinator could lead without this member's host.
     fn coordinators_need(&self, member: &MemberName) -> bool {
-        let can_lead = |one: &&CoordinatorStatus| {
-            matches!(one.state, CoordinatorState::Leader | CoordinatorState::Standby)
-        };
-        let working = || self.extras.coordinators.iter().filter(can_lead);
+        let working = || self.extras.coordinators.iter().filter(|one| one.state.can_lead());
         let listen = self.picture.state.member(member).map(|one| one.listen.as_str());
         let shared =
             self.sole_coordinator.and_then(host).filter(|one| listen.and_then(host) == Some(one));

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
-use plimsoll_coordinator::{CoordinatorState, Extras};
+use plimsoll_coordinator::Extras;
 use plimsoll_node::config::{AgentConfig, ConfigFile};
 use serde::de::IgnoredAny;
 
@@ -33,7 +33,7 @@ pub(super) enum Log {
     Redundant,
     /// The cluster is protected, and has no writable source.
     Needed,
-    /// No coordinator answers.
+    /// No coordinator answers, or the cluster is unprotected and has no writable source.
     Unknown,
 }
 
@@ -89,10 +89,18 @@ impl Membership {
         } else {
             Step::Nothing
         };
-        let is_needed =
-            matches!(step, Step::Observe) && !status.healthy && extras.mode == Mode::Protect;
-        let log = if is_needed { Log::Needed } else { Log::Redundant };
+        let log = match step {
+            Step::Observe if !status.healthy && extras.mode == Mode::Protect => Log::Needed,
+            // Another host's `leave --all` may have turned protection off during a failover.
+            Step::Observe if !status.healthy => Log::Unknown,
+            _ => Log::Redundant,
+        };
         Ok(Membership { is_source, log, name, coordinator, step })
+    }
+
+    /// Whether `is_source` is from this host's cached view, which may predate a failover.
+    pub fn is_unconfirmed(&self) -> bool {
+        matches!(self.step, Step::Unreachable)
     }
 
     pub fn change(&self) -> Option<String> {
@@ -131,9 +139,9 @@ impl Membership {
         }
     }
 
-    /// Without a coordinator, only the source's own `leave` ends the waits.
     fn observe(&self, api: &Api) -> anyhow::Result<()> {
-        if api.post_json::<IgnoredAny>("/v1/protect/off").is_err() {
+        if let Err(error) = api.post_json::<IgnoredAny>("/v1/protect/off") {
+            note(format!("warning: cannot turn protection off: {error:#}"));
             self.warn_of_waits();
             return Ok(());
         }
@@ -162,15 +170,14 @@ impl Membership {
     fn warn_of_waits(&self) {
         if !self.is_source {
             note(
-                "warning: nobody has confirmed that protection is off. If COMMITs wait at the source, run `plimsoll leave --all` there",
+                "warning: nobody has confirmed that protection is off. If COMMITs wait at the source, run `plimsoll release` there",
             );
         }
     }
 }
 
 fn is_only_coordinator(name: &str, file: &ConfigFile, extras: &Extras) -> anyhow::Result<bool> {
-    let can_lead = |state| matches!(state, CoordinatorState::Leader | CoordinatorState::Standby);
     let has_other =
-        extras.coordinators.iter().any(|one| one.member.as_str() != name && can_lead(one.state));
+        extras.coordinators.iter().any(|one| one.member.as_str() != name && one.state.can_lead());
     Ok(file.addresses()?.coordinator.is_some() && !has_other)
 }

@@ -33,7 +33,7 @@ pub struct Args {
     #[arg(long)]
     all: bool,
     /// MySQL and MariaDB: keep the settings that `init` or `join` gave the server, such as the binlog. That is
-    /// the default if it uses native replication.
+    /// the default if it uses native replication, or has an account for that.
     #[arg(long)]
     keep_settings: bool,
     /// Keep the agent's directory, with this host's log. That is the default if no coordinator can confirm that a
@@ -69,6 +69,16 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     let postgres =
         block_on(postgres::Cleanup::plan(with_server, is_source)).with_context(unreachable)?;
 
+    let needs_release = mysql.as_ref().is_some_and(|server| server.needs_release)
+        || postgres.as_ref().is_some_and(|server| server.needs_release);
+    let text = "no coordinator can confirm that this server is still the source, and leaving would let it commit \
+                again. If no other server has taken over, run `plimsoll release` first. Otherwise stop the server, \
+                and pass --skip-server";
+    anyhow::ensure!(
+        !(needs_release && membership.as_ref().is_some_and(Membership::is_unconfirmed)),
+        refused(text)
+    );
+
     let has_everything =
         mysql.as_ref().map_or(postgres.is_some() && is_source, mysql::Cleanup::is_source);
     let log =
@@ -91,8 +101,8 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
         let now = Membership::read(&file, agent, args.all)?;
         anyhow::ensure!(
             now.is_source == is_source
-                && (log != Log::Redundant || now.log != Log::Needed || has_everything),
-            refused("the source has changed; run this command again")
+                && (log != Log::Redundant || now.log == Log::Redundant || has_everything),
+            refused("the cluster's state has changed; run this command again")
         );
         now.end()?;
     }

@@ -20,6 +20,8 @@ pub(super) struct Cleanup {
     server: ServerConfig,
     data_dir: PathBuf,
     is_source: bool,
+    /// A source that is read-only, or whose COMMITs wait for the agent.
+    pub needs_release: bool,
     is_native_replica: bool,
     option_file: Option<PathBuf>,
     /// The option file's lines, unless they stay.
@@ -41,7 +43,10 @@ impl Cleanup {
         let checkpoint = apply::read_checkpoint(&mut session).await.ok().flatten();
         let is_native_replica = !server::native(&mut session).await?.is_empty();
         let has_readers =
-            !binlog_readers::list(&mut session, &own.connection.user).await?.is_empty();
+            !binlog_readers::list(&mut session, &own.connection.user).await?.is_empty()
+                || has_reader_account(&mut session, &own.connection.user).await?;
+        let is_source = is_source && checkpoint.is_none_or(|found| found.role != Role::Replica);
+        let needs_release = is_source && holds_writes(&mut session).await?;
         session.close().await;
         let option_file = file.option_file()?.filter(|path| path.exists());
         let keeps = keep_settings || is_native_replica && !is_source || has_readers;
@@ -50,7 +55,8 @@ impl Cleanup {
         Ok(Some(Cleanup {
             server: own.connection.clone(),
             data_dir: agent.data_dir.clone(),
-            is_source: is_source && checkpoint.is_none_or(|found| found.role != Role::Replica),
+            is_source,
+            needs_release,
             is_native_replica,
             option_file,
             settings: settings.flatten(),
@@ -89,7 +95,7 @@ impl Cleanup {
             return Ok(());
         }
         let mut session = Session::open(&self.server, TIMEOUT).await?;
-        if waits_for_agent(&mut session).await? || server::is_read_only(&mut session).await? {
+        if holds_writes(&mut session).await? {
             return release::release(
                 &self.server,
                 session,
@@ -164,7 +170,18 @@ async fn has_own_timeout(session: &mut Session) -> anyhow::Result<bool> {
     Ok(timeout.and_then(|millis| millis.parse().ok()) > Some(OWN_TIMEOUT_MILLIS))
 }
 
-async fn waits_for_agent(session: &mut Session) -> anyhow::Result<bool> {
-    Ok(server::semi_sync(session).await?.is_some_and(|now| now.enabled)
-        && has_own_timeout(session).await?)
+async fn holds_writes(session: &mut Session) -> anyhow::Result<bool> {
+    let waits_for_agent = server::semi_sync(session).await?.is_some_and(|now| now.enabled)
+        && has_own_timeout(session).await?;
+    Ok(waits_for_agent || server::is_read_only(session).await?)
+}
+
+/// A native replica or CDC tool may be disconnected just now. An administrator's account is no sign of one.
+async fn has_reader_account(session: &mut Session, agent: &str) -> anyhow::Result<bool> {
+    let sql = format!(
+        "SELECT 1 FROM mysql.user WHERE CAST(Repl_slave_priv AS BINARY)='Y' \
+         AND CAST(Shutdown_priv AS BINARY)='N' AND User<>{} LIMIT 1",
+        server::quote(agent)
+    );
+    Ok(session.value(sql).await?.is_some())
 }

@@ -4,6 +4,7 @@ use std::path::Path;
 
 use plimsoll_node::config::{AgentConfig, PostgresServerConfig};
 use plimsoll_postgres::Kind;
+use plimsoll_postgres::facts::State;
 use plimsoll_postgres::session::Session;
 
 use super::refused;
@@ -14,6 +15,8 @@ pub(super) struct Cleanup<'a> {
     agent: &'a AgentConfig,
     server: &'a PostgresServerConfig,
     is_source: bool,
+    /// A source whose COMMITs wait for the agent.
+    pub needs_release: bool,
 }
 
 impl<'a> Cleanup<'a> {
@@ -42,7 +45,8 @@ impl<'a> Cleanup<'a> {
         };
         let text = "the source has restarted as a standby; run `plimsoll release` first";
         anyhow::ensure!(!(is_source && session.in_recovery().await?), refused(text));
-        Ok(Some(Cleanup { agent, server, is_source }))
+        let needs_release = is_source && State::read(&session).await?.names_agent();
+        Ok(Some(Cleanup { agent, server, is_source, needs_release }))
     }
 
     pub fn changes(&self) -> Vec<String> {

@@ -58,7 +58,7 @@ pub(super) fn warnings(
         );
     }
     let member = status.members.iter().find(|member| member.name == *source);
-    let can_lead = extras.coordinators.iter().filter(|one| matches!(one.state, Leader | Standby));
+    let can_lead = extras.coordinators.iter().filter(|one| one.state.can_lead());
     let managed: Vec<String> = can_lead.map(|one| one.listen.clone()).collect();
     let (coordinators, several) = match managed.is_empty() {
         true => (coordinators, "run several coordinators"),
