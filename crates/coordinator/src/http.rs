@@ -506,7 +506,10 @@ async fn move_store(leading: Leading, Query(To { to }): Query<To>) -> Response {
             Err(format!("{to} is not a member of this cluster"))
         }
         Some(peers) => peers.request_move(&to),
-        None => Err("this coordinator has no managed_etcd: run `plimsoll coordinator enable` on its host, and then on the other".to_owned()),
+        None => {
+            Err("this coordinator has no managed_etcd: run `plimsoll coordinator enable --all`"
+                .to_owned())
+        }
     };
     match requested {
         Ok(()) => (StatusCode::ACCEPTED, Json(json!({"to": to}))).into_response(),

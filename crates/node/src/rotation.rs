@@ -47,6 +47,9 @@ pub enum Subject {
     /// An invitation for a replica, which a host without the agents' password cannot issue. `value` is how long it is
     /// valid.
     Invitation,
+    /// `coordinator.managed_etcd`: at `add` on the coordinator's host, and at `finish` on the others. `value` is the
+    /// first port of a new coordinator.
+    Coordinator,
 }
 
 /// Every process completes a step before any begins the next.

@@ -9,6 +9,7 @@ use tokio_util::sync::CancellationToken;
 use super::{recovery_lock, role};
 use crate::cli::client::api::{Api, CoordinatorAddress};
 use crate::cli::membership::move_coordinator;
+use crate::cli::secrets::coordinators::enable_all;
 use crate::cli::setup::service::JoinableCoordinator;
 use crate::cli::setup::{enable_coordinator, first_port};
 use crate::cli::terminal::default_config;
@@ -37,6 +38,9 @@ pub struct CoordinatorArgs {
     /// With `enable`, on a host without a coordinator: the first of its five ports. Default: 7100.
     #[arg(long, value_name = "PORT", requires = "verb", value_parser = first_port())]
     coordinator_port: Option<u16>,
+    /// With `enable`: convert every member's host, through its running agent.
+    #[arg(long, requires = "verb")]
+    all: bool,
 }
 
 #[derive(Debug, Clone, Copy, clap::ValueEnum)]
@@ -46,7 +50,8 @@ enum Verb {
     Recover,
     /// Move the only coordinator of a cluster without etcd to another host. Writes go on.
     Move,
-    /// Let this host of an older cluster take part in a managed etcd. Start on the coordinator's host.
+    /// Let this host of an older cluster take part in a managed etcd. Start on the coordinator's host, or
+    /// pass --all.
     Enable,
 }
 
@@ -55,18 +60,20 @@ enum Verb {
 /// # Errors
 /// The configuration's, the role's, or why the store cannot be rebuilt.
 pub fn run(args: CoordinatorArgs) -> anyhow::Result<ExitCode> {
-    let CoordinatorArgs { verb, role, lost, to, coordinator_port } = args;
+    let CoordinatorArgs { verb, role, lost, to, coordinator_port, all } = args;
     let file = || default_config::or(role.config.clone());
-    match (verb, &lost[..], to, coordinator_port) {
+    match (verb, &lost[..], to, coordinator_port, all) {
         (None, ..) => return role::run(role, load, serve),
-        (Some(Verb::Move), [], to, None) => {
+        (Some(Verb::Move), [], to, None, false) => {
             return move_coordinator::run(&file()?, to.map(MemberName::new).transpose()?);
         }
-        (Some(Verb::Enable), [], None, port) => return enable_coordinator::run(&file()?, port),
-        (Some(Verb::Recover), _, None, None) => {}
+        (Some(Verb::Enable), [], None, port, all) => {
+            let enable = if all { enable_all } else { enable_coordinator::run };
+            return enable(&file()?, port.unwrap_or(enable_coordinator::DEFAULT_PORT));
+        }
+        (Some(Verb::Recover), _, None, None, false) => {}
         _ => {
-            let text =
-                "--lost is for `recover`, --to for `move`, and --coordinator-port for `enable`";
+            let text = "--lost is for `recover`, --to for `move`, and --all and --coordinator-port for `enable`";
             return Err(Usage(text.to_owned()).into());
         }
     }

@@ -10,7 +10,7 @@ use std::process::{ExitCode, Stdio};
 use std::time::Duration;
 
 use anyhow::Context;
-use plimsoll_node::config::{Config, CoordinatorConfig, StoreConfig};
+use plimsoll_node::config::{Config, ConfigFile, CoordinatorConfig, StoreConfig};
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::process::{Child, Command};
 use tokio::signal::unix::{SignalKind, signal};
@@ -177,6 +177,8 @@ async fn supervise(mut roles: Vec<Role>, launcher: &Launcher) -> anyhow::Result<
         (listen(SignalKind::interrupt())?, listen(SignalKind::terminate())?);
     let (mut hangup, mut child_exited) =
         (listen(SignalKind::hangup())?, listen(SignalKind::child())?);
+    let mut marker = ConfigFile::read(&launcher.config)?.managed_etcd_marker();
+    marker.take_if(|_| roles.iter().any(|role| role.manages_etcd));
     loop {
         let next_start =
             roles.iter_mut().rev().filter_map(|role| role.keep_running(launcher)).min();
@@ -184,6 +186,7 @@ async fn supervise(mut roles: Vec<Role>, launcher: &Launcher) -> anyhow::Result<
             _ = interrupt.recv() => break,
             _ = terminate.recv() => break,
             _ = hangup.recv() => reload(&mut roles, &launcher.config).await,
+            () = created(&mut marker), if marker.is_some() => reload(&mut roles, &launcher.config).await,
             _ = child_exited.recv() => {}
             () = sleep_until(next_start.unwrap_or_else(Instant::now)), if next_start.is_some() => {}
         }
@@ -192,6 +195,13 @@ async fn supervise(mut roles: Vec<Role>, launcher: &Launcher) -> anyhow::Result<
         role.stop().await;
     }
     Ok(())
+}
+
+/// Returns once, when `plimsoll coordinator enable --all` has created the file. An agent may be unable to signal `up`.
+async fn created(marker: &mut Option<PathBuf>) {
+    while marker.take_if(|path| path.exists()).is_none() {
+        tokio::time::sleep(RESTART_PAUSE).await;
+    }
 }
 
 /// Applies what `plimsoll join --router` or `plimsoll coordinator enable` has added to the file. The roles themselves

@@ -12,7 +12,7 @@ use tokio::runtime::Handle;
 
 use super::refused;
 use super::secret_file::SecretFile;
-use crate::cli::setup::{invite, set_agent_password};
+use crate::cli::setup::{enable_coordinator, invite, set_agent_password};
 use crate::cli::terminal::failure::coded;
 use crate::explain::{Code, Coded};
 use crate::server::Session;
@@ -37,6 +37,7 @@ fn run(path: &Path, request: &Request) -> anyhow::Result<Reply> {
     );
     match subject {
         Subject::Encryption => return require_encryption(&file, *step),
+        Subject::Coordinator => return enable_coordinator::step(&config, &file, *step, value),
         Subject::Invitation => {
             return Ok(Reply {
                 invitation: Some(invite::for_another_host(&config, value)?),

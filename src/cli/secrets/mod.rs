@@ -1,8 +1,9 @@
-//! `plimsoll rotate` and `plimsoll encrypt`: one change at every process of the cluster.
+//! `plimsoll rotate`, `encrypt` and `coordinator enable --all`: one change at every process of the cluster.
 //!
 //! The command sends each step to all `processes` in turn. There `editor` changes the host's files, and the process
 //! reloads them. Between the steps both the old and the new value work, so an interruption harms nothing.
 
+pub(crate) mod coordinators;
 pub(crate) mod editor;
 mod processes;
 mod secret_file;

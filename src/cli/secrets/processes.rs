@@ -64,7 +64,7 @@ impl<'a> Processes<'a> {
         let api = Api::new(CoordinatorAddress::of(file.path()))?;
         let (status, extras) = fetch(&api)?;
         let mut all = agents(&status, subject)?;
-        if subject != Subject::Password {
+        if !matches!(subject, Subject::Password | Subject::Coordinator) {
             all.extend(coordinators(&api, file, &extras)?);
             all.extend(routers(&extras)?);
         }
@@ -162,7 +162,7 @@ pub(in crate::cli) fn remote_invitation(
 }
 
 fn is_down(name: &str) -> Coded {
-    refused(format!("{name} is down, and would be locked out; start it, or remove the member"))
+    refused(format!("{name} is down, and would miss the change; start it, or remove the member"))
 }
 
 fn agents(status: &Status, subject: Subject) -> Result<Vec<Process>, Coded> {

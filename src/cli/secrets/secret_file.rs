@@ -25,7 +25,7 @@ impl SecretFile {
     pub fn open(config: &ConfigFile, subject: Subject) -> Result<SecretFile, Coded> {
         let files = config.secret_files().map_err(|error| refused(causes(&error)))?;
         let (path, key) = match subject {
-            Subject::Secret | Subject::Encryption | Subject::Invitation => {
+            Subject::Secret | Subject::Encryption | Subject::Invitation | Subject::Coordinator => {
                 (files.cluster, "cluster.secret_file")
             }
             Subject::Token => (files.token, "http.token_file"),

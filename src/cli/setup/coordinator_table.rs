@@ -10,7 +10,9 @@ use super::config_text::{Host, path, string};
 use crate::cli::terminal::output::note;
 use crate::explain::Coded;
 
-pub(super) const DEFAULT_PORT: u16 = 7100;
+pub(crate) const DEFAULT_PORT: u16 = 7100;
+pub(super) const NO_ETCD: &str =
+    "etcd is not installed; install it now or later (Debian: etcd-server)";
 /// For agents, HTTP and `join`.
 const OWN_PORTS: u16 = 3;
 
@@ -45,7 +47,7 @@ impl Ports {
             let port = u32::from(self.first + (OWN_PORTS - 1)) + 1;
             format!("port {port} or {} is taken; --coordinator-port moves them", port + 1)
         } else if !etcd_is_installed() {
-            "etcd is not installed; install it now or later (Debian: etcd-server)".to_owned()
+            NO_ETCD.to_owned()
         } else {
             return;
         };

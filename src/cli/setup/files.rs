@@ -216,12 +216,7 @@ pub(super) fn edit_config(path: &Path, text: &str) -> anyhow::Result<()> {
 
 /// Creates the directory of another `role` on the host of an agent, with the same owner.
 pub(super) fn create_role_dir(agent_dir: &Path, role: &str) -> anyhow::Result<PathBuf> {
-    // A service can write only below its own directory.
-    let directory = if agent_dir.ends_with("agent") {
-        agent_dir.with_file_name(role)
-    } else {
-        agent_dir.join(role)
-    };
+    let directory = plimsoll_node::config::role_dir(agent_dir, role);
     let found = agent_dir.metadata().with_context(|| cannot("read", agent_dir))?;
     let owner = Owner { user: found.uid(), group: found.gid() };
     create_dir(&directory, rustix::process::geteuid().is_root().then_some(owner))?;

@@ -27,7 +27,10 @@ async fn each_routine_task_is_one_command(family: Family) -> Result<()> {
         let found = [option_files(db1)?, option_files(db2)?];
         Box::pin(build_an_older_cluster(db1, db2)).await?;
         let writer = Writer::start(db1);
-        Box::pin(every_host_gets_a_coordinator(db1, db2)).await?;
+        match family {
+            Family::Mariadb => Box::pin(one_command_converts_the_cluster(db1, db2)).await?,
+            Family::Mysql => Box::pin(every_host_gets_a_coordinator(db1, db2)).await?,
+        }
         Box::pin(the_coordinator_moves(db1, db2)).await?;
         Box::pin(a_lost_store_is_recovered_while_plimsoll_runs(db2)).await?;
         Box::pin(encryption_is_turned_on(db1, db2, app)).await?;
@@ -95,6 +98,22 @@ async fn until_settled(host: &Host<'_>) -> Result<()> {
 fn leader(status: &Value) -> Option<&Value> {
     let all = status["coordinators"].as_array().filter(|all| all.len() == 2)?;
     all.iter().find(|one| one["state"] == "leader").map(|one| &one["member"])
+}
+
+async fn one_command_converts_the_cluster(db1: &Host<'_>, db2: &Host<'_>) -> Result<()> {
+    let (enable, text) = ("plimsoll coordinator enable --all", fs::read_to_string(db1.config())?);
+    fs::write(db1.config(), text.replace("[coordinator]", "[coordinator]\npromote = \"manual\""))?;
+    db2.run(enable).await?.failed_with("coordinator.promote is set")?;
+    fs::write(db1.config(), text)?;
+    for _repeated in 0..2 {
+        db2.run(enable).await?.succeeded()?;
+        until_status(db2, "both have a coordinator", |status| leader(status).is_some()).await?;
+        until_settled(db1).await?;
+    }
+    // db2 goes on with the marker alone.
+    db1.run("plimsoll coordinator enable").await?.succeeded()?;
+    ensure!(fs::read_to_string(db1.config())?.contains("managed_etcd"));
+    Ok(())
 }
 
 async fn every_host_gets_a_coordinator(db1: &Host<'_>, db2: &Host<'_>) -> Result<()> {

@@ -1,5 +1,6 @@
 //! From a path to validated options.
 
+pub(super) mod managed_marker;
 pub(super) mod partial;
 
 use std::path::{Path, PathBuf};
@@ -162,6 +163,12 @@ impl Config {
 }
 
 fn parse_raw(text: &str, path: &Path) -> Result<RawConfig, Error> {
+    let mut raw = parse_text(text, path)?;
+    managed_marker::apply(&mut raw, path);
+    Ok(raw)
+}
+
+fn parse_text(text: &str, path: &Path) -> Result<RawConfig, Error> {
     let text = text.trim_start_matches(BOM);
     if text.contains('\0') {
         let message = "the file contains NUL bytes, as UTF-16 does; save it as UTF-8".to_owned();

@@ -52,6 +52,7 @@ pub use coordinator::{
 pub use error::{Error, Problem};
 pub use etcd::EtcdConfig;
 pub use http::{HttpAccess, HttpTls, OwnHttps};
+pub use load::managed_marker::role_dir;
 pub use load::partial::{Addresses, AgentPart, ConfigFile, Listeners, SecretFiles};
 pub use origin::Origin;
 pub use password_file::PasswordFile;

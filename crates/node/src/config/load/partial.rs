@@ -183,6 +183,12 @@ impl ConfigFile {
         })
     }
 
+    /// The file that stands in for `coordinator.managed_etcd`, whether or not it exists. `None` if the text has an
+    /// etcd already, or no agent.
+    pub fn managed_etcd_marker(&self) -> Option<PathBuf> {
+        super::managed_marker::path(&super::parse_text(&self.text, &self.path).ok()?, &self.path)
+    }
+
     fn validate<T>(
         &self,
         part: impl FnOnce(RawConfig, &Files) -> Result<T, Fault>,

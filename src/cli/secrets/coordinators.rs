@@ -1,0 +1,50 @@
+//! `plimsoll coordinator enable --all`: has every agent give its host a coordinator with a managed etcd.
+
+use std::path::Path;
+use std::process::ExitCode;
+use std::time::{Duration, Instant};
+
+use plimsoll_coordinator::{CoordinatorState, Extras};
+use plimsoll_node::config::ConfigFile;
+use plimsoll_node::rotation::{Step, Subject};
+
+use super::processes::Processes;
+use super::refused;
+use crate::cli::client::api::{Api, CoordinatorAddress};
+use crate::cli::inspect::status::fetch;
+use crate::cli::terminal::output::say;
+use crate::coordinator::Status;
+
+const STARTS_WITHIN: Duration = Duration::from_secs(60);
+const POLL: Duration = Duration::from_millis(200);
+
+pub(crate) fn enable_all(path: &Path, port: u16) -> anyhow::Result<ExitCode> {
+    let (file, port) = (ConfigFile::read(path)?, port.to_string());
+    let processes = Processes::find(&file, Subject::Coordinator)?;
+    processes.run(Step::Check, &port)?;
+    say("Converting the coordinator's host. Writes go on.")?;
+    processes.run(Step::Add, &port)?;
+    wait_for(path, |_| 1)?;
+    say("Starting a coordinator on each other host.")?;
+    processes.run(Step::Finish, &port)?;
+    wait_for(path, |status| status.members.len())?;
+    say(
+        "Every member's host has a coordinator. The store moves to etcd once three have that program; see `plimsoll status`.",
+    )?;
+    Ok(ExitCode::SUCCESS)
+}
+
+fn wait_for(path: &Path, wanted: fn(&Status) -> usize) -> anyhow::Result<()> {
+    let are_running = |(status, extras): (Status, Extras)| {
+        extras.coordinators.iter().filter(|one| one.state != CoordinatorState::Down).count()
+            >= wanted(&status)
+    };
+    let late = "a coordinator has not started; see `plimsoll status`. On a host with a unit for each role, restart or \
+                enable plimsoll-coordinator, and run this again. A coordinator without an [agent] in its file cannot be converted";
+    let began = Instant::now();
+    while !fetch(&Api::new(CoordinatorAddress::of(path))?).is_ok_and(are_running) {
+        anyhow::ensure!(began.elapsed() < STARTS_WITHIN, refused(late));
+        std::thread::sleep(POLL);
+    }
+    Ok(())
+}
