@@ -21,6 +21,8 @@ use crate::support::{Context, Family, Result, Signal, ensure, run_within, sql, w
 
 const NAMES: [&str; 3] = ["db1", "db2", "db3"];
 const PAUSE: Duration = Duration::from_millis(20);
+/// The default of `promote_pause`, which would delay a failover that follows another.
+const PROMOTE_PAUSE: Duration = Duration::from_secs(5);
 
 fn faults() -> u32 {
     std::env::var("PLIMSOLL_TEST_FAULTS").map_or(2, |count| count.parse().expect("a number"))
@@ -179,7 +181,11 @@ async fn inject_faults(hosts: &mut [impl Machine; 3], engine: Engine) -> Result<
     hosts[0].host().run("plimsoll protect on").await?.succeeded()?;
     let servers = [hosts[0].host().address_for_tests()?, hosts[1].host().address_for_tests()?];
     let (clients, mut stalls) = (Clients::start(engine, servers), Vec::new());
+    let mut next_promotion = Instant::now();
     for fault in 0..=faults {
+        if fault % 4 == 0 {
+            tokio::time::sleep_until(next_promotion.into()).await;
+        }
         let witness = hosts[2].host();
         until_whole(witness).await?;
         until_status(witness, "status names no risk", |status| {
@@ -211,6 +217,7 @@ async fn inject_faults(hosts: &mut [impl Machine; 3], engine: Engine) -> Result<
         }
         let stall = clients.next_commit(began + PAUSE).await.context(what.clone())? - began;
         println!("{what}: the next commit returned after {stall:.2?}");
+        next_promotion = began + stall + PROMOTE_PAUSE;
         stalls.extend((is_whole_host && victim == source).then_some(stall));
         tokio::time::sleep(Duration::from_millis(choices.pick(0..3000))).await;
         if is_whole_host { machine.boot().await? } else { machine.restart_server().await? }
