@@ -59,6 +59,14 @@ groups:
           summary: "One failure would stop writes until an operator acts"
           action: "Run plimsoll status, which names each such failure and the reason"
 
+      - alert: PlimsollSlowFailover
+        expr: plimsoll_cluster_slow_failover == 1
+        for: 2m
+        labels: { severity: ticket }
+        annotations:
+          summary: "Every replica lags so much that a failover takes longer than slow_failover"
+          action: "Run plimsoll status --if-source-died, and plimsoll explain PLM748"
+
       - alert: PlimsollQuorumDegraded
         expr: plimsoll_cluster_quorum_degraded == 1
         for: 10m

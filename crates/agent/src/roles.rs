@@ -47,17 +47,17 @@ pub(crate) async fn play_role(
             }
             std::future::pending::<()>().await;
         };
-        tokio::select! {
-            () = stop.cancelled() => {}
-            () = moved => {}
-            Ok(()) = held.changed() => {}
+        let source_changed = tokio::select! {
+            () = stop.cancelled() => false,
+            () = moved => true,
+            Ok(()) = held.changed() => false,
             // A role ends by itself only where this member cannot go on.
             ended = &mut playing => return ended.unwrap_or(Err(Error::RoleTask)),
-        }
+        };
         term.cancel();
         // With its thread every task of it has ended: nobody tells anything of it any more.
         playing.await.unwrap_or(Err(Error::RoleTask))?;
-        engine.role_over();
+        engine.role_over(source_changed).await;
         parts.role_over();
         if stop.is_cancelled() {
             return Ok(());

@@ -196,6 +196,16 @@ impl Board {
         self.members.get(member)
     }
 
+    /// The members that are connected.
+    pub(crate) fn entries(&self) -> impl Iterator<Item = &Entry> {
+        self.members.values().filter(|entry| entry.connected)
+    }
+
+    /// The number of committed records after `applied`.
+    pub(crate) fn backlog(&self, applied: Option<Lsn>) -> u64 {
+        self.commit.map_or(0, |mark| mark.lsn.get()).saturating_sub(applied.map_or(0, Lsn::get))
+    }
+
     /// The database of a PostgreSQL replica, at the address that other hosts use.
     pub(crate) fn postgres(&self, member: &Member) -> Option<PostgresServer> {
         let mut server = self.member(&member.name)?.details.postgres.clone()?;

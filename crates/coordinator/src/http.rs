@@ -71,6 +71,7 @@ pub(super) struct Api {
     automatic: bool,
     /// `coordinator.listen`, if this coordinator has a store of its own.
     sole: Option<String>,
+    slow_failover: Duration,
     history: watch::Receiver<history::Current>,
 }
 
@@ -78,13 +79,13 @@ impl Api {
     /// `name` is the cluster's, from the configuration.
     pub(super) fn new(
         name: String,
-        (automatic, sole): (bool, Option<String>),
+        (automatic, sole, slow_failover): (bool, Option<String>, Duration),
         (seats, peers): (watch::Receiver<Seat>, Option<Peers>),
         doors: Doors,
         history: watch::Receiver<history::Current>,
     ) -> Api {
         let (metrics, turn) = (Metrics::new(), AtomicUsize::new(0));
-        Api { name, seats, peers, doors, metrics, turn, automatic, sole, history }
+        Api { name, seats, peers, doors, metrics, turn, automatic, sole, slow_failover, history }
     }
 }
 
@@ -190,8 +191,15 @@ async fn get_status(api: Leading) -> Json<serde_json::Value> {
 
 fn full_status(leading: &Leading) -> (Status, Extras) {
     let picture = leading.core.picture();
-    let status = leading.status_of(&picture);
+    let mut status = leading.status_of(&picture);
     let board = leading.board.lock();
+    let limit = leading.api.slow_failover;
+    status.alarms.extend(crate::status::slow_failover::alarm(
+        &picture,
+        &board,
+        limit,
+        Instant::now(),
+    ));
     let extras = Extras::of(&picture, &board, leading.api.automatic, Instant::now())
         .with_risks((&picture, &board, &status), leading.api.sole.as_deref());
     (status, extras)

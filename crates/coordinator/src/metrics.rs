@@ -36,6 +36,8 @@ impl Metrics {
         with_local_recorder(&self.recorder, || {
             set(status);
             gauge!(names::CLUSTER_RISKS).set(number(u64::try_from(extras.risks.len()).ok()));
+            let is_slow = status.alarms.iter().any(|alarm| alarm.code == Code::SLOW_FAILOVER);
+            gauge!(names::CLUSTER_SLOW_FAILOVER).set(flag(is_slow));
             status.certificates.iter().for_each(set_certificate);
             status.members.iter().for_each(set_member);
         });
@@ -64,6 +66,7 @@ fn describe() {
         "Members that the cluster is waiting for"
     );
     describe_gauge!(names::CLUSTER_RISKS, Unit::Count, "Single failures that would stop writes");
+    describe_gauge!(names::CLUSTER_SLOW_FAILOVER, "1 if a failover is slow, or would be");
     describe_gauge!(names::MEMBER_LIVE, "1 if the member's agent is connected and reports");
     describe_gauge!(names::MEMBER_COUNTS, "1 if the member is a voter");
     describe_gauge!(names::MEMBER_SERVING, "1 if the member's server may serve reads");

@@ -117,7 +117,7 @@ impl Coordinator {
         let has_own_store = matches!(config.store, plimsoll_node::config::StoreConfig::Folder(_));
         let sole = (has_own_store && config.managed_etcd.is_none()).then(|| config.listen.clone());
         let (recorded, events) = watch::channel(None);
-        let name = config.cluster.name.clone();
+        let (name, slow_failover) = (config.cluster.name.clone(), config.slow_failover);
         let (outputs, token) = (Outputs { seat, recorded }, parts.clone());
         let peers = match store {
             StoreSource::Fixed(store) => {
@@ -133,7 +133,7 @@ impl Coordinator {
         };
         let api = Api::new(
             name,
-            (automatic, sole),
+            (automatic, sole, slow_failover),
             (seats.clone(), peers.clone()),
             doors.clone(),
             events,

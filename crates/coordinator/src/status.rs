@@ -20,6 +20,7 @@ mod findings;
 mod full;
 mod member;
 mod risks;
+pub(crate) mod slow_failover;
 mod timestamps;
 
 #[doc(hidden)]

@@ -52,13 +52,17 @@ fn report(parts: &CoordinatorParts) -> Report {
     alarms.extend(parts.doors.warnings());
     let (protection, reasons) = state.protection().unzip();
     let follows = state.role == MemberRole::Replica;
-    let performance = parts.measured.figures(&progress, applied.filter(|_| follows));
+    let applying = *parts.shared.applying.borrow();
+    let reached = applied.filter(|_| follows).map(|(lsn, _)| lsn).or(applying.applied);
+    let performance = parts.measured.figures(&progress, reached);
     let writable = state.role == MemberRole::Source && state.serving;
     let log_stalled =
         writable && parts.shared.let_go().at.is_some_and(|at| at.elapsed() >= FRESH_FOR);
     let totals = (state.role == MemberRole::Source).then(|| parts.shared.let_go().totals);
     parts.link.details(|details| {
         details.totals = totals;
+        details.applying = applying;
+        details.promotion_steps = Some(*parts.shared.promotion_steps.borrow());
         details.findings.clone_from(&state.eligibility.reasons);
         details.locked.clone_from(&state.locked);
         details.seeding.clone_from(&state.seeding);

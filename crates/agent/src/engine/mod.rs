@@ -11,6 +11,7 @@ pub(crate) mod postgres;
 pub(crate) mod postgres_replica;
 pub(crate) mod reach;
 pub(crate) mod retention;
+mod thread;
 
 use std::sync::Arc;
 
@@ -23,6 +24,7 @@ use tokio_util::task::TaskTracker;
 use self::mysql::parts::MysqlParts;
 use self::mysql::source::confirm::Confirming;
 use self::native::NativeParts;
+use self::thread::on_own_thread;
 use crate::error::Error;
 use crate::health::rehearsal;
 use crate::parts::Parts;
@@ -128,9 +130,12 @@ impl Engine {
         }
     }
 
-    /// Releases what a role that has ended still holds.
-    pub fn role_over(&self) {
+    /// Releases what a role that has ended still holds. A working applier goes on if only the `source_changed`.
+    pub async fn role_over(&self, source_changed: bool) {
         self.parts.verifications.end_all(&self.parts.hold);
+        if !source_changed || self.parts.applier.working().is_none() {
+            self.parts.applier.stop().await;
+        }
     }
 
     /// Returns when the agent of a protected source may exit.
@@ -161,18 +166,4 @@ impl Engine {
             _ => None,
         }
     }
-}
-
-/// Runs a role on one thread: its tasks hand each commit on from one to the next, many times, and
-/// waking another thread for that costs more than what is done there.
-fn on_own_thread(
-    role: impl Future<Output = Result<(), Error>> + Send + 'static,
-) -> JoinHandle<Result<(), Error>> {
-    tokio::task::spawn_blocking(move || {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-        let runtime = runtime.map_err(Error::Runtime)?;
-        // As a task: what `block_on` itself runs is woken by a system call.
-        let role = runtime.spawn(role);
-        runtime.block_on(role).unwrap_or(Err(Error::RoleTask))
-    })
 }

@@ -31,6 +31,7 @@ pub(crate) struct LogProgress {
 
 pub(crate) struct Relay {
     log: LogProgress,
+    epoch_start: watch::Receiver<Option<Lsn>>,
     visible: watch::Sender<Option<Lsn>>,
     written: watch::Sender<Option<Lsn>>,
     hold: Hold,
@@ -42,8 +43,14 @@ impl Relay {
     pub fn new(log: LogProgress, hold: Hold, readers: Readers) -> (Relay, LogProgress) {
         let ((visible, sees_visible), (written, sees_written)) =
             (watch::channel(None), watch::channel(None));
-        let relay = Relay { log, visible, written, hold, readers };
+        let relay =
+            Relay { log, epoch_start: watch::channel(None).1, visible, written, hold, readers };
         (relay, LogProgress { visible: sees_visible, written: sees_written })
+    }
+
+    /// Also passes on the committed EpochStart of this member's promotion, which its log learns of only later.
+    pub fn with_epoch_start(self, epoch_start: watch::Receiver<Option<Lsn>>) -> Relay {
+        Relay { epoch_start, ..self }
     }
 
     /// Runs until the log closes. `commits_wait`: the source's COMMITs wait for this applier.
@@ -52,7 +59,8 @@ impl Relay {
         let mut rate = Rate::new(Instant::now());
         loop {
             // Never more than is visible (I4), and no further than a verification allows.
-            let committed = *self.log.visible.borrow_and_update();
+            let committed =
+                (*self.log.visible.borrow_and_update()).max(*self.epoch_start.borrow_and_update());
             let allowed = self.hold.allow(*self.visible.borrow(), committed);
             set(&self.visible, allowed);
             let busy = rate.is_busy(committed.map_or(0, Lsn::get), Instant::now());
@@ -60,6 +68,7 @@ impl Relay {
                 tokio::select! {
                     () = sleep(GROUP_FOR) => {}
                     () = self.readers.present() => {}
+                    Ok(()) = self.epoch_start.changed() => {}
                     () = held.changed() => {}
                 }
                 continue;
@@ -68,6 +77,7 @@ impl Relay {
             tokio::select! {
                 changed = self.log.visible.changed() => if changed.is_err() { return },
                 Ok(()) = self.log.written.changed() => {}
+                Ok(()) = self.epoch_start.changed() => {}
                 () = held.changed() => {}
             }
         }

@@ -3,6 +3,7 @@
 //! A reign starts with a grant, a fence, an adopted log and a tail that stands exactly behind it (I5 to
 //! I7, I17), in this order; `epoch` then runs it. Whatever ends it, the next one starts the same way.
 
+use std::convert::Infallible;
 use std::time::Duration;
 
 use plimsoll_node::backoff::Backoff;
@@ -178,7 +179,12 @@ async fn adopt(parts: &SourceParts, grant: &Grant) -> Result<Standing, Error> {
         let from = grant.members.iter().find(|member| member.member == chosen.voter.member);
         let from = from.filter(|_| chosen.voter != me);
         let (log, identity) = (&parts.log, &parts.identity);
-        match fetch::adopt(log, grant.shipper, &chosen, from, archive, identity).await {
+        let fetched = tokio::select! {
+            biased;
+            fetched = fetch::adopt(log, grant.shipper, &chosen, from, archive, identity) => fetched,
+            never = report_fetching(parts) => match never {},
+        };
+        match fetched {
             Ok(()) => {
                 tracing::info!(epoch = %grant.shipper.epoch, from = %chosen.voter.member,
                     tail = ?chosen.tail, "recovered the most advanced log");
@@ -192,6 +198,16 @@ async fn adopt(parts: &SourceParts, grant: &Grant) -> Result<Standing, Error> {
             Err(error) => return Err(error.into()),
         }
     }
+}
+
+/// Counts a growing log as the promotion's progress.
+async fn report_fetching(parts: &SourceParts) -> Infallible {
+    let mut written = parts.log.written();
+    written.mark_unchanged();
+    while written.changed().await.is_ok() {
+        parts.shared.promotion_advanced();
+    }
+    std::future::pending().await
 }
 
 /// The promises that this grant waits for may never come, and are not needed any more.

@@ -6,7 +6,7 @@ use std::time::Duration;
 use plimsoll_replication::log::Progress;
 use plimsoll_replication::performance::{Meter, Performance};
 use tokio::time::Instant;
-use wal::{Lsn, Timestamp};
+use wal::Lsn;
 
 /// Shared between who measures and who reports.
 #[derive(Clone, Default)]
@@ -14,10 +14,10 @@ pub(crate) struct Measured(Arc<Mutex<Meter>>);
 
 impl Measured {
     /// The figures of now. `applied`: of a server that follows.
-    pub fn figures(&self, progress: &Progress, applied: Option<(Lsn, Timestamp)>) -> Performance {
+    pub fn figures(&self, progress: &Progress, applied: Option<Lsn>) -> Performance {
         let now = Instant::now();
         let reached = progress.visible.zip(applied);
-        let reached = reached.map(|(visible, (applied, _))| (visible.get(), applied.get()));
+        let reached = reached.map(|(visible, applied)| (visible.get(), applied.get()));
         self.with(|meter| {
             meter.flushed(progress.flushed, progress.fsync, now);
             meter.applies(reached, now);

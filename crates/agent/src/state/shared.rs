@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use plimsoll_node::cluster::MemberName;
 use plimsoll_node::config::AgentConfig;
 use plimsoll_node::explain::Coded;
-use plimsoll_replication::report::{Commits, MemberRole};
+use plimsoll_replication::report::{Applying, Commits, MemberRole};
 use tokio::sync::{Notify, watch};
 
 use super::acknowledged::LetGo;
@@ -30,6 +30,8 @@ pub(crate) struct Shared {
     pub router_pause: RouterPause,
     /// The first record that the applier may still read, where that is not the one after the applied record.
     pub applier_needs: watch::Sender<Option<wal::Lsn>>,
+    pub applying: watch::Sender<Applying>,
+    pub promotion_steps: watch::Sender<u64>,
 }
 
 impl Shared {
@@ -86,6 +88,8 @@ impl Shared {
             readers,
             router_pause: RouterPause::default(),
             applier_needs: watch::Sender::new(None),
+            applying: watch::Sender::default(),
+            promotion_steps: watch::Sender::default(),
         }
     }
 
@@ -111,6 +115,11 @@ impl Shared {
     pub fn let_go(&self) -> MutexGuard<'_, LetGo> {
         // No code that can panic runs under the lock.
         self.let_go.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Keeps the coordinator from giving this member's promotion up.
+    pub fn promotion_advanced(&self) {
+        self.promotion_steps.send_modify(|steps| *steps += 1);
     }
 
     /// Somebody met damage in the log.

@@ -12,13 +12,12 @@ use std::cmp::Ordering;
 
 use plimsoll_node::cluster::MemberName;
 use plimsoll_node::explain::Code;
-use plimsoll_replication::performance::Performance;
 use plimsoll_replication::report::{MemberRole, Standing};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
-use wal::Lsn;
 
+use super::duration::time_to_apply;
 use crate::board::{Board, Entry};
 use crate::delays::{Delays, millis};
 use crate::engine::{Fall, Member};
@@ -32,8 +31,6 @@ const HALF_LIFE_SECONDS: f64 = 3600.0;
 const NOISE_SECONDS: f64 = 0.1;
 const NOISE_MICROS: f64 = 200.0;
 const STEP: f64 = 1.5;
-/// For a record, at a server that was never seen to be behind.
-const GUESS_SECONDS: f64 = 0.001;
 /// About so many a successor's agent asks its server, one after the other, until that is open.
 const QUESTIONS: f64 = 40.0;
 
@@ -144,12 +141,11 @@ fn candidate(
     let report = board.member(&member.name).and_then(|entry| entry.report.as_ref());
     let report = report.map(|(_, report)| report);
     let applied = report.and_then(|report| report.applied).map(|mark| mark.lsn);
-    let committed = board.commit().map_or(0, |mark| mark.lsn.get());
-    let backlog = committed.saturating_sub(applied.map_or(0, Lsn::get));
-    let (seconds, doubt) = match report {
+    let backlog = board.backlog(applied);
+    let (seconds, doubt) = match board.member(&member.name) {
         // When reports happen to come must not decide.
-        Some(report) if backlog > 0 && !board.keeps_up(applied, now) => {
-            time_to_apply(backlog, &report.performance)
+        Some(entry) if backlog > 0 && !board.keeps_up(applied, now) => {
+            time_to_apply(board, entry, applied)
         }
         _ => (0.0, None),
     };
@@ -159,24 +155,6 @@ fn candidate(
     let falls = falls(&picture.state.falls, &member.name, wall);
     let member = member.name.clone();
     Candidate { member, why_not: None, backlog, seconds, doubt, falls, commit_us: None }
-}
-
-/// Seconds, and why it may well be more.
-#[expect(clippy::cast_precision_loss, reason = "an estimate")]
-fn time_to_apply(backlog: u64, measured: &Performance) -> (f64, Option<String>) {
-    let pace = measured.pace;
-    let record = pace.map_or(GUESS_SECONDS, |pace| pace.record_ns as f64 / 1e9);
-    // Who knows no more about it expects that what took so long takes as long again.
-    let busy = measured.busy_ms as f64 / 1000.0;
-    let doubt = if busy > 0.0 {
-        Some(format!("one record has been applying for {busy:.0} s"))
-    } else if pace.is_none() {
-        Some("a guess: its apply rate has not been measured".to_owned())
-    } else {
-        let new = pace.is_some_and(|pace| pace.new);
-        new.then(|| "its apply rate has not been measured under this load".to_owned())
-    };
-    (backlog as f64 * record + busy, doubt)
 }
 
 fn why_not(

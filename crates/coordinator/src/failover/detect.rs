@@ -21,7 +21,7 @@ pub struct Seen {
     pub still: Duration,
     /// Whether anybody reaches the server's port; `None` while not all have tried.
     pub reached: Option<bool>,
-    /// A successor that does not open its server, although its quorum is there.
+    /// A successor that is not writable and makes no progress, although its quorum is there.
     pub stuck: bool,
     /// Its agent runs, and says that it cannot start an epoch.
     pub cannot_start: bool,

@@ -8,6 +8,7 @@
 
 pub mod choose;
 pub mod detect;
+pub(super) mod duration;
 pub mod forced;
 mod rebalance;
 pub(super) mod veto;
@@ -54,13 +55,10 @@ impl Default for Patience {
     }
 }
 
-/// A successor whose server is not open by then, for whatever reason that is not the quorum's, is given
-/// up for another. Twice as long with each source more that fell within [`LATELY`]: a transaction that takes
-/// any server longer must come to its end on one of them.
-const OPEN_WITHIN: Duration = Duration::from_secs(15);
-const LATELY: Duration = Duration::from_secs(3600);
-/// 16 minutes.
-const DOUBLED_AT_MOST: u32 = 6;
+/// A successor that has its quorum, and makes no progress for so long, is given up for another.
+const STALLED_FOR: Duration = Duration::from_secs(15);
+/// An agent before 0.2.0 reports no progress, and starts its transaction over at each change of source.
+const OLDER_AGENT: Duration = Duration::from_secs(16 * 60);
 
 /// What is to be done.
 #[derive(Debug, Clone, PartialEq)]
@@ -100,19 +98,26 @@ pub struct Failover {
     doubted: Option<(String, Instant)>,
     told: Option<Coded>,
     rebalance: Rebalance,
+    /// The source's last `promotion_steps`, and when that changed.
+    progress: (u64, Instant),
 }
 
 impl Failover {
     /// Of a coordinator that starts now.
     pub fn new(patience: Patience, now: Instant) -> Failover {
         let rebalance = Rebalance::default();
-        Failover { patience, began: now, doubted: None, told: None, rebalance }
+        Failover { patience, began: now, doubted: None, told: None, rebalance, progress: (0, now) }
     }
 
     /// Looks at the source. `wall` is the clock that the store's times are by, in microseconds.
     pub fn look(&mut self, picture: &Picture, board: &Board, now: Instant, wall: i64) -> Vec<Act> {
         let mut acts = Vec::new();
         acts.extend(opened(picture, board).map(Act::Opened));
+        let steps =
+            board.member(&picture.state.source).and_then(|entry| entry.details.promotion_steps);
+        if let Some(steps) = steps.filter(|steps| *steps != self.progress.0) {
+            self.progress = (steps, now);
+        }
         // Before anything was committed there is nothing to take over; and an old store does not know from whom.
         let begun = picture.registered.values().any(|known| known.tail.is_some());
         let nothing = !begun && picture.state.reached.is_empty() && board.commit().is_none();
@@ -172,8 +177,12 @@ impl Failover {
         let asked = doubted.map(|(_, since)| now.duration_since(*since));
         let opening = picture.state.succession.as_ref().filter(|known| known.step == Step::Opening);
         // By another coordinator's clock, perhaps; and while nobody led, it could get no epoch.
-        let led = now.duration_since(self.began);
-        let since = opening.map(|known| Duration::from_micros(wall.abs_diff(known.at)).min(led));
+        let stalled = now.duration_since(self.progress.1);
+        let stalled =
+            opening.map(|known| Duration::from_micros(wall.abs_diff(known.at)).min(stalled));
+        let limit = entry
+            .and_then(|entry| entry.details.promotion_steps)
+            .map_or(OLDER_AGENT, |_| STALLED_FOR);
         let said = report.map(|(_, report)| report).filter(|_| connected);
         Seen {
             gone: said.is_some_and(|report| report.role == MemberRole::Source && report.gone),
@@ -185,7 +194,7 @@ impl Failover {
                 .filter(|_| entry.is_some() || self.has_heard_all(now))
                 .and_then(|asked| board.reached_by(source, asked, now)),
             cannot_start: veto::of_source(picture, board, now).is_some_and(|now| now.cannot_start),
-            stuck: since.is_some_and(|since| since > open_within(&picture.state.falls, wall))
+            stuck: stalled.is_some_and(|stalled| stalled > limit)
                 && said.is_some_and(|report| !report.serving && report.waiting_for.is_empty()),
         }
     }
@@ -277,13 +286,6 @@ fn evacuate(picture: &Picture, board: &Board, now: Instant, wall: i64) -> Option
 /// Between a fall and now; a clock that was set back since says at least that they are apart.
 fn since(fall: &Fall, wall: i64) -> Duration {
     Duration::from_micros(wall.abs_diff(fall.at))
-}
-
-/// How long a successor may take. The first fall is why there is one.
-fn open_within(falls: &[Fall], wall: i64) -> Duration {
-    let lately = falls.iter().filter(|fall| since(fall, wall) < LATELY).skip(1).count();
-    let doubled = u32::try_from(lately).unwrap_or(u32::MAX).min(DOUBLED_AT_MOST);
-    OPEN_WITHIN * 2u32.pow(doubled)
 }
 
 /// The successor's shipper, when its server takes writes.

@@ -98,6 +98,7 @@ impl Rig {
         };
         self.engine.handle(Event::Registers { asker: Asker(1), registration: registration.into() });
         self.board.connected(name(member), ConnectionId(1), Some(LIFE));
+        self.details(member, Details { promotion_steps: Some(0), ..Details::default() });
     }
 
     fn reign(&mut self, member: &str) -> Shipper {
@@ -395,13 +396,22 @@ fn what_was_seen_of_one_source_says_nothing_of_the_next() {
 }
 
 #[test]
-fn a_successor_has_more_time_where_others_did_not_get_ready_either() {
-    let fall = |seconds: i64| Fall { member: name("s1"), at: seconds * SECOND };
-    let within = |falls: &[Fall]| open_within(falls, 10_000 * SECOND).as_secs();
-    assert_eq!(within(&[]), 15);
-    assert_eq!(within(&[fall(1), fall(9_900)]), 15, "the first fell hours ago");
-    assert_eq!(within(&[fall(9_900), fall(9_915), fall(9_945)]), 60);
-    assert_eq!(within(&vec![fall(9_999); 32]), 960);
+fn a_successor_is_given_up_only_for_lack_of_progress() {
+    let given_up_at = |steps: fn(u64) -> Option<u64>| {
+        let mut rig = Rig::new(Patience::default());
+        rig.engine.handle(Event::Succeeds { to: name("s2"), now: rig.wall });
+        (1..4000).find(|second| {
+            rig.later(1000);
+            rig.all_well("s2");
+            rig.report("s2", MemberRole::Source, 1000, |report| report.serving = false);
+            rig.details("s2", Details { promotion_steps: steps(*second), ..Details::default() });
+            rig.promoted().is_some()
+        })
+    };
+    assert_eq!(given_up_at(|_| Some(0)), Some(16));
+    assert_eq!(given_up_at(|second| Some(second / 10)), None);
+    assert_eq!(given_up_at(|second| Some(second.min(100))), Some(116));
+    assert_eq!(given_up_at(|_| None), Some(961), "an older agent");
 }
 
 #[test]

@@ -34,8 +34,15 @@ const CONNECT_WITHIN: Duration = Duration::from_secs(1);
 const FORGET_AFTER: Duration = Duration::from_secs(3600);
 
 /// The `[coordinator]` keys that must be equal on all hosts, since any of them may lead.
-pub const SHARED_KEYS: [&str; 6] =
-    ["promote", "silence", "agent_grace", "promote_pause", "rebalance", "on_promoted"];
+pub const SHARED_KEYS: [&str; 7] = [
+    "promote",
+    "silence",
+    "agent_grace",
+    "promote_pause",
+    "rebalance",
+    "on_promoted",
+    "slow_failover",
+];
 
 /// A coordinator's state.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -104,6 +111,7 @@ impl Peers {
             &config.promote_pause,
             &config.rebalance,
             &config.on_promoted,
+            &config.slow_failover,
         ];
         let own = Hello {
             member: managed.member.clone(),

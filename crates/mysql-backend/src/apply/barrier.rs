@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 
 use plimsoll_mysql::binlog::{Event, GtidState, MariadbGtidList, QueryEvent, StatusVars};
 use plimsoll_mysql::server::{self, Family, quote_name, scheduled_events};
+use plimsoll_replication::report::LongTransaction;
 use wal::{Gtid, TransactionClass};
 
 use super::ddl::charset::Charset;
@@ -25,6 +26,10 @@ use super::statements::StoredPrograms;
 use super::worker::Worker;
 use super::{Error, checkpoint, context, fingerprint};
 use crate::gtids::server::{log_as, log_empty};
+
+/// The logged durations that predict a replica's. An instant statement can span two clock seconds, and a longer time
+/// comes from `SET timestamp`.
+const DDL_SECONDS: std::ops::Range<u32> = 2..7 * 86_400;
 
 /// A statement with all that it ran under.
 struct Ddl<'a> {
@@ -66,6 +71,11 @@ impl Worker<'_> {
         let event =
             event.ok_or(Error::Malformed { what: "a DDL transaction without a statement" })?;
         let ddl = self.read(event)?;
+        if DDL_SECONDS.contains(&ddl.query.seconds) {
+            let total_ms = u64::from(ddl.query.seconds) * 1000;
+            let long = LongTransaction { first: mark.lsn, last: mark.lsn, total_ms };
+            self.parts.applying.send_modify(|now| now.long = Some(long));
+        }
         if own_schema::renames_own_table(&ddl.statement, ddl.query.database) {
             return Err(Error::NotApplicable {
                 what: "renaming one of Plimsoll's own tables".into(),

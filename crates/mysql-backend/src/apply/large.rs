@@ -11,6 +11,7 @@ use super::Error;
 use super::changes::Changes;
 use super::checkpoint;
 use super::feed::{Apply, Work};
+use super::outlook::Outlook;
 use super::schedule::{Item, Kind, Mark};
 use super::worker::Worker;
 
@@ -21,6 +22,7 @@ pub(super) struct Chunked {
     changes: Changes,
     /// Its chunks are being executed in an open server transaction.
     executing: bool,
+    outlook: Option<Outlook>,
 }
 
 impl Worker<'_> {
@@ -33,9 +35,31 @@ impl Worker<'_> {
         if begins {
             // An intent can only be that of this transaction's last chunk.
             let executing = self.intent.is_none() && self.logged_as(apply).is_none();
-            self.chunked = Chunked { changes: Changes::in_log(mark.lsn), executing };
+            self.chunked = Chunked {
+                changes: Changes::in_log(mark.lsn),
+                executing,
+                outlook: Some(Outlook::new(mark.lsn)),
+            };
         }
-        self.rows_of_piece(apply, begins).await.map_err(|error| error.at(&apply.place))
+        self.rows_of_piece(apply, begins).await.map_err(|error| error.at(&apply.place))?;
+        Box::pin(self.look_ahead(mark)).await
+    }
+
+    /// Reports how long the transaction will take, and stops executing one that will be rolled back.
+    async fn look_ahead(&mut self, executed: Mark) -> Result<(), Error> {
+        let Some(outlook) = self.chunked.outlook.filter(|_| self.chunked.executing) else {
+            return Ok(());
+        };
+        let visible = self.parts.visible.borrow().unwrap_or(executed.lsn);
+        let outlook =
+            super::read_log(&self.parts.reader, move |log| outlook.advance(log, visible)).await?;
+        self.chunked.outlook = Some(outlook);
+        if outlook.is_incomplete() {
+            self.chunked.executing = false;
+            return self.abandon().await;
+        }
+        self.parts.applying.send_modify(|now| now.long = Some(outlook.estimate(executed.lsn)));
+        Ok(())
     }
 
     /// The last piece, the checkpoint, and the COMMIT.
@@ -45,7 +69,7 @@ impl Worker<'_> {
         }
         let done = async {
             self.rows_of_piece(apply, false).await?;
-            let Chunked { changes, executing } = std::mem::take(&mut self.chunked);
+            let Chunked { changes, executing, .. } = std::mem::take(&mut self.chunked);
             if !executing {
                 return self.deferred(mark, &Apply { changes, ..apply.clone() }).await;
             }

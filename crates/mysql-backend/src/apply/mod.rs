@@ -38,6 +38,7 @@ pub(crate) mod locate;
 mod logged_batch;
 mod names;
 mod nontransactional;
+mod outlook;
 mod packet;
 mod parked;
 mod pieces;

@@ -7,6 +7,7 @@ use plimsoll_node::cluster::{ErrorClass, MemberName};
 use plimsoll_node::config::ServerConfig;
 use plimsoll_node::explain::Coded;
 use plimsoll_node::freshness::Shown;
+use plimsoll_replication::report::Applying;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use wal::{LogReader, Lsn, Timestamp};
@@ -99,11 +100,18 @@ impl Applier {
         applied: watch::Sender<Applied>,
         shown: Shown,
     ) -> Applier {
-        let uninterrupted = tokio::sync::Mutex::default();
+        let (applying, uninterrupted) = Default::default();
         Applier {
-            parts: Parts { options, reader, visible, written, shown, uninterrupted },
+            parts: Parts { options, reader, visible, written, shown, applying, uninterrupted },
             applied,
         }
+    }
+
+    /// Keeps `applying` up to date, for estimates of the remaining time.
+    #[doc(hidden)]
+    pub fn reporting_to(mut self, applying: watch::Sender<Applying>) -> Applier {
+        self.parts.applying = applying;
+        self
     }
 
     /// Applies until `cancel`. A statement that is under way is then abandoned; the server ends it,
@@ -188,6 +196,7 @@ impl Applier {
             state: ApplierState::Running,
             life: rand::random_range(1..=u64::MAX),
         });
+        self.parts.applying.send_replace(Applying { applied: at.map(|(lsn, _)| lsn), long: None });
         skip::check_intent(standing.intent.as_ref(), &self.parts.reader).await?;
         let reached = |lsn: Option<Lsn>, timestamp| {
             self.applied.send_if_modified(|applied| {

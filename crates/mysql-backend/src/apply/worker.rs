@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use plimsoll_mysql::server::{self, Family, Session};
 use plimsoll_node::freshness::Shown;
+use plimsoll_replication::report::Applying;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
@@ -45,6 +46,7 @@ pub(super) struct Parts {
     /// The last record that is written here, committed or not.
     pub written: watch::Receiver<Option<Lsn>>,
     pub shown: Shown,
+    pub applying: watch::Sender<Applying>,
     /// Held while non-transactional tables are changed or overrides are in force. A stop waits for it.
     pub uninterrupted: tokio::sync::Mutex<()>,
 }
@@ -356,6 +358,7 @@ impl Worker<'_> {
     /// Everything up to `mark` is durable at the server.
     pub fn reached(&mut self, mark: Mark) {
         self.at = Some(mark.lsn);
+        self.parts.applying.send_replace(Applying { applied: self.at, long: None });
         (self.reached)(Some(mark.lsn), mark.timestamp);
     }
 

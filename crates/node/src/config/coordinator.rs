@@ -51,6 +51,8 @@ pub struct CoordinatorConfig {
     pub agent_grace: Duration,
     /// The least time between two promotions. Default: 5 s.
     pub promote_pause: Duration,
+    /// A failover that would take longer raises an alarm. Default: 1 minute.
+    pub slow_failover: Duration,
     /// A source that is well makes room for another where COMMITs would long have been much faster. Default: false.
     pub rebalance: bool,
     /// Run by `sh -c` when a new source is open. Default: nothing.
@@ -282,6 +284,7 @@ pub(super) fn validate(
         silence: raw.silence.0,
         agent_grace: agent_grace.map_or(Duration::MAX, |grace| grace.0),
         promote_pause: raw.promote_pause.0,
+        slow_failover: raw.slow_failover.0,
         rebalance: raw.rebalance,
         on_promoted: raw.on_promoted,
         starts_observing: raw.initial_mode == RawMode::Observe,

@@ -291,6 +291,9 @@ pub(super) struct RawCoordinator {
     /// Minimum time between two promotions. Default: "5s".
     #[serde(default = "promote_pause")]
     pub promote_pause: DurationText,
+    /// Status raises PLM748 while the best replica would need longer than this to take over. Default: "1m".
+    #[serde(default = "slow_failover")]
+    pub slow_failover: DurationText,
     /// Switches over from a healthy source if, for ten minutes, COMMITs would have taken less than half as
     /// long on another server. At most once an hour. Default: false.
     #[serde(default)]
@@ -520,6 +523,10 @@ fn agent_grace() -> OrOff<DurationText> {
 
 fn promote_pause() -> DurationText {
     DurationText(Duration::from_secs(5))
+}
+
+fn slow_failover() -> DurationText {
+    DurationText(Duration::from_secs(60))
 }
 
 fn tolerate() -> usize {

@@ -259,6 +259,7 @@ codes! {
     HOOK = 745,
     REWIND = 746,
     UNDONE = 747,
+    SLOW_FAILOVER = 748,
     STANDING_BY = 750,
     ETCD = 751,
     RECOVER = 752,

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use plimsoll_node::cluster::MemberName;
 use plimsoll_node::explain::Coded;
 use serde::{Deserialize, Serialize};
+use wal::Lsn;
 
 use super::Report;
 
@@ -51,6 +52,31 @@ pub struct Details {
     pub postgres: Option<PostgresServer>,
     /// At a member whose server can be the source.
     pub rehearsal: Rehearsal,
+    /// At a replica, and during its promotion.
+    pub applying: Applying,
+    /// Grows while a promotion makes progress. Agents before 0.2.0 send none.
+    pub promotion_steps: Option<u64>,
+}
+
+/// What a server is applying. Unlike `Report::applied`, it lasts through a promotion, and is only for estimates.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[doc(hidden)]
+pub struct Applying {
+    /// The last applied record.
+    pub applied: Option<Lsn>,
+    /// The DDL statement or chunked transaction that is running.
+    pub long: Option<LongTransaction>,
+}
+
+/// A transaction whose duration does not follow from its number of records.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[doc(hidden)]
+pub struct LongTransaction {
+    pub first: Lsn,
+    /// Its last record, as far as the log has been read.
+    pub last: Lsn,
+    /// The expected time from its start to its end, in milliseconds.
+    pub total_ms: u64,
 }
 
 /// What the latest fresh logins have shown.

@@ -27,7 +27,10 @@ pub use controls::Controls;
 #[doc(hidden)]
 pub use coordinators::{CoordinatorList, REDIRECT, ROUTER_PORTS, Redirect, RouterPorts};
 #[doc(hidden)]
-pub use details::{CommitTotals, Commits, Details, PostgresServer, Probe, Rehearsal, Seeding};
+pub use details::{
+    Applying, CommitTotals, Commits, Details, LongTransaction, PostgresServer, Probe, Rehearsal,
+    Seeding,
+};
 pub use error::Error;
 pub use handle::{Handle, LinkState};
 pub use knowledge::Knowledge;

@@ -31,7 +31,6 @@ pub(crate) async fn apply_through(
     let (_visible, watched) = watch::channel(Some(last));
     let (applied_to, mut applied) = watch::channel(Applied::unknown());
     let options = applier_options(member, server);
-    // No router may read here before the server is the source.
     let shown = Shown::default();
     let seen = Seen { visible: watched, written: watch::channel(None).1 };
     let applier = Applier::with_options(options, log.reader().clone(), seen, applied_to, shown);

@@ -17,7 +17,7 @@ const NAMED: usize = 5;
 const PROBED: usize = 64;
 /// Writes at the source that wait so long for a backup lock make the cluster unhealthy.
 const SOURCE_WAIT: Duration = Duration::from_secs(2);
-const APPLIER: &str = "IS_USED_LOCK('plimsoll.applier')";
+pub(super) const APPLIER: &str = "IS_USED_LOCK('plimsoll.applier')";
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Lock {

@@ -5,6 +5,7 @@
 //! check its data, and `seed` fills it from another member's `snapshot`. Periodic checks share the `monitor`.
 
 pub(crate) mod applier;
+mod applier_thread;
 mod busy_tables;
 pub(crate) mod capture;
 pub(crate) mod eligibility;

@@ -8,6 +8,7 @@ use plimsoll_mysql_backend::feed::Feeds;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
+use super::applier_thread::ApplierThread;
 use super::busy_tables::BusyTables;
 use super::eligibility::EligibilityParts;
 use super::eligibility::handle::Eligibility;
@@ -26,6 +27,7 @@ use crate::parts::Parts;
 pub(crate) struct MysqlParts {
     agent: Arc<Parts>,
     pub monitor: Monitor,
+    pub applier: ApplierThread,
     pub rejoin: RejoinParts,
     pub semi_sync: SemiSyncParts,
     pub eligibility: Eligibility,
@@ -67,6 +69,7 @@ impl MysqlParts {
                 catch_up: agent.catch_up.clone(),
                 custody: agent.custody.clone(),
             },
+            applier: ApplierThread::new(stop),
             eligibility: Eligibility::default(),
             verifications: Verifications::default(),
             busy_tables: BusyTables::default(),

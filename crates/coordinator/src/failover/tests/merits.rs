@@ -97,6 +97,31 @@ fn pace_and_stability_come_before_the_commits() {
     assert!(rig.ranking()[0].starts_with("1. s3"), "s2 has just died: {:?}", rig.ranking());
 }
 
+#[test]
+fn the_replica_with_the_least_left_of_a_long_transaction_comes_first() {
+    use plimsoll_replication::report::{Applying, LongTransaction};
+    let mut rig = Rig::new(Patience::default());
+    rig.later(3000);
+    let applies = |rig: &mut Rig, member, busy_ms, total_ms: Option<u64>| {
+        rig.measures(member, 899, &Performance { busy_ms, ..measured(100) });
+        let [first, last] = [900, 1000].map(|lsn| Lsn::new(lsn).unwrap());
+        let long = total_ms.map(|total_ms| LongTransaction { first, last, total_ms });
+        let applying = Applying { applied: Lsn::new(899), long };
+        rig.details(member, Details { applying, ..Details::default() });
+    };
+    applies(&mut rig, "s3", 80_000, Some(100_000));
+    for (busy_ms, total_ms, left) in [(10_000, Some(100_000), "90.0"), (0, None, "100.1")] {
+        applies(&mut rig, "s2", busy_ms, total_ms);
+        let ranking = rig.ranking();
+        assert!(ranking[0].starts_with("1. s3: 101 records to apply, about 20.0 s"), "{ranking:?}");
+        assert!(ranking[1].contains(&format!("about {left} s")), "{ranking:?}");
+    }
+    let (picture, alarm) = (Picture::of(&rig.engine, 1), crate::status::slow_failover::alarm);
+    let alarm = |limit| alarm(&picture, &rig.board, Duration::from_secs(limit), rig.now);
+    assert!(alarm(19).unwrap().text.starts_with("a failover would take about 20 s"));
+    assert_eq!(alarm(21), None);
+}
+
 /// Weights are asked for, and stay: what is measured later is only told.
 #[test]
 fn weights_follow_the_figures_when_somebody_says_so() {

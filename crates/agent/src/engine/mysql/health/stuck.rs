@@ -21,7 +21,7 @@ const QUIET: Duration = Duration::from_secs(3);
 const STUCK_FOR: Duration = Duration::from_secs(15);
 
 /// A backup's lock is an error after a second, and an error is an answer.
-const CANARY: &str =
+pub(crate) const CANARY: &str =
     "INSERT INTO plimsoll.canary VALUES (1, 1) ON DUPLICATE KEY UPDATE writes = writes + 1";
 
 /// Tells while the source's server is stuck. Never returns.

@@ -5,19 +5,17 @@ use std::time::Duration;
 
 use plimsoll_mysql::server::Session;
 use plimsoll_mysql_backend::apply::skip::Stop;
-use plimsoll_mysql_backend::apply::{self, Applied, Applier, ApplierState, Exit, Seen};
+use plimsoll_mysql_backend::apply::{self, Applied, ApplierState, Exit};
 use plimsoll_node::backoff::Backoff;
-use plimsoll_node::cluster::{AckWhen, ErrorClass, causes};
+use plimsoll_node::cluster::{ErrorClass, causes};
 use plimsoll_node::config::{AgentServer, ServerConfig};
 use plimsoll_node::explain::{Code, Coded};
 use plimsoll_node::freshness::Shows;
 use plimsoll_replication::report::MemberRole;
 use plimsoll_replication::report::phase::APPLIER_STOPPED;
-use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::{blocked, promotion_check};
-use crate::engine::mysql::applier::applier_options;
 use crate::engine::mysql::eligibility::handle::Event;
 use crate::engine::mysql::event_scheduler;
 use crate::engine::mysql::parts::MysqlParts;
@@ -27,7 +25,6 @@ use crate::engine::mysql::rejoin::source_marker::Tenure;
 use crate::engine::mysql::seed::supervise;
 use crate::engine::mysql::session::CONNECT;
 use crate::error::Error;
-use crate::replica::relay::{LogProgress, Relay};
 use crate::state::Topic;
 
 /// Pauses between attempts to let a former source follow.
@@ -46,45 +43,47 @@ pub(crate) async fn run(
     stop: CancellationToken,
 ) -> Result<(), Error> {
     parts.shared.phase(MemberRole::Replica, "following");
-    let log = LogProgress { visible: parts.log.visible(), written: parts.log.written() };
-    let (relay, seen) = Relay::new(log, parts.hold.clone(), parts.shared.readers.clone());
-    let view = parts.view.clone();
-    let commits_wait =
-        move || view.borrow().as_ref().is_some_and(|view| view.ack == AckWhen::Applied);
-    // It ends with this role's thread.
+    // They end with this role's thread.
     tokio::spawn(stop_at_former_source(parts.clone(), server.connection.clone()));
-    let feeding = tokio::spawn(relay.run(commits_wait));
-    let looking = tokio::spawn(promotion_check::look(parts.clone(), server.connection.clone()));
-    // Ends with this role's thread.
+    tokio::spawn(promotion_check::look(parts.clone(), server.connection.clone()));
     tokio::spawn(blocked::watch(parts.clone(), server.connection.clone()));
-    let seed = parts.seed();
-    while stop.run_until_cancelled(Box::pin(supervise::run(&seed, &server))).await.is_some() {
+    while !stop.is_cancelled() {
+        if parts.seed_requests.pending().is_some() {
+            parts.applier.stop().await;
+            stop.run_until_cancelled(Box::pin(supervise::run(&parts.seed(), &server))).await;
+        }
         let term = stop.child_token();
         let until_seed_request = async {
             term.run_until_cancelled(parts.seed_requests.other_than(None)).await;
             term.cancel();
+            Ok(())
         };
-        tokio::join!(Box::pin(follow(&parts, &server, &seen, &term)), until_seed_request);
+        tokio::try_join!(Box::pin(follow(&parts, &server, &term)), until_seed_request)?;
     }
-    feeding.abort();
-    looking.abort();
     Ok(())
 }
 
-/// Runs one applier after another until `stop`.
+/// Runs one applier after another until `stop`, which leaves the last one running.
 async fn follow(
     parts: &MysqlParts,
     server: &AgentServer,
-    seen: &LogProgress,
     stop: &CancellationToken,
-) {
+) -> Result<(), Error> {
     while !stop.is_cancelled() {
         let follows = stop.run_until_cancelled(follows_again(parts, server)).await;
         let mut stopped = parts.shared.now().alarms.remove(&Topic::Applier).map(Stop::from);
         if follows == Some(true) {
             // From here on a local write is errant, and one made while the agent was down is known.
             stop.run_until_cancelled(parts.eligibility.notify(Event::Check)).await;
-            let exit = apply_until_stopped(parts, server, seen, stop).await;
+            let Some(applier) =
+                stop.run_until_cancelled(parts.applier.take_over(parts, server)).await
+            else {
+                break;
+            };
+            let (own, mut told) = (parts.clone(), None);
+            let exit = applier
+                .report(Box::new(move |applied| tell(&own, applied, &mut told)), stop)
+                .await?;
             if matches!(exit, Exit::Failed(apply::Error::FormerSource { .. })) {
                 // It was away when it was asked.
                 continue;
@@ -104,6 +103,7 @@ async fn follow(
         }
         parts.applier_stop.send_replace(None);
     }
+    Ok(())
 }
 
 /// Waits until the server may be applied to, if it was the source before; `false` where it may not. One
@@ -143,37 +143,6 @@ async fn follows_again(parts: &MysqlParts, server: &AgentServer) -> bool {
         }
         pause.wait().await;
     }
-}
-
-async fn apply_until_stopped(
-    parts: &MysqlParts,
-    server: &AgentServer,
-    seen: &LogProgress,
-    stop: &CancellationToken,
-) -> Exit {
-    let options = applier_options(&parts.config.name, server);
-    let (applied_to, mut applied) = watch::channel(Applied::unknown());
-    let applier = Applier::with_options(
-        options,
-        parts.log.reader().clone(),
-        Seen { visible: seen.visible.clone(), written: seen.written.clone() },
-        applied_to,
-        parts.freshness.shown.clone(),
-    );
-    let term = stop.child_token();
-    let mut applying = Box::pin(applier.run(term.clone()));
-    let mut told = None;
-    let exit = loop {
-        tell(parts, &applied.borrow_and_update(), &mut told);
-        tokio::select! {
-            exit = &mut applying => break exit,
-            () = parts.custody.keeps_off(true), if !term.is_cancelled() => term.cancel(),
-            // The sender lives as long as the applier.
-            Ok(()) = applied.changed() => {}
-        }
-    };
-    tell(parts, &applied.borrow(), &mut told);
-    exit
 }
 
 /// Tells how far the applier is, and whether it goes on: the second changes rarely, and is `told` once.

@@ -9,7 +9,6 @@ use plimsoll_node::config::AgentServer;
 use tokio::sync::{oneshot, watch};
 use wal::{BinlogPosition, Lsn};
 
-use crate::engine::mysql::applier::apply_through;
 use crate::engine::mysql::parts::MysqlParts;
 use crate::engine::mysql::rejoin::demote::rejoin;
 use crate::engine::mysql::session::CONNECT;
@@ -34,7 +33,6 @@ pub(crate) async fn drain(
         return Err(Error::BeginsAnew);
     }
     let mut session = Session::open(&server.connection, CONNECT).await?;
-    // The epoch has only begun: who has as much already has it from another history.
     let found = apply::read_checkpoint(&mut session).await?.and_then(|found| found.applied);
     let is_retry = match found {
         Some((lsn, _)) => {
@@ -44,14 +42,20 @@ pub(crate) async fn drain(
     };
     // A long backlog would outlast the server's wait_timeout.
     session.close().await;
-    if let Some((lsn, timestamp)) = found.filter(|(lsn, _)| *lsn >= start) {
+    // Unless the running applier has just got there, such a checkpoint is from another history.
+    let is_logged = |lsn, timestamp| {
+        let record = parts.log.reader().record_at(lsn).ok().flatten();
+        record.is_some_and(|record| record.timestamp == timestamp)
+    };
+    if let Some((lsn, timestamp)) = found.filter(|&(lsn, at)| lsn >= start && !is_logged(lsn, at)) {
         let has = format!("record {lsn} of timestamp {timestamp}");
         let logged = format!("the start of an epoch at record {start}");
         return Err(apply::Error::GivenUp { has, logged }.into());
     }
     if !is_retry {
-        apply_through(&parts.config.name, &parts.log, &server, start).await?;
+        parts.applier.take_over(&parts, &server).await.reaches(start).await?;
     }
+    parts.applier.stop().await;
     let mut session = Session::open(&server.connection, CONNECT).await?;
     // It is a replica's still: nobody's COMMIT waits there, and none of ours may.
     server::disable_semi_sync(&mut session).await?;

@@ -4,6 +4,7 @@
 //! first applies its backlog (`drain`). `enable_writes` makes the server writable, and `read_only` ends that for a
 //! switchover.
 
+mod backlog;
 pub(crate) mod confirm;
 mod drain;
 pub(crate) mod dump;

@@ -36,7 +36,10 @@ pub(super) async fn prepare(
     control: &mut Session,
     server: &AgentServer,
 ) -> Result<Prepared, Error> {
-    applier_ended(parts, control).await?;
+    // An idle applier notices a restart of its server only after a second.
+    if parts.applier.working().is_none() || !is_applying(control).await? {
+        end_applier(parts, control).await?;
+    }
     takes_writes_itself(control).await?;
     let end = check(parts, control, server).await?;
     Ok(Prepared { end, identity: server::identity(control).await? })
@@ -53,6 +56,9 @@ pub(super) async fn resume_at(
     let last = last_transaction(&parts.source(), standing.context.as_ref())?;
     let ascends = standing.context.is_some()
         && is_replica(parts, control, &identity.uuid, standing.tail).await?;
+    if !ascends {
+        end_applier(parts, control).await?;
+    }
     let resume = match ascends {
         true => Resume::At(server::binlog_end(control).await?),
         false => resume(standing.context.as_ref(), last.as_ref(), &identity.uuid)?,
@@ -122,12 +128,17 @@ async fn is_replica(
 
 /// Waits until nothing is applied any more. A session that was abandoned goes on at the server with its last
 /// statement; where that is written to the binlog, its COMMIT would wait for our ACK, and we for its end.
-async fn applier_ended(parts: &MysqlParts, control: &mut Session) -> Result<(), Error> {
-    while control.value(apply::APPLIER_IS_FREE).await?.as_deref() == Some("0") {
+async fn end_applier(parts: &MysqlParts, control: &mut Session) -> Result<(), Error> {
+    parts.applier.stop().await;
+    while is_applying(control).await? {
         parts.shared.phase(MemberRole::Source, "waiting for the applier to end");
         tokio::time::sleep(LOOK).await;
     }
     Ok(())
+}
+
+async fn is_applying(control: &mut Session) -> Result<bool, Error> {
+    Ok(control.value(apply::APPLIER_IS_FREE).await?.as_deref() == Some("0"))
 }
 
 /// A closed server is opened by the reign. Not one that another server writes to: that one takes writes, too.

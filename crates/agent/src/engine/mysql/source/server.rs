@@ -18,7 +18,7 @@ use super::executed::Executed;
 use super::prepare::{self, Prepared};
 use super::read_only::ReadOnly;
 use super::save_baseline::Saver;
-use super::{enable_writes, visibility};
+use super::{backlog, enable_writes, visibility};
 use crate::engine::mysql::capture::attach::open_tail;
 use crate::engine::mysql::eligibility::publish::{PublishParts, publish};
 use crate::engine::mysql::health::quiesced::Control;
@@ -52,6 +52,7 @@ pub(crate) async fn run(
         control.clone(),
     ));
     tokio::spawn(port_check::watch(server.connection.clone(), parts.shared.clone()));
+    tokio::spawn(backlog::report_progress(parts.clone(), server.connection.clone()));
     let source = Mysql {
         parts: parts.clone(),
         server,

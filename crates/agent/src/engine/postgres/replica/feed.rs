@@ -15,7 +15,6 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
-use wal::Lsn;
 
 use crate::engine::postgres::server::Server;
 use crate::replica::ReplicaParts;
@@ -32,14 +31,12 @@ pub(crate) async fn run(
 ) -> Result<(), crate::error::Error> {
     let log = LogProgress { visible: parts.log.visible(), written: watch::channel(None).1 };
     let (relay, seen) = Relay::new(log, parts.hold.clone(), parts.shared.readers.clone());
-    let view = parts.view.clone();
+    let (relay, view) = (relay.with_epoch_start(server.committed.subscribe()), parts.view.clone());
     tokio::spawn(
         relay.run(move || view.borrow().as_ref().is_some_and(|view| view.ack == AckWhen::Applied)),
     );
-    let (limits, limit) = watch::channel(None);
-    tokio::spawn(follow_limit(seen.visible, server.committed.subscribe(), limits));
     let (standby, directory) = (server.standby.clone(), server.directory.clone());
-    let feed = Feed { log: parts.log.reader().clone(), limit, standby, directory };
+    let feed = Feed { log: parts.log.reader().clone(), limit: seen.visible, standby, directory };
     let serving = async {
         loop {
             let Err(error) = listen(&server, &feed).await;
@@ -50,22 +47,6 @@ pub(crate) async fn run(
     };
     stop.run_until_cancelled(serving).await;
     Ok(())
-}
-
-/// Only what is committed is served (I4).
-async fn follow_limit(
-    mut visible: watch::Receiver<Option<Lsn>>,
-    mut committed: watch::Receiver<Option<Lsn>>,
-    limit: watch::Sender<Option<Lsn>>,
-) {
-    loop {
-        limit.send_replace((*visible.borrow_and_update()).max(*committed.borrow_and_update()));
-        tokio::select! {
-            Ok(()) = visible.changed() => {}
-            Ok(()) = committed.changed() => {}
-            else => return,
-        }
-    }
 }
 
 /// Whether the user and group can reach what is in `directory`.

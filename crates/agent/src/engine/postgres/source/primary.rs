@@ -18,7 +18,7 @@ use tokio_util::sync::CancellationToken;
 use wal::postgres::position;
 use wal::{BinlogPosition, Body, EpochStart, Lsn};
 
-use super::promote::{admit, feed, promote};
+use super::promote::{admit, feed, promote, report_progress};
 use super::protection::Protection;
 use super::{switchover, upkeep, without_login};
 use crate::engine::postgres::server::Server;
@@ -43,6 +43,7 @@ pub(crate) async fn run(
     let shared = parts.shared.clone();
     // They end with this role's thread.
     tokio::spawn(protection.clone().watch());
+    tokio::spawn(report_progress(protection.clone()));
     tokio::spawn(upkeep::follow_checkpoints(shared.clone(), server.clone()));
     tokio::spawn(upkeep::collect_feedback(parts.clone(), oldest));
     tokio::spawn(async move { gone::watch(&shared, || check_port(&server)).await });

@@ -16,6 +16,30 @@ use crate::engine::postgres::verdict::{Verdict, same_number};
 use crate::state::Mode;
 
 const POLL: Duration = Duration::from_millis(10);
+const PROGRESS_EVERY: Duration = Duration::from_secs(2);
+
+/// Tells the coordinator while the server receives or replays WAL, until it is writable.
+pub(super) async fn report_progress(Protection { parts, server }: Protection) {
+    let (mut received, mut replayed) = (0, 0);
+    loop {
+        sleep(PROGRESS_EVERY).await;
+        if parts.shared.now().serving {
+            return;
+        }
+        // The standby reports nothing after `pg_promote`, and replays the rest then.
+        let read = async { State::read(&Session::connect(server.config()).await?).await };
+        let state = Box::pin(read).await.ok().filter(|state| state.in_recovery);
+        let standby = server.standby.borrow();
+        let now = (
+            standby.flushed.max(received),
+            state.map_or(standby.replayed, |state| state.lsn).max(replayed),
+        );
+        if now != (received, replayed) {
+            (received, replayed) = now;
+            parts.shared.promotion_advanced();
+        }
+    }
+}
 
 /// Refuses a server that cannot continue the log.
 pub(super) fn admit(verdict: Verdict) -> Result<Verdict, Error> {
