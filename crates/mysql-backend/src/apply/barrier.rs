@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 
 use plimsoll_mysql::binlog::{Event, GtidState, MariadbGtidList, QueryEvent, StatusVars};
 use plimsoll_mysql::server::{self, Family, quote_name, scheduled_events};
+use plimsoll_node::cluster::ErrorClass;
 use plimsoll_replication::report::LongTransaction;
 use wal::{Gtid, TransactionClass};
 
@@ -17,6 +18,7 @@ use super::ddl::grants::{self, Account, Routine};
 use super::ddl::overrides::{self, Override};
 use super::ddl::own_schema::{self, Substitute};
 use super::ddl::rewrite::{self, Rewrite};
+use super::ddl::scope::Scope;
 use super::ddl::{default_database, first_release, outcome, single_statement};
 use super::feed::Apply;
 use super::intent::{self, Intent, Step};
@@ -145,7 +147,7 @@ impl Worker<'_> {
         let mut routine =
             Routine::created_by(session, statement, ddl.charset, database, invoker.as_ref())
                 .await?;
-        ddl.repeated = !self.enter_ddl(mark, Step::Ddl, &ddl).await?;
+        ddl.repeated = !self.enter_ddl(mark, Step::Ddl, apply, &ddl).await?;
         // MySQL logs a CREATE ... IF NOT EXISTS that has created nothing.
         if let Some(new) = &routine
             && !ddl.repeated
@@ -178,7 +180,49 @@ impl Worker<'_> {
     }
 
     /// Notes the intent; `false` if the catalog shows that the statement ran already.
-    async fn enter_ddl(&mut self, mark: Mark, step: Step, ddl: &Ddl<'_>) -> Result<bool, Error> {
+    async fn enter_ddl(
+        &mut self,
+        mark: Mark,
+        step: Step,
+        apply: &Apply,
+        ddl: &Ddl<'_>,
+    ) -> Result<bool, Error> {
+        let before = match Box::pin(self.scope_fingerprint(step, ddl)).await? {
+            Some(before) => before,
+            None => Box::pin(self.catalog_fingerprint(ddl)).await?,
+        };
+        // One that leaves the catalog as it was, such as TRUNCATE, must not reach the replica's binlog twice.
+        let may_be_logged =
+            self.intent.is_some() && step == Step::Ddl && self.parts.options.replica_binlog;
+        let is_logged = may_be_logged && self.is_in_binlog(apply).await?;
+        Ok(self.enter(Intent { lsn: mark.lsn, step, before }).await? && !is_logged)
+    }
+
+    /// `None` if the whole catalog must be read. An intent from before a crash decides that by its own kind.
+    async fn scope_fingerprint(
+        &mut self,
+        step: Step,
+        ddl: &Ddl<'_>,
+    ) -> Result<Option<String>, Error> {
+        let is_scoped = match &self.intent {
+            Some(found) => found.before.starts_with(fingerprint::SCOPED),
+            // SHOW CREATE would show a temporary table, and the same definition for a table that has been replaced.
+            None => {
+                !(self.temporary.any_open()
+                    || step == Step::CreateSelect && ddl.statement.has_modifier("REPLACE"))
+            }
+        };
+        let database = ddl.query.database;
+        let Some(scope) = Scope::of(&ddl.statement, database).filter(|_| is_scoped) else {
+            return Ok(None);
+        };
+        match fingerprint::of_scope(&mut self.session, scope, ddl.charset, database).await {
+            Err(error) if error.class() == ErrorClass::Fatal && self.intent.is_none() => Ok(None),
+            found => Ok(Some(found?)),
+        }
+    }
+
+    async fn catalog_fingerprint(&mut self, ddl: &Ddl<'_>) -> Result<String, Error> {
         let mut names = BTreeSet::from([String::from_utf8_lossy(ddl.query.database).into_owned()]);
         if self.intent.as_ref().is_some_and(|found| fingerprint::is_of_first_release(&found.before))
         {
@@ -199,9 +243,7 @@ impl Worker<'_> {
         names.retain(|name| name.chars().all(|letter| letter.len_utf8() <= 3));
         let earlier = self.intent.as_ref().map(|intent| intent.before.as_str());
         let changes_rows = ddl.statement.changes_rows();
-        let before =
-            fingerprint::of_catalog(&mut self.session, &names, earlier, changes_rows).await?;
-        self.enter(Intent { lsn: mark.lsn, step, before }).await
+        fingerprint::of_catalog(&mut self.session, &names, earlier, changes_rows).await
     }
 
     /// Keeps a retry from running the statement again if what follows it fails.
@@ -371,7 +413,7 @@ impl Worker<'_> {
         apply: &Apply,
         ddl: &Ddl<'_>,
     ) -> Result<(), Error> {
-        let fresh = self.enter_ddl(mark, Step::CreateSelect, ddl).await?;
+        let fresh = self.enter_ddl(mark, Step::CreateSelect, apply, ddl).await?;
         if self.session.family() == Family::Mysql {
             if fresh {
                 self.create_in_group(apply, ddl).await?;

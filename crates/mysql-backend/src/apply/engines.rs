@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use plimsoll_mysql::server::{Session, quote};
+use plimsoll_mysql::server::{Family, Session, quote};
 
 use super::Error;
 use super::changes::TableName;
@@ -55,7 +55,9 @@ impl Engines {
             tables.filter(|table| !self.known.contains_key(*table)).collect();
         unknown.sort();
         unknown.dedup();
-        for some in unknown.chunks(ASKED_MAX) {
+        // MariaDB looks one name up directly, but lists every database's directory for several.
+        let at_once = if session.family() == Family::Mariadb { 1 } else { ASKED_MAX };
+        for some in unknown.chunks(at_once) {
             let mut others = ask(session, some).await?;
             for &table in some {
                 self.known.insert(table.clone(), others.remove(table).unwrap_or(Fate::Shared));

@@ -1,21 +1,25 @@
 //! What a statement may change, as one number: tells after a crash whether it ran.
 //!
-//! InnoDB's table ids are in it, because RENAME's swap, TRUNCATE and EXCHANGE PARTITION leave the
-//! same definitions behind. Nothing but the applier changes a replica, so more than the statement
-//! names does no harm.
+//! Most statements need only the definitions in their [`Scope`]. The others get a digest of the whole catalog, with
+//! InnoDB's table ids, because RENAME's swap and EXCHANGE PARTITION leave the same definitions behind. Nothing but the
+//! applier changes a replica, so more than the statement names does no harm.
 
 use std::collections::BTreeSet;
 
-use plimsoll_mysql::server::{Family, Row, Session, quote, quote_name, text};
+use plimsoll_mysql::server::{self, Family, Row, Session, quote, quote_name, text};
 use ring::digest::{Context, SHA256};
 
 use super::Error;
 use super::changes::TableName;
+use super::ddl::charset::Charset;
+use super::ddl::scope::Scope;
 
 /// Up to 64 ASCII characters.
 pub type Fingerprint = String;
 
 const NO_SUCH_TABLE: u16 = 1146;
+/// No such database, table, routine, trigger or event.
+const MISSING: [u16; 5] = [1049, NO_SUCH_TABLE, 1305, 1360, 1539];
 
 /// The tables of accounts and privileges of both families; one that a server has not gives NULL.
 const ACCOUNTS: &str = "CHECKSUM TABLE mysql.user,mysql.global_priv,mysql.db,mysql.tables_priv,\
@@ -57,6 +61,8 @@ const MYSQL_OBJECTS: [(&str, &str); 2] = [
 /// Starts a fingerprint that has row counts. The first release wrote hexadecimal digits only, and scanned every
 /// named table outside InnoDB.
 const WITHOUT_SCANS: char = 'n';
+/// Starts the fingerprint of a [`Scope`].
+pub const SCOPED: char = 's';
 
 /// The agent's tables in the first release. An upgrade adds others, which is no statement's doing.
 const FIRST_TABLES: &str = "'plimsoll/checkpoint','plimsoll/intent','plimsoll/undone','plimsoll/xa_parked',\
@@ -64,7 +70,77 @@ const FIRST_TABLES: &str = "'plimsoll/checkpoint','plimsoll/intent','plimsoll/un
 
 /// Whether the first release wrote this fingerprint.
 pub fn is_of_first_release(fingerprint: &str) -> bool {
-    !fingerprint.starts_with(WITHOUT_SCANS)
+    !fingerprint.starts_with([WITHOUT_SCANS, SCOPED])
+}
+
+/// The definitions in `scope`, at a cost that does not depend on other objects. `database` is the event's.
+///
+/// # Errors
+/// Also if the server cannot show one of them.
+pub(super) async fn of_scope(
+    session: &mut Session,
+    scope: Scope,
+    charset: Charset,
+    database: &[u8],
+) -> Result<Fingerprint, server::Error> {
+    let mut sum = Sum::new();
+    match scope {
+        Scope::Accounts => sum.add(session.rows(ACCOUNTS).await?),
+        Scope::Database => sum.add(show_create(session, "DATABASE", &quote_name(database)).await?),
+        Scope::Objects(kind, names) => {
+            for name in names {
+                let schema = match name.database {
+                    Some(named) => charset.decode(session, named).await?,
+                    None => String::from_utf8_lossy(database).into_owned(),
+                };
+                let name = charset.decode(session, name.name).await?;
+                sum.add(definition(session, kind, &schema, &name).await?);
+            }
+            if kind == "FUNCTION" {
+                // It may be a loadable one.
+                sum.add(session.rows("SELECT * FROM mysql.func").await?);
+            }
+        }
+    }
+    Ok(format!("{SCOPED}{}", &sum.finish()[1..]))
+}
+
+async fn definition(
+    session: &mut Session,
+    kind: &str,
+    schema: &str,
+    name: &str,
+) -> Result<Vec<Row>, server::Error> {
+    let quoted = [schema, name].map(|part| quote_name(part.as_bytes())).join(&b'.');
+    let mut rows = show_create(session, kind, &quoted).await?;
+    if kind != "TABLE" {
+        return Ok(rows);
+    }
+    if rows.first().is_some_and(|row| row.len() > 2) {
+        return session.rows(view_query(schema, name)).await;
+    }
+    rows.iter_mut().flatten().flatten().for_each(without_counter);
+    Ok(rows)
+}
+
+/// No rows if the object does not exist.
+async fn show_create(
+    session: &mut Session,
+    kind: &str,
+    quoted: &[u8],
+) -> Result<Vec<Row>, server::Error> {
+    match session.rows([format!("SHOW CREATE {kind} ").as_bytes(), quoted].concat()).await {
+        Err(error) if error.number().is_some_and(|number| MISSING.contains(&number)) => {
+            Ok(Vec::new())
+        }
+        rows => rows,
+    }
+}
+
+/// SHOW CREATE writes a view's names relative to the session's default database.
+fn view_query(schema: &str, view: &str) -> String {
+    let filter = format!("TABLE_SCHEMA={} AND TABLE_NAME={}", quote(schema), quote(view));
+    format!("SELECT * FROM information_schema.VIEWS WHERE {filter}")
 }
 
 /// Definitions of everything called one of `names`, in any database, and all InnoDB table ids. It is computed the
@@ -175,13 +251,8 @@ async fn tables(
         let part = |column: usize| row.get(column).cloned().flatten().unwrap_or_default();
         let name = [quote_name(&part(0)), quote_name(&part(1))].join(&b'.');
         sum.add(vec![row.clone()]);
-        // SHOW CREATE writes a view's names relative to the session's default database.
         let definition = match part(2).is_empty() && !scans {
-            true => {
-                let [schema, view] = [0, 1].map(|column| quote(&text(row, column)));
-                let filter = format!("TABLE_SCHEMA={schema} AND TABLE_NAME={view}");
-                format!("SELECT * FROM information_schema.VIEWS WHERE {filter}").into_bytes()
-            }
+            true => view_query(&text(row, 0), &text(row, 1)).into_bytes(),
             false => [b"SHOW CREATE TABLE ", &name[..]].concat(),
         };
         match session.rows(definition).await {

@@ -165,7 +165,7 @@ impl Worker<'_> {
     }
 
     /// Whether the server's own binlog has the transaction's GTID.
-    async fn is_in_binlog(&mut self, apply: &Apply) -> Result<bool, Error> {
+    pub async fn is_in_binlog(&mut self, apply: &Apply) -> Result<bool, Error> {
         let Some(gtid) = &apply.origin.gtid else { return Ok(false) };
         Ok(skip::is_logged(&mut self.session, gtid).await?)
     }

@@ -1,4 +1,4 @@
-//! Which tables a logged statement is about, for the change feed's table filter. [pure]
+//! Which tables a logged statement is about, for the change feed's table filter and `ddl::scope`. [pure]
 
 use super::statement::{DEFINING, Name, Statement};
 
@@ -16,7 +16,8 @@ impl Statement<'_> {
         self.changes_rows() || self.subjects().is_none_or(|names| names.iter().any(is_wanted))
     }
 
-    fn subjects(&self) -> Option<Vec<Name>> {
+    /// `None` if they are not known.
+    pub(super) fn subjects(&self) -> Option<Vec<Name>> {
         let after = |at: usize| self.name(at + 1);
         if self.is_about_accounts() || self.does(&DEFINING, &["SERVER"]) {
             return Some(Vec::new());

@@ -11,6 +11,7 @@ pub(crate) mod overrides;
 pub(crate) mod own_schema;
 pub(crate) mod rewrite;
 mod role_mappings;
+pub(super) mod scope;
 pub(super) mod single_statement;
 
 use plimsoll_mysql::binlog::{QueryCharset, StatusVars};
@@ -38,6 +39,7 @@ pub fn fuzz_statement(bits: u8, sql: &[u8]) {
     let statement = Statement::new(sql, &session, family);
     let _ = (statement.object_text(), statement.granted(), statement.names().count());
     let _ = statement.concerns(|_, _| false);
+    let _ = scope::Scope::of(&statement, b"d");
     let text = String::from_utf8_lossy(sql);
     credentials::hide_with(&text, Lexer::in_session(text.as_bytes(), &session, family));
     let _ = first_release::names(sql);
