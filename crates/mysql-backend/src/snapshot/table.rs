@@ -196,7 +196,7 @@ pub(super) async fn read(session: &mut Session) -> Result<Vec<Table>, Error> {
          WHERE TABLE_TYPE IN ('BASE TABLE','SEQUENCE','SYSTEM VERSIONED') AND {theirs} \
          AND TABLE_NAME NOT LIKE '#mysql50#%'"
     );
-    for row in session.rows(list).await? {
+    for row in session.catalog_rows(list).await? {
         let (database, name) = name_of(&row);
         if own_schema::is_local(database.as_bytes(), name.as_bytes()) {
             continue;
@@ -225,7 +225,7 @@ pub(super) async fn read(session: &mut Session) -> Result<Vec<Table>, Error> {
          GENERATION_EXPRESSION FROM information_schema.COLUMNS WHERE {theirs} ORDER BY ORDINAL_POSITION"
     );
     let mut declared_period = BTreeSet::new();
-    for row in session.rows(columns).await? {
+    for row in session.catalog_rows(columns).await? {
         tables.entry(name_of(&row)).and_modify(|table| table.add_column(&row));
         if text(&row, 7) == "ROW START" {
             declared_period.insert(name_of(&row));
@@ -236,7 +236,7 @@ pub(super) async fn read(session: &mut Session) -> Result<Vec<Table>, Error> {
          FROM information_schema.STATISTICS WHERE INDEX_NAME='PRIMARY' AND {theirs} ORDER BY SEQ_IN_INDEX"
     );
     let mut parts: BTreeMap<_, Vec<_>> = BTreeMap::new();
-    for row in session.rows(keys).await? {
+    for row in session.catalog_rows(keys).await? {
         parts.entry(name_of(&row)).or_default().push((text(&row, 3) == "1").then(|| text(&row, 2)));
     }
     for (name, table) in &mut tables {

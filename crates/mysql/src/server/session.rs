@@ -29,6 +29,7 @@ const KEEPALIVE: Duration = Duration::from_secs(30);
 const PACKET_MAX: usize = 1 << 30;
 /// In seconds. The driver uses it in pools only.
 const UNPOOLED_IDLE: usize = 28_800;
+const CATALOG_DEADLINE: Duration = Duration::from_secs(600);
 
 /// A logged-in session, whose state depends neither on global variables nor on `init_connect`.
 /// One statement (or one packet of statements) at a time.
@@ -201,8 +202,7 @@ impl Session {
     /// # Errors
     /// As [`Session::execute`].
     pub async fn rows(&mut self, sql: impl AsRef<[u8]>) -> Result<Vec<Row>, Error> {
-        let rows = self.query(sql.as_ref()).await?;
-        Ok(rows.into_iter().map(|row| row.unwrap().into_iter().map(bytes).collect()).collect())
+        self.query(sql.as_ref(), self.deadline).await.map(values)
     }
 
     /// As [`Session::rows`], each row by the names of its columns: their places differ between servers.
@@ -217,7 +217,7 @@ impl Session {
             let values: Vec<String> = (0..names.len()).map(|column| text(&row, column)).collect();
             names.into_iter().zip(values).collect()
         };
-        Ok(self.query(sql.as_ref()).await?.into_iter().map(named).collect())
+        Ok(self.query(sql.as_ref(), self.deadline).await?.into_iter().map(named).collect())
     }
 
     /// Runs statements and gives their rows one at a time, without a deadline.
@@ -229,8 +229,18 @@ impl Session {
         self.conn.query_iter(sql).await.map(RowStream).map_err(Error::from_driver)
     }
 
-    fn query<'a>(&'a mut self, sql: &'a [u8]) -> Call<'a, Vec<mysql_async::Row>> {
-        let (conn, deadline) = (&mut self.conn, self.deadline);
+    /// As [`Session::rows`], for a query that opens every table of the server. It may take ten minutes.
+    #[doc(hidden)]
+    pub async fn catalog_rows(&mut self, sql: impl AsRef<[u8]>) -> Result<Vec<Row>, Error> {
+        self.query(sql.as_ref(), self.deadline.max(CATALOG_DEADLINE)).await.map(values)
+    }
+
+    fn query<'a>(
+        &'a mut self,
+        sql: &'a [u8],
+        deadline: Duration,
+    ) -> Call<'a, Vec<mysql_async::Row>> {
+        let conn = &mut self.conn;
         let query = async move {
             let mut result = conn.query_iter(sql).await.map_err(Error::from_driver)?;
             let rows = result.collect().await.map_err(Error::from_driver)?;
@@ -309,6 +319,10 @@ pub fn options(config: &ServerConfig, port: u16) -> OptsBuilder {
         }
         TlsMode::VerifyFull { ca } => builder.ssl_opts(tls(ca)),
     }
+}
+
+fn values(rows: Vec<mysql_async::Row>) -> Vec<Row> {
+    rows.into_iter().map(|row| row.unwrap().into_iter().map(bytes).collect()).collect()
 }
 
 fn tls(ca: &std::path::Path) -> SslOpts {

@@ -21,6 +21,29 @@ const DEADLINE: Duration = Duration::from_secs(30);
 const LOCK: &str = "SELECT GET_LOCK('plimsoll.applier', 5)";
 const UNLOCK: &str = "SELECT RELEASE_LOCK('plimsoll.applier')";
 
+/// The positions, from 0, of the parent's columns that a foreign key refers to. `None` for one that is not found.
+async fn referenced_columns(
+    session: &mut Session,
+    key: &server::Row,
+) -> Result<Vec<Option<usize>>, Error> {
+    let [parent_schema, parent, schema, table, name] =
+        std::array::from_fn(|at| quote(&text(key, at)));
+    let columns = format!(
+        "SELECT REFERENCED_COLUMN_NAME FROM information_schema.KEY_COLUMN_USAGE WHERE TABLE_SCHEMA={schema} \
+         AND TABLE_NAME={table} AND CONSTRAINT_NAME={name} AND REFERENCED_COLUMN_NAME IS NOT NULL"
+    );
+    let mut positions = Vec::new();
+    for column in session.rows(columns).await? {
+        let position = format!(
+            "SELECT ORDINAL_POSITION-1 FROM information_schema.COLUMNS WHERE TABLE_SCHEMA={parent_schema} \
+             AND TABLE_NAME={parent} AND COLUMN_NAME={}",
+            quote(&text(&column, 0))
+        );
+        positions.push(session.value(position).await?.and_then(|at| at.parse().ok()));
+    }
+    Ok(positions)
+}
+
 impl Undo {
     /// Asks the server for what the binlog does not say of the tables.
     ///
@@ -49,28 +72,25 @@ impl Undo {
         if self.touched.values().all(|touched| !touched.deleted && touched.changed.is_empty()) {
             return Ok(());
         }
+        // No join: MariaDB would open every table once for each view, and compare every pair of rows.
         let keys = format!(
-            "SELECT k.REFERENCED_TABLE_SCHEMA,k.REFERENCED_TABLE_NAME,CONCAT(k.CONSTRAINT_NAME,' of ',\
-             k.TABLE_SCHEMA,'.',k.TABLE_NAME),r.DELETE_RULE IN ('RESTRICT','NO ACTION'),\
-             r.UPDATE_RULE IN ('RESTRICT','NO ACTION'),c.ORDINAL_POSITION \
-             FROM information_schema.KEY_COLUMN_USAGE k \
-             JOIN information_schema.REFERENTIAL_CONSTRAINTS r ON r.CONSTRAINT_SCHEMA=k.CONSTRAINT_SCHEMA \
-             AND r.CONSTRAINT_NAME=k.CONSTRAINT_NAME AND r.TABLE_NAME=k.TABLE_NAME \
-             JOIN information_schema.COLUMNS c ON c.TABLE_SCHEMA=k.REFERENCED_TABLE_SCHEMA \
-             AND c.TABLE_NAME=k.REFERENCED_TABLE_NAME AND c.COLUMN_NAME=k.REFERENCED_COLUMN_NAME \
-             WHERE k.REFERENCED_TABLE_SCHEMA IN ({schemas}) AND k.REFERENCED_TABLE_NAME IN ({names})"
+            "SELECT UNIQUE_CONSTRAINT_SCHEMA,REFERENCED_TABLE_NAME,CONSTRAINT_SCHEMA,TABLE_NAME,CONSTRAINT_NAME,\
+             DELETE_RULE IN ('RESTRICT','NO ACTION'),UPDATE_RULE IN ('RESTRICT','NO ACTION') \
+             FROM information_schema.REFERENTIAL_CONSTRAINTS \
+             WHERE UNIQUE_CONSTRAINT_SCHEMA IN ({schemas}) AND REFERENCED_TABLE_NAME IN ({names})"
         );
-        for row in session.rows(keys).await? {
+        for row in session.catalog_rows(keys).await? {
             let Some((table, touched)) = self.named(&text(&row, 0), &text(&row, 1)) else {
                 continue;
             };
-            let column = text(&row, 5).parse::<usize>().ok().and_then(|at| at.checked_sub(1));
             let keeps = |column| text(&row, column) == "1";
-            let deletes = touched.deleted && !keeps(3);
-            let updates =
-                column.is_none_or(|column| touched.changed.contains(&column)) && !keeps(4);
-            if deletes || updates {
-                return Err(Obstacle::Cascade { table: table.display(), key: text(&row, 2) }.into());
+            let deletes = touched.deleted && !keeps(5);
+            let is_changed = |at: &Option<usize>| at.is_none_or(|at| touched.changed.contains(&at));
+            if deletes
+                || !keeps(6) && referenced_columns(session, &row).await?.iter().any(is_changed)
+            {
+                let key = format!("{} of {}.{}", text(&row, 4), text(&row, 2), text(&row, 3));
+                return Err(Obstacle::Cascade { table: table.display(), key }.into());
             }
         }
         Ok(())

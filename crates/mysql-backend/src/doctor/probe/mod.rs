@@ -59,10 +59,11 @@ pub async fn lacking_privileges(session: &mut Session) -> Result<Option<String>,
 pub async fn inventory(session: &mut Session, server: &ServerConfig) -> Result<Inventory, Error> {
     let account = account::account(session).await?;
     let writers = account::writers(session, &account.grantee).await?;
+    let [without_key, not_transactional] = tables::troublesome(session).await?;
     Ok(Inventory {
         fallback_port: server.fallback_port,
-        without_key: tables::without_key(session).await?,
-        not_transactional: tables::not_transactional(session).await?,
+        without_key,
+        not_transactional,
         privileged_events: tables::events(session, &writers, &account.grantee).await?,
         writers: super::facts::Listing::of(writers),
         native_sources: replication::native_sources(session).await?,

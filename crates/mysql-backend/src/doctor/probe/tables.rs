@@ -1,31 +1,44 @@
 //! Tables and events that replication has trouble with.
 
-use plimsoll_mysql::server::{Error, Session, text};
+use std::collections::HashSet;
+
+use plimsoll_mysql::server::{Error, Row, Session, text};
 
 use super::super::facts::Listing;
 
 /// Schemas that are each server's own.
 const OWN: &str = "'mysql', 'information_schema', 'performance_schema', 'sys', 'plimsoll'";
 
-pub(super) async fn without_key(session: &mut Session) -> Result<Listing, Error> {
-    let sql = format!(
-        "SELECT CONCAT(t.TABLE_SCHEMA, '.', t.TABLE_NAME) FROM information_schema.TABLES t \
-         LEFT JOIN information_schema.TABLE_CONSTRAINTS c ON c.TABLE_SCHEMA = t.TABLE_SCHEMA \
-         AND c.TABLE_NAME = t.TABLE_NAME AND c.CONSTRAINT_TYPE = 'PRIMARY KEY' \
-         WHERE t.TABLE_TYPE = 'BASE TABLE' AND t.TABLE_SCHEMA NOT IN ({OWN}) \
-         AND c.CONSTRAINT_NAME IS NULL ORDER BY 1"
+/// The tables without a primary key, and the non-transactional ones. MariaDB would join these views by comparing
+/// every pair of rows.
+pub(super) async fn troublesome(session: &mut Session) -> Result<[Listing; 2], Error> {
+    let name = |row: &Row| (text(row, 0), text(row, 1));
+    let tables = format!(
+        "SELECT TABLE_SCHEMA, TABLE_NAME, ENGINE FROM information_schema.TABLES \
+         WHERE TABLE_TYPE = 'BASE TABLE' AND TABLE_SCHEMA NOT IN ({OWN}) ORDER BY 1, 2"
     );
-    listing(session, &sql).await
-}
+    let tables = session.catalog_rows(tables).await?;
+    let keys = format!(
+        "SELECT TABLE_SCHEMA, TABLE_NAME FROM information_schema.TABLE_CONSTRAINTS \
+         WHERE CONSTRAINT_TYPE = 'PRIMARY KEY' AND TABLE_SCHEMA NOT IN ({OWN})"
+    );
+    let with_key: HashSet<_> = session.catalog_rows(keys).await?.iter().map(name).collect();
+    let engines =
+        "SELECT ENGINE FROM information_schema.ENGINES WHERE COALESCE(TRANSACTIONS, 'NO') <> 'YES'";
+    let engines: Vec<String> =
+        session.rows(engines).await?.iter().map(|row| text(row, 0)).collect();
 
-pub(super) async fn not_transactional(session: &mut Session) -> Result<Listing, Error> {
-    let sql = format!(
-        "SELECT CONCAT(t.TABLE_SCHEMA, '.', t.TABLE_NAME, ' (', t.ENGINE, ')') \
-         FROM information_schema.TABLES t JOIN information_schema.ENGINES e ON e.ENGINE = t.ENGINE \
-         WHERE t.TABLE_TYPE = 'BASE TABLE' AND t.TABLE_SCHEMA NOT IN ({OWN}) \
-         AND COALESCE(e.TRANSACTIONS, 'NO') <> 'YES' ORDER BY 1"
-    );
-    listing(session, &sql).await
+    let (mut without_key, mut not_transactional) = (Vec::new(), Vec::new());
+    for row in &tables {
+        let (table, engine) = (name(row), text(row, 2));
+        if !with_key.contains(&table) {
+            without_key.push(format!("{}.{}", table.0, table.1));
+        }
+        if engines.iter().any(|one| one.eq_ignore_ascii_case(&engine)) {
+            not_transactional.push(format!("{}.{} ({engine})", table.0, table.1));
+        }
+    }
+    Ok([without_key, not_transactional].map(Listing::of))
 }
 
 /// Enabled events whose definer is one of `writers` (or we).
@@ -44,9 +57,4 @@ pub(super) async fn events(
     };
     let found = rows.iter().filter(|row| privileged(&text(row, 1)));
     Ok(Listing::of(found.map(|row| text(row, 0)).collect()))
-}
-
-async fn listing(session: &mut Session, sql: &str) -> Result<Listing, Error> {
-    let rows = session.rows(sql).await?;
-    Ok(Listing::of(rows.iter().map(|row| text(row, 0)).collect()))
 }
