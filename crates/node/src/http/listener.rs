@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -20,8 +21,15 @@ use super::own_certificate::OwnCertificates;
 use super::serve::UnderWay;
 use crate::explain::Code;
 
-/// Operators, scrapers and routers together; more wait in the kernel's queue.
-const CONNECTIONS: usize = 256;
+/// Connections that are kept alive. An eighth as many more are accepted for one request each: an application's is
+/// refused, and a health check's or an operator's is served.
+const CONNECTIONS: usize = 4000;
+/// How long such a connection may take to send its request.
+const EXCESS_IDLE: Duration = Duration::from_secs(2);
+/// As `LimitNOFILE` in the systemd units.
+const OPEN_FILES: u64 = 65_536;
+/// Connection pools open all their connections at once.
+const BACKLOG: i32 = 4096;
 /// A connection whose next request has not been admitted so long after the one before is closed:
 /// kept-alive, stuck, or sending its request byte by byte.
 const IDLE: Duration = Duration::from_secs(30);
@@ -35,6 +43,7 @@ const TLS_HANDSHAKE: u8 = 0x16;
 pub struct BoundedListener {
     listener: TcpListener,
     places: Arc<Semaphore>,
+    kept_alive: Arc<Semaphore>,
     door: Door,
     idle: Duration,
 }
@@ -46,8 +55,11 @@ impl BoundedListener {
     /// What the system says.
     pub async fn bind(address: &str, door: Door) -> io::Result<BoundedListener> {
         let listener = TcpListener::bind(address).await?;
-        let places = Arc::new(Semaphore::new(CONNECTIONS));
-        Ok(BoundedListener { listener, places, door, idle: IDLE })
+        rustix::net::listen(&listener, BACKLOG)?;
+        let limit = connection_limit();
+        let [kept_alive, places] =
+            [limit, limit + limit / 8].map(|count| Arc::new(Semaphore::new(count)));
+        Ok(BoundedListener { listener, places, kept_alive, door, idle: IDLE })
     }
 
     /// Closes idle connections sooner, for tests.
@@ -70,6 +82,17 @@ impl BoundedListener {
     }
 }
 
+/// Raises the process's limit of open files, and leaves half of it to the log and the other ports.
+fn connection_limit() -> usize {
+    let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
+    let (files, wanted) =
+        (current.unwrap_or(u64::MAX), maximum.unwrap_or(u64::MAX).min(OPEN_FILES));
+    let is_raised = files < wanted
+        && setrlimit(Resource::Nofile, Rlimit { current: Some(wanted), maximum }).is_ok();
+    let files = if is_raised { wanted } else { files };
+    usize::try_from(files / 2).unwrap_or(usize::MAX).min(CONNECTIONS)
+}
+
 impl axum::serve::Listener for BoundedListener {
     type Io = BoundedStream;
     type Addr = SocketAddr;
@@ -84,7 +107,9 @@ impl axum::serve::Listener for BoundedListener {
                     let _ = stream.set_nodelay(true);
                     let is_local = peer.ip().to_canonical().is_loopback()
                         || stream.local_addr().is_ok_and(|local| local.ip() == peer.ip());
-                    let under_way = UnderWay::default();
+                    let kept_alive = self.kept_alive.clone().try_acquire_owned().ok();
+                    let patience = if kept_alive.is_some() { self.idle } else { EXCESS_IDLE };
+                    let under_way = UnderWay::new(kept_alive.is_none());
                     under_way.set_exposed(!is_local);
                     let stream = match (self.door.tls(), self.door.own_certificates()) {
                         (Some(tls), _) => Stream::Knocking(TlsAcceptor::from(tls).accept(stream)),
@@ -93,11 +118,11 @@ impl axum::serve::Listener for BoundedListener {
                     };
                     let stream = BoundedStream {
                         stream: Box::pin(stream),
-                        patience: self.idle,
-                        idle: Box::pin(tokio::time::sleep(self.idle)),
+                        patience,
+                        idle: Box::pin(tokio::time::sleep(patience)),
                         under_way,
                         seen: 0,
-                        _place: place,
+                        _places: (place, kept_alive),
                     };
                     return (stream, peer);
                 }
@@ -168,7 +193,7 @@ pub struct BoundedStream {
     under_way: UnderWay,
     /// Requests that have moved `idle`.
     seen: usize,
-    _place: OwnedSemaphorePermit,
+    _places: (OwnedSemaphorePermit, Option<OwnedSemaphorePermit>),
 }
 
 impl BoundedStream {

@@ -1,15 +1,17 @@
 //! A router behind the door.
 
+use std::future::poll_fn;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use axum::body::to_bytes;
+use axum::body::{Body, HttpBody, to_bytes};
 use axum::extract::connect_info::Connected;
 use axum::extract::{ConnectInfo, Request, State};
 use axum::http::uri::Authority;
-use axum::http::{StatusCode, header};
-use axum::middleware::{Next, from_fn_with_state};
+use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
+use axum::middleware::{Next, from_fn, from_fn_with_state};
 use axum::response::{IntoResponse, Redirect, Response};
 use axum::serve::IncomingStream;
 use axum::{Json, Router};
@@ -29,11 +31,21 @@ fn is_health_check(path: &str) -> bool {
     matches!(path, "/healthz" | "/readyz")
 }
 
+/// The routes that applications use.
+fn is_for_applications(path: &str) -> bool {
+    matches!(
+        path,
+        "/v1/token" | "/v1/wait" | "/v1/replica" | "/v1/changes" | "/v1/query" | "/v1/transactions"
+    )
+}
+
 /// Bytes of a request's body: a few words of JSON, or a key of a table in a verification.
 const BODY_MAX: usize = 2 << 20;
+/// How long the body of a refused request may keep arriving.
+const DISCARD_FOR: Duration = Duration::from_secs(2);
 
 /// Requests of one connection that are being answered: it is not idle then, however long it takes.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone)]
 pub(super) struct UnderWay(Arc<Requests>);
 
 #[derive(Debug, Default)]
@@ -42,9 +54,15 @@ struct Requests {
     under_way: AtomicUsize,
     /// The connection is unencrypted, and from another host.
     exposed: AtomicBool,
+    /// The connection is past the port's limit.
+    excess: bool,
 }
 
 impl UnderWay {
+    pub fn new(excess: bool) -> UnderWay {
+        UnderWay(Arc::new(Requests { excess, ..Requests::default() }))
+    }
+
     pub fn set_exposed(&self, exposed: bool) {
         self.0.exposed.store(exposed, Ordering::Relaxed);
     }
@@ -93,7 +111,9 @@ pub async fn serve(
     last_answers: Duration,
     stop: CancellationToken,
 ) -> std::io::Result<()> {
-    let router = router.layer(from_fn_with_state((door, listener.idle()), admit));
+    let router = router
+        .layer(from_fn_with_state((door, listener.idle()), admit))
+        .layer(from_fn(shed_excess));
     let router = router.into_make_service_with_connect_info::<UnderWay>();
     let graceful = stop.clone().cancelled_owned();
     let serving = axum::serve(listener, router).with_graceful_shutdown(graceful);
@@ -105,6 +125,26 @@ pub async fn serve(
         served = serving.into_future() => served,
         () = too_late => Ok(()),
     }
+}
+
+/// A connection past the limit gets one response.
+async fn shed_excess(
+    ConnectInfo(under_way): ConnectInfo<UnderWay>,
+    request: Request,
+    next: Next,
+) -> Response {
+    if !under_way.0.excess {
+        return next.run(request).await;
+    }
+    let mut response = if is_for_applications(request.uri().path()) {
+        let text = "this port has too many HTTP connections: retry, and make the clients' connection pools smaller";
+        let body = Json(json!({ "error": text, "code": Code::HTTP_CONNECTIONS }));
+        (StatusCode::SERVICE_UNAVAILABLE, [(header::RETRY_AFTER, "1")], body).into_response()
+    } else {
+        next.run(request).await
+    };
+    response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
+    response
 }
 
 async fn admit(
@@ -138,7 +178,15 @@ async fn admit(
     // Here, so that no handler waits for a body that comes byte by byte, or never.
     let (head, body) = request.into_parts();
     let late = || format!("the request body did not arrive within {} s", patience.as_secs());
-    let (status, error) = match timeout(patience, to_bytes(body, BODY_MAX)).await {
+    let declared = body.size_hint().lower();
+    let read = async {
+        if declared > BODY_MAX as u64 {
+            discard(body, &head.headers);
+            return Err(format!("it has {declared} bytes"));
+        }
+        to_bytes(body, BODY_MAX).await.map_err(|error| error.to_string())
+    };
+    let (status, error) = match timeout(patience, read).await {
         Ok(Ok(body)) => {
             let response = next.run(Request::from_parts(head, body.into())).await;
             return match access {
@@ -154,6 +202,17 @@ async fn admit(
         Err(_) => (StatusCode::REQUEST_TIMEOUT, late()),
     };
     (status, Json(json!({ "error": error, "code": Code::HTTP_REQUEST }))).into_response()
+}
+
+/// Most clients read a refusal only after they have sent the body, and closing the connection would hide it from them.
+fn discard(mut body: Body, headers: &HeaderMap) {
+    if !headers.contains_key(header::EXPECT) {
+        tokio::spawn(timeout(DISCARD_FOR, async move {
+            while let Some(Ok(_)) = poll_fn(|context| Pin::new(&mut body).poll_frame(context)).await
+            {
+            }
+        }));
+    }
 }
 
 /// Only the dashboard is redirected: a program that followed would go on sending its token unencrypted first.

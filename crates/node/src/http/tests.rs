@@ -89,6 +89,7 @@ async fn open_with_idle(access: &HttpAccess, idle: Duration) -> Port {
     let router = Router::new()
         .route("/healthz", get(async || "ok\n"))
         .route("/v1/x", get(async || "x").post(async |body: String| body))
+        .route("/v1/token", get(async || "token"))
         .route("/v1/long", get(long));
     let stop = CancellationToken::new();
     tokio::spawn(serve(listener, door.clone(), router, Duration::ZERO, stop.clone()));
@@ -286,4 +287,51 @@ async fn a_request_that_comes_byte_by_byte_is_cut_off_and_holds_up_nobody() {
     let (head, body, ()) = tokio::join!(drip(&port.at, head), drip(&port.at, body), others);
     assert!(!head.contains(" 200 "), "{head}");
     assert!(body.starts_with("HTTP/1.1 408") && body.contains("PLM"), "{body}");
+}
+
+/// Sends the head of a request, and returns the start of the response.
+async fn exchange(stream: &mut TcpStream, line: &str, header: &str) -> String {
+    stream
+        .write_all(format!("{line} HTTP/1.1\r\nhost: x\r\n{header}\r\n").as_bytes())
+        .await
+        .unwrap();
+    let mut answer = Vec::with_capacity(1024);
+    tokio::time::timeout(WITHIN, stream.read_buf(&mut answer)).await.unwrap().unwrap();
+    String::from_utf8(answer).unwrap()
+}
+
+#[tokio::test]
+async fn past_4000_connections_only_applications_are_refused() {
+    let port = open_with_idle(&tokens(&[]), Duration::from_secs(600)).await;
+    let connect =
+        async || TcpStream::connect(&port.at).await.expect("this needs `ulimit -Hn` above 9000");
+    let mut kept = Vec::new();
+    for _ in 0..4000 {
+        let mut stream = connect().await;
+        assert!(exchange(&mut stream, "GET /v1/token", "").await.starts_with("HTTP/1.1 200"));
+        kept.push(stream);
+    }
+    // More than the port accepts beyond its limit.
+    for _ in 0..600 {
+        let mut stream = connect().await;
+        let answer = exchange(&mut stream, "GET /v1/token", "").await;
+        assert!(answer.starts_with("HTTP/1.1 503") && answer.contains("PLM819"), "{answer}");
+        kept.push(stream);
+    }
+    for path in ["/healthz", "/v1/x"] {
+        assert!(ask(&port.at, path, "a: b").await.starts_with("HTTP/1.1 200"), "{path}");
+    }
+    assert!(exchange(&mut kept[0], "GET /v1/token", "").await.starts_with("HTTP/1.1 200"));
+}
+
+#[tokio::test]
+async fn a_body_that_is_too_large_is_refused_before_it_is_sent() {
+    let port = open(&tokens(&[])).await;
+    for expect in ["", "expect: 100-continue\r\n"] {
+        let mut stream = TcpStream::connect(&port.at).await.unwrap();
+        let answer =
+            exchange(&mut stream, "POST /v1/x", &format!("content-length: 3000000\r\n{expect}"))
+                .await;
+        assert!(answer.starts_with("HTTP/1.1 400") && answer.contains("2 MiB"), "{answer}");
+    }
 }

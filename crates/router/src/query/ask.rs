@@ -5,8 +5,10 @@ use mysql_async::Value;
 use plimsoll_mysql::server::Family;
 use ring::digest::{SHA256, digest};
 use schemars::JsonSchema;
-use serde::Deserialize;
-use serde::de::DeserializeOwned;
+use serde::de::{self, DeserializeOwned, SeqAccess, Visitor};
+use serde::{Deserialize, Deserializer};
+use serde_json::json;
+use serde_json::value::RawValue;
 
 use super::Error;
 use super::value::parameter;
@@ -28,15 +30,62 @@ pub const SERVED_BY: HeaderName = HeaderName::from_static("plimsoll-served-by");
 
 /// The length of `plimsoll.requests.id`.
 const KEY_MAX: usize = 128;
+/// The servers' limit for a prepared statement.
+const PARAMS_MAX: usize = 65_535;
 
 /// The body of `POST /v1/query`.
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Query {
     sql: String,
-    #[serde(default)]
+    #[serde(default, deserialize_with = "read_params")]
     #[schemars(with = "Vec<super::openapi::Parameter>")]
-    params: Vec<serde_json::Value>,
+    params: Vec<Box<RawValue>>,
+}
+
+/// Keeps them as text, and stops at the limit: as a tree, JSON can take a hundred times its size.
+fn read_params<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<Box<RawValue>>, D::Error> {
+    struct Params;
+
+    impl<'de> Visitor<'de> for Params {
+        type Value = Vec<Box<RawValue>>;
+
+        fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+            f.write_str("a sequence")
+        }
+
+        fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Self::Value, A::Error> {
+            let mut params = Vec::new();
+            while let Some(param) = items.next_element()? {
+                if params.len() == PARAMS_MAX {
+                    return Err(de::Error::custom(format!(
+                        "a statement takes at most {PARAMS_MAX} params"
+                    )));
+                }
+                params.push(param);
+            }
+            Ok(params)
+        }
+    }
+
+    deserializer.deserialize_seq(Params)
+}
+
+/// A parameter without what is nested in it, which [`parameter`] would refuse.
+fn shallow(param: &RawValue) -> Result<serde_json::Value, &'static str> {
+    #[derive(Deserialize)]
+    #[serde(deny_unknown_fields)]
+    struct Binary {
+        base64: String,
+    }
+
+    let text = param.get();
+    match text.as_bytes().first() {
+        Some(b'[') => Ok(json!([])),
+        Some(b'{') => Ok(serde_json::from_str(text)
+            .map_or(json!({}), |Binary { base64 }| json!({"base64": base64}))),
+        _ => serde_json::from_str(text).map_err(|_| "is out of range, or not valid Unicode"),
+    }
 }
 
 /// A statement with what it asks for.
@@ -70,7 +119,9 @@ impl Ask {
     pub fn read(headers: &HeaderMap, body: &[u8]) -> Result<Ask, Error> {
         let Query { sql, params } = read_body(body)?;
         let params = params.into_iter().enumerate().map(|(index, value)| {
-            parameter(value).map_err(|why| Error::Request(format!("params[{index}] {why}")))
+            shallow(&value)
+                .and_then(parameter)
+                .map_err(|why| Error::Request(format!("params[{index}] {why}")))
         });
         let params = params.collect::<Result<_, _>>()?;
         let transaction = header(headers, &TRANSACTION)?.map(str::to_owned);
@@ -176,6 +227,11 @@ mod tests {
             (r#"{"params": []}"#, "`sql`"),
             (r#"{"sql": "SELECT 1", "parameters": []}"#, "`parameters`"),
             (r#"{"sql": "SELECT ?", "params": [1, [2]]}"#, "params[1]"),
+            (r#"{"sql": "SELECT ?", "params": [ {"base64": [1]}]}"#, "params[0] is an object"),
+            (
+                &format!(r#"{{"sql": "", "params": [{}1]}}"#, "1,".repeat(PARAMS_MAX)),
+                "at most 65535",
+            ),
         ] {
             assert!(refused(&none, body).contains(named), "{body}");
         }
