@@ -59,6 +59,7 @@ mod resume;
 mod retention;
 mod rotation;
 mod router;
+mod scale;
 mod seed;
 mod setup;
 mod shutdown;

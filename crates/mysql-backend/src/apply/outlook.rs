@@ -62,3 +62,46 @@ impl Outlook {
         LongTransaction { first, last, total_ms: total.try_into().unwrap_or(u64::MAX) }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use plimsoll_replication::log::fixtures;
+    use wal::{ClusterId, Epoch, FrameBuilder, Incarnation, Log, LogOptions, Timestamp};
+
+    use super::*;
+
+    #[test]
+    fn a_transaction_is_incomplete_once_the_next_epoch_is_committed() {
+        let folder = tempfile::tempdir().unwrap();
+        let (cluster, incarnation) =
+            (ClusterId::from_bytes([1; 16]), Incarnation::from_bytes([2; 16]));
+        let mut log =
+            Log::create(&folder.path().join("log"), cluster, incarnation, LogOptions::default())
+                .unwrap();
+        let end = |log: &Log| fixtures::End { point: log.tail(), chain: log.chain() };
+        let lsn = |number| Lsn::new(number).unwrap();
+        log.append(&fixtures::frame(1, &mut end(&log), 1)).unwrap();
+        for number in 2..=41 {
+            let mut frame = FrameBuilder::new();
+            frame
+                .push(Timestamp::new(100 + number, 0).unwrap(), &Body::Chunk(vec![1; 40].into()))
+                .unwrap();
+            log.append(&frame.seal(Epoch::FIRST, lsn(number), log.chain()).unwrap()).unwrap();
+        }
+        log.append(&fixtures::frame(2, &mut end(&log), 1)).unwrap();
+
+        let mut outlook = Outlook::new(lsn(2));
+        outlook.began -= Duration::from_secs(10);
+        for read in [34, 41, 41] {
+            outlook = outlook.advance(&log.reader(), lsn(41)).unwrap();
+            assert_eq!(
+                (outlook.estimate(lsn(11)).last, outlook.is_incomplete()),
+                (lsn(read), false)
+            );
+        }
+        assert!(outlook.estimate(lsn(11)).total_ms >= 40_000, "a quarter took 10 s");
+        assert!(outlook.advance(&log.reader(), lsn(42)).unwrap().is_incomplete());
+    }
+}

@@ -1,0 +1,140 @@
+//! DDL costs a replica the same with any number of tenants, and still takes effect exactly once.
+
+use super::{counter, lock_rows};
+use crate::support::operator::{self, SOON};
+use crate::support::playground::Server;
+use crate::support::{
+    Family, Playground, Result, Signal, compare, ensure, on_both_families, sql, verify, wait,
+};
+
+on_both_families!(a_statement_reads_no_other_tenant, an_interrupted_statement_takes_effect_once);
+
+/// In a database with the table `t`. Each fails, or leaves a trace, if it is left out.
+const MIGRATION: [&str; 14] = [
+    "ALTER TABLE t ADD note INT",
+    "ALTER TABLE t ADD INDEX (note)",
+    "CREATE UNIQUE INDEX once ON t (note)",
+    "TRUNCATE t",
+    "CREATE TABLE `né` LIKE t",
+    "RENAME TABLE t TO old, `né` TO t",
+    "CREATE VIEW v AS SELECT id FROM t",
+    "ALTER VIEW v AS SELECT note FROM t",
+    "CREATE TRIGGER g BEFORE INSERT ON t FOR EACH ROW SET NEW.note = 1",
+    "DROP TRIGGER g",
+    "CREATE PROCEDURE p() DO 1",
+    "CREATE FUNCTION f() RETURNS INT DETERMINISTIC RETURN 1",
+    "DROP PROCEDURE p",
+    "ALTER DATABASE CHARACTER SET cp1251",
+];
+
+async fn create_tenant(source: &Server, name: &str) -> Result<()> {
+    let (create, select) = (format!("CREATE DATABASE {name}"), format!("USE {name}"));
+    sql::run(
+        source,
+        &[&create, &select, "CREATE TABLE t (id INT PRIMARY KEY)", "INSERT INTO t VALUES (1)"],
+    )
+    .await
+}
+
+async fn a_statement_reads_no_other_tenant(family: Family) -> Result<()> {
+    let play = Playground::start_pair(family, &[]).await?;
+    let (source, replica) = (play.source()?, play.server("s2")?);
+    let read = async || {
+        compare::caught_up(&play).await?;
+        anyhow::Ok([
+            counter(&replica, "Com_show_create_table").await?,
+            counter(&replica, "Com_checksum").await?,
+        ])
+    };
+    let mut costs = Vec::new();
+    for tenants in [0..2, 2..20] {
+        for number in tenants.clone() {
+            create_tenant(&source, &format!("shop{number}")).await?;
+        }
+        let (before, select) = (read().await?, format!("USE shop{}", tenants.start));
+        sql::run(&source, &[&[select.as_str()], &MIGRATION[..]].concat()).await?;
+        let after = read().await?;
+        costs.push([after[0] - before[0], after[1] - before[1]]);
+    }
+    // One for each table name in the statements.
+    ensure!(
+        costs == [[11, 0]; 2],
+        "definitions and grant tables read, with 2 and 20 tenants: {costs:?}"
+    );
+    compare::all_equal(&play).await?;
+    play.end().await
+}
+
+async fn an_interrupted_statement_takes_effect_once(family: Family) -> Result<()> {
+    let play = Playground::start_pair(family, &[]).await?;
+    let source = play.source()?;
+    create_tenant(&source, "d").await?;
+    let tables = [
+        "USE d",
+        "CREATE TABLE a (id INT PRIMARY KEY, x INT, y INT)",
+        "CREATE TABLE b LIKE a",
+        "CREATE TABLE parts (id INT PRIMARY KEY, x INT, y INT) PARTITION BY HASH (id) PARTITIONS 1",
+        "INSERT INTO a VALUES (1, 2, 3)",
+        "INSERT INTO b VALUES (4, 5, 6)",
+    ];
+    sql::run(&source, &tables).await?;
+    let others = [
+        "RENAME TABLE a TO tmp, b TO a, tmp TO b",
+        "ALTER TABLE parts EXCHANGE PARTITION p0 WITH TABLE a",
+        "ALTER TABLE b DROP x, CHANGE y x INT, ADD y INT",
+        "CREATE EVENT e ON SCHEDULE AT '2037-01-01' DO DO 1",
+        "CREATE DATABASE other",
+        "ALTER TABLE a RENAME other.a",
+        "DROP DATABASE other",
+        "CREATE USER u",
+        "RENAME USER u TO w",
+    ];
+    for statement in MIGRATION.iter().chain(&others) {
+        interrupt(&play, statement).await.map_err(|error| error.context(*statement))?;
+    }
+
+    operator::edit(&play, "s2-agent", "[agent.server]", "[agent.server]\nreplica_binlog = true")?;
+    play.restart("s2-agent").await?;
+    interrupt(&play, "TRUNCATE t").await?;
+    let replica = play.server("s2")?;
+    let end = sql::binlog_end(&replica, family).await?;
+    let events = format!("SHOW BINLOG EVENTS IN '{}'", end.split(':').next().unwrap_or_default());
+    let events: Vec<(String, u64, String, u64, u64, String)> = sql::rows(&replica, &events).await?;
+    ensure!(
+        events.iter().filter(|event| event.5.contains("TRUNCATE t")).count() == 1,
+        "{events:?}"
+    );
+
+    compare::all_equal(&play).await?;
+    verify::equal(&play).await?;
+    play.end().await
+}
+
+/// The applier loses its session between the intent and the statement, and again between that and the checkpoint.
+async fn interrupt(play: &Playground, statement: &str) -> Result<()> {
+    let replica = play.server("s2")?;
+    let applier = async |condition: &str| {
+        let query = format!(
+            "SELECT ID FROM information_schema.PROCESSLIST WHERE ID = IS_USED_LOCK('plimsoll.applier') AND {condition}"
+        );
+        wait::until(condition, SOON, async || sql::number(&replica, &query).await).await
+    };
+    let kill = async |id: u64| {
+        sql::run(&replica, &[&format!("KILL {id}")]).await?;
+        let is_gone =
+            format!("SELECT 1 FROM DUAL WHERE NOT IS_USED_LOCK('plimsoll.applier') <=> {id}");
+        wait::until("its session ends", SOON, async || sql::number(&replica, &is_gone).await).await
+    };
+    compare::caught_up(play).await?;
+    let intent = lock_rows(&replica, "plimsoll.intent").await?;
+    sql::run(&play.source()?, &["USE d", statement]).await?;
+    applier("INFO LIKE 'REPLACE INTO plimsoll.intent%'").await?;
+    play.signal("s2-agent", Signal::Stop).await?;
+    let checkpoint = lock_rows(&replica, "plimsoll.checkpoint").await?;
+    intent.disconnect().await?;
+    kill(applier("COMMAND = 'Sleep'").await?).await?;
+    play.signal("s2-agent", Signal::Continue).await?;
+    kill(applier("INFO LIKE 'UPDATE plimsoll.checkpoint%'").await?).await?;
+    checkpoint.disconnect().await?;
+    compare::caught_up(play).await
+}

@@ -1,0 +1,112 @@
+//! A change of source in the middle of long transactions.
+
+use std::time::Duration;
+
+use mysql_async::Conn;
+
+use super::{counter, lock_rows};
+use crate::support::operator::{self, SOON};
+use crate::support::playground::Server;
+use crate::support::{
+    Family, Playground, Result, Signal, compare, ensure, on_both_families, sql, wait,
+};
+
+on_both_families!(a_failover_repeats_no_work; mariadb: a_blocked_successor_is_given_up);
+
+/// Of 4 kB each, so that the transaction has many chunks.
+const ROWS: u64 = 1 << 11;
+
+/// Both replicas are in the middle of a large UPDATE, where they wait for the returned sessions.
+async fn halfway(family: Family) -> Result<(Playground, Vec<(Server, Conn)>)> {
+    let play = Playground::start_with(family, &["--promote", "auto"]).await?;
+    let source = play.source()?;
+    let tables = [
+        "CREATE DATABASE d",
+        "CREATE TABLE d.t (id INT PRIMARY KEY AUTO_INCREMENT, n INT DEFAULT 0, v BLOB)",
+        "CREATE TABLE d.gate (id INT PRIMARY KEY, n INT)",
+        "INSERT INTO d.gate VALUES (1, 0)",
+        "INSERT INTO d.t (v) VALUES (REPEAT('x', 4000))",
+    ];
+    let doubling = ["INSERT INTO d.t (v) SELECT v FROM d.t"; ROWS.ilog2() as usize];
+    sql::run(&source, &[&tables[..], &doubling].concat()).await?;
+    compare::caught_up(&play).await?;
+    let mut blocked = Vec::new();
+    for replica in play.replicas()? {
+        operator::promotable(&play, &replica.name).await?;
+        let gate = lock_rows(&replica, "d.gate").await?;
+        blocked.push((replica, gate));
+    }
+    let update = "UPDATE d.t SET n = n + 1";
+    sql::run(&source, &["BEGIN", update, "UPDATE d.gate SET n = 1", update, "COMMIT"]).await?;
+    for (replica, _) in &blocked {
+        wait::until("the applier waits at the gate", SOON, async || {
+            // The server refreshes this table only after 100 ms without a reader.
+            tokio::time::sleep(Duration::from_millis(200)).await;
+            let query =
+                "SELECT COUNT(*) FROM information_schema.INNODB_TRX WHERE trx_state = 'LOCK WAIT'";
+            ensure!(sql::number(replica, query).await? == 1);
+            Ok(())
+        })
+        .await?;
+    }
+    Ok((play, blocked))
+}
+
+async fn given_up(play: &Playground) -> Result<usize> {
+    Ok(operator::order(play, &["events"])
+        .await?
+        .matches("has not made its server writable")
+        .count())
+}
+
+async fn each_row_was_updated_once(replica: &Server) -> Result<()> {
+    wait::until("the transaction is applied", SOON, async || {
+        ensure!(sql::number(replica, "SELECT COUNT(*) FROM d.t WHERE n = 2").await? == ROWS);
+        Ok(())
+    })
+    .await?;
+    // The agent and the server update a few rows of their own.
+    let updated = counter(replica, "Handler_update").await?;
+    ensure!((2 * ROWS..3 * ROWS).contains(&updated), "{} has updated {updated} rows", replica.name);
+    Ok(())
+}
+
+async fn a_failover_repeats_no_work(family: Family) -> Result<()> {
+    let (play, blocked) = halfway(family).await?;
+    // As an ALTER TABLE would, it runs on the replicas for longer than a successor may go without progress.
+    let long = "INSERT INTO d.gate VALUES (2, SLEEP(18 * @@GLOBAL.read_only))";
+    sql::run(&play.source()?, &["SET binlog_format = STATEMENT", long]).await?;
+    play.signal("s1", Signal::Kill).await?;
+    operator::alarm(&play, "PLM748", "is being promoted").await?;
+    let (replicas, gates): (Vec<Server>, Vec<Conn>) = blocked.into_iter().unzip();
+    drop(gates);
+    operator::protected(&play, "s1").await?;
+    for replica in &replicas {
+        each_row_was_updated_once(replica).await?;
+    }
+    wait::until("both have everything", SOON, async || {
+        compare::equal(&replicas[0], &replicas[1]).await
+    })
+    .await?;
+    ensure!(sql::number(&replicas[0], "SELECT COUNT(*) FROM d.gate").await? == 2);
+    ensure!(given_up(&play).await? == 0);
+    play.end().await
+}
+
+async fn a_blocked_successor_is_given_up(family: Family) -> Result<()> {
+    let (play, mut blocked) = halfway(family).await?;
+    play.signal("s1", Signal::Kill).await?;
+    let status =
+        operator::status(&play, "a successor is chosen", |now| now["source"] != "s1").await?;
+    blocked.retain(|(replica, _)| status["source"] == replica.name);
+    let (first, gate) = blocked.remove(0);
+    operator::protected(&play, &first.name).await?;
+    gate.disconnect().await?;
+    each_row_was_updated_once(&first).await?;
+    wait::until("the history has it", SOON, async || {
+        ensure!(given_up(&play).await? == 1);
+        Ok(())
+    })
+    .await?;
+    play.end().await
+}
