@@ -29,6 +29,7 @@ mod ranking;
 mod reads;
 mod report;
 mod router;
+mod scale;
 mod seed;
 mod side;
 mod slow_member;
@@ -84,6 +85,8 @@ enum What {
     Postgres,
     /// A PostgreSQL source: pgbench, failover, log size and memory; beside native quorum commit and Patroni.
     PostgresSource,
+    /// Failover time, idle cost, inspection time and memory at one size and at ten times it.
+    Scale,
 }
 
 /// Options of `cargo xtask bench`.
@@ -121,6 +124,8 @@ pub struct Args {
     apply: apply::Options,
     #[command(flatten)]
     postgres_source: postgres_source::Options,
+    #[command(flatten)]
+    scale_options: scale::Options,
 }
 
 /// What every bench needs to know.
@@ -181,6 +186,10 @@ pub fn run(args: &Args) -> Result<()> {
         !args.postgres_source.are_given() || args.what == What::PostgresSource,
         "--part, --postgres-version, --scale, --seconds and --patroni-kills are for `bench postgres-source`"
     );
+    ensure!(
+        !args.scale_options.are_given() || args.what == What::Scale,
+        "--dimension, --size and --postgresql are for `bench scale`"
+    );
     let family = match (args.what, args.server) {
         (What::Router, Some(Family::Mariadb)) if args.targets => {
             bail!("MySQL Router needs MySQL: leave --server away")
@@ -237,6 +246,7 @@ async fn measure(args: &Args, bench: Bench) -> Result<Report> {
         What::Seed => "seed",
         What::Postgres => "postgres",
         What::PostgresSource => "postgres-source",
+        What::Scale => "scale",
     };
     let mut report = Report::new(name, bench, machine);
     match what {
@@ -266,6 +276,7 @@ async fn measure(args: &Args, bench: Bench) -> Result<Report> {
             Box::pin(postgres_source::run(bench, &args.postgres_source, sizes, &mut report))
                 .await?;
         }
+        What::Scale => Box::pin(scale::run(bench, &args.scale_options, &mut report)).await?,
         What::SlowMember => Box::pin(slow_member::run(bench, &mut report)).await?,
         What::CoordinatorDown => Box::pin(coordinator_down::run(bench, &mut report)).await?,
     }

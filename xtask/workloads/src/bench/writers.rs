@@ -280,8 +280,8 @@ impl Book {
     /// # Errors
     /// It was not checked.
     pub fn judge(report: &mut Report, side: &'static str) -> Result<()> {
-        report.hold(LOST, side, Aim::AtMost(0.0))?;
-        report.hold(TWICE, side, Aim::AtMost(0.0))
+        report.hold_part(LOST, side, ("max", 1.0), Aim::AtMost(0.0))?;
+        report.hold_part(TWICE, side, ("max", 1.0), Aim::AtMost(0.0))
     }
 
     async fn find(&self, server: &Address) -> Result<Found> {
