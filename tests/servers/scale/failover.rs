@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use mysql_async::Conn;
 
-use super::{counter, lock_rows};
+use super::{ROWS, counter, lock_rows, with_large_table};
 use crate::support::operator::{self, SOON};
 use crate::support::playground::Server;
 use crate::support::{
@@ -13,26 +13,12 @@ use crate::support::{
 
 on_both_families!(a_failover_repeats_no_work; mariadb: a_blocked_successor_is_given_up);
 
-/// Of 4 kB each, so that the transaction has many chunks.
-const ROWS: u64 = 1 << 11;
-
 /// Both replicas are in the middle of a large UPDATE, where they wait for the returned sessions.
 async fn halfway(family: Family) -> Result<(Playground, Vec<(Server, Conn)>)> {
-    let play = Playground::start_with(family, &["--promote", "auto"]).await?;
+    let play = with_large_table(family).await?;
     let source = play.source()?;
-    let tables = [
-        "CREATE DATABASE d",
-        "CREATE TABLE d.t (id INT PRIMARY KEY AUTO_INCREMENT, n INT DEFAULT 0, v BLOB)",
-        "CREATE TABLE d.gate (id INT PRIMARY KEY, n INT)",
-        "INSERT INTO d.gate VALUES (1, 0)",
-        "INSERT INTO d.t (v) VALUES (REPEAT('x', 4000))",
-    ];
-    let doubling = ["INSERT INTO d.t (v) SELECT v FROM d.t"; ROWS.ilog2() as usize];
-    sql::run(&source, &[&tables[..], &doubling].concat()).await?;
-    compare::caught_up(&play).await?;
     let mut blocked = Vec::new();
     for replica in play.replicas()? {
-        operator::promotable(&play, &replica.name).await?;
         let gate = lock_rows(&replica, "d.gate").await?;
         blocked.push((replica, gate));
     }
@@ -52,7 +38,7 @@ async fn halfway(family: Family) -> Result<(Playground, Vec<(Server, Conn)>)> {
     Ok((play, blocked))
 }
 
-async fn given_up(play: &Playground) -> Result<usize> {
+pub(super) async fn given_up(play: &Playground) -> Result<usize> {
     Ok(operator::order(play, &["events"])
         .await?
         .matches("has not made its server writable")
