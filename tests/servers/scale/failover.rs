@@ -86,8 +86,9 @@ async fn a_blocked_successor_is_given_up(family: Family) -> Result<()> {
         operator::status(&play, "a successor is chosen", |now| now["source"] != "s1").await?;
     blocked.retain(|(replica, _)| status["source"] == replica.name);
     let (first, gate) = blocked.remove(0);
-    operator::protected(&play, &first.name).await?;
+    operator::status(&play, "another is chosen", |now| now["source"] != first.name).await?;
     gate.disconnect().await?;
+    operator::protected(&play, &first.name).await?;
     each_row_was_updated_once(&first).await?;
     wait::until("the history has it", SOON, async || {
         ensure!(given_up(&play).await? == 1);

@@ -98,7 +98,7 @@ pub struct Failover {
     doubted: Option<(String, Instant)>,
     told: Option<Coded>,
     rebalance: Rebalance,
-    /// The source's last `promotion_steps`, and when that changed.
+    /// The source's last `promotion_steps`, and when that changed or it last waited for its quorum.
     progress: (u64, Instant),
 }
 
@@ -113,10 +113,13 @@ impl Failover {
     pub fn look(&mut self, picture: &Picture, board: &Board, now: Instant, wall: i64) -> Vec<Act> {
         let mut acts = Vec::new();
         acts.extend(opened(picture, board).map(Act::Opened));
-        let steps =
-            board.member(&picture.state.source).and_then(|entry| entry.details.promotion_steps);
-        if let Some(steps) = steps.filter(|steps| *steps != self.progress.0) {
-            self.progress = (steps, now);
+        if let Some(entry) = board.member(&picture.state.source) {
+            let steps = entry.details.promotion_steps.unwrap_or_default();
+            let waits =
+                entry.report.as_ref().is_some_and(|(_, report)| !report.waiting_for.is_empty());
+            if waits || steps != self.progress.0 {
+                self.progress = (steps, now);
+            }
         }
         // Before anything was committed there is nothing to take over; and an old store does not know from whom.
         let begun = picture.registered.values().any(|known| known.tail.is_some());

@@ -415,6 +415,20 @@ fn a_successor_is_given_up_only_for_lack_of_progress() {
 }
 
 #[test]
+fn waiting_for_the_quorum_does_not_use_up_a_successors_time() {
+    let mut rig = Rig::new(Patience::default());
+    rig.engine.handle(Event::Succeeds { to: name("s2"), now: rig.wall });
+    for (ms, missing, is_given_up) in [(60_000, 1, false), (14_000, 0, false), (2000, 0, true)] {
+        rig.later(ms);
+        rig.all_well("s2");
+        rig.report("s2", MemberRole::Source, 1000, |report| {
+            (report.serving, report.waiting_for) = (false, vec![name("s3"); missing]);
+        });
+        assert_eq!(rig.promoted().is_some(), is_given_up, "after {ms} ms more");
+    }
+}
+
+#[test]
 fn a_clock_that_was_set_back_holds_nothing_up() {
     let mut rig = Rig::new(Patience::default());
     let gone = |report: &mut Report| report.gone = true;

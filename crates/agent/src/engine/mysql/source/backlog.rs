@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use plimsoll_mysql::server;
 use plimsoll_node::config::ServerConfig;
+use wal::LogPoint;
 
 use crate::engine::mysql::health::stuck::CANARY;
 use crate::engine::mysql::locks;
@@ -15,16 +16,22 @@ const SESSIONS_MAX: usize = 3;
 
 /// Runs until the server is writable.
 pub(super) async fn report_progress(parts: MysqlParts, server: ServerConfig) {
-    // Later records may be the heartbeats of epochs that keep failing.
-    let end = parts.log.progress().borrow().written.map(|point| point.lsn);
-    let applied = || parts.shared.applying.borrow().applied.min(end);
-    let (mut highest, mut sessions, mut before) = (applied(), Vec::new(), None);
+    let (mut highest, mut sessions, mut before) =
+        (parts.shared.applying.borrow().applied, Vec::new(), None);
+    let (former, mut end) = (parts.log.progress().borrow().promised, None);
     loop {
         tokio::time::sleep(PERIOD).await;
         if parts.shared.now().serving {
             return;
         }
-        let now = applied();
+        // The backlog ends where this role has first written to the log. Epochs that keep failing add more.
+        let log = parts.log.progress().borrow().clone();
+        let is_own = |point: &LogPoint| {
+            log.promised != former && log.promised.is_some_and(|own| own.epoch == point.epoch)
+        };
+        end = end.or(log.written.filter(is_own));
+        let now =
+            parts.shared.applying.borrow().applied.min(end.or(log.written).map(|point| point.lsn));
         if now > highest {
             (highest, sessions) = (now, Vec::new());
             parts.shared.promotion_advanced();
@@ -45,7 +52,7 @@ pub(super) async fn report_progress(parts: MysqlParts, server: ServerConfig) {
     }
 }
 
-/// The id of the applier's session, if it runs a statement that waits neither for a lock nor for a hanging disk.
+/// The id of the applier's session, if it runs a statement that waits neither for a lock nor for a full or hanging disk.
 async fn busy_session(
     parts: &MysqlParts,
     server: &ServerConfig,
@@ -54,7 +61,7 @@ async fn busy_session(
     let sql = format!(
         "SELECT ID FROM information_schema.PROCESSLIST WHERE COMMAND <> 'Sleep' AND (ID = {} \
          OR USER = {} AND INFO LIKE 'BINLOG%' AND IFNULL(STATE, '') NOT LIKE 'Waiting%') \
-         AND IFNULL(STATE, '') NOT LIKE '%semi-sync%'",
+         AND IFNULL(STATE, '') NOT LIKE '%semi-sync%' AND IFNULL(STATE, '') NOT LIKE 'Waiting% space%'",
         locks::APPLIER,
         server::quote(&server.user)
     );
