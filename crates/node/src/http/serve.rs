@@ -137,6 +137,8 @@ async fn shed_excess(
         return next.run(request).await;
     }
     let mut response = if is_for_applications(request.uri().path()) {
+        let (head, body) = request.into_parts();
+        discard(body, &head.headers);
         let text = "this port has too many HTTP connections: retry, and make the clients' connection pools smaller";
         let body = Json(json!({ "error": text, "code": Code::HTTP_CONNECTIONS }));
         (StatusCode::SERVICE_UNAVAILABLE, [(header::RETRY_AFTER, "1")], body).into_response()
