@@ -515,7 +515,7 @@ async fn move_store(leading: Leading, Query(To { to }): Query<To>) -> Response {
         }
         Some(peers) => peers.request_move(&to),
         None => {
-            Err("this coordinator has no managed_etcd: run `plimsoll coordinator enable --all`"
+            Err("this coordinator has no managed_etcd: run `plimsoll coordinator enable --all` on its host"
                 .to_owned())
         }
     };

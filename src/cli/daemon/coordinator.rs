@@ -50,8 +50,8 @@ enum Verb {
     Recover,
     /// Move the only coordinator of a cluster without etcd to another host. Writes go on.
     Move,
-    /// Let this host of an older cluster take part in a managed etcd. Start on the coordinator's host, or
-    /// pass --all.
+    /// Let this host of an older cluster take part in a managed etcd. Start on the coordinator's host,
+    /// where --all converts every host.
     Enable,
 }
 

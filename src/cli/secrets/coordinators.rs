@@ -5,13 +5,14 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use plimsoll_coordinator::{CoordinatorState, Extras};
-use plimsoll_node::config::ConfigFile;
+use plimsoll_node::config::{Config, ConfigFile};
 use plimsoll_node::rotation::{Step, Subject};
 
 use super::processes::Processes;
 use super::refused;
 use crate::cli::client::api::{Api, CoordinatorAddress};
 use crate::cli::inspect::status::fetch;
+use crate::cli::setup::enable_coordinator;
 use crate::cli::terminal::output::say;
 use crate::coordinator::Status;
 
@@ -20,11 +21,17 @@ const POLL: Duration = Duration::from_millis(200);
 
 pub(crate) fn enable_all(path: &Path, port: u16) -> anyhow::Result<ExitCode> {
     let (file, port) = (ConfigFile::read(path)?, port.to_string());
+    let config = Config::load(path)?;
+    let text =
+        "run this on the coordinator's host, with a file that has both [coordinator] and [agent]";
+    anyhow::ensure!(config.coordinator.is_some() && config.agent.is_some(), refused(text));
     let processes = Processes::find(&file, Subject::Coordinator)?;
     processes.run(Step::Check, &port)?;
     say("Converting the coordinator's host. Writes go on.")?;
     processes.run(Step::Add, &port)?;
     wait_for(path, |_| 1)?;
+    // Without the key and its data directory, this host would start a second cluster.
+    enable_coordinator::write(path, enable_coordinator::DEFAULT_PORT)?;
     say("Starting a coordinator on each other host.")?;
     processes.run(Step::Finish, &port)?;
     wait_for(path, |status| status.members.len())?;
@@ -40,7 +47,7 @@ fn wait_for(path: &Path, wanted: fn(&Status) -> usize) -> anyhow::Result<()> {
             >= wanted(&status)
     };
     let late = "a coordinator has not started; see `plimsoll status`. On a host with a unit for each role, restart or \
-                enable plimsoll-coordinator, and run this again. A coordinator without an [agent] in its file cannot be converted";
+                enable plimsoll-coordinator, and run this again";
     let began = Instant::now();
     while !fetch(&Api::new(CoordinatorAddress::of(path))?).is_ok_and(are_running) {
         anyhow::ensure!(began.elapsed() < STARTS_WITHIN, refused(late));

@@ -26,20 +26,11 @@ const ETCD_OFFSET: u16 = 3;
 
 /// `port` is the first of five, for a host that has no coordinator yet.
 pub(crate) fn run(path: &Path, port: u16) -> anyhow::Result<ExitCode> {
-    let (config, file) = (Config::load(path)?, ConfigFile::read(path)?);
-    let (name, plan) = (path.display(), Plan::check(&config, port)?);
-    if file.managed_etcd_marker().is_none() {
+    let name = path.display();
+    if !write(path, port)? {
         say(format!("{name} has coordinator.managed_etcd already; nothing was changed."))?;
         return Ok(ExitCode::SUCCESS);
     }
-    if config.coordinator.is_none() {
-        let (_, extras) = fetch(&Api::new(CoordinatorAddress::of(path))?)?;
-        let first =
-            "run this on the coordinator's host first, and reload Plimsoll there; or pass --all";
-        anyhow::ensure!(!extras.coordinators.is_empty(), host_refused(first));
-        files::create_role_dir(&plan.agent.data_dir, "coordinator")?;
-    }
-    files::edit_config(path, &plan.edited(&file)?)?;
     if !etcd_is_installed() {
         note(format!("warning: {NO_ETCD}"));
     }
@@ -47,6 +38,23 @@ pub(crate) fn run(path: &Path, port: u16) -> anyhow::Result<ExitCode> {
         "Changed [coordinator] in {name}. Apply it with `systemctl reload plimsoll`, or with SIGHUP to `plimsoll up`."
     ))?;
     Ok(ExitCode::SUCCESS)
+}
+
+/// Edits the configuration. `false`: it has `managed_etcd` already.
+pub(crate) fn write(path: &Path, port: u16) -> anyhow::Result<bool> {
+    let (config, file) = (Config::load(path)?, ConfigFile::read(path)?);
+    let plan = Plan::check(&config, port)?;
+    if file.managed_etcd_marker().is_none() {
+        return Ok(false);
+    }
+    if config.coordinator.is_none() {
+        let (_, extras) = fetch(&Api::new(CoordinatorAddress::of(path))?)?;
+        let first = "run this on the coordinator's host first, with --all or followed by a reload";
+        anyhow::ensure!(!extras.coordinators.is_empty(), host_refused(first));
+        files::create_role_dir(&plan.agent.data_dir, "coordinator")?;
+    }
+    files::edit_config(path, &plan.edited(&file)?)?;
+    Ok(true)
 }
 
 /// One step of `--all`, in the host's agent. `plimsoll up` watches for the marker.

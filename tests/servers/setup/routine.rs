@@ -103,15 +103,15 @@ fn leader(status: &Value) -> Option<&Value> {
 async fn one_command_converts_the_cluster(db1: &Host<'_>, db2: &Host<'_>) -> Result<()> {
     let (enable, text) = ("plimsoll coordinator enable --all", fs::read_to_string(db1.config())?);
     fs::write(db1.config(), text.replace("[coordinator]", "[coordinator]\npromote = \"manual\""))?;
-    db2.run(enable).await?.failed_with("coordinator.promote is set")?;
+    db2.run(enable).await?.failed_with("on the coordinator's host")?;
+    db1.run(enable).await?.failed_with("coordinator.promote is set")?;
     fs::write(db1.config(), text)?;
     for _repeated in 0..2 {
-        db2.run(enable).await?.succeeded()?;
+        db1.run(enable).await?.succeeded()?;
         until_status(db2, "both have a coordinator", |status| leader(status).is_some()).await?;
         until_settled(db1).await?;
     }
     // db2 goes on with the marker alone.
-    db1.run("plimsoll coordinator enable").await?.succeeded()?;
     ensure!(fs::read_to_string(db1.config())?.contains("managed_etcd"));
     Ok(())
 }
