@@ -9,6 +9,8 @@ use crate::support::{
 
 on_both_families!(a_statement_reads_no_other_tenant, an_interrupted_statement_takes_effect_once);
 
+const AT_CHECKPOINT: &str = "INFO LIKE 'UPDATE plimsoll.checkpoint%'";
+
 /// In a database with the table `t`. Each fails, or leaves a trace, if it is left out.
 const MIGRATION: [&str; 14] = [
     "ALTER TABLE t ADD note INT",
@@ -81,7 +83,7 @@ async fn an_interrupted_statement_takes_effect_once(family: Family) -> Result<()
     let others = [
         "RENAME TABLE a TO tmp, b TO a, tmp TO b",
         "ALTER TABLE parts EXCHANGE PARTITION p0 WITH TABLE a",
-        "ALTER TABLE b DROP x, CHANGE y x INT, ADD y INT",
+        "ALTER TABLE b CHANGE y z INT, ADD y INT",
         "CREATE EVENT e ON SCHEDULE AT '2037-01-01' DO DO 1",
         "CREATE DATABASE other",
         "ALTER TABLE a RENAME other.a",
@@ -92,6 +94,8 @@ async fn an_interrupted_statement_takes_effect_once(family: Family) -> Result<()
     for statement in MIGRATION.iter().chain(&others) {
         interrupt(&play, statement).await.map_err(|error| error.context(*statement))?;
     }
+
+    a_rotation_of_columns_is_not_repeated(&play).await?;
 
     operator::edit(&play, "s2-agent", "[agent.server]", "[agent.server]\nreplica_binlog = true")?;
     play.restart("s2-agent").await?;
@@ -110,31 +114,56 @@ async fn an_interrupted_statement_takes_effect_once(family: Family) -> Result<()
     play.end().await
 }
 
+/// Nothing in the catalog shows whether it has run, so the operator decides.
+async fn a_rotation_of_columns_is_not_repeated(play: &Playground) -> Result<()> {
+    let replica = play.server("s2")?;
+    let checkpoint = lock_rows(&replica, "plimsoll.checkpoint").await?;
+    sql::run(
+        &play.source()?,
+        &["ALTER TABLE d.b DROP x, CHANGE z x INT, CHANGE y z INT, ADD y INT"],
+    )
+    .await?;
+    kill_applier(&replica, AT_CHECKPOINT).await?;
+    checkpoint.disconnect().await?;
+    operator::status(play, "the replica stops", |now| now.to_string().contains("PLM511")).await?;
+    let lsn =
+        sql::number(&replica, "SELECT lsn FROM plimsoll.intent WHERE id = 1").await?.to_string();
+    operator::order(play, &["replica", "skip", "s2", "--lsn", &lsn, "--reason", "it has run"])
+        .await?;
+    operator::order(play, &["accept", "--replica", "s2"]).await?;
+    compare::all_equal(play).await
+}
+
+/// Waits until the applier's session meets the condition, and returns its id.
+async fn applier(replica: &Server, condition: &str) -> Result<u64> {
+    let query = format!(
+        "SELECT ID FROM information_schema.PROCESSLIST WHERE ID = IS_USED_LOCK('plimsoll.applier') AND {condition}"
+    );
+    wait::until(condition, SOON, async || sql::number(replica, &query).await).await
+}
+
+async fn kill_applier(replica: &Server, condition: &str) -> Result<()> {
+    let id = applier(replica, condition).await?;
+    sql::run(replica, &[&format!("KILL {id}")]).await?;
+    let is_gone = format!("SELECT 1 FROM DUAL WHERE NOT IS_USED_LOCK('plimsoll.applier') <=> {id}");
+    wait::until("its session ends", SOON, async || sql::number(replica, &is_gone).await)
+        .await
+        .map(drop)
+}
+
 /// The applier loses its session between the intent and the statement, and again between that and the checkpoint.
 async fn interrupt(play: &Playground, statement: &str) -> Result<()> {
     let replica = play.server("s2")?;
-    let applier = async |condition: &str| {
-        let query = format!(
-            "SELECT ID FROM information_schema.PROCESSLIST WHERE ID = IS_USED_LOCK('plimsoll.applier') AND {condition}"
-        );
-        wait::until(condition, SOON, async || sql::number(&replica, &query).await).await
-    };
-    let kill = async |id: u64| {
-        sql::run(&replica, &[&format!("KILL {id}")]).await?;
-        let is_gone =
-            format!("SELECT 1 FROM DUAL WHERE NOT IS_USED_LOCK('plimsoll.applier') <=> {id}");
-        wait::until("its session ends", SOON, async || sql::number(&replica, &is_gone).await).await
-    };
     compare::caught_up(play).await?;
     let intent = lock_rows(&replica, "plimsoll.intent").await?;
     sql::run(&play.source()?, &["USE d", statement]).await?;
-    applier("INFO LIKE 'REPLACE INTO plimsoll.intent%'").await?;
+    applier(&replica, "INFO LIKE 'REPLACE INTO plimsoll.intent%'").await?;
     play.signal("s2-agent", Signal::Stop).await?;
     let checkpoint = lock_rows(&replica, "plimsoll.checkpoint").await?;
     intent.disconnect().await?;
-    kill(applier("COMMAND = 'Sleep'").await?).await?;
+    kill_applier(&replica, "COMMAND = 'Sleep'").await?;
     play.signal("s2-agent", Signal::Continue).await?;
-    kill(applier("INFO LIKE 'UPDATE plimsoll.checkpoint%'").await?).await?;
+    kill_applier(&replica, AT_CHECKPOINT).await?;
     checkpoint.disconnect().await?;
     compare::caught_up(play).await
 }

@@ -18,7 +18,7 @@ use super::ddl::grants::{self, Account, Routine};
 use super::ddl::overrides::{self, Override};
 use super::ddl::own_schema::{self, Substitute};
 use super::ddl::rewrite::{self, Rewrite};
-use super::ddl::scope::Scope;
+use super::ddl::scope::{self, Scope};
 use super::ddl::{default_database, first_release, outcome, single_statement};
 use super::feed::Apply;
 use super::intent::{self, Intent, Step};
@@ -191,11 +191,16 @@ impl Worker<'_> {
             Some(before) => before,
             None => Box::pin(self.catalog_fingerprint(ddl)).await?,
         };
+        let was_interrupted = self.intent.is_some();
         // One that leaves the catalog as it was, such as TRUNCATE, must not reach the replica's binlog twice.
         let may_be_logged =
-            self.intent.is_some() && step == Step::Ddl && self.parts.options.replica_binlog;
+            was_interrupted && step == Step::Ddl && self.parts.options.replica_binlog;
         let is_logged = may_be_logged && self.is_in_binlog(apply).await?;
-        Ok(self.enter(Intent { lsn: mark.lsn, step, before }).await? && !is_logged)
+        let runs = self.enter(Intent { lsn: mark.lsn, step, before }).await? && !is_logged;
+        if runs && was_interrupted && scope::may_leave_no_trace(&ddl.statement) {
+            return Err(Error::Ambiguous);
+        }
+        Ok(runs)
     }
 
     /// `None` if the whole catalog must be read. An intent from before a crash decides that by its own kind.

@@ -188,8 +188,8 @@ pub enum Error {
     /// A crash fell into something that leaves no trace by which to tell whether it was done.
     #[error(
         "a crash or an error interrupted this transaction, and its changes to non-transactional \
-         tables may be partly or fully applied: compare them with the source, apply only what is \
-         missing, and skip the transaction"
+         tables or swapped columns may be partly or fully applied: compare them with the source, \
+         apply only what is missing, and skip the transaction"
     )]
     Ambiguous,
     /// The intent does not belong to what comes next.

@@ -1,7 +1,7 @@
 //! Which definitions show whether a statement has run. Pure.
 //!
 //! A statement has a scope only if repeating it is harmless whenever it leaves those definitions as they were. So
-//! TRUNCATE has one, and a RENAME that swaps two equal tables has none.
+//! TRUNCATE has one, and a RENAME that swaps two equal tables has none. For [`may_leave_no_trace`], nothing helps.
 //!
 //! An intent outlives an upgrade: a change to a statement's scope needs a new prefix in `fingerprint`.
 
@@ -52,9 +52,7 @@ impl Scope {
         let is_unshown = |at| {
             let partition =
                 statement.is(at, &["IMPORT", "DISCARD"]) && statement.is(at + 1, &["PARTITION"]);
-            partition
-                || UNSHOWN.iter().any(|words| statement.are(at, words))
-                || reuses_a_name(statement, at)
+            partition || UNSHOWN.iter().any(|words| statement.are(at, words))
         };
         let is_hidden = alters && (statement.object..statement.len()).any(is_unshown)
             || statement.is(statement.verb, &["RENAME"]) && keeps_all_names(&tables, database);
@@ -79,8 +77,15 @@ fn keeps_all_names(tables: &[Name], database: &[u8]) -> bool {
     odd.is_empty()
 }
 
-/// Whether the clause at `at` renames a column, whose old name another column may get.
-fn reuses_a_name(statement: &Statement<'_>, at: usize) -> bool {
+/// Whether it may move values between columns and keep the definition, as in `DROP a, CHANGE b a INT, ADD b INT`. That
+/// is instant, so InnoDB's table id stays too.
+pub(in crate::apply) fn may_leave_no_trace(statement: &Statement<'_>) -> bool {
+    statement.does(&["ALTER"], &["TABLE"])
+        && (statement.object..statement.len()).any(|at| reuses_names(statement, at))
+}
+
+/// Whether the clause at `at` renames a column to another's name, while its own name occurs again.
+fn reuses_names(statement: &Statement<'_>, at: usize) -> bool {
     let changes = statement.is_reserved(at, &["CHANGE"]);
     if !changes && !statement.are(at, &["RENAME", "COLUMN"]) {
         return false;
@@ -92,10 +97,16 @@ fn reuses_a_name(statement: &Statement<'_>, at: usize) -> bool {
     if statement.is_symbol(old, b'.') || statement.is_symbol(old + 1, b'.') {
         return true;
     }
-    let (name, new) = (statement.value(old), old + if changes { 1 } else { 2 });
-    let mut others =
-        (statement.object_name().at.end..statement.len()).filter(|at| ![old, new].contains(at));
-    name != statement.value(new) && others.any(|at| folded(&statement.value(at)) == folded(&name))
+    let new = old + if changes { 1 } else { 2 };
+    let repeats = |token: usize| {
+        let name = folded(&statement.value(token));
+        let others = (statement.object_name().at.end..statement.len())
+            .filter(move |at| ![old, new].contains(at));
+        others.filter(move |&at| folded(&statement.value(at)) == name)
+    };
+    statement.value(old) != statement.value(new)
+        && repeats(old).next().is_some()
+        && repeats(new).any(|at| statement.is(at - 1, &["DROP", "CHANGE", "COLUMN", "EXISTS"]))
 }
 
 #[cfg(test)]
@@ -133,11 +144,27 @@ mod tests {
     }
 
     #[test]
+    fn only_a_rotation_of_column_names_leaves_no_trace() {
+        for (clauses, expected) in [
+            ("DROP a, CHANGE COLUMN b a INT, ADD `B` INT", true),
+            ("RENAME COLUMN a TO b, CHANGE b a INT FIRST", true),
+            ("DROP a, RENAME COLUMN b TO a", false),
+            ("CHANGE a b INT, ADD a INT AFTER b", false),
+            ("CHANGE a a INT, ALTER COLUMN a DROP DEFAULT", false),
+        ] {
+            assert_eq!(
+                may_leave_no_trace(&read(&format!("ALTER TABLE t {clauses}"))),
+                expected,
+                "{clauses}"
+            );
+        }
+    }
+
+    #[test]
     fn what_can_change_rows_and_keep_the_definitions_has_no_scope() {
         for sql in [
             "RENAME TABLE a TO tmp, d.b TO A, tmp TO b",
             "ALTER TABLE t EXCHANGE PARTITION p WITH TABLE u",
-            "ALTER TABLE t DROP a, CHANGE COLUMN b a INT, ADD `B` INT",
             "ALTER TABLE t IMPORT PARTITION p TABLESPACE",
             "CREATE OR REPLACE TABLE t SELECT f()",
             "CREATE TABLESPACE s",
