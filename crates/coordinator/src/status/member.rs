@@ -29,6 +29,8 @@ pub(super) fn status(
     let applied = said.and_then(|report| report.applied);
     let flushed = said.and_then(|report| report.flushed).map(|point| point.lsn);
     let has = if role == MemberRole::Witness { flushed } else { applied.map(|mark| mark.lsn) };
+    // A server that is being promoted reports no applied record.
+    let has = has.or(entry.and_then(|entry| entry.details.applying.applied));
     let lag = said.map(|_| {
         let committed = board.commit().map_or(0, |mark| mark.lsn.get());
         committed.saturating_sub(has.map_or(0, wal::Lsn::get))
