@@ -11,7 +11,52 @@ use super::writer::{self, Writer};
 use super::{files, until_status};
 use crate::support::{Context, Family, Result, Signal, ensure, on_both_families, sql, wait};
 
-on_both_families!(each_routine_task_is_one_command);
+on_both_families!(each_routine_task_is_one_command; mariadb: leave_as_the_source_dies_loses_nothing);
+
+/// Status still calls the cluster healthy for a moment.
+async fn leave_as_the_source_dies_loses_nothing(family: Family) -> Result<()> {
+    let site = Site::new(&["db1", "db2"]).await?;
+    let mut hosts = [Host::new("db1", &site)?, Host::new("db2", &site)?];
+    let done = async {
+        let [db1, db2] = &mut hosts;
+        tokio::try_join!(
+            db1.install_with(family, true, READY),
+            db2.install_with(family, false, READY)
+        )?;
+        Box::pin(build_an_older_cluster(db1, db2)).await?;
+        db1.run("plimsoll coordinator enable --all").await?.succeeded()?;
+        until_settled(db1).await?;
+        db1.run("plimsoll coordinator move").await?.succeeded()?;
+        until_settled(db2).await?;
+        // A duplicate key stops db2's applier, so the second row is only in its log.
+        db2.value("SET sql_log_bin=0; INSERT INTO shop.orders VALUES (1000001)").await?;
+        db1.value("INSERT INTO shop.orders VALUES (1000001), (1000002)").await?;
+        until_status(db2, "its applier stops", |status| {
+            status.to_string().contains("replica retry")
+        })
+        .await?;
+        db2.value("SET sql_log_bin=0; DELETE FROM shop.orders WHERE id = 1000001").await?;
+        db1.power_off().await?;
+        let leave = "plimsoll leave --all --yes";
+        let leaving = match db2.start_leaving(db2.command(leave)?).await {
+            Ok(leaving) => leaving,
+            // On a slow machine the failure is known by now.
+            Err(_) => db2.start_leaving(db2.command(&format!("{leave} --keep-log"))?).await?,
+        };
+        db2.stop_service().await?;
+        leaving.finish().await?;
+        let server = format!("mysql://root@localhost?socket={}", db2.socket().display());
+        db2.run(&format!(
+            "plimsoll restore --server {server} --log etc/data/agent/log --until end --assume-committed"
+        ))
+        .await?
+        .succeeded()?;
+        ensure!(db2.value("SELECT COUNT(*) FROM shop.orders WHERE id > 1000000").await? == "2");
+        Ok(())
+    };
+    let done = Box::pin(done).await;
+    with_logs(done, &hosts)
+}
 
 async fn each_routine_task_is_one_command(family: Family) -> Result<()> {
     let names = ["db1", "db2", "app"];
@@ -344,6 +389,10 @@ async fn every_host_leaves([db1, db2, app]: [&mut Host<'_>; 3]) -> Result<()> {
         // Nobody can tell db1 that the source has all of its log.
         ensure!(host.home.join("etc/data/agent/log").exists() == (host.name == "db1"));
         writer.goes_on().await?;
+    }
+    // db1 may not have heard that its log's last transaction is committed. The database must then exist.
+    if fs::read_to_string(db1.home.join("leave.log"))?.contains("the database plimsoll is kept") {
+        db1.value("DROP DATABASE plimsoll").await?;
     }
     for host in [&mut *db1, &mut *db2] {
         host.stop_server(Signal::Terminate).await?;

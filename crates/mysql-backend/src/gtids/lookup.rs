@@ -106,7 +106,7 @@ pub fn gtids_of(log: &LogReader, starts: impl Iterator<Item = Lsn>) -> Result<Gt
 }
 
 /// The first transaction that ends at or after `from`.
-pub(crate) fn next_transaction(log: &LogReader, from: Lsn) -> Result<Option<Transaction>, Error> {
+pub fn next_transaction(log: &LogReader, from: Lsn) -> Result<Option<Transaction>, Error> {
     for record in records(log, from, log.written().map_or(from, |last| last.lsn))? {
         if let Some(found) = transaction(&record?) {
             return Ok(Some(found.clone()));

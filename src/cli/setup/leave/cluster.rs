@@ -13,6 +13,7 @@ use crate::cli::client::quorum_change::{Patience, change};
 use crate::cli::inspect::status::{clean, fetch};
 use crate::cli::terminal::output::note;
 use crate::coordinator::{Mode, Status};
+use crate::explain::Code;
 use crate::report::Protection;
 
 /// For the source to report observe mode.
@@ -120,8 +121,8 @@ impl Membership {
         }
     }
 
-    /// Afterwards no COMMIT waits for this host.
-    pub fn end(self) -> anyhow::Result<()> {
+    /// Afterwards no COMMIT waits for this host. Returns whether the cluster has confirmed that its log is not needed.
+    pub fn end(self) -> anyhow::Result<bool> {
         let Membership { name, coordinator, .. } = &self;
         match self.step {
             Step::Remove { .. } => change(
@@ -129,42 +130,50 @@ impl Membership {
                 &format!("/v1/members/{name}/remove"),
                 Patience::usual(coordinator.clone()),
             )
-            .map(drop),
+            .map(|_| true),
             Step::Observe => self.observe(&Api::new(coordinator.clone())?),
             Step::Unreachable => {
                 self.warn_of_waits();
-                Ok(())
+                Ok(false)
             }
-            Step::Nothing => Ok(()),
+            Step::Nothing => Ok(true),
         }
     }
 
-    fn observe(&self, api: &Api) -> anyhow::Result<()> {
+    /// Returns whether a healthy source has switched. One that has died a moment ago still looked healthy before.
+    fn observe(&self, api: &Api) -> anyhow::Result<bool> {
         if let Err(error) = api.post_json::<IgnoredAny>("/v1/protect/off") {
             note(format!("warning: cannot turn protection off: {error:#}"));
             self.warn_of_waits();
-            return Ok(());
+            return Ok(false);
         }
         let began = Instant::now();
-        while let Ok(Status { source, protection, members, .. }) = api.get_json("/v1/status") {
+        while let Ok(Status { source, protection, members, healthy, reasons, .. }) =
+            api.get_json("/v1/status")
+        {
             if !members.iter().any(|member| member.name == source && member.live) {
                 break;
             }
-            if protection != Protection::Protected {
-                return Ok(());
+            let is_confirmed =
+                healthy && reasons.iter().any(|reason| reason.code == Code::OBSERVE_MODE);
+            let is_late = began.elapsed() > SWITCHES_WITHIN;
+            if protection != Protection::Protected
+                && (is_confirmed || is_late || self.log != Log::Redundant)
+            {
+                return Ok(is_confirmed);
             }
             let text = format!(
                 "the source is still protected; run `plimsoll leave --all` at {} first",
                 clean(&source)
             );
-            if began.elapsed() > SWITCHES_WITHIN {
+            if is_late {
                 anyhow::ensure!(self.is_source, refused(text));
                 break;
             }
             std::thread::sleep(POLL);
         }
         self.warn_of_waits();
-        Ok(())
+        Ok(false)
     }
 
     fn warn_of_waits(&self) {

@@ -18,7 +18,7 @@ use self::cluster::{Log, Membership};
 use self::host::HostFiles;
 use super::{block_on, config_text, confirm, list};
 use crate::cli::terminal::default_config;
-use crate::cli::terminal::output::say;
+use crate::cli::terminal::output::{note, say};
 use crate::explain::{Code, Coded};
 
 /// Take this host out of the cluster, and undo `init` or `join`.
@@ -69,15 +69,7 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     let postgres =
         block_on(postgres::Cleanup::plan(with_server, is_source)).with_context(unreachable)?;
 
-    let needs_release = mysql.as_ref().is_some_and(|server| server.needs_release)
-        || postgres.as_ref().is_some_and(|server| server.needs_release);
-    let text = "no coordinator can confirm that this server is still the source, and leaving would let it commit \
-                again. If no other server has taken over, run `plimsoll release` first. Otherwise stop the server, \
-                and pass --skip-server";
-    anyhow::ensure!(
-        !(needs_release && membership.as_ref().is_some_and(Membership::is_unconfirmed)),
-        refused(text)
-    );
+    check_writes(membership.as_ref(), mysql.as_ref(), postgres.as_ref())?;
 
     let has_everything =
         mysql.as_ref().map_or(postgres.is_some() && is_source, mysql::Cleanup::is_source);
@@ -86,12 +78,15 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     let text = "no source takes writes, so the log may have acknowledged transactions that no server has applied. \
                 Wait for the failover (`plimsoll status`), or pass --keep-log";
     anyhow::ensure!(log != Log::Needed || args.keep_log, refused(text));
-    let host = HostFiles::of(&config, args.keep_log || log != Log::Redundant)?;
+    let mut keeps_log = args.keep_log || log != Log::Redundant;
+    let mut host = HostFiles::of(&config, keeps_log)?;
 
     let mut changes: Vec<String> = membership.iter().flat_map(Membership::change).collect();
     changes.push("Stop Plimsoll on this host.".to_owned());
     changes.extend(mysql.iter().flat_map(mysql::Cleanup::changes));
     changes.extend(postgres.iter().flat_map(postgres::Cleanup::changes));
+    let skipped = "KEEP Plimsoll's accounts, schema and settings in the server, which may make it start read-only.";
+    changes.extend(args.skip_server.then(|| skipped.to_owned()));
     changes.extend(host.changes());
     list("Changes", &changes)?;
     confirm(args.yes, "\nMake these changes?", "--yes")?;
@@ -104,15 +99,46 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
                 && (log != Log::Redundant || now.log == Log::Redundant || has_everything),
             refused("the cluster's state has changed; run this command again")
         );
-        now.end()?;
+        if !now.end()? && !has_everything && !keeps_log {
+            note(format!(
+                "warning: the source may have just failed, so {} is kept",
+                agent.data_dir.display()
+            ));
+            (keeps_log, host) = (true, HostFiles::of(&config, true)?);
+        }
     }
     mysql.iter().try_for_each(|server| block_on(server.release()))?;
     host::stop(&config)?;
-    mysql.iter().try_for_each(|server| block_on(server.run()))?;
+    let kept_log = agent.filter(|_| keeps_log).map(|agent| agent.log_dir());
+    mysql.iter().try_for_each(|server| block_on(server.run(kept_log.as_deref())))?;
     postgres.iter().try_for_each(|server| block_on(server.run()))?;
     host.delete()?;
     say("This host has left the cluster.")?;
     Ok(ExitCode::SUCCESS)
+}
+
+/// Refuses to leave two writable servers behind.
+fn check_writes(
+    membership: Option<&Membership>,
+    mysql: Option<&mysql::Cleanup>,
+    postgres: Option<&postgres::Cleanup<'_>>,
+) -> Result<(), Coded> {
+    let needs_release = mysql.is_some_and(|server| server.needs_release)
+        || postgres.is_some_and(|server| server.needs_release);
+    if needs_release && membership.is_some_and(Membership::is_unconfirmed) {
+        return Err(refused(
+            "no coordinator can confirm that this server is still the source, and leaving would let it commit again. \
+             If no other server has taken over, run `plimsoll release` first. Otherwise stop the server with SIGKILL, \
+             and pass --skip-server",
+        ));
+    }
+    if mysql.is_some_and(|server| server.is_replaced_but_writable) {
+        return Err(refused(
+            "this server has been replaced as the source, but is still writable, and may have transactions that no \
+             other has: see `plimsoll explain PLM743`, and make it read-only first",
+        ));
+    }
+    Ok(())
 }
 
 fn refused(text: impl Into<String>) -> Coded {

@@ -1,9 +1,11 @@
 //! Removes Plimsoll's accounts, schema and settings from a MySQL or MariaDB server.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use plimsoll_mysql_backend::apply::revert_temporary_changes;
+use plimsoll_mysql_backend::gtids::lookup::next_transaction;
 use plimsoll_node::config::{AgentConfig, ConfigFile, ServerConfig};
+use wal::{LogReader, Lsn};
 
 use crate::apply::{self, Role};
 use crate::cli::inspect::status::clean;
@@ -22,6 +24,7 @@ pub(super) struct Cleanup {
     is_source: bool,
     /// A source that is read-only, or whose COMMITs wait for the agent.
     pub needs_release: bool,
+    pub is_replaced_but_writable: bool,
     is_native_replica: bool,
     option_file: Option<PathBuf>,
     /// The option file's lines, unless they stay.
@@ -45,6 +48,9 @@ impl Cleanup {
         let has_readers =
             !binlog_readers::list(&mut session, &own.connection.user).await?.is_empty()
                 || has_reader_account(&mut session, &own.connection.user).await?;
+        let was_source = checkpoint.as_ref().is_some_and(|found| found.role != Role::Replica);
+        let is_replaced_but_writable =
+            was_source && !is_source && !server::is_read_only(&mut session).await?;
         let is_source = is_source && checkpoint.is_none_or(|found| found.role != Role::Replica);
         let needs_release = is_source && holds_writes(&mut session).await?;
         session.close().await;
@@ -57,6 +63,7 @@ impl Cleanup {
             data_dir: agent.data_dir.clone(),
             is_source,
             needs_release,
+            is_replaced_but_writable,
             is_native_replica,
             option_file,
             settings: settings.flatten(),
@@ -108,7 +115,7 @@ impl Cleanup {
     }
 
     /// The accounts go last, since a repeated run needs them.
-    pub async fn run(&self) -> anyhow::Result<()> {
+    pub async fn run(&self, kept_log: Option<&Path>) -> anyhow::Result<()> {
         self.release().await?;
         let mut session = Session::open(&self.server, TIMEOUT).await?;
         session.without_binlog().await?;
@@ -123,7 +130,20 @@ impl Cleanup {
             server::leave_semi_sync(&mut session).await?;
         }
         self.remove_settings(&mut session).await?;
-        session.execute("DROP DATABASE IF EXISTS plimsoll").await?;
+        let checkpoint = apply::read_checkpoint(&mut session).await.ok().flatten();
+        let next = checkpoint
+            .filter(|found| found.role == Role::Replica)
+            .map(|found| Lsn::after(found.applied.map(|(lsn, _)| lsn)));
+        match kept_log.zip(next).filter(|(log, next)| has_transactions(log, *next).unwrap_or(true))
+        {
+            Some((log, _)) => note(format!(
+                "warning: the log has transactions that this server lacks, so the database plimsoll is kept for its \
+                 position. If the source is lost, apply them with `plimsoll restore --server URL --log {} --until end \
+                 --assume-committed`. Then drop that database",
+                log.display()
+            )),
+            None => drop(session.execute("DROP DATABASE IF EXISTS plimsoll").await?),
+        }
         accounts::drop_all(&mut session, &self.server.user).await?;
         session.close().await;
         Ok(())
@@ -152,6 +172,12 @@ impl Cleanup {
             (None, _) => Ok(()),
         }
     }
+}
+
+fn has_transactions(log: &Path, from: Lsn) -> Result<bool, wal::Error> {
+    let log = LogReader::open(log)?;
+    Ok(log.written().is_some_and(|last| last.lsn >= from)
+        && next_transaction(&log, from)?.is_some())
 }
 
 /// The system variable that an option sets.
