@@ -201,7 +201,9 @@ impl Rig {
         )
         .await?;
         Book::judge(report, LARGE)?;
-        self.cluster.end().await
+        // With so many files, an orderly end takes longer than the driver waits.
+        drop(self.cluster);
+        Ok(())
     }
 
     /// Without mapped files, which the kernel can take back.
