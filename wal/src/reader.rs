@@ -256,15 +256,21 @@ impl LogReader {
 
     /// The segments, oldest first.
     pub fn segments(&self) -> Vec<SegmentInfo> {
-        let mut segments = self.view(|view| {
-            let ends = view.segments.iter().skip(1).map(|next| next.header.base.previous());
-            let ends = ends.chain([view.written.map(|written| written.lsn)]);
-            view.segments.iter().zip(ends).map(info).collect::<Vec<_>>()
-        });
+        let mut segments = self.segments_in_memory();
         for segment in &mut segments {
             segment.indexed = self.is_indexed(segment.base_lsn);
         }
         segments
+    }
+
+    /// As [`LogReader::segments`], but opens no index file: `indexed` is always false.
+    #[doc(hidden)]
+    pub fn segments_in_memory(&self) -> Vec<SegmentInfo> {
+        self.view(|view| {
+            let ends = view.segments.iter().skip(1).map(|next| next.header.base.previous());
+            let ends = ends.chain([view.written.map(|written| written.lsn)]);
+            view.segments.iter().zip(ends).map(info).collect()
+        })
     }
 }
 

@@ -151,7 +151,7 @@ impl Uploading {
 
     fn due(&self) -> Option<Due> {
         let committed = self.parts.log.progress().borrow().visible;
-        due(&self.parts.log.reader().segments(), &self.catalog, committed)
+        due(&self.parts.log.reader().segments_in_memory(), &self.catalog, committed)
     }
 
     /// What of the archive is this log's.

@@ -141,7 +141,7 @@ async fn trim<U: LogUser>(parts: &StorageParts, user: &mut U) -> Result<(), Code
 fn look(reader: &LogReader, limits: Keep) -> Result<Facts, wal::Error> {
     let mut sealed = Vec::new();
     let mut newest_bytes = 0;
-    let segments = reader.segments();
+    let segments = reader.segments_in_memory();
     for (index, segment) in segments.iter().enumerate() {
         match segment.last_lsn.filter(|_| index + 1 < segments.len()) {
             Some(last) => {

@@ -56,7 +56,7 @@ async fn read(parts: &StorageParts, found: &mpsc::Sender<Found>) {
             () = parts.shared.damage() => {}
         }
         wait = EVERY;
-        for segment in parts.log.reader().segments() {
+        for segment in parts.log.reader().segments_in_memory() {
             let began = Instant::now();
             match check(parts, segment.base_lsn).await {
                 Ok(()) => {}

@@ -61,7 +61,8 @@ pub(super) fn find(
         Err(wal::Error::NoFormat(_)) => None,
         Err(error) => return Err(error.into()),
     };
-    let timestamp = reader.segments().first().and_then(|segment| segment.timestamp_before);
+    let timestamp =
+        reader.segments_in_memory().first().and_then(|segment| segment.timestamp_before);
     if let (Some(lsn), Some(timestamp), Some(context)) =
         (first.previous(), timestamp, reader.context_before(Epoch::FIRST))
     {

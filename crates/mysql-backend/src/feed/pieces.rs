@@ -105,7 +105,8 @@ fn beginning(
         return Ok(first);
     }
     let mut before = end;
-    for segment in reader.segments().iter().rev().filter(|segment| segment.base_lsn < end) {
+    for segment in reader.segments_in_memory().iter().rev().filter(|segment| segment.base_lsn < end)
+    {
         let mut found = None;
         let mut cursor = reader.cursor(segment.base_lsn)?;
         while let Some(frame) = cursor.next_frame(before)? {

@@ -42,7 +42,8 @@ impl CommitMark {
     #[doc(hidden)]
     pub fn advance(&self) -> Result<(), wal::Error> {
         let Some(visible) = self.visible() else { return Ok(()) };
-        let ends = self.log.reader.segments().into_iter().filter_map(|segment| segment.last_lsn);
+        let segments = self.log.reader.segments_in_memory();
+        let ends = segments.into_iter().filter_map(|segment| segment.last_lsn);
         let Some(passed) = ends.filter(|last| *last < visible).max() else { return Ok(()) };
         if self.stored() > Some(passed) {
             return Ok(());
