@@ -8,10 +8,11 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::Context;
+use plimsoll_mysql_backend::apply::checkpoint_if_any;
 use plimsoll_node::config::{AgentPart, ConfigFile, ServerConfig};
 
 use self::check::claim_source;
-use crate::apply::{self, Role};
+use crate::apply::Role;
 use crate::cli::terminal::confirm::confirmed;
 use crate::cli::terminal::default_config;
 use crate::cli::terminal::output::{note, say};
@@ -75,7 +76,13 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     }
     // After the question: a failover may have happened while it was open.
     if !args.force {
-        let is_replica = runtime.block_on(is_replica(&mut session));
+        let checkpoint = runtime.block_on(checkpoint_if_any(&mut session)).with_context(|| {
+            Coded::new(
+                Code::RELEASE,
+                "cannot tell whether this server is a replica; if it is the source, pass --force",
+            )
+        })?;
+        let is_replica = checkpoint.is_some_and(|found| found.role == Role::Replica);
         runtime.block_on(claim_source(&file, &agent, is_replica))?;
     }
     runtime.block_on(release(server, session, crate::agent::scheduler_ran(&agent.data_dir)))?;
@@ -86,12 +93,6 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
          If the server's option file sets read_only or enables semi-sync, a restart brings that back."
     ))?;
     Ok(ExitCode::SUCCESS)
-}
-
-async fn is_replica(session: &mut Session) -> bool {
-    // Without a readable checkpoint no agent has made it a replica.
-    let role = apply::read_checkpoint(session).await.ok().flatten().map(|found| found.role);
-    matches!(role, Some(Role::Replica))
 }
 
 pub(in crate::cli) async fn release(

@@ -35,6 +35,7 @@ async fn leave_as_the_source_dies_loses_nothing(family: Family) -> Result<()> {
             status.to_string().contains("replica retry")
         })
         .await?;
+        Box::pin(an_unreadable_checkpoint_is_not_taken_for_none(db2)).await?;
         db2.value("SET sql_log_bin=0; DELETE FROM shop.orders WHERE id = 1000001").await?;
         db1.power_off().await?;
         let leave = "plimsoll leave --all --yes";
@@ -56,6 +57,17 @@ async fn leave_as_the_source_dies_loses_nothing(family: Family) -> Result<()> {
     };
     let done = Box::pin(done).await;
     with_logs(done, &hosts)
+}
+
+async fn an_unreadable_checkpoint_is_not_taken_for_none(replica: &Host<'_>) -> Result<()> {
+    let rename = "SET sql_log_bin=0; ALTER TABLE plimsoll.checkpoint RENAME COLUMN";
+    replica.value(&format!("{rename} source_offset TO moved")).await?;
+    replica
+        .run("plimsoll leave --all --keep-log")
+        .await?
+        .failed_with("cannot inspect the server")?;
+    replica.run("plimsoll release --yes").await?.failed_with("whether this server is a replica")?;
+    replica.value(&format!("{rename} moved TO source_offset")).await.map(drop)
 }
 
 async fn each_routine_task_is_one_command(family: Family) -> Result<()> {

@@ -5,6 +5,7 @@ use plimsoll_node::cluster::MemberName;
 use wal::{BinlogPosition, ClusterId, Epoch, Gtid, Lsn, Timestamp};
 
 use super::Error;
+use super::backup::unless_missing;
 use super::ddl::overrides;
 use super::schedule::Mark;
 
@@ -76,6 +77,17 @@ pub async fn read(session: &mut Session) -> Result<Option<Checkpoint>, Error> {
     let rows =
         session.rows(format!("SELECT {COLUMNS} FROM plimsoll.checkpoint WHERE id = 1")).await?;
     rows.first().map(parse).transpose()
+}
+
+/// As [`read`], and also `None` on a server without Plimsoll's schema.
+///
+/// # Errors
+/// As [`read`]. An unreadable checkpoint is an error, not an absent one.
+pub async fn read_if_any(session: &mut Session) -> Result<Option<Checkpoint>, Error> {
+    match read(session).await {
+        Err(Error::Server(error)) => Ok(unless_missing(Err(error))?),
+        found => found,
+    }
 }
 
 fn parse(row: &Row) -> Result<Checkpoint, Error> {

@@ -68,6 +68,8 @@ use wal::{LogReader, Lsn};
 pub use adopt::Adoption;
 pub use adopt::{At, adopt};
 pub(crate) use checkpoint::UNFINISHED_SEED;
+#[doc(hidden)]
+pub use checkpoint::read_if_any as checkpoint_if_any;
 pub use checkpoint::{Checkpoint, Role, mark_source, place, read as read_checkpoint};
 #[doc(hidden)]
 pub use ddl::overrides::revert as revert_temporary_changes;

@@ -83,7 +83,7 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
 
     let mut changes: Vec<String> = membership.iter().flat_map(Membership::change).collect();
     changes.push("Stop Plimsoll on this host.".to_owned());
-    changes.extend(mysql.iter().flat_map(mysql::Cleanup::changes));
+    changes.extend(mysql.iter().flat_map(|server| server.changes(keeps_log)));
     changes.extend(postgres.iter().flat_map(postgres::Cleanup::changes));
     let skipped = "KEEP Plimsoll's accounts, schema and settings in the server, which may make it start read-only.";
     changes.extend(args.skip_server.then(|| skipped.to_owned()));

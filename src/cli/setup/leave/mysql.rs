@@ -2,12 +2,12 @@
 
 use std::path::{Path, PathBuf};
 
-use plimsoll_mysql_backend::apply::revert_temporary_changes;
+use plimsoll_mysql_backend::apply::{checkpoint_if_any, revert_temporary_changes};
 use plimsoll_mysql_backend::gtids::lookup::next_transaction;
 use plimsoll_node::config::{AgentConfig, ConfigFile, ServerConfig};
 use wal::{LogReader, Lsn};
 
-use crate::apply::{self, Role};
+use crate::apply::Role;
 use crate::cli::inspect::status::clean;
 use crate::cli::setup::login::TIMEOUT;
 use crate::cli::setup::{accounts, left_settings, option_file, startup};
@@ -43,7 +43,7 @@ impl Cleanup {
             return Ok(None);
         };
         let mut session = Session::open(&own.connection, TIMEOUT).await?;
-        let checkpoint = apply::read_checkpoint(&mut session).await.ok().flatten();
+        let checkpoint = checkpoint_if_any(&mut session).await?;
         let is_native_replica = !server::native(&mut session).await?.is_empty();
         let has_readers =
             !binlog_readers::list(&mut session, &own.connection.user).await?.is_empty()
@@ -75,7 +75,7 @@ impl Cleanup {
         self.is_source
     }
 
-    pub fn changes(&self) -> Vec<String> {
+    pub fn changes(&self, keeps_log: bool) -> Vec<String> {
         let role = match (self.is_source, self.is_native_replica) {
             (true, _) => "The server stays writable, and its COMMITs wait for nobody.",
             (false, true) => "The server stays a read-only native replica.",
@@ -83,8 +83,13 @@ impl Cleanup {
                 "The server keeps its data, but GETS NO MORE CHANGES. It is read-only until it restarts."
             }
         };
+        let exception = match keeps_log && !self.is_source {
+            true => " That database stays if the log has transactions that the server lacks.",
+            false => "",
+        };
+        let user = &self.server.user;
         let objects =
-            format!("Drop the accounts named {} and the database plimsoll.", self.server.user);
+            format!("Drop the accounts named {user} and the database plimsoll.{exception}");
         let settings = self.option_file.as_ref().map(|path| match &self.settings {
             Some(lines) => format!(
                 "Remove the settings in {}, which end at the server's next restart (--keep-settings keeps them): {}",
@@ -119,18 +124,15 @@ impl Cleanup {
         self.release().await?;
         let mut session = Session::open(&self.server, TIMEOUT).await?;
         session.without_binlog().await?;
-        if session
-            .row("SHOW TABLES FROM plimsoll LIKE 'intent'")
-            .await
-            .is_ok_and(|row| !row.is_empty())
-        {
+        let intent = "SELECT 1 FROM information_schema.TABLES WHERE TABLE_SCHEMA='plimsoll' AND TABLE_NAME='intent'";
+        if session.value(intent).await?.is_some() {
             Box::pin(revert_temporary_changes(&mut session)).await?;
         }
         if has_own_timeout(&mut session).await? {
             server::leave_semi_sync(&mut session).await?;
         }
         self.remove_settings(&mut session).await?;
-        let checkpoint = apply::read_checkpoint(&mut session).await.ok().flatten();
+        let checkpoint = checkpoint_if_any(&mut session).await?;
         let next = checkpoint
             .filter(|found| found.role == Role::Replica)
             .map(|found| Lsn::after(found.applied.map(|(lsn, _)| lsn)));

@@ -347,11 +347,5 @@ impl Checker {
 
 /// Whether only our applier should write to the server.
 async fn is_replica(session: &mut Session) -> Result<bool, Error> {
-    match apply::read_checkpoint(session).await {
-        // No such database or table.
-        Err(apply::Error::Server(error)) if matches!(error.number(), Some(1049 | 1146)) => {
-            Ok(false)
-        }
-        found => Ok(found?.is_some_and(|checkpoint| checkpoint.role == Role::Replica)),
-    }
+    Ok(apply::checkpoint_if_any(session).await?.is_some_and(|found| found.role == Role::Replica))
 }
