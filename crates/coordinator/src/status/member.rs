@@ -25,16 +25,16 @@ pub(super) fn status(
     let report = entry.and_then(|entry| entry.report.as_ref());
     let report = report.map(|(at, report)| (now.duration_since(*at), report));
     let said = report.map(|(_, report)| report);
-    let role = said.map_or(expected_role(member, picture), |report| report.role);
+    // A source that died and was replaced has not reported its new role.
+    let is_current = |role: &MemberRole| live || *role != MemberRole::Source;
+    let role = said.map(|report| report.role).filter(is_current);
+    let role = role.unwrap_or_else(|| expected_role(member, picture));
     let applied = said.and_then(|report| report.applied);
     let flushed = said.and_then(|report| report.flushed).map(|point| point.lsn);
     let has = if role == MemberRole::Witness { flushed } else { applied.map(|mark| mark.lsn) };
     // A server that is being promoted reports no applied record.
     let has = has.or(entry.and_then(|entry| entry.details.applying.applied));
-    let lag = said.map(|_| {
-        let committed = board.commit().map_or(0, |mark| mark.lsn.get());
-        committed.saturating_sub(has.map_or(0, wal::Lsn::get))
-    });
+    let lag = said.map(|_| board.backlog(has));
     MemberStatus {
         name: member.name.to_string(),
         role: role_name(role).to_owned(),

@@ -285,6 +285,18 @@ fn a_source_that_does_not_report_is_not_called_protected() {
 }
 
 #[test]
+fn a_dead_source_that_was_replaced_is_not_listed_as_a_source() {
+    let mut rig = Rig::well();
+    rig.later(5000);
+    let roles =
+        |rig: &Rig| rig.status().members.into_iter().map(|one| one.role).collect::<Vec<_>>();
+    assert_eq!(roles(&rig), ["source", "replica", "replica", "witness"]);
+    rig.engine.handle(Event::Succeeds { to: name("s2"), now: 1 });
+    rig.report("s2", MemberRole::Source, 100, 100);
+    assert_eq!(roles(&rig), ["replica", "source", "replica", "witness"]);
+}
+
+#[test]
 fn weights_from_before_a_change_of_source_are_named() {
     let mut rig = Rig::well();
     let order = ["s1", "s2", "s3", "w1"].map(name).to_vec();
