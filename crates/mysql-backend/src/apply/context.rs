@@ -3,6 +3,7 @@
 use std::fmt::Write;
 
 use plimsoll_mysql::binlog::{QueryCharset, StatusVars};
+use plimsoll_mysql::changes::charset_of_collation;
 use plimsoll_mysql::server::{Family, quote, quote_bytes};
 
 /// `OPTION_…` bits of a QUERY event's flags2, as both families write them.
@@ -49,10 +50,12 @@ pub fn statement(vars: &StatusVars<'_>, seconds: u32, family: Family) -> String 
     // Writing to a String cannot fail.
     let _ = write!(sql, ",time_zone={}", vars.time_zone.map_or("'SYSTEM'".into(), text));
     if let Some(QueryCharset { client, connection, server }) = vars.charset {
-        let client = match family {
-            Family::Mysql => client.to_string(),
+        let client = match (family, charset_of_collation(client.into())) {
+            (Family::Mysql, _) => client.to_string(),
             // MariaDB takes the number of a character set's default collation only, and clients log in with others.
-            Family::Mariadb => format!(
+            (Family::Mariadb, Some(name)) => quote(name),
+            // The view costs half as much as an instant ALTER TABLE.
+            (Family::Mariadb, None) => format!(
                 "(SELECT CHARACTER_SET_NAME FROM \
                  information_schema.COLLATION_CHARACTER_SET_APPLICABILITY WHERE ID={client})"
             ),
@@ -210,9 +213,12 @@ mod tests {
         let vars = StatusVars { flags2: Some(flags), charset, ..StatusVars::default() };
         let sql = statement(&vars, 1, Family::Mariadb);
         assert!(
-            sql.contains("WHERE ID=224),collation_connection=224,collation_server=45"),
+            sql.contains("client='utf8mb4',collation_connection=224,collation_server=45"),
             "{sql}"
         );
+        let unknown = Some(QueryCharset { client: 900, connection: 224, server: 45 });
+        let unknown = StatusVars { charset: unknown, ..StatusVars::default() };
+        assert!(statement(&unknown, 1, Family::Mariadb).contains("WHERE ID=900),"));
         assert!(sql.contains("check_constraint_checks=0,explicit_defaults_for_timestamp=1"));
         assert!(sql.contains("sql_if_exists=1"));
         assert!(reset(&vars, Family::Mariadb).contains("sql_if_exists=0"));
