@@ -1,8 +1,9 @@
-//! A change of source in the middle of long transactions.
+//! A change of source in the middle of long transactions, and with many scheduled events.
 
 use std::time::Duration;
 
 use mysql_async::Conn;
+use mysql_async::prelude::Queryable;
 
 use super::{ROWS, counter, lock_rows, with_large_table};
 use crate::support::operator::{self, SOON};
@@ -11,7 +12,10 @@ use crate::support::{
     Family, Playground, Result, Signal, compare, ensure, on_both_families, sql, wait,
 };
 
-on_both_families!(a_failover_repeats_no_work; mariadb: a_blocked_successor_is_given_up);
+on_both_families!(
+    a_failover_repeats_no_work, writes_do_not_wait_for_many_events;
+    mariadb: a_blocked_successor_is_given_up
+);
 
 /// Both replicas are in the middle of a large UPDATE, where they wait for the returned sessions.
 async fn halfway(family: Family) -> Result<(Playground, Vec<(Server, Conn)>)> {
@@ -92,6 +96,40 @@ async fn a_blocked_successor_is_given_up(family: Family) -> Result<()> {
     each_row_was_updated_once(&first).await?;
     wait::until("the history has it", SOON, async || {
         ensure!(given_up(&play).await? == 1);
+        Ok(())
+    })
+    .await?;
+    play.end().await
+}
+
+async fn writes_do_not_wait_for_many_events(family: Family) -> Result<()> {
+    let play = Playground::start_pair(family, &[]).await?;
+    let (source, successor) = (play.source()?, play.server("s2")?);
+    let event = |number, status| {
+        format!("CREATE EVENT d.e{number} ON SCHEDULE EVERY 1 DAY {status} DO DO 1")
+    };
+    let events: Vec<String> =
+        (0..40).map(|number| event(number, if number < 38 { "" } else { "DISABLE" })).collect();
+    sql::run(&source, &["CREATE DATABASE d", "CREATE TABLE d.t (id INT PRIMARY KEY)"]).await?;
+    sql::run(&source, &events.iter().map(String::as_str).collect::<Vec<_>>()).await?;
+    compare::caught_up(&play).await?;
+    operator::promotable(&play, "s2").await?;
+
+    // Only MariaDB keeps its events in a table that a session can lock.
+    let mut lock = sql::connect(&successor).await?;
+    if family == Family::Mariadb {
+        lock.query_drop("LOCK TABLES mysql.event READ").await?;
+    }
+    operator::switchover(&play, "s2").await?;
+    sql::run(&successor, &["INSERT INTO d.t VALUES (1)"]).await?;
+    play.restart("s2-agent").await?;
+    lock.disconnect().await?;
+
+    wait::until("only the source has enabled events", SOON, async || {
+        let enabled = "SELECT COUNT(*) FROM information_schema.EVENTS WHERE STATUS = 'ENABLED'";
+        let counts =
+            [sql::number(&successor, enabled).await?, sql::number(&source, enabled).await?];
+        ensure!(counts == [38, 0], "{counts:?}");
         Ok(())
     })
     .await?;

@@ -3,6 +3,9 @@
 //! At a replica every event is DISABLE ON SLAVE, as with native replication. Unlike `event_scheduler=OFF`, that
 //! survives a restart, and it tells a promotion which events to enable.
 
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
 use plimsoll_node::cluster::causes;
 use plimsoll_node::explain::Code;
 
@@ -14,6 +17,10 @@ const ENABLED: &str = "STATUS = 'ENABLED'";
 /// not. Enabling that one would run it again.
 const SUSPENDED: &str = "STATUS LIKE '%SIDE_DISABLED' AND (EXECUTE_AT IS NULL OR ON_COMPLETION <> 'PRESERVE' \
     OR EXECUTE_AT > CONVERT_TZ(UTC_TIMESTAMP(), '+00:00', TIME_ZONE))";
+
+/// Clients of a writable server may alter events meanwhile, so a list is used for this long, or for ten times as long as
+/// it took to read.
+const LIST_LIFETIME: Duration = Duration::from_millis(50);
 
 /// Starts or stops the scheduler. `event_scheduler=DISABLED` stays.
 #[doc(hidden)]
@@ -39,17 +46,39 @@ pub async fn resume(session: &mut Session) -> Result<(), Error> {
     alter_all(session, SUSPENDED, &["ENABLE"]).await
 }
 
-/// An event that the server refuses to alter is logged and skipped: it must stop neither replication nor a failover.
-async fn alter_all(session: &mut Session, which: &str, spellings: &[&str]) -> Result<(), Error> {
-    let list = format!(
+/// The number of events that [`resume`] would enable.
+#[doc(hidden)]
+pub async fn count_suspended(session: &mut Session) -> Result<usize, Error> {
+    Ok(list(session, SUSPENDED).await?.len())
+}
+
+async fn list(session: &mut Session, which: &str) -> Result<Vec<Row>, Error> {
+    let sql = format!(
         "SELECT EVENT_SCHEMA, EVENT_NAME, DEFINER, SQL_MODE, CHARACTER_SET_CLIENT, COLLATION_CONNECTION \
          FROM information_schema.EVENTS WHERE {which}"
     );
-    for event in unless_refused(session.rows(list).await, "*")? {
-        let altered = alter(session, &event, spellings).await;
-        unless_refused(altered, &format!("{}.{}", text(&event, 0), text(&event, 1)))?;
+    unless_refused(session.rows(sql).await, "*")
+}
+
+/// An event that the server refuses to alter is logged and skipped: it must stop neither replication nor a failover.
+async fn alter_all(session: &mut Session, which: &str, spellings: &[&str]) -> Result<(), Error> {
+    let mut tried = BTreeSet::new();
+    'list: loop {
+        let began = Instant::now();
+        let events = list(session, which).await?;
+        let expires = Instant::now() + LIST_LIFETIME.max(began.elapsed() * 10);
+        let before = tried.len();
+        for event in events {
+            if tried.len() > before && Instant::now() > expires {
+                continue 'list;
+            }
+            if tried.insert((text(&event, 0), text(&event, 1))) {
+                let altered = alter(session, &event, spellings).await;
+                unless_refused(altered, &format!("{}.{}", text(&event, 0), text(&event, 1)))?;
+            }
+        }
+        return Ok(());
     }
-    Ok(())
 }
 
 fn unless_refused<T: Default>(done: Result<T, Error>, event: &str) -> Result<T, Error> {

@@ -5,19 +5,26 @@
 //! A file in the data directory has the same for `plimsoll release`, which cannot ask the cluster.
 
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use plimsoll_mysql::server::{self, Session, Variables, scheduled_events};
 use plimsoll_mysql_backend::apply::{self, Role};
 use plimsoll_node::blocking::blocking;
 use plimsoll_node::cluster::causes;
+use plimsoll_node::config::ServerConfig;
 use plimsoll_node::explain::Code;
 use plimsoll_replication::report::Handle;
 use wal::Disk;
 
+use crate::engine::mysql::session::CONNECT;
 use crate::error::Error;
 use crate::state::Shared;
 
 const FILE: &str = "event-scheduler.json";
+/// Exists from before a promoted server's checkpoint says "source" until its events are enabled.
+const PENDING_FILE: &str = "events-pending";
+/// Each takes milliseconds to enable. If there are more, writes do not wait for them.
+const EVENTS_BEFORE_WRITES: usize = 16;
 
 /// Whether the scheduler ran when this member's server was last seen as a writable source.
 #[doc(hidden)]
@@ -45,13 +52,36 @@ pub(crate) fn wanted(sample: &Variables) -> Option<bool> {
     (!sample.is_on("read_only")).then(|| sample.is_on("event_scheduler"))
 }
 
-/// Before the checkpoint says "source": enables a promoted replica's events.
-pub(crate) async fn take_over(session: &mut Session) -> Result<(), Error> {
+/// Before the checkpoint says "source": enables a promoted replica's events, or leaves them to [`enable_pending`].
+pub(crate) async fn take_over(session: &mut Session, data_dir: &Path) -> Result<(), Error> {
     let role = apply::read_checkpoint(session).await?.map(|found| found.role);
-    if matches!(role, Some(Role::Replica)) {
-        scheduled_events::resume(session).await?;
+    if role != Some(Role::Replica) {
+        return Ok(());
+    }
+    match scheduled_events::count_suspended(session).await? {
+        0 => {}
+        1..=EVENTS_BEFORE_WRITES => scheduled_events::resume(session).await?,
+        _ => {
+            let stored = Disk::system().replace(&data_dir.join(PENDING_FILE), b"");
+            stored.map_err(plimsoll_replication::log::Error::Log)?;
+        }
     }
     Ok(())
+}
+
+/// At a writable source: enables the events that its promotion has left, also before a restart of the agent.
+pub(crate) async fn enable_pending(server: &ServerConfig, data_dir: &Path) {
+    let pending = data_dir.join(PENDING_FILE);
+    while pending.exists() {
+        let enabled = async {
+            scheduled_events::resume(&mut Session::open(server, CONNECT).await?).await?;
+            anyhow::Ok(std::fs::remove_file(&pending)?)
+        };
+        if let Err(error) = Box::pin(enabled).await {
+            tracing::info!(error = format!("{error:#}"), "cannot enable the scheduled events yet");
+            tokio::time::sleep(Duration::from_secs(1)).await;
+        }
+    }
 }
 
 /// Makes the source writable, then starts its scheduler if that ran at the last writable source.

@@ -53,7 +53,10 @@ pub(crate) async fn open(
     }
     parts.shared.change(|state| (state.serving, state.cannot_start) = (true, false));
     parts.shared.phase(MemberRole::Source, "shipping");
-    super::own_rows::watch(&parts, &server, &from.1, reached).await;
+    tokio::join!(
+        event_scheduler::enable_pending(&server, &parts.config.data_dir),
+        super::own_rows::watch(&parts, &server, &from.1, reached)
+    );
     Ok(())
 }
 
@@ -81,7 +84,7 @@ async fn once(
     let server_uuid = server::identity(&mut session).await?.uuid;
     let noted = Tenure { epoch: *epoch, server_uuid }.begin(&parts.config);
     noted.map_err(plimsoll_replication::log::Error::Log)?;
-    event_scheduler::take_over(&mut session).await?;
+    event_scheduler::take_over(&mut session, &parts.config.data_dir).await?;
     // I8: before it is opened, its checkpoint says what it is.
     let (cluster, me) = (parts.log.cluster(), &parts.config.name);
     apply::mark_source(&mut session, cluster, me, *epoch, from).await?;
