@@ -11,6 +11,7 @@ use plimsoll_mysql_backend::verify::{
 };
 use plimsoll_node::cluster::{ErrorClass, causes};
 use serde::{Deserialize, Deserializer, de};
+use serde_json::value::RawValue;
 
 use crate::engine::mysql::parts::MysqlParts;
 use crate::engine::mysql::verify::VerifyParts;
@@ -19,12 +20,22 @@ use crate::engine::mysql::verify::snapshot::{hold, replica_snapshot, source_snap
 /// Most that a replica may be waited for: its applier is held for as long.
 const WAIT_MAX: Duration = Duration::from_secs(3600);
 
+/// A request has two keys of at most 32 columns. As a tree, a long list would take fifty times its size.
+const VALUES_MAX: usize = 1000;
+
 /// A request without unknown fields. `deny_unknown_fields` does not work with a flattened enum.
 pub(super) struct Exact(Request);
 
 impl<'de> Deserialize<'de> for Exact {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Exact, D::Error> {
-        let given = serde_json::Value::deserialize(deserializer)?;
+        let text = Box::<RawValue>::deserialize(deserializer)?;
+        if text.get().bytes().filter(|byte| b",[{".contains(byte)).count() > VALUES_MAX {
+            return Err(de::Error::custom(format!(
+                "the request has more than {VALUES_MAX} values"
+            )));
+        }
+        let given: serde_json::Value =
+            serde_json::from_str(text.get()).map_err(de::Error::custom)?;
         let request = Request::deserialize(&given).map_err(de::Error::custom)?;
         match unknown_field(&given, &serde_json::json!(request)) {
             Some(name) => Err(de::Error::custom(format!("unknown field `{name}`"))),
@@ -100,4 +111,23 @@ async fn read(reading: &mut Reading, ask: Ask) -> Result<Response, Error> {
 
 fn json(answer: impl serde::Serialize) -> Response {
     Json(answer).into_response()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_key_of_too_many_values_is_refused() {
+        let read = |columns: usize| {
+            let key = vec!["1"; columns];
+            let table = json!({"schema": "d", "name": "t"});
+            let request = json!({"id": "a", "do": "rows", "table": table, "range": {"after": key, "through": key}});
+            serde_json::from_str::<Exact>(&request.to_string()).err().map(|error| error.to_string())
+        };
+        assert_eq!(read(32), None);
+        assert_eq!(read(100_000).unwrap(), "the request has more than 1000 values");
+    }
 }
