@@ -18,9 +18,12 @@ use self::postgres_source::Subject;
 use super::status::clean;
 use crate::apply;
 use crate::cli::terminal::default_config;
+use crate::cli::terminal::output::with_progress;
 use crate::doctor::{self, Examined, Facts, Finding, Mend, Role, Verdict};
 use crate::explain::{Code, Coded};
 use crate::server::{self, Session};
+
+pub(crate) const CHECKING: &str = "checking the server's settings and each of its tables";
 
 /// A server that does not answer a login or a question. Listing the tables of a large one takes time.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -250,7 +253,8 @@ async fn ask(
         tokio::time::sleep(DEAD_AGENT_NOTICED).await;
     }
     let change = fix::format_change(config, member);
-    let (facts, mut findings) = doctor::examine(&mut session, server, role, change).await?;
+    let examined = doctor::examine(&mut session, server, role, change);
+    let (facts, mut findings) = with_progress(CHECKING, examined).await?;
     // A COMMIT that waits may hold a lock on the accounts.
     if let Some(agent) = &config.agent
         && findings.iter().all(|finding| finding.topic != "not_checked")

@@ -13,8 +13,9 @@ use super::login::{Admin, TIMEOUT};
 use super::option_file::{self, OptionFile};
 use super::plan::{Needs, Plan, SourceSettings};
 use super::{HostArgs, files, gtid_trial, left_settings, list, server_refused, socket_unit};
+use crate::cli::inspect::doctor::CHECKING;
 use crate::cli::inspect::status::clean;
-use crate::cli::terminal::output::{note, say};
+use crate::cli::terminal::output::{note, say, with_progress};
 use crate::cluster::MemberName;
 use crate::doctor::{self, FormatChange, Role, Verdict};
 use crate::explain::{Code, Coded};
@@ -55,7 +56,7 @@ impl Preparation {
     ) -> anyhow::Result<Preparation> {
         let role = if member.source.is_some() { Role::Replica } else { Role::Source };
         let examined = doctor::examine(&mut admin.session, &admin.config, role, None);
-        let (facts, findings) = Box::pin(examined).await?;
+        let (facts, findings) = with_progress(CHECKING, examined).await?;
         if let Some(lack) =
             findings.iter().find(|one| one.topic == "privileges" && one.verdict <= Verdict::Wrong)
         {

@@ -2,6 +2,9 @@
 
 use std::fmt::Display;
 use std::io::{self, Write};
+use std::time::{Duration, Instant};
+
+const PROGRESS_EVERY: Duration = Duration::from_secs(10);
 
 /// Prints a line of a command that changes the cluster. A closed pipe is ignored: `| head -1` must
 /// not stop the change halfway and report success.
@@ -15,4 +18,15 @@ pub(crate) fn say(text: impl Display) -> io::Result<()> {
 /// Prints a line to standard error. Unlike `eprintln!`, it does not panic if that fails.
 pub(crate) fn note(text: impl Display) {
     let _ = writeln!(io::stderr(), "{text}");
+}
+
+/// Waits for `work`, and says on standard error every ten seconds that it is still `doing` it.
+pub(crate) async fn with_progress<T>(doing: &str, work: impl Future<Output = T>) -> T {
+    let (began, mut work) = (Instant::now(), Box::pin(work));
+    loop {
+        match tokio::time::timeout(PROGRESS_EVERY, &mut work).await {
+            Ok(done) => return done,
+            Err(_) => note(format!("still {doing} ({} s)", began.elapsed().as_secs())),
+        }
+    }
 }
