@@ -32,6 +32,10 @@ impl LazyRsaKey {
 
 impl RsaKey {
     pub async fn decrypt(self: Arc<Self>, ciphertext: Vec<u8>) -> Option<Vec<u8>> {
-        spawn_blocking(move || self.key.oaep_decrypt::<sha1::Sha1>(&ciphertext).ok()).await.ok()?
+        // The random numbers blind the operation against timing attacks.
+        let decrypt = move || {
+            self.key.oaep_decrypt_with_rng::<sha1::Sha1, _>(&mut rand::rng(), &ciphertext).ok()
+        };
+        spawn_blocking(decrypt).await.ok()?
     }
 }
