@@ -402,10 +402,11 @@ async fn every_host_leaves([db1, db2, app]: [&mut Host<'_>; 3]) -> Result<()> {
         ensure!(host.home.join("etc/data/agent/log").exists() == (host.name == "db1"));
         writer.goes_on().await?;
     }
-    // db1 may not have heard that its log's last transaction is committed. The database must then exist.
-    if fs::read_to_string(db1.home.join("leave.log"))?.contains("the database plimsoll is kept") {
-        db1.value("DROP DATABASE plimsoll").await?;
-    }
+    // So db1 keeps its position, from which any host's log could be applied.
+    ensure!(
+        fs::read_to_string(db1.home.join("leave.log"))?.contains("the database plimsoll is kept")
+    );
+    db1.value("DROP DATABASE plimsoll").await?;
     for host in [&mut *db1, &mut *db2] {
         host.stop_server(Signal::Terminate).await?;
         host.start_server().await?;

@@ -117,6 +117,11 @@ impl Membership {
             Step::Observe => {
                 Some("Turn protection and automatic failover off for the whole cluster.".to_owned())
             }
+            Step::Unreachable if self.is_source => Some(
+                "No coordinator answers. IF ANOTHER SERVER HAS TAKEN OVER AS THE SOURCE, both take writes: \
+                 make this one read-only."
+                    .to_owned(),
+            ),
             Step::Unreachable | Step::Nothing => None,
         }
     }

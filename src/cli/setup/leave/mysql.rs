@@ -3,9 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use plimsoll_mysql_backend::apply::{checkpoint_if_any, revert_temporary_changes};
-use plimsoll_mysql_backend::gtids::lookup::next_transaction;
 use plimsoll_node::config::{AgentConfig, ConfigFile, ServerConfig};
-use wal::{LogReader, Lsn};
 
 use crate::apply::Role;
 use crate::cli::inspect::status::clean;
@@ -22,6 +20,7 @@ pub(super) struct Cleanup {
     server: ServerConfig,
     data_dir: PathBuf,
     is_source: bool,
+    is_replica: bool,
     /// A source that is read-only, or whose COMMITs wait for the agent.
     pub needs_release: bool,
     pub is_replaced_but_writable: bool,
@@ -51,7 +50,8 @@ impl Cleanup {
         let was_source = checkpoint.as_ref().is_some_and(|found| found.role != Role::Replica);
         let is_replaced_but_writable =
             was_source && !is_source && !server::is_read_only(&mut session).await?;
-        let is_source = is_source && checkpoint.is_none_or(|found| found.role != Role::Replica);
+        let is_replica = checkpoint.is_some_and(|found| found.role == Role::Replica);
+        let is_source = is_source && !is_replica;
         let needs_release = is_source && holds_writes(&mut session).await?;
         session.close().await;
         let option_file = file.option_file()?.filter(|path| path.exists());
@@ -62,6 +62,7 @@ impl Cleanup {
             server: own.connection.clone(),
             data_dir: agent.data_dir.clone(),
             is_source,
+            is_replica,
             needs_release,
             is_replaced_but_writable,
             is_native_replica,
@@ -83,13 +84,11 @@ impl Cleanup {
                 "The server keeps its data, but GETS NO MORE CHANGES. It is read-only until it restarts."
             }
         };
-        let exception = match keeps_log && !self.is_source {
-            true => " That database stays if the log has transactions that the server lacks.",
-            false => "",
+        let database = match keeps_log && self.is_replica {
+            true => ". Keep the database plimsoll, which has the server's position in the log",
+            false => " and the database plimsoll",
         };
-        let user = &self.server.user;
-        let objects =
-            format!("Drop the accounts named {user} and the database plimsoll.{exception}");
+        let objects = format!("Drop the accounts named {}{database}.", self.server.user);
         let settings = self.option_file.as_ref().map(|path| match &self.settings {
             Some(lines) => format!(
                 "Remove the settings in {}, which end at the server's next restart (--keep-settings keeps them): {}",
@@ -132,16 +131,13 @@ impl Cleanup {
             server::leave_semi_sync(&mut session).await?;
         }
         self.remove_settings(&mut session).await?;
-        let checkpoint = checkpoint_if_any(&mut session).await?;
-        let next = checkpoint
-            .filter(|found| found.role == Role::Replica)
-            .map(|found| Lsn::after(found.applied.map(|(lsn, _)| lsn)));
-        match kept_log.zip(next).filter(|(log, next)| has_transactions(log, *next).unwrap_or(true))
-        {
-            Some((log, _)) => note(format!(
-                "warning: the log has transactions that this server lacks, so the database plimsoll is kept for its \
-                 position. If the source is lost, apply them with `plimsoll restore --server URL --log {} --until end \
-                 --assume-committed`. Then drop that database",
+        // Also if this host's log has nothing more: another host's may.
+        match kept_log.filter(|_| self.is_replica) {
+            Some(log) => note(format!(
+                "warning: the database plimsoll is kept, because it has this server's position in the log. If the \
+                 source is lost, apply what the server lacks with `plimsoll restore --server URL --log {} --until end \
+                 --assume-committed`, and repeat that with the other hosts' logs. Then, or if the source is well, \
+                 drop that database",
                 log.display()
             )),
             None => drop(session.execute("DROP DATABASE IF EXISTS plimsoll").await?),
@@ -174,12 +170,6 @@ impl Cleanup {
             (None, _) => Ok(()),
         }
     }
-}
-
-fn has_transactions(log: &Path, from: Lsn) -> Result<bool, wal::Error> {
-    let log = LogReader::open(log)?;
-    Ok(log.written().is_some_and(|last| last.lsn >= from)
-        && next_transaction(&log, from)?.is_some())
 }
 
 /// The system variable that an option sets.
