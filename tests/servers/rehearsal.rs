@@ -47,6 +47,12 @@ async fn a_refused_login_and_different_settings_are_named(family: Family) -> Res
     sql::run(&s2, &[unlogged, "REVOKE REPLICATION SLAVE ON *.* FROM plimsoll@'%'"]).await?;
     operator::not_promotable(&play, "s2", "lacks REPLICATION SLAVE").await?;
     sql::run(&s2, &[unlogged, "GRANT REPLICATION SLAVE ON *.* TO plimsoll@'%'"]).await?;
+    // Enough for a replica's agent, but not for a source's.
+    let limit = |most: u32| format!("ALTER USER plimsoll@'%' WITH MAX_USER_CONNECTIONS {most}");
+    sql::run(&play.source()?, &[&limit(6)]).await?;
+    operator::not_promotable(&play, "s2", "allows this account 6 connections").await?;
+    operator::alarm(&play, "PLM202", &format!("s1: {REFUSED}")).await?;
+    sql::run(&play.source()?, &[&limit(0)]).await?;
     operator::status(&play, "nothing is at risk", |now| now["risks"] == json!([])).await?;
 
     play.signal("witness-1", Signal::Kill).await?;

@@ -31,6 +31,7 @@ pub async fn examine(
         found.push(Finding::new("not_checked", Verdict::Warning, what));
     } else {
         found = checks::all(&facts, &probe::inventory(session, server).await?);
+        found.extend(super::connection_limit(session).await?);
         found.extend(binlog_and_filters(session, server, role).await?);
         if role == Role::Source {
             // A source's account need not see them.

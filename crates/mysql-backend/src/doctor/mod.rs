@@ -15,6 +15,7 @@
 //! Does not: decide what an agent does about a finding.
 
 mod checks;
+mod connection_limit;
 mod connections;
 mod error;
 mod examine;
@@ -33,6 +34,8 @@ mod tests;
 #[doc(hidden)]
 pub use checks::replica_binlog;
 pub use checks::{Examined, all, members, quick};
+#[doc(hidden)]
+pub use connection_limit::connection_limit;
 #[doc(hidden)]
 pub use connections::FormatChange;
 pub use error::Error;

@@ -172,8 +172,17 @@ const NO_PRIVILEGE: [u16; 4] = [1044, 1142, 1227, 3892];
 /// At a login: the host is blocked or not allowed, the authentication method is unsupported, TLS is required, or the
 /// account is blocked or locked.
 const NO_LOGIN: [u16; 7] = [1129, 1130, 1251, 3159, 3955, 4150, 4151];
+/// At a login: `max_user_connections`, or another resource limit of the account.
+const ACCOUNT_LIMIT: [u16; 2] = [1203, 1226];
 
 impl Error {
+    /// Whether a login was refused because the account has reached one of its limits.
+    #[doc(hidden)]
+    pub fn is_account_limit(&self) -> bool {
+        matches!(self, Error::Connect { source, .. }
+            if matches!(&**source, mysql_async::Error::Server(error) if ACCOUNT_LIMIT.contains(&error.code)))
+    }
+
     /// What a supervisor does about it.
     pub fn class(&self) -> ErrorClass {
         match self {

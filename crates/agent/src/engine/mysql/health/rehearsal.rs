@@ -25,7 +25,7 @@ impl Logins for MysqlLogins {
     async fn own_settings(&self, own: &ServerConfig) -> Result<BTreeMap<String, String>, Failure> {
         let mut session = Session::open(own, ANSWER).await.map_err(failure)?;
         let settings = settings(&mut session).await.map_err(|_| Failure::Unavailable);
-        let lacking = doctor::lacking_privileges(&mut session).await;
+        let lacking = lacking(&mut session).await;
         session.close().await;
         match lacking.map_err(|_| Failure::Unavailable)? {
             Some(reason) => Err(Failure::Refused(reason)),
@@ -47,6 +47,12 @@ impl Logins for MysqlLogins {
     }
 }
 
+/// What would keep this account from making its server the source.
+async fn lacking(session: &mut Session) -> Result<Option<String>, server::Error> {
+    let limit = doctor::connection_limit(session).await?.map(|finding| finding.what);
+    Ok(doctor::lacking_privileges(session).await?.or(limit))
+}
+
 async fn settings(session: &mut Session) -> Result<BTreeMap<String, String>, server::Error> {
     let names: Vec<&str> = SHARED_SETTINGS.iter().map(|(name, _)| *name).collect();
     let sql = format!("SHOW GLOBAL VARIABLES WHERE Variable_name IN ('{}')", names.join("','"));
@@ -62,5 +68,6 @@ async fn settings(session: &mut Session) -> Result<BTreeMap<String, String>, ser
 
 #[expect(clippy::needless_pass_by_value, reason = "for map_err")]
 fn failure(error: server::Error) -> Failure {
-    if error.is_denial() { Failure::Refused(causes(&error)) } else { Failure::Unavailable }
+    let is_refused = error.is_denial() || error.is_account_limit();
+    if is_refused { Failure::Refused(causes(&error)) } else { Failure::Unavailable }
 }
