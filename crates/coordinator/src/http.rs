@@ -185,6 +185,9 @@ pub(super) async fn serve(
 }
 
 async fn get_status(api: Leading) -> Json<serde_json::Value> {
+    if api.api.peers.is_some() {
+        api.wait_for_health(|| api.status().healthy).await;
+    }
     let (status, extras) = full_status(&api);
     Json(extras.with(&status))
 }

@@ -37,6 +37,8 @@ pub(super) struct Term {
 
 /// After a handover, agents register within this time.
 const AGENTS_WITHIN: Duration = Duration::from_millis(1500);
+/// An agent that tries a lost host's coordinator first needs up to three seconds more.
+const SLOW_AGENTS_WITHIN: Duration = Duration::from_secs(4);
 
 impl Term {
     /// Returns at once, except at the start of a term, when running agents would look as if they were down.
@@ -46,7 +48,16 @@ impl Term {
             let reports = |name| board.member(name).is_some_and(|entry| entry.live(now));
             picture.state.members.iter().all(|member| reports(&member.name))
         };
-        while self.began.elapsed() < AGENTS_WITHIN && !all_report() {
+        self.wait_at_start(AGENTS_WITHIN, all_report).await;
+    }
+
+    /// The same for a status, which would otherwise report a lost quorum while commits go on.
+    pub async fn wait_for_health(&self, is_healthy: impl Fn() -> bool) {
+        self.wait_at_start(SLOW_AGENTS_WITHIN, is_healthy).await;
+    }
+
+    async fn wait_at_start(&self, limit: Duration, is_over: impl Fn() -> bool) {
+        while self.began.elapsed() < limit && !is_over() {
             sleep(Duration::from_millis(50)).await;
         }
     }
