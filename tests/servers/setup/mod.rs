@@ -81,7 +81,7 @@ async fn follow_the_page(family: Family, [db1, db2, db3]: &mut [Host<'_>; 3]) ->
 
     a_host_that_never_starts_blocks_nothing(db1, db3, &writer).await?;
     up_supervises_its_roles(db1, &writer).await?;
-    a_detached_source_starts_writable(db1).await?;
+    a_detached_source_starts_writable(db1, db2).await?;
     the_replica_takes_over(db1, db2, writer).await?;
     release_restores_the_event_scheduler(db2).await
 }
@@ -244,7 +244,7 @@ async fn up_supervises_its_roles(db1: &Host<'_>, writer: &Writer) -> Result<()> 
     Ok(())
 }
 
-async fn a_detached_source_starts_writable(source: &Host<'_>) -> Result<()> {
+async fn a_detached_source_starts_writable(source: &Host<'_>, replica: &Host<'_>) -> Result<()> {
     let starts_read_only = || -> Result<bool> {
         let file = fs::read_dir(source.home.join("mysql/conf.d"))?.next().context("no file")??;
         Ok(fs::read_to_string(file.path())?.contains("read_only=ON"))
@@ -256,6 +256,14 @@ async fn a_detached_source_starts_writable(source: &Host<'_>) -> Result<()> {
     ensure!(starts_read_only()?);
     source.run("plimsoll detach --user repl --password-file repl").await?.succeeded()?;
     ensure!(!starts_read_only()?);
+    until_status(replica, "the source is detached", |status| {
+        status.to_string().contains("handed back to native replication")
+    })
+    .await?;
+    for leave in ["plimsoll leave", "plimsoll leave --all"] {
+        let plan = replica.run(leave).await?.failed_with("--yes")?.out;
+        ensure!(plan.contains("native replica") && !plan.contains("Remove the member"), "{plan}");
+    }
     source.run("plimsoll attach").await?.succeeded()?;
     ensure!(starts_read_only()?);
     until_status(source, "the cluster has its full strength again", is_at_full_strength).await

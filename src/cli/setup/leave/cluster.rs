@@ -75,6 +75,8 @@ impl Membership {
         let is_source = status.source == name;
         let step = if status.handing_over {
             return Err(refused("a switchover is running; wait for its end").into());
+        } else if is_detached(&status) {
+            Step::Nothing
         } else if all || is_source && status.members.len() == 1 {
             Step::Observe
         } else if is_source {
@@ -188,6 +190,16 @@ impl Membership {
             );
         }
     }
+}
+
+/// After `plimsoll detach` nothing is logged any more, so the members cannot change, and need not.
+fn is_detached(status: &Status) -> bool {
+    let source = status.members.iter().find(|member| member.name == status.source);
+    source.is_some_and(|source| {
+        source.live
+            && !source.serving
+            && source.alarms.iter().any(|alarm| alarm.code == Code::HANDED_BACK)
+    })
 }
 
 fn is_only_coordinator(name: &str, file: &ConfigFile, extras: &Extras) -> anyhow::Result<bool> {
