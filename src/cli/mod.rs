@@ -162,9 +162,12 @@ fn carry_out(command: Command) -> anyhow::Result<ExitCode> {
         Command::Upgrade(args) => printed(upgrade::run(args)),
         Command::Verify(args) => printed(verify::run(args)),
         Command::Timestamp(args) => printed(timestamp::run(args)),
-        Command::Router(args) => {
-            role::run(args, |file| Config::load(file)?.into_router(), plimsoll_router::run)
-        }
+        Command::Router(args) => role::run(
+            args,
+            "router",
+            |file| Config::load(file)?.into_router(),
+            plimsoll_router::run,
+        ),
         Command::Log(args) => printed(log::run(args)),
         Command::Config(args) => printed(config::run(args)),
         Command::Explain(args) => printed(explain::run(args)),

@@ -4,4 +4,5 @@ pub mod authority;
 mod credentials;
 pub mod process;
 mod read_token;
+mod reload;
 mod trusted_origins;

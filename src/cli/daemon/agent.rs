@@ -13,6 +13,7 @@ pub(crate) fn run(args: role::Args) -> anyhow::Result<ExitCode> {
     let file = default_config::or(args.config.clone())?;
     role::run(
         args,
+        "agent",
         |file| Config::load(file)?.into_agent(),
         |config, renewals, stop| async move {
             let _owner = KeepOwner::of(&config.data_dir);

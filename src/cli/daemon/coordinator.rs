@@ -63,7 +63,7 @@ pub fn run(args: CoordinatorArgs) -> anyhow::Result<ExitCode> {
     let CoordinatorArgs { verb, role, lost, to, coordinator_port, all } = args;
     let file = || default_config::or(role.config.clone());
     match (verb, &lost[..], to, coordinator_port, all) {
-        (None, ..) => return role::run(role, load, serve),
+        (None, ..) => return role::run(role, "coordinator", load, serve),
         (Some(Verb::Move), [], to, None, false) => {
             return move_coordinator::run(&file()?, to.map(MemberName::new).transpose()?);
         }
@@ -88,7 +88,7 @@ pub fn run(args: CoordinatorArgs) -> anyhow::Result<ExitCode> {
         }
         None => None,
     };
-    role::run(role, load, |config, _, stop| async move {
+    role::run(role, "coordinator", load, |config, _, stop| async move {
         let _owner = keep_owner(&config);
         if let Some(done) = plimsoll_coordinator::recover(config, lost, stop).await? {
             say(done)?;

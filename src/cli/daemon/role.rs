@@ -1,5 +1,6 @@
 //! What the long-running roles have in common: configuration, log, signals, the runtime.
 
+use std::collections::BTreeSet;
 use std::future::Future;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -7,7 +8,7 @@ use std::process::ExitCode;
 use std::sync::Arc;
 
 use anyhow::Context;
-use plimsoll_node::config::{Config, Error};
+use plimsoll_node::config::{Config, ConfigFile, Error};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 use tracing_subscriber::EnvFilter;
@@ -28,12 +29,13 @@ pub struct Args {
 }
 
 /// Loads the role's configuration and runs `role` until it ends or a signal cancels
-/// its token.
+/// its token. `table` is the role's in the file.
 ///
 /// # Errors
 /// The configuration's, or the role's.
 pub fn run<C, R, F>(
     args: Args,
+    table: &'static str,
     load: fn(&Path) -> Result<C, Error>,
     role: R,
 ) -> anyhow::Result<ExitCode>
@@ -54,7 +56,7 @@ where
         let signals = cancel_on_signal(stop.clone())?;
         let (renewer, renewals) = Renewals::channel();
         let renewals = renewals.with_editor(file.clone(), crate::cli::secrets::editor::edit);
-        let hangups = renew_on_hangup(file, renewer)?;
+        let hangups = renew_on_hangup(file, table, renewer)?;
         let ended = Box::pin(role(config, renewals, stop)).await;
         signals.abort();
         hangups.abort();
@@ -86,10 +88,24 @@ pub(super) fn start_log(json: bool) -> anyhow::Result<()> {
 }
 
 /// At each SIGHUP the file is read again; one that cannot be used changes nothing.
-fn renew_on_hangup(file: PathBuf, renewer: Renewer) -> anyhow::Result<tokio::task::JoinHandle<()>> {
+fn renew_on_hangup(
+    file: PathBuf,
+    table: &'static str,
+    renewer: Renewer,
+) -> anyhow::Result<tokio::task::JoinHandle<()>> {
     let mut hangup = signal(SignalKind::hangup()).context("cannot listen for SIGHUP")?;
+    let in_effect = keys_of(&file, table);
     Ok(tokio::spawn(async move {
         while hangup.recv().await.is_some() {
+            if let Some((old, new)) = in_effect.as_ref().zip(keys_of(&file, table)) {
+                let keys: BTreeSet<&String> = old.keys().chain(new.keys()).collect();
+                for key in keys.into_iter().filter(|key| old.get(*key) != new.get(*key)) {
+                    tracing::info!(
+                        key = format!("{table}.{key}"),
+                        "a changed key takes effect only at a restart"
+                    );
+                }
+            }
             match plimsoll_node::compat::Config::load(&file) {
                 Ok(config) => drop(renewer.send_replace(Some(Arc::new(config)))),
                 Err(error) => tracing::error!(
@@ -100,6 +116,12 @@ fn renew_on_hangup(file: PathBuf, renewer: Renewer) -> anyhow::Result<tokio::tas
             }
         }
     }))
+}
+
+/// `None` if the file cannot be read, or has no such table.
+fn keys_of(file: &Path, table: &str) -> Option<toml::Table> {
+    let mut all: toml::Table = ConfigFile::read(file).ok()?.text().parse().ok()?;
+    all.remove(table)?.try_into().ok()
 }
 
 /// The first SIGINT or SIGTERM cancels; a role that does not end then can still be killed.
