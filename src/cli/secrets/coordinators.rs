@@ -29,10 +29,15 @@ pub(crate) fn enable_all(path: &Path, port: u16) -> anyhow::Result<ExitCode> {
     processes.run(Step::Check, &port)?;
     say("Converting the coordinator's host. Writes go on.")?;
     processes.run(Step::Add, &port)?;
+    say(
+        "Waiting for its coordinator to restart. If that has a unit of its own, restart plimsoll-coordinator now.",
+    )?;
     wait_for(path, |_| 1)?;
     // Without the key and its data directory, this host would start a second cluster.
     enable_coordinator::write(path, enable_coordinator::DEFAULT_PORT)?;
-    say("Starting a coordinator on each other host.")?;
+    say(
+        "Starting a coordinator on each other host. Where each role has a unit, start plimsoll-coordinator now.",
+    )?;
     processes.run(Step::Finish, &port)?;
     wait_for(path, |status| status.members.len())?;
     say(
