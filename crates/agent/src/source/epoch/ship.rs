@@ -108,9 +108,7 @@ impl<S: Source> Reign<'_, S> {
     ) -> Result<Vec<Stamped>, Error> {
         let mut stamper = self.stamper.take().ok_or(Error::RoleTask)?;
         let bulk = bodies.iter().map(stamp::size).sum::<usize>() > BATCH_BYTES;
-        // Every later COMMIT waits for all chunks of a large transaction, so they get the faster codec.
-        let is_chunked = bodies.iter().any(|body| matches!(body, Body::Chunk(_)));
-        let codec = if bulk && !is_chunked { self.bulk_codec() } else { Codec::Lz4 };
+        let codec = if bulk { self.bulk_codec() } else { Codec::Lz4 };
         let stamping = move || {
             stamper.set_codec(codec);
             let stamped = stamper.stamp(bodies, timestamps);
