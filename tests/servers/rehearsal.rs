@@ -47,12 +47,6 @@ async fn a_refused_login_and_different_settings_are_named(family: Family) -> Res
     sql::run(&s2, &[unlogged, "REVOKE REPLICATION SLAVE ON *.* FROM plimsoll@'%'"]).await?;
     operator::not_promotable(&play, "s2", "lacks REPLICATION SLAVE").await?;
     sql::run(&s2, &[unlogged, "GRANT REPLICATION SLAVE ON *.* TO plimsoll@'%'"]).await?;
-    // Enough for a replica's agent, but not for a source's.
-    let limit = |most: u32| format!("ALTER USER plimsoll@'%' WITH MAX_USER_CONNECTIONS {most}");
-    sql::run(&play.source()?, &[&limit(6)]).await?;
-    operator::not_promotable(&play, "s2", "allows this account 6 connections").await?;
-    operator::alarm(&play, "PLM202", &format!("s1: {REFUSED}")).await?;
-    sql::run(&play.source()?, &[&limit(0)]).await?;
     operator::status(&play, "nothing is at risk", |now| now["risks"] == json!([])).await?;
 
     play.signal("witness-1", Signal::Kill).await?;
@@ -62,6 +56,13 @@ async fn a_refused_login_and_different_settings_are_named(family: Family) -> Res
     })
     .await?;
     play.restart("witness-1").await?;
+
+    // Enough for a replica's agent, but not for a source's. Last, since a refused login at the source is a risk for a minute.
+    let limit = |most: u32| format!("ALTER USER plimsoll@'%' WITH MAX_USER_CONNECTIONS {most}");
+    sql::run(&play.source()?, &[&limit(6)]).await?;
+    operator::not_promotable(&play, "s2", "allows this account 6 connections").await?;
+    operator::alarm(&play, "PLM202", &format!("s1: {REFUSED}")).await?;
+    sql::run(&play.source()?, &[&limit(0)]).await?;
     play.end().await
 }
 
