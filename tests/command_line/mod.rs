@@ -1,6 +1,7 @@
 //! The command line without any server: exit codes, and that a mistake is told in one clear line.
 
 mod discovery;
+mod log_archive;
 mod playground;
 mod postgres_log;
 

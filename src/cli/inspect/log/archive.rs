@@ -12,9 +12,10 @@ use serde_json::json;
 use tokio::runtime::Runtime;
 use wal::{ClusterId, Incarnation, Log, LogOptions, LogReader, Lsn};
 
-use crate::archive::{self, Archive, LEVEL, PARCEL_RAW, due, proven, reached};
+use crate::archive::{self, Archive, Catalog, LEVEL, PARCEL_RAW, due, proven, reached};
 use crate::cli::client::discovery::Discovery;
 use crate::cli::terminal::default_config;
+use crate::cli::terminal::output::note;
 use crate::explain::{Code, Coded};
 use crate::http::Credentials;
 use crate::log::PromiseFile;
@@ -78,24 +79,49 @@ pub(super) fn upload(out: &mut impl Write, args: &Upload) -> anyhow::Result<Exit
     let file = ConfigFile::read(&default_config::or(args.config.clone())?)?;
     let agent = file.agent(&[AgentPart::Archive])?;
     let config = place(args.to.as_deref(), agent.archive.as_ref())?;
-    let reader = super::open(&args.dir)?;
+    let mut reader = super::open(&args.dir)?;
     let committed = match args.through {
         Some(through) => through,
         None => committed(file, &reader)?,
     };
     let (runtime, archive) = (runtime()?, Archive::new(&config, reader.cluster()));
-    let mut catalog = runtime.block_on(archive.look_at_all())?;
-    proven(&reader, &archive, &catalog, Some(committed))?;
     let (mut parcels, mut bytes) = (0, 0);
-    while let Some(due) = due(&reader.segments(), &catalog, Some(committed)) {
-        let packed = reader.parcel(due.first, due.through, PARCEL_RAW, LEVEL, |_| true)?;
-        let Some(parcel) = packed else { break };
-        runtime.block_on(archive.put(&parcel))?;
-        catalog.extend([*parcel.label()]);
-        (parcels, bytes) = (parcels + 1, bytes + parcel.bytes().len());
-        if !args.json {
-            writeln!(out, "records {} to {}", parcel.label().first, parcel.label().last.lsn)?;
-            out.flush()?;
+    let mut upload_due = |reader: &LogReader| -> anyhow::Result<Catalog> {
+        let mut catalog = runtime.block_on(archive.look_at_all())?;
+        proven(reader, &archive, &catalog, Some(committed))?;
+        while let Some(due) = due(&reader.segments_in_memory(), &catalog, Some(committed)) {
+            let packed = reader.parcel(due.first, due.through, PARCEL_RAW, LEVEL, |_| true)?;
+            let Some(parcel) = packed else { break };
+            runtime.block_on(archive.put(&parcel))?;
+            catalog.extend([*parcel.label()]);
+            (parcels, bytes) = (parcels + 1, bytes + parcel.bytes().len());
+            if !args.json {
+                writeln!(out, "records {} to {}", parcel.label().first, parcel.label().last.lsn)?;
+                out.flush()?;
+            }
+        }
+        Ok(catalog)
+    };
+    let first_at_start = reader.first_lsn();
+    let catalog = loop {
+        let first = reader.first_lsn();
+        let error = match upload_due(&reader) {
+            Ok(catalog) => break catalog,
+            Err(error) => error,
+        };
+        // The running agent may have removed the segment that was to be read.
+        reader = super::open(&args.dir)?;
+        if reader.first_lsn() <= first {
+            return Err(error);
+        }
+    };
+    if let Some((from, to)) = first_at_start.zip(reader.first_lsn().and_then(Lsn::previous)) {
+        let missing = catalog.reaches(from).map_or(from, |label| label.last.lsn.next());
+        if missing <= to {
+            note(format!(
+                "warning: the agent removed records {missing} to {to} from its log before they were \
+                 uploaded; if it has an archive, `plimsoll log fetch` gets them from there"
+            ));
         }
     }
     runtime.block_on(archive.note(&catalog))?;
