@@ -81,7 +81,23 @@ pub fn in_turn(what: &str, within: Duration, test: impl Future<Output = Result<(
     });
     runtime.shutdown_background();
     if let Err(error) = outcome {
-        panic!("{what}: {error:#}");
+        let message = format!("{what}: {error:#}");
+        record_failure(&message);
+        panic!("{message}");
+    }
+}
+
+/// `cargo xtask test` repeats these lines at its end, where the servers' logs do not bury them.
+fn record_failure(message: &str) {
+    let Some(path) = std::env::var_os("PLIMSOLL_TEST_FAILURES") else { return };
+    let test = std::thread::current().name().unwrap_or_default().to_owned();
+    let message: String = message.replace('\n', " ").chars().take(900).collect();
+    let file = std::fs::File::options().create(true).append(true).open(path);
+    let line = format!("{test}: {message}\n");
+    if let Err(error) =
+        file.and_then(|mut file| std::io::Write::write_all(&mut file, line.as_bytes()))
+    {
+        eprintln!("cannot record the failure: {error}");
     }
 }
 

@@ -201,9 +201,14 @@ fn run_tests(nextest: &Path, filter: &str, variables: &[(&str, &str)]) -> Result
     // `.config/nextest.toml` says how many slots a test takes.
     let slots = 4 * std::thread::available_parallelism().map_or(1, usize::from);
     command.arg(format!("--test-threads={slots}"));
+    let failures = cargo::target_dir()?.join(format!("test-failures-{}", std::process::id()));
+    command.env("PLIMSOLL_TEST_FAILURES", &failures);
     let status =
         command.envs(variables.iter().copied()).status().context("cannot start cargo-nextest")?;
-    ensure!(status.success(), "the tests failed ({status})");
+    // Only a failed server test creates the file.
+    let reasons = std::fs::read_to_string(&failures).unwrap_or_default();
+    drop(std::fs::remove_file(&failures));
+    ensure!(status.success(), "the tests failed ({status})\n{reasons}");
     Ok(())
 }
 
