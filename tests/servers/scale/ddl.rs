@@ -29,6 +29,22 @@ const MIGRATION: [&str; 14] = [
     "ALTER DATABASE CHARACTER SET cp1251",
 ];
 
+/// Likewise. `#` stands for the tenant.
+const ACCOUNTS: [&str; 12] = [
+    "CREATE USER 'a b#'@10.0.0.1, app#@LocalHost",
+    "CREATE ROLE reader#",
+    "GRANT SELECT (id), INSERT ON t TO 'a b#'@'10.0.0.1', app#@localhost",
+    "GRANT UPDATE ON * TO app#@localhost",
+    "GRANT reader# TO app#@localhost",
+    "ALTER USER app#@localhost IDENTIFIED BY 'new'",
+    "REVOKE SELECT (id) ON t FROM app#@localhost",
+    "REVOKE UPDATE ON * FROM app#@localhost",
+    "REVOKE reader# FROM app#@localhost",
+    "REVOKE ALL, GRANT OPTION FROM 'a b#'@'10.0.0.1'",
+    "DROP ROLE reader#",
+    "DROP USER 'a b#'@10.0.0.1",
+];
+
 async fn create_tenant(source: &Server, name: &str) -> Result<()> {
     let (create, select) = (format!("CREATE DATABASE {name}"), format!("USE {name}"));
     sql::run(
@@ -55,6 +71,12 @@ async fn a_statement_reads_no_other_tenant(family: Family) -> Result<()> {
         }
         let (before, select) = (read().await?, format!("USE shop{}", tenants.start));
         sql::run(&source, &[&[select.as_str()], &MIGRATION[..]].concat()).await?;
+        let accounts = ACCOUNTS.map(|one| one.replace('#', &tenants.start.to_string()));
+        sql::run(
+            &source,
+            &[&[select.as_str()], &accounts.each_ref().map(String::as_str)[..]].concat(),
+        )
+        .await?;
         let after = read().await?;
         costs.push([after[0] - before[0], after[1] - before[1]]);
     }
@@ -85,14 +107,16 @@ async fn an_interrupted_statement_takes_effect_once(family: Family) -> Result<()
         "ALTER TABLE parts EXCHANGE PARTITION p0 WITH TABLE a",
         "ALTER TABLE b CHANGE y z INT, ADD y INT",
         "CREATE EVENT e ON SCHEDULE AT '2037-01-01' DO DO 1",
+        "ALTER EVENT e RENAME TO e2",
         "CREATE DATABASE other",
         "ALTER TABLE a RENAME other.a",
         "DROP DATABASE other",
-        "CREATE USER u",
+        "CREATE USER u, 'né'",
         "RENAME USER u TO w",
     ];
-    for statement in MIGRATION.iter().chain(&others) {
-        interrupt(&play, statement).await.map_err(|error| error.context(*statement))?;
+    for statement in MIGRATION.iter().chain(&ACCOUNTS).chain(&others) {
+        let statement = statement.replace('#', "");
+        interrupt(&play, &statement).await.map_err(|error| error.context(statement))?;
     }
 
     a_rotation_of_columns_is_not_repeated(&play).await?;

@@ -171,12 +171,22 @@ impl Worker<'_> {
                 routine.grant_to_creator(&mut self.session).await?;
             }
             if has_events {
-                // DISABLE ON SLAVE, so that it never runs here, whoever starts the scheduler.
-                scheduled_events::suspend(&mut self.session).await?;
+                self.suspend_event(&ddl).await?;
             }
             self.session.execute(context::ROWS).await?;
         }
         self.finish(mark, apply).await
+    }
+
+    /// DISABLE ON SLAVE, so that it never runs here, whoever starts the scheduler.
+    async fn suspend_event(&mut self, ddl: &Ddl<'_>) -> Result<(), Error> {
+        let (session, event) = (&mut self.session, ddl.statement.object_name());
+        let schema = match event.database {
+            Some(named) => ddl.charset.decode(session, named).await?,
+            None => String::from_utf8_lossy(ddl.query.database).into_owned(),
+        };
+        let name = ddl.charset.decode(session, event.name).await?;
+        Ok(scheduled_events::suspend_one(session, &schema, &name).await?)
     }
 
     /// Notes the intent; `false` if the catalog shows that the statement ran already.

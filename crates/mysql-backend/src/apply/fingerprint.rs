@@ -12,7 +12,7 @@ use ring::digest::{Context, SHA256};
 use super::Error;
 use super::changes::TableName;
 use super::ddl::charset::Charset;
-use super::ddl::scope::Scope;
+use super::ddl::scope::{AccountName, Scope};
 
 /// Up to 64 ASCII characters.
 pub type Fingerprint = String;
@@ -25,6 +25,17 @@ const MISSING: [u16; 5] = [1049, NO_SUCH_TABLE, 1305, 1360, 1539];
 const ACCOUNTS: &str = "CHECKSUM TABLE mysql.user,mysql.global_priv,mysql.db,mysql.tables_priv,\
     mysql.columns_priv,mysql.procs_priv,mysql.proxies_priv,mysql.roles_mapping,mysql.role_edges,\
     mysql.default_roles,mysql.global_grants,mysql.servers,mysql.func";
+
+/// The tables with an account's privileges, and the prefix of their user and host columns.
+const PRIVILEGES: [(&str, &str); 5] = [
+    ("db", ""),
+    ("tables_priv", ""),
+    ("columns_priv", ""),
+    ("procs_priv", ""),
+    ("proxies_priv", ""),
+];
+const MARIADB_PRIVILEGES: &[(&str, &str)] = &[("roles_mapping", "")];
+const MYSQL_PRIVILEGES: &[(&str, &str)] = &[("global_grants", ""), ("role_edges", "TO_")];
 
 const ROUTINE: &[&str] = &["PROCEDURE", "FUNCTION", "PACKAGE"];
 
@@ -85,7 +96,10 @@ pub(super) async fn of_scope(
 ) -> Result<Fingerprint, server::Error> {
     let mut sum = Sum::new();
     match scope {
-        Scope::Accounts => sum.add(session.rows(ACCOUNTS).await?),
+        Scope::GrantTables => sum.add(session.rows(ACCOUNTS).await?),
+        Scope::Accounts { names, privileges } => {
+            add_accounts(session, names, privileges, &mut sum).await?;
+        }
         Scope::Database => sum.add(show_create(session, "DATABASE", &quote_name(database)).await?),
         Scope::Objects(kind, names) => {
             for name in names {
@@ -103,6 +117,34 @@ pub(super) async fn of_scope(
         }
     }
     Ok(format!("{SCOPED}{}", &sum.finish()[1..]))
+}
+
+/// Reads the tables, because SHOW GRANTS may order a list of columns differently after a restart.
+async fn add_accounts(
+    session: &mut Session,
+    names: Vec<AccountName>,
+    privileges: bool,
+    sum: &mut Sum,
+) -> Result<(), server::Error> {
+    // A name without a host has `%`, or none if it is a MariaDB role.
+    let (mut users, mut hosts) = (Vec::new(), BTreeSet::from([quote("%"), quote("")]));
+    for AccountName { user, host } in names {
+        users.push(quote(&user));
+        let host = host.unwrap_or_default();
+        hosts.extend([quote(&host.to_ascii_lowercase()), quote(&host)]);
+    }
+    let (users, hosts) = (users.join(","), Vec::from_iter(hosts).join(","));
+    let (accounts, of_flavor) = match session.family() {
+        Family::Mariadb => (("global_priv", ""), MARIADB_PRIVILEGES),
+        Family::Mysql => (("user", ""), MYSQL_PRIVILEGES),
+    };
+    let others = PRIVILEGES.iter().chain(of_flavor).filter(|_| privileges);
+    let tables: Vec<(&str, &str)> = std::iter::once(accounts).chain(others.copied()).collect();
+    for (table, to) in tables {
+        let filter = format!("{to}Host IN ({hosts}) AND {to}User IN ({users})");
+        sum.add(session.rows(format!("SELECT * FROM mysql.{table} WHERE {filter}")).await?);
+    }
+    Ok(())
 }
 
 async fn definition(

@@ -10,8 +10,9 @@ use plimsoll_node::cluster::causes;
 use plimsoll_node::explain::Code;
 
 use super::binlog_end::SYNTAX;
-use super::{Error, Row, Session, quote, quote_bytes, quote_name, session_state, text};
+use super::{Error, Family, Row, Session, quote, quote_bytes, quote_name, session_state, text};
 
+const AS_REPLICA: [&str; 2] = ["DISABLE ON REPLICA", "DISABLE ON SLAVE"];
 const ENABLED: &str = "STATUS = 'ENABLED'";
 /// A one-time event that has run is dropped, which replicates, or with ON COMPLETION PRESERVE disabled, which does
 /// not. Enabling that one would run it again.
@@ -37,7 +38,34 @@ pub async fn set_scheduler(session: &mut Session, on: bool) -> Result<(), Error>
 /// Marks all enabled events as a replica's.
 #[doc(hidden)]
 pub async fn suspend(session: &mut Session) -> Result<(), Error> {
-    alter_all(session, ENABLED, &["DISABLE ON REPLICA", "DISABLE ON SLAVE"]).await
+    alter_all(session, ENABLED, &AS_REPLICA).await
+}
+
+/// As [`suspend`], without listing the other events, unless this one has another name by now.
+#[doc(hidden)]
+pub async fn suspend_one(session: &mut Session, schema: &str, name: &str) -> Result<(), Error> {
+    let (table, schema_column, name_column) = match session.family() {
+        // Its information_schema reads every event, whatever the condition.
+        Family::Mariadb => ("mysql.event", "db", "name"),
+        Family::Mysql => ("information_schema.EVENTS", "EVENT_SCHEMA", "EVENT_NAME"),
+    };
+    let sql = format!(
+        "SELECT {schema_column}, {name_column}, DEFINER, SQL_MODE, CHARACTER_SET_CLIENT, COLLATION_CONNECTION, \
+         STATUS FROM {table} WHERE {schema_column} = {} AND {name_column} = {}",
+        quote(schema),
+        quote(name)
+    );
+    match session.rows(sql).await {
+        Err(error) if error.number().is_none() => Err(error),
+        Ok(found) if found.len() == 1 => match text(&found[0], 6).as_str() {
+            "ENABLED" => {
+                let altered = alter(session, &found[0], &AS_REPLICA).await;
+                unless_refused(altered, &format!("{schema}.{name}"))
+            }
+            _ => Ok(()),
+        },
+        _ => suspend(session).await,
+    }
 }
 
 /// Enables the events that were enabled at the previous source.

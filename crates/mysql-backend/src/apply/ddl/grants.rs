@@ -31,7 +31,7 @@ impl Account {
         let grantor = quote(&format!("{}@{}", self.user, self.host));
         let sql = format!(
             "UPDATE mysql.{table} SET Grantor={grantor},Timestamp=Timestamp \
-             WHERE CAST(Grantor AS BINARY)=CAST(USER() AS BINARY) AND {condition}"
+             WHERE Grantor=USER() AND {condition}"
         );
         session.execute_unbounded(sql).await.map(drop)
     }

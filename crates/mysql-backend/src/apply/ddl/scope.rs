@@ -16,12 +16,21 @@ const UNSHOWN: [[&str; 2]; 3] =
 
 #[derive(Debug, PartialEq, Eq)]
 pub(in crate::apply) enum Scope {
-    /// The grant tables.
-    Accounts,
+    /// The whole grant tables.
+    GrantTables,
+    /// The rows of these accounts. Only a REVOKE needs their `privileges`: a repeated GRANT changes nothing.
+    Accounts { names: Vec<AccountName>, privileges: bool },
     /// Objects of one kind, as SHOW CREATE calls it.
     Objects(&'static str, Vec<Name>),
     /// The event's database, which is the statement's object.
     Database,
+}
+
+/// An account or a role.
+#[derive(Debug, PartialEq, Eq)]
+pub(in crate::apply) struct AccountName {
+    pub user: String,
+    pub host: Option<String>,
 }
 
 impl Scope {
@@ -31,7 +40,9 @@ impl Scope {
             return None;
         }
         if statement.is_about_accounts() || statement.does(&DEFINING, &["SERVER"]) {
-            return Some(Scope::Accounts);
+            let privileges = statement.is(statement.verb, &["REVOKE"]);
+            let named = accounts(statement).map(|names| Scope::Accounts { names, privileges });
+            return Some(named.unwrap_or(Scope::GrantTables));
         }
         if statement.does(&DEFINING, &DATABASE) {
             return Some(Scope::Database);
@@ -58,6 +69,46 @@ impl Scope {
             || statement.is(statement.verb, &["RENAME"]) && keeps_all_names(&tables, database);
         (!is_hidden).then_some(Scope::Objects("TABLE", tables))
     }
+}
+
+/// The accounts that a statement changes, and perhaps some roles that it only mentions. `None` if the text does not
+/// tell, and for RENAME USER, which can swap two accounts.
+fn accounts(statement: &Statement<'_>) -> Option<Vec<AccountName>> {
+    let first = if statement.does(&DEFINING, &["USER", "ROLE"]) {
+        statement.object_name().at.start
+    } else if statement.is(statement.verb, &["GRANT", "REVOKE", "SET"]) {
+        let before = ["TO", "FROM", "FOR"];
+        let before =
+            if statement.is(statement.verb, &["SET"]) { &before[..] } else { &before[..2] };
+        statement.find(statement.verb, before)? + 1
+    } else {
+        return None;
+    };
+    let others =
+        (first..statement.len()).filter(|&at| statement.is_symbol(at, b',')).map(|at| at + 1);
+    std::iter::once(first).chain(others).map(|at| account(statement, at)).collect()
+}
+
+fn account(statement: &Statement<'_>, at: usize) -> Option<AccountName> {
+    if statement.is(at, &["CURRENT_USER", "CURRENT_ROLE", "SESSION_USER", "USER", "PUBLIC"]) {
+        return None;
+    }
+    // MySQL's grant tables do not all store other characters in the same way.
+    let ascii = |name: Vec<u8>| String::from_utf8(name).ok().filter(|name| name.is_ascii());
+    let user = ascii(statement.value(at))?;
+    if !statement.is_symbol(at + 1, b'@') {
+        return Some(AccountName { user, host: None });
+    }
+    // Without quotes, a host such as 10.0.0.1 is several tokens.
+    let rest = statement.sql.get(statement.span(at + 1..at + 2).end..)?;
+    let bare = rest.iter().take_while(|byte| byte.is_ascii_alphanumeric() || b"._$".contains(byte));
+    let (bare, after) = rest.split_at(bare.count());
+    let host = match after.first() {
+        Some(b'\'' | b'"' | b'`') if bare.is_empty() => statement.value(at + 2),
+        Some(byte) if !byte.is_ascii() => return None,
+        _ => bare.to_vec(),
+    };
+    Some(AccountName { user, host: Some(ascii(host)?) })
 }
 
 /// Equal for any two names that a server may take for the same, in any character set.
@@ -120,6 +171,12 @@ mod tests {
                 let database = one.database.as_deref().unwrap_or(b"d");
                 format!("{text} {}.{}", database.escape_ascii(), one.name.escape_ascii())
             }),
+            Some(Scope::Accounts { names, privileges }) => {
+                let kind = if privileges { "privileges" } else { "accounts" };
+                names.iter().fold(kind.to_owned(), |text, one| {
+                    format!("{text} {}@{}", one.user, one.host.as_deref().unwrap_or("?"))
+                })
+            }
             other => format!("{other:?}"),
         }
     }
@@ -137,7 +194,17 @@ mod tests {
             ("DROP TRIGGER IF EXISTS g", "TRIGGER d.g"),
             ("DROP PACKAGE BODY s.p", "PACKAGE BODY s.p"),
             ("DROP SCHEMA s", "Some(Database)"),
-            ("RENAME USER a TO b", "Some(Accounts)"),
+            ("CREATE USER IF NOT EXISTS a IDENTIFIED BY 'x,y', 'b c'@'%'", "accounts a@? b c@%"),
+            ("DROP USER a@10.0.0.1,`b`@db.example", "accounts a@10.0.0.1 b@db.example"),
+            ("GRANT SELECT (a, b), INSERT ON d.to TO u@h WITH GRANT OPTION", "accounts u@h"),
+            ("REVOKE ADMIN OPTION FOR r FROM u, v", "privileges u@? v@?"),
+            ("SET PASSWORD FOR 'u'@'h'='*00'", "accounts u@h"),
+            ("SET DEFAULT ROLE r, s TO u", "accounts u@?"),
+            ("REVOKE SELECT ON d.* FROM u, CURRENT_USER", "Some(GrantTables)"),
+            ("DROP USER 'né'", "Some(GrantTables)"),
+            ("SET PASSWORD = 'x'", "Some(GrantTables)"),
+            ("RENAME USER a TO b", "Some(GrantTables)"),
+            ("DROP SERVER s", "Some(GrantTables)"),
         ] {
             assert_eq!(scope(sql), expected, "{sql}");
         }
