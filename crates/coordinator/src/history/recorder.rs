@@ -19,6 +19,8 @@ use crate::seat::{Seat, Term};
 use crate::store::Configured;
 
 const RETRY: Duration = Duration::from_secs(10);
+/// A term often begins with an election in etcd, which fails a read once. The pause then doubles up to [`RETRY`].
+const FIRST_RETRY: Duration = Duration::from_millis(100);
 /// How long a write waits for a change of source to finish, so that it does not compete for the disk.
 const DEFER_MAX: Duration = Duration::from_secs(5);
 
@@ -60,6 +62,7 @@ async fn next_term(seats: &mut watch::Receiver<Seat>) -> Option<Arc<Term>> {
 }
 
 async fn load(store: &Configured) -> History {
+    let mut pause = FIRST_RETRY;
     loop {
         match store.load_history().await {
             Ok(None) => return History::default(),
@@ -74,7 +77,8 @@ async fn load(store: &Configured) -> History {
                 warn!(code = %Code::EVENT_HISTORY, error = causes(&*error), "cannot read the event history");
             }
         }
-        sleep(RETRY).await;
+        sleep(pause).await;
+        pause = (pause * 2).min(RETRY);
     }
 }
 

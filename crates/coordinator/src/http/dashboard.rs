@@ -21,7 +21,7 @@ use crate::activity::Sample;
 use crate::history::HistoryEvent;
 
 /// How long a request waits for a new leader to read the history.
-const LOAD_WAIT: Duration = Duration::from_secs(1);
+const LOAD_WAIT: Duration = Duration::from_secs(3);
 
 pub(super) fn routes() -> Router<Arc<Api>> {
     Router::new()
