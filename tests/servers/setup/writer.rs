@@ -1,6 +1,7 @@
 //! An application that keeps inserting into one server, through its restarts.
 
 use std::path::Path;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use mysql_async::OptsBuilder;
@@ -12,6 +13,9 @@ use super::host::{Host, PATIENCE};
 use crate::support::{Result, ensure, sql, wait};
 
 const PAUSE: Duration = Duration::from_millis(50);
+
+/// Shared, so that a test's next writer does not first fail on every row of the earlier ones.
+static NEXT_ID: AtomicU32 = AtomicU32::new(1);
 
 /// What the source holds before Plimsoll is set up.
 pub const EXISTING_DATA: &str = "CREATE DATABASE shop; \
@@ -38,7 +42,8 @@ impl Writer {
         let (record, acknowledged) = watch::channel(Vec::new());
         task.spawn(async move {
             let mut session = None;
-            for id in 1.. {
+            loop {
+                let id = NEXT_ID.fetch_add(1, Ordering::Relaxed);
                 tokio::time::sleep(PAUSE).await;
                 if session.is_none() {
                     session = sql::open(options.clone()).await.ok();
