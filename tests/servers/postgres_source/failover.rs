@@ -3,13 +3,15 @@
 use std::fs;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
 
+use plimsoll_driver::send;
+
 use super::commit::waiting_commit;
 use crate::support::operator::{self, start};
 use crate::support::postgres::{connect, expect};
 use crate::support::postgres_source::{Cluster, config, on_postgres};
 use crate::support::{Context, Result, Signal, ensure};
 
-on_postgres!(nothing_is_lost, nothing_is_lost_on_18);
+on_postgres!(nothing_is_lost, nothing_is_lost_on_18, status_shows_what_a_promotion_has_left);
 
 const COUNT: &str = "SELECT count(*) FROM orders";
 
@@ -39,6 +41,28 @@ async fn fail_over_and_back(version: &[&str]) -> Result<()> {
     for name in ["s1", "s2"] {
         cluster.amcheck(name).await?;
     }
+    cluster.end().await
+}
+
+async fn status_shows_what_a_promotion_has_left() -> Result<()> {
+    let cluster = Cluster::start_with_witness(&["--promote", "auto"]).await?;
+    operator::promotable(&cluster, "s2").await?;
+    let startup = "SELECT pid FROM pg_stat_activity WHERE backend_type = 'startup'";
+    let startup: u32 = cluster.rows("s2", startup).await?.concat().parse()?;
+    send(startup, Signal::Stop)?;
+    let shown = async {
+        let load = "CREATE TABLE orders AS SELECT generate_series(1, 100000) AS id";
+        cluster.primary().await?.batch_execute(load).await?;
+        cluster.signal("s1", Signal::Kill).await?;
+        operator::alarm(&cluster, "PLM748", "MiB more WAL").await
+    };
+    let shown = shown.await;
+    send(startup, Signal::Continue)?;
+    shown?;
+    cluster.protected("s1").await?;
+    expect(&cluster.primary().await?, COUNT, &["100000"]).await?;
+    operator::status(&cluster, "PLM748 is over", |now| !now.to_string().contains("PLM748")).await?;
+    cluster.restart("s1").await?;
     cluster.end().await
 }
 

@@ -50,6 +50,8 @@ fn report(parts: &CoordinatorParts) -> Report {
         alarms.push(Coded::new(Code::DISK_FULL, text));
     }
     alarms.extend(parts.doors.warnings());
+    let is_promoting = state.role == MemberRole::Source && !state.serving;
+    alarms.extend(state.slow_promotion.clone().filter(|_| is_promoting));
     let (protection, reasons) = state.protection().unzip();
     let follows = state.role == MemberRole::Replica;
     let applying = *parts.shared.applying.borrow();

@@ -64,6 +64,7 @@ impl Shared {
             postgres: None,
             eligibility: Decision::default(),
             locked: None,
+            slow_promotion: None,
             reaches: None,
             former: false,
             goes_on: None,

@@ -47,6 +47,9 @@ pub(crate) struct AgentState {
     /// The lock that keeps the server from taking writes, and its holder.
     #[serde(skip)]
     pub locked: Option<String>,
+    /// PLM748, while a PostgreSQL standby that is being promoted has WAL to replay.
+    #[serde(skip)]
+    pub slow_promotion: Option<Coded>,
     /// Whether a doubted source's server answers here.
     #[serde(skip)]
     pub reaches: Option<bool>,

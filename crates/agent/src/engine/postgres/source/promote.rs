@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use plimsoll_node::explain::{Code, Coded};
 use plimsoll_postgres::capture::LogEnd;
 use plimsoll_postgres::facts::State;
 use plimsoll_postgres::session::{CONFLICT, Session};
@@ -21,24 +22,37 @@ const PROGRESS_EVERY: Duration = Duration::from_secs(2);
 /// Tells the coordinator while the server receives or replays WAL, until it is writable.
 pub(super) async fn report_progress(Protection { parts, server }: Protection) {
     let (mut received, mut replayed) = (0, 0);
+    let show = |alarm| parts.shared.change(|state| state.slow_promotion = alarm);
+    show(None);
     loop {
         sleep(PROGRESS_EVERY).await;
         if parts.shared.now().serving {
-            return;
+            return show(None);
         }
         // The standby reports nothing after `pg_promote`, and replays the rest then.
         let read = async { State::read(&Session::connect(server.config()).await?).await };
         let state = Box::pin(read).await.ok().filter(|state| state.in_recovery);
-        let standby = server.standby.borrow();
-        let now = (
-            standby.flushed.max(received),
-            state.map_or(standby.replayed, |state| state.lsn).max(replayed),
-        );
+        let (position, standby) = (state.map(|state| state.lsn), server.standby.borrow().clone());
+        let now =
+            (standby.flushed.max(received), position.unwrap_or(standby.replayed).max(replayed));
+        let advanced = if replayed == 0 { 0 } else { now.1 - replayed };
+        show(position.and_then(|position| replay_alarm(now.0.saturating_sub(position), advanced)));
         if now != (received, replayed) {
             (received, replayed) = now;
             parts.shared.promotion_advanced();
         }
     }
+}
+
+/// `left` and `advanced` are bytes of WAL, the latter replayed within [`PROGRESS_EVERY`].
+fn replay_alarm(left: u64, advanced: u64) -> Option<Coded> {
+    let (mebibytes, seconds) =
+        (left >> 20, (left * PROGRESS_EVERY.as_secs()).checked_div(advanced));
+    let time = seconds.map(|seconds| format!(", in about {seconds} s")).unwrap_or_default();
+    let text = format!(
+        "this standby is being promoted, and takes writes after replaying {mebibytes} MiB more WAL{time}"
+    );
+    (mebibytes > 0).then(|| Coded::new(Code::SLOW_FAILOVER, text))
 }
 
 /// Refuses a server that cannot continue the log.
