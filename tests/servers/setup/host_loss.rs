@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use super::host::{Host, PATIENCE, READY, Site, with_logs};
 use super::until_status;
 use super::writer::{self, Writer};
+use crate::support::network::Cable;
 use crate::support::{Context, Family, Result, ensure, on_one_family, sql, wait};
 
 on_one_family!(mariadb, Mariadb, the_cluster_survives_the_loss_of_each_host);
@@ -216,6 +217,8 @@ async fn the_secret_is_rotated(hosts: &[Host<'_>; 3]) -> Result<()> {
 }
 
 async fn two_hosts_are_lost([db1, db2, db3]: &mut [Host<'_>; 3]) -> Result<()> {
+    // At once: killing db2's processes can take long enough for a failover with db3.
+    db3.set_cable(Cable::Cut);
     db2.power_off().await?;
     db3.power_off().await?;
     wait::until("status says what to do", PATIENCE, async || {
