@@ -52,7 +52,13 @@ fn successor(
         Some(to) => choose::not_ready(&to, board, now, false),
         None => chosen.why_not.clone(),
     };
+    let source_runs = board.member(&state.source).is_some_and(|entry| entry.live(now));
     match why_not {
+        Some(why) if source_runs => Err(format!(
+            "{} cannot be promoted now: {why}. The source is {}, and its agent runs: if only the quorum is \
+             missing, use `plimsoll quorum degrade`",
+            chosen.member, state.source
+        )),
         Some(why) => Err(format!("{} cannot be promoted now: {why}", chosen.member)),
         None => Ok(chosen.member.clone()),
     }
