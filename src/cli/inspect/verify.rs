@@ -186,14 +186,15 @@ fn one_round(
 ) -> anyhow::Result<()> {
     let opened = Opened::open(source, replicas, args.wait).map_err(told)?;
     ledger.round(opened.at);
-    let catalogs = match opened.catalogs(&args.tables) {
-        Ok(catalogs) => catalogs,
-        Err(why) if why.again => {
-            ledger.broken(why);
-            return Ok(());
-        }
-        Err(why) => return Err(told(why).into()),
-    };
+    let catalogs =
+        match progress.during("reading the definitions", || opened.catalogs(&args.tables)) {
+            Ok(catalogs) => catalogs,
+            Err(why) if why.again => {
+                ledger.broken(why);
+                return Ok(());
+            }
+            Err(why) => return Err(told(why).into()),
+        };
     for (replica, why) in opened.left_out.iter().chain(&catalogs.failed) {
         ledger.lost(replica, why);
     }

@@ -4,7 +4,7 @@ use std::fmt::Display;
 use std::io::{self, Write};
 use std::time::{Duration, Instant};
 
-const PROGRESS_EVERY: Duration = Duration::from_secs(10);
+pub(crate) const PROGRESS_EVERY: Duration = Duration::from_secs(10);
 
 /// Prints a line of a command that changes the cluster. A closed pipe is ignored: `| head -1` must
 /// not stop the change halfway and report success.

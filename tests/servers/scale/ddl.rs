@@ -85,6 +85,14 @@ async fn a_statement_reads_no_other_tenant(family: Family) -> Result<()> {
         costs == [[11, 0]; 2],
         "definitions and grant tables read, with 2 and 20 tenants: {costs:?}"
     );
+
+    let before = read().await?;
+    let verified = verify::verify(&play, &["--table", "shop2.t", "--table", "shop3.t"]).await?;
+    let definitions = read().await?[0] - before[0];
+    ensure!(
+        verified.code == Some(0) && definitions == 2,
+        "{definitions} definitions read: {verified:?}"
+    );
     compare::all_equal(&play).await?;
     play.end().await
 }

@@ -1,8 +1,8 @@
 //! What exists at a server: definitions, and the tables with their columns and keys.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 
-use plimsoll_mysql::server::{Family, Session};
+use plimsoll_mysql::server::{Family, Session, quote};
 
 use super::Error;
 use super::column::quoted;
@@ -62,32 +62,48 @@ struct Listed {
     estimate: u64,
 }
 
-/// Reads everything, in the session's snapshot as far as the server gives definitions by it.
-pub(super) async fn read(session: &mut Session) -> Result<Catalog, Error> {
+/// Reads everything, or `only` these tables, in the session's snapshot as far as the server gives definitions by it.
+pub(super) async fn read(session: &mut Session, only: &[TableName]) -> Result<Catalog, Error> {
     let mut objects = Vec::new();
-    for (kind, query) in OTHERS {
+    for (kind, query) in OTHERS.iter().copied().filter(|_| only.is_empty()) {
         for row in texts(session, &format!("{query} NOT IN {SYSTEM}")).await? {
             let [schema, name, definition] = fields(row);
             let name = if name.is_empty() { schema } else { format!("{schema}.{name}") };
             objects.push(Object { kind, name, definition });
         }
     }
-    let listed = listed(session).await?;
+    // One at a time: MariaDB opens every table unless the condition is an equality.
+    let user = format!("TABLE_SCHEMA NOT IN {SYSTEM}");
+    let one = |table: &TableName| {
+        format!(
+            "{user} AND TABLE_SCHEMA={} AND TABLE_NAME={}",
+            quote(&table.schema),
+            quote(&table.name)
+        )
+    };
+    let only: BTreeSet<&TableName> = only.iter().collect();
+    let filters: Vec<String> =
+        if only.is_empty() { vec![user.clone()] } else { only.into_iter().map(one).collect() };
+    let (mut all_listed, mut all_columns, mut all_keys) =
+        (Vec::new(), BTreeMap::new(), BTreeMap::new());
+    for filter in &filters {
+        all_listed.extend(listed(session, filter).await?);
+        all_columns.extend(columns(session, filter).await?);
+        all_keys.extend(keys(session, filter).await?);
+    }
     let transactional: HashSet<String> =
         texts(session, "SELECT ENGINE FROM information_schema.ENGINES WHERE TRANSACTIONS='YES'")
             .await?
             .into_iter()
             .flatten()
             .collect();
-    let mut columns = columns(session).await?;
-    let mut keys = keys(session).await?;
     let mut tables = Vec::new();
-    for listed in listed {
+    for listed in all_listed {
         let what = if listed.sequence { ObjectKind::Sequence } else { ObjectKind::Table };
         let definition = definition(session, &listed).await?;
         objects.push(Object { kind: what, name: listed.name.to_string(), definition });
-        let typed = columns.remove(&listed.name).unwrap_or_default();
-        let key = keys.remove(&listed.name).unwrap_or_default();
+        let typed = all_columns.remove(&listed.name).unwrap_or_default();
+        let key = all_keys.remove(&listed.name).unwrap_or_default();
         let (key, primary) = chosen(&key, &typed);
         tables.push(Table {
             key,
@@ -103,11 +119,11 @@ pub(super) async fn read(session: &mut Session) -> Result<Catalog, Error> {
     Ok(Catalog { objects, tables })
 }
 
-async fn listed(session: &mut Session) -> Result<Vec<Listed>, Error> {
+async fn listed(session: &mut Session, filter: &str) -> Result<Vec<Listed>, Error> {
     let sql = format!(
         "SELECT TABLE_SCHEMA,TABLE_NAME,TABLE_TYPE,ENGINE,TABLE_ROWS FROM information_schema.TABLES \
          WHERE TABLE_TYPE IN ('BASE TABLE','SEQUENCE','SYSTEM VERSIONED') \
-         AND TABLE_SCHEMA NOT IN {SYSTEM} ORDER BY BINARY TABLE_SCHEMA, BINARY TABLE_NAME"
+         AND {filter} ORDER BY BINARY TABLE_SCHEMA, BINARY TABLE_NAME"
     );
     let one = |row| {
         let [schema, name, kind, engine, rows] = fields(row);
@@ -151,12 +167,15 @@ struct Typed {
     digested: bool,
 }
 
-async fn columns(session: &mut Session) -> Result<BTreeMap<TableName, Vec<Typed>>, Error> {
+async fn columns(
+    session: &mut Session,
+    filter: &str,
+) -> Result<BTreeMap<TableName, Vec<Typed>>, Error> {
     let family = session.family();
     let sql = format!(
         "SELECT TABLE_SCHEMA,TABLE_NAME,COLUMN_NAME,DATA_TYPE,CHARACTER_OCTET_LENGTH,\
          CHARACTER_SET_NAME,EXTRA FROM information_schema.COLUMNS \
-         WHERE TABLE_SCHEMA NOT IN {SYSTEM} ORDER BY TABLE_SCHEMA,TABLE_NAME,ORDINAL_POSITION"
+         WHERE {filter} ORDER BY TABLE_SCHEMA,TABLE_NAME,ORDINAL_POSITION"
     );
     let mut tables: BTreeMap<TableName, Vec<Typed>> = BTreeMap::new();
     for row in texts(session, &sql).await? {
@@ -176,10 +195,10 @@ async fn columns(session: &mut Session) -> Result<BTreeMap<TableName, Vec<Typed>
 /// Unique indexes by name, each with its columns in order; `None` for a column that gives no chunks.
 type Indexes = BTreeMap<String, Vec<Option<String>>>;
 
-async fn keys(session: &mut Session) -> Result<BTreeMap<TableName, Indexes>, Error> {
+async fn keys(session: &mut Session, filter: &str) -> Result<BTreeMap<TableName, Indexes>, Error> {
     let sql = format!(
         "SELECT TABLE_SCHEMA,TABLE_NAME,INDEX_NAME,COLUMN_NAME,SUB_PART,NULLABLE \
-         FROM information_schema.STATISTICS WHERE NON_UNIQUE=0 AND TABLE_SCHEMA NOT IN {SYSTEM} \
+         FROM information_schema.STATISTICS WHERE NON_UNIQUE=0 AND {filter} \
          ORDER BY TABLE_SCHEMA,TABLE_NAME,INDEX_NAME,SEQ_IN_INDEX"
     );
     let mut tables: BTreeMap<TableName, Indexes> = BTreeMap::new();

@@ -52,7 +52,13 @@ impl Reading {
     /// # Errors
     /// [`Error::Changed`]; the server's.
     pub async fn catalog(&mut self) -> Result<Catalog, Error> {
-        let found = catalog::read(&mut self.session).await;
+        self.catalog_of(&[]).await
+    }
+
+    /// As [`Reading::catalog`], of `only` these tables if there are any.
+    #[doc(hidden)]
+    pub async fn catalog_of(&mut self, only: &[TableName]) -> Result<Catalog, Error> {
+        let found = catalog::read(&mut self.session, only).await;
         self.let_go().await?;
         let found = found?;
         let named = |table: &Table| (table.name.clone(), table.clone());

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use plimsoll_mysql_to_postgres::verify as postgres;
 use serde::de::DeserializeOwned;
 
@@ -11,7 +12,7 @@ use crate::cluster::causes;
 use crate::explain::Code;
 use crate::http::{Answer, Client};
 use crate::verify::{
-    Ask, Chunk, Nothing, Range, Reader, Refusal, Request, RowPrint, Rows, TableName,
+    Ask, Catalog, Chunk, Nothing, Range, Reader, Refusal, Request, RowPrint, Rows, TableName,
 };
 
 /// A digest of a large table without a key is one request.
@@ -48,6 +49,22 @@ impl Member {
     pub fn ask<A: DeserializeOwned>(&self, ask: Ask) -> Result<A, Failure> {
         let request = Request { id: self.id.clone(), ask };
         self.post("/v1/verify", &request, within(&request.ask))
+    }
+
+    /// The catalog, with at least `only` these tables if there are any.
+    pub fn catalog(&self, only: &[TableName]) -> Result<Catalog, Failure> {
+        let names: Vec<String> = only.iter().map(TableName::to_string).collect();
+        if !names.is_empty() && !names.iter().any(|name| name.contains(',')) {
+            let list = names.join(",");
+            let path =
+                format!("/v1/verify?tables={}", utf8_percent_encode(&list, NON_ALPHANUMERIC));
+            let request = Request { id: self.id.clone(), ask: Ask::Catalog };
+            // An agent before 0.2.0 refuses the parameter, and any agent a very long list.
+            if let Ok(catalog) = self.post(&path, &request, WITHIN) {
+                return Ok(catalog);
+            }
+        }
+        self.ask(Ask::Catalog)
     }
 
     /// Has a replica's agent store the result, which decides about promotion and reads.

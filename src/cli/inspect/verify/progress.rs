@@ -1,9 +1,12 @@
 //! Progress on standard error: a bar on a terminal, otherwise one line per table.
 
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::time::Instant;
+
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 
 use super::ledger::Verdict;
-use crate::cli::terminal::output::note;
+use crate::cli::terminal::output::{PROGRESS_EVERY, note};
 
 /// Counts the rows compared. The bar is cleared when this is dropped.
 pub(super) struct Progress {
@@ -25,6 +28,25 @@ impl Progress {
     pub fn expect(&self, rows: u64) {
         self.bar.reset();
         self.bar.set_length(rows);
+    }
+
+    /// Runs `work`, and says every ten seconds that it is still `doing` it.
+    pub fn during<T>(&self, doing: &str, work: impl FnOnce() -> T) -> T {
+        let (running, ended) = mpsc::channel::<()>();
+        let began = Instant::now();
+        std::thread::scope(|scope| {
+            scope.spawn(move || {
+                while self.shown
+                    && ended.recv_timeout(PROGRESS_EVERY) == Err(RecvTimeoutError::Timeout)
+                {
+                    self.bar.suspend(|| {
+                        note(format!("still {doing} ({} s)", began.elapsed().as_secs()))
+                    });
+                }
+            });
+            let _running = running;
+            work()
+        })
     }
 
     pub fn table(&self, name: &str) {

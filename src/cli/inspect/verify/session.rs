@@ -61,7 +61,7 @@ impl Opened {
 
     /// Reads what exists everywhere and compares it; of `only` these tables, if there are any.
     pub fn catalogs(&self, only: &[TableName]) -> Result<Catalogs, Failure> {
-        let ask = |member: &Member| member.ask::<Catalog>(Ask::Catalog);
+        let ask = |member: &Member| member.catalog(only);
         let everyone = [&self.source].into_iter().chain(&self.replicas).cloned().collect();
         let mut read = at_once(everyone, ask).into_iter();
         let Some((_, source)) = read.next() else { unreachable!("the source is the first") };

@@ -17,6 +17,7 @@ use crate::engine::mysql::eligibility::findings::Verified;
 use crate::engine::mysql::http::adopt::Adopt;
 use crate::engine::mysql::http::feed::{Acknowledged, Asked};
 use crate::engine::mysql::http::rewind::{Rewind, RewindAnswer};
+use crate::engine::mysql::http::verify::Only;
 use crate::engine::mysql::rejoin::evidence::Evidence;
 use crate::engine::mysql::rejoin::{held_tail, replay};
 use crate::engine::native::request::{Ask as NativeAsk, Done as NativeDone, Place as NativePlace};
@@ -166,6 +167,10 @@ fn migration(api: &mut Api) {
 fn verification(api: &mut Api) {
     api.post("/v1/verify", "verify", "Run one step of a data comparison")
         .details("Used by `plimsoll verify`. Each request renews the run's lease.")
+        .query::<Only>(&[(
+            "tables",
+            "For `catalog`: only these tables, such as `shop.orders,shop.items`.",
+        )])
         .body::<verify::Request>(true)
         .json::<verify::Held>(200, "Depends on `do`.")
         .json::<verify::Snapshot>(200, "")

@@ -3,13 +3,14 @@
 use std::time::Duration;
 
 use axum::Json;
-use axum::extract::State;
+use axum::extract::{Query, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use plimsoll_mysql_backend::verify::{
-    Ask, Error, Held, Nothing, Reading, Refusal, Request, Rows, Snapshot,
+    Ask, Error, Held, Nothing, Reading, Refusal, Request, Rows, Snapshot, TableName,
 };
 use plimsoll_node::cluster::{ErrorClass, causes};
+use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, de};
 use serde_json::value::RawValue;
 
@@ -51,11 +52,26 @@ fn unknown_field<'a>(given: &'a serde_json::Value, known: &serde_json::Value) ->
     })
 }
 
+/// The query string.
+#[derive(Deserialize, JsonSchema)]
+pub(crate) struct Only {
+    tables: Option<String>,
+}
+
+impl Only {
+    fn tables(&self) -> Vec<TableName> {
+        let names = self.tables.iter().flat_map(|list| list.split(','));
+        let names = names.map(|name| name.split_once('.').unwrap_or((name, "")));
+        names.map(|(schema, name)| TableName { schema: schema.into(), name: name.into() }).collect()
+    }
+}
+
 pub(super) async fn verify(
     State(parts): State<MysqlParts>,
+    Query(only): Query<Only>,
     Json(Exact(Request { id, ask })): Json<Exact>,
 ) -> Response {
-    match Box::pin(answer(&parts.verify(), &id, ask)).await {
+    match Box::pin(answer(&parts.verify(), &id, ask, &only)).await {
         Ok(answer) => answer,
         Err(error) => {
             let again = matches!(error, Error::Changed { .. });
@@ -69,7 +85,7 @@ pub(super) async fn verify(
     }
 }
 
-async fn answer(parts: &VerifyParts, id: &str, ask: Ask) -> Result<Response, Error> {
+async fn answer(parts: &VerifyParts, id: &str, ask: Ask, only: &Only) -> Result<Response, Error> {
     let member = parts.config.name.as_str();
     Ok(match ask {
         Ask::Hold => json(Held { at: hold(parts, id).await? }),
@@ -93,7 +109,7 @@ async fn answer(parts: &VerifyParts, id: &str, ask: Ask) -> Result<Response, Err
             let mut slot = slot.lock().await;
             let no_snapshot = || Error::NoSnapshot { member: member.to_owned() };
             let mut reading = slot.take().ok_or_else(no_snapshot)?;
-            let answer = read(&mut reading, ask).await;
+            let answer = read(&mut reading, ask, only).await;
             let lost = matches!(&answer, Err(error) if error.class() == ErrorClass::Reconnect);
             *slot = Some(reading).filter(|_| !lost);
             answer?
@@ -101,11 +117,11 @@ async fn answer(parts: &VerifyParts, id: &str, ask: Ask) -> Result<Response, Err
     })
 }
 
-async fn read(reading: &mut Reading, ask: Ask) -> Result<Response, Error> {
+async fn read(reading: &mut Reading, ask: Ask, only: &Only) -> Result<Response, Error> {
     Ok(match ask {
         Ask::Chunk { table, range, rows } => json(reading.chunk(&table, &range, rows).await?),
         Ask::Rows { table, range } => json(Rows { rows: reading.rows(&table, &range).await? }),
-        _ => json(reading.catalog().await?),
+        _ => json(reading.catalog_of(&only.tables()).await?),
     })
 }
 
