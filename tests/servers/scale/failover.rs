@@ -13,7 +13,7 @@ use crate::support::{
 };
 
 on_both_families!(
-    a_failover_repeats_no_work, writes_do_not_wait_for_many_events;
+    a_failover_repeats_no_work, writes_do_not_wait_for_many_events, idle_readers_do_not_prevent_a_failover;
     mariadb: a_blocked_successor_is_given_up
 );
 
@@ -99,6 +99,33 @@ async fn a_blocked_successor_is_given_up(family: Family) -> Result<()> {
         Ok(())
     })
     .await?;
+    play.end().await
+}
+
+async fn idle_readers_do_not_prevent_a_failover(family: Family) -> Result<()> {
+    let play = with_large_table(family).await?;
+    let mut sessions = Vec::new();
+    for replica in play.replicas()? {
+        let (mut reader, bystander) =
+            (sql::connect(&replica).await?, sql::connect(&replica).await?);
+        reader.query_drop("BEGIN").await?;
+        reader.query_drop("SELECT * FROM d.gate").await?;
+        sessions.push((replica, reader, bystander));
+    }
+    sql::run(&play.source()?, &["ALTER TABLE d.gate ADD note INT"]).await?;
+    play.signal("s1", Signal::Kill).await?;
+    let status = operator::status(&play, "a replica takes writes", |now| {
+        now["source"] != "s1" && now["protection"] == "protected"
+    })
+    .await?;
+    for (replica, mut reader, mut bystander) in sessions {
+        let is_killed = reader.query_drop("ROLLBACK").await.is_err();
+        ensure!(is_killed == (status["source"] == replica.name), "{}: {is_killed}", replica.name);
+        bystander.query_drop("DO 1").await?;
+    }
+    let successor = play.server(&operator::protected(&play, "s1").await?)?;
+    sql::run(&successor, &["UPDATE d.gate SET note = 1"]).await?;
+    ensure!(given_up(&play).await? == 0);
     play.end().await
 }
 

@@ -1,6 +1,6 @@
 //! Finds locks that keep a server from taking writes, and the sessions that hold them.
 //!
-//! Probes request the lock that a write would, and change nothing. They work without the Performance
+//! Only a promotion ends a holder's session. Probes request the lock that a write would, and change nothing. They work without the Performance
 //! Schema, which is needed only to name the holder of a metadata lock with certainty.
 
 use std::time::Duration;
@@ -117,16 +117,9 @@ impl Lock {
             Lock::Applier(state) => format!("the applier is {state}"),
             Lock::Row => "the applier is waiting for a row lock".to_owned(),
         };
-        let select = format!(
-            "SELECT ID, USER, HOST FROM information_schema.PROCESSLIST \
-             WHERE ID NOT IN (CONNECTION_ID(), IFNULL({APPLIER}, 0)) AND IFNULL(STATE, '') NOT LIKE 'Waiting for%lock'"
-        );
-        for holders in self.holders() {
-            let rows =
-                optional(session, &format!("{select} AND ID IN ({holders}) ORDER BY ID")).await?;
-            if !rows.is_empty() {
-                return Ok(format!("{what}, held by {}", sessions(&rows, " and ")));
-            }
+        let rows = self.known_holders(session, &others()).await?;
+        if !rows.is_empty() {
+            return Ok(format!("{what}, held by {}", sessions(&rows, " and ")));
         }
         // The applier mostly waits for the oldest open transaction. A backup has connected recently.
         let oldest = match self {
@@ -136,15 +129,47 @@ impl Lock {
             }
             Lock::Backup | Lock::Table(..) => "",
         };
-        let sql = format!(
-            "{select} AND USER NOT IN ({}, 'system user', 'event_scheduler', 'unauthenticated user') \
-             AND COMMAND NOT LIKE 'Binlog%' ORDER BY {oldest} ID DESC",
-            quote(agent)
-        );
+        let sql = format!("{} ORDER BY {oldest} ID DESC", clients(agent));
         Ok(match optional(session, &sql).await?.as_slice() {
             [] => format!("{what}; see SHOW PROCESSLIST"),
             rows => format!("{what}, probably held by {}", sessions(rows, " or ")),
         })
+    }
+
+    pub fn is_metadata_lock(&self) -> bool {
+        matches!(self, Lock::Applier(state) if state.ends_with("metadata lock"))
+    }
+
+    /// Kills the clients that hold the lock, and names them. Where the server does not tell the holders, it kills
+    /// those with an idle transaction or a slow query.
+    pub async fn kill_holders(
+        &self,
+        session: &mut Session,
+        agent: &str,
+    ) -> Result<Option<String>, Error> {
+        let mut rows = self.known_holders(session, &clients(agent)).await?;
+        if rows.is_empty() && self.known_holders(session, &others()).await?.is_empty() {
+            let open = "(COMMAND = 'Sleep' OR TIME >= 2) \
+                        AND ID IN (SELECT trx_mysql_thread_id FROM information_schema.INNODB_TRX)";
+            rows = optional(session, &format!("{} AND {open}", clients(agent))).await?;
+        }
+        for row in &rows {
+            // It may have ended meanwhile.
+            optional(session, &format!("KILL CONNECTION {}", text(row, 0))).await?;
+        }
+        Ok((!rows.is_empty()).then(|| sessions(&rows, " and ")))
+    }
+
+    /// The rows of `select` that the server names as holders.
+    async fn known_holders(&self, session: &mut Session, select: &str) -> Result<Vec<Row>, Error> {
+        for holders in self.holders() {
+            let rows =
+                optional(session, &format!("{select} AND ID IN ({holders}) ORDER BY ID")).await?;
+            if !rows.is_empty() {
+                return Ok(rows);
+            }
+        }
+        Ok(Vec::new())
     }
 
     /// Queries for the holders' connection ids. Each works on some servers only.
@@ -182,6 +207,24 @@ impl Lock {
             ],
         }
     }
+}
+
+/// Selects the sessions that may be in the applier's way.
+fn others() -> String {
+    format!(
+        "SELECT ID, USER, HOST FROM information_schema.PROCESSLIST \
+         WHERE ID NOT IN (CONNECTION_ID(), IFNULL({APPLIER}, 0)) AND IFNULL(STATE, '') NOT LIKE 'Waiting for%lock'"
+    )
+}
+
+/// The same, without the server's own threads, binlog readers and the account `agent`.
+fn clients(agent: &str) -> String {
+    format!(
+        "{} AND USER NOT IN ({}, 'system user', 'event_scheduler', 'unauthenticated user') \
+         AND COMMAND NOT LIKE 'Binlog%'",
+        others(),
+        quote(agent)
+    )
 }
 
 fn sessions(rows: &[Row], separator: &str) -> String {

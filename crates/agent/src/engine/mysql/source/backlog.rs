@@ -1,9 +1,11 @@
-//! Tells the coordinator that a promotion makes progress, so that it is not given up during a long transaction.
+//! Tells the coordinator that a promotion makes progress, so that it is not given up during a long transaction,
+//! and ends the readers that keep it from applying DDL.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use plimsoll_mysql::server;
 use plimsoll_node::config::ServerConfig;
+use plimsoll_node::explain::Code;
 use wal::LogPoint;
 
 use crate::engine::mysql::health::stuck::CANARY;
@@ -13,12 +15,15 @@ use crate::engine::mysql::parts::MysqlParts;
 const PERIOD: Duration = Duration::from_millis(500);
 /// More sessions at one record mean that the transaction fails again and again.
 const SESSIONS_MAX: usize = 3;
+/// How long readers may hold up a promotion with a metadata lock. A replica without one would have been chosen first.
+const READERS_WAIT: Duration = Duration::from_secs(3);
 
 /// Runs until the server is writable.
 pub(super) async fn report_progress(parts: MysqlParts, server: ServerConfig) {
     let (mut highest, mut sessions, mut before) =
         (parts.shared.applying.borrow().applied, Vec::new(), None);
     let (former, mut end) = (parts.log.progress().borrow().promised, None);
+    let mut unblocked = Instant::now();
     loop {
         tokio::time::sleep(PERIOD).await;
         if parts.shared.now().serving {
@@ -33,12 +38,12 @@ pub(super) async fn report_progress(parts: MysqlParts, server: ServerConfig) {
         let now =
             parts.shared.applying.borrow().applied.min(end.or(log.written).map(|point| point.lsn));
         if now > highest {
-            (highest, sessions) = (now, Vec::new());
+            (highest, sessions, unblocked) = (now, Vec::new(), Instant::now());
             parts.shared.promotion_advanced();
             continue;
         }
         // A server that does not answer makes no progress.
-        let busy = busy_session(&parts, &server).await.unwrap_or_default();
+        let busy = busy_session(&parts, &server, &mut unblocked).await.unwrap_or_default();
         // Twice in a row, because an idle applier also sends a query now and then.
         let Some(id) = std::mem::replace(&mut before, busy).filter(|id| busy == Some(*id)) else {
             continue;
@@ -53,9 +58,11 @@ pub(super) async fn report_progress(parts: MysqlParts, server: ServerConfig) {
 }
 
 /// The id of the applier's session, if it runs a statement that waits neither for a lock nor for a full or hanging disk.
+/// `unblocked` is when it last did not wait for a metadata lock.
 async fn busy_session(
     parts: &MysqlParts,
     server: &ServerConfig,
+    unblocked: &mut Instant,
 ) -> Result<Option<u64>, server::Error> {
     // A session that was closed rolls back as `Killed`. An XA transaction is prepared in a session of its own.
     let sql = format!(
@@ -66,10 +73,18 @@ async fn busy_session(
         server::quote(&server.user)
     );
     let mut session = parts.monitor.slow.lock(server).await?;
-    let Some(id) = session.value(sql).await? else { return Ok(None) };
-    if locks::applier_wait(&mut session).await?.is_some() {
-        return Ok(None);
+    let id = session.value(sql).await?;
+    let lock = if id.is_some() { locks::applier_wait(&mut session).await? } else { None };
+    match lock.as_ref().filter(|lock| lock.is_metadata_lock()) {
+        None => *unblocked = Instant::now(),
+        Some(_) if unblocked.elapsed() < READERS_WAIT => {}
+        Some(lock) => {
+            if let Some(killed) = lock.kill_holders(&mut session, &server.user).await? {
+                tracing::warn!(code = %Code::REPLICA_BLOCKED, killed, "ended sessions because a metadata lock held up the promotion");
+            }
+        }
     }
+    let Some(id) = id.filter(|_| lock.is_none()) else { return Ok(None) };
     session.execute(CANARY).await?;
     Ok(id.parse().ok())
 }
