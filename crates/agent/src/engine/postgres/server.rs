@@ -43,6 +43,8 @@ pub(crate) struct Server {
     pub refused: watch::Sender<u64>,
     /// A new source knows its EpochStart to be committed before its own log does.
     pub committed: watch::Sender<Option<Lsn>>,
+    /// The WAL location up to which the latest promotion must replay.
+    pub replay_target: watch::Sender<u64>,
     /// An operator has asked for a rewind.
     pub retry: Arc<Notify>,
     socket_directory: PathBuf,
@@ -71,6 +73,7 @@ impl Server {
             stored: watch::Sender::new(stored.unwrap_or_default()),
             standby: watch::Sender::default(),
             refused: watch::Sender::default(),
+            replay_target: watch::Sender::new(0),
             committed: watch::Sender::default(),
             retry: Arc::default(),
             closed: watch::Sender::default(),

@@ -36,7 +36,8 @@ pub(super) async fn report_progress(Protection { parts, server }: Protection) {
         let now =
             (standby.flushed.max(received), position.unwrap_or(standby.replayed).max(replayed));
         let advanced = if replayed == 0 { 0 } else { now.1 - replayed };
-        show(position.and_then(|position| replay_alarm(now.0.saturating_sub(position), advanced)));
+        let left = position.map_or(0, |at| server.replay_target.borrow().saturating_sub(at));
+        show(replay_alarm(left, advanced));
         if now != (received, replayed) {
             (received, replayed) = now;
             parts.shared.promotion_advanced();
@@ -74,6 +75,7 @@ pub(super) async fn feed(
     end: &LogEnd,
 ) -> Result<(), Error> {
     let server = &protection.server;
+    server.replay_target.send_replace(end.complete);
     let mut standby = server.standby.subscribe();
     let on_timeline = standby.borrow().timeline == Some(end.timeline.number);
     let verdict = if on_timeline {
