@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
+use plimsoll_node::cluster::MemberName;
 use plimsoll_node::config::duration_text;
 use plimsoll_node::explain::{Code, Coded};
 use plimsoll_replication::report::MemberRole;
 use tokio::time::Instant;
 
-use crate::board::Board;
+use crate::board::{Board, Entry};
 use crate::failover::{choose, duration};
 use crate::picture::Picture;
 
@@ -21,17 +22,21 @@ pub(crate) fn alarm(
     limit: Duration,
     now: Instant,
 ) -> Option<Coded> {
-    let text = running(picture, board, now).or_else(|| expected(picture, board, limit, now))?;
+    let text = match being_promoted(picture, board, now) {
+        Some(entry) => running(&picture.state.source, entry, board, now)?,
+        None => expected(picture, board, limit, now)?,
+    };
     Some(Coded::new(Code::SLOW_FAILOVER, text))
 }
 
-fn running(picture: &Picture, board: &Board, now: Instant) -> Option<String> {
-    let source = &picture.state.source;
-    let entry = board.member(source).filter(|entry| entry.live(now))?;
-    entry
-        .report
-        .as_ref()
-        .filter(|(_, report)| report.role == MemberRole::Source && !report.serving)?;
+fn being_promoted<'a>(picture: &Picture, board: &'a Board, now: Instant) -> Option<&'a Entry> {
+    let entry = board.member(&picture.state.source).filter(|entry| entry.live(now))?;
+    let (_, report) = entry.report.as_ref()?;
+    (report.role == MemberRole::Source && !report.serving).then_some(entry)
+}
+
+/// `None` on PostgreSQL, where the agent raises the alarm itself.
+fn running(source: &MemberName, entry: &Entry, board: &Board, now: Instant) -> Option<String> {
     let applied = Some(entry.details.applying.applied?);
     let (records, (seconds, doubt)) =
         (board.backlog(applied), duration::time_to_apply(board, entry, applied));
