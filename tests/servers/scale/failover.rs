@@ -112,7 +112,16 @@ async fn idle_readers_do_not_prevent_a_failover(family: Family) -> Result<()> {
         reader.query_drop("SELECT * FROM d.gate").await?;
         sessions.push((replica, reader, bystander));
     }
-    sql::run(&play.source()?, &["ALTER TABLE d.gate ADD note INT"]).await?;
+    // The binlog then says that each of the others took a minute.
+    let migration = [
+        "ALTER TABLE d.gate ADD note INT",
+        "SET timestamp = UNIX_TIMESTAMP() - 60",
+        "ALTER TABLE d.gate ADD a INT",
+        "ALTER TABLE d.gate ADD b INT",
+        "ALTER TABLE d.gate ADD c INT",
+    ];
+    sql::run(&play.source()?, &migration).await?;
+    operator::alarm(&play, "PLM748", "a failover would take about 1").await?;
     play.signal("s1", Signal::Kill).await?;
     let status = operator::status(&play, "a replica takes writes", |now| {
         now["source"] != "s1" && now["protection"] == "protected"

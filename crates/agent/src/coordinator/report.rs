@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use plimsoll_node::explain::{Code, Coded};
-use plimsoll_replication::report::{Commits, Mark, MemberRole, Report};
+use plimsoll_replication::report::{Applying, Commits, LongTransaction, Mark, MemberRole, Report};
 use tokio_util::sync::CancellationToken;
+use wal::Lsn;
 
 use super::CoordinatorParts;
 use crate::state::{FRESH_FOR, Topic};
@@ -34,6 +35,20 @@ pub(crate) async fn tell_coordinator(parts: CoordinatorParts, stop: Cancellation
     }
 }
 
+/// Adds the slow DDL that follows to the time of what is being applied.
+fn with_queued(applying: Applying, queued: &[(Lsn, u64)]) -> Applying {
+    let Some(applied) = applying.applied else { return applying };
+    let counted = applying.long.map_or(applied, |long| long.last);
+    let more: u64 = queued.iter().filter(|(lsn, _)| *lsn > counted).map(|(_, ms)| ms).sum();
+    if more == 0 {
+        return applying;
+    }
+    let next = LongTransaction { first: applied.next(), last: applied.next(), total_ms: 0 };
+    let long = applying.long.unwrap_or(next);
+    let long = LongTransaction { total_ms: long.total_ms.saturating_add(more), ..long };
+    Applying { long: Some(long), ..applying }
+}
+
 fn report(parts: &CoordinatorParts) -> Report {
     let state = parts.shared.now();
     let progress = parts.log.progress().borrow().clone();
@@ -55,6 +70,7 @@ fn report(parts: &CoordinatorParts) -> Report {
     let (protection, reasons) = state.protection().unzip();
     let follows = state.role == MemberRole::Replica;
     let applying = *parts.shared.applying.borrow();
+    let applying = with_queued(applying, &parts.shared.queued_ddl.borrow());
     let reached = applied.filter(|_| follows).map(|(lsn, _)| lsn).or(applying.applied);
     let performance = parts.measured.figures(&progress, reached);
     let writable = state.role == MemberRole::Source && state.serving;

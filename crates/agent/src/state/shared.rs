@@ -31,6 +31,8 @@ pub(crate) struct Shared {
     /// The first record that the applier may still read, where that is not the one after the applied record.
     pub applier_needs: watch::Sender<Option<wal::Lsn>>,
     pub applying: watch::Sender<Applying>,
+    /// The record and the expected milliseconds of each slow DDL statement that is not applied yet.
+    pub queued_ddl: watch::Sender<Vec<(wal::Lsn, u64)>>,
     pub promotion_steps: watch::Sender<u64>,
 }
 
@@ -90,6 +92,7 @@ impl Shared {
             router_pause: RouterPause::default(),
             applier_needs: watch::Sender::new(None),
             applying: watch::Sender::default(),
+            queued_ddl: watch::Sender::default(),
             promotion_steps: watch::Sender::default(),
         }
     }

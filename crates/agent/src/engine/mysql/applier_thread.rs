@@ -16,6 +16,7 @@ use tokio_util::sync::CancellationToken;
 use wal::Lsn;
 
 use super::applier::applier_options;
+use super::queued_ddl;
 use crate::engine::thread::on_own_thread;
 use crate::error::Error;
 use crate::parts::Parts;
@@ -103,6 +104,9 @@ impl ApplierThread {
             tokio::spawn(relay.run(move || {
                 view.borrow().as_ref().is_some_and(|view| view.ack == AckWhen::Applied)
             }));
+            tokio::spawn(
+                own.ended.clone().run_until_cancelled_owned(queued_ddl::follow(parts.clone())),
+            );
             own.run(applier, &parts).await;
             drop(ends);
             // The relay still answers `plimsoll verify` for an applier that has failed.

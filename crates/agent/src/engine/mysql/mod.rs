@@ -17,6 +17,7 @@ pub(crate) mod locks;
 mod monitor;
 pub(crate) mod native;
 pub(crate) mod parts;
+mod queued_ddl;
 pub(crate) mod rejoin;
 pub(crate) mod replica;
 pub(crate) mod seed;

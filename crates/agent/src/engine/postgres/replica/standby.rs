@@ -226,10 +226,12 @@ impl Watcher {
         let standby = server.standby.borrow().clone();
         let serving = standby.applied.is_some() && standby.error.is_none();
         parts.shared.change(|now| now.serving = serving);
-        let silent = Error::new(
-            Kind::Server,
-            "the standby does not stream WAL from its agent yet; if this stays, see the server's log",
-        );
+        let silent = if !serving && session.holds("SELECT pg_is_wal_replay_paused()").await? {
+            "the standby's replay is paused, so it cannot reconnect or be promoted: run SELECT pg_wal_replay_resume() there"
+        } else {
+            "the standby does not stream WAL from its agent yet; if this stays, see the server's log"
+        };
+        let silent = Error::new(Kind::Server, silent);
         match native {
             _ if serving => self.show("following", None),
             None => self.show(
