@@ -22,6 +22,9 @@ use crate::replica::relay::{LogProgress, Relay};
 
 /// Between attempts to listen, and checks that the socket file is still there.
 const RETRY: Duration = Duration::from_millis(500);
+/// A standby that loses its stream just before `pg_promote` first sleeps for `wal_retrieve_retry_interval`. Within this
+/// time it ends the stream itself.
+const PROMOTION_GRACE: Duration = Duration::from_millis(200);
 
 /// Serves until `stop`. Its tasks end with its thread.
 pub(crate) async fn run(
@@ -133,9 +136,13 @@ async fn serve(socket: UnixStream, server: Server, feed: Feed) {
         let why = "this former primary gets no WAL until it is known not to have diverged";
         Box::pin(connection::serve(socket, feed.clone(), Some(why))).await
     } else {
+        let promoted = async {
+            drop(stored.wait_for(|stored| stored.wrote.is_some()).await);
+            sleep(PROMOTION_GRACE).await;
+        };
         tokio::select! {
             served = Box::pin(connection::serve(socket, feed.clone(), None)) => served,
-            () = async { drop(stored.wait_for(|stored| stored.wrote.is_some()).await) } => Ok(()),
+            () = promoted => Ok(()),
         }
     };
     feed.disconnected();
