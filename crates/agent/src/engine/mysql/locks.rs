@@ -1,7 +1,8 @@
 //! Finds locks that keep a server from taking writes, and the sessions that hold them.
 //!
-//! Only a promotion ends a holder's session. Probes request the lock that a write would, and change nothing. They work without the Performance
-//! Schema, which is needed only to name the holder of a metadata lock with certainty.
+//! Probes request the lock that a write would, and change nothing. They work without the Performance
+//! Schema, which is needed only to name the holder of a metadata lock with certainty. Only a promotion
+//! ends a holder's session.
 
 use std::time::Duration;
 
@@ -147,11 +148,13 @@ impl Lock {
         session: &mut Session,
         agent: &str,
     ) -> Result<Option<String>, Error> {
-        let mut rows = self.known_holders(session, &clients(agent)).await?;
+        // A KILL would release a COMMIT that waits for the quorum (I3).
+        let clients = format!("{} AND IFNULL(STATE, '') NOT LIKE '%semi-sync%'", clients(agent));
+        let mut rows = self.known_holders(session, &clients).await?;
         if rows.is_empty() && self.known_holders(session, &others()).await?.is_empty() {
             let open = "(COMMAND = 'Sleep' OR TIME >= 2) \
                         AND ID IN (SELECT trx_mysql_thread_id FROM information_schema.INNODB_TRX)";
-            rows = optional(session, &format!("{} AND {open}", clients(agent))).await?;
+            rows = optional(session, &format!("{clients} AND {open}")).await?;
         }
         for row in &rows {
             // It may have ended meanwhile.
