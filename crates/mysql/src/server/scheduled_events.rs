@@ -41,7 +41,7 @@ pub async fn suspend(session: &mut Session) -> Result<(), Error> {
     alter_all(session, ENABLED, &AS_REPLICA).await
 }
 
-/// As [`suspend`], without listing the other events, unless this one has another name by now.
+/// As [`suspend`], without listing the other events, unless this one has been renamed or the server refuses.
 #[doc(hidden)]
 pub async fn suspend_one(session: &mut Session, schema: &str, name: &str) -> Result<(), Error> {
     let (table, schema_column, name_column) = match session.family() {
@@ -55,15 +55,18 @@ pub async fn suspend_one(session: &mut Session, schema: &str, name: &str) -> Res
         quote(schema),
         quote(name)
     );
-    match session.rows(sql).await {
-        Err(error) if error.number().is_none() => Err(error),
-        Ok(found) if found.len() == 1 => match text(&found[0], 6).as_str() {
-            "ENABLED" => {
-                let altered = alter(session, &found[0], &AS_REPLICA).await;
-                unless_refused(altered, &format!("{schema}.{name}"))
-            }
-            _ => Ok(()),
+    let done = match session.rows(sql).await {
+        Ok(found) => match found.as_slice() {
+            [event] if text(event, 6) != "ENABLED" => Ok(true),
+            [event] => alter(session, event, &AS_REPLICA).await.map(|()| true),
+            _ => Ok(false),
         },
+        Err(error) => Err(error),
+    };
+    match done {
+        Ok(true) => Ok(()),
+        Err(error) if error.number().is_none() => Err(error),
+        // For example, `mysql.event` calls ALLOW_INVALID_DATES by a name that `SET sql_mode` refuses.
         _ => suspend(session).await,
     }
 }
