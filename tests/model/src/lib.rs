@@ -1,7 +1,7 @@
 //! The epoch protocol of `ARCHITECTURE.md`, for a model checker: append, flush, report, commit, promise,
 //! adopt, joint change, crash, loss of a disk. It walks through every order in which that can happen to a few
 //! members. What database servers make of the log that comes of it is a second model, [`servers`];
-//! servers that answer OK without an ACK are a third, [`tail`].
+//! servers that answer OK without an ACK are a third, [`tail`]; timestamps and strong reads are a fourth, [`timestamps`].
 //!
 //! The network may delay, repeat, reorder and lose: each record that a shipper has ever sent may arrive at
 //! any later time, and a promise is asked for as long as it is missing. Left out, as it can only make more
@@ -20,6 +20,7 @@ mod steps;
 pub mod tail;
 #[cfg(test)]
 mod tests;
+pub mod timestamps;
 
 use stateright::{Model, Property};
 

@@ -1,9 +1,13 @@
 //! The model at full size: `cargo xtask model`.
 
+use std::fmt::Debug;
+use std::hash::Hash;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use clap::Parser;
+use model::timestamps::Stamping::{EachRecord, ReservedRange};
+use model::timestamps::Timestamps;
 use model::{Protocol, Rule};
 use stateright::{Checker, CheckerBuilder, HasDiscoveries, Model, UniformChooser};
 
@@ -45,14 +49,28 @@ fn main() -> ExitCode {
     println!("random orders: 5 members, 4 epochs of different rules, crashes, one lost disk");
     let checker = five.checker().timeout(Duration::from_secs(args.random));
     let random = report(checker, |checker| checker.spawn_simulation(1, UniformChooser).join());
-    if sound && joint && random { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    if timestamps() && sound && joint && random { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+}
+
+/// Either way of stamping after the other, and a forced promotion.
+fn timestamps() -> bool {
+    let ways = [EachRecord, ReservedRange];
+    let pairs = ways.into_iter().flat_map(|first| ways.map(|second| ([first, second], false)));
+    pairs.chain([([ReservedRange; 2], true)]).all(|(epochs, force)| {
+        println!("timestamps and strong reads: epochs {epochs:?} of 2 records, forced: {force}");
+        let model = Timestamps { epochs: epochs.to_vec(), records: 2, force, bug: None };
+        report(model.checker(), |checker| checker.spawn_dfs().join())
+    })
 }
 
 /// Runs a search and prints what it has found; whether no invariant broke.
-fn report<const N: usize, C: Checker<Protocol<N>>>(
-    checker: CheckerBuilder<Protocol<N>>,
-    search: impl FnOnce(CheckerBuilder<Protocol<N>>) -> C,
-) -> bool {
+fn report<M, C: Checker<M>>(
+    checker: CheckerBuilder<M>,
+    search: impl FnOnce(CheckerBuilder<M>) -> C,
+) -> bool
+where
+    M: Model<State: Clone + Debug + Hash + PartialEq, Action: Clone + Debug + PartialEq>,
+{
     let began = Instant::now();
     let checker = search(checker.threads(2).finish_when(HasDiscoveries::AnyFailures));
     let (unique, all) = (checker.unique_state_count(), checker.state_count());
