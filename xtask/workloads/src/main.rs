@@ -16,7 +16,7 @@ enum Workload {
     /// Run a cluster of real servers under load, kill its processes, and check the data.
     Demo(demo::Args),
     /// Measure Plimsoll against a peer, alternating in one run.
-    Bench(bench::Args),
+    Bench(Box<bench::Args>),
 }
 
 fn main() -> ExitCode {

@@ -13,6 +13,7 @@ mod clients;
 mod commit;
 mod coordinator_down;
 mod data;
+mod delays;
 mod failover;
 mod group;
 mod host;
@@ -121,6 +122,8 @@ pub struct Args {
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=1_000_000))]
     megabytes: Option<u64>,
     #[command(flatten)]
+    commit: commit::Options,
+    #[command(flatten)]
     apply: apply::Options,
     #[command(flatten)]
     postgres_source: postgres_source::Options,
@@ -169,6 +172,10 @@ impl Bench {
 /// Something could not be done, or a side did not do its work.
 pub fn run(args: &Args) -> Result<()> {
     ensure!(!args.host || args.what == What::Failover, "--host is for `bench failover`");
+    ensure!(
+        !args.commit.are_given() || args.what == What::Commit,
+        "--profile is for `bench commit`"
+    );
     ensure!(
         !args.apply.are_given() || args.what == What::Apply,
         "--workload and --transactions are for `bench apply`"
@@ -251,7 +258,7 @@ async fn measure(args: &Args, bench: Bench) -> Result<Report> {
     let mut report = Report::new(name, bench, machine);
     match what {
         What::Capture => Box::pin(capture::run(bench, &mut report)).await?,
-        What::Commit => Box::pin(commit::run(bench, &mut report)).await?,
+        What::Commit => Box::pin(commit::run(bench, &args.commit, &mut report)).await?,
         What::Apply => Box::pin(apply::run(bench, &args.apply, &mut report)).await?,
         What::Lag => Box::pin(lag::run(bench, &mut report)).await?,
         What::Log => Box::pin(log::run(bench, &mut report)).await?,

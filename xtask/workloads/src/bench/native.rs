@@ -78,6 +78,18 @@ pub async fn start(family: Family, replica: &Server) -> Result<()> {
     Cluster::run(replica, start).await
 }
 
+/// Reconnects the replicas without their appliers, and returns when they acknowledge again.
+pub async fn receive_only(family: Family, source: &Server, replicas: &[Server]) -> Result<()> {
+    let word = match family {
+        Family::Mariadb => "SLAVE",
+        Family::Mysql => "REPLICA",
+    };
+    for replica in replicas {
+        statements(replica, &[format!("STOP {word}"), format!("START {word} IO_THREAD")]).await?;
+    }
+    attached(family, source, replicas.len()).await
+}
+
 /// Returns when the replica has applied what the source has in its binlog now.
 ///
 /// # Errors

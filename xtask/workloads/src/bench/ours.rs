@@ -10,6 +10,8 @@ use serde_json::Value;
 use super::native;
 use crate::cluster::{Cluster, Family, Server, get, program};
 
+/// The applier holds this lock. While a benchmark does, the agent receives the log and applies nothing.
+pub const APPLIER_LOCK: &str = "'plimsoll.applier'";
 /// A log that does not have the binlog by then never gets it.
 const CAPTURE_MAX: Duration = Duration::from_secs(300);
 const LOOK_INTERVAL: Duration = Duration::from_millis(5);

@@ -1,6 +1,7 @@
 //! A side of a comparison: a source and two replicas, fresh servers with the same options, and what
 //! replicates between them.
 
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
@@ -59,6 +60,16 @@ impl Side {
     /// # Errors
     /// Something does not start.
     pub async fn start(self, bench: Bench, workers: Option<u32>) -> Result<Running> {
+        self.start_with(bench, workers, &[]).await
+    }
+
+    /// The same, with environment variables for all processes.
+    pub async fn start_with(
+        self,
+        bench: Bench,
+        workers: Option<u32>,
+        environment: &[(&str, PathBuf)],
+    ) -> Result<Running> {
         let mut arguments = bench.server_options();
         match self {
             Side::Ours => {}
@@ -66,7 +77,7 @@ impl Side {
             Side::Alone => arguments.extend(["--bare", "--replicas", "0"]),
             _ => arguments.push("--bare"),
         }
-        let cluster = Cluster::start(bench.family, &arguments).await?;
+        let cluster = Cluster::start_with(bench.family, &arguments, environment).await?;
         let running = Running { side: self, bench, cluster };
         if let Some(how) = self.follow(workers) {
             native::follow(bench.family, &running.source()?, &running.replicas()?, how).await?;
@@ -83,6 +94,10 @@ pub struct Running {
 }
 
 impl Running {
+    pub fn cluster(&self) -> &Cluster {
+        &self.cluster
+    }
+
     pub fn source(&self) -> Result<Server> {
         self.cluster.source()
     }

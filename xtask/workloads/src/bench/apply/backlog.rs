@@ -8,19 +8,20 @@ use anyhow::{Context, Result, ensure};
 use mysql_async::prelude::Queryable;
 use plimsoll_driver::{Signal, exists, wait};
 
+use super::super::delays::{Delays, Disk};
 use super::super::native::{self, Follow};
+use super::super::ours::APPLIER_LOCK;
 use super::super::side::{self, CATCH_UP_MAX, Checksums};
 use super::super::sysbench::SCHEMA;
 use super::super::{Bench, ours};
-use super::slow_reads::SlowReads;
 use super::workload::Workload;
 use crate::cluster::{Cluster, Family, Server, get, processor_of};
 
 const REPLICA: &str = "s2";
 const REPLICA_AGENT: &str = "s2-agent";
 const SOURCE_AGENT: &str = "s1-agent";
-/// The applier holds this lock. While the benchmark does, the agent receives the log and applies nothing.
-const APPLIER_LOCK: &str = "'plimsoll.applier'";
+/// Added to each page read of the disk-bound workload, as on a network volume.
+const READ_DELAY: Duration = Duration::from_micros(500);
 const POLL: Duration = Duration::from_millis(2);
 
 /// Who applies the backlog.
@@ -44,7 +45,7 @@ pub struct Cost {
 pub struct Backlog {
     cluster: Cluster,
     family: Family,
-    slow_reads: Option<SlowReads>,
+    slow_reads: Option<Delays>,
     transactions: u64,
     /// The source's GTID position before the backlog.
     start: String,
@@ -56,8 +57,8 @@ impl Backlog {
     /// Starts a cluster, loads the tables, saves the replica's data directory, and writes the backlog.
     pub async fn write(bench: Bench, workload: Workload, transactions: u32) -> Result<Backlog> {
         let family = bench.family;
-        let slow_reads = (workload == Workload::DiskBound).then(SlowReads::build).transpose()?;
-        let environment = slow_reads.as_ref().map(SlowReads::environment).unwrap_or_default();
+        let slow_reads = (workload == Workload::DiskBound).then(Delays::build).transpose()?;
+        let environment = slow_reads.as_ref().map(Delays::environment).unwrap_or_default();
         let mut arguments = bench.server_options();
         // In observe mode the source commits without its agent, which is faster.
         arguments.extend([
@@ -183,12 +184,12 @@ impl Backlog {
     ) -> Result<Cost> {
         let began = Instant::now();
         let reads = || Cluster::number(replica, "SHOW GLOBAL STATUS LIKE 'Innodb_pages_read'");
-        let slow = |on| self.slow_reads.as_ref().map_or(Ok(()), |slow| slow.switch(on));
-        slow(true)?;
+        let slow = |by| self.slow_reads.as_ref().map_or(Ok(()), |all| all.set_disk(Disk::Read, by));
+        slow(READ_DELAY)?;
         let (cpu_before, reads_before) = (processor_of(replica.pid)?, reads().await?);
         work.await?;
         let (time, server_cpu) = (began.elapsed(), processor_of(replica.pid)? - cpu_before);
-        slow(false)?;
+        slow(Duration::ZERO)?;
         let (transactions, page_reads) = (self.transactions as f64, reads().await? - reads_before);
         Ok(Cost { transactions, time, server_cpu, agent_cpu: Duration::ZERO, page_reads })
     }

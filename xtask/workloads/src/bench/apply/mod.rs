@@ -5,7 +5,6 @@
 
 mod backlog;
 mod order_entry;
-mod slow_reads;
 mod workload;
 
 use anyhow::Result;

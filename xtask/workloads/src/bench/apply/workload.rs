@@ -55,10 +55,11 @@ impl Workload {
     /// Lines for the replica's option file while it is measured.
     pub fn replica_options(self, family: Family) -> &'static str {
         match (self, family) {
-            // Native asynchronous I/O would bypass `slow_reads`. With buffered reads, its delay is all that a read
-            // takes, whatever the local disk.
+            // Native asynchronous I/O would bypass the delay. With buffered reads, the delay is all that a read takes,
+            // whatever the local disk. The default scan depth would keep half of so small a pool free.
             (Workload::DiskBound, _) => {
-                "innodb_buffer_pool_size=32M\ninnodb_use_native_aio=0\ninnodb_flush_method=fsync\n"
+                "innodb_buffer_pool_size=32M\ninnodb_lru_scan_depth=100\ninnodb_use_native_aio=0\n\
+                 innodb_flush_method=fsync\n"
             }
             (Workload::ReplicaBinlog, Family::Mariadb) => "log_slave_updates=ON\n",
             (Workload::ReplicaBinlog, Family::Mysql) => "log_replica_updates=ON\n",

@@ -5,18 +5,19 @@
 mod against_native;
 mod grow;
 
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 use clap::ValueEnum;
-use plimsoll_driver::{Signal, send, send_to_postgres};
+use plimsoll_driver::{Signal, children, send};
 
 use super::failover::{PAUSE, SOON};
 use super::report::{Aim, Report};
 use super::side::all_caught_up;
 use super::writers::{self, Book, Writers};
 use super::{Bench, ours};
-use crate::cluster::{Cluster, Family, program};
+use crate::cluster::{Cluster, Family, Server, program};
 use crate::postgres::Login;
 use crate::session::Address;
 
@@ -242,19 +243,35 @@ impl Rig {
         Ok(began.elapsed().as_secs_f64() * 1e3)
     }
 
+    /// PostgreSQL's processes for the connections that never ran a statement.
+    async fn idle_backends(&self, server: &Server) -> Result<BTreeSet<u32>> {
+        if !self.is_postgres {
+            return Ok(BTreeSet::new());
+        }
+        let query = "SELECT coalesce(string_agg(pid::text, ' '), '') FROM pg_stat_activity \
+                     WHERE backend_type = 'client backend' AND query = ''";
+        Cluster::text(server, query).await?.split_whitespace().map(|pid| Ok(pid.parse()?)).collect()
+    }
+
     /// Milliseconds from the kill of the source to the next acknowledged write. Returns when it has rejoined.
     async fn failover(&self) -> Result<f64> {
         let (old, writers) = (self.cluster.source()?, &self.writers);
-        let (pid, kill) = (
-            self.cluster.pid_of(&old.name)?,
-            if self.is_postgres { send_to_postgres } else { send },
-        );
+        let (pid, idle) = (self.cluster.pid_of(&old.name)?, self.idle_backends(&old).await?);
+        // They end after the measurement. On the source's own host, that takes no time from the successor.
+        idle.iter().try_for_each(|&backend| send(backend, Signal::Stop))?;
         writers.write(true);
         writers.first_after(Instant::now(), SOON).await?;
         tokio::time::sleep(Duration::from_millis(300)).await;
         let began = Instant::now();
-        kill(pid, Signal::Kill)?;
-        let took = writers.first_after(Instant::now(), SOON).await? - began;
+        send(pid, Signal::Stop)?;
+        for child in children(pid).into_iter().filter(|child| !idle.contains(child)) {
+            // It may have just exited.
+            drop(send(child, Signal::Kill));
+        }
+        send(pid, Signal::Kill)?;
+        let writable = writers.first_after(Instant::now(), SOON).await;
+        idle.iter().for_each(|&backend| drop(send(backend, Signal::Kill)));
+        let took = writable? - began;
         writers.write(false);
         self.cluster.successor(&old.name, SOON).await?;
         self.cluster.restart(&old.name).await?;

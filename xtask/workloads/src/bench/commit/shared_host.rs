@@ -1,24 +1,23 @@
-//! `commit`: single-row updates by primary key, each its own transaction, durable at the source.
+//! Commits while the replicas apply on the same cores.
 //!
 //! Ours waits for two of three members' flush. Native semi-sync as shipped waits until a replica has
 //! received the transaction; with `sync_relay_log=1` until it has flushed it, as ours does.
 
 use anyhow::{Result, ensure};
 
-use super::Bench;
-use super::report::{Aim, Report};
-use super::side::Side;
-use super::sysbench::{Load, Tables, Until};
+use super::super::Bench;
+use super::super::report::{Aim, Report};
+use super::super::side::Side;
+use super::super::sysbench::Until;
+use super::{THREADS, figure, load, seconds};
 use crate::cluster::Cluster;
 
 const SIDES: [Side; 5] =
     [Side::Ours, Side::Encrypted, Side::SemiSync, Side::SemiSyncFlushed, Side::Alone];
-/// Threads, and the least that ours should reach of semi-sync as shipped.
-const THREADS: [(u32, f64); 3] = [(1, 0.8), (16, 1.0), (64, 1.0)];
+/// Our rate divided by default semi-sync's, for each of [`THREADS`].
+const AIMS: [f64; 3] = [0.8, 1.0, 1.0];
 /// Of semi-sync as durable as ours.
 const AS_DURABLE: f64 = 2.0;
-/// Seconds that are counted, in full size.
-const SECONDS: u32 = 6;
 
 /// Measures and compares.
 ///
@@ -31,7 +30,7 @@ pub async fn run(bench: Bench, report: &mut Report) -> Result<()> {
             one(bench, side, report).await?;
         }
     }
-    for (threads, aim) in THREADS {
+    for (threads, aim) in THREADS.into_iter().zip(AIMS) {
         let tps = figure(threads);
         let ours = Side::Ours.name();
         report.compare(&tps, ours, Side::SemiSync.name(), Aim::AtLeast(aim))?;
@@ -41,10 +40,6 @@ pub async fn run(bench: Bench, report: &mut Report) -> Result<()> {
         report.compare(&shown(threads), ours, Side::SemiSync.name(), Aim::None)?;
     }
     Ok(())
-}
-
-fn figure(threads: u32) -> String {
-    format!("{threads} thread{}", if threads == 1 { "" } else { "s" })
 }
 
 /// What a side can keep up: a replica that falls behind without end is no replica.
@@ -58,17 +53,12 @@ async fn one(bench: Bench, side: Side, report: &mut Report) -> Result<()> {
     let source = running.source()?;
     report.server_version(Cluster::text(&source, "SELECT VERSION()").await?);
     running.create_schema().await?;
-    let tables = Tables { number: 1, rows: bench.size(100_000, 5_000) };
-    let load = |threads| {
-        let script = "oltp_update_non_index";
-        Load { server: &source, tables, script, threads, rate: None }
-    };
+    let (load, (warm_up, seconds)) = (|threads| load(bench, &source, threads), seconds(bench));
     load(1).prepare().await?;
-    for (threads, _) in THREADS {
+    for threads in THREADS {
         // Plans, buffers and connections get warm; nobody starts with a backlog.
-        load(threads).run(Until::Seconds(bench.size(2, 1))).await?;
+        load(threads).run(Until::Seconds(warm_up)).await?;
         running.caught_up().await?;
-        let seconds = bench.size(SECONDS, 2);
         let outcome = load(threads).run(Until::Seconds(seconds)).await?;
         ensure!(outcome.retried == 0, "{} updates failed", outcome.retried);
         let (name, what) = (side.name(), figure(threads));
