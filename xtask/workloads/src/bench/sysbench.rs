@@ -85,7 +85,10 @@ impl Load<'_> {
     async fn call(self, arguments: &[&str]) -> Result<String> {
         let Load { server, tables, script, threads, rate } = self;
         let mut command = Command::new("sysbench");
-        command.arg(script).arg("--db-driver=mysql").arg(SEED);
+        command.arg(script).arg("--db-driver=mysql");
+        if !arguments.iter().any(|given| given.starts_with("--rand-seed=")) {
+            command.arg(SEED);
+        }
         for (name, value) in [
             ("mysql-host", server.host.clone()),
             ("mysql-port", server.port.to_string()),

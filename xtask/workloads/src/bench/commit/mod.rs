@@ -5,12 +5,12 @@ mod shared_host;
 
 use std::time::Duration;
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 
 use super::Bench;
 use super::report::Report;
-use super::sysbench::{Load, Tables};
-use crate::cluster::Server;
+use super::sysbench::{Load, Outcome, Tables, Until};
+use crate::cluster::{Cluster, Server};
 use separate_hosts::Hosts;
 
 const THREADS: [u32; 3] = [1, 16, 64];
@@ -70,9 +70,31 @@ fn load(bench: Bench, server: &Server, threads: u32) -> Load<'_> {
     Load { server, tables, script: "oltp_update_non_index", threads, rate: None }
 }
 
-/// Seconds of warm-up, and seconds that are counted.
-fn seconds(bench: Bench) -> (u32, u32) {
-    bench.size((2, 6), (1, 2))
+#[derive(Debug, Clone, Copy)]
+enum Phase {
+    WarmUp = 1,
+    Counted = 2,
+}
+
+impl Phase {
+    fn seconds(self, bench: Bench) -> u32 {
+        match self {
+            Phase::WarmUp => bench.size(2, 1),
+            Phase::Counted => bench.size(6, 2),
+        }
+    }
+
+    /// Each run on a cluster has its own seed: a repeated UPDATE changes no row, and so waits for no replica.
+    async fn run(self, bench: Bench, load: Load<'_>, options: &[&str]) -> Result<Outcome> {
+        let seed = format!("--rand-seed={}", 10 * load.threads + self as u32);
+        let changed = || Cluster::number(load.server, "SHOW GLOBAL STATUS LIKE 'Handler_update'");
+        let (before, until) = (changed().await?, Until::Seconds(self.seconds(bench)));
+        let outcome = load.run_with(until, &[options, &[&seed]].concat()).await?;
+        let (rows, sent) = (changed().await? - before, outcome.transactions);
+        ensure!(outcome.retried == 0, "{} updates failed", outcome.retried);
+        ensure!(rows >= sent, "only {rows} of {sent} updates changed a row");
+        Ok(outcome)
+    }
 }
 
 fn figure(threads: u32) -> String {

@@ -13,9 +13,8 @@ use super::super::delays::{Delays, Disk};
 use super::super::ours::APPLIER_LOCK;
 use super::super::report::{Aim, Report};
 use super::super::side::{Running, Side};
-use super::super::sysbench::Until;
 use super::super::{Bench, native};
-use super::{THREADS, figure, load, seconds};
+use super::{Phase, THREADS, figure, load};
 use crate::cluster::{Cluster, processor_of};
 
 /// New clusters use TLS.
@@ -96,17 +95,16 @@ impl Hosts {
         (running, threads): (&Running, u32),
         report: &mut Report,
     ) -> Result<()> {
-        let (source, (warm_up, counted)) = (running.source()?, seconds(bench));
+        let source = running.source()?;
         let (load, name, what) = (load(bench, &source, threads), side.name(), self.figure(threads));
         let agents_cpu = || -> Result<Duration> {
             let servers = running.cluster().servers()?.into_iter().filter(|_| side == OURS);
             servers.map(|server| processor_of(server.agent.pid)).sum()
         };
-        load.run_with(Until::Seconds(warm_up), UNIFORM).await?;
+        Phase::WarmUp.run(bench, load, UNIFORM).await?;
         let before = agents_cpu()?;
-        let outcome = load.run_with(Until::Seconds(counted), UNIFORM).await?;
+        let outcome = Phase::Counted.run(bench, load, UNIFORM).await?;
         let cpu = agents_cpu()? - before;
-        ensure!(outcome.retried == 0, "{} updates failed", outcome.retried);
         // A commit takes a round trip and at least one flush. The histogram's buckets are 4% apart.
         let least = (self.round_trip + self.flush).as_secs_f64() * 1e3;
         ensure!(outcome.p50_ms * 1.04 >= least, "{name}: the delays do not reach the commits");

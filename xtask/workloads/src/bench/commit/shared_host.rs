@@ -3,13 +3,12 @@
 //! Ours waits for two of three members' flush. Native semi-sync as shipped waits until a replica has
 //! received the transaction; with `sync_relay_log=1` until it has flushed it, as ours does.
 
-use anyhow::{Result, ensure};
+use anyhow::Result;
 
 use super::super::Bench;
 use super::super::report::{Aim, Report};
 use super::super::side::Side;
-use super::super::sysbench::Until;
-use super::{THREADS, figure, load, seconds};
+use super::{Phase, THREADS, figure, load};
 use crate::cluster::Cluster;
 
 const SIDES: [Side; 5] =
@@ -53,14 +52,13 @@ async fn one(bench: Bench, side: Side, report: &mut Report) -> Result<()> {
     let source = running.source()?;
     report.server_version(Cluster::text(&source, "SELECT VERSION()").await?);
     running.create_schema().await?;
-    let (load, (warm_up, seconds)) = (|threads| load(bench, &source, threads), seconds(bench));
+    let load = |threads| load(bench, &source, threads);
     load(1).prepare().await?;
     for threads in THREADS {
         // Plans, buffers and connections get warm; nobody starts with a backlog.
-        load(threads).run(Until::Seconds(warm_up)).await?;
+        Phase::WarmUp.run(bench, load(threads), &[]).await?;
         running.caught_up().await?;
-        let outcome = load(threads).run(Until::Seconds(seconds)).await?;
-        ensure!(outcome.retried == 0, "{} updates failed", outcome.retried);
+        let outcome = Phase::Counted.run(bench, load(threads), &[]).await?;
         let (name, what) = (side.name(), figure(threads));
         report.add(name, &what, "tps", outcome.per_second);
         report.add(name, &format!("{what}, p50"), "ms", outcome.p50_ms);
@@ -68,7 +66,7 @@ async fn one(bench: Bench, side: Side, report: &mut Report) -> Result<()> {
         if side != Side::Alone {
             let behind = running.caught_up().await?.as_secs_f64();
             report.add(name, &format!("{what}, replicas behind at the end"), "s", behind);
-            let seconds = f64::from(seconds);
+            let seconds = f64::from(Phase::Counted.seconds(bench));
             let kept_up = outcome.per_second * seconds / (seconds + behind);
             report.add(name, &shown(threads), "tps", kept_up);
         }
