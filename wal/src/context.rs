@@ -99,6 +99,8 @@ pub(crate) struct Trace {
     transaction: Option<(u32, BinlogPosition)>,
     /// Index of the first WAL piece or timeline switch.
     wal: Option<u32>,
+    /// Records that are not chunks.
+    others: u32,
 }
 
 #[derive(Debug, Clone)]
@@ -125,6 +127,12 @@ impl Trace {
             Content::Transaction(head) | Content::ChunkEnd(head) => self.see_end(index, head),
             Content::Heartbeat(_) | Content::Membership(_) | Content::Chunk(_) => {}
         }
+        self.others += u32::from(!matches!(content, Content::Chunk(_)));
+    }
+
+    /// Whether all records are chunks of a large transaction.
+    pub fn has_only_chunks(&self) -> bool {
+        self.others == 0
     }
 
     /// The segment version that a writer chooses for these records. The EpochStart of a PostgreSQL source
@@ -159,6 +167,7 @@ impl Trace {
             end_crc: start.end_crc,
             transaction: None,
             wal: None,
+            others: 0,
         };
     }
 

@@ -7,7 +7,7 @@ use crate::beginning::Beginning;
 use crate::link::{Link, Takes};
 use crate::segment::Source;
 use crate::view::{Segment, Shared};
-use crate::{Error, Fault, Frame, FrameHeader, LogPoint, Lsn, index};
+use crate::{Error, FRAME_TARGET_RAW, Fault, Frame, FrameHeader, LogPoint, Lsn, index};
 
 /// Reads frames in order. Cheap to keep; holds at most one open segment.
 pub struct Cursor {
@@ -131,12 +131,16 @@ impl Cursor {
         }
     }
 
-    fn pass(&mut self, frame: Frame) -> Frame {
+    fn pass(&mut self, mut frame: Frame) -> Frame {
         if let Some(open) = self.open.as_mut() {
             open.pass(frame.header());
             self.behind = Some(open.link);
         }
         self.next = frame.header().last_lsn().next();
+        let is_large = frame.header().raw_len >= FRAME_TARGET_RAW;
+        if is_large && self.shared.read().chunk_frames.contains(frame.header()) {
+            frame.mark_only_chunks();
+        }
         frame
     }
 

@@ -6,7 +6,7 @@ use crate::codec::{Bad, Input, Sink};
 use crate::compression::Codec;
 use crate::context::Trace;
 use crate::encoding::{Content, MIN_RECORD, take_record};
-use crate::{ClusterId, Epoch, Error, Fault, LogPoint, Lsn, Record, Timestamp};
+use crate::{Body, ClusterId, Epoch, Error, Fault, LogPoint, Lsn, Record, Timestamp};
 
 /// First two bytes of every frame: `F1 A6` on disk.
 pub(crate) const MAGIC: u16 = 0xa6f1;
@@ -196,6 +196,8 @@ pub struct Frame {
     /// What its records do to the source context; known only where the frame was built here, so
     /// that the shipper's own log need not decompress what it just compressed.
     trace: Option<std::sync::Arc<Trace>>,
+    /// Known from the log that it was read from (`chunk_frames`).
+    only_chunks: bool,
 }
 
 impl PartialEq for Frame {
@@ -231,11 +233,20 @@ impl Frame {
         if expected != header.body_crc {
             return Err(Fault::Checksum { what: "body", expected, found: header.body_crc });
         }
-        Ok(Frame { header, bytes, trace: None })
+        Ok(Frame { header, bytes, trace: None, only_chunks: false })
     }
 
     pub(crate) fn built(header: FrameHeader, bytes: Bytes, trace: Trace) -> Frame {
-        Frame { header, bytes, trace: Some(std::sync::Arc::new(trace)) }
+        Frame { header, bytes, trace: Some(std::sync::Arc::new(trace)), only_chunks: false }
+    }
+
+    pub(crate) fn mark_only_chunks(&mut self) {
+        self.only_chunks = true;
+    }
+
+    /// `false` also if that is not known without decompressing it.
+    pub(crate) fn has_only_chunks(&self) -> bool {
+        self.only_chunks
     }
 
     pub(crate) fn trace(&self) -> Option<&Trace> {
@@ -269,6 +280,14 @@ impl Frame {
     /// [`Error::BadFrame`]: bytes that no [`crate::FrameBuilder`] makes.
     pub fn records(&self) -> Result<Vec<Record>, Error> {
         self.decode_records().map_err(Error::BadFrame)
+    }
+
+    /// As [`Frame::records`], without [`Body::Chunk`]. Far cheaper for a recent large transaction.
+    #[doc(hidden)]
+    pub fn records_without_chunks(&self) -> Result<Vec<Record>, Error> {
+        let mut records = if self.only_chunks { Vec::new() } else { self.records()? };
+        records.retain(|record| !matches!(record.body, Body::Chunk(_)));
+        Ok(records)
     }
 
     pub(crate) fn decode_records(&self) -> Result<Vec<Record>, Fault> {

@@ -14,6 +14,7 @@
 
 mod beginning;
 mod builder;
+mod chunk_frames;
 mod codec;
 mod compression;
 mod context;

@@ -218,6 +218,9 @@ impl Log {
             self.begin_segment(header, needs)?;
         }
         self.write(frame)?;
+        if trace.has_only_chunks() {
+            self.shared.write().chunk_frames.add(header);
+        }
         trace.apply(frame.header().first_lsn, &mut self.context);
         Ok(())
     }

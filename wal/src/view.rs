@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, Rw
 use bytes::Bytes;
 
 use crate::beginning::Beginning;
+use crate::chunk_frames::ChunkFrames;
 use crate::disk::Disk;
 use crate::folder::Identity;
 use crate::index::Indexes;
@@ -47,6 +48,7 @@ pub(crate) struct View {
     pub beginning: Option<Arc<Beginning>>,
     /// Some frame starts of the newest segment, one every [`INDEX_BYTES`].
     pub index: Vec<(Lsn, u64)>,
+    pub chunk_frames: ChunkFrames,
 }
 
 /// How far apart entries of the index are: one entry stands for a millisecond of reading at most.
@@ -172,6 +174,7 @@ impl View {
         self.cuts.retain(|&(_, before)| before < kept);
         self.cuts.push((self.generation, kept));
         self.written = keep;
+        self.chunk_frames = ChunkFrames::default();
         self.index.retain(|&(first, _)| Some(first) <= kept);
     }
 

@@ -1,5 +1,7 @@
 //! Frames in, an index out.
 
+use bytes::Bytes;
+
 use super::{
     GtidSource, Interval, MAX_FILES, MAX_RUN_SOURCES, MAX_SOURCES, RUN_BYTES, Run, SegmentIndex,
     Span, Spot, number,
@@ -9,6 +11,13 @@ use crate::encoding::{Content, Head};
 use crate::frame::visit;
 use crate::segment::SegmentHeader;
 use crate::{BinlogPosition, Error, Frame, Gtid};
+
+/// Chunks have no position or GTID.
+fn expand_unless_chunks(frame: &Frame) -> Result<Option<Bytes>, Error> {
+    let header = frame.header();
+    let expand = || header.codec.expand(&frame.stored_body(), header.raw_len);
+    (!frame.has_only_chunks()).then(expand).transpose().map_err(Error::BadFrame)
+}
 
 impl SegmentIndex {
     /// Of a segment whose frames come next.
@@ -31,10 +40,11 @@ impl SegmentIndex {
     /// [`Error::BadFrame`]; the index is as before.
     pub(super) fn add(&mut self, frame: &Frame) -> Result<(), Error> {
         let header = frame.header();
-        let body = frame.stored_body();
-        let raw = header.codec.expand(&body, header.raw_len).map_err(Error::BadFrame)?;
+        let (raw, mut contents) = (expand_unless_chunks(frame)?, Vec::new());
         // Checked before anything of it is kept.
-        visit(header, &raw, |_, _, _| {}).map_err(Error::BadFrame)?;
+        if let Some(raw) = &raw {
+            visit(header, raw, |_, _, content| contents.push(content)).map_err(Error::BadFrame)?;
+        }
         let due = self.runs.last().is_none_or(|run| self.end - run.offset >= RUN_BYTES);
         if due {
             self.runs.push(Run {
@@ -46,7 +56,7 @@ impl SegmentIndex {
                 gtids: Some(Vec::new()),
             });
         }
-        visit(header, &raw, |_, _, content| self.see(&content)).map_err(Error::BadFrame)?;
+        contents.iter().for_each(|content| self.see(content));
         self.end += header.frame_len();
         self.last = Some(header.last_lsn());
         self.chains.1 = header.chain;

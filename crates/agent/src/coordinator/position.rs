@@ -57,7 +57,9 @@ fn find(
         let mut found = before.clone().filter(|_| from == floor);
         let mut cursor = log.cursor(from)?;
         while let Some(frame) = cursor.next_frame(lsn)? {
-            for record in frame.records()?.into_iter().filter(|record| record.lsn <= lsn) {
+            for record in
+                frame.records_without_chunks()?.into_iter().filter(|record| record.lsn <= lsn)
+            {
                 found = match record.body {
                     Body::Transaction(last) | Body::ChunkEnd(last) => {
                         Some(Position { lsn, end: last.end, gtid: last.gtid })

@@ -31,7 +31,7 @@ use crate::gtids::server::{log_as, log_empty};
 
 /// The logged durations that predict a replica's. An instant statement can span two clock seconds, and a longer time
 /// comes from `SET timestamp`.
-const DDL_SECONDS: std::ops::Range<u32> = 2..7 * 86_400;
+pub const DDL_SECONDS: std::ops::Range<u32> = 2..7 * 86_400;
 
 /// A statement with all that it ran under.
 struct Ddl<'a> {

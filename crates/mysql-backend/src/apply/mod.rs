@@ -67,6 +67,8 @@ use wal::{LogReader, Lsn};
 #[doc(hidden)]
 pub use adopt::Adoption;
 pub use adopt::{At, adopt};
+#[doc(hidden)]
+pub use barrier::DDL_SECONDS;
 pub(crate) use checkpoint::UNFINISHED_SEED;
 #[doc(hidden)]
 pub use checkpoint::read_if_any as checkpoint_if_any;

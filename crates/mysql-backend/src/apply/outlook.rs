@@ -5,10 +5,8 @@ use std::time::Instant;
 use plimsoll_replication::report::LongTransaction;
 use wal::{Body, LogReader, Lsn};
 
-use crate::gtids::lookup::records;
-
 /// Records that are read for each executed chunk. Reading is far cheaper than executing.
-const READ_PER_CHUNK: usize = 32;
+const READ_PER_CHUNK: u64 = 32;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum End {
@@ -36,15 +34,20 @@ impl Outlook {
         if self.end.is_some() || self.read >= visible {
             return Ok(self);
         }
-        for record in records(log, self.read.next(), visible)?.take(READ_PER_CHUNK) {
-            let record = record?;
-            self.read = record.lsn;
-            self.end = match record.body {
-                Body::ChunkEnd(_) | Body::Transaction(_) => Some(End::Commit),
-                Body::EpochStart(_) => Some(End::NewEpoch),
-                _ => continue,
-            };
-            break;
+        let through = visible.min(self.read.plus(READ_PER_CHUNK));
+        let mut cursor = log.cursor(self.read.next())?;
+        while let Some(frame) = cursor.next_frame(through)? {
+            let unread = self.read.next()..=through;
+            for record in frame.records_without_chunks()? {
+                let end = match record.body {
+                    _ if !unread.contains(&record.lsn) => continue,
+                    Body::ChunkEnd(_) | Body::Transaction(_) => End::Commit,
+                    Body::EpochStart(_) => End::NewEpoch,
+                    _ => continue,
+                };
+                return Ok(Outlook { read: record.lsn, end: Some(end), ..self });
+            }
+            self.read = frame.last().lsn.min(through);
         }
         Ok(self)
     }

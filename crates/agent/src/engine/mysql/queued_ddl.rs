@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use plimsoll_mysql::binlog::{Checksum, EventKind, QueryEvent, events};
+use plimsoll_mysql_backend::apply::DDL_SECONDS;
 use tokio::task::spawn_blocking;
 use wal::{Body, LogReader, Lsn, Transaction, TransactionClass};
 
@@ -11,8 +12,6 @@ use crate::parts::Parts;
 const PERIOD: Duration = Duration::from_secs(1);
 /// Uncompressed bytes of the log that are read in a period.
 const READ_BYTES: u64 = 64 << 20;
-/// An instant statement can span two clock seconds, and a longer time comes from `SET timestamp`.
-const SECONDS: std::ops::Range<u32> = 2..7 * 86_400;
 
 /// Keeps `Shared::queued_ddl` up to date. It reads only records that have waited for a whole period.
 pub(super) async fn follow(parts: Parts) {
@@ -46,8 +45,9 @@ fn find(log: &LogReader, from: Lsn, through: Lsn) -> Result<Found, wal::Error> {
         && let Some(frame) = cursor.next_frame(through)?
     {
         bytes += u64::from(frame.header().raw_len);
-        for record in frame.records()?.iter().filter(|one| (from..=through).contains(&one.lsn)) {
-            last = Some(record.lsn);
+        last = Some(frame.last().lsn.min(through));
+        let records = frame.records_without_chunks()?;
+        for record in records.iter().filter(|one| (from..=through).contains(&one.lsn)) {
             if let Body::Transaction(transaction) = &record.body {
                 found.extend(seconds(transaction).map(|took| (record.lsn, u64::from(took) * 1000)));
             }
@@ -64,5 +64,5 @@ fn seconds(transaction: &Transaction) -> Option<u32> {
     let mut all = events(&transaction.events).map_while(Result::ok);
     let event = all.find(|event| event.header.kind == EventKind::QUERY)?;
     let query = event.body(checksum).and_then(QueryEvent::decode).ok()?;
-    Some(query.seconds).filter(|took| SECONDS.contains(took))
+    Some(query.seconds).filter(|took| DDL_SECONDS.contains(took))
 }

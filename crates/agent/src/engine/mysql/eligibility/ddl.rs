@@ -28,7 +28,8 @@ impl Ddl {
         let mut ddl = Ddl::default();
         let mut cursor = log.cursor(from)?;
         while let Some(frame) = cursor.next_frame(through)? {
-            for record in frame.records()?.iter().filter(|record| record.lsn > from) {
+            for record in frame.records_without_chunks()?.iter().filter(|record| record.lsn > from)
+            {
                 if let Body::Transaction(transaction) | Body::ChunkEnd(transaction) = &record.body {
                     ddl.add_transaction(transaction);
                 }
