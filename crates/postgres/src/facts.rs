@@ -136,10 +136,6 @@ pub struct State {
     pub commits_locally: bool,
     /// Roles and databases with such a `synchronous_commit` of their own, in words.
     pub overrides: String,
-    /// Sessions wait for WAL to be written or flushed.
-    pub writes_wal: bool,
-    /// A standby has paused its replay, on request or because of its settings.
-    pub replay_paused: bool,
     /// It refuses logins, and waits for all sessions to end.
     pub shuts_down: bool,
 }
@@ -156,6 +152,8 @@ impl State {
         State::read_once(session).await
     }
 
+    /// Avoids `pg_stat_activity`, and `pg_stat_replication`, which joins it. Their cost grows with the square of the
+    /// connections, and a failover reads the state many times.
     async fn read_once(session: &Session) -> Result<State, Error> {
         let local = "'off','local','false','no','0'";
         let sql = format!(
@@ -163,14 +161,13 @@ impl State {
                current_setting('{RELEASE_MARK}', true), \
                (SELECT count(*) FROM pg_replication_slots WHERE slot_name IN ('{SLOT}','{REWIND_SLOT}') AND wal_status IS DISTINCT FROM 'lost'), \
                (SELECT greatest(lsn - restart_lsn, 0) FROM pg_replication_slots WHERE slot_name='{SLOT}'), \
-               (SELECT count(*) FROM pg_stat_replication WHERE lower(application_name)='{NAME}' AND flush_lsn IS NOT NULL AND pid NOT IN \
+               (SELECT count(*) FILTER (WHERE (SELECT lower(application_name) FROM pg_stat_get_activity(sender.pid))='{NAME}') \
+                 FROM pg_stat_get_wal_senders() sender WHERE flush_lsn IS NOT NULL AND pid NOT IN \
                  (SELECT active_pid FROM pg_replication_slots WHERE slot_name='{SLOT}' AND active)), \
                current_setting('synchronous_commit') IN ({local}), \
                (SELECT string_agg(concat_ws(' in ', 'role '||rolname, 'database '||datname), ', ') FROM pg_db_role_setting \
                  LEFT JOIN pg_roles r ON r.oid=setrole LEFT JOIN pg_database d ON d.oid=setdatabase, unnest(setconfig) setting \
                  WHERE split_part(setting,'=',1)='synchronous_commit' AND lower(split_part(setting,'=',2)) IN ({local})), \
-               EXISTS(SELECT FROM pg_stat_activity WHERE lower(wait_event) IN ('walwrite','walsync','walinitwrite','walinitsync')), \
-               EXISTS(SELECT FROM pg_stat_activity WHERE wait_event='RecoveryPause'), \
                split_part(pg_read_file('postmaster.pid',0,8192,true), chr(10), 8) LIKE 'stopping%' \
              FROM pg_is_in_recovery() recovery, \
                LATERAL (SELECT CASE WHEN recovery THEN pg_last_wal_replay_lsn() ELSE pg_current_wal_flush_lsn() END lsn) wal"
@@ -187,9 +184,7 @@ impl State {
             impostors: number(&row, 7),
             commits_locally: text(&row, 8) == "t",
             overrides: text(&row, 9).to_owned(),
-            writes_wal: text(&row, 10) == "t",
-            replay_paused: text(&row, 11) == "t",
-            shuts_down: text(&row, 12) == "t",
+            shuts_down: text(&row, 10) == "t",
         })
     }
 

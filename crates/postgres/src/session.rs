@@ -327,6 +327,16 @@ impl Session {
         self.rows(sql).await.map(drop)
     }
 
+    /// Whether sessions wait for WAL to be written or flushed. Slow on a server with many connections.
+    pub async fn has_wal_waits(&self) -> Result<bool, Error> {
+        self.holds("SELECT EXISTS(SELECT FROM pg_stat_activity WHERE lower(wait_event) IN ('walwrite','walsync','walinitwrite','walinitsync'))").await
+    }
+
+    /// Whether a standby has paused its replay, on request or because of its settings. Fails on a primary.
+    pub async fn is_replay_paused(&self) -> Result<bool, Error> {
+        self.holds("SELECT pg_is_wal_replay_paused()").await
+    }
+
     /// Whether the server has other sessions than the agents'.
     pub async fn has_clients(&self) -> Result<bool, Error> {
         self.holds(&format!("SELECT EXISTS(SELECT FROM pg_stat_activity WHERE backend_type='client backend' AND application_name<>'{NAME}')")).await

@@ -172,14 +172,15 @@ impl Watcher {
                 parts.shared.change(|state| state.serving = false);
                 return self.rejoin.fence(&session, &facts.system, &state).await;
             };
-            let pauses = std::mem::replace(&mut paused, state.replay_paused) != paused;
+            let pauses =
+                std::mem::replace(&mut paused, session.is_replay_paused().await?) != paused;
             if pauses || read.is_none_or(|at| at.elapsed() > FACTS_EVERY) {
                 (facts, read) = (Facts::read(&session).await?, Some(Instant::now()));
                 let unfit = checks::fit(&facts)
                     .err()
                     .map(|error| Coded::new(Code::NOT_A_SOURCE, error.text));
                 parts.shared.change(|state| state.unfit = unfit);
-                if state.replay_paused {
+                if paused {
                     checks::limits(&facts, &server.directory.control().await?)?;
                 }
             }
@@ -226,7 +227,7 @@ impl Watcher {
         let standby = server.standby.borrow().clone();
         let serving = standby.applied.is_some() && standby.error.is_none();
         parts.shared.change(|now| now.serving = serving);
-        let silent = if !serving && session.holds("SELECT pg_is_wal_replay_paused()").await? {
+        let silent = if !serving && session.is_replay_paused().await? {
             "the standby's replay is paused, so it cannot reconnect or be promoted: run SELECT pg_wal_replay_resume() there"
         } else {
             "the standby does not stream WAL from its agent yet; if this stays, see the server's log"

@@ -227,8 +227,10 @@ impl Protection {
             let is_to_switch = state.names_agent() == (self.mode() == Mode::Observe);
             let reload_error = if is_to_switch { session.reload_error().await? } else { None };
             self.report(&facts, &state, reload_error, request.1.is_some());
-            let stuck = stall.sample(&state, std::time::Instant::now());
-            shared.change(|now| now.stuck = stuck);
+            if stall.needs_check(&state, std::time::Instant::now()) {
+                stall.note_waits(session.has_wal_waits().await?, std::time::Instant::now());
+            }
+            shared.change(|now| now.stuck = stall.is_stuck());
             if request.0 != controls.protect_requests {
                 *request = (controls.protect_requests, Some(Instant::now()));
             }
