@@ -7,7 +7,10 @@ use crate::support::{
     Family, Playground, Result, Signal, compare, ensure, on_both_families, sql, verify, wait,
 };
 
-on_both_families!(a_statement_reads_no_other_tenant, an_interrupted_statement_takes_effect_once);
+on_both_families!(
+    a_statement_reads_no_other_tenant, an_interrupted_statement_takes_effect_once;
+    mariadb: doctor_leaves_the_table_cache_alone
+);
 
 const AT_CHECKPOINT: &str = "INFO LIKE 'UPDATE plimsoll.checkpoint%'";
 
@@ -94,6 +97,20 @@ async fn a_statement_reads_no_other_tenant(family: Family) -> Result<()> {
         "{definitions} definitions read: {verified:?}"
     );
     compare::all_equal(&play).await?;
+    play.end().await
+}
+
+async fn doctor_leaves_the_table_cache_alone(family: Family) -> Result<()> {
+    let play = Playground::start_pair(family, &[]).await?;
+    let source = play.source()?;
+    let tables = (0..200).map(|number| format!("CREATE TABLE d.t{number} (id INT PRIMARY KEY)"));
+    let tables = Vec::from_iter(tables).join(";");
+    let others = ["CREATE TABLE d.keyless (id INT)", "FLUSH LOCAL TABLES"];
+    sql::run(&source, &[&["CREATE DATABASE d", &tables], &others[..]].concat()).await?;
+    let (_, report, _) = crate::servers::doctor::ran(&play, &["s1"], &[]).await?;
+    ensure!(report.contains("d.keyless") && !report.contains("d.t1"), "{report}");
+    let open = counter(&source, "Open_tables").await?;
+    ensure!(open < 100, "{open} tables are in the cache");
     play.end().await
 }
 

@@ -10,7 +10,8 @@ use super::super::facts::Listing;
 const OWN: &str = "'mysql', 'information_schema', 'performance_schema', 'sys', 'plimsoll'";
 
 /// The tables without a primary key, and the non-transactional ones. MariaDB would join these views by comparing
-/// every pair of rows.
+/// every pair of rows. It reads these columns from the `.frm` files; for `TABLE_CONSTRAINTS` it would open each table
+/// in its engine, and evict the application's tables from the caches.
 pub(super) async fn troublesome(session: &mut Session) -> Result<[Listing; 2], Error> {
     let name = |row: &Row| (text(row, 0), text(row, 1));
     let tables = format!(
@@ -19,8 +20,8 @@ pub(super) async fn troublesome(session: &mut Session) -> Result<[Listing; 2], E
     );
     let tables = session.catalog_rows(tables).await?;
     let keys = format!(
-        "SELECT TABLE_SCHEMA, TABLE_NAME FROM information_schema.TABLE_CONSTRAINTS \
-         WHERE CONSTRAINT_TYPE = 'PRIMARY KEY' AND TABLE_SCHEMA NOT IN ({OWN})"
+        "SELECT TABLE_SCHEMA, TABLE_NAME FROM information_schema.STATISTICS \
+         WHERE INDEX_NAME = 'PRIMARY' AND SEQ_IN_INDEX = 1 AND TABLE_SCHEMA NOT IN ({OWN})"
     );
     let with_key: HashSet<_> = session.catalog_rows(keys).await?.iter().map(name).collect();
     let engines =
