@@ -174,8 +174,8 @@ impl Rig {
             println!("{name}: growing to {}", range.end);
             let growing = Box::pin(async {
                 self.grow(range.clone()).await?;
-                report.add(side, &doctor, "ms", self.doctor().await?);
                 for run in 0..self.bench.runs {
+                    report.add(side, &doctor, "ms", self.doctor().await?);
                     let _open = self.connections(range.end).await?;
                     // Also the pause between two promotions.
                     let used = self.idle(PAUSE).await?;
@@ -262,9 +262,11 @@ impl Rig {
         writers.write(true);
         writers.first_after(Instant::now(), SOON).await?;
         tokio::time::sleep(Duration::from_millis(300)).await;
+        // With thousands of processes on the host, this search takes as long as a failover.
+        let backends = children(pid);
         let began = Instant::now();
         send(pid, Signal::Stop)?;
-        for child in children(pid).into_iter().filter(|child| !idle.contains(child)) {
+        for child in backends.into_iter().filter(|child| !idle.contains(child)) {
             // It may have just exited.
             drop(send(child, Signal::Kill));
         }
