@@ -9,12 +9,13 @@ use super::{ROWS, counter, lock_rows, with_large_table};
 use crate::support::operator::{self, SOON};
 use crate::support::playground::Server;
 use crate::support::{
-    Family, Playground, Result, Signal, compare, ensure, on_both_families, sql, wait,
+    Context, Family, Playground, Result, Signal, compare, ensure, http, on_both_families, sql, wait,
 };
 
 on_both_families!(
-    a_failover_repeats_no_work, writes_do_not_wait_for_many_events, idle_readers_do_not_prevent_a_failover;
-    mariadb: a_blocked_successor_is_given_up
+    a_failover_repeats_no_work, writes_do_not_wait_for_many_events, idle_readers_do_not_prevent_a_failover,
+    backups_do_not_prevent_a_failover;
+    mariadb: a_blocked_successor_is_given_up, row_locks_do_not_prevent_a_failover
 );
 
 /// Both replicas are in the middle of a large UPDATE, where they wait for the returned sessions.
@@ -136,6 +137,41 @@ async fn idle_readers_do_not_prevent_a_failover(family: Family) -> Result<()> {
     sql::run(&successor, &["UPDATE d.gate SET note = 1"]).await?;
     ensure!(given_up(&play).await? == 0);
     play.end().await
+}
+
+/// Kills the source while each replica has a session with a lock. Only the successor's is ended.
+async fn fails_over_despite(play: Playground, holders: Vec<(Server, Conn)>) -> Result<()> {
+    play.signal("s1", Signal::Kill).await?;
+    let status = wait::until("a replica takes writes", 2 * SOON, async || {
+        let status = http::json(&play.coordinator()?, "/v1/status").await?;
+        ensure!(status["source"] != "s1" && status["protection"] == "protected", "{status}");
+        Ok(status)
+    })
+    .await?;
+    let successor = play.server(status["source"].as_str().context("no source")?)?;
+    ensure!(given_up(&play).await? >= 1, "no other replica was tried first");
+    for (replica, mut holder) in holders {
+        let is_killed = holder.query_drop("DO 1").await.is_err();
+        ensure!(is_killed == (replica.name == successor.name), "{}: {is_killed}", replica.name);
+    }
+    sql::run(&successor, &["UPDATE d.gate SET n = 7"]).await?;
+    play.end().await
+}
+
+async fn row_locks_do_not_prevent_a_failover(family: Family) -> Result<()> {
+    let (play, blocked) = halfway(family).await?;
+    fails_over_despite(play, blocked).await
+}
+
+async fn backups_do_not_prevent_a_failover(family: Family) -> Result<()> {
+    let play = with_large_table(family).await?;
+    let mut backups = Vec::new();
+    for replica in play.replicas()? {
+        let mut backup = sql::connect(&replica).await?;
+        backup.query_drop("FLUSH TABLES WITH READ LOCK").await?;
+        backups.push((replica, backup));
+    }
+    fails_over_despite(play, backups).await
 }
 
 async fn writes_do_not_wait_for_many_events(family: Family) -> Result<()> {

@@ -32,6 +32,14 @@ pub(crate) enum Lock {
     Row,
 }
 
+/// The clients that may hold a lock whose holder the server does not name.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Suspects {
+    /// Those with an idle transaction or a slow query.
+    Transactions,
+    All,
+}
+
 /// A session that gives way to any lock after a second, and never takes a slot of the admin port.
 pub(crate) async fn yielding_session(server: &ServerConfig) -> Result<Session, Error> {
     let server = ServerConfig { fallback_port: None, ..server.clone() };
@@ -90,6 +98,27 @@ pub(crate) async fn applier_wait(session: &mut Session) -> Result<Option<Lock>, 
     Ok(optional(session, &sql).await?.first().map(|_| Lock::Row))
 }
 
+/// Returns when no global read lock blocks writes. A promotion that has nothing to write would not notice one.
+pub(crate) async fn wait_for_global_read_lock(session: &mut Session) -> Result<(), Error> {
+    session
+        .execute_unbounded("SELECT 1 FROM plimsoll.checkpoint LIMIT 0 FOR UPDATE")
+        .await
+        .map(drop)
+}
+
+/// The backup lock that a session of the account `agent` waits for, unless the server is writable already.
+pub(crate) async fn promotion_wait(
+    session: &mut Session,
+    agent: &str,
+) -> Result<Option<Lock>, Error> {
+    let sql = format!(
+        "SELECT 1 FROM information_schema.PROCESSLIST WHERE @@GLOBAL.read_only AND USER = {} AND STATE IN \
+         ('Waiting for global read lock', 'Waiting for commit lock', 'Waiting for backup lock') LIMIT 1",
+        quote(agent)
+    );
+    Ok(session.value(sql).await?.map(|_| Lock::Backup))
+}
+
 /// Describes a global read lock that writes at the source are waiting for. Requests no lock itself.
 pub(crate) async fn at_source(session: &mut Session, agent: &str) -> Result<Option<String>, Error> {
     // Milder backup locks hold up DDL only, under the same state as MariaDB's global read lock.
@@ -142,19 +171,25 @@ impl Lock {
     }
 
     /// Kills the clients that hold the lock, and names them. Where the server does not tell the holders, it kills
-    /// those with an idle transaction or a slow query.
+    /// the `suspects`.
     pub async fn kill_holders(
         &self,
         session: &mut Session,
         agent: &str,
+        suspects: Suspects,
     ) -> Result<Option<String>, Error> {
         // A KILL would release a COMMIT that waits for the quorum (I3).
         let clients = format!("{} AND IFNULL(STATE, '') NOT LIKE '%semi-sync%'", clients(agent));
         let mut rows = self.known_holders(session, &clients).await?;
         if rows.is_empty() && self.known_holders(session, &others()).await?.is_empty() {
-            let open = "(COMMAND = 'Sleep' OR TIME >= 2) \
-                        AND ID IN (SELECT trx_mysql_thread_id FROM information_schema.INNODB_TRX)";
-            rows = optional(session, &format!("{clients} AND {open}")).await?;
+            let filter = match suspects {
+                Suspects::Transactions => {
+                    "AND (COMMAND = 'Sleep' OR TIME >= 2) \
+                     AND ID IN (SELECT trx_mysql_thread_id FROM information_schema.INNODB_TRX)"
+                }
+                Suspects::All => "",
+            };
+            rows = optional(session, &format!("{clients} {filter}")).await?;
         }
         for row in &rows {
             // It may have ended meanwhile.

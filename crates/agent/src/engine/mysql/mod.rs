@@ -13,6 +13,7 @@ pub(crate) mod event_scheduler;
 pub(crate) mod health;
 pub(crate) mod http;
 pub(crate) mod inquiries;
+mod lock_wait;
 pub(crate) mod locks;
 mod monitor;
 pub(crate) mod native;

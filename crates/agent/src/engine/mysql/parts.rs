@@ -1,7 +1,7 @@
 //! The agent's shared handles with those that only MySQL needs, and the subset that each folder gets.
 
 use std::ops::Deref;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use plimsoll_mysql_backend::apply::skip::Stop;
 use plimsoll_mysql_backend::feed::Feeds;
@@ -12,6 +12,7 @@ use super::applier_thread::ApplierThread;
 use super::busy_tables::BusyTables;
 use super::eligibility::EligibilityParts;
 use super::eligibility::handle::Eligibility;
+use super::lock_wait::LockWait;
 use super::monitor::Monitor;
 use super::rejoin::RejoinParts;
 use super::rejoin::discarded::Discarded;
@@ -34,6 +35,7 @@ pub(crate) struct MysqlParts {
     pub verifications: Verifications,
     pub feeds: Feeds,
     busy_tables: BusyTables,
+    lock_wait: Arc<Mutex<LockWait>>,
     /// At a replica: why its applier is stopped, until it is restarted.
     pub applier_stop: watch::Sender<Option<Arc<Stop>>>,
 }
@@ -73,6 +75,7 @@ impl MysqlParts {
             eligibility: Eligibility::default(),
             verifications: Verifications::default(),
             busy_tables: BusyTables::default(),
+            lock_wait: Arc::default(),
             feeds: Feeds::new(&agent.config.data_dir.join("feeds"), stop.clone()),
             applier_stop: watch::Sender::default(),
             agent: Arc::new(agent),
@@ -82,6 +85,10 @@ impl MysqlParts {
 
     pub fn applier_stop(&self) -> Option<Arc<Stop>> {
         self.applier_stop.borrow().clone()
+    }
+
+    pub fn lock_wait(&self) -> MutexGuard<'_, LockWait> {
+        self.lock_wait.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub fn seed(&self) -> SeedParts {

@@ -1,5 +1,5 @@
 //! Tells the coordinator that a promotion makes progress, so that it is not given up during a long transaction,
-//! and ends the readers that keep it from applying DDL.
+//! and ends the sessions whose locks block it.
 
 use std::time::{Duration, Instant};
 
@@ -15,19 +15,20 @@ use crate::engine::mysql::parts::MysqlParts;
 const PERIOD: Duration = Duration::from_millis(500);
 /// More sessions at one record mean that the transaction fails again and again.
 const SESSIONS_MAX: usize = 3;
-/// How long readers may hold up a promotion with a metadata lock. A replica without one would have been chosen first.
-const READERS_WAIT: Duration = Duration::from_secs(3);
 
 /// Runs until the server is writable.
 pub(super) async fn report_progress(parts: MysqlParts, server: ServerConfig) {
     let (mut highest, mut sessions, mut before) =
         (parts.shared.applying.borrow().applied, Vec::new(), None);
     let (former, mut end) = (parts.log.progress().borrow().promised, None);
-    let mut unblocked = Instant::now();
+    let advanced = || {
+        parts.lock_wait().clear();
+        parts.shared.promotion_advanced();
+    };
     loop {
         tokio::time::sleep(PERIOD).await;
         if parts.shared.now().serving {
-            return;
+            return parts.lock_wait().clear();
         }
         // The backlog ends where this role has first written to the log. Epochs that keep failing add more.
         let log = parts.log.progress().borrow().clone();
@@ -38,12 +39,12 @@ pub(super) async fn report_progress(parts: MysqlParts, server: ServerConfig) {
         let now =
             parts.shared.applying.borrow().applied.min(end.or(log.written).map(|point| point.lsn));
         if now > highest {
-            (highest, sessions, unblocked) = (now, Vec::new(), Instant::now());
-            parts.shared.promotion_advanced();
+            (highest, sessions) = (now, Vec::new());
+            advanced();
             continue;
         }
         // A server that does not answer makes no progress.
-        let busy = busy_session(&parts, &server, &mut unblocked).await.unwrap_or_default();
+        let busy = busy_session(&parts, &server).await.unwrap_or_default();
         // Twice in a row, because an idle applier also sends a query now and then.
         let Some(id) = std::mem::replace(&mut before, busy).filter(|id| busy == Some(*id)) else {
             continue;
@@ -52,17 +53,15 @@ pub(super) async fn report_progress(parts: MysqlParts, server: ServerConfig) {
             sessions.push(id);
         }
         if sessions.contains(&id) {
-            parts.shared.promotion_advanced();
+            advanced();
         }
     }
 }
 
 /// The id of the applier's session, if it runs a statement that waits neither for a lock nor for a full or hanging disk.
-/// `unblocked` is when it last did not wait for a metadata lock.
 async fn busy_session(
     parts: &MysqlParts,
     server: &ServerConfig,
-    unblocked: &mut Instant,
 ) -> Result<Option<u64>, server::Error> {
     // A session that was closed rolls back as `Killed`. An XA transaction is prepared in a session of its own.
     let sql = format!(
@@ -74,15 +73,15 @@ async fn busy_session(
     );
     let mut session = parts.monitor.slow.lock(server).await?;
     let id = session.value(sql).await?;
-    let lock = if id.is_some() { locks::applier_wait(&mut session).await? } else { None };
-    match lock.as_ref().filter(|lock| lock.is_metadata_lock()) {
-        None => *unblocked = Instant::now(),
-        Some(_) if unblocked.elapsed() < READERS_WAIT => {}
-        Some(lock) => {
-            if let Some(killed) = lock.kill_holders(&mut session, &server.user).await? {
-                tracing::warn!(code = %Code::REPLICA_BLOCKED, killed, "ended sessions because a metadata lock held up the promotion");
-            }
-        }
+    let lock = match locks::promotion_wait(&mut session, &server.user).await? {
+        None if id.is_some() => locks::applier_wait(&mut session).await?,
+        backup => backup,
+    };
+    let suspects = lock.as_ref().and_then(|lock| parts.lock_wait().note(lock, Instant::now()));
+    if let Some((lock, suspects)) = lock.as_ref().zip(suspects)
+        && let Some(killed) = lock.kill_holders(&mut session, &server.user, suspects).await?
+    {
+        tracing::warn!(code = %Code::REPLICA_BLOCKED, killed, "ended sessions because a lock held up the promotion");
     }
     let Some(id) = id.filter(|_| lock.is_none()) else { return Ok(None) };
     session.execute(CANARY).await?;

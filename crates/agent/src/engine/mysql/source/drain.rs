@@ -9,6 +9,7 @@ use plimsoll_node::config::AgentServer;
 use tokio::sync::{oneshot, watch};
 use wal::{BinlogPosition, Lsn};
 
+use crate::engine::mysql::locks;
 use crate::engine::mysql::parts::MysqlParts;
 use crate::engine::mysql::rejoin::demote::rejoin;
 use crate::engine::mysql::session::CONNECT;
@@ -57,6 +58,7 @@ pub(crate) async fn drain(
     }
     parts.applier.stop().await;
     let mut session = Session::open(&server.connection, CONNECT).await?;
+    locks::wait_for_global_read_lock(&mut session).await?;
     // It is a replica's still: nobody's COMMIT waits there, and none of ours may.
     server::disable_semi_sync(&mut session).await?;
     Box::pin(apply::prepare_for_promotion(&mut session, parts.log.reader(), &server.connection))
