@@ -93,7 +93,8 @@ impl Cleanup {
     /// Does its work now, and ends it. The agents must have exited.
     pub fn finish(mut self) {
         self.leftovers.remove();
-        for orphan in processes::reap_orphans() {
+        processes::reap_orphans();
+        for orphan in processes::orphans(false) {
             processes::send(orphan, Signal::KILL);
         }
         // Somebody else may have killed it.

@@ -4,7 +4,9 @@ use std::fs;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
-use rustix::process::{Pid, Signal, WaitOptions, kill_process, waitpid};
+use rustix::process::{
+    Pid, Signal, WaitId, WaitIdOptions, WaitOptions, kill_process, waitid, waitpid,
+};
 
 /// What `/proc/PID/stat` says.
 #[derive(Debug, PartialEq, Eq)]
@@ -23,10 +25,9 @@ impl Stat {
     }
 }
 
-fn all() -> impl Iterator<Item = (u32, Stat)> {
+fn pids() -> impl Iterator<Item = u32> {
     let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
-    let pids = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
-    pids.filter_map(|pid| Some((pid, Stat::read(pid)?)))
+    entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok())
 }
 
 fn as_pid(pid: u32) -> Option<Pid> {
@@ -51,7 +52,7 @@ pub fn works_on(pid: u32, data: &Path) -> bool {
 pub fn signal_with_children(pid: u32, signal: Signal) {
     // Stopped, a postmaster starts no more backends.
     send(pid, Signal::STOP);
-    for (child, _) in all().filter(|(_, stat)| stat.parent == pid) {
+    for child in pids().filter(|child| Stat::read(*child).is_some_and(|stat| stat.parent == pid)) {
         send(child, signal);
     }
     send(pid, signal);
@@ -66,23 +67,34 @@ pub fn send(pid: u32, signal: Signal) {
 
 /// Kills the PostgreSQL programs that work on `data`. Returns whether there were any.
 pub fn kill_all(data: &Path) -> bool {
-    let found: Vec<u32> = all().map(|(pid, _)| pid).filter(|pid| works_on(*pid, data)).collect();
+    let found: Vec<u32> = pids().filter(|pid| works_on(*pid, data)).collect();
     for pid in &found {
         signal_with_children(*pid, Signal::KILL);
     }
     !found.is_empty()
 }
 
-/// Reaps the exited servers and backends that this process has inherited. Returns those that still run.
+/// The servers and backends that this process has inherited, and that have `exited` or still run.
 ///
-/// PostgreSQL does not start while a zombie has the number in `postmaster.pid`.
-pub fn reap_orphans() -> Vec<u32> {
-    let own = std::process::id();
-    let session = Stat::read(own).map(|stat| stat.session);
-    // Our own children stay in our session, and have their own threads that wait for them.
-    let orphans = all().filter(|(_, stat)| stat.parent == own && Some(stat.session) != session);
-    let runs = |pid: &u32| {
-        as_pid(*pid).is_some_and(|pid| matches!(waitpid(Some(pid), WaitOptions::NOHANG), Ok(None)))
+/// It reads no other process's `stat`, which for thousands of backends would take as long as a failover.
+pub fn orphans(exited: bool) -> Vec<u32> {
+    let session = |pid| Stat::read(pid).map(|stat| stat.session);
+    let own = session(std::process::id());
+    let peek = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
+    let is_child = |pid: &u32| {
+        let status = as_pid(*pid).and_then(|pid| waitid(WaitId::Pid(pid), peek).ok());
+        status.is_some_and(|status| status.is_some() == exited)
     };
-    orphans.map(|(pid, _)| pid).filter(runs).collect()
+    // Our own children stay in our session, and have their own threads that wait for them.
+    pids()
+        .filter(is_child)
+        .filter(|pid| session(*pid).is_some_and(|its| Some(its) != own))
+        .collect()
+}
+
+/// PostgreSQL does not start while a zombie has the number in `postmaster.pid`.
+pub fn reap_orphans() {
+    for pid in orphans(true).into_iter().filter_map(as_pid) {
+        let _ = waitpid(Some(pid), WaitOptions::NOHANG);
+    }
 }
