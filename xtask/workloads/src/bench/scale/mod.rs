@@ -174,8 +174,10 @@ impl Rig {
             println!("{name}: growing to {}", range.end);
             let growing = Box::pin(async {
                 self.grow(range.clone()).await?;
-                for run in 0..self.bench.runs {
+                for _ in 0..self.bench.runs {
                     report.add(side, &doctor, "ms", self.doctor().await?);
+                }
+                for run in 0..self.bench.runs {
                     let _open = self.connections(range.end).await?;
                     // Also the pause between two promotions.
                     let used = self.idle(PAUSE).await?;
