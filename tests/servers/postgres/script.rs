@@ -16,9 +16,10 @@ use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
 use tokio_postgres::Client;
 
+use crate::support::operator::SOON;
 use crate::support::playground::Server;
 use crate::support::postgres::{Replica, Role, rows};
-use crate::support::{Context, Family, Playground, Result, bail, ensure, sql};
+use crate::support::{Context, Family, Playground, Result, bail, ensure, sql, wait};
 
 enum Step {
     Source(String),
@@ -75,9 +76,17 @@ pub async fn cases(text: &str, prefix: &str, source: &Server, family: Family) ->
     Ok(all)
 }
 
-/// How many tables the agent has copied since it started.
+/// How many tables the agent has copied since it started. It counts them at the end of a copy, after it honors tokens again.
 pub async fn tables_copied(pg: Replica<'_>) -> Result<u64> {
-    let status = pg.status().await?;
+    let status = wait::until("the copy has ended", SOON, async || {
+        let status = pg.status().await?;
+        ensure!(
+            status["phase"].as_str().is_some_and(|phase| phase != "copying tables"),
+            "{status}"
+        );
+        Ok(status)
+    })
+    .await?;
     status["postgres"]["tables_copied"].as_u64().with_context(|| format!("no count in {status}"))
 }
 
