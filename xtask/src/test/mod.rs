@@ -150,6 +150,7 @@ fn install_servers(args: &Args) -> Result<Vec<Skip>> {
 
 fn lint_scripts() -> Result<()> {
     let shell_scripts = [
+        ".cargo/rustc-wrapper",
         ".ci/run",
         "ops/debian/postinst",
         "ops/debian/postrm",
