@@ -52,8 +52,17 @@ impl Cluster {
 
     /// Starts one whose source is PostgreSQL. Its files are in `TMPDIR`, like those of the peers.
     pub async fn start_postgres(arguments: &[&str]) -> Result<Cluster> {
+        Cluster::start_postgres_with(arguments, &[]).await
+    }
+
+    /// The same, with environment variables for all its processes.
+    pub async fn start_postgres_with(
+        arguments: &[&str],
+        environment: &[(&str, PathBuf)],
+    ) -> Result<Cluster> {
         let mut command = Command::new(program());
         command.args(["playground", "--server", "postgresql"]).args(arguments);
+        command.envs(environment.iter().cloned());
         let mut playground = Playground::spawn_in(&std::env::temp_dir(), &program(), command)?;
         playground.usable().await?;
         Ok(Cluster(playground))

@@ -1,10 +1,8 @@
 //! Commits as if each server had its own host: with network and disk delays, and without the replicas' apply work.
 
-use std::collections::BTreeSet;
-use std::net::SocketAddr;
 use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
 use plimsoll_driver::Signal;
@@ -59,9 +57,10 @@ impl Hosts {
         load(bench, &source, 1).prepare().await?;
         running.caught_up().await?;
 
-        if !self.round_trip.is_zero() {
-            let ports = if side == OURS { agent_ports(cluster)? } else { [source.port].into() };
-            ports.into_iter().try_for_each(|port| delays.add_link(port, self.round_trip))?;
+        match side {
+            _ if self.round_trip.is_zero() => {}
+            OURS => delays.add_member_links(cluster, self.round_trip)?,
+            _ => delays.add_link(source.port, self.round_trip).map(drop)?,
         }
         let mut locks = Vec::new();
         if side == OURS {
@@ -117,15 +116,6 @@ impl Hosts {
         }
         Ok(())
     }
-}
-
-/// Where the agents take the log, and answer for timestamps.
-fn agent_ports(cluster: &Cluster) -> Result<BTreeSet<u16>> {
-    let ports = cluster.ready()?.timestamps.into_iter().map(|server| {
-        let address: SocketAddr = server.addr.parse().context("an agent's address")?;
-        Ok(address.port())
-    });
-    ports.collect()
 }
 
 /// The restart also renews their connections. The appliers begin when the returned sessions end.

@@ -4,6 +4,7 @@
 
 mod relay;
 
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
@@ -11,6 +12,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use tempfile::TempDir;
 
+use crate::cluster::Cluster;
 use relay::Relay;
 
 /// The compiled library and its settings.
@@ -55,11 +57,22 @@ impl Delays {
         self.set(name, delay.as_micros())
     }
 
-    /// Adds a round trip time to the cluster's future connections to `port`.
-    pub fn add_link(&mut self, port: u16, round_trip: Duration) -> Result<()> {
+    /// Adds a round trip time to the cluster's future connections to `port`. Returns the port to use instead from
+    /// outside the cluster.
+    pub fn add_link(&mut self, port: u16, round_trip: Duration) -> Result<u16> {
         let relay = Relay::start(port, round_trip / 2)?;
-        self.set(&port.to_string(), relay.port().into())?;
+        let delayed = relay.port();
+        self.set(&port.to_string(), delayed.into())?;
         self.relays.push(relay);
+        Ok(delayed)
+    }
+
+    /// The same for the member ports of a cluster of three.
+    pub fn add_member_links(&mut self, cluster: &Cluster, round_trip: Duration) -> Result<()> {
+        for server in cluster.ready()?.timestamps {
+            let address: SocketAddr = server.addr.parse().context("an agent's address")?;
+            self.add_link(address.port(), round_trip)?;
+        }
         Ok(())
     }
 

@@ -40,6 +40,8 @@ const SETTINGS: [(&str, &str); 6] = [
 enum Part {
     /// pgbench with 1, 16 and 64 clients, against native ANY 1 of two standbys.
     Pgbench,
+    /// The same with a round trip of 2 ms between the hosts.
+    Zones,
     /// From the kill of the primary to the next acknowledged write, against Patroni.
     Failover,
     /// Log bytes per WAL byte.
@@ -101,9 +103,12 @@ pub async fn run(
     let seconds = options.seconds.unwrap_or(bench.size(4, 2));
     let setup = Setup { bench, version, bin, seconds };
     let wanted = |part| options.part.is_empty() || options.part.contains(&part);
-    if wanted(Part::Pgbench) {
-        let scale = options.scale.unwrap_or(bench.size(64, 1));
-        Box::pin(throughput::run(&setup, scale, report)).await?;
+    let scale = options.scale.unwrap_or(bench.size(64, 1));
+    for (part, network) in [(Part::Pgbench, throughput::LOOPBACK), (Part::Zones, throughput::ZONES)]
+    {
+        if wanted(part) {
+            Box::pin(throughput::run(&setup, scale, &network, report)).await?;
+        }
     }
     if wanted(Part::Failover) {
         let peer_kills = options.patroni_kills.unwrap_or(bench.size(3, 1));
@@ -121,10 +126,19 @@ pub async fn run(
 impl Setup {
     /// Starts a playground with these members.
     async fn start(&self, members: &[&str], report: &mut Report) -> Result<Cluster> {
+        self.start_with(members, &[], report).await
+    }
+
+    async fn start_with(
+        &self,
+        members: &[&str],
+        environment: &[(&str, PathBuf)],
+        report: &mut Report,
+    ) -> Result<Cluster> {
         let settings = SETTINGS.map(|(name, value)| format!("{name}={value}"));
         let mut arguments = [members, &["--postgres-version", &self.version]].concat();
         arguments.extend(settings.iter().flat_map(|line| ["--postgres-option", line.as_str()]));
-        let cluster = Cluster::start_postgres(&arguments).await?;
+        let cluster = Cluster::start_postgres_with(&arguments, environment).await?;
         report.server_version(Cluster::text(&cluster.source()?, "SHOW server_version").await?);
         Ok(cluster)
     }

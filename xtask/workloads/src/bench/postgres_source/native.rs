@@ -25,14 +25,16 @@ pub struct Native {
 }
 
 impl Native {
-    pub async fn start(bin: PathBuf) -> Result<Native> {
+    /// `link` turns the primary's port into the one that its standbys connect to.
+    pub async fn start(bin: PathBuf, link: impl FnOnce(u16) -> Result<u16>) -> Result<Native> {
         let home = Home::new()?;
         let servers = free_ports::<3>()?.map(|port| home.login(port)).to_vec();
         let mut native = Native { home, bin, processes: Vec::new(), servers };
         native.initialize().await?;
         native.serve("primary", 0).await?;
+        let port = link(native.servers[0].port)?;
         for (index, name) in [(1, "standby1"), (2, "standby2")] {
-            let Login { host, port, user, password, .. } = &native.servers[0];
+            let Login { host, user, password, .. } = &native.servers[0];
             let primary = format!("host={host} port={port} user={user} application_name={name}");
             let mut copy = native.home.command(name, &native.bin.join("pg_basebackup"))?;
             copy.args(["--pgdata", name, "--dbname", &primary, "--checkpoint=fast"]);

@@ -3,24 +3,39 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use plimsoll_driver::wait;
+use plimsoll_driver::{Signal, wait};
 
 use super::native::Native;
 use super::{Setup, THREE_SERVERS, WITH_WITNESS, clients, logins, replayed};
+use crate::bench::delays::Delays;
 use crate::bench::report::{Aim, Report};
+use crate::cluster::Cluster;
 use crate::postgres::Login;
 use crate::session::Address;
 
 const THREE: &str = "ours, three servers";
 const WITNESS: &str = "ours, two servers and a witness";
 const NATIVE: &str = "native ANY 1";
-/// Clients, and the least that ours should reach of native.
-const CLIENTS: [(u32, f64); 3] = [(1, 0.75), (16, 0.9), (64, 0.9)];
+pub const LOOPBACK: Network =
+    Network { name: "pgbench", round_trip: None, clients: [(1, 0.75), (16, 0.9), (64, 0.9)] };
+pub const ZONES: Network = Network {
+    name: "zones",
+    round_trip: Some(Duration::from_millis(2)),
+    clients: [(1, 0.9), (16, 0.9), (64, 0.9)],
+};
 /// The settings that must be equal on all sides.
 const COMPARED: &str = "SELECT string_agg(name || '=' || setting, ' ' ORDER BY name) FROM pg_settings \
     WHERE name IN ('server_version', 'fsync', 'synchronous_commit', 'full_page_writes', 'data_checksums', \
     'wal_log_hints', 'wal_level', 'wal_compression', 'wal_sync_method', 'wal_buffers', 'commit_delay', \
     'shared_buffers', 'max_wal_size', 'checkpoint_timeout', 'autovacuum', 'hot_standby_feedback', 'ssl')";
+
+/// What lies between the hosts.
+pub struct Network {
+    name: &'static str,
+    round_trip: Option<Duration>,
+    /// Clients, and the least that ours should reach of native.
+    clients: [(u32, f64); 3],
+}
 
 struct Side {
     name: &'static str,
@@ -33,10 +48,12 @@ struct Side {
 }
 
 /// Measures and compares.
-pub async fn run(setup: &Setup, scale: u32, report: &mut Report) -> Result<()> {
-    let three = setup.start(&THREE_SERVERS, report).await?;
-    let witness = setup.start(&WITH_WITNESS, report).await?;
-    let native = Native::start(setup.bin.clone()).await?;
+pub async fn run(setup: &Setup, scale: u32, network: &Network, report: &mut Report) -> Result<()> {
+    let mut delays = Delays::build()?;
+    let three = network.start(setup, &THREE_SERVERS, &mut delays, report).await?;
+    let witness = network.start(setup, &WITH_WITNESS, &mut delays, report).await?;
+    let link = |port| network.round_trip.map_or(Ok(port), |time| delays.add_link(port, time));
+    let native = Native::start(setup.bin.clone(), link).await?;
     let mut sides = [
         (THREE, logins(&three)?, 1),
         (NATIVE, native.servers.clone(), 2),
@@ -51,26 +68,46 @@ pub async fn run(setup: &Setup, scale: u32, report: &mut Report) -> Result<()> {
     }
     for run in 1..=setup.bench.runs {
         println!("run {run} of {}", setup.bench.runs);
-        for (number, _) in CLIENTS {
+        for (number, _) in network.clients {
             for side in &mut sides {
-                side.measure(setup, number, report).await.context(side.name)?;
+                side.measure(setup, (network, number), report).await.context(side.name)?;
             }
         }
     }
     for side in &sides {
         side.check_rows().await.context(side.name)?;
     }
-    for (number, aim) in CLIENTS {
+    for (number, aim) in network.clients {
         for ours in [THREE, WITNESS] {
-            report.compare(&figure(number), ours, NATIVE, Aim::AtLeast(aim))?;
+            report.compare(&network.figure(number), ours, NATIVE, Aim::AtLeast(aim))?;
         }
     }
     three.end().await?;
     witness.end().await
 }
 
-fn figure(number: u32) -> String {
-    format!("pgbench, {}", clients(number))
+impl Network {
+    fn figure(&self, number: u32) -> String {
+        format!("{}, {}", self.name, clients(number))
+    }
+
+    async fn start(
+        &self,
+        setup: &Setup,
+        members: &[&str],
+        delays: &mut Delays,
+        report: &mut Report,
+    ) -> Result<Cluster> {
+        let Some(round_trip) = self.round_trip else { return setup.start(members, report).await };
+        let cluster = setup.start_with(members, &delays.environment(), report).await?;
+        delays.add_member_links(&cluster, round_trip)?;
+        // Only new connections are delayed.
+        let agent = format!("{}-agent", cluster.source()?.name);
+        cluster.verb(&["pause"]).await?;
+        cluster.signal(&agent, Signal::Kill).await?;
+        cluster.restart(&agent).await?;
+        Ok(cluster)
+    }
 }
 
 impl Side {
@@ -89,7 +126,12 @@ impl Side {
         Ok(())
     }
 
-    async fn measure(&mut self, setup: &Setup, number: u32, report: &mut Report) -> Result<()> {
+    async fn measure(
+        &mut self,
+        setup: &Setup,
+        (network, number): (&Network, u32),
+        report: &mut Report,
+    ) -> Result<()> {
         let output = setup.pgbench(&self.servers[0], number).await?;
         let ended = Instant::now();
         replayed(&self.servers).await?;
@@ -97,7 +139,9 @@ impl Side {
         self.check_waits().await?;
         let (transactions, rate) = parse(&output).with_context(|| format!("pgbench: {output}"))?;
         self.transactions += transactions;
-        let what = figure(number);
+        let least = network.round_trip.unwrap_or_default().as_secs_f64();
+        ensure!(rate * least <= f64::from(number), "the delay does not reach the commits");
+        let what = network.figure(number);
         report.add(self.name, &what, "tps", rate);
         report.add(self.name, &format!("{what}, standbys behind at the end"), "s", behind);
         Ok(())
