@@ -17,6 +17,7 @@ mod layout;
 mod world;
 
 use std::process::Command;
+use std::time::Duration;
 
 use world::{Planted, Seen, World};
 
@@ -86,13 +87,16 @@ fn nothing_acknowledged_is_lost_whatever_fails() {
     let sum = |of: fn(&Seen) -> usize| sound.iter().map(of).sum::<usize>();
     let (writes, epochs, faults) =
         (sum(|one| one.acknowledged), sum(|one| one.epochs), sum(|one| one.faults));
+    let reads = sum(|one| one.strong_reads);
     println!("{count} worlds: {writes} writes acknowledged, {epochs} epochs, {faults} faults");
+    println!("{reads} strong reads answered");
     let (held, unnoticed) = (sum(|one| one.held), sum(|one| one.unnoticed));
     println!(
         "OK without an ACK, and not in the log: {held} held, {unnoticed} right before a crash"
     );
     assert_eq!(count - sound.len() as u64, 0, "so many were broken");
-    assert!(count < SEEDS || writes.min(epochs).min(faults) as u64 > count, "too little happened");
+    let least = writes.min(epochs).min(faults).min(reads);
+    assert!(count < SEEDS || least as u64 > count, "too little happened");
 }
 
 #[test]
@@ -105,12 +109,25 @@ fn a_seed_runs_the_same_each_time() {
 #[test]
 fn planted_faults_are_found() {
     // Each search starts at the seed that found the fault last time. Update it when this test becomes slow.
-    for (planted, first) in
-        [(Planted::HastyServer, 8), (Planted::LyingDisk, 0), (Planted::BlindRejoin, 65)]
-    {
+    for (planted, first) in [
+        (Planted::HastyServer, 8),
+        (Planted::LyingDisk, 0),
+        (Planted::BlindRejoin, 65),
+        (Planted::ReadWithoutQuorum, 0),
+    ] {
         let found = (first..first + 1000)
             .find_map(|seed| Some((seed, World::new(seed, planted).run().err()?)));
         let (seed, found) = found.unwrap_or_else(|| panic!("{planted:?} was not found"));
         println!("{planted:?}, seed {seed}: {found}");
+    }
+}
+
+/// In simulated time. The seeds include clusters with one timestamp server and with three.
+#[test]
+fn a_commit_takes_one_round_trip_between_members() {
+    const ROUND_TRIP: Duration = Duration::from_millis(200);
+    for seed in 0..4 {
+        let latency = World::new(seed, Planted::Nothing).commit_latency(ROUND_TRIP / 2).unwrap();
+        assert!((ROUND_TRIP..ROUND_TRIP * 3 / 2).contains(&latency), "seed {seed}: {latency:?}");
     }
 }

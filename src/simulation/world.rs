@@ -14,7 +14,7 @@ use super::check;
 use super::clients::{self, Ledger};
 use super::faults::{self, Fault, Random};
 use super::layout::{COORDINATORS, Layout};
-use crate::agent::simulated::{self as agent, Host, Server};
+use crate::agent::simulated::{self as agent, Host, Server, StrongReads};
 use crate::cluster::MemberName;
 use crate::coordinator::engine::Wanted;
 use crate::coordinator::simulated::{self as coordinator, Desk, Shelf};
@@ -46,6 +46,8 @@ pub(super) enum Planted {
     LyingDisk,
     /// Rejoin undoes every tail, also one that clients heard OK for.
     BlindRejoin,
+    /// A source answers strong reads without its quorum.
+    ReadWithoutQuorum,
 }
 
 /// What happened in a world without a violation.
@@ -54,6 +56,7 @@ pub(super) struct Seen {
     pub acknowledged: usize,
     pub epochs: usize,
     pub faults: usize,
+    pub strong_reads: usize,
     /// Writes that returned without an ACK and missed the log: rejoin held them for an operator.
     pub held: usize,
     /// Such writes that were undone, because the server crashed before the agent's next sample.
@@ -88,6 +91,7 @@ pub(super) struct World {
     /// In this world a log's disk is lost, but for the rule: with a weak one its last transactions would be, too.
     may_lose_disk: bool,
     ledger: Ledger,
+    reads: StrongReads,
     random: Random,
     planted: Planted,
     /// What is to be mended, and when.
@@ -149,6 +153,7 @@ impl World {
         // A single timestamp server would be lost with it.
         let may_lose_disk = layout.timestamps > 1 && random.below(2) == 0;
         let (shelf, desk, ledger) = (Shelf::default(), Desk::default(), Ledger::default());
+        let reads = StrongReads::new(planted == Planted::ReadWithoutQuorum);
         let mut machines = Vec::new();
         for index in 0..layout.members {
             let mut server = Server::new(&layout.machine(index), planted == Planted::HastyServer);
@@ -157,12 +162,13 @@ impl World {
             let disk = disk(Platter::default(), planted);
             let known = Machine { disk: Arc::new(Mutex::new(disk)), server };
             let (config, here) = (Arc::new(layout.agent_config(index)), known.clone());
+            let reads = reads.clone();
             sim.host(layout.machine(index), move || {
-                let (config, server) = (config.clone(), here.server.clone());
+                let (config, server, reads) = (config.clone(), here.server.clone(), reads.clone());
                 let disk = Disk::simulated(&here.disk());
                 async move {
                     // Whoever cannot go on is started again.
-                    if let Err(error) = agent::run(Host { config, disk, server }).await {
+                    if let Err(error) = agent::run(Host { config, disk, server, reads }).await {
                         tracing::info!(%error, "an agent has ended");
                     }
                     Ok(())
@@ -180,6 +186,7 @@ impl World {
             desk,
             may_lose_disk,
             ledger,
+            reads,
             random,
             planted,
             open: Vec::new(),
@@ -210,6 +217,27 @@ impl World {
         clock::jump(0);
         self.recover()?;
         self.end()
+    }
+
+    /// The median time of a COMMIT, without faults, when a message between members takes `delay` and any other a tick.
+    pub fn commit_latency(mut self, delay: Duration) -> Result<Duration, String> {
+        self.recover()?;
+        for one in (0..self.layout.members).map(|one| self.layout.machine(one)) {
+            self.sim.set_link_latency(one.as_str(), CLIENTS_MACHINE, TICK);
+            let others = (0..self.layout.members).map(|other| self.layout.machine(other));
+            for other in others.filter(|other| *other != one) {
+                self.sim.set_link_latency(one.as_str(), other, delay);
+            }
+        }
+        let begin = self.sim.elapsed();
+        while self.sim.elapsed() < begin + LONG.0 {
+            self.step()?;
+        }
+        let pages = self.ledger.pages();
+        let measured = pages.acknowledged.iter().filter(|one| one.from > begin);
+        let mut times: Vec<Duration> = measured.map(|one| one.to - one.from).collect();
+        times.sort_unstable();
+        times.get(times.len() / 2).copied().ok_or_else(|| "no COMMIT returned".to_owned())
     }
 
     /// Nothing is broken, yet or any more: soon writes return.
@@ -260,6 +288,7 @@ impl World {
             acknowledged: ledger.len(),
             epochs,
             faults: self.faults,
+            strong_reads: self.reads.check()?,
             held,
             unnoticed,
             checksum,

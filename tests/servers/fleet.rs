@@ -267,14 +267,11 @@ async fn without_a_quorum_or_its_agent_nobody_answers_a_strong_read(family: Fami
         play.signal(server, Signal::Continue).await?;
     }
 
-    // A source that is cut off has no timestamps to close, and what it had closed nobody commits: no one
-    // answers, least of all itself.
+    // A source that is cut off closes no timestamp, although it still has a reserved range.
     for agent in ["s2-agent", "s3-agent"] {
         play.signal(agent, Signal::Stop).await?;
     }
-    // A timestamp may have been closed a moment before: then no replica can have reached it.
-    let nobody =
-        |error: &Unserved| matches!(error, Unserved::NoneFresh { .. } | Unserved::NotClosed { .. });
+    let nobody = |error: &Unserved| matches!(error, Unserved::NotClosed { .. });
     let error = refused(Need::Strong).await?;
     ensure!(nobody(&error), "{error}");
     for agent in ["s2-agent", "s3-agent"] {

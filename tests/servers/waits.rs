@@ -199,12 +199,25 @@ async fn a_witness_counts(family: Family) -> Result<()> {
     play.end().await
 }
 
-/// Timestamps are never taken ahead (I1), so without their server nothing can be committed.
+/// Waits until the source's reserved range has expired, which its next heartbeat finds out.
+async fn lacks_timestamps(source: &Server) -> Result<()> {
+    wait::until("the agent says that COMMITs wait", SOON, async || {
+        let status = http::json(&source.agent.http, "/v1/status").await?;
+        let alarm = &status["alarms"]["timestamps"];
+        let text = alarm["text"].as_str().unwrap_or_default();
+        let is_coded = alarm.to_string().contains("PLM6");
+        ensure!(text.contains("COMMITs wait: no timestamps") && is_coded, "{status}");
+        Ok(())
+    })
+    .await
+}
+
 async fn a_commit_waits_for_its_timestamp(family: Family) -> Result<()> {
     let play = Playground::start_with(family, TIME_APART).await?;
     let source = play.source()?;
     sql::run(&source, TABLE).await?;
     play.signal("witness-1", Signal::Kill).await?;
+    lacks_timestamps(&source).await?;
     let mut commit = tokio::spawn({
         let source = source.clone();
         async move { insert(&source, 1).await }
@@ -214,13 +227,6 @@ async fn a_commit_waits_for_its_timestamp(family: Family) -> Result<()> {
     for server in play.ready()?.servers {
         ensure!(!sees(&server, 1).await?, "{} shows what is not committed", server.name);
     }
-    wait::until("the alarm is raised", SOON, async || {
-        let status = http::json(&source.agent.http, "/v1/status").await?;
-        let alarm = status["alarms"]["timestamps"]["text"].as_str().unwrap_or_default();
-        ensure!(alarm.contains("no timestamps"), "{status}");
-        Ok(())
-    })
-    .await?;
     play.restart("witness-1").await?;
     let returned = tokio::time::timeout(SOON, commit).await;
     returned.context("COMMIT does not return although timestamps are back")???;
@@ -250,17 +256,11 @@ async fn a_timestamp_server_without_its_past_is_not_believed(family: Family) -> 
             play.signal("s1-agent", Signal::Kill).await?;
             play.restart("s1-agent").await?;
         }
+        lacks_timestamps(&source).await?;
         let mut commit = tokio::spawn({
             let source = source.clone();
             async move { insert(&source, row).await }
         });
-        wait::until("the agent says that COMMITs wait", SOON, async || {
-            let status = http::json(&source.agent.http, "/v1/status").await?;
-            let alarms = status["alarms"].to_string();
-            ensure!(alarms.contains("COMMITs wait") && alarms.contains("PLM6"), "{status}");
-            Ok(())
-        })
-        .await?;
         let early = tokio::time::timeout(LONG, &mut commit).await;
         ensure!(early.is_err(), "COMMIT returned with a time out of the blue: {early:?}");
         play.signal("witness-1", Signal::Kill).await?;

@@ -4,7 +4,7 @@
 //! need a fence, which intersects every commit quorum (I6). So it is enough that a commit quorum still keeps its
 //! promise to this shipper, asked after the request came. That takes one round trip, no timestamp, and no fsync of its own.
 //!
-//! `plimsoll promote --force` needs no fence. So a majority of the members must answer too, as for a timestamp.
+//! `plimsoll promote --force` needs no fence. So a majority of the members must answer too.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

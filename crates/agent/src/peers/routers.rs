@@ -214,7 +214,7 @@ impl Telling {
 }
 
 /// A timestamp that covers every COMMIT that has returned, even one that did not wait for the log.
-async fn close(parts: &PeerParts, read_index: &ReadIndex) -> Option<Timestamp> {
+pub(crate) async fn close(parts: &PeerParts, read_index: &ReadIndex) -> Option<Timestamp> {
     let closing = async {
         parts.catch_up.wait().await;
         match read_index.take(parts).await {

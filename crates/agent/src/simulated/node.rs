@@ -19,6 +19,7 @@ use wal::Disk;
 use super::applied::Applied;
 use super::server::{CLIENTS, Server};
 use super::source::Simulated;
+use super::strong_reads::StrongReads;
 use crate::coordinator::link;
 use crate::coordinator::report::tell_coordinator;
 use crate::coordinator::timestamp_roster::{self, Timekeeping};
@@ -39,12 +40,13 @@ pub struct Host {
     pub disk: Disk,
     /// `None`: a witness.
     pub server: Option<Server>,
+    pub reads: StrongReads,
 }
 
 /// Runs the member until it cannot go on, or its machine dies.
 #[doc(hidden)]
 pub async fn run(host: Host) -> anyhow::Result<()> {
-    let Host { config, disk, server } = host;
+    let Host { config, disk, server, reads } = host;
     let (stop, tasks, runtime) = (CancellationToken::new(), TaskTracker::new(), Handle::current());
     let identity = Identity::new(&config.cluster, PeerRole::Member, config.name.as_str())?;
     if let (Some(server), Some(known)) = (&server, config.server()) {
@@ -82,10 +84,11 @@ pub async fn run(host: Host) -> anyhow::Result<()> {
         timekeeping,
     );
     let engine = Arc::new(Engine::open(&parts, &stop)?);
-    tasks.spawn(listener::serve(listener, parts.peers(engine), stop.clone()));
+    tasks.spawn(listener::serve(listener, parts.peers(engine.clone()), stop.clone()));
     tasks.spawn(tell_coordinator(parts.coordinator(), stop.clone()));
     if server.is_some() {
         tasks.spawn(super::probe::run(parts.clone()));
+        tasks.spawn(reads.run(parts.peers(engine)));
     }
     tasks.spawn(reach(parts.health(), stop.clone()));
     tokio::select! {

@@ -18,7 +18,7 @@ use plimsoll_replication::ship::sender::PeerEvent;
 use tokio::sync::{Mutex, mpsc, oneshot, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
-use wal::{BinlogPosition, Epoch, Lsn};
+use wal::{BinlogPosition, Epoch, Lsn, Timestamp};
 
 use super::SourceParts;
 use crate::error::{Error, Failure};
@@ -36,6 +36,13 @@ pub(crate) trait Ack: Send {
     fn acknowledge<'a>(&'a mut self, position: &'a BinlogPosition) -> Sending<'a>;
 }
 
+/// Routers that get `timestamp` when its record is committed (I11).
+pub(crate) struct Closing {
+    pub lsn: Lsn,
+    pub timestamp: Timestamp,
+    pub routers: Vec<oneshot::Sender<Timestamp>>,
+}
+
 /// What the stamping half tells the counting half, in order.
 pub(crate) enum FromStamper {
     /// A frame goes to the log and the members. It completes so many transactions.
@@ -48,6 +55,8 @@ pub(crate) enum FromStamper {
     Configs(Vec<QuorumConfig>, oneshot::Sender<()>),
     /// Say when everything up to here is committed.
     WhenCommitted(Lsn, oneshot::Sender<()>),
+    /// Routers wait for the next record.
+    Close(Closing),
     /// The server has everything that was committed before: a replica that became the source.
     Drained,
     /// Say when COMMITs up to here may return.
@@ -84,6 +93,7 @@ pub(crate) struct Counter {
     drained: bool,
     await_commit: Vec<(Lsn, oneshot::Sender<()>)>,
     await_release: Vec<(Lsn, oneshot::Sender<()>)>,
+    closings: VecDeque<Closing>,
     tail: Option<Lsn>,
     repeat: bool,
     /// Frames by their last record, when they were handed to the members, and their transactions.
@@ -116,6 +126,7 @@ impl Counter {
             drained,
             await_commit: Vec::new(),
             await_release: Vec::new(),
+            closings: VecDeque::new(),
             tail: None,
             repeat: false,
             shipped_at: VecDeque::new(),
@@ -192,6 +203,11 @@ impl Counter {
                 let _ = done.send(());
             }
             FromStamper::Disconnected => self.ack = None,
+            FromStamper::Close(closing) => {
+                // Without a quorum, routers give up and ask again (I14).
+                self.closings.retain(|old| old.routers.iter().any(|router| !router.is_closed()));
+                self.closings.push_back(closing);
+            }
             FromStamper::Drained => self.drained = true,
             FromStamper::WhenCommitted(lsn, done) => self.await_commit.push((lsn, done)),
             FromStamper::WhenReleased(lsn, done) => self.await_release.push((lsn, done)),
@@ -240,6 +256,12 @@ impl Counter {
             more
         });
         reached(&mut self.await_commit, commit);
+        while let Some(closing) = self.closings.pop_front_if(|closing| closing.lsn <= commit) {
+            for router in closing.routers {
+                // It may have given up.
+                let _ = router.send(closing.timestamp);
+            }
+        }
         let Some(release) = self.tracker.release() else { return Ok(()) };
         let acks = self.acks.clone();
         let _open = acks.lock().await;

@@ -4,6 +4,7 @@
 //! I7, I17), in this order; `epoch` then runs it. Whatever ends it, the next one starts the same way.
 
 use std::convert::Infallible;
+use std::sync::Arc;
 use std::time::Duration;
 
 use plimsoll_node::backoff::Backoff;
@@ -49,7 +50,7 @@ pub(crate) async fn run(
 ) -> Result<(), Error> {
     let Timekeeping { server: own, rosters } = parts.timekeeping.clone();
     let timestamps = TimestampClient::new(rosters, Some(own), &parts.identity);
-    let timestamps = timestamps.with_deadline(NO_TIMESTAMP);
+    let timestamps = Arc::new(timestamps.with_deadline(NO_TIMESTAMP));
     let mut pause = Backoff::new(PAUSE_MIN, PAUSE_MAX);
     let mut failing_since = None;
     loop {
@@ -113,7 +114,7 @@ fn is_local(error: &Failure) -> bool {
 async fn one(
     parts: &SourceParts,
     source: &mut impl Source,
-    timestamps: &TimestampClient,
+    timestamps: &Arc<TimestampClient>,
     stop: &CancellationToken,
 ) -> Result<(), Failure> {
     parts.shared.phase(MemberRole::Source, "connecting to the server");

@@ -1,8 +1,7 @@
-//! Who waits for a closed timestamp: one that the shipper takes from now on (I11).
+//! Who waits for a closed timestamp: that of a record which is appended and committed from now on (I11).
 //!
-//! The shipper answers everybody who waits with the next run of timestamps that it takes: that of the
-//! transactions which have come, or of a heartbeat where none have. So a thousand strong reads cost one
-//! record.
+//! The shipper's next record answers all who wait: a transaction, or a heartbeat if none has arrived. So a thousand
+//! strong reads cost one record.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -23,7 +22,7 @@ struct Inner {
 }
 
 impl Closings {
-    /// Asks for a timestamp that is taken after this call. `Err` when the shipper is over, and at once
+    /// Asks for the timestamp of a record that is appended after this call. `Err` when the shipper is over, and at once
     /// where too many wait: ask again.
     pub fn ask(&self) -> oneshot::Receiver<Timestamp> {
         let (answer, answered) = oneshot::channel();
@@ -44,7 +43,7 @@ impl Closings {
         }
     }
 
-    /// For the shipper, before it takes timestamps: whom the first of them answers.
+    /// For the shipper, before it appends a record: whom that record answers.
     pub fn take(&self) -> Vec<oneshot::Sender<Timestamp>> {
         std::mem::take(&mut *self.waiting())
     }

@@ -13,8 +13,7 @@
 //! are in `server_core`, `client_core` and `configuration` [pure]; sockets, disk, clocks and retries
 //! around them.
 //!
-//! Does not: hand out timestamps ahead of need (I1, I11: a run is for transactions already waiting), or
-//! choose who hosts a server.
+//! A shipper takes its runs ahead of need, through `reservation`. The coordinator chooses who hosts a server.
 
 mod client;
 mod client_core;
@@ -24,6 +23,7 @@ mod link;
 #[doc(hidden)]
 pub mod message;
 mod panel;
+mod reservation;
 mod run;
 mod server;
 mod server_core;
@@ -40,11 +40,12 @@ pub use configuration::{
 };
 pub use error::{Error, SilentServer};
 pub use message::Refusal;
+#[doc(hidden)]
+pub use reservation::Reservation;
 pub use run::RunOfTimestamps;
 pub use server::Server;
 
-/// Timestamps of one run at most. A run is for transactions that already wait in memory; their
-/// number is bounded far below this.
+/// Timestamps of one run at most.
 pub const RUN_COUNT_MAX: u32 = 1 << 16;
 
 /// Unit tests and the simulation reserve few timestamps at a time, so that they often run out.

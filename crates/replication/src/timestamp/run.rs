@@ -36,7 +36,7 @@ impl RunOfTimestamps {
         (0..self.count).map(move |index| self.at(index))
     }
 
-    fn at(self, index: u32) -> Timestamp {
+    pub(super) fn at(self, index: u32) -> Timestamp {
         let counter = self.last.counter() - u64::from(self.count - 1 - index);
         Timestamp::new(counter, self.last.server()).expect("ending_at saw to it")
     }

@@ -13,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 use wal::Timestamp;
 
 use super::message::{Answer, Refusal, TICK, Tick, Welcome};
-use super::{Error, Place, Replaced, Roster, Server, Succession, TimestampClient};
+use super::{Error, Place, Replaced, Reservation, Roster, Server, Succession, TimestampClient};
 
 fn me(role: PeerRole) -> Identity {
     let cluster = ClusterConfig {
@@ -277,6 +277,33 @@ async fn a_server_that_lost_its_state_is_replaced_and_time_goes_on() {
         while client.take(1).await.is_err() {}
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn reservations_ascend_never_overlap_and_end_without_servers() {
+    let folder = tempfile::tempdir().unwrap();
+    let mut cluster = Cluster::start(folder.path(), 3).await;
+    let mut old = Reservation::new(Arc::new(cluster.client()));
+    let mut of_old = old.take(100).await.unwrap();
+    let mut new = Reservation::new(Arc::new(cluster.client()));
+    let mut of_new = new.take(1).await.unwrap();
+    assert!(of_new.first() > of_old.last());
+    // The last batch is larger than any range.
+    for count in (1..50).chain([100_000]) {
+        of_old.extend(old.take(count).await.unwrap());
+        of_new.extend(new.take(count).await.unwrap());
+    }
+    let ascends = |all: &[Timestamp]| all.is_sorted_by(|one, next| one < next);
+    assert!(ascends(&of_old) && ascends(&of_new));
+    let mut all = [of_old, of_new].concat();
+    all.sort_unstable();
+    assert!(ascends(&all), "a timestamp was issued twice");
+    assert_eq!(all.len(), 101 + 2 * (1225 + 100_000));
+
+    cluster.stop(0).await;
+    cluster.stop(1).await;
+    tokio::time::sleep(Duration::from_secs(2)).await;
+    assert!(matches!(new.take(1).await, Err(Error::Unavailable { .. })));
 }
 
 #[tokio::test(flavor = "multi_thread")]

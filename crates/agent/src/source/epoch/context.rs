@@ -5,7 +5,7 @@ use std::sync::Arc;
 use plimsoll_node::cluster::{Grant, QuorumConfig};
 use plimsoll_replication::ship::{OwnLog, Window};
 use plimsoll_replication::stamp::Stamper;
-use plimsoll_replication::timestamp::TimestampClient;
+use plimsoll_replication::timestamp::Reservation;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::{JoinHandle, JoinSet};
 use tokio_util::sync::CancellationToken;
@@ -33,7 +33,7 @@ pub(super) async fn finished<T>(running: &mut Running<T>) -> Result<T, Failure> 
 pub(super) struct Reign<'a, S: Source> {
     pub source: &'a mut S,
     pub parts: &'a SourceParts,
-    pub timestamps: &'a TimestampClient,
+    pub timestamps: Reservation,
     pub grant: &'a Grant,
     pub term: CancellationToken,
     /// Here while it does not stamp a large transaction elsewhere.

@@ -13,7 +13,7 @@ use plimsoll_replication::quorum::Tracker;
 use plimsoll_replication::ship::sender::{PeerEvent, SenderContext};
 use plimsoll_replication::ship::{OwnLog, Window};
 use plimsoll_replication::stamp::Stamper;
-use plimsoll_replication::timestamp::TimestampClient;
+use plimsoll_replication::timestamp::{Reservation, TimestampClient};
 use tokio::sync::{mpsc, watch};
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::MissedTickBehavior;
@@ -53,7 +53,7 @@ pub(crate) struct Begun {
 pub(crate) async fn run(
     parts: &SourceParts,
     source: &mut impl Source,
-    timestamps: &TimestampClient,
+    timestamps: &Arc<TimestampClient>,
     Begun { grant, standing, resumed: Resumed { start, ascends } }: Begun,
     term: CancellationToken,
 ) -> Result<(), Failure> {
@@ -75,7 +75,7 @@ pub(crate) async fn run(
     senders.send_to(&others);
     let mut reign = Reign {
         parts,
-        timestamps,
+        timestamps: Reservation::new(timestamps.clone()),
         grant: &grant,
         term: term.clone(),
         stamper: Some(stamper(&grant, &standing)),

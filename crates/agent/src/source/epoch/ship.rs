@@ -15,7 +15,7 @@ use crate::source::acknowledge::FromStamper;
 use crate::source::interface::{Source, Stream};
 use crate::state::Topic;
 
-/// Transactions that are stamped together: they were waiting already (I1, I11).
+/// Transactions that are stamped together: they were waiting already.
 const BATCH_BYTES: usize = 1 << 20;
 const BATCH_COUNT: usize = 1024;
 

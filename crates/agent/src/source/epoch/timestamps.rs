@@ -11,6 +11,7 @@ use wal::{Body, LogPoint, Lsn, Timestamp};
 
 use super::context::Reign;
 use crate::error::Error;
+use crate::source::acknowledge::{Closing, FromStamper};
 use crate::source::interface::Source;
 use crate::state::Topic;
 
@@ -26,32 +27,29 @@ impl<S: Source> Reign<'_, S> {
         self.parts.freshness.shown.set(Shows { life, up_to: None });
     }
 
-    /// Takes timestamps for as many records. Whoever asked for a closed one before they were taken gets
-    /// the first (I11): it is greater than that of every COMMIT that had returned by then.
-    pub(super) async fn close(&self, count: usize) -> Result<Vec<Timestamp>, Error> {
-        let asked = self.parts.freshness.closings.take();
+    /// Takes timestamps for the next `count` records. The first of them answers the routers that wait for a closed
+    /// timestamp, once its record is committed: a deposed shipper's range lies below its successor's commits (I11).
+    pub(super) async fn close(&mut self, count: usize) -> Result<Vec<Timestamp>, Error> {
         let timestamps = self.take_timestamps(count).await?;
-        if let Some(first) = timestamps.first() {
-            for asker in asked {
-                // Gone: its router is.
-                let _ = asker.send(*first);
-            }
+        let routers = self.parts.freshness.closings.take();
+        if let Some(&timestamp) = timestamps.first().filter(|_| !routers.is_empty()) {
+            let lsn = Lsn::after(self.before.map(|point| point.lsn));
+            self.tell(FromStamper::Close(Closing { lsn, timestamp, routers })).await?;
         }
         Ok(timestamps)
     }
 
-    async fn take_timestamps(&self, count: usize) -> Result<Vec<Timestamp>, Error> {
-        let count = u32::try_from(count).unwrap_or(u32::MAX);
+    async fn take_timestamps(&mut self, count: usize) -> Result<Vec<Timestamp>, Error> {
         let mut pause = Backoff::new(TIMESTAMP_PAUSE_MIN, TIMESTAMP_PAUSE_MAX);
         let mut alarmed = false;
         loop {
             let error = match self.timestamps.take(count).await {
-                Ok(run) => {
+                Ok(timestamps) => {
                     if alarmed {
                         self.parts.shared.alarm(Topic::Timestamps, None);
                         self.parts.shared.change(|state| state.waiting_for.clear());
                     }
-                    return Ok(run.iter().collect());
+                    return Ok(timestamps);
                 }
                 Err(error) => error,
             };
