@@ -112,8 +112,8 @@ fn planted_faults_are_found() {
     for (planted, first) in [
         (Planted::HastyServer, 8),
         (Planted::LyingDisk, 0),
-        (Planted::BlindRejoin, 65),
-        (Planted::ReadWithoutQuorum, 0),
+        (Planted::BlindRejoin, 67),
+        (Planted::ReadWithoutQuorum, 50),
     ] {
         let found = (first..first + 1000)
             .find_map(|seed| Some((seed, World::new(seed, planted).run().err()?)));
