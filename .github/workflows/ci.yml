@@ -26,7 +26,7 @@ jobs:
         # A newly published advisory should fail the weekly run, not an unrelated pull request.
         command: >-
           ${{ fromJSON((github.event_name == 'push' || github.event_name == 'pull_request')
-          && '[".ci/run", "cargo xtask audit --no-advisories"]'
+          && '[".ci/run", ".ci/run --long", "cargo xtask audit --no-advisories"]'
           || '[".ci/run --upgrade", ".ci/run --all-versions", "cargo xtask audit"]') }}
     steps:
       - uses: actions/checkout@v5

@@ -28,6 +28,9 @@ pub struct Args {
     /// Leave out the tests on real servers.
     #[arg(long)]
     quick: bool,
+    /// Run only the long tests that the default run leaves out, without the lints.
+    #[arg(long, conflicts_with_all = ["quick", "areas", "all_versions", "upgrade", "drivers"])]
+    long: bool,
     /// Run all server tests on this flavor, and none on the other. By default, tests that do not depend
     /// on the flavor run on MariaDB only.
     #[arg(long, value_enum, conflicts_with = "quick")]
@@ -61,7 +64,7 @@ pub fn run(args: &Args) -> Result<()> {
 
 fn run_stages(args: &Args, stages: &mut Stages) -> Result<()> {
     let selection = Selection::new(&args.areas, args.server, &selection::packages()?)?;
-    let lints = args.areas.is_empty() && args.upgrade.is_none() && !args.drivers;
+    let lints = args.areas.is_empty() && args.upgrade.is_none() && !args.drivers && !args.long;
     if lints {
         stages.run("format", || cargo::run(&["fmt", "--all", "--check"]))?;
     }
@@ -89,9 +92,12 @@ fn run_stages(args: &Args, stages: &mut Stages) -> Result<()> {
         bail!("{skip}; with CI set or --all-versions, no test may be skipped");
     }
     let mut wanted = format!("{} & not {UPGRADE} & not {ALL_DRIVERS}", selection.filter(&skips));
-    if args.areas.is_empty() && args.server.is_none() && !args.all_versions && !args.quick {
-        println!("Tests that do not depend on the flavor run on MariaDB only; see --server mysql");
-        wanted += &format!(" & not {}", selection::repeated_on_mysql());
+    if args.long {
+        wanted += &format!(" & {}", selection::long());
+    } else if args.areas.is_empty() && args.server.is_none() && !args.all_versions {
+        println!("Left out: the long tests (--long), and repetitions on MySQL (--server mysql)");
+        let (repeated, long) = (selection::repeated_on_mysql(), selection::long());
+        wanted += &format!(" & not {repeated} & not {long}");
     }
     let without_servers = format!("({wanted}) & not {REAL_SERVERS}");
     if args.quick {
