@@ -5,7 +5,7 @@ use std::num::NonZeroU64;
 
 use serde::{Deserialize, Serialize};
 
-/// A logical time from the timestamp service: unique, and ordered by real time (I10).
+/// A logical time from the timestamp service: unique, and ascending in commit order (I10).
 ///
 /// 64 bits: a counter in the upper 56, the id of the timestamp server that issued it in the low 8.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

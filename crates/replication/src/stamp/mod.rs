@@ -1,6 +1,6 @@
 //! (2) Transactions and timestamps in, numbered frames out. [pure]
 //!
-//! In: what the tail gave, in binlog order, and a run of timestamps taken after that. Out: sealed
+//! In: what the tail gave, in binlog order, and as many ascending timestamps. Out: sealed
 //! frames, each with the binlog position at which its last transaction ends.
 //!
 //! Home of I1: binlog order = LSN order = timestamp order. A format description, an EpochStart and a

@@ -8,15 +8,14 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::agents::Ask;
+use super::server::Server;
 use super::{Shared, Wanted};
 
 /// A question costs the cluster as much CPU as several reads. So it waits up to this long until about as many reads
 /// share it as were under way during the last one. A single client never waits.
 const GATHER_FOR: Duration = Duration::from_millis(1);
-/// An agent that does not answer within this is asked anew: there may be another source.
-const ANSWER_WITHIN: Duration = Duration::from_millis(500);
-/// In observe mode the agent first waits for the log to catch up with the server.
-const CAUGHT_UP_WITHIN: Duration = Duration::from_secs(5);
+/// The agent may first have to commit a record, and in observe mode to let the log catch up with the server.
+const ANSWER_WITHIN: Duration = Duration::from_secs(5);
 /// Between looks for a source.
 const PAUSE: Duration = Duration::from_millis(5);
 
@@ -44,12 +43,13 @@ async fn close(shared: Arc<Shared>) {
         };
         let (answer, answered) = oneshot::channel();
         let sent = source.asks.try_send(Ask::Close(answer)).is_ok();
-        let observed = shared.state().picture.observed.source().is_some();
-        let answer =
-            timeout(if observed { CAUGHT_UP_WITHIN } else { ANSWER_WITHIN }, answered).await;
+        let answer = tokio::select! {
+            answer = timeout(ANSWER_WITHIN, answered) => answer.ok().and_then(Result::ok).flatten(),
+            () = is_replaced(&shared, &source) => None,
+        };
         let late = wanted.borrow().reads;
         match answer {
-            Ok(Ok(Some(timestamp))) if sent => {
+            Some(timestamp) if sent => {
                 shared.change(|state, _| {
                     state.closed.note(asked, timestamp);
                     state.picture.acknowledged.closed(asked, timestamp);
@@ -58,6 +58,16 @@ async fn close(shared: Arc<Shared>) {
             _ => sleep(PAUSE).await,
         }
         expected = late.wrapping_sub(first);
+    }
+}
+
+/// Returns when another server is the source. A deposed one never answers.
+async fn is_replaced(shared: &Shared, source: &Server) {
+    loop {
+        sleep(PAUSE).await;
+        if shared.shipper(Instant::now()).is_some_and(|now| now.name != source.name) {
+            return;
+        }
     }
 }
 
@@ -72,24 +82,25 @@ mod tests {
     use crate::fleet::closed::Closed;
     use crate::fleet::names::Names;
     use crate::fleet::picture::Picture;
-    use crate::fleet::server::Server;
     use crate::fleet::{Fleet, Need, Seen, State};
     use plimsoll_node::cluster::MemberName;
     use plimsoll_node::freshness::message::{self, Standing};
 
-    /// A source whose agent is the other end of the channel, and a replica that shows everything.
+    fn standing(source: bool, epoch: u32) -> Standing {
+        let (up_to, epoch) = (Timestamp::from_bits(u64::MAX), Epoch::new(epoch));
+        Standing { answers: 0, source, serving: true, epoch, life: 1, up_to, ceiling: up_to }
+    }
+
+    /// A source and a replica that show everything. Their agents are the other end of the channel.
     fn fleet() -> (Fleet, mpsc::Receiver<Ask>) {
         let (now, (asks, asked)) = (Instant::now(), mpsc::channel(9));
         let mut picture = Picture::new(String::new(), now);
         picture.cluster = Some(ClusterId::from_bytes([1; 16]));
-        for (name, asks) in [("s1", asks), ("s2", mpsc::channel(9).0)] {
+        for name in ["s1", "s2"] {
             let name = MemberName::new(name.to_owned()).unwrap();
-            picture.add(Arc::new(Server::new(name.clone(), asks)), String::new(), now);
+            picture.add(Arc::new(Server::new(name.clone(), asks.clone())), String::new(), now);
             picture.placed(&name, &message::Server { host: String::new(), port: 1 });
-            let (up_to, source) = (Timestamp::from_bits(u64::MAX), name.as_str() == "s1");
-            let (answers, serving, epoch, life, ceiling) = (0, true, Epoch::new(1), 1, up_to);
-            let standing = Standing { answers, source, serving, epoch, life, up_to, ceiling };
-            picture.said(&name, standing, now);
+            picture.said(&name, standing(name.as_str() == "s1", 1), now);
         }
         let state = State { picture, closed: Closed::default(), names: Names::default() };
         let (changes, wanted) = (watch::Sender::new(0), watch::Sender::default());
@@ -105,6 +116,34 @@ mod tests {
             },
             asked,
         )
+    }
+
+    async fn strong_read(fleet: Fleet) {
+        let deadline = Instant::now() + Duration::from_millis(1500);
+        drop(fleet.reader(Need::Strong, &Seen::default(), deadline).await.unwrap());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_slow_quorum_is_waited_for() {
+        let (fleet, mut asked) = fleet();
+        let read = tokio::spawn(strong_read(fleet));
+        let Some(Ask::Close(question)) = asked.recv().await else { panic!("no question") };
+        sleep(Duration::from_secs(1)).await;
+        question.send(Timestamp::new(7, 0)).unwrap();
+        read.await.unwrap();
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_deposed_source_is_not_waited_for() {
+        let (fleet, mut asked) = fleet();
+        let read = tokio::spawn(strong_read(fleet.clone()));
+        let _unanswered = asked.recv().await;
+        let successor = MemberName::new("s2".to_owned()).unwrap();
+        fleet.shared.state().picture.said(&successor, standing(true, 2), Instant::now());
+        let again = timeout(Duration::from_millis(100), asked.recv()).await;
+        let Ok(Some(Ask::Close(question))) = again else { panic!("the successor is not asked") };
+        question.send(Timestamp::new(7, 0)).unwrap();
+        read.await.unwrap();
     }
 
     #[tokio::test]

@@ -13,17 +13,11 @@
 //! LSN order, which is timestamp order (I1, I12), and only what is committed (I4). T belongs to one life
 //! of the data, and is forgotten with the connection to the agent or after two seconds without a word.
 //!
-//! *Strong.* The read begins at t. The source's agent is asked, after t, to close a timestamp H: it takes
-//! H after the question came, and ships a record that carries it (I11). Whatever COMMIT had returned
-//! anywhere by t has a timestamp that was taken before t, so below H (I10); and so has whatever another
-//! read had seen by t, since it was shipped before it was seen. A server that shows everything up to H
-//! shows all of that. Nothing in this rests on *who* took H:
-//! - An old source that is cut off closes an H as well, but its record finds no quorum. No server that
-//!   follows it comes to H; one that follows the new source does with the new source's records, and then
-//!   shows everything below H, of both reigns: adoption puts every committed record in front of the new
-//!   reign's first timestamp (I1, I7).
-//! - A shipper that starts again answers who waits with its EpochStart, which is taken after adoption.
-//! - H itself may be lost with its reign. Then the next record of the next one passes it.
+//! *Strong.* The read begins at t. The source's agent is asked, after t, to close a timestamp H. It appends a
+//! record, and answers with its timestamp once a commit quorum has flushed it (I11). That quorum had promised no
+//! newer epoch at t, so no newer epoch had committed anything (I6). Every COMMIT that had returned by t, and all that
+//! another read had seen, therefore lies before that record and below H (I1, I7). A server that shows everything up
+//! to H shows all of that. A deposed source never answers, because its record finds no quorum.
 //!
 //! So the master's SQL has no part in it, and a cluster without a quorum answers no strong read.
 //!

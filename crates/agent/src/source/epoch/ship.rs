@@ -18,6 +18,9 @@ use crate::state::Topic;
 /// Transactions that are stamped together: they were waiting already.
 const BATCH_BYTES: usize = 1 << 20;
 const BATCH_COUNT: usize = 1024;
+/// A batch of this size suggests a backlog, during which this task never has to wait. The senders and the ACKs
+/// share its thread.
+const YIELD_BYTES: usize = 64 << 10;
 
 impl<S: Source> Reign<'_, S> {
     /// Stamps and ships `first` and whatever else has arrived already, as one run; says whether there
@@ -50,6 +53,9 @@ impl<S: Source> Reign<'_, S> {
         }
         let last = self.ship_counted(bodies, transactions).await?;
         self.parts.shared.let_go().received = Some((Instant::now(), last));
+        if bytes >= YIELD_BYTES {
+            tokio::task::yield_now().await;
+        }
         Ok(true)
     }
 
