@@ -402,7 +402,13 @@ async fn nobody_stays_held(family: Family) -> Result<()> {
     let other = play.server("s3")?;
     http::applied(&other.agent.http, &token, SOON).await?;
     ensure!(value(&replica, 2).await? == 0, "a held applier has applied");
-    let refused = verify::verify(&play, &[]).await?;
+    // The source's lease may have been renewed after the replica's.
+    let refused = wait::until("the source is free", SOON, async || {
+        let refused = verify::verify(&play, &[]).await?;
+        ensure!(!refused.report.is_null(), "{refused:#?}");
+        Ok(refused)
+    })
+    .await?;
     ensure!(refused.code == Some(1) && refused.report["outcome"] == "unproven", "{refused:#?}");
     ensure!(
         refused.report["unproven"].to_string().contains("another verification"),
