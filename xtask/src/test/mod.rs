@@ -28,7 +28,7 @@ pub struct Args {
     /// Leave out the tests on real servers.
     #[arg(long)]
     quick: bool,
-    /// Run only the long tests that the default run leaves out, without the lints.
+    /// Run only the long tests that the default run leaves out, and check that fuzz/ and bench/ compile.
     #[arg(long, conflicts_with_all = ["quick", "areas", "all_versions", "upgrade", "drivers"])]
     long: bool,
     /// Run all server tests on this flavor, and none on the other. By default, tests that do not depend
@@ -79,6 +79,8 @@ fn run_stages(args: &Args, stages: &mut Stages) -> Result<()> {
         stages.run("ruff and shellcheck", lint_scripts)?;
         stages.run("actionlint", lint_workflow)?;
         stages.run("mypy, eslint and tsc", script_checks::run)?;
+    }
+    if args.long {
         stages.run("fuzz/ and bench/ compile", check_other_workspaces)?;
     }
     if let Some(only) = &args.upgrade {

@@ -41,40 +41,53 @@ const SAME_ON_BOTH_FLAVORS: [&str; 23] = [
     "waits::mysql::(an_idle_source|one_of_three)",
 ];
 
-/// Tests that take about 10 s of processor time or more, and that `--long` runs instead of the default run. Apart from the
-/// packages and the operators' chaos test, each also runs on MariaDB by default.
-const LONG: [&str; 26] = [
+/// The tests that take about 30 s of processor time or more.
+const LONG: [&str; 8] = [
     "packaging::crates::every_package",
+    "servers::chaos::operator::",
+    "servers::packages::",
+    "servers::postgres_source::chaos::nothing_is_lost",
+    "servers::postgres_source::setup::from_stock_servers",
+    "servers::query::mariadb::the_description_holds",
+    "servers::router::orm::",
+    "servers::verify::.*::equal_under_writes",
+];
+
+/// The MySQL runs that take about 10 s of processor time or more. The default run has their MariaDB runs.
+const LONG_ON_MYSQL: [&str; 28] = [
     "servers::adopt::mysql::",
     "servers::backlog::mysql::",
-    "servers::changes::(charsets|snapshot)::mysql::",
+    "servers::capture::mysql::",
+    "servers::changes::((charsets|snapshot)::mysql::|mysql::values)",
     "servers::changes::script::mysql::a_second_server",
     "servers::chaos::(aging::gtids_stay_exact|nothing_is_lost)_on_mysql",
-    "servers::chaos::operator::",
+    "servers::coverage::mysql::statements",
+    "servers::ddl::mysql::",
     "servers::eligibility::mysql::diverged",
     "servers::gtids::readers::mysql::with_a_replica_binlog",
     "servers::joined::mysql::",
-    "servers::large::mysql::begun_again",
+    "servers::large::mysql::",
     "servers::levels::every_level_keeps_its_promise_on_mysql",
     "servers::native::mysql::",
-    "servers::packages::",
-    "servers::postgres::(random::mysql|stops::mysql::|verify::mysql::)",
+    "servers::native_oracle::replicas_agree_on_mysql",
+    "servers::postgres::(random::mysql|(stops|values|verify)::mysql::)",
     "servers::postgres_ddl::mysql::",
+    "servers::protection::mysql::observe",
     "servers::rehearsal::mysql::",
     "servers::replica_binlog::mysql::all_kinds",
-    "servers::router::(clients::mysql::nodes|orm::mysql::|server_oracle::replies_agree_on_mysql)",
+    "servers::router::(clients::mysql::nodes|server_oracle::replies_agree_on_mysql)",
+    "servers::router::answers::mysql::",
     "servers::scale::chaos::mysql::",
     "servers::scale::failover::mysql::(a_failover_repeats|backups)",
-    "servers::seed::(failover::mysql::|mysql::an_interrupted)",
-    "servers::setup::routine::mysql::",
+    "servers::seed::(failover::mysql::|mysql::(an_interrupted|existing_data))",
+    "servers::setup::(routine::)?mysql::",
     "servers::statement_format::mysql::",
     "servers::stuck::mysql::",
-    "servers::verify::mysql::equal_under_writes",
 ];
 
 /// The tests of `--long`.
 pub fn long() -> String {
-    format!("test(/^({})/)", LONG.join("|"))
+    format!("test(/^({}|{})/)", LONG.join("|"), LONG_ON_MYSQL.join("|"))
 }
 
 /// The MySQL runs of the tests that do not depend on the flavor.
