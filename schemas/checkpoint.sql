@@ -126,6 +126,16 @@ CREATE TABLE IF NOT EXISTS plimsoll.released (
   released_at DATETIME(6) NOT NULL
 ) ENGINE=InnoDB;
 
+-- With quorum durability, written before a server that writes a binlog relaxes its flushes, and deleted
+-- when all its writes are on disk again (docs/concepts/durability.md). One row.
+-- server_start  the Unix time at which that run of the server began
+CREATE TABLE IF NOT EXISTS plimsoll.relaxed (
+  id TINYINT UNSIGNED NOT NULL PRIMARY KEY,
+  cluster CHAR(32) CHARACTER SET ascii NOT NULL,
+  member VARCHAR(63) CHARACTER SET ascii NOT NULL,
+  server_start BIGINT NOT NULL
+) ENGINE=InnoDB;
+
 -- What writes over HTTP were answered that came with an Idempotency-Key. The one table here whose rows
 -- the applications' transactions write: they are replicated with the data, so that a retry finds them
 -- at any source. Routers remove old ones.

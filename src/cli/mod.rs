@@ -31,7 +31,7 @@ use self::manual::{completions, explain, help, man, reference};
 use self::membership::{member, quorum, timestamp, upgrade};
 use self::migration::{attach, detach};
 use self::recovery::{accept, adopt, rejoin, replica, restore, rewind};
-use self::source::{promote, protect, release, switchover};
+use self::source::{durability, promote, protect, release, switchover};
 use self::terminal::failure::{Usage, coded, printed};
 use self::terminal::output;
 use crate::explain::{Code, Coded};
@@ -80,6 +80,7 @@ enum Command {
     Switchover(switchover::Args),
     Promote(promote::Args),
     Protect(protect::Args),
+    Durability(durability::Args),
     Release(release::Args),
     /// Suspend automatic failover, for maintenance.
     Pause(api::CoordinatorAddress),
@@ -151,6 +152,7 @@ fn carry_out(command: Command) -> anyhow::Result<ExitCode> {
         Command::Switchover(args) => printed(switchover::run(args)),
         Command::Promote(args) => printed(promote::run(args)),
         Command::Protect(args) => printed(protect::run(args)),
+        Command::Durability(args) => printed(durability::run(args)),
         Command::Release(args) => printed(release::run(args)),
         Command::Pause(args) => printed(protect::pause(args)),
         Command::Resume(args) => printed(protect::resume(args)),

@@ -70,6 +70,9 @@ pub(super) struct Start {
     /// Whether a COMMIT waits for the quorum to flush the transaction, or also to apply it.
     #[arg(long, default_value = "flushed", value_name = "flushed|applied", value_parser = parse_ack)]
     pub ack: AckWhen,
+    /// Whether the servers flush at COMMIT, or only the quorum does; see `plimsoll durability`.
+    #[arg(long, default_value = "local", value_name = "local|quorum", value_parser = ["local", "quorum"], conflicts_with = "bare")]
+    pub durability: String,
     /// Whether failover is automatic.
     #[arg(long, default_value = "auto", value_name = "auto|manual", value_parser = ["auto", "manual"])]
     pub promote: String,
@@ -152,6 +155,7 @@ impl Start {
         let refused = [
             (self.routers > 0, "routers", "connect with target_session_attrs=read-write"),
             (self.postgres_replicas > 0, "postgres-replicas", "use --replicas"),
+            (self.durability == "quorum", "durability", "leave it out"),
             (self.server_version.is_some(), "server-version", "use --postgres-version"),
             (!self.server_option.is_empty(), "server-option", "use --postgres-option"),
         ];

@@ -38,6 +38,7 @@ pub struct Layout {
     pub bare: bool,
     /// The cluster starts in observe mode.
     pub observe: bool,
+    pub quorum_durability: bool,
     /// `cluster.encryption` is on.
     pub encrypt: bool,
     /// Lines for every server's option file.
@@ -175,6 +176,7 @@ impl Layout {
             promote: start.promote.clone(),
             bare: start.bare,
             observe: start.observe,
+            quorum_durability: start.durability == "quorum",
             encrypt: start.encrypt,
             server_options: start.server_option.clone(),
             agent_options: start.agent_option.clone(),

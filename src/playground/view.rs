@@ -93,11 +93,28 @@ pub async fn usable(layout: &Layout) -> Result<Roles> {
         bail!("{source} is still read-only");
     }
     replicas_follow(layout, server).await?;
+    if layout.quorum_durability {
+        flushes_are_relaxed(layout, leader, &coordinator).await?;
+    }
     for router in &layout.routers {
         let through = log_in(layout, router.listen).await;
         through.with_context(|| router.process.clone())?.disconnect().await?;
     }
     Ok(roles)
+}
+
+async fn flushes_are_relaxed(layout: &Layout, leader: &Coordinator, status: &Value) -> Result<()> {
+    if status["durability"] != "quorum" {
+        request(leader.http, "/v1/durability/quorum", true).await?;
+        bail!("quorum durability is not on yet");
+    }
+    // Without protection or a replica, no server may relax.
+    let may_relax = !layout.observe && layout.servers.len() > 1;
+    let members = status["members"].as_array().into_iter().flatten();
+    match members.filter(|_| may_relax).find(|member| member["not_relaxed"].is_string()) {
+        Some(member) => bail!("{} still flushes: {}", member["name"], member["not_relaxed"]),
+        None => Ok(()),
+    }
 }
 
 /// A PostgreSQL primary takes writes before its agent has protected it.
@@ -166,12 +183,16 @@ pub async fn ends_at(at: SocketAddrV4) -> Result<Option<Value>> {
 }
 
 async fn get(at: SocketAddrV4, path: &str) -> Result<Value> {
+    request(at, path, false).await
+}
+
+async fn request(at: SocketAddrV4, path: &str, is_post: bool) -> Result<Value> {
     let url = format!("http://{at}{path}");
-    let asked = tokio::task::spawn_blocking(move || ask(&url));
+    let asked = tokio::task::spawn_blocking(move || ask(&url, is_post));
     asked.await.context("the HTTP request task failed")?
 }
 
-fn ask(url: &str) -> Result<Value> {
+fn ask(url: &str, is_post: bool) -> Result<Value> {
     let agent = ureq::Agent::config_builder()
         .timeout_global(Some(PATIENCE))
         // The machine's proxy, if any, is not for the loopback address.
@@ -181,11 +202,12 @@ fn ask(url: &str) -> Result<Value> {
         .http_status_as_error(false)
         .build()
         .new_agent();
-    let mut answer = agent.get(url).call().with_context(|| format!("GET {url}"))?;
+    let mut answer = if is_post { agent.post(url).send_empty() } else { agent.get(url).call() }
+        .with_context(|| url.to_owned())?;
     let status = answer.status();
-    let text = answer.body_mut().read_to_string().with_context(|| format!("GET {url}"))?;
+    let text = answer.body_mut().read_to_string().with_context(|| url.to_owned())?;
     if !status.is_success() {
-        bail!("GET {url}: {status}: {}", text.trim());
+        bail!("{url}: {status}: {}", text.trim());
     }
-    serde_json::from_str(&text).with_context(|| format!("GET {url}: the response is not JSON"))
+    serde_json::from_str(&text).with_context(|| format!("{url}: the response is not JSON"))
 }

@@ -19,6 +19,7 @@ mod ddl;
 mod dead_mans_switch;
 mod doctor;
 mod doctor_safety;
+mod durability;
 mod eligibility;
 mod encryption;
 mod failover;

@@ -36,6 +36,10 @@ pub struct Args {
     /// Instead, lose whole hosts of a cluster that `init` and `join` have built, `--faults` times on each engine. Needs root.
     #[arg(long, conflicts_with_all = ["actions", "postgres", "server", "aging"])]
     hosts: bool,
+    /// Instead, cut the power of hosts with quorum durability this many times on each flavor (default: 100). Needs root.
+    #[arg(long, value_name = "LOSSES", num_args = 0..=1, default_missing_value = "100")]
+    #[arg(conflicts_with_all = ["faults", "actions", "postgres", "server", "aging", "hosts"])]
+    power_loss: Option<usize>,
     /// Repeat the faults of the run that printed this seed.
     #[arg(long)]
     seed: Option<u64>,
@@ -53,6 +57,15 @@ pub fn run(args: &Args) -> Result<()> {
     }
     if args.hosts {
         return plan(args, "setup::chaos::", ("PLIMSOLL_TEST_FAULTS", args.faults), &[], "1");
+    }
+    if let Some(losses) = args.power_loss {
+        return plan(
+            args,
+            "durability::power_loss::",
+            ("PLIMSOLL_TEST_POWER_LOSSES", losses),
+            &[],
+            "2",
+        );
     }
     if let Some(actions) = args.aging {
         return plan(args, "chaos::aging::", ("PLIMSOLL_TEST_AGING", actions), &[], "2");

@@ -31,7 +31,7 @@ use plimsoll_node::renewal::Doors;
 use plimsoll_node::wall_clock::Time;
 use plimsoll_replication::quorum::explain::explain;
 use plimsoll_replication::quorum::weights::Weighing;
-use plimsoll_replication::report::Controls;
+use plimsoll_replication::report::{Controls, Durability};
 use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::json;
@@ -172,6 +172,11 @@ pub(super) async fn serve(
         .route("/v1/coordinators/move", post(move_store))
         .route("/v1/protect/on", post(protect_on))
         .route("/v1/protect/off", post(|api| control(api, |now| now.observe = true)))
+        .route(
+            "/v1/durability/local",
+            post(|api| control(api, |now| now.durability = Durability::Local)),
+        )
+        .route("/v1/durability/quorum", post(quorum_durability))
         .route("/v1/pause", post(|api| control(api, |now| now.paused = true)))
         .route("/v1/resume", post(|api| control(api, |now| now.paused = false)))
         .route("/v1/secrets", post(plimsoll_node::rotation::serve))
@@ -548,6 +553,14 @@ async fn protect_on(api: Leading) -> Response {
         .await
 }
 
+async fn quorum_durability(api: Leading) -> Response {
+    if api.core.picture().state.log_format.is_postgres() {
+        let text = "quorum durability needs a MySQL or MariaDB source: PostgreSQL sends only WAL that it has flushed";
+        return error(StatusCode::CONFLICT, Code::NOT_FOR_POSTGRES, text);
+    }
+    control(api, |now| now.durability = Durability::Quorum).await
+}
+
 async fn control(api: Leading, change: fn(&mut Controls)) -> Response {
     if let Some(old) = &api.core.picture().old {
         return error(StatusCode::CONFLICT, old.code, &old.text);
@@ -559,9 +572,9 @@ async fn control(api: Leading, change: fn(&mut Controls)) -> Response {
             "the coordinator is stopping",
         );
     }
-    let Controls { observe, paused, .. } = api.core.picture().controls;
+    let Controls { observe, paused, durability, .. } = api.core.picture().controls;
     let mode = if observe { "observe" } else { "protect" };
-    Json(json!({"mode": mode, "paused": paused})).into_response()
+    Json(json!({"mode": mode, "paused": paused, "durability": durability})).into_response()
 }
 
 async fn finalize(api: Leading) -> Response {

@@ -10,7 +10,7 @@ use tracing::{error, info, warn};
 
 use super::core::{Answering, Core, SharedBoard};
 use super::engine::{Asker, Event, Switching};
-use super::failover::{Act, choose, veto};
+use super::failover::{Act, choose, durability, veto};
 use super::store::{DocumentStore, Error};
 
 impl<S: DocumentStore> Core<S> {
@@ -32,6 +32,7 @@ impl<S: DocumentStore> Core<S> {
         let controls = {
             let (picture, board) = (self.picture.borrow(), self.board.lock());
             let mut controls = veto::record(&picture, &board, Instant::now());
+            controls.relaxed = durability::permitted(&picture, &controls, &board, Instant::now());
             let hosts = board.coordinators.iter();
             controls.coordinators.extend(hosts.map(|one| (one.member.clone(), one.listen.clone())));
             controls.coordinators.retain(|member, _| picture.state.member(member).is_some());

@@ -5,10 +5,12 @@ use std::io::{IsTerminal, Write};
 use std::process::ExitCode;
 use std::time::Duration;
 
+use plimsoll_replication::report::Durability;
 use plimsoll_replication::report::phase::GONE;
 use serde::Deserialize;
 
 use crate::cli::client::api::{Api, CoordinatorAddress};
+use crate::cli::source::durability;
 use crate::cli::terminal::failure::coded;
 use crate::cli::terminal::output::note;
 use crate::cluster::AckWhen;
@@ -183,6 +185,13 @@ fn failover(status: &Status, extras: &Extras) -> Vec<(&'static str, String)> {
         }),
     };
     let mut lines = vec![("mode", mode.to_owned()), ("failover", failover.to_owned())];
+    if extras.durability == Durability::Quorum
+        || extras.members.iter().any(|one| one.flushes_relaxed)
+    {
+        lines.extend(
+            durability::describe(status, extras).into_iter().map(|text| ("durability", text)),
+        );
+    }
     lines
         .extend(risks.map(|risk| ("writes stop", format!("if {}: {}", risk.failure, risk.reason))));
     for (member, more) in status.members.iter().zip(&extras.members) {

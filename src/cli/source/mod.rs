@@ -1,5 +1,6 @@
 //! The subcommands that protect, release or replace the source.
 
+pub(crate) mod durability;
 pub(crate) mod promote;
 pub(crate) mod protect;
 pub(crate) mod release;

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use plimsoll_mysql_backend::apply::checkpoint_if_any;
+use plimsoll_mysql_backend::power_loss::{self, Mark};
 use plimsoll_node::config::{AgentPart, ConfigFile, ServerConfig};
 
 use self::check::claim_source;
@@ -39,7 +40,7 @@ pub struct Args {
     /// Do not ask for confirmation.
     #[arg(long)]
     yes: bool,
-    /// Release the server even if it is a replica or another server was promoted.
+    /// Release the server even if it is a replica, another server was promoted, or it may have lost power with relaxed flushes.
     #[arg(long)]
     force: bool,
 }
@@ -62,9 +63,20 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
         })?
         .connection;
     let mut session = runtime.block_on(Session::open(server, ANSWER))?;
+    if runtime.block_on(power_loss::check_unwatched(&mut session))? == Mark::PowerLost {
+        let text = format!(
+            "{name} has restarted since quorum durability relaxed its flushes. If its host lost power, it may lack \
+             acknowledged transactions, and the cluster cannot catch up from it. Start the other members and run \
+             `plimsoll switchover` instead, or pass --force to use it as it is"
+        );
+        match args.force {
+            true => note(format!("warning: {}: {text}", Code::POWER_LOSS)),
+            false => return Err(Coded::new(Code::POWER_LOSS, text).into()),
+        }
+    }
     say(format!(
         "Releasing {name} ({}:{}) switches semi-sync and read_only off. You give up:\n\
-         - quorum durability: waiting and later COMMITs return OK and exist only on this server until they \
+         - quorum commit: waiting and later COMMITs return OK and exist only on this server until they \
          are shipped;\n\
          - automatic failover, until you run `plimsoll protect on`.\n\
          Make sure that no other server has been promoted.",
@@ -121,6 +133,16 @@ pub(in crate::cli) async fn release(
             let text = "COMMITs no longer wait, but the release marker was not written: run this again, or a \
                         returning agent enables semi-sync once it has caught up";
             Coded::new(Code::RELEASE, text)
+        })?;
+    }
+    // The flushes are full again. Without its agent, the mark would outlive the server's next restart.
+    if power_loss::check_unwatched(&mut session).await? != Mark::Absent {
+        rustix::fs::sync();
+        power_loss::clear_mark(&mut session).await.with_context(|| {
+            Coded::new(
+                Code::RELEASE,
+                "COMMITs no longer wait, but plimsoll.relaxed was not emptied: run this again",
+            )
         })?;
     }
     session.close().await;

@@ -42,9 +42,10 @@ const SAME_ON_BOTH_FLAVORS: [&str; 23] = [
 ];
 
 /// The tests that take about 30 s of processor time or more.
-const LONG: [&str; 8] = [
+const LONG: [&str; 9] = [
     "packaging::crates::every_package",
     "servers::chaos::operator::",
+    "servers::durability::power_loss::",
     "servers::packages::",
     "servers::postgres_source::chaos::nothing_is_lost",
     "servers::postgres_source::setup::from_stock_servers",
@@ -54,7 +55,7 @@ const LONG: [&str; 8] = [
 ];
 
 /// The MySQL runs that take about 10 s of processor time or more. The default run has their MariaDB runs.
-const LONG_ON_MYSQL: [&str; 28] = [
+const LONG_ON_MYSQL: [&str; 29] = [
     "servers::adopt::mysql::",
     "servers::backlog::mysql::",
     "servers::capture::mysql::",
@@ -63,6 +64,7 @@ const LONG_ON_MYSQL: [&str; 28] = [
     "servers::chaos::(aging::gtids_stay_exact|nothing_is_lost)_on_mysql",
     "servers::coverage::mysql::statements",
     "servers::ddl::mysql::",
+    "servers::durability::mysql::",
     "servers::eligibility::mysql::diverged",
     "servers::gtids::readers::mysql::with_a_replica_binlog",
     "servers::joined::mysql::",

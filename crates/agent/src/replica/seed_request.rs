@@ -13,6 +13,8 @@ use wal::Disk;
 use crate::state::Shared;
 
 const FILE: &str = "seed.json";
+/// The start time of the server whose power loss has last caused a request.
+const LOST_RUN: &str = "seeded-server-start";
 
 /// How to seed a member's server.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -62,11 +64,13 @@ pub(crate) struct Request {
     pub options: SeedOptions,
     /// The server's checkpoint has been marked. If it is valid again, the copy is complete.
     pub started: bool,
+    /// The agent has made it, so it confirms only the donor's databases.
+    pub after_power_loss: bool,
 }
 
 impl Request {
     fn new(options: SeedOptions) -> Request {
-        Request { id: rand::random(), options, started: false }
+        Request { id: rand::random(), options, ..Request::default() }
     }
 }
 
@@ -127,6 +131,20 @@ impl Requests {
     /// Replaces the pending request, or with `None` cancels it.
     pub fn set(&self, options: Option<SeedOptions>) -> io::Result<()> {
         self.replace_if(|_| true, options.map(Request::new))
+    }
+
+    /// Requests a rebuild, unless an operator has done so. Only once for each `run` of the server, so that it can be canceled.
+    pub fn after_power_loss(&self, run: i64) -> io::Result<bool> {
+        let (file, run) = (self.data_dir.join(LOST_RUN), run.to_string());
+        if std::fs::read_to_string(&file).is_ok_and(|last| last == run) {
+            return Ok(false);
+        }
+        let options =
+            SeedOptions { overwrite: true, databases: Some(Vec::new()), ..SeedOptions::default() };
+        let request = Request { after_power_loss: true, ..Request::new(options) };
+        self.replace_if(|now| now.is_none(), Some(request))?;
+        Disk::system().replace(&file, run.as_bytes()).map_err(io::Error::other)?;
+        Ok(true)
     }
 
     pub fn start(&self, request: &Request) -> io::Result<()> {

@@ -157,7 +157,7 @@ fn candidate(
     Candidate { member, why_not: None, backlog, seconds, doubt, falls, commit_us: None }
 }
 
-fn why_not(
+pub(super) fn why_not(
     member: &Member,
     picture: &Picture,
     board: &Board,

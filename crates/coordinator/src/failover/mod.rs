@@ -8,6 +8,7 @@
 
 pub mod choose;
 pub mod detect;
+pub(super) mod durability;
 pub(super) mod duration;
 pub mod forced;
 mod rebalance;

@@ -1,3 +1,4 @@
+mod durability;
 mod injected;
 mod merits;
 mod vetoes;

@@ -3,7 +3,7 @@
 use plimsoll_node::cluster::{LogFormat, MemberName, Voter};
 use plimsoll_node::wall_clock::Time;
 use plimsoll_replication::quorum::rule;
-use plimsoll_replication::report::Controls;
+use plimsoll_replication::report::{Controls, Durability};
 use serde::{Deserialize, Serialize};
 use wal::ClusterId;
 
@@ -20,6 +20,7 @@ pub(super) struct Facts {
     forced_promotions: usize,
     observe: bool,
     paused: bool,
+    quorum_durability: bool,
     members: Vec<String>,
     voters: Vec<Voter>,
     policy: Option<String>,
@@ -42,6 +43,7 @@ impl Facts {
             forced_promotions: state.given_up.len(),
             observe: controls.observe,
             paused: controls.paused,
+            quorum_durability: controls.durability == Durability::Quorum,
             members: state.members.iter().map(|member| member.name.to_string()).collect(),
             voters: state.config.iter().flat_map(|config| config.voters.clone()).collect(),
             policy: state.config.as_ref().map(rule::in_words),
@@ -116,6 +118,12 @@ impl Facts {
                     "protection was switched off: COMMITs do not wait for the quorum",
                     "protection was switched on",
                 ],
+            ),
+            (
+                "protection",
+                self.quorum_durability,
+                now.quorum_durability,
+                ["quorum durability was switched on", "quorum durability was switched off"],
             ),
             (
                 "pause",

@@ -174,6 +174,8 @@ fn modes(api: &mut Api) {
     for (path, id, summary) in [
         ("/v1/protect/on", "protectOn", "Make COMMITs wait for the quorum"),
         ("/v1/protect/off", "protectOff", "Switch to observe mode"),
+        ("/v1/durability/local", "localDurability", "Make every server flush at COMMIT"),
+        ("/v1/durability/quorum", "quorumDurability", "Let only the quorum flush at COMMIT"),
         ("/v1/pause", "pause", "Suspend automatic failover"),
         ("/v1/resume", "resume", "Resume automatic failover"),
     ] {
@@ -325,6 +327,7 @@ struct Controls {
     mode: Mode,
     /// Automatic failover is suspended.
     paused: bool,
+    durability: plimsoll_replication::report::Durability,
 }
 
 /// The log format after `plimsoll upgrade finalize`.

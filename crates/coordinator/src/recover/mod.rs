@@ -18,7 +18,7 @@ use plimsoll_node::explain::{Code, Coded};
 use plimsoll_node::wall_clock::Time;
 use plimsoll_node::wire::{Identity, Incoming, Listener, PeerRole};
 use plimsoll_replication::report::{
-    ANSWER, Answer, Ask, Controls, KNOWN, MAX_BODY, Reply, Request, View,
+    ANSWER, Answer, Ask, Controls, Durability, KNOWN, MAX_BODY, Reply, Request, View,
 };
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
@@ -137,6 +137,9 @@ async fn hear(
                 // Where members disagree, the setting that rules out automatic failover wins.
                 controls.observe |= heard.observe;
                 controls.paused |= heard.paused;
+                if told.is_empty() || heard.durability == Durability::Local {
+                    controls.durability = heard.durability;
+                }
                 controls.never_protected |= heard.never_protected;
                 controls.unprotected = controls.unprotected.take().or(heard.unprotected);
                 controls.event_scheduler = controls.event_scheduler.or(heard.event_scheduler);

@@ -1,7 +1,7 @@
 //! The whole body of `/v1/status`: the public [`Status`], and the fields that are not in the Rust API.
 
 use plimsoll_node::explain::Coded;
-use plimsoll_replication::report::{PostgresServer, Seeding};
+use plimsoll_replication::report::{Durability, PostgresServer, Seeding};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -11,7 +11,7 @@ use super::Status;
 use super::risks::{Cluster, Risk, differences};
 use crate::board::Board;
 use crate::engine::Member;
-use crate::failover::choose;
+use crate::failover::{choose, durability};
 use crate::managed::CoordinatorStatus;
 use crate::picture::Picture;
 use crate::routing::DatabaseEngine;
@@ -37,6 +37,8 @@ pub struct Extras {
     pub mode: Mode,
     /// Automatic failover is suspended by `plimsoll pause`.
     pub paused: bool,
+    /// Set with `plimsoll durability`.
+    pub durability: Durability,
     /// Automatic failover is switched on: protect mode, not paused, and `promote = "auto"`.
     pub automatic_failover: Option<bool>,
     /// Why the source canceled the last switchover.
@@ -83,6 +85,10 @@ pub struct MemberExtras {
     pub differences: Vec<String>,
     /// The lock that keeps its server from taking writes, and the session that holds it.
     pub blocked: Option<String>,
+    /// Its server does not flush at COMMIT, or has not put its earlier writes on disk yet.
+    pub flushes_relaxed: bool,
+    /// With quorum durability: why its server flushes at COMMIT all the same.
+    pub not_relaxed: Option<String>,
     /// Present while its server is being seeded.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub seeding: Option<Seeding>,
@@ -105,7 +111,19 @@ impl Extras {
                 member.has_server.then_some(DatabaseEngine::of_source(picture.state.log_format));
             let details = board.member(name).map(|entry| entry.details.clone()).unwrap_or_default();
             let candidate = ranking.iter().find(|candidate| candidate.member == *name);
+            let flushes_relaxed = details.flushing.relaxed
+                || details.flushing.marked && details.flushing.obstacle.is_none();
+            let is_meant = member.has_server && picture.controls.durability == Durability::Quorum;
+            let not_relaxed = (is_meant && !details.flushing.relaxed).then(|| {
+                let refusal = durability::refusal(name, picture, &picture.controls, board, now);
+                let other =
+                    "it is unprotected or not replicating, or its agent is older than 0.2.0";
+                let known = refusal.map(str::to_owned).or(details.flushing.obstacle);
+                known.unwrap_or_else(|| other.to_owned())
+            });
             MemberExtras {
+                flushes_relaxed,
+                not_relaxed,
                 version: details.version,
                 gtid: details.gtid,
                 position: details.position,
@@ -123,6 +141,7 @@ impl Extras {
         Extras {
             mode: if controls.observe { Mode::Observe } else { Mode::Protect },
             paused: controls.paused,
+            durability: controls.durability,
             automatic_failover: Some(automatic && !controls.observe && !controls.paused),
             switchover_refused: source.and_then(|entry| entry.details.switchover_refused.clone()),
             coordinators: board.coordinators.clone(),

@@ -19,7 +19,7 @@ use super::ddl::overrides::{self, Override};
 use super::ddl::own_schema::{self, Substitute};
 use super::ddl::rewrite::{self, Rewrite};
 use super::ddl::scope::{self, Scope};
-use super::ddl::{default_database, first_release, outcome, single_statement};
+use super::ddl::{default_database, file_sync, first_release, outcome, single_statement};
 use super::feed::Apply;
 use super::intent::{self, Intent, Step};
 use super::schedule::Mark;
@@ -352,6 +352,9 @@ impl Worker<'_> {
             done => done.err(),
         };
         self.leave_context(ddl, &rewrite).await?;
+        if !self.parts.options.replica_binlog {
+            file_sync::after_ddl(&mut self.session).await?;
+        }
         Ok(failed)
     }
 

@@ -1,6 +1,6 @@
 //! The note that something is being done that cannot share a transaction with the checkpoint.
 
-use plimsoll_mysql::server::Session;
+use plimsoll_mysql::server::{Session, flushes};
 use wal::Lsn;
 
 use super::Error;
@@ -69,7 +69,7 @@ pub async fn read(session: &mut Session) -> Result<Option<Intent>, Error> {
     }
 }
 
-/// Writes the row, committed when this returns.
+/// Writes the row, on disk when this returns.
 ///
 /// # Errors
 /// [`Error::Server`].
@@ -81,5 +81,5 @@ pub async fn write(session: &mut Session, intent: &Intent) -> Result<(), Error> 
         intent.before
     );
     session.execute_unbounded(sql).await?;
-    Ok(())
+    Ok(flushes::flush_redo(session).await?)
 }

@@ -8,7 +8,7 @@ use std::collections::HashSet;
 
 use plimsoll_mysql::binlog::GtidState;
 use plimsoll_mysql::changes;
-use plimsoll_mysql::server::{Family, Session, text};
+use plimsoll_mysql::server::{Family, Session, flushes, text};
 use wal::{Gtid, LogReader, Lsn, Timestamp, Transaction, TransactionClass};
 
 use super::checkpoint::{self, Origin};
@@ -35,10 +35,13 @@ pub async fn begin(session: &mut Session, last: &Mark, gtids: &[&Gtid]) -> Resul
         Family::Mysql => return Err(Error::CheckpointLost),
     };
     let trust = match all_new {
-        true => {
-            "IF(@@sync_binlog=1 AND @@innodb_flush_log_at_trx_commit=1,'durable',UNIX_TIMESTAMP())"
-        }
-        false => "'repeated'",
+        // No applier starts after a power loss with relaxed flushes (I25).
+        true => format!(
+            "IF((@@sync_binlog,@@innodb_flush_log_at_trx_commit) IN ((1,1),({0},1),({0},2)),\
+             'durable',UNIX_TIMESTAMP())",
+            flushes::RELAXED
+        ),
+        false => "'repeated'".to_owned(),
     };
     let sql = format!(
         "REPLACE INTO plimsoll.intent SELECT 0,{},'logged',CONCAT_WS(' ','{}',IFNULL({has_gtid},0),{trust}) \

@@ -181,6 +181,10 @@ pub async fn needs(config: &ServerConfig) -> Result<Needs, Error> {
         let replica = checkpoint.filter(|found| found.role == Role::Replica);
         needs.next = replica.map(|found| Lsn::after(found.applied.map(|(lsn, _)| lsn)));
     }
+    if needs.next.is_some() {
+        // Otherwise a power loss could take the checkpoint back to records that are deleted by then.
+        plimsoll_mysql::server::flushes::flush_redo(&mut session).await?;
+    }
     session.close().await;
     Ok(needs)
 }

@@ -17,6 +17,7 @@ use super::feed::Seen;
 use super::schedule::Limits;
 use super::skip::{self, Stop};
 use super::worker::{Parts, Standing};
+use crate::power_loss::PowerWatch;
 
 /// First pause before a new session; doubles up to [`PAUSE_MAX`], and half of it is random, so that
 /// replicas of one source do not come back in step.
@@ -100,9 +101,18 @@ impl Applier {
         applied: watch::Sender<Applied>,
         shown: Shown,
     ) -> Applier {
-        let (applying, uninterrupted) = Default::default();
+        let (applying, uninterrupted, power) = Default::default();
         Applier {
-            parts: Parts { options, reader, visible, written, shown, applying, uninterrupted },
+            parts: Parts {
+                options,
+                reader,
+                visible,
+                written,
+                shown,
+                applying,
+                uninterrupted,
+                power,
+            },
             applied,
         }
     }
@@ -111,6 +121,13 @@ impl Applier {
     #[doc(hidden)]
     pub fn reporting_to(mut self, applying: watch::Sender<Applying>) -> Applier {
         self.parts.applying = applying;
+        self
+    }
+
+    /// Makes it exit at a server that `power` does not trust.
+    #[doc(hidden)]
+    pub fn checked_by(mut self, power: PowerWatch) -> Applier {
+        self.parts.power = Some(power);
         self
     }
 
@@ -130,7 +147,9 @@ impl Applier {
                 Ok(()) => return Exit::Stopped,
                 Err(error) => error,
             };
-            if matches!(error, Error::FormerSource { .. }) {
+            if matches!(error, Error::FormerSource { .. })
+                || self.parts.power.as_ref().is_some_and(|power| power.explains(&error))
+            {
                 // Whether it may follow again is for the agent to find out.
                 return Exit::Failed(error);
             }

@@ -23,6 +23,7 @@ use super::prefetch::Prefetch;
 use super::schedule::{Item, Kind, Mark, Scheduler, Step};
 use super::service::ApplierOptions;
 use super::{Error, Format, context};
+use crate::power_loss::{self, PowerWatch};
 
 /// Held by the session that applies. A session that was lost holds it until its last statement has
 /// ended at the server: only then can the checkpoint and the catalog be believed.
@@ -49,6 +50,8 @@ pub(super) struct Parts {
     pub applying: watch::Sender<Applying>,
     /// Held while non-transactional tables are changed or overrides are in force. A stop waits for it.
     pub uninterrupted: tokio::sync::Mutex<()>,
+    /// At a member's own server.
+    pub power: Option<PowerWatch>,
 }
 
 pub(super) struct Worker<'a> {
@@ -95,6 +98,11 @@ impl Standing {
         server::create_schema(&mut session).await?;
         if session.value(LOCK).await?.as_deref() != Some("1") {
             return Err(Error::Busy);
+        }
+        if let Some(power) = &parts.power
+            && power.check(&mut session).await? == power_loss::Mark::PowerLost
+        {
+            return Err(Error::Unplaced { example: power_loss::CAUSE.to_owned() });
         }
         // Also where native replication has taken over since the last applier.
         overrides::revert(&mut session).await?;

@@ -19,7 +19,7 @@ pub use accounts::is_installation_account;
 pub use download::Download;
 pub use loaders::{Loaders, SESSIONS_MAX};
 pub use rows::Rows;
-pub use target::{Found, Target, user_data};
+pub use target::{Found, Target, has_privileges, user_data};
 
 /// For the fuzzer: reads any bytes as a message of rows, a table's definition, and a JSON document with its types.
 pub fn fuzz(bytes: &[u8]) {

@@ -30,6 +30,18 @@ pub async fn user_data(session: &mut Session) -> Result<Vec<String>, server::Err
     Ok(names)
 }
 
+/// Whether the session's account may replace the server's contents.
+///
+/// # Errors
+/// As [`Session::rows`].
+pub async fn has_privileges(session: &mut Session) -> Result<bool, server::Error> {
+    // The roles are replaced, so the agent must not depend on one.
+    let direct = "SELECT COUNT(DISTINCT PRIVILEGE_TYPE) FROM information_schema.USER_PRIVILEGES \
+                  WHERE CAST(REPLACE(GRANTEE,'''','') AS BINARY)=CAST(CURRENT_USER() AS BINARY) AND PRIVILEGE_TYPE IN \
+                  ('RELOAD','DROP','CREATE','ALTER','INSERT','DELETE','CREATE VIEW','CREATE ROUTINE','TRIGGER','EVENT')";
+    Ok(session.value(direct).await?.as_deref() == Some("10"))
+}
+
 /// What the server's checkpoint says.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Found {
@@ -100,11 +112,7 @@ impl Target {
     /// # Errors
     /// [`Error::Refused`] if the agent's account may not replace the server's contents; the server's.
     pub async fn check_privileges(&mut self) -> Result<(), Error> {
-        // The roles are replaced, so the agent must not depend on one.
-        let direct = "SELECT COUNT(DISTINCT PRIVILEGE_TYPE) FROM information_schema.USER_PRIVILEGES \
-                      WHERE CAST(REPLACE(GRANTEE,'''','') AS BINARY)=CAST(CURRENT_USER() AS BINARY) AND PRIVILEGE_TYPE IN \
-                      ('RELOAD','DROP','CREATE','ALTER','INSERT','DELETE','CREATE VIEW','CREATE ROUTINE','TRIGGER','EVENT')";
-        if self.session.value(direct).await?.as_deref() == Some("10") {
+        if has_privileges(&mut self.session).await? {
             return Ok(());
         }
         let why = "the agent's account needs ALL PRIVILEGES on *.*, granted directly and not through a role";
@@ -221,6 +229,7 @@ impl Target {
         }
         server::reset_binlog(session, &start.gtids).await?;
         let sql = "DELETE FROM plimsoll.xa_parked;DELETE FROM plimsoll.temporary_tables;DELETE FROM plimsoll.released;\
+                   DELETE FROM plimsoll.relaxed;\
                    UPDATE plimsoll.skipped SET cleared_at=UTC_TIMESTAMP(), cleared_by='rebuild' WHERE cleared_by IS NULL";
         session.execute(sql).await?;
         for (xid, lsn) in &start.prepared {

@@ -61,6 +61,7 @@ impl CommitGate {
 
     /// Switches semi-sync off, which answers OK to every waiting COMMIT. Only on an operator's order (I3).
     pub async fn force_off(&self, session: &mut Session) -> Result<(), Error> {
+        super::flushes::restore(session).await?;
         if let Some(now) = self.semi_sync.as_ref().filter(|now| now.enabled) {
             session.execute(format!("SET GLOBAL {}=0", now.switch)).await?;
             super::leave_semi_sync(session).await?;

@@ -20,6 +20,8 @@ mod commit_gate;
 pub mod committed;
 mod error;
 mod family;
+#[doc(hidden)]
+pub mod flushes;
 mod gtid_state;
 mod identity;
 mod mode;

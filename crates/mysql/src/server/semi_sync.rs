@@ -138,11 +138,13 @@ pub async fn install_semi_sync(session: &mut Session) -> Result<(), Error> {
     Ok(())
 }
 
-/// Lets COMMITs of a *replica* that writes its own binlog return: nobody acknowledges them there.
+/// Lets COMMITs of a *replica* that writes its own binlog return: nobody acknowledges them there. Restores relaxed
+/// flushes first.
 ///
 /// # Errors
 /// [`Error::Waiting`] if a session waits already: switching it off would tell that client OK (I3).
 pub async fn disable_semi_sync(session: &mut Session) -> Result<(), Error> {
+    super::flushes::restore(session).await?;
     let on = known(session).await?.filter(|(found, variables)| variables.is_on(found.enabled));
     let Some((spelling, variables)) = on else {
         return Ok(());

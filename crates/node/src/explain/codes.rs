@@ -260,6 +260,7 @@ codes! {
     REWIND = 746,
     UNDONE = 747,
     SLOW_FAILOVER = 748,
+    POWER_LOSS = 749,
     STANDING_BY = 750,
     ETCD = 751,
     RECOVER = 752,

@@ -7,6 +7,20 @@ use serde::{Deserialize, Serialize};
 
 use super::{Commits, View};
 
+/// Who flushes at COMMIT.
+#[derive(
+    Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema,
+)]
+#[serde(rename_all = "snake_case")]
+#[doc(hidden)]
+pub enum Durability {
+    /// Each server, and the quorum.
+    #[default]
+    Local,
+    /// Only the quorum has to.
+    Quorum,
+}
+
 /// The `controls` object of a view and of the coordinator's store. Older builds have none.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -20,6 +34,11 @@ pub struct Controls {
     pub protect_requests: u64,
     /// `plimsoll pause`: no automatic failover.
     pub paused: bool,
+    /// `plimsoll durability`.
+    pub durability: Durability,
+    /// The members whose servers may relax their flushes now.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub relaxed: BTreeSet<MemberName>,
     /// The last mark of `plimsoll release` that put the cluster into observe mode.
     pub released: Option<String>,
     /// The source, if its clients may have heard OK for transactions that the log lacks.

@@ -56,6 +56,23 @@ pub struct Details {
     pub applying: Applying,
     /// Grows while a promotion makes progress. Agents before 0.2.0 send none.
     pub promotion_steps: Option<u64>,
+    /// At a MySQL or MariaDB server.
+    pub flushing: Flushing,
+}
+
+/// What quorum durability has changed at a server.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[doc(hidden)]
+pub struct Flushing {
+    /// Its COMMITs do not flush.
+    pub relaxed: bool,
+    /// It would have to be seeded after a power loss.
+    pub marked: bool,
+    /// It writes a binlog also as a replica.
+    pub replica_binlog: bool,
+    /// Why it is not as the coordinator permits.
+    pub obstacle: Option<String>,
 }
 
 /// What a server is applying. Unlike `Report::applied`, it lasts through a promotion, and is only for estimates.

@@ -23,13 +23,13 @@ pub mod saved_coordinators;
 
 pub use consumer::{Consumer, ConsumerAsk};
 #[doc(hidden)]
-pub use controls::Controls;
+pub use controls::{Controls, Durability};
 #[doc(hidden)]
 pub use coordinators::{CoordinatorList, REDIRECT, ROUTER_PORTS, Redirect, RouterPorts};
 #[doc(hidden)]
 pub use details::{
-    Applying, CommitTotals, Commits, Details, LongTransaction, PostgresServer, Probe, Rehearsal,
-    Seeding,
+    Applying, CommitTotals, Commits, Details, Flushing, LongTransaction, PostgresServer, Probe,
+    Rehearsal, Seeding,
 };
 pub use error::Error;
 pub use handle::{Handle, LinkState};

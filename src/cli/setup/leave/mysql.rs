@@ -127,6 +127,7 @@ impl Cleanup {
         if session.value(intent).await?.is_some() {
             Box::pin(revert_temporary_changes(&mut session)).await?;
         }
+        plimsoll_mysql::server::flushes::restore(&mut session).await?;
         if has_own_timeout(&mut session).await? {
             server::leave_semi_sync(&mut session).await?;
         }

@@ -45,6 +45,23 @@ pub fn edit(cluster: &Cluster, name: &str, change: impl Fn(String) -> String) ->
     std::fs::write(&path, after).with_context(|| path.display().to_string())
 }
 
+/// Kills and restarts every server's agent, without a failover, so that their connections are new.
+///
+/// # Errors
+/// One does not start.
+pub async fn restart_agents(cluster: &Cluster) -> Result<()> {
+    let agents: Vec<_> =
+        cluster.servers()?.iter().map(|one| format!("{}-agent", one.name)).collect();
+    cluster.verb(&["pause"]).await?;
+    for agent in &agents {
+        cluster.signal(agent, plimsoll_driver::Signal::Kill).await?;
+    }
+    for agent in &agents {
+        cluster.restart(agent).await?;
+    }
+    Ok(())
+}
+
 /// Ends our processes and has everybody forget that they were ever there.
 ///
 /// # Errors

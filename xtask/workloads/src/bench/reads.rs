@@ -31,8 +31,8 @@ const WHOLE: &str = "the write and that read";
 const CPU: &str = "processor for a read, whole cluster";
 const ASKED: &str = "SELECTs at the source for a read";
 
-/// Reading one's own write against the native wait, at p50.
-const OWN_WRITE_AIM: Aim = Aim::AtMost(1.1);
+/// Reading one's own write with quorum durability against the native wait, at p50.
+const OWN_WRITE_AIM: Aim = Aim::AtMost(1.0);
 /// CPU of a strong read against a session read.
 const STRONG_AIM: Aim = Aim::AtMost(1.5);
 
@@ -87,7 +87,7 @@ pub async fn targets(bench: Bench, report: &mut Report) -> Result<()> {
 
 async fn start_ours(bench: Bench, report: &mut Report) -> Result<Cluster> {
     let mut arguments = bench.server_options();
-    arguments.extend(["--routers", "1"]);
+    arguments.extend(["--routers", "1", "--durability", "quorum"]);
     let cluster = Cluster::start(bench.family, &arguments).await?;
     let source = cluster.source()?;
     report.server_version(Cluster::text(&source, "SELECT VERSION()").await?);

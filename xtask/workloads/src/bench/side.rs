@@ -23,6 +23,8 @@ pub enum Side {
     Ours,
     /// The same, with TLS between the members.
     Encrypted,
+    /// With TLS and quorum durability.
+    QuorumDurability,
     /// Native semi-sync: COMMIT returns when a replica has *received* it.
     SemiSync,
     /// Native semi-sync with `sync_relay_log=1`: when a replica has flushed it.
@@ -38,6 +40,7 @@ impl Side {
         match self {
             Side::Ours => "ours",
             Side::Encrypted => "ours, with TLS",
+            Side::QuorumDurability => "ours, quorum durability",
             Side::SemiSync => "native semi-sync",
             Side::SemiSyncFlushed => "native semi-sync, relay log flushed",
             Side::Asynchronous => "native asynchronous",
@@ -47,7 +50,7 @@ impl Side {
 
     fn follow(self, workers: Option<u32>) -> Option<Follow> {
         let (semi_sync, flush_relay_log) = match self {
-            Side::Ours | Side::Encrypted | Side::Alone => return None,
+            Side::Ours | Side::Encrypted | Side::QuorumDurability | Side::Alone => return None,
             Side::SemiSync => (true, false),
             Side::SemiSyncFlushed => (true, true),
             Side::Asynchronous => (false, false),
@@ -74,6 +77,7 @@ impl Side {
         match self {
             Side::Ours => {}
             Side::Encrypted => arguments.push("--encrypt"),
+            Side::QuorumDurability => arguments.extend(["--encrypt", "--durability", "quorum"]),
             Side::Alone => arguments.extend(["--bare", "--replicas", "0"]),
             _ => arguments.push("--bare"),
         }
@@ -125,7 +129,9 @@ impl Running {
         let source = self.source()?;
         for replica in self.replicas()? {
             match self.side {
-                Side::Ours | Side::Encrypted => ours_caught_up(&source, &replica).await?,
+                Side::Ours | Side::Encrypted | Side::QuorumDurability => {
+                    ours_caught_up(&source, &replica).await?
+                }
                 _ => native::caught_up(self.bench.family, &source, &replica, CATCH_UP_MAX).await?,
             }
         }
@@ -168,6 +174,13 @@ impl Running {
         self.cluster.end().await?;
         Ok(())
     }
+}
+
+/// Fails unless quorum durability has relaxed the server's flushes.
+pub async fn is_relaxed(server: &Server) -> Result<()> {
+    let found = Cluster::text(server, "SELECT @@innodb_flush_log_at_trx_commit").await?;
+    ensure!(found == "2", "{} flushes at every commit", server.name);
+    Ok(())
 }
 
 /// Returns when the replica has applied everything that was acknowledged before this was called.

@@ -7,6 +7,7 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use plimsoll_mysql_backend::apply::{Applied, Applier, ApplierState, Exit, Seen};
+use plimsoll_mysql_backend::power_loss::PowerWatch;
 use plimsoll_node::cluster::AckWhen;
 use plimsoll_node::config::AgentServer;
 use plimsoll_replication::report::Applying;
@@ -28,6 +29,7 @@ type Listener = Box<dyn FnMut(&Applied) + Send>;
 #[derive(Clone)]
 pub(crate) struct ApplierThread {
     current: Arc<Mutex<Option<Arc<Running>>>>,
+    power: PowerWatch,
     runtime: Handle,
     agent_stop: CancellationToken,
 }
@@ -49,9 +51,10 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 impl ApplierThread {
     /// Call it on a runtime that outlives the roles.
-    pub fn new(agent_stop: &CancellationToken) -> ApplierThread {
+    pub fn new(power: PowerWatch, agent_stop: &CancellationToken) -> ApplierThread {
         ApplierThread {
             current: Arc::default(),
+            power,
             runtime: Handle::current(),
             agent_stop: agent_stop.clone(),
         }
@@ -96,7 +99,8 @@ impl ApplierThread {
             Seen { visible, written },
             applied_to,
             parts.freshness.shown.clone(),
-        );
+        )
+        .checked_by(self.power.clone());
         let (own, parts, ends) =
             (running.clone(), parts.clone(), running.ended.clone().drop_guard());
         let _outlives_role = self.runtime.enter();

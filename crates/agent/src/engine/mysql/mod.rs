@@ -2,12 +2,13 @@
 //!
 //! `source` and `replica` are the roles. `capture` reads the binlog, `semi_sync` makes COMMITs wait for the quorum, and
 //! `health` detects failures. `rejoin` and `native` bring a server into or out of the cluster, `eligibility` and `verify`
-//! check its data, and `seed` fills it from another member's `snapshot`. Periodic checks share the `monitor`.
+//! check its data, and `seed` fills it from another member's `snapshot`. `durability` relaxes its flushes. Periodic checks share the `monitor`.
 
 pub(crate) mod applier;
 mod applier_thread;
 mod busy_tables;
 pub(crate) mod capture;
+mod durability;
 pub(crate) mod eligibility;
 pub(crate) mod event_scheduler;
 pub(crate) mod health;
@@ -48,6 +49,9 @@ pub(super) async fn start_tasks(
         event_scheduler::save_changes(parts.shared.clone(), parts.config.data_dir.clone());
     tokio::spawn(stop.clone().run_until_cancelled_owned(scheduler));
     tasks.spawn(health::filters::watch(parts.health(), parts.monitor.clone(), stop.clone()));
+    if let Some(server) = parts.config.server() {
+        tasks.spawn(durability::run(parts.clone(), server.clone(), stop.clone()));
+    }
     tasks.spawn(health::source_probe::run(parts.health(), stop.clone()));
     Ok(())
 }

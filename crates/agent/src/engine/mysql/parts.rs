@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use plimsoll_mysql_backend::apply::skip::Stop;
 use plimsoll_mysql_backend::feed::Feeds;
+use plimsoll_mysql_backend::power_loss::PowerWatch;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -28,6 +29,7 @@ use crate::parts::Parts;
 pub(crate) struct MysqlParts {
     agent: Arc<Parts>,
     pub monitor: Monitor,
+    pub power: PowerWatch,
     pub applier: ApplierThread,
     pub rejoin: RejoinParts,
     pub semi_sync: SemiSyncParts,
@@ -50,7 +52,7 @@ impl Deref for MysqlParts {
 
 impl MysqlParts {
     pub fn new(agent: Parts, stop: &CancellationToken) -> MysqlParts {
-        let monitor = Monitor::new();
+        let (monitor, power) = (Monitor::new(), super::durability::power_watch(&agent));
         MysqlParts {
             rejoin: RejoinParts {
                 config: agent.config.clone(),
@@ -59,6 +61,7 @@ impl MysqlParts {
                 shared: agent.shared.clone(),
                 monitor: monitor.clone(),
                 identity: agent.identity.clone(),
+                power: power.clone(),
                 held_tail: Slot::default(),
                 discarded: Discarded::new(&agent.config.data_dir, agent.shared.clone()),
             },
@@ -71,7 +74,7 @@ impl MysqlParts {
                 catch_up: agent.catch_up.clone(),
                 custody: agent.custody.clone(),
             },
-            applier: ApplierThread::new(stop),
+            applier: ApplierThread::new(power.clone(), stop),
             eligibility: Eligibility::default(),
             verifications: Verifications::default(),
             busy_tables: BusyTables::default(),
@@ -80,6 +83,7 @@ impl MysqlParts {
             applier_stop: watch::Sender::default(),
             agent: Arc::new(agent),
             monitor,
+            power,
         }
     }
 

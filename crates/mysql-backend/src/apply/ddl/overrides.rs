@@ -75,6 +75,7 @@ impl Override {
         session
             .execute_unbounded(format!("REPLACE INTO plimsoll.intent VALUES ({id},0,'{kind}','')"))
             .await?;
+        plimsoll_mysql::server::flushes::flush_redo(session).await?;
         let sql = match self {
             Override::RoleAdmin => format!(
                 "CREATE ROLE {ADMIN_ROLE};INSERT INTO mysql.roles_mapping (Host,User,Role,Admin_option) \

@@ -102,8 +102,10 @@ pub async fn bypass_read_only(session: &mut Session, definers: &[Definer]) -> Re
     }
     sql.extend((family == Family::Mysql).then(|| Change::Role.record(ROLE, "%")));
     sql.push("COMMIT".to_owned());
+    session.execute_unbounded(std::mem::take(&mut sql).join(";")).await?;
     // MariaDB's accounts are not in InnoDB, so they could survive a crash that loses an unflushed record.
-    sql.extend((family == Family::Mariadb).then(|| "FLUSH LOCAL ENGINE LOGS".to_owned()));
+    plimsoll_mysql::server::flushes::flush_redo(session).await?;
+    sql.push(if family == Family::Mariadb { "FLUSH LOCAL ENGINE LOGS" } else { "DO 0" }.to_owned());
     sql.extend(definers.iter().map(|it| format!("ALTER USER {} ACCOUNT LOCK", it.name())));
     session.execute_unbounded(sql.join(";")).await?;
     wait_for_logins(session).await?;

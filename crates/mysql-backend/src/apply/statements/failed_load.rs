@@ -55,6 +55,7 @@ impl FailedLoad {
         let order = first.first().map(|row| format!("PRECEDES {}", identifier(&text(row, 0))));
         let trigger = format!("plimsoll_stop_at_duplicate_{number}");
         session.execute_unbounded(Change::Trigger.record(&trigger, &database)).await?;
+        plimsoll_mysql::server::flushes::flush_redo(session).await?;
         let (database, table) = (identifier(&database), identifier(&table));
         let create = format!(
             "CREATE TRIGGER {database}.{trigger} BEFORE DELETE ON {database}.{table} FOR EACH ROW {} \

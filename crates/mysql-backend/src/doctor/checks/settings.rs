@@ -1,6 +1,6 @@
 //! The table of settings, held against running values and those after a restart.
 
-use plimsoll_mysql::server::{Family, Variables};
+use plimsoll_mysql::server::{Family, Variables, flushes};
 
 use super::super::facts::{AfterRestart, Facts, Role};
 use super::super::finding::{Finding, Verdict};
@@ -19,7 +19,8 @@ pub(in super::super) fn demanded(family: Family, variables: &Variables) -> Vec<F
         .filter(of_source)
         .filter_map(|setting| {
             let (name, value) = variables.first(setting.names)?;
-            (!setting.right.holds(value)).then(|| running(setting, name, value, family))
+            let is_right = setting.right.holds(value) || flushes::is_relaxed(variables, name);
+            (!is_right).then(|| running(setting, name, value, family))
         })
         .collect()
 }
@@ -27,7 +28,8 @@ pub(in super::super) fn demanded(family: Family, variables: &Variables) -> Vec<F
 fn one(setting: &Setting, facts: &Facts) -> Option<Finding> {
     let (name, value) = facts.variables.first(setting.names)?;
     let counts = setting.running.is_none_or(|role| role == facts.role);
-    if counts && !setting.right.holds(value) {
+    let is_relaxed = flushes::is_relaxed(&facts.variables, name);
+    if counts && !is_relaxed && !setting.right.holds(value) {
         let wrong = running(setting, name, value, facts.family);
         let guarded = setting.at_source == AtSource::Guarded;
         return Some(if guarded { semi_sync_setting(setting, value, facts, wrong) } else { wrong });
@@ -45,6 +47,7 @@ fn one(setting: &Setting, facts: &Facts) -> Option<Finding> {
             let what = format!("{name} will be {} after a restart: {}", shown(after), setting.why);
             keep(setting, name, facts.family, Finding::new(name, setting.verdict, what))
         }
+        _ if is_relaxed => Finding::good(name, format!("{name} is relaxed by quorum durability")),
         Some(AfterRestart::Unknown) => {
             let what = format!(
                 "{name} was set at run time, and doctor cannot check whether an option file also \

@@ -45,6 +45,8 @@ pub struct Cost {
 pub struct Backlog {
     cluster: Cluster,
     family: Family,
+    /// The cluster has quorum durability.
+    relaxed: bool,
     slow_reads: Option<Delays>,
     transactions: u64,
     /// The source's GTID position before the backlog.
@@ -61,15 +63,12 @@ impl Backlog {
         let environment = slow_reads.as_ref().map(Delays::environment).unwrap_or_default();
         let mut arguments = bench.server_options();
         // In observe mode the source commits without its agent, which is faster.
-        arguments.extend([
-            "--replicas",
-            "1",
-            "--witnesses",
-            "1",
-            "--observe",
-            "--promote",
-            "manual",
-        ]);
+        arguments.extend(["--observe", "--promote", "manual"]);
+        // A replica that writes a binlog is relaxed only beside one that does not.
+        let relaxed = workload == Workload::ReplicaBinlog;
+        if !relaxed {
+            arguments.extend(["--replicas", "1", "--witnesses", "1"]);
+        }
         let cluster = Cluster::start_with(family, &arguments, &environment).await?;
         if workload == Workload::ReplicaBinlog {
             // The last table is [agent.server].
@@ -94,8 +93,13 @@ impl Backlog {
         // In observe mode, a token waits until the log has the whole binlog.
         let token = async || Cluster::token(&source).await;
         wait::until("the source's log has the backlog", CATCH_UP_MAX, token).await?;
+        if relaxed {
+            side::ours_caught_up(&source, &cluster.server("s3")?).await?;
+            cluster.verb(&["protect", "on"]).await?;
+            cluster.verb(&["durability", "quorum"]).await?;
+        }
         let checksums = side::checksums(&source, SCHEMA).await?;
-        Ok(Backlog { cluster, family, slow_reads, transactions, start, checksums })
+        Ok(Backlog { cluster, family, relaxed, slow_reads, transactions, start, checksums })
     }
 
     pub async fn server_version(&self) -> Result<String> {
@@ -135,20 +139,28 @@ impl Backlog {
         Ok(replica)
     }
 
-    /// Timed from the moment that the applier gets its lock.
+    /// Timed from the moment that the applier gets its lock. A replica is relaxed only while its applier runs, so that one
+    /// waits for the table of its first statement instead.
     async fn ours(&self, source: &Server, replica: &Server) -> Result<Cost> {
         let mut conn = Cluster::connect(replica).await?;
-        conn.query_drop(format!("DO GET_LOCK({APPLIER_LOCK}, 0)")).await?;
+        let (lock, unlock) = match self.relaxed {
+            true => ("LOCK TABLES plimsoll.intent READ".to_owned(), "UNLOCK TABLES".to_owned()),
+            false => (
+                format!("DO GET_LOCK({APPLIER_LOCK}, 0)"),
+                format!("DO RELEASE_LOCK({APPLIER_LOCK})"),
+            ),
+        };
+        conn.query_drop(lock).await?;
         self.cluster.restart(REPLICA_AGENT).await?;
         let status = async |server: &Server| get(&server.agent.http, "/v1/status").await;
         let end = status(source).await?["released"]["lsn"].as_u64().context("no commit point")?;
         wait::until("the replica's log has the backlog", CATCH_UP_MAX, async || {
             ensure!(status(replica).await?["visible"].as_u64() >= Some(end), "not yet");
-            Ok(())
+            if self.relaxed { side::is_relaxed(replica).await } else { Ok(()) }
         })
         .await?;
         sync()?;
-        conn.query_drop(format!("DO RELEASE_LOCK({APPLIER_LOCK})")).await?;
+        conn.query_drop(unlock).await?;
         let (is_free, until) =
             (format!("SELECT IS_FREE_LOCK({APPLIER_LOCK})"), Instant::now() + CATCH_UP_MAX);
         while conn.query_first(&is_free).await? == Some(true) {

@@ -19,7 +19,7 @@ pub enum Workload {
     OrderEntry,
     /// sysbench write-only with uniform keys on 800,000 rows, a 32 MiB buffer pool and slow page reads.
     DiskBound,
-    /// As in-memory, at a replica that writes its own binlog.
+    /// As in-memory, at a replica that writes its own binlog. Our side has quorum durability.
     ReplicaBinlog,
 }
 
@@ -39,7 +39,7 @@ impl Workload {
             Workload::InMemory => 3.0,
             Workload::OrderEntry => 2.0,
             Workload::DiskBound => 1.5,
-            Workload::ReplicaBinlog => 1.2,
+            Workload::ReplicaBinlog => 1.0,
         }
     }
 

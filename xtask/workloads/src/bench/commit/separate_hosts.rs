@@ -5,13 +5,12 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
-use plimsoll_driver::Signal;
 
 use super::super::delays::{Delays, Disk};
-use super::super::ours::APPLIER_LOCK;
 use super::super::report::{Aim, Report};
-use super::super::side::{Running, Side};
-use super::super::{Bench, native};
+use super::super::side::{self, Running, Side};
+use super::super::sysbench::SCHEMA;
+use super::super::{Bench, native, ours};
 use super::{Phase, THREADS, figure, load};
 use crate::cluster::{Cluster, processor_of};
 
@@ -31,14 +30,21 @@ pub struct Hosts {
 
 impl Hosts {
     pub async fn compare(&self, bench: Bench, report: &mut Report) -> Result<()> {
+        // With slow flushes, the aims are for quorum durability.
+        let aimed = if self.flush.is_zero() { OURS } else { Side::QuorumDurability };
+        let mut sides = vec![aimed, OURS, NATIVE];
+        sides.dedup();
         for run in 1..=bench.runs {
-            for side in [OURS, NATIVE] {
+            for &side in &sides {
                 println!("{}, run {run} of {}: {}", self.name, bench.runs, side.name());
                 Box::pin(self.run(bench, side, report)).await?;
             }
         }
         for (threads, aim) in THREADS.into_iter().zip(self.aims) {
-            report.compare(&self.figure(threads), OURS.name(), NATIVE.name(), Aim::AtLeast(aim))?;
+            for &side in sides.iter().filter(|side| **side != NATIVE) {
+                let aim = if side == aimed { Aim::AtLeast(aim) } else { Aim::None };
+                report.compare(&self.figure(threads), side.name(), NATIVE.name(), aim)?;
+            }
         }
         Ok(())
     }
@@ -59,12 +65,12 @@ impl Hosts {
 
         match side {
             _ if self.round_trip.is_zero() => {}
-            OURS => delays.add_member_links(cluster, self.round_trip)?,
-            _ => delays.add_link(source.port, self.round_trip).map(drop)?,
+            NATIVE => delays.add_link(source.port, self.round_trip).map(drop)?,
+            _ => delays.add_member_links(cluster, self.round_trip)?,
         }
         let mut locks = Vec::new();
-        if side == OURS {
-            locks = restart_agents_without_appliers(&running).await?;
+        if side != NATIVE {
+            locks = restart_agents_and_block_appliers(&running).await?;
         } else {
             native::receive_only(bench.family, &source, &replicas).await?;
         }
@@ -97,20 +103,23 @@ impl Hosts {
         let source = running.source()?;
         let (load, name, what) = (load(bench, &source, threads), side.name(), self.figure(threads));
         let agents_cpu = || -> Result<Duration> {
-            let servers = running.cluster().servers()?.into_iter().filter(|_| side == OURS);
+            let servers = running.cluster().servers()?.into_iter().filter(|_| side != NATIVE);
             servers.map(|server| processor_of(server.agent.pid)).sum()
         };
         Phase::WarmUp.run(bench, load, UNIFORM).await?;
         let before = agents_cpu()?;
         let outcome = Phase::Counted.run(bench, load, UNIFORM).await?;
         let cpu = agents_cpu()? - before;
+        if side == Side::QuorumDurability {
+            side::is_relaxed(&source).await?;
+        }
         // A commit takes a round trip and at least one flush. The histogram's buckets are 4% apart.
         let least = (self.round_trip + self.flush).as_secs_f64() * 1e3;
         ensure!(outcome.p50_ms * 1.04 >= least, "{name}: the delays do not reach the commits");
         report.add(name, &what, "tps", outcome.per_second);
         report.add(name, &format!("{what}, p50"), "ms", outcome.p50_ms);
         report.add(name, &format!("{what}, p99"), "ms", outcome.p99_ms);
-        if side == OURS {
+        if side != NATIVE {
             let each = cpu.as_secs_f64() * 1e6 / outcome.transactions as f64;
             report.add(name, &format!("{what}, three agents' CPU per commit"), "us", each);
         }
@@ -118,27 +127,18 @@ impl Hosts {
     }
 }
 
-/// The restart also renews their connections. The appliers begin when the returned sessions end.
-async fn restart_agents_without_appliers(running: &Running) -> Result<Vec<Conn>> {
-    let (cluster, source) = (running.cluster(), running.source()?);
-    let agents: Vec<_> =
-        cluster.servers()?.iter().map(|one| format!("{}-agent", one.name)).collect();
-    cluster.verb(&["pause"]).await?;
-    for agent in &agents {
-        cluster.signal(agent, Signal::Kill).await?;
-    }
+/// The restart renews their connections. The replicas stay promotable, and apply when the returned sessions end.
+async fn restart_agents_and_block_appliers(running: &Running) -> Result<Vec<Conn>> {
+    ours::restart_agents(running.cluster()).await?;
+    plimsoll_driver::wait::until("the source commits again", Duration::from_secs(60), async || {
+        running.caught_up().await
+    })
+    .await?;
     let mut locks = Vec::new();
     for replica in running.replicas()? {
         let mut lock = Cluster::connect(&replica).await?;
-        let taken = lock.query_first(format!("SELECT GET_LOCK({APPLIER_LOCK}, 30)")).await?;
-        ensure!(taken == Some(true), "{}'s applier keeps its lock", replica.name);
+        lock.query_drop(format!("LOCK TABLES {SCHEMA}.sbtest1 READ")).await?;
         locks.push(lock);
     }
-    for agent in &agents {
-        cluster.restart(agent).await?;
-    }
-    let token = async || Cluster::token(&source).await;
-    plimsoll_driver::wait::until("the source commits again", Duration::from_secs(60), token)
-        .await?;
     Ok(locks)
 }

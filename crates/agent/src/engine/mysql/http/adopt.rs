@@ -10,6 +10,7 @@ use axum::response::{IntoResponse, Response};
 use plimsoll_mysql::server::Session;
 use plimsoll_mysql_backend::apply::backup::{Backup, Owner};
 use plimsoll_mysql_backend::apply::{self, Adoption, At};
+use plimsoll_mysql_backend::power_loss;
 use plimsoll_node::cluster::causes;
 use plimsoll_node::config::AgentServer;
 use plimsoll_node::explain::{Code, Coded};
@@ -114,6 +115,7 @@ async fn set_position(
             return Err(coded(apply::Error::LogGone { needed: lsn.next(), first }));
         }
         require_verification(parts).await?;
+        trust_backup(parts, server).await?;
         return Ok((lsn, true));
     }
     // A running applier refuses adoption, but a replica with findings is expected to be restored under it.
@@ -131,8 +133,19 @@ async fn set_position(
         .await
         .map_err(coded)?;
     let lsn = adoption.commit(&parts.config.name).await.map_err(coded)?;
+    trust_backup(parts, server).await?;
     parts.eligibility.notify(Event::Adopted).await;
     Ok((lsn, false))
+}
+
+/// A backup of a relaxed server has its mark (I25).
+async fn trust_backup(parts: &MysqlParts, server: &AgentServer) -> Result<(), Coded> {
+    parts.power.replaced();
+    let mut session = Session::open(&server.connection, DEADLINE).await.map_err(coded)?;
+    if parts.power.check(&mut session).await.map_err(coded)? == power_loss::Mark::PowerLost {
+        power_loss::clear_mark(&mut session).await.map_err(coded)?;
+    }
+    Ok(())
 }
 
 /// Stored before the position is, so that no crash leaves an unverified replica promotable.

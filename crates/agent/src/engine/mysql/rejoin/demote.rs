@@ -9,14 +9,15 @@ use plimsoll_mysql::server::{self, Session};
 use plimsoll_mysql::tail::StartAt;
 use plimsoll_mysql_backend::apply::backup::Owner;
 use plimsoll_mysql_backend::apply::{self, Role};
+use plimsoll_mysql_backend::power_loss::Mark;
 use plimsoll_node::config::AgentServer;
 use plimsoll_node::explain::Code;
 use tokio::sync::watch;
 use wal::{Body, Epoch, EpochStart, LogReader, Lsn, SourceContext, Timestamp};
 
-use super::RejoinParts;
 use super::source_marker::Tenure;
 use super::undo::undo;
+use super::{RejoinParts, after_power_loss};
 use crate::engine::mysql::capture::reader::{From, Reader, replica_uuid};
 use crate::engine::mysql::session::{CONNECT, prepared};
 use crate::error::Error;
@@ -30,9 +31,20 @@ pub(crate) struct End {
     pub context: SourceContext,
 }
 
+/// How [`rejoin`] has left the server.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Rejoined {
+    Unchanged,
+    /// Something was undone, and its binlog was reset.
+    Undone,
+    /// It may have lost power, and must be seeded (I25). That is left to an operator if it `may_have_more` than the log.
+    LostPower {
+        may_have_more: bool,
+    },
+}
+
 /// Makes the server a replica if it was the source, once `decided`, up to where the log is committed, tells
-/// how its reign ended. Done at once where it is one, or was never placed. Says whether something was undone:
-/// then its binlog begins anew.
+/// how its reign ended. Done at once where it is one, or was never placed.
 ///
 /// # Errors
 /// [`Error::StillOpen`]: clients may still write there. [`Error::Ahead`]: it has more than the log, and that
@@ -41,16 +53,22 @@ pub(crate) async fn rejoin(
     parts: &RejoinParts,
     server: &AgentServer,
     decided: watch::Receiver<Option<Lsn>>,
-) -> Result<bool, Error> {
+) -> Result<Rejoined, Error> {
     let mut session = Session::open(&server.connection, CONNECT).await?;
     server::create_schema(&mut session).await?;
     let cluster = parts.log.cluster();
+    let lost_power = parts.power.check(&mut session).await? == Mark::PowerLost;
     let found = apply::read_checkpoint(&mut session).await?;
     let found = found.filter(|found| found.cluster == cluster.to_string());
+    let applied = found.as_ref().and_then(|found| found.applied);
     let Some(Role::Source { epoch, position }) = found.map(|found| found.role) else {
         parts.held_tail.send_replace(None);
         // It may have been rebuilt since it was the source, or never been opened.
-        return Tenure::end(&parts.config).map(|()| false).map_err(Error::Tenure);
+        Tenure::end(&parts.config).map_err(Error::Tenure)?;
+        return match lost_power {
+            true => after_power_loss::of_replica(parts, &mut session, applied).await,
+            false => Ok(Rejoined::Unchanged),
+        };
     };
     if let Some(owner) = Owner::read(&mut session).await?
         && owner.member != parts.config.name.as_str()
@@ -63,7 +81,7 @@ pub(crate) async fn rejoin(
     let identity = server::identity(&mut session).await?;
     let unknown = || Error::Apply(apply::Error::former_source(epoch, &position));
     let began = epoch.ok_or_else(unknown)?;
-    parts.shared.change(|state| state.former = true);
+    parts.shared.change(|state| state.former = !lost_power);
     let end = ended(parts, began, &identity.uuid, decided).await;
     parts.shared.change(|state| state.former = false);
     let end = end?.ok_or_else(unknown)?;
@@ -73,6 +91,23 @@ pub(crate) async fn rejoin(
     server::make_replica(&mut session).await?;
     let mut reader = Reader::new(server.clone(), identity.uuid, replica_uuid(&parts.log))
         .with_log(&parts.log, &parts.config.data_dir);
+    if lost_power {
+        let rest = reader.rest(&behind(parts.log.reader(), &end.context)?).await;
+        let judged =
+            after_power_loss::of_source(parts, server, &mut session, (began, position), rest);
+        return Box::pin(judged).await;
+    }
+    remove_tail(parts, server, (session, reader), (began, &end)).await
+}
+
+/// Takes the server back to the `end` of the epochs that it `began` as the source, and writes a replica's checkpoint.
+async fn remove_tail(
+    parts: &RejoinParts,
+    server: &AgentServer,
+    (mut session, mut reader): (Session, Reader),
+    (began, end): (Epoch, &End),
+) -> Result<Rejoined, Error> {
+    let (cluster, position) = (parts.log.cluster(), &end.context.position);
     if apply::undone_up_to(&mut session).await?.is_none() {
         let from = behind(parts.log.reader(), &end.context)?;
         let rest = reader.rest(&from).await?;
@@ -101,7 +136,7 @@ pub(crate) async fn rejoin(
     parts.held_tail.send_replace(None);
     tracing::info!(lsn = %end.last.0, position = %end.context.position,
         "the former source has rejoined as a replica");
-    Ok(undone.is_some())
+    Ok(if undone.is_some() { Rejoined::Undone } else { Rejoined::Unchanged })
 }
 
 /// A source that was given up as stuck may not tell its checkpoint any more; whether it is open it still does.

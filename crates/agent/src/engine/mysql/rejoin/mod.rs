@@ -4,6 +4,7 @@
 //! transactions if the `evidence` shows that no client heard OK for them; otherwise they wait for an
 //! operator in `held_tail`. `discarded` remembers their GTIDs, and which of the `binlog_readers` may hold them.
 
+mod after_power_loss;
 mod binlog_backup;
 pub(crate) mod binlog_readers;
 pub(crate) mod commit_watch;
@@ -20,6 +21,7 @@ mod undo;
 
 use std::sync::Arc;
 
+use plimsoll_mysql_backend::power_loss::PowerWatch;
 use plimsoll_node::config::AgentConfig;
 use plimsoll_node::wire::Identity;
 use plimsoll_replication::log::LogHandle;
@@ -39,6 +41,7 @@ pub(crate) struct RejoinParts {
     pub view: watch::Receiver<Option<View>>,
     pub shared: Shared,
     pub monitor: Monitor,
+    pub power: PowerWatch,
     pub held_tail: Slot,
     pub identity: Identity,
     pub discarded: Discarded,

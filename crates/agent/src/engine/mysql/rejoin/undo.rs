@@ -11,6 +11,7 @@ use plimsoll_mysql::binlog::commit::commits;
 use plimsoll_mysql::server::committed::crashed_after;
 use plimsoll_mysql::server::{self, Session};
 use plimsoll_mysql_backend::apply::{self, Obstacle, Undo};
+use plimsoll_mysql_backend::power_loss;
 use plimsoll_node::cluster::{ErrorClass, causes};
 use plimsoll_node::config::AgentServer;
 use plimsoll_node::explain::Code;
@@ -37,19 +38,7 @@ pub(crate) async fn undo(
     (epoch, end): (Epoch, &BinlogPosition),
     rest: Rest,
 ) -> Result<(), Error> {
-    let mut session = Session::open(&server.connection, WITHIN).await?;
-    // In the binlog, but not in the tables yet.
-    let waiting = server::semi_sync(&mut session).await?.map_or(0, |now| now.waiting);
-    if waiting > 0 {
-        return Err(Error::StillOpen { waiting });
-    }
-    let mut special = Special::new();
-    for table in tail_export::tables(&rest) {
-        let listed = listed(&mut session, &table.0, &table.1).await?;
-        special.insert(table, listed);
-    }
-    let mut tail = FormerTail { parts, session, epoch, end, rest: Arc::new(rest), special };
-    binlog_readers::record_tail(parts, &tail.gtids(), &tail.rest.to_string()).await?;
+    let mut tail = FormerTail::read(parts, server, (epoch, end), rest).await?;
     let doubt = tail.doubt().await?;
     let outcome = match tail.plan().await {
         Ok(undo) if doubt.is_none() => tail.take_back(server, &undo).await,
@@ -61,10 +50,21 @@ pub(crate) async fn undo(
         Err(error) if error.class() == ErrorClass::Fatal => Some(causes(&error)),
         Err(error) => return Err(error),
     };
-    let heard = doubt.as_ref().map(|why| format!("clients may have heard OK ({why})"));
-    let why = heard.into_iter().chain(obstacle.clone()).collect::<Vec<_>>().join("; ");
-    tail.hold(doubt, obstacle).await?;
-    Err(Error::Ahead { end: end.clone(), what: tail.rest.to_string(), why })
+    Err(tail.hold(doubt, obstacle).await?)
+}
+
+/// As [`undo`], at a server that is going to be seeded: its tables may lack the tail, so it is only saved.
+pub(crate) async fn give_up(
+    parts: &RejoinParts,
+    server: &AgentServer,
+    (epoch, end): (Epoch, &BinlogPosition),
+    rest: Rest,
+) -> Result<(), Error> {
+    let mut tail = FormerTail::read(parts, server, (epoch, end), rest).await?;
+    match tail.doubt().await? {
+        None => tail.save("undone").await.map(drop),
+        doubt => Err(tail.hold(doubt, Some(power_loss::CAUSE.to_owned())).await?),
+    }
 }
 
 struct FormerTail<'a> {
@@ -76,7 +76,29 @@ struct FormerTail<'a> {
     special: Special,
 }
 
-impl FormerTail<'_> {
+impl<'a> FormerTail<'a> {
+    async fn read(
+        parts: &'a RejoinParts,
+        server: &AgentServer,
+        (epoch, end): (Epoch, &'a BinlogPosition),
+        rest: Rest,
+    ) -> Result<FormerTail<'a>, Error> {
+        let mut session = Session::open(&server.connection, WITHIN).await?;
+        // In the binlog, but not in the tables yet.
+        let waiting = server::semi_sync(&mut session).await?.map_or(0, |now| now.waiting);
+        if waiting > 0 {
+            return Err(Error::StillOpen { waiting });
+        }
+        let mut special = Special::new();
+        for table in tail_export::tables(&rest) {
+            let listed = listed(&mut session, &table.0, &table.1).await?;
+            special.insert(table, listed);
+        }
+        let tail = FormerTail { parts, session, epoch, end, rest: Arc::new(rest), special };
+        binlog_readers::record_tail(parts, &tail.gtids(), &tail.rest.to_string()).await?;
+        Ok(tail)
+    }
+
     fn up_to(&self) -> BinlogPosition {
         self.rest.transactions.last().map_or(self.end, |last| &last.end).clone()
     }
@@ -137,12 +159,14 @@ impl FormerTail<'_> {
         Ok(())
     }
 
-    /// Offers it to `plimsoll rejoin`.
+    /// Offers it to `plimsoll rejoin`, and returns the error that says so.
     async fn hold(
         &mut self,
         doubt: Option<String>,
         cannot_undo: Option<String>,
-    ) -> Result<(), Error> {
+    ) -> Result<Error, Error> {
+        let heard = doubt.as_ref().map(|why| format!("clients may have heard OK ({why})"));
+        let why = heard.into_iter().chain(cannot_undo.clone()).collect::<Vec<_>>().join("; ");
         let (file, sql) = self.save("held").await?;
         let (rest, special) = (self.rest.clone(), self.special.clone());
         let steps = tokio::task::spawn_blocking(move || replay::steps(&rest, special));
@@ -161,7 +185,7 @@ impl FormerTail<'_> {
         };
         let held = HeldTail { summary, steps: steps.unwrap_or_default() };
         self.parts.held_tail.send_replace(Some(Arc::new(held)));
-        Ok(())
+        Ok(Error::Ahead { end: self.end.clone(), what: self.rest.to_string(), why })
     }
 
     /// Returns the SQL file and its content.

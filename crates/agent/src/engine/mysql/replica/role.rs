@@ -6,20 +6,21 @@ use std::time::Duration;
 use plimsoll_mysql::server::Session;
 use plimsoll_mysql_backend::apply::skip::Stop;
 use plimsoll_mysql_backend::apply::{self, Applied, ApplierState, Exit};
+use plimsoll_mysql_backend::power_loss;
 use plimsoll_node::backoff::Backoff;
 use plimsoll_node::cluster::{ErrorClass, causes};
 use plimsoll_node::config::{AgentServer, ServerConfig};
 use plimsoll_node::explain::{Code, Coded};
 use plimsoll_node::freshness::Shows;
-use plimsoll_replication::report::MemberRole;
 use plimsoll_replication::report::phase::APPLIER_STOPPED;
+use plimsoll_replication::report::{Durability, MemberRole};
 use tokio_util::sync::CancellationToken;
 
 use super::{blocked, promotion_check};
 use crate::engine::mysql::eligibility::handle::Event;
 use crate::engine::mysql::event_scheduler;
 use crate::engine::mysql::parts::MysqlParts;
-use crate::engine::mysql::rejoin::demote::{or_still_open, rejoin};
+use crate::engine::mysql::rejoin::demote::{Rejoined, or_still_open, rejoin};
 use crate::engine::mysql::rejoin::fence::fence;
 use crate::engine::mysql::rejoin::source_marker::Tenure;
 use crate::engine::mysql::seed::supervise;
@@ -84,7 +85,9 @@ async fn follow(
             let exit = applier
                 .report(Box::new(move |applied| tell(&own, applied, &mut told)), stop)
                 .await?;
-            if matches!(exit, Exit::Failed(apply::Error::FormerSource { .. })) {
+            if matches!(exit, Exit::Failed(apply::Error::FormerSource { .. }))
+                || matches!(&exit, Exit::Failed(error) if parts.power.explains(error))
+            {
                 // It was away when it was asked.
                 continue;
             }
@@ -94,6 +97,11 @@ async fn follow(
                 stop.run_until_cancelled(parts.custody.keeps_off(false)).await;
                 continue;
             };
+            if parts.link.controls().durability == Durability::Quorum
+                && parts.power.distrust_if_torn(&error)
+            {
+                continue;
+            }
             stopped = Some(Stop::of(&error));
         }
         parts.applier_stop.send_replace(stopped.map(Arc::new));
@@ -123,6 +131,10 @@ async fn follows_again(parts: &MysqlParts, server: &AgentServer) -> bool {
                 parts.shared.alarm(Topic::Applier, Some(Coded::new(error.code(), text)));
                 continue;
             }
+            Ok(Rejoined::LostPower { may_have_more }) => {
+                seed_after_power_loss(parts, may_have_more);
+                return false;
+            }
             Ok(_) | Err(Error::Server(_)) => {
                 parts.shared.alarm(Topic::Applier, None);
                 return true;
@@ -143,6 +155,24 @@ async fn follows_again(parts: &MysqlParts, server: &AgentServer) -> bool {
         }
         pause.wait().await;
     }
+}
+
+fn seed_after_power_loss(parts: &MysqlParts, may_have_more: bool) {
+    let run = parts.power.lost_run().filter(|_| !may_have_more);
+    if run.is_some_and(|run| matches!(parts.seed_requests.after_power_loss(run), Ok(true))) {
+        tracing::warn!(code = %Code::POWER_LOSS, "seeding the server after a power loss");
+        return;
+    }
+    let first = match may_have_more {
+        true => {
+            "It may have writes that the cluster lacks, after `plimsoll release` or `promote --force`. Save those, then run"
+        }
+        false => "Run",
+    };
+    let text =
+        format!("{}. {first} `plimsoll member rebuild {}`", power_loss::CAUSE, parts.config.name);
+    parts.shared.phase(MemberRole::Replica, "waiting to be seeded");
+    parts.shared.alarm(Topic::Applier, Some(Coded::new(Code::POWER_LOSS, text)));
 }
 
 /// Tells how far the applier is, and whether it goes on: the second changes rarely, and is `told` once.

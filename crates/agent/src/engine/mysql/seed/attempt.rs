@@ -5,6 +5,7 @@ use std::time::Duration;
 use plimsoll_mysql_backend::apply::read_log;
 use plimsoll_mysql_backend::gtids::lookup;
 use plimsoll_mysql_backend::gtids::server::ServerGtids;
+use plimsoll_mysql_backend::power_loss::Mark;
 use plimsoll_mysql_backend::seed::message::{Ask, Start};
 use plimsoll_mysql_backend::seed::{Download, Found, Loaders, Target};
 use plimsoll_mysql_backend::snapshot::Error;
@@ -66,6 +67,9 @@ impl Attempt<'_, '_> {
 
     async fn seed(&mut self, target: &mut Target) -> Result<(), Coded> {
         let found = target.found(self.parts.log.cluster()).await.map_err(coded)?;
+        if self.is_obsolete(target).await? {
+            return Ok(());
+        }
         if !(self.request.started && found == Found::Replica) {
             let options = &self.request.options;
             if !options.overwrite && found != Found::Unfinished {
@@ -93,17 +97,21 @@ impl Attempt<'_, '_> {
         Box::pin(target.check(&start, &source)).await.map_err(coded)?;
         sleep_until(began + NOTICE).await;
         if let Some(mut confirmed) = options.confirmed().filter(|_| found != Found::Unfinished) {
-            if found == Found::Replica {
+            if found == Found::Replica || self.request.after_power_loss {
                 // Replication may have created these since the confirmation.
                 confirmed.extend(start.catalog.databases.iter().map(|one| one.name.clone()));
             }
             target.check_only(&confirmed).await.map_err(coded)?;
+        }
+        if self.is_obsolete(target).await? {
+            return Err(interrupted("the server was released or restored meanwhile"));
         }
 
         let recorded = Box::pin(self.record_own_gtids(target, found)).await;
         recorded.map_err(|error| interrupted(causes(&error)))?;
         Box::pin(target.mark(&parts.config.name)).await.map_err(coded)?;
         parts.requests.start(self.request).map_err(unwritable)?;
+        parts.rejoin.power.replaced();
         Tenure::end(&parts.config).map_err(unwritable)?;
         parts.rejoin.held_tail.send_replace(None);
         parts.shared.alarm(Topic::Applier, None);
@@ -136,6 +144,15 @@ impl Attempt<'_, '_> {
             .map_err(coded)?;
         tracing::info!(lsn = %start.lsn, seconds = began.elapsed().as_secs(), "the server is seeded");
         Ok(())
+    }
+
+    /// Whether an operator has put the server to use since the agent requested this itself.
+    async fn is_obsolete(&self, target: &mut Target) -> Result<bool, Coded> {
+        if !self.request.after_power_loss || self.request.started {
+            return Ok(false);
+        }
+        let mark = self.parts.rejoin.power.check(target.session()).await;
+        Ok(mark.map_err(|error| coded(error.into()))? != Mark::PowerLost)
     }
 
     /// Seeding resets the binlog. A member must not generate the GTIDs of its tail or its local writes again (I24).

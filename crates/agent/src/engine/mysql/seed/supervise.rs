@@ -55,7 +55,7 @@ async fn attempts(parts: &SeedParts, server: &AgentServer, id: u32) {
         if stopped {
             // An unchanged server goes back into service, and a later restart must not act on an old confirmation.
             let unstarted = parts.requests.pending().is_some_and(|now| !now.started);
-            if unstarted && request.options.overwrite {
+            if unstarted && request.options.overwrite && !request.after_power_loss {
                 tokio::time::sleep(SHOW_FAILURE).await;
                 if parts.requests.complete(&request).is_ok() {
                     return;

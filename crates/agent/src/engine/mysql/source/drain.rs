@@ -11,7 +11,7 @@ use wal::{BinlogPosition, Lsn};
 
 use crate::engine::mysql::locks;
 use crate::engine::mysql::parts::MysqlParts;
-use crate::engine::mysql::rejoin::demote::rejoin;
+use crate::engine::mysql::rejoin::demote::{Rejoined, rejoin};
 use crate::engine::mysql::session::CONNECT;
 use crate::error::Error;
 use crate::source::progress::begun;
@@ -30,7 +30,7 @@ pub(crate) async fn drain(
     // One that was the source before another was, and has not followed since: this epoch's start has decided
     // what of its binlog counts.
     let (_decided, decided) = watch::channel(Some(start));
-    if rejoin(&parts.rejoin, &server, decided).await? {
+    if rejoin(&parts.rejoin, &server, decided).await? != Rejoined::Unchanged {
         return Err(Error::BeginsAnew);
     }
     let mut session = Session::open(&server.connection, CONNECT).await?;

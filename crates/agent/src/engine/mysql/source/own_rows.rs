@@ -7,8 +7,10 @@ use std::time::Duration;
 
 use plimsoll_mysql::server::{self, Family, Session, quote, text};
 use plimsoll_mysql_backend::apply::{self, Role};
+use plimsoll_mysql_backend::power_loss::{self, Mark};
 use plimsoll_node::cluster::causes;
 use plimsoll_node::config::ServerConfig;
+use plimsoll_replication::report::Durability;
 use tokio::sync::watch;
 use wal::{BinlogPosition, Lsn};
 
@@ -72,7 +74,8 @@ pub(crate) async fn repair(
     let (cluster, me) = (parts.log.cluster(), &parts.config.name);
     let sql = "SELECT (SELECT member FROM plimsoll.checkpoint WHERE id=1), \
                (SELECT CONCAT(uuid,IF(server_id=@@GLOBAL.server_id,'','?')) FROM plimsoll.identity WHERE id=1), \
-               EXISTS(SELECT 1 FROM plimsoll.xa_parked) OR EXISTS(SELECT 1 FROM plimsoll.undone)";
+               EXISTS(SELECT 1 FROM plimsoll.xa_parked) OR EXISTS(SELECT 1 FROM plimsoll.undone), \
+               EXISTS(SELECT 1 FROM plimsoll.relaxed)";
     let row = match session.row(sql).await {
         Err(error) if error.number().is_some_and(|number| MISSING.contains(&number)) => {
             return Ok(false);
@@ -99,6 +102,13 @@ pub(crate) async fn repair(
     if text(&row, 2) == "1" {
         session.without_binlog().await?;
         session.execute("DELETE FROM plimsoll.xa_parked;DELETE FROM plimsoll.undone").await?;
+    }
+    // With quorum durability, `durability` watches this row.
+    if text(&row, 3) == "1"
+        && parts.link.controls().durability == Durability::Local
+        && parts.power.check(session).await? == Mark::Earlier
+    {
+        power_loss::clear_mark(session).await?;
     }
     Ok(create || !(member.is_empty() || has_identity && uuid.is_empty()))
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 use plimsoll_mysql::server::{self, Session};
 use plimsoll_mysql_backend::apply;
 use plimsoll_mysql_backend::doctor::{self, Finding, Role, Verdict};
+use plimsoll_mysql_backend::power_loss::{self, Mark};
 use plimsoll_node::cluster::causes;
 use plimsoll_node::config::{AgentServer, StartAt};
 use plimsoll_node::explain::Code;
@@ -175,6 +176,16 @@ async fn check(
 ) -> Result<Option<BinlogPosition>, Error> {
     let gate = switch::inspect(&parts.semi_sync, control).await?;
     let acknowledges = parts.shared.now().acknowledges;
+    if parts.power.check(control).await? == Mark::PowerLost {
+        switch::hold_diverged(&parts.semi_sync, control).await?;
+        let (host, port) = (server.connection.host.clone(), server.connection.port);
+        let problems = format!(
+            "{}. Another server must be promoted ({})",
+            power_loss::CAUSE,
+            Code::POWER_LOSS
+        );
+        return Err(Error::NotASource { host, port, problems });
+    }
     // One acknowledging replica may be this agent's own: of a life that was killed, and the server has
     // not noticed yet. A foreign one is the second as soon as the tail is attached, and the guard raises
     // the alarm.

@@ -1,0 +1,46 @@
+//! Why a server must keep flushing although the coordinator permits less.
+
+use std::net::UdpSocket;
+
+use plimsoll_mysql::server::flushes::Flushes;
+use plimsoll_mysql::server::{Error, Family, Session, version};
+use plimsoll_mysql_backend::seed;
+use plimsoll_node::config::ServerConfig;
+
+use super::level::Level;
+
+/// From this version on, DDL flushes the redo log before it changes a table's files.
+const MARIADB_ATOMIC_DDL: (u32, u32, u32) = (10, 6, 0);
+
+pub(super) async fn find(
+    session: &mut Session,
+    server: &ServerConfig,
+    (level, now): (Level, &Flushes),
+) -> Result<Option<&'static str>, Error> {
+    let is_old = session.family() == Family::Mariadb
+        && version::numbers(session.version()).is_none_or(|found| found < MARIADB_ATOMIC_DDL);
+    Ok(if is_old {
+        Some("it needs MariaDB 10.6 or later")
+    } else if !now.are_full() && !now.are_relaxed() {
+        Some("set sync_binlog and innodb_flush_log_at_trx_commit to 1 first")
+    } else if level != Level::Marked {
+        None
+    } else if !is_on_this_host(session, server).await? {
+        Some(
+            "its agent must run on the same Linux host, with the same host name, to notice a power loss",
+        )
+    } else if !seed::has_privileges(session).await? {
+        Some("the agent's account needs ALL PRIVILEGES on *.*, to seed it after a power loss")
+    } else {
+        None
+    })
+}
+
+/// A local address alone may be a tunnel, and a host name alone may be `localhost`.
+async fn is_on_this_host(session: &mut Session, server: &ServerConfig) -> Result<bool, Error> {
+    let own = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
+    let is_named = session.value("SELECT @@hostname").await?.as_deref() == Some(own.trim_end());
+    let addresses = tokio::net::lookup_host((server.host.as_str(), 0)).await;
+    let is_local = addresses.is_ok_and(|mut all| all.any(|one| UdpSocket::bind(one).is_ok()));
+    Ok(is_named && (server.socket.is_some() || is_local))
+}

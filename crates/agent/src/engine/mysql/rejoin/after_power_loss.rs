@@ -1,0 +1,59 @@
+//! Whether a server that may have lost power has anything that seeding must not destroy (I20, I25).
+
+use plimsoll_mysql::server::{self, Session};
+use plimsoll_mysql::tail::DumpRefusal;
+use plimsoll_node::config::AgentServer;
+use wal::{BinlogPosition, Epoch, Lsn, Timestamp};
+
+use super::RejoinParts;
+use super::demote::Rejoined;
+use super::undo::give_up;
+use crate::engine::mysql::capture::reader::Rest;
+use crate::error::Error;
+
+/// `applied` is its checkpoint.
+pub(super) async fn of_replica(
+    parts: &RejoinParts,
+    session: &mut Session,
+    applied: Option<(Lsn, Timestamp)>,
+) -> Result<Rejoined, Error> {
+    let logged = applied.and_then(|(lsn, _)| parts.log.reader().record_at(lsn).ok()?);
+    let is_in_log = logged.map(|record| (record.lsn, record.timestamp)) == applied;
+    let may_have_more =
+        !is_in_log && was_forced(parts, Epoch::FIRST) || was_released(session).await?;
+    Ok(Rejoined::LostPower { may_have_more })
+}
+
+/// `rest` is what its binlog has after `end`, where its `epoch` ended in the log. Its tables may have more than that.
+pub(super) async fn of_source(
+    parts: &RejoinParts,
+    server: &AgentServer,
+    session: &mut Session,
+    (epoch, end): (Epoch, &BinlogPosition),
+    rest: Result<Rest, Error>,
+) -> Result<Rejoined, Error> {
+    match rest {
+        Ok(rest) if rest.is_empty() => {}
+        Ok(rest) => give_up(parts, server, (epoch, end), rest).await?,
+        // The binlog ends before the log does, or within an event.
+        Err(Error::LostItsTail { .. }) => {}
+        Err(Error::Tail(error))
+            if matches!(
+                error.refusal(),
+                Some(DumpRefusal::BeyondEnd | DumpRefusal::NotAnEvent)
+            ) => {}
+        Err(error) => return Err(error),
+    }
+    Ok(Rejoined::LostPower {
+        may_have_more: was_forced(parts, epoch) || was_released(session).await?,
+    })
+}
+
+/// Whether `plimsoll promote --force` may have given up writes of `epoch` or a later one.
+fn was_forced(parts: &RejoinParts, epoch: Epoch) -> bool {
+    parts.view.borrow().iter().flat_map(|view| &view.given_up).any(|lost| lost.epoch >= epoch)
+}
+
+async fn was_released(session: &mut Session) -> Result<bool, Error> {
+    Ok(server::release_mark(session).await?.is_some())
+}

@@ -1,0 +1,63 @@
+//! Which servers may relax their flushes (I25). Pure.
+//!
+//! A relaxed server that writes a binlog must be seeded after a power loss. So that all hosts may lose power at
+//! once, one promotable replica, the donor, must never need that.
+
+use std::collections::BTreeSet;
+
+use plimsoll_node::cluster::MemberName;
+use plimsoll_replication::report::{Controls, Durability};
+use tokio::time::Instant;
+
+use super::choose;
+use crate::board::Board;
+use crate::picture::Picture;
+
+/// The members that may relax, under `controls`.
+pub(crate) fn permitted(
+    picture: &Picture,
+    controls: &Controls,
+    board: &Board,
+    now: Instant,
+) -> BTreeSet<MemberName> {
+    let servers = picture.state.members.iter().filter(|member| member.has_server);
+    let names =
+        servers.map(|member| &member.name).filter(|_| controls.durability == Durability::Quorum);
+    names.filter(|name| refusal(name, picture, controls, board, now).is_none()).cloned().collect()
+}
+
+/// Why the server of `member` may not relax, in a cluster with quorum durability.
+pub(crate) fn refusal(
+    member: &MemberName,
+    picture: &Picture,
+    controls: &Controls,
+    board: &Board,
+    now: Instant,
+) -> Option<&'static str> {
+    if controls.observe || controls.unprotected.is_some() {
+        return Some("the source is not protected");
+    }
+    let flushing = |name: &MemberName| board.member(name).map(|entry| &entry.details.flushing);
+    let writes_binlog = |name: &MemberName| {
+        *name == picture.state.source || flushing(name).is_none_or(|now| now.replica_binlog)
+    };
+    let may_need_seeding = |name: &MemberName| {
+        flushing(name).is_none_or(|now| now.marked)
+            || writes_binlog(name) && controls.relaxed.contains(name)
+    };
+    let replicas = picture.state.members.iter().filter(|one| one.name != picture.state.source);
+    let promotable =
+        replicas.filter(|one| choose::why_not(one, picture, board, now, false).is_none());
+    let donor = promotable
+        .map(|one| &one.name)
+        .min_by_key(|name| (writes_binlog(name), may_need_seeding(name), *name));
+    match donor {
+        None => Some("no replica could be promoted"),
+        Some(_) if !writes_binlog(member) => None,
+        Some(donor) if donor == member => {
+            Some("one replica must survive a power loss, and every promotable one writes a binlog")
+        }
+        Some(donor) if may_need_seeding(donor) => Some("a replica is restoring its flushes first"),
+        Some(_) => None,
+    }
+}

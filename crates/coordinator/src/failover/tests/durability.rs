@@ -1,0 +1,62 @@
+use plimsoll_replication::report::{Durability, Flushing};
+
+use super::*;
+use crate::failover::durability::permitted;
+
+impl Rig {
+    fn with_quorum_durability(replica_binlog: &[&str]) -> Rig {
+        let mut rig = Rig::new(Patience::default());
+        rig.controls.durability = Durability::Quorum;
+        replica_binlog.iter().for_each(|member| rig.writes_binlog(member, false));
+        rig
+    }
+
+    fn writes_binlog(&mut self, member: &str, marked: bool) {
+        let flushing = Flushing { replica_binlog: true, marked, ..Flushing::default() };
+        self.details(member, Details { flushing, ..Details::default() });
+    }
+
+    fn relaxed(&mut self) -> String {
+        let picture = Picture::of(&self.engine, 1);
+        self.controls.relaxed = permitted(&picture, &self.controls, &self.board, self.now);
+        self.controls.relaxed.iter().map(MemberName::as_str).collect::<Vec<_>>().join(" ")
+    }
+
+    fn stop_applier(&mut self, member: &str) {
+        self.report(member, MemberRole::Replica, 1000, |now| now.serving = false);
+    }
+}
+
+#[test]
+fn servers_relax_only_in_a_protected_cluster_with_a_promotable_replica() {
+    assert_eq!(Rig::new(Patience::default()).relaxed(), "");
+    let mut rig = Rig::with_quorum_durability(&[]);
+    assert_eq!(rig.relaxed(), "s1 s2 s3");
+    rig.controls.observe = true;
+    assert_eq!(rig.relaxed(), "");
+    rig.controls.observe = false;
+    rig.controls.unprotected = Some((name("s1"), Commits::Asynchronous));
+    assert_eq!(rig.relaxed(), "");
+    rig.controls.unprotected = None;
+    rig.stop_applier("s2");
+    assert_eq!(rig.relaxed(), "s1 s2 s3");
+    rig.stop_applier("s3");
+    assert_eq!(rig.relaxed(), "");
+}
+
+#[test]
+fn one_promotable_replica_never_needs_seeding() {
+    assert_eq!(Rig::with_quorum_durability(&["s2"]).relaxed(), "s1 s2 s3");
+    let mut rig = Rig::with_quorum_durability(&["s2", "s3"]);
+    assert_eq!(rig.relaxed(), "s1 s3");
+    rig.writes_binlog("s3", true);
+    assert_eq!(rig.relaxed(), "s1 s3");
+
+    rig.stop_applier("s2");
+    assert_eq!(rig.relaxed(), "", "s3 takes the part of s2");
+    assert_eq!(rig.relaxed(), "", "the source waits until s3 has flushed");
+    rig.writes_binlog("s3", false);
+    assert_eq!(rig.relaxed(), "s1 s2");
+    rig.all_well("s1");
+    assert_eq!(rig.relaxed(), "s1 s2", "s3 keeps that part");
+}

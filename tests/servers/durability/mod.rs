@@ -1,0 +1,181 @@
+//! Quorum durability: when the servers flush, and which failures make one be seeded.
+
+mod power_loss;
+
+use std::time::Duration;
+
+use crate::support::ledger::Ledger;
+use crate::support::operator::{
+    self, SOON, alarm, config, edit, order, protected, start, status, stop,
+};
+use crate::support::{
+    Context, Family, Playground, Result, Signal, compare, ensure, http, on_both_families, sql, wait,
+};
+
+on_both_families!(
+    flushes_are_relaxed_only_while_that_is_safe,
+    only_the_loss_of_a_host_makes_a_server_be_seeded,
+);
+
+const RELAXED: (u64, u64) = (4_294_967_295, 2);
+const FULL: (u64, u64) = (1, 1);
+const SEEDING: &str = "seeding the server after a power loss";
+
+async fn flushes(play: &Playground, server: &str) -> Result<(u64, u64)> {
+    let query = "SELECT @@sync_binlog, @@innodb_flush_log_at_trx_commit";
+    sql::rows(&play.server(server)?, query).await?.pop().context("no row")
+}
+
+async fn is_marked(play: &Playground, server: &str) -> Result<bool> {
+    Ok(sql::number(&play.server(server)?, "SELECT COUNT(*) FROM plimsoll.relaxed").await? == 1)
+}
+
+/// With full flushes, it also waits for the mark to go.
+async fn reach(play: &Playground, servers: &[&str], wanted: (u64, u64)) -> Result<()> {
+    wait::until(&format!("{servers:?} have {wanted:?}"), SOON, async || {
+        for server in servers {
+            let now = flushes(play, server).await?;
+            ensure!(now == wanted, "{server} has {now:?}");
+            ensure!(wanted != FULL || !is_marked(play, server).await?, "{server} is marked");
+        }
+        Ok(())
+    })
+    .await
+}
+
+async fn write_binlog(play: &Playground, replica: &str) -> Result<()> {
+    let agent = format!("{replica}-agent");
+    edit(play, &agent, "[agent.server]", "[agent.server]\nreplica_binlog = true")?;
+    play.restart(&agent).await
+}
+
+async fn flushes_are_relaxed_only_while_that_is_safe(family: Family) -> Result<()> {
+    let play = Playground::start_with_witness(family, &["--durability", "quorum"]).await?;
+    let (source, both) = (play.source()?, ["s1", "s2"]);
+    ensure!(flushes(&play, "s1").await? == RELAXED && flushes(&play, "s2").await? == RELAXED);
+    ensure!(is_marked(&play, "s1").await? && !is_marked(&play, "s2").await?);
+    let ledger = Ledger::start(&source, 2).await?;
+    protected(&play, "").await?;
+    let said = order(&play, &["status"]).await?;
+    ensure!(said.contains("quorum; flushes are relaxed at s1, s2"), "{said}");
+    let file = config(&play, "s1-agent");
+    let said = operator::plimsoll(&["doctor", "--config", &file.to_string_lossy()]).await?;
+    ensure!(!said.contains("sync_binlog=1"), "{said}");
+
+    play.signal("s2", Signal::Kill).await?;
+    reach(&play, &["s1"], FULL).await?;
+    wait::until("the reason is shown", SOON, async || {
+        let said = order(&play, &["durability"]).await?;
+        ensure!(said.contains("s1 is not relaxed: no replica could be promoted"), "{said}");
+        Ok(())
+    })
+    .await?;
+    play.restart("s2").await?;
+    reach(&play, &both, RELAXED).await?;
+
+    play.signal("coordinator-1", Signal::Kill).await?;
+    reach(&play, &both, FULL).await?;
+    play.restart("coordinator-1").await?;
+    reach(&play, &both, RELAXED).await?;
+
+    ledger.during(order(&play, &["protect", "off"])).await?;
+    wait::until("semi-sync is off", SOON, async || {
+        let status =
+            sql::rows::<(String, String)>(&source, "SHOW STATUS LIKE 'Rpl_semi_sync_%_status'");
+        ensure!(status.await?.iter().all(|(_, value)| value == "OFF"));
+        Ok(())
+    })
+    .await?;
+    ensure!(flushes(&play, "s1").await? == FULL);
+    reach(&play, &both, FULL).await?;
+    order(&play, &["protect", "on"]).await?;
+    reach(&play, &both, RELAXED).await?;
+
+    // The only replica must then survive a power loss as it is.
+    write_binlog(&play, "s2").await?;
+    reach(&play, &["s2"], FULL).await?;
+    reach(&play, &["s1"], RELAXED).await?;
+    sql::run(&source, &["SET GLOBAL sync_binlog=1"]).await?;
+    order(&play, &["durability", "local"]).await?;
+    reach(&play, &both, FULL).await?;
+    protected(&play, "").await?;
+    order(&play, &["durability", "quorum"]).await?;
+    reach(&play, &["s1"], RELAXED).await?;
+
+    ledger
+        .during(stop(&play, &["coordinator-1", "s1-agent", "s2-agent", "witness-1"], Signal::Kill))
+        .await?;
+    play.restart("coordinator-1").await?;
+    let refused = order(&play, &["durability", "local", "--wait", "1"]).await.err();
+    let refused = refused.context("it was confirmed without the agents")?.to_string();
+    ensure!(refused.contains("s1 is unknown"), "{refused}");
+    play.signal("coordinator-1", Signal::Kill).await?;
+    ensure!(flushes(&play, "s1").await? == RELAXED);
+    operator::release(&play, "s1").await?;
+    ensure!(flushes(&play, "s1").await? == FULL && !is_marked(&play, "s1").await?);
+    ledger.grows(20, SOON).await?;
+    let book = ledger.stop().await?;
+    ensure!(book.acknowledged == book.attempted, "a client got an error");
+    play.end().await
+}
+
+async fn only_the_loss_of_a_host_makes_a_server_be_seeded(family: Family) -> Result<()> {
+    let play = Playground::start_with(family, &["--durability", "quorum"]).await?;
+    let all = ["s1", "s2", "s3"];
+    write_binlog(&play, "s2").await?;
+    let ledger = Ledger::start_following(&play.source()?, &play.ready()?.servers, 2).await?;
+    let is_whole = async || {
+        reach(&play, &all, RELAXED).await?;
+        ledger.grows(20, SOON).await
+    };
+    for (server, agent) in [("s1", "s1-agent"), ("s2", "s2-agent")] {
+        for process in [server, agent] {
+            is_whole().await?;
+            ledger.during(play.signal(process, Signal::Kill)).await?;
+            play.restart(process).await?;
+        }
+        // The order of a reboot. A new agent must have seen the server first.
+        status(&play, "the agent reports", |now| now["healthy"] == true).await?;
+        is_whole().await?;
+        status(&play, "it is relaxed", |now| {
+            now["members"]
+                .as_array()
+                .is_some_and(|all| all.iter().all(|one| one["flushes_relaxed"] == true))
+        })
+        .await?;
+        stop(&play, &[server], Signal::Terminate).await?;
+        stop(&play, &[agent], Signal::Terminate).await?;
+        start(&play, &[agent, server]).await?;
+        is_whole().await?;
+        ensure!(!play.words(agent).contains(SEEDING), "{server} was seeded");
+    }
+    let book = ledger.stop().await?;
+    compare::all_equal(&play).await?;
+
+    sql::run(
+        &play.server("s2")?,
+        &["SET sql_log_bin=0", "CREATE DATABASE own", "CREATE TABLE own.t (id INT)"],
+    )
+    .await?;
+    stop(&play, &["s1-agent", "s1", "s2-agent", "s2"], Signal::Kill).await?;
+    start(&play, &["s1", "s1-agent", "s2-agent", "s2"]).await?;
+    alarm(&play, "PLM211", "PLM749").await?;
+    ensure!(sql::number(&play.server("s1")?, "SELECT @@read_only").await? == 1);
+    let agent = play.server("s2")?.agent.http;
+    ensure!(http::get(&agent, "/v1/role?is=replica").await?.0 == 503);
+    operator::switchover(&play, "s3").await?;
+    // Only the cluster's databases are replaced without asking.
+    alarm(&play, "PLM541", "own").await?;
+    ensure!(http::get(&agent, "/v1/role?is=replica").await?.0 == 503);
+    order(&play, &["member", "rebuild", "s2", "--yes"]).await?;
+    protected(&play, "s1").await?;
+    for server in all {
+        wait::until(server, Duration::from_secs(120), async || {
+            book.check(&play.server(server)?).await
+        })
+        .await?;
+    }
+    ensure!(play.words("s1-agent").contains(SEEDING));
+    compare::all_equal(&play).await?;
+    play.end().await
+}

@@ -1,0 +1,260 @@
+//! Hosts lose power while clients write and change the schema. Nothing acknowledged is lost, and every server ends equal.
+//!
+//! Each host's files are on an ext4 file system of its own. The power loss shuts it down without a flush, so the kernel
+//! discards what it has not written. `PLIMSOLL_TEST_POWER_LOSSES` is the number of losses (`cargo xtask chaos --power-loss`).
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use mysql_async::prelude::Queryable;
+use tokio::sync::watch;
+
+use super::{RELAXED, SEEDING, reach, write_binlog};
+use crate::servers::full::shell;
+use crate::support::ledger::Ledger;
+use crate::support::operator::{self, order, protected, start, stop};
+use crate::support::playground::Server;
+use crate::support::random::Choices;
+use crate::support::{
+    Family, Playground, Result, Signal, compare, ensure, run_within, sql, verify, wait,
+};
+
+const SERVERS: [&str; 3] = ["s1", "s2", "s3"];
+const WITHIN: Duration = Duration::from_secs(4 * 60 * 60);
+const RECOVERY: Duration = Duration::from_secs(180);
+/// EXT4_IOC_SHUTDOWN with EXT4_GOING_FLAGS_NOLOGFLUSH.
+const SHUT_DOWN: &str = "import fcntl,os,struct,sys; \
+    [fcntl.ioctl(os.open(path,os.O_RDONLY),0x8004587D,struct.pack('I',2)) for path in sys.argv[1:]]";
+
+#[test]
+fn nothing_is_lost_on_mariadb() {
+    run_within(WITHIN, Family::Mariadb, nothing_is_lost);
+}
+
+#[test]
+fn nothing_is_lost_on_mysql() {
+    run_within(WITHIN, Family::Mysql, nothing_is_lost);
+}
+
+async fn nothing_is_lost(family: Family) -> Result<()> {
+    let losses = std::env::var("PLIMSOLL_TEST_POWER_LOSSES").map_or(Ok(4), |text| text.parse())?;
+    let mut choices = Choices::new("power loss");
+    let play = Playground::start_in_own_mounts(family, &["--promote", "auto"]).await?;
+    order(&play, &["pause"]).await?;
+    for host in SERVERS {
+        stop(&play, &[host, &format!("{host}-agent")], Signal::Kill).await?;
+        create_disk(&play, host).await?;
+        start(&play, &[host, &format!("{host}-agent")]).await?;
+    }
+    write_binlog(&play, "s2").await?;
+    protected(&play, "").await?;
+    order(&play, &["resume"]).await?;
+    order(&play, &["durability", "quorum"]).await?;
+    let servers = play.ready()?.servers;
+    let ledger = Ledger::start_following(&play.source()?, &servers, 4).await?;
+    sql::run(
+        &play.source()?,
+        &["GRANT CREATE, ALTER, DROP, INDEX, UPDATE, DELETE, CREATE USER ON *.* TO app"],
+    )
+    .await?;
+    let (migrating, is_migrating) = watch::channel(false);
+    let migrations = tokio::spawn(migrate(servers, is_migrating));
+
+    let (mut discarded, mut held) = (BTreeMap::new(), 0);
+    let (mut unstartable, mut reinitialized) = (Vec::new(), 0);
+    for loss in 0..losses {
+        let source = recover(&play, &mut held).await?;
+        let load = ledger.full_speed();
+        // A replica flushes for a second after each DDL statement, so half of the losses meet none.
+        // With any flush settings, a power loss during DDL can leave MariaDB unable to start. One server must survive.
+        let may_migrate = family == Family::Mysql || loss % 4 != 0;
+        migrating.send_replace(may_migrate && choices.pick(0..2) == 0);
+        ledger.grows(50 + choices.pick(0..300), RECOVERY).await?;
+        let replicas: Vec<_> = SERVERS.into_iter().filter(|name| *name != source).collect();
+        let (kind, hosts) = match loss % 4 {
+            0 => ("all", SERVERS.to_vec()),
+            1 => ("source", vec![source.as_str()]),
+            other => ("replica", vec![replicas[other - 2]]),
+        };
+        // The kernel writes one file back before another.
+        let written =
+            ["none", "binlog.[0-9]*", "ib_logfile0 \\#innodb_redo/*"][choices.pick(0..3) as usize];
+        let written = if loss < 2 { "none" } else { written };
+        println!("loss {loss}: {hosts:?}, source {source}, written back: {written}");
+        let lost = cut_power(&play, &hosts, written).await?;
+        *discarded.entry(kind).or_insert(0) += lost;
+        drop(load);
+        migrating.send_replace(false);
+        for host in hosts {
+            let mut both = [host.to_owned(), format!("{host}-agent")];
+            both.rotate_left(choices.pick(0..2) as usize);
+            for process in both {
+                let Err(error) = play.restart(&process).await else { continue };
+                // MariaDB's recovery can miss a file of the interrupted DDL statement.
+                ensure!(process == host && error.to_string().contains("InnoDB"), "{error}");
+                println!("loss {loss}: {host} does not start: {error}");
+                unstartable.push(host.to_owned());
+            }
+        }
+        for host in unstartable.drain(..) {
+            reinitialize(&play, &host).await?;
+            reinitialized += 1;
+        }
+    }
+    recover(&play, &mut held).await?;
+    migrations.abort();
+    let book = ledger.stop().await?;
+    for server in SERVERS {
+        wait::until(server, RECOVERY, async || book.check(&play.server(server)?).await).await?;
+    }
+    wait::until("all are equal", RECOVERY, async || compare::all_equal(&play).await).await?;
+    verify::equal(&play).await?;
+    let seeded = SERVERS.map(|host| play.words(&format!("{host}-agent")).matches(SEEDING).count());
+    println!(
+        "{losses} power losses, {} acknowledged writes, binlog bytes discarded: {discarded:?}, seeded: {seeded:?}, held: {held}, reinitialized: {reinitialized}",
+        book.acknowledged.len()
+    );
+    ensure!(discarded.values().any(|bytes| *bytes > 0), "the power losses discarded nothing");
+    ensure!(seeded.iter().any(|times| *times > 0), "nothing was seeded automatically");
+    for host in SERVERS {
+        shell(
+            &play,
+            &format!(
+                "cd {} && umount --lazy {host} {host}-agent {host}.disk",
+                play.dir().display()
+            ),
+        )
+        .await?;
+    }
+    play.end().await
+}
+
+/// Waits until every server applies or takes writes, relaxed. Returns the source.
+async fn recover(play: &Playground, held: &mut usize) -> Result<String> {
+    wait::until("the cluster recovers", RECOVERY, async || {
+        let now = crate::support::http::json(&play.coordinator()?, "/v1/status").await?;
+        let members = now["members"].as_array().cloned().unwrap_or_default();
+        // On a starved machine COMMITs stall, and a tail is then left to an operator.
+        for member in members.iter().filter(|one| one["alarms"].to_string().contains("PLM744")) {
+            println!("held: {}", member["alarms"]);
+            order(
+                play,
+                &["member", "rebuild", member["name"].as_str().unwrap_or_default(), "--yes"],
+            )
+            .await?;
+            *held += 1;
+        }
+        ensure!(
+            members.iter().all(|one| one["serving"] == true && one["not_relaxed"].is_null()),
+            "{now}"
+        );
+        Ok(())
+    })
+    .await?;
+    reach(play, &SERVERS, RELAXED).await?;
+    let now = operator::status(play, "protected", |now| now["protection"] == "protected").await?;
+    Ok(now["source"].as_str().unwrap_or_default().to_owned())
+}
+
+/// What an operator does with a server that does not start: a new data directory, then a rebuild.
+async fn reinitialize(play: &Playground, host: &str) -> Result<()> {
+    wait::until("another server is the source", RECOVERY, async || {
+        ensure!(play.source()?.name != host);
+        Ok(())
+    })
+    .await?;
+    let dir = play.dir();
+    shell(
+        play,
+        &format!(
+            "cd {} && rm -r {host}/* && cp -a {host}.files/{host}/. {host} && sync -f {host}",
+            dir.display()
+        ),
+    )
+    .await?;
+    order(play, &["member", "rebuild", host, "--yes", "--no-wait"]).await?;
+    play.restart(host).await
+}
+
+/// Changes the schema at whichever server takes writes. A power loss may interrupt any statement.
+async fn migrate(servers: Vec<Server>, mut is_migrating: watch::Receiver<bool>) {
+    let statements = [
+        "CREATE TABLE ledger.a (id INT AUTO_INCREMENT PRIMARY KEY, x INT)",
+        "INSERT INTO ledger.a (x) VALUES (1), (2), (3)",
+        "ALTER TABLE ledger.a ADD y INT DEFAULT 7 FIRST",
+        "UPDATE ledger.a SET y = id",
+        "ALTER TABLE ledger.a MODIFY x BIGINT, ADD KEY (y)",
+        "RENAME TABLE ledger.a TO ledger.b",
+        "DELETE FROM ledger.b WHERE id = 2",
+        "CREATE USER migrator",
+        "TRUNCATE ledger.b",
+        "INSERT INTO ledger.b (x) VALUES (4)",
+        "DROP USER migrator",
+        "DROP TABLE ledger.b",
+    ];
+    for statement in statements.into_iter().cycle() {
+        let _ = is_migrating.wait_for(|now| *now).await;
+        for server in &servers {
+            let run = async {
+                let mut conn =
+                    sql::connect(&Server { user: "app".to_owned(), ..server.clone() }).await?;
+                Ok::<_, anyhow::Error>(conn.query_drop(statement).await?)
+            };
+            if matches!(tokio::time::timeout(Duration::from_secs(5), run).await, Ok(Ok(()))) {
+                break;
+            }
+        }
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+}
+
+fn mount(host: &str) -> String {
+    format!(
+        "mount -o loop {host}.img {host}.disk && mount --bind {host}.disk/{host} {host} && \
+         mount --bind {host}.disk/{host}-agent {host}-agent"
+    )
+}
+
+async fn create_disk(play: &Playground, host: &str) -> Result<()> {
+    let script = format!(
+        "cd {} && mkdir {host}.disk {host}.files && mv {host} {host}-agent {host}.files && mkdir {host} {host}-agent && \
+         mkfs.ext4 -q -d {host}.files {host}.img 2G && {}",
+        play.dir().display(),
+        mount(host)
+    );
+    shell(play, &script).await.map(drop)
+}
+
+/// `written` names the server's files that reach the disk just in time. Returns the bytes that the binlogs lost.
+async fn cut_power(play: &Playground, hosts: &[&str], written: &str) -> Result<u64> {
+    let mut processes: Vec<String> =
+        hosts.iter().flat_map(|host| [format!("{host}-agent"), (*host).to_owned()]).collect();
+    let all = hosts.len() == SERVERS.len();
+    processes.extend(all.then(|| "coordinator-1".to_owned()));
+    stop(play, &processes.iter().map(String::as_str).collect::<Vec<_>>(), Signal::Kill).await?;
+    let run = async |script: String| {
+        shell(play, &format!("cd {} && {script}", play.dir().display())).await
+    };
+    let binlogs =
+        hosts.iter().map(|host| format!("{host}/binlog.[0-9]*")).collect::<Vec<_>>().join(" ");
+    let size = async || -> Result<u64> {
+        Ok(run(format!("cat {binlogs} | wc -c")).await?.trim().parse()?)
+    };
+    let before = size().await?;
+    for host in hosts {
+        run(format!("cd {host} && (sync {written} 2>/dev/null || true)")).await?;
+    }
+    run(format!("python3 -c \"{SHUT_DOWN}\" {}", hosts.join(" "))).await?;
+    for host in hosts {
+        let unmount = async || {
+            run(format!("for it in {host} {host}-agent {host}.disk; do ! grep -q \" $PWD/$it \" /proc/mounts || umount $it || exit; done")).await
+        };
+        // A killed process's threads may still hold files.
+        wait::until("the disk is unmounted", RECOVERY, unmount).await?;
+        run(mount(host)).await?;
+    }
+    if all {
+        play.restart("coordinator-1").await?;
+    }
+    Ok(before - size().await?)
+}
