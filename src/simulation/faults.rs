@@ -5,6 +5,7 @@ use std::time::Duration;
 use rand_xoshiro::SplitMix64;
 use rand_xoshiro::rand_core::{RngCore, SeedableRng};
 
+use super::clocks::Wrong;
 use super::layout::Layout;
 
 /// Numbers from a seed.
@@ -59,6 +60,8 @@ pub(super) enum Fault {
     KillQuery,
     /// Somebody switches semi-sync off at this member's server.
     SemiSyncOff(usize),
+    /// This member's wall clock is wrong.
+    HostClock(usize, Wrong),
     /// All wall clocks are wrong by so many seconds.
     Clock(i64),
 }
@@ -69,7 +72,7 @@ pub(super) fn next(random: &mut Random, layout: Layout, may_lose_disk: bool) -> 
     let (one, other) = (random.below(machines), random.below(machines - 1));
     let other = if other < one { other } else { other + 1 };
     let member = random.below(members);
-    let fault = match random.below(64) {
+    let fault = match random.below(68) {
         0..=9 => Fault::Power(member),
         10..=17 => Fault::Process(one),
         18..=19 => Fault::Process(members + random.below(machines - members)),
@@ -84,6 +87,7 @@ pub(super) fn next(random: &mut Random, layout: Layout, may_lose_disk: bool) -> 
         52..=55 => return (Fault::Shutdown(member), random.millis(5, 40)),
         56..=58 => Fault::KillQuery,
         59..=61 => Fault::SemiSyncOff(member),
+        62..=65 => Fault::HostClock(member, Wrong::ALL[random.below(Wrong::ALL.len())]),
         _ => Fault::Clock(random.below(7200) as i64 - 3600),
     };
     (fault, random.millis(100, 3000))

@@ -12,6 +12,7 @@
 
 mod check;
 mod clients;
+mod clocks;
 mod faults;
 mod layout;
 mod world;
@@ -19,6 +20,7 @@ mod world;
 use std::process::Command;
 use std::time::Duration;
 
+use clocks::Wrong;
 use world::{Planted, Seen, World};
 
 /// Worlds in an ordinary run; `cargo xtask sim` asks for more.
@@ -129,5 +131,17 @@ fn a_commit_takes_one_round_trip_between_members() {
     for seed in 0..4 {
         let latency = World::new(seed, Planted::Nothing).commit_latency(ROUND_TRIP / 2).unwrap();
         assert!((ROUND_TRIP..ROUND_TRIP * 3 / 2).contains(&latency), "seed {seed}: {latency:?}");
+    }
+}
+
+#[test]
+fn one_wrong_clock_neither_stops_commits_nor_moves_the_timestamps() {
+    let mut seeds = 0..;
+    for (member, wrong) in (0..3).flat_map(|member| Wrong::ALL.map(|wrong| (member, wrong))) {
+        let run =
+            |seed| World::new(seed, Planted::Nothing).timestamp_offsets(member, wrong).unwrap();
+        let offsets = seeds.find_map(run).unwrap();
+        let near = offsets.iter().all(|offset| (-500..=50).contains(offset));
+        assert!(near, "s{} {wrong:?}: {offsets:?} ms, before seed {}", member + 1, seeds.start);
     }
 }

@@ -12,6 +12,7 @@ use wal::sim::{Fate, Platter, SimDisk};
 
 use super::check;
 use super::clients::{self, Ledger};
+use super::clocks::{BEGIN, HostClock, Wrong};
 use super::faults::{self, Fault, Random};
 use super::layout::{COORDINATORS, Layout};
 use crate::agent::simulated::{self as agent, Host, Server, StrongReads};
@@ -69,6 +70,7 @@ pub(super) struct Seen {
 #[derive(Debug, Clone)]
 struct Machine {
     disk: Arc<Mutex<SimDisk>>,
+    clock: HostClock,
     server: Option<Server>,
 }
 
@@ -142,6 +144,7 @@ impl World {
         let mut random = Random::new(seed);
         let mut sim = turmoil::Builder::new()
             .rng_seed(seed)
+            .epoch(std::time::UNIX_EPOCH + BEGIN)
             .tick_duration(TICK)
             .simulation_duration(LONG.0 + REST * 3)
             .min_message_latency(Duration::from_micros(100))
@@ -160,15 +163,17 @@ impl World {
             server.blind_rejoin = planted == Planted::BlindRejoin;
             let server = layout.has_server(index).then_some(server);
             let disk = disk(Platter::default(), planted);
-            let known = Machine { disk: Arc::new(Mutex::new(disk)), server };
+            let known =
+                Machine { disk: Arc::new(Mutex::new(disk)), clock: HostClock::default(), server };
             let (config, here) = (Arc::new(layout.agent_config(index)), known.clone());
             let reads = reads.clone();
             sim.host(layout.machine(index), move || {
                 let (config, server, reads) = (config.clone(), here.server.clone(), reads.clone());
-                let disk = Disk::simulated(&here.disk());
+                let (disk, clock) = (Disk::simulated(&here.disk()), here.clock.reader());
+                let host = Host { config, disk, clock, server, reads };
                 async move {
                     // Whoever cannot go on is started again.
-                    if let Err(error) = agent::run(Host { config, disk, server, reads }).await {
+                    if let Err(error) = agent::run(host).await {
                         tracing::info!(%error, "an agent has ended");
                     }
                     Ok(())
@@ -238,6 +243,36 @@ impl World {
         let mut times: Vec<Duration> = measured.map(|one| one.to - one.from).collect();
         times.sort_unstable();
         times.get(times.len() / 2).copied().ok_or_else(|| "no COMMIT returned".to_owned())
+    }
+
+    /// Sets one member's clock wrong, and then has the source fail over. Returns how far the last commit's timestamp is ahead
+    /// of the true time, in milliseconds, before and after that. `None` if there is only one timestamp server.
+    pub fn timestamp_offsets(
+        mut self,
+        member: usize,
+        wrong: Wrong,
+    ) -> Result<Option<[i64; 2]>, String> {
+        if self.layout.timestamps == 1 {
+            return Ok(None);
+        }
+        self.machines[member].clock.set(Some(wrong));
+        let before = self.timestamp_offset()?;
+        self.begin(Fault::Power(0), Duration::from_secs(5));
+        while !self.open.is_empty() {
+            self.step()?;
+        }
+        let after = self.timestamp_offset()?;
+        self.end().map(|_| Some([before, after]))
+    }
+
+    fn timestamp_offset(&mut self) -> Result<i64, String> {
+        let settled = self.sim.elapsed() + Duration::from_secs(2);
+        while self.sim.elapsed() < settled {
+            self.step()?;
+        }
+        self.recover()?;
+        let last = self.reads.acknowledged().ok_or("nothing was acknowledged")?;
+        Ok(last.counter() as i64 / 1000 - (BEGIN + self.sim.elapsed()).as_millis() as i64)
     }
 
     /// Nothing is broken, yet or any more: soon writes return.
@@ -374,6 +409,7 @@ impl World {
                 domains: None,
                 weights: Weighing::Stays,
             }),
+            Fault::HostClock(one, wrong) => self.machines[one].clock.set(Some(wrong)),
             Fault::Clock(seconds) => clock::jump(seconds * 1_000_000),
         }
         self.faults += 1;
@@ -412,6 +448,7 @@ impl World {
             }
             Fault::SemiSyncOff(one) => self.at_server(one, |server| server.set_semi_sync(true)),
             Fault::Rule(_) | Fault::KillQuery => {}
+            Fault::HostClock(one, _) => self.machines[one].clock.set(None),
             Fault::Clock(_) => clock::jump(0),
         }
     }

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 /// A logical time from the timestamp service: unique, and ascending in commit order (I10).
 ///
-/// 64 bits: a counter in the upper 56, the id of the timestamp server that issued it in the low 8.
+/// 64 bits: a counter in the upper 56, which follows Unix microseconds, and its issuer in the low 8.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Timestamp(NonZeroU64);
@@ -39,7 +39,7 @@ impl Timestamp {
         self.0.get() >> 8
     }
 
-    /// The timestamp server that issued it: the low 8 bits.
+    /// The low 8 bits: the timestamp server that issued it, or from 128 on a shipper, by its epoch.
     pub fn server(self) -> u8 {
         (self.0.get() & 0xff) as u8
     }

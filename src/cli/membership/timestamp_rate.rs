@@ -25,8 +25,9 @@ const EVERY: Duration = Duration::from_secs(1);
 
 /// Benchmark the timestamp servers: throughput and latency.
 ///
-/// The timestamps are discarded, which is harmless, but the load slows other clients down. Needs
-/// the cluster secret from the configuration file.
+/// The timestamps are discarded. A rate above a million a second puts the cluster's timestamps
+/// ahead of the clock, by a second for each further million. Needs the cluster secret from the
+/// configuration file.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     #[command(flatten)]

@@ -28,8 +28,8 @@ pub struct Timestamps {
 pub enum Stamping {
     /// From the service, for each record. A heartbeat closes its timestamp at once.
     EachRecord,
-    /// From any clock, within a range that it has reserved at the service. A heartbeat closes its timestamp when it is
-    /// committed.
+    /// From any clock, within a range that it extends by raising the service. The range of a deposed shipper may grow into
+    /// its successor's. A heartbeat closes its timestamp when it is committed.
     ReservedRange,
 }
 
@@ -42,6 +42,8 @@ pub enum Bug {
     ReservesBeforeAdoption,
     /// A shipper follows its clock past the end of its range.
     LeavesRange,
+    /// Timestamps do not carry their epoch.
+    NoEpochByte,
     /// The read index is given out on the shipper's own word.
     IndexWithoutQuorum,
     /// The read index counts promises from before the read began.
@@ -97,6 +99,8 @@ pub struct State {
     issued: u8,
     /// The range that the next shipper has reserved too early.
     early: Option<(u8, u8)>,
+    /// The highest timestamp that was stamped before the last adoption.
+    stamped_before: u8,
     /// The longest log that a shipper has committed.
     returned: Vec<Record>,
     read: Option<Read>,
@@ -140,6 +144,13 @@ impl Timestamps {
         self.bug == Some(bug)
     }
 
+    /// The counter and the low byte.
+    fn bits(&self, record: &Record) -> (u8, Option<usize>) {
+        let own =
+            self.epochs[record.epoch] == Stamping::ReservedRange && !self.has(Bug::NoEpochByte);
+        (record.timestamp, own.then_some(record.epoch))
+    }
+
     fn stamps(&self, state: &State, epoch: usize, steps: &mut Vec<Step>) {
         let shipper = &state.shippers[epoch];
         let (used, end) = shipper.range;
@@ -165,6 +176,7 @@ impl Timestamps {
         }
         state.forced |= members.count_ones() < QUORUM;
         let range = state.early.take().unwrap_or_default();
+        state.stamped_before = state.shippers.iter().map(|one| last(&one.log)).max().unwrap_or(0);
         state.shippers.push(Shipper {
             adopted: best.len(),
             log: best,
@@ -256,6 +268,7 @@ impl Model for Timestamps {
                 let range = (state.issued, state.issued + RANGE);
                 state.issued = range.1;
                 match state.shippers.get_mut(epoch) {
+                    Some(Shipper { range: (_, end @ 1..), .. }) => *end = range.1,
                     Some(shipper) => shipper.range = range,
                     None => state.early = Some(range),
                 }
@@ -299,9 +312,16 @@ impl Model for Timestamps {
             Property::always(ASCENDING, |_, state: &State| {
                 state.returned.is_sorted_by(|one, next| one.timestamp < next.timestamp)
             }),
-            Property::always(UNIQUE, |_, state: &State| {
+            Property::always(UNIQUE, |model: &Timestamps, state: &State| {
                 let all = || state.shippers.iter().flat_map(|shipper| &shipper.log);
-                all().all(|one| all().all(|other| one.timestamp != other.timestamp || one == other))
+                all().all(|one| {
+                    all().all(|other| model.bits(one) != model.bits(other) || one == other)
+                })
+            }),
+            Property::always(ABOVE, |_, state: &State| {
+                let newest = state.shippers.last();
+                let first = newest.and_then(|shipper| shipper.log.get(shipper.adopted));
+                first.is_none_or(|first| first.timestamp > state.stamped_before)
             }),
             Property::always(FRESH, |model: &Timestamps, state: &State| {
                 model
@@ -343,6 +363,7 @@ impl Model for Timestamps {
 
 const ASCENDING: &str = "committed timestamps ascend (I1, I10)";
 const UNIQUE: &str = "no two records have the same timestamp (I10)";
+const ABOVE: &str = "a shipper begins above all that was stamped before its adoption (I10)";
 const FRESH: &str = "a strong read covers every COMMIT that had returned (I11)";
 
 #[cfg(test)]
@@ -386,7 +407,7 @@ mod tests {
         for (bug, property) in [
             (Bug::ClosesBeforeCommit, FRESH),
             (Bug::ReservesBeforeAdoption, ASCENDING),
-            (Bug::LeavesRange, UNIQUE),
+            (Bug::LeavesRange, ABOVE),
             (Bug::IndexWithoutQuorum, FRESH),
             (Bug::IndexWithOldPromises, FRESH),
         ] {
@@ -394,5 +415,13 @@ mod tests {
             let checker = checker.finish_when(HasDiscoveries::AnyOf([property].into()));
             checker.spawn_bfs().join().assert_any_discovery(property);
         }
+    }
+
+    #[test]
+    fn without_the_epoch_in_its_low_byte_a_deposed_shipper_repeats_a_timestamp() {
+        let bug = Some(Bug::NoEpochByte);
+        let checker = Timestamps { bug, records: 2, ..model(&[ReservedRange; 2]) }.checker();
+        let checker = checker.finish_when(HasDiscoveries::AnyOf([UNIQUE].into()));
+        checker.spawn_bfs().join().assert_any_discovery(UNIQUE);
     }
 }

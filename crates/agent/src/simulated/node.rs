@@ -38,6 +38,7 @@ use crate::storage::open::open_or_make;
 pub struct Host {
     pub config: Arc<AgentConfig>,
     pub disk: Disk,
+    pub clock: timestamp::WallClock,
     /// `None`: a witness.
     pub server: Option<Server>,
     pub reads: StrongReads,
@@ -46,7 +47,7 @@ pub struct Host {
 /// Runs the member until it cannot go on, or its machine dies.
 #[doc(hidden)]
 pub async fn run(host: Host) -> anyhow::Result<()> {
-    let Host { config, disk, server, reads } = host;
+    let Host { config, disk, clock, server, reads } = host;
     let (stop, tasks, runtime) = (CancellationToken::new(), TaskTracker::new(), Handle::current());
     let identity = Identity::new(&config.cluster, PeerRole::Member, config.name.as_str())?;
     if let (Some(server), Some(known)) = (&server, config.server()) {
@@ -62,7 +63,7 @@ pub async fn run(host: Host) -> anyhow::Result<()> {
     let (link, view) = link::link(&config, &identity, &disk, &tasks, &stop);
     let log = open_or_make(&disk, &config, view.clone()).await?;
     let (time, keeping_time) =
-        timestamp::Server::new(&disk, &config.data_dir, &runtime, stop.clone())?;
+        timestamp::Server::new(&disk, clock, &config.data_dir, &runtime, stop.clone())?;
     let (log, mut service) = LogService::new(&config.log_dir(), log, &runtime)?;
     let logging = tokio::spawn(async move { service.run().await });
     link::announce(&config, &log, &link, time.standing());

@@ -43,6 +43,11 @@ impl StrongReads {
         record.stale.clone().map_or(Ok(record.answered), Err)
     }
 
+    /// The timestamp of the newest transaction that any source has acknowledged.
+    pub fn acknowledged(&self) -> Option<Timestamp> {
+        self.record().acknowledged
+    }
+
     pub(super) async fn run(self, parts: PeerParts) {
         tokio::join!(self.note_commits(&parts), self.read(&parts));
     }

@@ -18,6 +18,8 @@ pub(crate) enum Topic {
     Quorum,
     /// No timestamps.
     Timestamps,
+    /// A host's wall clock is wrong.
+    Clock,
     /// The coordinator does not take note that the epoch is complete.
     Completion,
     /// The coordinator does not take note that a change of members is committed.
@@ -52,7 +54,7 @@ impl Topic {
         [Topic::Eligibility, Topic::Blocked, Topic::Discarded, Topic::BinlogReaders];
 
     /// All others.
-    pub const ALL: [Topic; 14] = [
+    pub const ALL: [Topic; 15] = [
         Topic::Gtids,
         Topic::Protection,
         Topic::Source,
@@ -61,6 +63,7 @@ impl Topic {
         Topic::Completion,
         Topic::Change,
         Topic::Timestamps,
+        Topic::Clock,
         Topic::OwnLog,
         Topic::Applier,
         Topic::Log,
@@ -73,7 +76,7 @@ impl Topic {
     pub const OF_THE_LOG: [Topic; 4] = [Topic::Log, Topic::Room, Topic::Archive, Topic::Filters];
 
     /// Who raises them, and would clear them, lives no longer than a reign.
-    pub const OF_A_REIGN: [Topic; 8] = [
+    pub const OF_A_REIGN: [Topic; 9] = [
         Topic::Gtids,
         Topic::Protection,
         Topic::Binlog,
@@ -81,6 +84,7 @@ impl Topic {
         Topic::Completion,
         Topic::Change,
         Topic::Timestamps,
+        Topic::Clock,
         Topic::OwnLog,
     ];
 
@@ -94,6 +98,7 @@ impl Topic {
             Topic::Completion => "completion",
             Topic::Change => "change",
             Topic::Timestamps => "timestamps",
+            Topic::Clock => "clock",
             Topic::OwnLog => "own_log",
             Topic::Applier => "applier",
             Topic::Log => "log",

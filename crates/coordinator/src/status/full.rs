@@ -6,6 +6,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tokio::time::Instant;
+use wal::Timestamp;
 
 use super::Status;
 use super::risks::{Cluster, Risk, differences};
@@ -43,6 +44,8 @@ pub struct Extras {
     pub automatic_failover: Option<bool>,
     /// Why the source canceled the last switchover.
     pub switchover_refused: Option<String>,
+    /// `commit_timestamp` as `COUNTER.ID`, for JSON parsers that round integers above 2^53.
+    pub commit_timestamp_text: Option<String>,
     /// Each host's coordinator; empty without `coordinator.managed_etcd`.
     pub coordinators: Vec<CoordinatorStatus>,
     /// The routers that are connected to the leading coordinator.
@@ -75,6 +78,8 @@ pub struct MemberExtras {
     pub gtid: Option<String>,
     /// The corresponding position in the source's binlog, as `file:position`, or in its WAL, as `0/16B3748 on timeline 1`.
     pub position: Option<String>,
+    /// `applied_timestamp` as `COUNTER.ID`, for JSON parsers that round integers above 2^53.
+    pub applied_timestamp_text: Option<String>,
     /// It could be promoted now. `false` for the source.
     pub promotable: bool,
     /// Why it cannot be promoted.
@@ -125,6 +130,7 @@ impl Extras {
                 flushes_relaxed,
                 not_relaxed,
                 version: details.version,
+                applied_timestamp_text: None,
                 gtid: details.gtid,
                 position: details.position,
                 promotable: candidate.is_some_and(|candidate| candidate.why_not.is_none()),
@@ -144,6 +150,7 @@ impl Extras {
             durability: controls.durability,
             automatic_failover: Some(automatic && !controls.observe && !controls.paused),
             switchover_refused: source.and_then(|entry| entry.details.switchover_refused.clone()),
+            commit_timestamp_text: None,
             coordinators: board.coordinators.clone(),
             routers: Vec::from_iter(board.routers.iter().map(|(peer, ports)| RouterStatus {
                 peer: peer.to_string(),
@@ -167,8 +174,14 @@ impl Extras {
 
     /// The body of `/v1/status`.
     pub fn with(&self, status: &Status) -> Value {
+        let text = |bits: Option<u64>| Some(Timestamp::from_bits(bits?)?.to_string());
+        let mut extras =
+            Extras { commit_timestamp_text: text(status.commit_timestamp), ..self.clone() };
+        for (extra, member) in extras.members.iter_mut().zip(&status.members) {
+            extra.applied_timestamp_text = text(member.applied_timestamp);
+        }
         let mut body = serde_json::json!(status);
-        merge(&mut body, serde_json::json!(self));
+        merge(&mut body, serde_json::json!(extras));
         body
     }
 }

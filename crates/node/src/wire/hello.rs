@@ -14,7 +14,7 @@ pub(super) const NONCE_LEN: usize = 32;
 pub(super) const PROOF_LEN: usize = 32;
 
 /// What this build speaks.
-pub const VERSIONS: Versions = Versions { least: 1, most: 1 };
+pub const VERSIONS: Versions = Versions { least: 1, most: 2 };
 
 /// A range of protocol versions, both ends included.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

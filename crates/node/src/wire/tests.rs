@@ -73,7 +73,7 @@ async fn peers_meet_and_talk_both_ways() {
     let (connector, accepter) = pair().await;
     assert_eq!((connector.peer().role, &*connector.peer().name), (PeerRole::Coordinator, "c1"));
     assert_eq!((accepter.peer().role, &*accepter.peer().name), (PeerRole::Member, "s1"));
-    assert_eq!((connector.peer().version, accepter.peer().version), (1, 1));
+    assert_eq!((connector.peer().version, accepter.peer().version), (2, 2));
     let (mut to, mut from) = connector.split();
     let (mut back, mut other) = accepter.split();
     to.send(33, &[b"a", b"", b"bc"]).await.unwrap();

@@ -3,6 +3,7 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use plimsoll_node::cluster::MemberName;
 use plimsoll_node::explain::Code;
 use plimsoll_node::wire::{Identity, PeerRole};
 use tokio::sync::{Semaphore, watch};
@@ -10,6 +11,7 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 use wal::Timestamp;
 
+use super::clock::Reading;
 use super::link::QUEUE;
 use super::panel::Panel;
 use super::{Error, RUN_COUNT_MAX, Roster, RunOfTimestamps, Server};
@@ -72,11 +74,30 @@ impl TimestampClient {
         if count == 0 || count > RUN_COUNT_MAX {
             return Err(Error::RunCount(count));
         }
+        self.take_above(None, count).await
+    }
+
+    /// Raises a majority of the servers above `counter`, and above all that this client has returned.
+    pub(super) async fn raise(&self, counter: u64) -> Result<Timestamp, Error> {
+        let above = Timestamp::new(counter.clamp(1, Timestamp::MAX_COUNTER), 0).max(*self.last());
+        Ok(self.take_above(above, 1).await?.last())
+    }
+
+    /// The latest reading of each server's wall clock.
+    pub(super) fn clocks(&self) -> Vec<(MemberName, Option<Reading>)> {
+        self.panel.borrow().as_ref().map(|panel| panel.clocks()).unwrap_or_default()
+    }
+
+    async fn take_above(
+        &self,
+        above: Option<Timestamp>,
+        count: u32,
+    ) -> Result<RunOfTimestamps, Error> {
         let deadline = Instant::now() + self.deadline;
         let taking = async {
             let _place = self.takes.acquire().await.expect("the semaphore is never closed");
             let floor = *self.last();
-            (self.session(count).await, floor)
+            (self.session(above, count).await, floor)
         };
         let taken = tokio::time::timeout_at(deadline, taking).await;
         let (run, floor) = taken.map_err(|_| self.unavailable())?;
@@ -89,13 +110,13 @@ impl TimestampClient {
     }
 
     /// With the servers of now; if they change meanwhile, once more with the new ones.
-    async fn session(&self, count: u32) -> RunOfTimestamps {
+    async fn session(&self, above: Option<Timestamp>, count: u32) -> RunOfTimestamps {
         let mut panels = self.panel.clone();
         loop {
             let panel = panels.borrow_and_update().clone();
             let taking = async {
                 match panel {
-                    Some(panel) => panel.take(count).await,
+                    Some(panel) => panel.take(above, count).await,
                     None => std::future::pending().await,
                 }
             };

@@ -17,8 +17,8 @@ const LEAD_TIMES: u64 = 64;
 fn lead_min() -> u64 {
     if super::uses_small_ranges() { 1 << 4 } else { 1 << 10 }
 }
-/// At most so far: at a million timestamps a second it lasts for an hour.
-const LEAD_MAX: u64 = 1 << 32;
+/// At most so far. A shipper may have to begin above it, four seconds ahead of the clock.
+const LEAD_MAX: u64 = 1 << 22;
 /// Counters taken beyond those that are used, and thrown away: two servers that stand within so many of
 /// each other vouch for each other in one round, when there is nobody else.
 const SPARE: u32 = 15;
@@ -36,6 +36,8 @@ pub(super) struct ClientCore {
 #[derive(Debug)]
 pub(super) struct Session {
     count: u32,
+    /// For a shipper's reservation. It asks every server, for their clocks, and brings none further ahead than needed.
+    above: Option<Timestamp>,
     /// The last value of the run that each server's first answer in this session gave us.
     answers: Vec<Option<Timestamp>>,
     contact: Vec<Contact>,
@@ -90,7 +92,7 @@ impl ClientCore {
     pub fn begin(&self, count: u32) -> Session {
         let servers = self.reached.len();
         let (answers, contact) = (vec![None; servers], vec![Contact::Away; servers]);
-        Session { count, answers, contact, impatient: false }
+        Session { count, above: None, answers, contact, impatient: false }
     }
 
     /// `server` answered a request of this session with a run that ends at `last`.
@@ -147,13 +149,14 @@ impl ClientCore {
     /// The front, or everybody if one of it is away or silent.
     fn first_round(&self, session: &Session) -> Vec<Ask> {
         let front = &session.contact[..self.needed()];
-        let whole = !session.impatient && !front.contains(&Contact::Away);
+        let above = session.above;
+        let whole = above.is_none() && !session.impatient && !front.contains(&Contact::Away);
         let (ask, spare) = if whole { (front.len(), 0) } else { (session.contact.len(), SPARE) };
         let count = (session.count + spare).min(RUN_COUNT_MAX);
         let asked = |server: &usize| {
             session.contact[*server] == Contact::Idle && session.answers[*server].is_none()
         };
-        (0..ask).filter(asked).map(|server| Ask { server, above: None, count }).collect()
+        (0..ask).filter(asked).map(|server| Ask { server, above, count }).collect()
     }
 
     /// Brings as many as are lacking up to `chosen`, those beyond the front far above it.
@@ -165,7 +168,8 @@ impl ClientCore {
         let lead = Timestamp::new(chosen.counter() + lead, u8::MAX).or(Some(chosen));
         let most = if session.impatient { usize::MAX } else { self.lacking(chosen) };
         let ask = |server| {
-            let above = if server < self.needed() { Some(chosen) } else { lead };
+            let leads = server >= self.needed() && session.above.is_none();
+            let above = if leads { lead } else { Some(chosen) };
             Ask { server, above, count: 1 }
         };
         let asks: Vec<Ask> =
@@ -178,6 +182,11 @@ impl ClientCore {
 }
 
 impl Session {
+    /// Its run will be above this counter.
+    pub fn above(self, above: Option<Timestamp>) -> Session {
+        Session { above, ..self }
+    }
+
     /// `server` can be asked, for the first time or again. May be said any number of times.
     pub fn reachable(&mut self, server: usize) {
         if self.contact[server] == Contact::Away {
@@ -306,6 +315,20 @@ mod tests {
         assert_eq!(core.next(&mut session), Step::Ask(vec![raise]));
         core.answered(&mut session, raise, at(92, 1));
         assert_eq!(core.next(&mut session), done(91, 2, 1));
+    }
+
+    #[test]
+    fn a_reservation_asks_all_and_ignores_one_that_is_far_ahead() {
+        let mut core = ClientCore::new(3);
+        let mut session = core.begin(1).above(Some(at(50, 0)));
+        (0..3).for_each(|server| session.reachable(server));
+        let all = [0, 1, 2].map(|server| ask(server, Some(at(50, 0)), 1 + SPARE));
+        assert_eq!(core.next(&mut session), Step::Ask(all.to_vec()));
+        core.answered(&mut session, all[0], at(9000, 0));
+        core.answered(&mut session, all[1], at(66, 1));
+        assert_eq!(core.next(&mut session), nothing());
+        core.answered(&mut session, all[2], at(66, 2));
+        assert_eq!(core.next(&mut session), done(51, 2, 1));
     }
 
     #[test]

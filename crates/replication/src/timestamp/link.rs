@@ -13,6 +13,7 @@ use tokio::time::{Instant, Sleep, sleep, sleep_until};
 use wal::Timestamp;
 
 use super::client_core::Ask;
+use super::clock::Reading;
 use super::message::{Answer, BYTES_MAX, Refusal, TICK, Tick, Welcome};
 use super::panel::Taking;
 use super::{Error, Place, Server, SilentServer};
@@ -62,12 +63,14 @@ pub(super) struct Status {
     address: String,
     up: AtomicBool,
     reason: Mutex<Option<Arc<Error>>>,
+    clock: Mutex<Option<Reading>>,
 }
 
 impl Status {
     pub fn new(place: &Place) -> Status {
         let (member, address) = (place.member.clone(), place.address.clone());
-        Status { member, address, up: AtomicBool::new(false), reason: Mutex::new(None) }
+        let (reason, clock) = (Mutex::new(None), Mutex::new(None));
+        Status { member, address, up: AtomicBool::new(false), reason, clock }
     }
 
     /// Worth asking now.
@@ -79,6 +82,15 @@ impl Status {
     pub fn silent(&self) -> SilentServer {
         let reason = self.reason.lock().unwrap_or_else(PoisonError::into_inner).clone();
         SilentServer { member: self.member.clone(), address: self.address.clone(), reason }
+    }
+
+    pub fn clock(&self) -> (MemberName, Option<Reading>) {
+        (self.member.clone(), *self.clock.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    fn note_clock(&self, micros: Option<i64>, asked: Instant) {
+        let reading = micros.map(|micros| Reading { micros, asked, answered: Instant::now() });
+        *self.clock.lock().unwrap_or_else(PoisonError::into_inner) = reading;
     }
 
     fn note(&self, error: Option<Error>) {
@@ -154,6 +166,8 @@ impl Link {
         self.met(own.welcome())?;
         while let Some(request) = self.requests.recv().await {
             let Ask { above, count, .. } = request.ask;
+            let asked = Instant::now();
+            self.status.note_clock(Some(own.wall_clock()), asked);
             let issuing = own.issue(self.number, Tick { request: 0, above, count });
             let issued = tokio::time::timeout(ANSWER_DEADLINE, issuing).await;
             match issued.map_err(|_| Error::Silent(ANSWER_DEADLINE))? {
@@ -219,7 +233,8 @@ impl Link {
 
     /// Answers come in the order of the requests.
     fn deliver(&self, pending: &mut Pending, answer: Answer) -> Result<(), Error> {
-        let (number, _, request) = pending.requests.pop_front().ok_or_else(|| self.protocol())?;
+        let (number, asked, request) =
+            pending.requests.pop_front().ok_or_else(|| self.protocol())?;
         if number != answer.request {
             return Err(self.protocol());
         }
@@ -230,6 +245,7 @@ impl Link {
                 if last.server() != self.place.id || first <= above.map_or(0, Timestamp::counter) {
                     return Err(self.protocol());
                 }
+                self.status.note_clock(answer.clock, asked);
                 request.answered(last);
             }
             Err(refusal) => self.refused(refusal)?,

@@ -74,6 +74,8 @@ pub struct Answer {
     pub request: u64,
     /// Last value of the run.
     pub result: Result<Timestamp, Refusal>,
+    /// With a run, from wire version 2 on: the server's wall clock, in Unix microseconds.
+    pub clock: Option<i64>,
 }
 
 impl Welcome {
@@ -121,13 +123,14 @@ impl Tick {
 
 impl Answer {
     /// Kind and body: the value that it was asked for, or one byte that says why not.
-    pub fn encode(&self) -> (u8, [u8; 16], usize) {
-        let mut bytes = [0; 16];
+    pub fn encode(&self) -> (u8, [u8; 24], usize) {
+        let mut bytes = [0; 24];
         bytes[..8].copy_from_slice(&self.request.to_le_bytes());
         match self.result {
             Ok(last) => {
-                bytes[8..].copy_from_slice(&last.bits().to_le_bytes());
-                (TICKED, bytes, 16)
+                bytes[8..16].copy_from_slice(&last.bits().to_le_bytes());
+                bytes[16..].copy_from_slice(&self.clock.unwrap_or(0).to_le_bytes());
+                (TICKED, bytes, if self.clock.is_some() { 24 } else { 16 })
             }
             Err(refusal) => {
                 bytes[8] = refusal as u8;
@@ -139,15 +142,19 @@ impl Answer {
     pub fn decode(kind: u8, body: &[u8]) -> Option<Answer> {
         let (request, rest) = body.split_first_chunk()?;
         let request = u64::from_le_bytes(*request);
-        let result = match kind {
-            TICKED => Ok(Timestamp::from_bits(u64::from_le_bytes(rest.try_into().ok()?))?),
-            REFUSED => match rest {
-                [byte] => Err(Refusal::from_byte(*byte)?),
-                _ => return None,
-            },
+        let (result, clock) = match (kind, rest) {
+            (TICKED, _) => {
+                let (last, clock) = rest.split_first_chunk()?;
+                let clock = match clock {
+                    [] => None,
+                    _ => Some(i64::from_le_bytes(clock.try_into().ok()?)),
+                };
+                (Ok(Timestamp::from_bits(u64::from_le_bytes(*last))?), clock)
+            }
+            (REFUSED, [byte]) => (Err(Refusal::from_byte(*byte)?), None),
             _ => return None,
         };
-        Some(Answer { request, result })
+        Some(Answer { request, result, clock })
     }
 }
 
@@ -159,12 +166,12 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_written_is_read(request: u64, bits: u64, count: u32, id: Option<u8>) {
+        fn what_is_written_is_read(request: u64, bits: u64, count: u32, id: Option<u8>, clock: Option<i64>) {
             let above = Timestamp::from_bits(bits);
             let tick = Tick { request, above, count };
             prop_assert_eq!(Tick::decode(TICK, &tick.encode()), Some(tick));
             for result in above.map(Ok).into_iter().chain([Err(Refusal::OtherConfiguration)]) {
-                let answer = Answer { request, result };
+                let answer = Answer { request, result, clock: clock.filter(|_| result.is_ok()) };
                 let (kind, body, len) = answer.encode();
                 prop_assert_eq!(Answer::decode(kind, &body[..len]), Some(answer));
             }

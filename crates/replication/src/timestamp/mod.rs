@@ -13,10 +13,11 @@
 //! are in `server_core`, `client_core` and `configuration` [pure]; sockets, disk, clocks and retries
 //! around them.
 //!
-//! A shipper takes its runs ahead of need, through `reservation`. The coordinator chooses who hosts a server.
+//! A shipper stamps from `clock`, inside a range that `reservation` keeps ahead of it. The coordinator chooses who hosts a server.
 
 mod client;
 mod client_core;
+mod clock;
 mod configuration;
 mod error;
 mod link;
@@ -44,6 +45,8 @@ pub use message::Refusal;
 pub use reservation::Reservation;
 pub use run::RunOfTimestamps;
 pub use server::Server;
+#[doc(hidden)]
+pub use server::WallClock;
 
 /// Timestamps of one run at most.
 pub const RUN_COUNT_MAX: u32 = 1 << 16;

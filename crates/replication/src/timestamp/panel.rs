@@ -3,6 +3,7 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use plimsoll_node::cluster::MemberName;
 use plimsoll_node::wire::Identity;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio::task::JoinSet;
@@ -10,6 +11,7 @@ use tokio::time::Instant;
 use wal::Timestamp;
 
 use super::client_core::{Ask, ClientCore, Session, Step};
+use super::clock::Reading;
 use super::link::{Link, QUEUE, Request, Status};
 use super::{Roster, RunOfTimestamps, Server, SilentServer};
 
@@ -67,10 +69,10 @@ impl Panel {
     }
 
     /// One session; ends only with its run.
-    pub async fn take(self: &Arc<Panel>, count: u32) -> RunOfTimestamps {
+    pub async fn take(self: &Arc<Panel>, above: Option<Timestamp>, count: u32) -> RunOfTimestamps {
         let began = Instant::now();
         let (done, mut run) = oneshot::channel();
-        let session = self.core().begin(count);
+        let session = self.core().begin(count).above(above);
         let state = Mutex::new(State { session, done: Some(done) });
         let taking = Arc::new(Taking { panel: self.clone(), state });
         let mut nudges = self.nudge.subscribe();
@@ -90,6 +92,10 @@ impl Panel {
                 _ = nudges.changed() => {}
             }
         }
+    }
+
+    pub fn clocks(&self) -> Vec<(MemberName, Option<Reading>)> {
+        self.links.iter().map(|(_, status)| status.clock()).collect()
     }
 
     /// M, N, and who does not answer.

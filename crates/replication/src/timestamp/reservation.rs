@@ -1,40 +1,73 @@
-//! A shipper's timestamps. They come from a range that is renewed in the background, so that a commit makes no
-//! round trip to the timestamp servers.
+//! A shipper's timestamps. They follow `clock`, inside a range that is extended in the background, so that a commit
+//! makes no round trip to the timestamp servers.
+//!
+//! To reserve is to raise a majority of the servers to the range's end, so a later shipper begins above it (I10). A deposed
+//! shipper may still extend its range into its successor's. The low byte, which is from the epoch, keeps them apart.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use plimsoll_node::cluster::ErrorClass;
+use plimsoll_node::cluster::MemberName;
+use tokio::sync::Notify;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
-use wal::Timestamp;
+use wal::{Epoch, Timestamp};
 
-use super::{Error, RUN_COUNT_MAX, RunOfTimestamps, TimestampClient};
+use super::clock::Clock;
+use super::{Error, Server, TimestampClient};
 
 /// A source that is cut off from the timestamp servers stops after this, even if it keeps a commit quorum.
 const LIFETIME: Duration = Duration::from_secs(2);
-/// The first use after this renews a range. An idle source's heartbeats, one a second, do that within [`LIFETIME`].
-const RENEW_AFTER: Duration = Duration::from_millis(500);
+const RENEW_EVERY: Duration = Duration::from_millis(200);
+/// A range reaches this many microseconds past the clock. A successor begins that much ahead of it.
+const AHEAD: u64 = 500_000;
+/// Set in the low byte of a shipper's timestamps, and in no server's id.
+const OF_A_SHIPPER: u8 = 0x80;
 
-/// The size of an idle source's ranges.
-fn smallest_range() -> u32 {
-    if super::uses_small_ranges() { 4 } else { 1024 }
+/// The last counters of a range. The clock does not skip them, so commits continue while a renewal is late.
+fn spare() -> u64 {
+    if super::uses_small_ranges() { 16 } else { 1 << 17 }
 }
 
-/// For one epoch, and created after its adoption: only then is every range above the adopted log (I1).
+/// For one epoch, and created after its adoption.
 #[derive(Debug)]
 pub struct Reservation {
-    client: Arc<TimestampClient>,
+    shared: Arc<Shared>,
+    low_byte: u8,
+    /// Aborted when this is dropped.
+    _renewing: JoinSet<()>,
+}
+
+#[derive(Debug, Default)]
+struct Shared {
+    state: Mutex<State>,
+    /// Asks for a renewal before its time.
+    running_out: Notify,
+    /// A renewal has succeeded or failed.
+    renewed: Notify,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    clock: Clock,
     range: Range,
-    /// At most one, which begins after the last has returned. So ranges ascend (I10).
-    renewal: JoinSet<Result<Range, Error>>,
+    /// Of the last renewal, until a caller gets it.
+    failure: Option<Error>,
 }
 
 impl Reservation {
-    /// Reserves nothing yet.
-    pub fn new(client: Arc<TimestampClient>) -> Reservation {
-        let range = Range { run: None, used: 0, requested: Instant::now() };
-        Reservation { client, range, renewal: JoinSet::new() }
+    /// Begins to reserve, above `adopted`: the log's last timestamp. `own` is this member's name and server.
+    pub fn new(
+        client: Arc<TimestampClient>,
+        own: (MemberName, Server),
+        epoch: Epoch,
+        adopted: Option<Timestamp>,
+    ) -> Reservation {
+        let (shared, mut renewing) = (Arc::new(Shared::default()), JoinSet::new());
+        let adopted = adopted.map_or(0, Timestamp::counter);
+        renewing.spawn(renew(shared.clone(), client, own, adopted));
+        let low_byte = OF_A_SHIPPER | epoch.get().to_le_bytes()[0];
+        Reservation { shared, low_byte, _renewing: renewing }
     }
 
     /// `count` ascending timestamps, above all that this has returned. Waits only if the range is used up or has expired.
@@ -42,61 +75,108 @@ impl Reservation {
     /// # Errors
     /// As [`TimestampClient::take`].
     pub async fn take(&mut self, count: usize) -> Result<Vec<Timestamp>, Error> {
-        const ENDS: &str = "a renewal does not panic, and is aborted only with its reservation";
-        match self.renewal.try_join_next().map(|ended| ended.expect(ENDS)) {
-            Some(Ok(range)) => self.range = range,
-            Some(Err(error)) if error.class() == ErrorClass::Fatal => return Err(error),
-            // Nothing waited for it, and the servers may be back.
-            Some(Err(_)) | None => {}
-        }
         let mut taken = Vec::with_capacity(count);
         loop {
-            let now = Instant::now();
-            taken.extend(self.range.take(count - taken.len(), now));
-            if self.renewal.is_empty() && self.range.needs_renewal(now) {
-                let (client, size) = (self.client.clone(), self.range.next_size());
-                self.renewal.spawn(async move {
-                    Ok(Range { run: Some(client.take(size).await?), used: 0, requested: now })
-                });
+            let renewed = self.shared.renewed.notified();
+            {
+                let (mut state, now) = (self.shared.state(), Instant::now());
+                let time = state.clock.at(now);
+                let counters = state.range.take((count - taken.len()) as u64, time, now);
+                taken.extend(counters.filter_map(|counter| Timestamp::new(counter, self.low_byte)));
+                if state.range.is_running_out() {
+                    self.shared.running_out.notify_one();
+                }
+                if taken.len() == count {
+                    return Ok(taken);
+                }
+                state.failure.take().map_or(Ok(()), Err)?;
             }
-            if taken.len() == count {
-                return Ok(taken);
-            }
-            if let Some(ended) = self.renewal.join_next().await {
-                self.range = ended.expect(ENDS)?;
-            }
+            renewed.await;
+        }
+    }
+
+    /// The members whose wall clocks differ from the time that is stamped.
+    pub fn wrong_clocks(&self) -> Vec<MemberName> {
+        self.shared.state().clock.wrong.iter().cloned().collect()
+    }
+}
+
+impl Shared {
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// `None` after a failure, which a waiting caller gets.
+    async fn raise(&self, client: &TimestampClient, counter: u64) -> Option<Timestamp> {
+        let raised = client.raise(counter).await;
+        let last = raised.as_ref().ok().copied();
+        self.state().failure = raised.err();
+        self.renewed.notify_waiters();
+        last
+    }
+}
+
+async fn renew(
+    shared: Arc<Shared>,
+    client: Arc<TimestampClient>,
+    (me, own): (MemberName, Server),
+    adopted: u64,
+) {
+    let begin = loop {
+        if let Some(begin) = shared.raise(&client, adopted).await {
+            break begin;
+        }
+    };
+    shared.state().range.used = begin.counter();
+    loop {
+        let (servers, requested) = (client.clocks(), Instant::now());
+        let end = {
+            let State { clock, range, .. } = &mut *shared.state();
+            clock.update((&me, own.wall_clock()), &servers, range.used, requested);
+            range.next_end(clock.at(requested))
+        };
+        if shared.raise(&client, end).await.is_some() {
+            shared.state().range.extend(end, requested);
+            shared.renewed.notify_waiters();
+            let early = shared.running_out.notified();
+            let _ = tokio::time::timeout_at(requested + RENEW_EVERY, early).await;
         }
     }
 }
 
-#[derive(Debug)]
+/// The counters above `used`, up to `end`.
+#[derive(Debug, Default)]
 struct Range {
+    used: u64,
+    end: u64,
     /// `None` before the first reservation.
-    run: Option<RunOfTimestamps>,
-    used: u32,
-    requested: Instant,
+    expires: Option<Instant>,
 }
 
 impl Range {
-    fn size(&self) -> u32 {
-        self.run.map_or(0, RunOfTimestamps::count)
+    /// Up to `wanted` counters, from `time` on if the range allows.
+    fn take(&mut self, wanted: u64, time: Option<u64>, now: Instant) -> std::ops::Range<u64> {
+        if self.expires.is_none_or(|expires| now >= expires) {
+            return 0..0;
+        }
+        let time = time.unwrap_or(0).min(self.end.saturating_sub(spare()));
+        let before = self.used.max(time.saturating_sub(1));
+        self.used = before.saturating_add(wanted).min(self.end);
+        before + 1..self.used + 1
     }
 
-    /// Up to `wanted` timestamps.
-    fn take(&mut self, wanted: usize, now: Instant) -> impl Iterator<Item = Timestamp> + use<> {
-        let left = if now < self.requested + LIFETIME { self.size() - self.used } else { 0 };
-        let (run, first) = (self.run, self.used);
-        self.used += u32::try_from(wanted).map_or(left, |wanted| wanted.min(left));
-        (first..self.used).filter_map(move |index| Some(run?.at(index)))
+    fn is_running_out(&self) -> bool {
+        self.expires.is_some() && self.end - self.used < spare() / 2
     }
 
-    fn needs_renewal(&self, now: Instant) -> bool {
-        2 * self.used >= self.size() || now >= self.requested + RENEW_AFTER
+    /// While the counter is ahead of the clock, the end barely moves, so the clock catches up.
+    fn next_end(&self, time: Option<u64>) -> u64 {
+        self.used.max(time.map_or(0, |time| time + AHEAD)) + spare()
     }
 
-    /// Ranges double while their first half lasts less than [`RENEW_AFTER`].
-    fn next_size(&self) -> u32 {
-        (4 * self.used).clamp(smallest_range(), RUN_COUNT_MAX)
+    fn extend(&mut self, end: u64, requested: Instant) {
+        self.end = self.end.max(end);
+        self.expires = Some(requested + LIFETIME);
     }
 }
 
@@ -104,42 +184,40 @@ impl Range {
 mod tests {
     use super::*;
 
-    fn range(size: u32, requested: Instant) -> Range {
-        let run = RunOfTimestamps::ending_at(Timestamp::new(u64::from(size), 1).unwrap(), size);
-        Range { run, used: 0, requested }
-    }
-
-    fn take(range: &mut Range, wanted: usize, now: Instant) -> Vec<u64> {
-        range.take(wanted, now).map(Timestamp::counter).collect()
+    fn range(end: u64, requested: Instant) -> Range {
+        let mut range = Range::default();
+        range.extend(end, requested);
+        range
     }
 
     #[test]
-    fn a_range_is_renewed_when_half_is_used_and_is_never_exceeded() {
+    fn counters_follow_the_clock_and_never_go_back() {
         let now = Instant::now();
-        let mut range = range(8, now);
-        assert_eq!(take(&mut range, 3, now), [1, 2, 3]);
-        assert!(!range.needs_renewal(now));
-        assert_eq!(take(&mut range, 1, now), [4]);
-        assert_eq!((range.needs_renewal(now), range.next_size()), (true, 16));
-        assert_eq!(take(&mut range, usize::MAX, now), [5, 6, 7, 8]);
-        assert!(take(&mut range, 1, now).is_empty());
+        let mut range = range(1000, now);
+        assert_eq!(range.take(2, None, now), 1..3);
+        assert_eq!(range.take(3, Some(100), now), 100..103);
+        assert_eq!(range.take(1, Some(100), now), 103..104);
+        assert_eq!(range.take(1, Some(7), now), 104..105);
+        assert_eq!(range.next_end(Some(200)), 200 + AHEAD + spare());
+        assert_eq!(range.next_end(None), 104 + spare());
     }
 
     #[test]
-    fn a_range_is_renewed_before_it_expires() {
+    fn a_clock_past_the_end_leaves_spare_counters_and_never_exceeds_the_range() {
         let now = Instant::now();
-        let mut range = range(100, now);
-        assert!(range.needs_renewal(now + RENEW_AFTER));
-        assert_eq!(take(&mut range, 1, now + RENEW_AFTER), [1]);
-        assert!(take(&mut range, 1, now + LIFETIME).is_empty());
-        assert_eq!(range.next_size(), smallest_range());
+        let mut range = range(1000, now);
+        assert_eq!(range.take(1, Some(5000), now), 1000 - spare()..1001 - spare());
+        assert!(!range.is_running_out());
+        assert_eq!(range.take(u64::MAX, Some(5000), now), 1001 - spare()..1001);
+        assert!(range.is_running_out() && range.take(1, Some(5000), now).is_empty());
     }
 
     #[test]
-    fn a_range_is_no_larger_than_the_servers_allow() {
+    fn a_range_expires() {
         let now = Instant::now();
-        let mut range = range(RUN_COUNT_MAX, now);
-        assert_eq!(range.take(usize::MAX, now).count(), RUN_COUNT_MAX as usize);
-        assert_eq!(range.next_size(), RUN_COUNT_MAX);
+        assert!(Range::default().take(1, Some(5), now).is_empty());
+        let mut range = range(1000, now);
+        assert_eq!(range.take(1, None, now + LIFETIME / 2), 1..2);
+        assert!(range.take(1, None, now + LIFETIME).is_empty());
     }
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use plimsoll_node::blocking::blocking;
 use plimsoll_node::cluster::{ErrorClass, causes};
 use plimsoll_node::explain::Code;
+use plimsoll_node::wall_clock::Time;
 use plimsoll_node::wire::{Connection, Receiver, Sender};
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, Semaphore, oneshot, watch};
@@ -26,6 +27,20 @@ const SEND_DEADLINE: Duration = Duration::from_secs(5);
 /// Pause before a write is tried again that the disk had refused (mostly: full).
 const SAVE_PAUSE: Duration = Duration::from_millis(500);
 
+/// The first wire version whose answers carry the server's clock.
+const WITH_CLOCK: u16 = 2;
+
+/// A host's wall clock, in Unix microseconds. The simulation gives each host its own.
+#[derive(Clone)]
+#[doc(hidden)]
+pub struct WallClock(pub Arc<dyn Fn() -> i64 + Send + Sync>);
+
+impl std::fmt::Debug for WallClock {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("WallClock")
+    }
+}
+
 /// A running timestamp server. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct Server {
@@ -38,6 +53,7 @@ pub struct Server {
 struct Shared {
     core: Mutex<ServerCore>,
     instance: Incarnation,
+    clock: WallClock,
     clients: Semaphore,
     /// Something is to be made durable.
     unsaved: Notify,
@@ -66,7 +82,9 @@ impl Server {
         let thread = |source| Error::Thread { source };
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         let runtime = runtime.map_err(thread)?;
-        let (server, keeping) = Server::new(&Disk::system(), folder, runtime.handle(), stop)?;
+        let clock = WallClock(Arc::new(|| Time::now().micros()));
+        let (server, keeping) =
+            Server::new(&Disk::system(), clock, folder, runtime.handle(), stop)?;
         let (ended, end) = oneshot::channel();
         let serving = move || {
             // As a task: what `block_on` itself runs is woken by a system call.
@@ -82,6 +100,7 @@ impl Server {
     #[doc(hidden)]
     pub fn new(
         disk: &Disk,
+        clock: WallClock,
         folder: &Path,
         runtime: &Handle,
         stop: CancellationToken,
@@ -92,6 +111,7 @@ impl Server {
         let shared = Arc::new(Shared {
             core: Mutex::new(ServerCore::start(kept)),
             instance,
+            clock,
             clients: Semaphore::new(CLIENTS_MAX),
             unsaved: Notify::new(),
             disk: watch::Sender::new(Written { standing, failures: 0 }),
@@ -117,6 +137,10 @@ impl Server {
         let mut disk = self.shared.disk.subscribe();
         let moved = disk.wait_for(|disk| disk.standing.configuration != known).await;
         moved.expect("`shared` holds the sender").standing
+    }
+
+    pub(super) fn wall_clock(&self) -> i64 {
+        self.shared.clock.0()
     }
 
     /// Its first word to a client.
@@ -203,6 +227,7 @@ impl Shared {
 
     async fn answer(&self, connection: Connection) -> Result<(), Error> {
         let peer = connection.peer().name.clone();
+        let with_clock = connection.peer().version >= WITH_CLOCK;
         let (sender, receiver) = connection.split();
         let mut sender: Sender = sender.with_deadline(SEND_DEADLINE);
         let mut receiver: Receiver = receiver.with_limit(BYTES_MAX);
@@ -212,7 +237,8 @@ impl Shared {
             let tick = Tick::decode(message.kind, &message.body)
                 .ok_or_else(|| Error::Protocol(peer.clone()))?;
             let result = self.issue(welcome.configuration, tick).await;
-            let (kind, body, len) = Answer { request: tick.request, result }.encode();
+            let clock = with_clock.then(&*self.clock.0);
+            let (kind, body, len) = Answer { request: tick.request, result, clock }.encode();
             sender.send(kind, &[&body[..len]]).await?;
         }
         Ok(())

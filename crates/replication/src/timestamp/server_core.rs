@@ -2,6 +2,7 @@
 
 use wal::{Incarnation, Timestamp};
 
+use super::clock::CLOCK_COUNTERS;
 use super::{Configuration, RUN_COUNT_MAX, Succession};
 
 /// Counters reserved by one durable write. A restart skips what is left of them: 2^56 counters bear
@@ -14,7 +15,8 @@ fn reserve_low() -> u64 {
     reserve_size() / 4
 }
 /// A client may raise the counter by this at most: two hundred days at a million a second. More is no
-/// other server's time but a mistake, and the counter cannot be lowered again.
+/// other server's time but a mistake, and the counter cannot be lowered again. Up to the end of
+/// [`CLOCK_COUNTERS`] any step is allowed, whatever this host's clock shows.
 pub(super) const RAISE_MAX: u64 = 1 << 44;
 
 /// What outlives the process; written as a whole.
@@ -119,7 +121,7 @@ impl ServerCore {
             return Err(NotIssued::OtherConfiguration);
         };
         let above = above.map_or(0, Timestamp::counter);
-        if above.saturating_sub(self.issued) > RAISE_MAX {
+        if above > CLOCK_COUNTERS.end.max(self.issued.saturating_add(RAISE_MAX)) {
             return Err(NotIssued::TooFar);
         }
         let last = self.issued.max(above) + u64::from(count);
@@ -219,9 +221,12 @@ mod tests {
         let mut core = serving(0);
         assert_eq!(core.tick(1, None, 0), Err(NotIssued::BadCount));
         assert_eq!(core.tick(1, None, RUN_COUNT_MAX + 1), Err(NotIssued::BadCount));
-        assert_eq!(core.tick(1, Timestamp::new(RAISE_MAX + 1, 0), 1), Err(NotIssued::TooFar));
-        let far = core.tick(1, Timestamp::new(RAISE_MAX, 0), 1);
-        assert!(matches!(far, Err(NotIssued::Reserve(_))));
+        let end = CLOCK_COUNTERS.end;
+        for (issued, most) in [(0, end), (end, end + RAISE_MAX)] {
+            let mut core = serving(issued);
+            assert_eq!(core.tick(1, Timestamp::new(most + 1, 0), 1), Err(NotIssued::TooFar));
+            assert!(matches!(core.tick(1, Timestamp::new(most, 0), 1), Err(NotIssued::Reserve(_))));
+        }
     }
 
     #[test]

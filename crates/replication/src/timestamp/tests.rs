@@ -6,11 +6,12 @@ use std::time::Duration;
 
 use plimsoll_node::cluster::{ErrorClass, MemberName};
 use plimsoll_node::config::{ClusterConfig, Secret};
+use plimsoll_node::wall_clock::Time;
 use plimsoll_node::wire::{Identity, Listener, PeerRole, Receiver, Sender, connect};
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
-use wal::Timestamp;
+use wal::{Epoch, Timestamp};
 
 use super::message::{Answer, Refusal, TICK, Tick, Welcome};
 use super::{Error, Place, Replaced, Reservation, Roster, Server, Succession, TimestampClient};
@@ -124,6 +125,11 @@ impl Cluster {
 
     fn client(&self) -> TimestampClient {
         TimestampClient::new(self.rosters.subscribe(), None, &me(PeerRole::Member))
+    }
+
+    fn reservation(&self, epoch: u32, adopted: Option<Timestamp>) -> Reservation {
+        let own = (name(0), self.running[0].as_ref().unwrap().server.clone());
+        Reservation::new(Arc::new(self.client()), own, Epoch::new(epoch).unwrap(), adopted)
     }
 
     async fn stop(&mut self, number: usize) -> (PathBuf, String) {
@@ -283,9 +289,9 @@ async fn a_server_that_lost_its_state_is_replaced_and_time_goes_on() {
 async fn reservations_ascend_never_overlap_and_end_without_servers() {
     let folder = tempfile::tempdir().unwrap();
     let mut cluster = Cluster::start(folder.path(), 3).await;
-    let mut old = Reservation::new(Arc::new(cluster.client()));
+    let mut old = cluster.reservation(1, None);
     let mut of_old = old.take(100).await.unwrap();
-    let mut new = Reservation::new(Arc::new(cluster.client()));
+    let mut new = cluster.reservation(2, None);
     let mut of_new = new.take(1).await.unwrap();
     assert!(of_new.first() > of_old.last());
     // The last batch is larger than any range.
@@ -304,6 +310,37 @@ async fn reservations_ascend_never_overlap_and_end_without_servers() {
     cluster.stop(1).await;
     tokio::time::sleep(Duration::from_secs(2)).await;
     assert!(matches!(new.take(1).await, Err(Error::Unavailable { .. })));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_counter_from_an_older_release_steps_to_the_clock_and_older_shippers_can_follow() {
+    let folder = tempfile::tempdir().unwrap();
+    let mut cluster = Cluster::start(folder.path(), 3).await;
+    let older = cluster.client().take(1).await.unwrap().last();
+    let began = Time::now().micros().cast_unsigned();
+    let mut reservation = cluster.reservation(1, Some(older));
+    let stamped = loop {
+        let stamped = reservation.take(1).await.unwrap()[0];
+        assert!(older < stamped);
+        if stamped.counter() >= began {
+            break stamped;
+        }
+        assert!(Time::now().micros().cast_unsigned() < began + 30_000_000, "still at {stamped}");
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    };
+    assert!(stamped.counter() <= Time::now().micros().cast_unsigned() + 1000, "{stamped}");
+    assert_eq!(reservation.wrong_clocks(), []);
+    drop(reservation);
+    cluster.stop(0).await;
+    assert!(cluster.client().take(1).await.unwrap().first() > stamped);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_shipper_begins_above_its_log_even_if_the_servers_are_behind_it() {
+    let folder = tempfile::tempdir().unwrap();
+    let cluster = Cluster::start(folder.path(), 1).await;
+    let adopted = Timestamp::new(1 << 51, 0x81);
+    assert!(Some(cluster.reservation(2, adopted).take(1).await.unwrap()[0]) > adopted);
 }
 
 #[tokio::test(flavor = "multi_thread")]

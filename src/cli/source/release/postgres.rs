@@ -37,7 +37,7 @@ pub(super) async fn run(
     say(format!(
         "Releasing {name} ({}:{}) empties synchronous_standby_names, and promotes the server if it has restarted \
          as a standby. You give up:\n\
-         - quorum durability: waiting and later COMMITs succeed and exist only on this server until they are \
+         - quorum commit: waiting and later COMMITs succeed and exist only on this server until they are \
          shipped;\n\
          - automatic failover, until you run `plimsoll protect on`.\n\
          Make sure that no other server has been promoted.",

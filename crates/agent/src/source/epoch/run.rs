@@ -73,9 +73,11 @@ pub(crate) async fn run(
     let own_log = OwnLog::new(context.clone(), &others);
     let mut senders = Senders::new(context, &term);
     senders.send_to(&others);
+    let own = (parts.config.name.clone(), parts.timekeeping.server.clone());
+    let (epoch, adopted) = (grant.shipper.epoch, standing.last_timestamp);
     let mut reign = Reign {
         parts,
-        timestamps: Reservation::new(timestamps.clone()),
+        timestamps: Reservation::new(timestamps.clone(), own, epoch, adopted),
         grant: &grant,
         term: term.clone(),
         stamper: Some(stamper(&grant, &standing)),
@@ -168,6 +170,8 @@ impl<S: Source> Reign<'_, S> {
         let mut heartbeat = tokio::time::interval(HEARTBEAT);
         heartbeat.set_missed_tick_behavior(MissedTickBehavior::Delay);
         heartbeat.reset();
+        let mut clocks = tokio::time::interval(HEARTBEAT);
+        clocks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             // Behind that the server waits: what is shipped is kept until the quorum has it (I14).
             let room = self.own_log.has_room();
@@ -198,6 +202,7 @@ impl<S: Source> Reign<'_, S> {
                     self.answer_closings().await?;
                     heartbeat.reset();
                 }
+                _ = clocks.tick() => self.report_clocks(),
                 Ok(()) = state.changed() => self.follow_mode().await?,
                 () = self.parts.catch_up.position_wanted() => {}
                 () = tokio::time::sleep(LOOK), if self.reached.receiver_count() > 0 => {}

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use plimsoll_node::backoff::Backoff;
-use plimsoll_node::cluster::{ErrorClass, causes};
-use plimsoll_node::explain::Coded;
+use plimsoll_node::cluster::{ErrorClass, MemberName, causes};
+use plimsoll_node::explain::{Code, Coded};
 use plimsoll_node::freshness::{Named, Shows};
 use plimsoll_replication::timestamp;
 use wal::{Body, LogPoint, Lsn, Timestamp};
@@ -28,7 +28,7 @@ impl<S: Source> Reign<'_, S> {
     }
 
     /// Takes timestamps for the next `count` records. The first of them answers the routers that wait for a closed
-    /// timestamp, once its record is committed: a deposed shipper's range lies below its successor's commits (I11).
+    /// timestamp, once its record is committed: a deposed shipper's timestamp may lie below its successor's commits (I11).
     pub(super) async fn close(&mut self, count: usize) -> Result<Vec<Timestamp>, Error> {
         let timestamps = self.take_timestamps(count).await?;
         let routers = self.parts.freshness.closings.take();
@@ -37,6 +37,19 @@ impl<S: Source> Reign<'_, S> {
             self.tell(FromStamper::Close(Closing { lsn, timestamp, routers })).await?;
         }
         Ok(timestamps)
+    }
+
+    pub(super) fn report_clocks(&self) {
+        let wrong = self.timestamps.wrong_clocks();
+        let names: Vec<&str> = wrong.iter().map(MemberName::as_str).collect();
+        let alarm = (!names.is_empty()).then(|| {
+            let names = names.join(", ");
+            let text = format!(
+                "the clock on {names} differs from the cluster's time; synchronize the hosts with NTP"
+            );
+            Coded::new(Code::CLOCK_WRONG, text)
+        });
+        self.parts.shared.alarm(Topic::Clock, alarm);
     }
 
     async fn take_timestamps(&mut self, count: usize) -> Result<Vec<Timestamp>, Error> {
