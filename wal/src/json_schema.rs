@@ -32,7 +32,7 @@ schemas! {
         "minimum": 1,
     }
     Timestamp => {
-        "description": "A 64-bit logical time from the timestamp service.",
+        "description": "A 64-bit logical time, which ascends in commit order. It can exceed 2^53.",
         "type": "integer",
         "minimum": 1,
     }

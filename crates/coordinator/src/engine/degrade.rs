@@ -151,7 +151,7 @@ impl Engine {
         self.state.ask_all_that_are_left();
         // A source that was to close may be left out now.
         self.state.succession.take_if(|known| known.step == Step::Closing);
-        self.keep_time(here);
+        self.keep_time(here, at);
         Ok(generation)
     }
 

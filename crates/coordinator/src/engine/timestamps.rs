@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use plimsoll_node::cluster::{DomainName, MemberName, Voter};
 use plimsoll_node::explain::{Code, Coded};
 use plimsoll_replication::quorum::rule;
-use plimsoll_replication::timestamp::{Configuration, Replaced, Seat};
+use plimsoll_replication::timestamp::{Configuration, Replaced, Seat, Standing};
 use wal::Incarnation;
 
 use super::change;
@@ -63,8 +63,9 @@ impl Engine {
     }
 
     /// With too few timestamp servers of those who are `here`, one of them alone gives the time from now on: nobody
-    /// knows how far the others had come, so it begins above whatever that may be.
-    pub(super) fn keep_time(&mut self, here: &[Voter]) {
+    /// knows how far the others had come, so it begins above whatever that may be. The limits that members registered with are
+    /// as old as their processes, and the counter has followed the clock since. So the time `at` counts as a limit too.
+    pub(super) fn keep_time(&mut self, here: &[Voter], at: i64) {
         if self.has_time(here) {
             return;
         }
@@ -74,7 +75,9 @@ impl Engine {
             hosts.filter(|member| is_among(member, here)).find_map(|member| self.host(member));
         let told = self.registered.values().filter_map(|known| known.timestamps);
         if let Some(host) = host {
-            self.state.timestamps.begin_anew(host, told);
+            let clock =
+                Standing { instance: host.1, configuration: 0, limit: at.max(0).unsigned_abs() };
+            self.state.timestamps.begin_anew(host, told.chain([clock]));
         }
     }
 

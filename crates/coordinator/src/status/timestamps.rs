@@ -28,7 +28,7 @@ pub struct TimestampStatus {
 pub struct TimestampServerStatus {
     /// The member whose agent hosts it.
     pub member: String,
-    /// The server's id, which is the low byte of its timestamps.
+    /// The server's id.
     pub id: u8,
     /// `serves`, `away` (its agent is not connected), or `lost` (it has lost its state).
     pub state: String,

@@ -85,13 +85,17 @@ impl Clock {
         if let Some(time) = agreed(own, &voters, majority, now).filter(reachable) {
             self.set = Some((time, now));
         }
-        let Some(time) = self.at(now).map(u64::cast_signed) else { return };
+        let time = self.at(now).map_or(own, u64::cast_signed);
         readings.push(own_reading);
         readings.retain(|(member, reading)| {
             let limit = if self.wrong.contains(*member) { TOLERANCE } else { WRONG };
             reading.ahead_of(time, now).saturating_abs() > limit
         });
         self.wrong = readings.into_iter().map(|(member, _)| member.clone()).collect();
+        if self.set.is_none() && !self.wrong.is_empty() {
+            // Either side may be the wrong one.
+            self.wrong.insert(me.clone());
+        }
     }
 }
 
@@ -156,6 +160,7 @@ mod tests {
             for servers in [&[Some(own), Some(other), None][..], &[Some(other)]] {
                 let (mut clock, now) = (Clock::default(), Instant::now());
                 assert_eq!(update(&mut clock, own, servers, now), None);
+                assert_eq!(clock.wrong, [name(0), name(1)].into());
                 update(&mut clock, 0, &[Some(0); 3], now);
                 let later = now + Duration::from_micros(7);
                 assert_eq!(update(&mut clock, own, servers, later), Some(7), "{own} {servers:?}");

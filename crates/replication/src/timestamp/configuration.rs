@@ -15,7 +15,6 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use wal::Incarnation;
 
-use super::clock::CLOCK_COUNTERS;
 use super::server_core::RAISE_MAX;
 
 /// The N = 2M - 1 servers of a time.
@@ -160,8 +159,7 @@ impl Succession {
     }
 
     /// One server alone goes on without the word of M others: `told` is what anybody has said of late. As far as one
-    /// client can raise a counter, it stays above the rest (I10, but for a person who accepts a loss). A counter that
-    /// follows the clock gets no such margin, which would put it 203 days ahead: the next shipper raises it to the time.
+    /// client can raise a counter, it stays above the rest (I10, but for a person who accepts a loss).
     pub fn begin_anew(
         &mut self,
         (member, instance): (MemberName, Incarnation),
@@ -174,8 +172,7 @@ impl Succession {
             number = number.max(standing.configuration);
             above = above.max(standing.limit);
         }
-        let margin = if CLOCK_COUNTERS.contains(&above) { 0 } else { RAISE_MAX };
-        let (number, above) = (number + 1, above.saturating_add(margin));
+        let (number, above) = (number + 1, above.saturating_add(RAISE_MAX));
         let servers = vec![Seat { id: 0, member, instance }];
         self.in_force = Some(Configuration { number, above, servers });
         self.change = None;
@@ -316,13 +313,6 @@ mod tests {
         assert!(succession.hear(stands(1, 4, now.above + 5)));
         let now = succession.in_force.unwrap();
         assert_eq!((now.above, now.servers.len()), (75 + RAISE_MAX, 3));
-    }
-
-    #[test]
-    fn one_alone_does_not_move_a_clock_ahead() {
-        let (mut succession, time) = (of(3), 1_800_000_000_000_000);
-        succession.begin_anew((name(1), life(1)), [stands(1, 1, time)].into_iter());
-        assert_eq!(succession.in_force.unwrap().above, time);
     }
 
     #[test]

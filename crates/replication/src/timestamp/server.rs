@@ -65,7 +65,8 @@ struct Shared {
 #[derive(Debug, Clone, Copy)]
 struct Written {
     standing: Standing,
-    failures: u64,
+    /// The last write has failed.
+    failing: bool,
 }
 
 impl Server {
@@ -114,7 +115,7 @@ impl Server {
             clock,
             clients: Semaphore::new(CLIENTS_MAX),
             unsaved: Notify::new(),
-            disk: watch::Sender::new(Written { standing, failures: 0 }),
+            disk: watch::Sender::new(Written { standing, failing: false }),
         });
         let server = Server { shared: shared.clone(), runtime: runtime.clone() };
         info!(%instance, configuration, "timestamp server ready");
@@ -202,14 +203,14 @@ async fn keep(state: State, shared: &Shared, stop: &CancellationToken) -> Result
                 shared.core().saved(kept);
                 let (configuration, limit) = (kept.configuration, kept.limit);
                 let standing = Standing { instance: shared.instance, configuration, limit };
-                shared.disk.send_modify(|disk| disk.standing = standing);
+                shared.disk.send_replace(Written { standing, failing: false });
                 debug!(limit, configuration, id = kept.id, "state is durable");
             }
             Err(failure) if failure.class() == ErrorClass::Fatal => return Err(failure),
             Err(failure) => {
                 let error = causes(&failure);
                 error!(code = %failure.code(), error, "cannot write a new timestamp limit to disk; timestamps will run out");
-                shared.disk.send_modify(|disk| disk.failures += 1);
+                shared.disk.send_modify(|disk| disk.failing = true);
                 tokio::select! {
                     () = tokio::time::sleep(SAVE_PAUSE) => {}
                     () = stop.cancelled() => return Ok(()),
@@ -265,7 +266,6 @@ impl Shared {
 
     /// Issues now, or after the limit that it needs is durable, or says why not.
     async fn issue(&self, configuration: u64, tick: Tick) -> Result<Timestamp, Refusal> {
-        let mut waiting = None;
         loop {
             let limit = match self.try_issue(configuration, tick) {
                 Ok(last) => return Ok(last),
@@ -275,15 +275,9 @@ impl Shared {
                 Err(NotIssued::TooFar) => return Err(Refusal::TooFar),
                 Err(NotIssued::BadCount) => return Err(Refusal::BadCount),
             };
-            let Some((disk, failures)) = &mut waiting else {
-                // Once more, with an eye on the disk: it may just have been written.
-                let disk = self.disk.subscribe();
-                let failures = disk.borrow().failures;
-                waiting = Some((disk, failures));
-                continue;
-            };
+            let mut disk = self.disk.subscribe();
             let there = |disk: &Written| disk.standing.limit >= limit;
-            let moved = disk.wait_for(|disk| there(disk) || disk.failures > *failures).await;
+            let moved = disk.wait_for(|disk| there(disk) || disk.failing).await;
             if !moved.is_ok_and(|disk| there(&disk)) {
                 return Err(Refusal::NotDurable);
             }

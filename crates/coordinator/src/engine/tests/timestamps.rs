@@ -1,5 +1,6 @@
 //! Who hosts the timestamp servers.
 
+use plimsoll_node::cluster::Voter;
 use plimsoll_replication::timestamp::Standing;
 
 use super::*;
@@ -117,4 +118,13 @@ fn after_a_weakening_nobody_who_was_left_out_gives_the_time() {
     rig.tells_time(0, 1, (number + 1, 80));
     assert_eq!(rig.time().unwrap().2, names(&["s1"]));
     assert!(rig.engine.state().degraded.is_some(), "one server is too few: the alarm stays");
+}
+
+#[test]
+fn a_server_that_continues_alone_begins_far_above_the_clock_whatever_limit_it_registered_with() {
+    let mut rig = Rig::new(3, 2);
+    (0..3).for_each(|index| drop(rig.tells_time(index, 1, (0, 0))));
+    let now = 1_800_000_000_000_000;
+    rig.engine.keep_time(&[Voter { member: name(0), incarnation: life(1) }], now);
+    assert_eq!(rig.time(), Some((2, now.cast_unsigned() + (1 << 44), names(&["s1"]))));
 }
