@@ -112,10 +112,10 @@ fn a_seed_runs_the_same_each_time() {
 fn planted_faults_are_found() {
     // Each search starts at the seed that found the fault last time. Update it when this test becomes slow.
     for (planted, first) in [
-        (Planted::HastyServer, 8),
+        (Planted::HastyServer, 14),
         (Planted::LyingDisk, 0),
-        (Planted::BlindRejoin, 67),
-        (Planted::ReadWithoutQuorum, 50),
+        (Planted::BlindRejoin, 78),
+        (Planted::ReadWithoutQuorum, 74),
     ] {
         let found = (first..first + 1000)
             .find_map(|seed| Some((seed, World::new(seed, planted).run().err()?)));

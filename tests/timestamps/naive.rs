@@ -65,7 +65,7 @@ async fn listen(mut receiver: Receiver, told: mpsc::Sender<(u64, u64)>) -> Resul
         ensure!(message.kind == TICKED, "refused");
         let (request, last) = message.body.split_at(8);
         let answer =
-            (u64::from_le_bytes(request.try_into()?), u64::from_le_bytes(last.try_into()?));
+            (u64::from_le_bytes(request.try_into()?), u64::from_le_bytes(last[..8].try_into()?));
         told.send(answer).await?;
     }
     Ok(())

@@ -268,8 +268,10 @@ impl Sim {
         let client = self.below(CLIENTS);
         let count = [1, 2, 17, 200][self.below(4)];
         if self.clients[client].sessions.len() < SESSIONS {
-            // A shipper's reservation, at times.
-            let above = Timestamp::new(self.below(4000).saturating_sub(3000) as u64, 0);
+            // At times a shipper's reservation. By raising the servers, it would hide planted bugs.
+            let above =
+                if self.bug == Bug::None { self.below(4000).saturating_sub(3000) } else { 0 };
+            let above = Timestamp::new(above as u64, 0);
             let session = self.clients[client].core.begin(count).above(above);
             let running = Running { began: self.now, count, session };
             self.clients[client].sessions.insert(self.now, running);
