@@ -10,6 +10,7 @@ mod blocked_logins;
 mod capture;
 mod changes;
 mod chaos;
+mod clocks;
 mod compose;
 mod connections;
 mod coordinators;

@@ -225,6 +225,8 @@ async fn ask_coordinator(client: &mut Client, play: &Playground, token: &str) ->
         ("get /v1/successors", 200),
         ("post /v1/promote?here=unknown", 409),
         ("post /v1/upgrade/finalize", 200),
+        ("post /v1/durability/quorum", 200),
+        ("post /v1/durability/local", 200),
         ("post /v1/pause", 200),
         ("post /v1/resume", 200),
         ("post /v1/protect/on", 200),
