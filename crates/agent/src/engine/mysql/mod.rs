@@ -11,6 +11,7 @@ pub(crate) mod capture;
 mod durability;
 pub(crate) mod eligibility;
 pub(crate) mod event_scheduler;
+mod flushed_run;
 pub(crate) mod health;
 pub(crate) mod http;
 pub(crate) mod inquiries;

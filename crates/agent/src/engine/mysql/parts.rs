@@ -52,7 +52,8 @@ impl Deref for MysqlParts {
 
 impl MysqlParts {
     pub fn new(agent: Parts, stop: &CancellationToken) -> MysqlParts {
-        let (monitor, power) = (Monitor::new(), super::durability::power_watch(&agent));
+        let (monitor, flushed) = (Monitor::new(), super::flushed_run::read(&agent.config.data_dir));
+        let power = PowerWatch::new(agent.log.cluster(), &agent.config.name, flushed);
         MysqlParts {
             rejoin: RejoinParts {
                 config: agent.config.clone(),

@@ -11,7 +11,7 @@ use std::time::Duration;
 use plimsoll_mysql::reach::LocalProbe;
 use plimsoll_mysql::server::flushes::{self, Flushes};
 use plimsoll_mysql::server::{CommitGate, Error};
-use plimsoll_mysql_backend::power_loss::{self, Mark, PowerWatch};
+use plimsoll_mysql_backend::power_loss::{self, Mark};
 use plimsoll_node::cluster::causes;
 use plimsoll_node::config::AgentServer;
 use plimsoll_node::explain::Code;
@@ -19,15 +19,11 @@ use plimsoll_replication::report::{Durability, Flushing, LinkState, MemberRole};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
-use wal::Disk;
 
 use self::level::Level;
+use super::flushed_run;
 use super::parts::MysqlParts;
-use crate::parts::Parts;
 use crate::state::Grip;
-
-/// Has the start time of a server that ended before its agent did, and whose writes that agent then flushed.
-const FLUSHED: &str = "flushed-server-start";
 
 /// How soon a change of the agent's own state takes effect.
 const TICK: Duration = Duration::from_millis(100);
@@ -37,12 +33,6 @@ const POLL: Duration = Duration::from_secs(1);
 const AT_EXIT: Duration = Duration::from_secs(60);
 /// A mark that has vanished is left to the dump that is being loaded, whose own INSERT would otherwise fail.
 const LEFT_TO_DUMP: Duration = Duration::from_secs(10);
-
-pub(super) fn power_watch(parts: &Parts) -> PowerWatch {
-    let flushed = std::fs::read_to_string(parts.config.data_dir.join(FLUSHED)).ok();
-    let flushed = flushed.and_then(|start| start.parse().ok());
-    PowerWatch::new(parts.log.cluster(), &parts.config.name, flushed)
-}
 
 /// Runs in every role. After `stop` it restores the flushes.
 pub(super) async fn run(parts: MysqlParts, server: AgentServer, stop: CancellationToken) {
@@ -176,8 +166,7 @@ impl Keeper {
             false => power_loss::clear_mark(&mut session).await?,
         }
         self.now.marked = marked;
-        // Mostly there is none.
-        let _ = std::fs::remove_file(self.parts.config.data_dir.join(FLUSHED));
+        flushed_run::remove(&self.parts.config.data_dir);
         Ok(())
     }
 
@@ -219,8 +208,7 @@ impl Keeper {
         }
         let Some(run) = self.parts.power.intact_run() else { return Ok(()) };
         flush_page_cache().await;
-        let file = self.parts.config.data_dir.join(FLUSHED);
-        Disk::system().replace(&file, run.to_string().as_bytes()).map_err(io::Error::other)
+        flushed_run::write(&self.parts.config.data_dir, run)
     }
 }
 

@@ -6,32 +6,29 @@ use plimsoll_node::config::AgentServer;
 use wal::{BinlogPosition, Epoch, Lsn, Timestamp};
 
 use super::RejoinParts;
-use super::demote::Rejoined;
 use super::undo::give_up;
 use crate::engine::mysql::capture::reader::Rest;
 use crate::error::Error;
 
 /// `applied` is its checkpoint.
-pub(super) async fn of_replica(
+pub(super) async fn replica_may_have_more(
     parts: &RejoinParts,
     session: &mut Session,
     applied: Option<(Lsn, Timestamp)>,
-) -> Result<Rejoined, Error> {
+) -> Result<bool, Error> {
     let logged = applied.and_then(|(lsn, _)| parts.log.reader().record_at(lsn).ok()?);
     let is_in_log = logged.map(|record| (record.lsn, record.timestamp)) == applied;
-    let may_have_more =
-        !is_in_log && was_forced(parts, Epoch::FIRST) || was_released(session).await?;
-    Ok(Rejoined::LostPower { may_have_more })
+    Ok(!is_in_log && was_forced(parts, Epoch::FIRST) || was_released(session).await?)
 }
 
 /// `rest` is what its binlog has after `end`, where its `epoch` ended in the log. Its tables may have more than that.
-pub(super) async fn of_source(
+pub(super) async fn source_may_have_more(
     parts: &RejoinParts,
     server: &AgentServer,
     session: &mut Session,
     (epoch, end): (Epoch, &BinlogPosition),
     rest: Result<Rest, Error>,
-) -> Result<Rejoined, Error> {
+) -> Result<bool, Error> {
     match rest {
         Ok(rest) if rest.is_empty() => {}
         Ok(rest) => give_up(parts, server, (epoch, end), rest).await?,
@@ -44,9 +41,7 @@ pub(super) async fn of_source(
             ) => {}
         Err(error) => return Err(error),
     }
-    Ok(Rejoined::LostPower {
-        may_have_more: was_forced(parts, epoch) || was_released(session).await?,
-    })
+    Ok(was_forced(parts, epoch) || was_released(session).await?)
 }
 
 /// Whether `plimsoll promote --force` may have given up writes of `epoch` or a later one.

@@ -15,9 +15,10 @@ use plimsoll_node::explain::Code;
 use tokio::sync::watch;
 use wal::{Body, Epoch, EpochStart, LogReader, Lsn, SourceContext, Timestamp};
 
+use super::RejoinParts;
+use super::after_power_loss::{replica_may_have_more, source_may_have_more};
 use super::source_marker::Tenure;
 use super::undo::undo;
-use super::{RejoinParts, after_power_loss};
 use crate::engine::mysql::capture::reader::{From, Reader, replica_uuid};
 use crate::engine::mysql::session::{CONNECT, prepared};
 use crate::error::Error;
@@ -65,10 +66,11 @@ pub(crate) async fn rejoin(
         parts.held_tail.send_replace(None);
         // It may have been rebuilt since it was the source, or never been opened.
         Tenure::end(&parts.config).map_err(Error::Tenure)?;
-        return match lost_power {
-            true => after_power_loss::of_replica(parts, &mut session, applied).await,
-            false => Ok(Rejoined::Unchanged),
-        };
+        if !lost_power {
+            return Ok(Rejoined::Unchanged);
+        }
+        let may_have_more = replica_may_have_more(parts, &mut session, applied).await?;
+        return Ok(Rejoined::LostPower { may_have_more });
     };
     if let Some(owner) = Owner::read(&mut session).await?
         && owner.member != parts.config.name.as_str()
@@ -93,9 +95,8 @@ pub(crate) async fn rejoin(
         .with_log(&parts.log, &parts.config.data_dir);
     if lost_power {
         let rest = reader.rest(&behind(parts.log.reader(), &end.context)?).await;
-        let judged =
-            after_power_loss::of_source(parts, server, &mut session, (began, position), rest);
-        return Box::pin(judged).await;
+        let judged = source_may_have_more(parts, server, &mut session, (began, position), rest);
+        return Ok(Rejoined::LostPower { may_have_more: Box::pin(judged).await? });
     }
     remove_tail(parts, server, (session, reader), (began, &end)).await
 }
