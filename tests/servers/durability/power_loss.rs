@@ -20,6 +20,7 @@ use crate::support::{
 };
 
 const SERVERS: [&str; 3] = ["s1", "s2", "s3"];
+const EXTRA_LOSSES: usize = 16;
 const WITHIN: Duration = Duration::from_secs(4 * 60 * 60);
 const RECOVERY: Duration = Duration::from_secs(180);
 /// EXT4_IOC_SHUTDOWN with EXT4_GOING_FLAGS_NOLOGFLUSH.
@@ -60,9 +61,11 @@ async fn nothing_is_lost(family: Family) -> Result<()> {
     let (migrating, is_migrating) = watch::channel(false);
     let migrations = tokio::spawn(migrate(servers, is_migrating));
 
-    let (mut discarded, mut held) = (BTreeMap::new(), 0);
-    let (mut unstartable, mut reinitialized) = (Vec::new(), 0);
-    for loss in 0..losses {
+    let mut discarded: BTreeMap<&str, u64> = BTreeMap::new();
+    let (mut loss, mut held, mut reinitialized) = (0, 0, 0);
+    // Another test's `sync` can put everything on disk just before a loss.
+    while loss < losses || loss < losses + EXTRA_LOSSES && discarded.values().all(|lost| *lost == 0)
+    {
         let source = recover(&play, &mut held).await?;
         let load = ledger.full_speed();
         // A replica flushes for a second after each DDL statement, so half of the losses meet none.
@@ -85,21 +88,11 @@ async fn nothing_is_lost(family: Family) -> Result<()> {
         *discarded.entry(kind).or_insert(0) += lost;
         drop(load);
         migrating.send_replace(false);
-        for host in hosts {
-            let mut both = [host.to_owned(), format!("{host}-agent")];
-            both.rotate_left(choices.pick(0..2) as usize);
-            for process in both {
-                let Err(error) = play.restart(&process).await else { continue };
-                // MariaDB's recovery can miss a file of the interrupted DDL statement.
-                ensure!(process == host && error.to_string().contains("InnoDB"), "{error}");
-                println!("loss {loss}: {host} does not start: {error}");
-                unstartable.push(host.to_owned());
-            }
-        }
-        for host in unstartable.drain(..) {
-            reinitialize(&play, &host).await?;
+        for host in boot(&play, hosts, &mut choices).await? {
+            reinitialize(&play, host).await?;
             reinitialized += 1;
         }
+        loss += 1;
     }
     recover(&play, &mut held).await?;
     migrations.abort();
@@ -111,7 +104,7 @@ async fn nothing_is_lost(family: Family) -> Result<()> {
     verify::equal(&play).await?;
     let seeded = SERVERS.map(|host| play.words(&format!("{host}-agent")).matches(SEEDING).count());
     println!(
-        "{losses} power losses, {} acknowledged writes, binlog bytes discarded: {discarded:?}, seeded: {seeded:?}, held: {held}, reinitialized: {reinitialized}",
+        "{loss} power losses, {} acknowledged writes, binlog bytes discarded: {discarded:?}, seeded: {seeded:?}, held: {held}, reinitialized: {reinitialized}",
         book.acknowledged.len()
     );
     ensure!(discarded.values().any(|bytes| *bytes > 0), "the power losses discarded nothing");
@@ -127,6 +120,27 @@ async fn nothing_is_lost(family: Family) -> Result<()> {
         .await?;
     }
     play.end().await
+}
+
+/// Starts each host's server and agent, in either order. Returns the hosts whose server does not start.
+async fn boot<'a>(
+    play: &Playground,
+    hosts: Vec<&'a str>,
+    choices: &mut Choices,
+) -> Result<Vec<&'a str>> {
+    let mut unstartable = Vec::new();
+    for host in hosts {
+        let mut both = [host.to_owned(), format!("{host}-agent")];
+        both.rotate_left(choices.pick(0..2) as usize);
+        for process in both {
+            let Err(error) = play.restart(&process).await else { continue };
+            // MariaDB's recovery can miss a file of the interrupted DDL statement.
+            ensure!(process == host && error.to_string().contains("InnoDB"), "{error}");
+            println!("{host} does not start: {error}");
+            unstartable.push(host);
+        }
+    }
+    Ok(unstartable)
 }
 
 /// Waits until every server applies or takes writes, relaxed. Returns the source.
