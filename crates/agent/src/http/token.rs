@@ -40,6 +40,7 @@ pub(super) async fn token(
     State(parts): State<Parts>,
     asked: Result<Query<Of>, QueryRejection>,
 ) -> Response {
+    let _reader = parts.shared.readers.enter();
     match asked {
         Ok(Query(Of { gtid: None })) => {}
         Ok(Query(Of { gtid: Some(gtid) })) => return token_of(&parts, gtid).await,

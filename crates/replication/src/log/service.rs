@@ -120,7 +120,9 @@ impl LogService {
             self.flush()?;
             self.publish();
             // The connections on this thread: a promise must not wait for a busy shipper's frames.
-            tokio::task::yield_now().await;
+            if !self.requests.is_empty() {
+                tokio::task::yield_now().await;
+            }
         }
         self.flush()
     }

@@ -15,6 +15,7 @@
 //! Does not decide what is committed, nor who may append: those are `quorum`'s and `log`'s.
 
 pub mod adopt;
+mod commit_delay;
 mod error;
 pub mod fence;
 pub mod fetch;

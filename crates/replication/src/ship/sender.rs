@@ -15,6 +15,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 use wal::{Frame, LogPoint, Lsn};
 
+use super::commit_delay::{self, CommitDelay};
 use super::message::{self, AppendHead, Ask, MESSAGE_BYTES, Report, Standing, kind};
 use super::past::{self, Past};
 use super::{Error, Window, adopt};
@@ -27,10 +28,6 @@ const IN_FLIGHT_BYTES: usize = 16 << 20;
 
 /// An idle shipper says at least this often that it is there; a member answers as often.
 pub const KEEP_ALIVE: Duration = Duration::from_millis(500);
-
-/// How long a commit point waits for a frame to go with. A replica shows a commit later by no more
-/// than this (and the timer's millisecond), and only where commits follow each other as closely.
-const COMPANY: Duration = Duration::from_millis(1);
 
 /// A member that says nothing for so long is connected to anew.
 const SILENCE: Duration = Duration::from_secs(10);
@@ -121,9 +118,7 @@ pub async fn keep(
             in_flight: VecDeque::new(),
             in_flight_bytes: 0,
             commit_sent: None,
-            frames_sent: Instant::now(),
-            pace: SILENCE,
-            hold: None,
+            commit_delay: CommitDelay::default(),
             begins: None,
             reached,
         };
@@ -171,11 +166,7 @@ struct Sender<'a> {
     in_flight: VecDeque<(Lsn, usize)>,
     in_flight_bytes: usize,
     commit_sent: Option<Lsn>,
-    /// When a frame was sent last, and how long after the one before it.
-    frames_sent: Instant,
-    pace: Duration,
-    /// Until when the commit point is held.
-    hold: Option<Instant>,
+    commit_delay: CommitDelay,
     /// To be told to a member whose log is empty.
     begins: Option<Arc<wal::Beginning>>,
     /// Its log must still hold that when it comes back.
@@ -220,7 +211,7 @@ impl Sender<'_> {
                 pause.reset();
             }
             let untold = *commit.borrow() > self.commit_sent;
-            let held = self.held(untold).filter(|_| frames.is_empty());
+            let held = if untold && frames.is_empty() { self.held() } else { None };
             let ready = !frames.is_empty() || (untold && held.is_none());
             if ready {
                 let now = *commit.borrow_and_update();
@@ -321,20 +312,9 @@ impl Sender<'_> {
         }
     }
 
-    /// Until when a commit point that nothing else goes with waits for the next frame. Where frames
-    /// follow each other closely, each takes the commit point of those before it along: else every
-    /// commit would cost the member two messages.
-    fn held(&mut self, untold: bool) -> Option<Instant> {
-        if !untold {
-            self.hold = None;
-            return None;
-        }
-        let now = Instant::now();
-        // Where COMMITs wait for the appliers, the commit point is on their way.
-        let flushed = self.context.grant.ack == AckWhen::Flushed;
-        let close = flushed && self.pace < COMPANY && now < self.frames_sent + COMPANY;
-        let until = *self.hold.get_or_insert(if close { now + COMPANY } else { now });
-        (now < until).then_some(until)
+    fn held(&mut self) -> Option<Instant> {
+        let limit = commit_delay::limit(self.context.grant.ack, self.context.window.has_readers());
+        self.commit_delay.until(limit, Instant::now())
     }
 
     fn lags(&self) -> bool {
@@ -433,10 +413,8 @@ impl Sender<'_> {
         self.commit_sent = commit;
         if let Some(last) = frames.last() {
             self.before = Some(last.last());
-            let now = Instant::now();
-            self.pace = now - self.frames_sent;
-            self.frames_sent = now;
         }
+        self.commit_delay.sent(!frames.is_empty(), Instant::now());
         Ok(())
     }
 

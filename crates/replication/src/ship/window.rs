@@ -1,6 +1,7 @@
 //! The newest frames in memory, so that members in step are served without a read.
 
 use std::collections::VecDeque;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use tokio::sync::watch;
@@ -18,6 +19,7 @@ pub struct Window {
     adopted: Vec<LogPoint>,
     ring: Mutex<Ring>,
     end: watch::Sender<Option<LogPoint>>,
+    has_readers: AtomicBool,
 }
 
 #[derive(Debug, Default)]
@@ -30,7 +32,17 @@ impl Window {
     /// An empty window behind the adopted log, of which `adopted` is the history.
     pub fn new(adopted: Vec<LogPoint>) -> Window {
         let end = watch::Sender::new(adopted.last().copied());
-        Window { adopted, ring: Mutex::default(), end }
+        Window { adopted, ring: Mutex::default(), end, has_readers: AtomicBool::new(true) }
+    }
+
+    /// Whether clients may wait to read the next frames at a replica. If not, their commit point is sent less often.
+    #[doc(hidden)]
+    pub fn expect_readers(&self, expected: bool) {
+        self.has_readers.store(expected, Ordering::Relaxed);
+    }
+
+    pub(super) fn has_readers(&self) -> bool {
+        self.has_readers.load(Ordering::Relaxed)
     }
 
     fn ring(&self) -> MutexGuard<'_, Ring> {

@@ -72,6 +72,7 @@ impl<S: Source> Reign<'_, S> {
         let timestamps = self.close(bodies.len()).await?;
         // Before they can be acknowledged: routers are sent their GTIDs at that moment.
         self.parts.freshness.names.add(timestamps::named(&bodies, &timestamps, self.before));
+        self.window.expect_readers(self.parts.shared.readers.expected());
         let mut last = self.before.map_or(Lsn::FIRST, |point| point.lsn);
         for Stamped { frame, shipped } in self.stamp(bodies, timestamps).await? {
             last = shipped.last;
