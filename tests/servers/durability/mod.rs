@@ -60,7 +60,7 @@ async fn flushes_are_relaxed_only_while_that_is_safe(family: Family) -> Result<(
     ensure!(said.contains("quorum; flushes are relaxed at s1, s2"), "{said}");
     let file = config(&play, "s1-agent");
     let said = operator::plimsoll(&["doctor", "--config", &file.to_string_lossy()]).await?;
-    ensure!(!said.contains("sync_binlog=1"), "{said}");
+    ensure!(!said.contains("sync_binlog=1") && !said.contains("PLM749"), "{said}");
 
     play.signal("s2", Signal::Kill).await?;
     reach(&play, &["s1"], FULL).await?;
@@ -160,6 +160,10 @@ async fn only_the_loss_of_a_host_makes_a_server_be_seeded(family: Family) -> Res
     stop(&play, &["s1-agent", "s1", "s2-agent", "s2"], Signal::Kill).await?;
     start(&play, &["s1", "s1-agent", "s2-agent", "s2"]).await?;
     alarm(&play, "PLM211", "PLM749").await?;
+    let file = config(&play, "s1-agent");
+    let said = operator::plimsoll(&["doctor", "--config", &file.to_string_lossy()]).await;
+    let said = said.unwrap_or_else(|error| error.to_string());
+    ensure!(said.contains("PLM749"), "{said}");
     ensure!(sql::number(&play.server("s1")?, "SELECT @@read_only").await? == 1);
     let agent = play.server("s2")?.agent.http;
     ensure!(http::get(&agent, "/v1/role?is=replica").await?.0 == 503);

@@ -23,6 +23,9 @@ const SERVERS: [&str; 3] = ["s1", "s2", "s3"];
 const EXTRA_LOSSES: usize = 16;
 const WITHIN: Duration = Duration::from_secs(4 * 60 * 60);
 const RECOVERY: Duration = Duration::from_secs(180);
+/// MariaDB keeps this in a file that it does not sync, also when the server is seeded.
+const LATIN2: &str =
+    "SELECT COUNT(*) FROM information_schema.SCHEMATA WHERE DEFAULT_CHARACTER_SET_NAME = 'latin2'";
 /// EXT4_IOC_SHUTDOWN with EXT4_GOING_FLAGS_NOLOGFLUSH.
 const SHUT_DOWN: &str = "import fcntl,os,struct,sys; \
     [fcntl.ioctl(os.open(path,os.O_RDONLY),0x8004587D,struct.pack('I',2)) for path in sys.argv[1:]]";
@@ -41,6 +44,8 @@ async fn nothing_is_lost(family: Family) -> Result<()> {
     let losses = std::env::var("PLIMSOLL_TEST_POWER_LOSSES").map_or(Ok(4), |text| text.parse())?;
     let mut choices = Choices::new("power loss");
     let play = Playground::start_in_own_mounts(family, &["--promote", "auto"]).await?;
+    sql::run(&play.source()?, &["CREATE DATABASE czech CHARACTER SET latin2"]).await?;
+    compare::caught_up(&play).await?;
     order(&play, &["pause"]).await?;
     for host in SERVERS {
         stop(&play, &[host, &format!("{host}-agent")], Signal::Kill).await?;
@@ -99,6 +104,7 @@ async fn nothing_is_lost(family: Family) -> Result<()> {
     let book = ledger.stop().await?;
     for server in SERVERS {
         wait::until(server, RECOVERY, async || book.check(&play.server(server)?).await).await?;
+        ensure!(sql::number(&play.server(server)?, LATIN2).await? == 1, "{server} has lost db.opt");
     }
     wait::until("all are equal", RECOVERY, async || compare::all_equal(&play).await).await?;
     verify::equal(&play).await?;

@@ -4,11 +4,13 @@ use std::time::Duration;
 
 use plimsoll_mysql::server::{self, Error, Session, text};
 use plimsoll_node::config::ServerConfig;
+use plimsoll_node::explain::Code;
 
 use super::connections::{self, FormatChange};
 use super::facts::{Facts, Role};
 use super::finding::{Finding, Verdict};
 use super::{checks, filters, probe, waiting};
+use crate::power_loss::{self, Mark};
 
 /// For SHOW MASTER STATUS, should COMMITs stall just now.
 const BINLOG_STATUS_TIMEOUT: Duration = Duration::from_secs(5);
@@ -32,6 +34,7 @@ pub async fn examine(
     } else {
         found = checks::all(&facts, &probe::inventory(session, server).await?);
         found.extend(super::connection_limit(session).await?);
+        found.extend(restarted_while_relaxed(session).await);
         found.extend(binlog_and_filters(session, server, role).await?);
         if role == Role::Source {
             // A source's account need not see them.
@@ -46,6 +49,15 @@ pub async fn examine(
         found.push(waits);
     }
     Ok((facts, found))
+}
+
+/// Only the agent knows whether the host failed too. An account that cannot read the mark gets no finding.
+async fn restarted_while_relaxed(session: &mut Session) -> Option<Finding> {
+    power_loss::check_unwatched(session).await.ok().filter(|mark| *mark == Mark::PowerLost)?;
+    let what = "the server has restarted since quorum durability relaxed its flushes; if its host lost power, its \
+                binlog and its tables may disagree";
+    let mend = "start its agent, which seeds the server if necessary, and see `plimsoll status`";
+    Some(Finding::new("power_loss", Verdict::Warning, what).code(Code::POWER_LOSS).by_hand(mend))
 }
 
 async fn binlog_and_filters(

@@ -16,12 +16,12 @@ use plimsoll_node::cluster::causes;
 use plimsoll_node::config::AgentServer;
 use plimsoll_node::explain::Code;
 use plimsoll_replication::report::{Durability, Flushing, LinkState, MemberRole};
-use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use self::level::Level;
 use super::flushed_run;
+use super::page_cache::flush_page_cache;
 use super::parts::MysqlParts;
 use crate::state::Grip;
 
@@ -209,18 +209,5 @@ impl Keeper {
         let Some(run) = self.parts.power.intact_run() else { return Ok(()) };
         flush_page_cache().await;
         flushed_run::write(&self.parts.config.data_dir, run)
-    }
-}
-
-/// Only this reaches the binlog file that a crashed server has left, in a directory that the agent may not read.
-async fn flush_page_cache() {
-    let (done, flushed) = oneshot::channel();
-    // Not the runtime's pool, whose shutdown would wait for a hanging file system.
-    let spawned = std::thread::Builder::new().name("sync".to_owned()).spawn(move || {
-        rustix::fs::sync();
-        let _ = done.send(());
-    });
-    if spawned.is_err() || flushed.await.is_err() {
-        rustix::fs::sync();
     }
 }

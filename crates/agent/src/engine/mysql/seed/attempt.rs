@@ -18,6 +18,7 @@ use tokio::time::{Instant, sleep_until, timeout};
 use super::SeedParts;
 use super::progress::Progress;
 use crate::engine::mysql::eligibility::handle::Event;
+use crate::engine::mysql::page_cache::flush_page_cache;
 use crate::engine::mysql::rejoin::demote::closed;
 use crate::engine::mysql::rejoin::fence::fence;
 use crate::engine::mysql::rejoin::source_marker::Tenure;
@@ -31,6 +32,8 @@ const NOTICE: Duration = Duration::from_secs(1);
 const LOG_WAIT: Duration = Duration::from_secs(120);
 /// The donor gives its snapshot up after so long, and would do so in every attempt.
 const PREPARE_MAX: Duration = Duration::from_secs(600);
+/// An unrelated file system may hang. By then, Linux has written back the others by itself.
+const SYNC_MAX: Duration = Duration::from_secs(60);
 const CLOSE_MAX: Duration = Duration::from_secs(10);
 
 fn coded(error: Error) -> Coded {
@@ -139,6 +142,8 @@ impl Attempt<'_, '_> {
         loaders.finish(indexes).await.map_err(coded)?;
 
         self.progress.phase("finishing");
+        // Before the checkpoint, which declares the copy complete.
+        let _ = timeout(SYNC_MAX, flush_page_cache()).await;
         Box::pin(target.finish(&start, parts.log.cluster(), &parts.config.name))
             .await
             .map_err(coded)?;
