@@ -17,7 +17,7 @@ mod texts;
 pub use crate::backup::fuzz as backup;
 pub use ddl::ddl;
 pub use peers::{message, packet};
-pub use plimsoll_mysql::fuzzing::{gtid_set, payload, rows, stream};
+pub use plimsoll_mysql::fuzzing::{gtid_set, payload, stream};
 pub use postgres::{postgres_message, postgres_standby, postgres_text, postgres_wal};
 pub use router::{answer, command};
 pub use texts::{config, invitation, promise, server_url, statement, token};
@@ -27,6 +27,12 @@ pub use wal::fuzzing::{beginning, frame, index, parcel, record, segment};
 pub fn event(bytes: &[u8]) {
     plimsoll_mysql::fuzzing::event(bytes);
     crate::apply::fuzz_sequence_event(bytes);
+}
+
+/// A table map and its row events, for the decoders and for the applier.
+pub fn rows(bytes: &[u8]) {
+    plimsoll_mysql::fuzzing::rows(bytes);
+    crate::apply::fuzz_compaction(bytes);
 }
 
 /// A JSON document, in the binlog's form and as the text that `verify` compares.

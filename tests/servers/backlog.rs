@@ -80,11 +80,12 @@ async fn a_backlog_is_prefetched_and_pipelined(family: Family) -> Result<()> {
     prefetch(&play).await.context("prefetch")?;
     large_batch(&play).await.context("large batch")?;
     pipeline(&play, family).await.context("pipeline")?;
+    unchanged_row(&play, family).await.context("unchanged row")?;
     play.end().await
 }
 
 /// Commits `statements` at the source, and lets the applier start when the replica's log has them all.
-async fn backlog(play: &Playground, statements: &[&str]) -> Result<()> {
+pub async fn backlog(play: &Playground, statements: &[&str]) -> Result<()> {
     let (source, replica) = (play.source()?, play.server("s2")?);
     play.signal("s2-agent", Signal::Kill).await?;
     let mut lock = sql::connect(&replica).await?;
@@ -196,6 +197,8 @@ async fn large_batch(play: &Playground) -> Result<()> {
     Ok(())
 }
 
+const LAST_UPDATE: &str = "SELECT k FROM b.cold WHERE id = 1";
+
 /// A conflict in the middle of a batch stops the replica exactly there, and the binlog keeps the source's order.
 async fn pipeline(play: &Playground, family: Family) -> Result<()> {
     let (source, replica) = (play.source()?, play.server("s2")?);
@@ -204,14 +207,25 @@ async fn pipeline(play: &Playground, family: Family) -> Result<()> {
     std::fs::write(&file, std::fs::read_to_string(&file)? + "replica_binlog = true\n")?;
     sql::run(&replica, &["SET sql_log_bin = 0", "INSERT INTO b.gate VALUES (30, -1)"]).await?;
     let before = gtids_in_binlog(&source, family).await?.len();
-    let inserts: Vec<_> =
-        (2..=60).map(|id| format!("INSERT INTO b.gate VALUES ({id}, 0)")).collect();
+    // Every seventh transaction has row events with different flags, and so is more than one statement at the replica.
+    let insert = |id| {
+        let checks = u8::from(id % 7 != 0);
+        format!(
+            "BEGIN; SET foreign_key_checks = {checks}; UPDATE b.cold SET k = {id} WHERE id = 1; \
+             SET foreign_key_checks = 1; INSERT INTO b.gate VALUES ({id}, 0); COMMIT"
+        )
+    };
+    let inserts: Vec<_> = (2..=60).map(insert).collect();
+    if family == Family::Mysql {
+        sql::run(&replica, &["SET GLOBAL binlog_rows_query_log_events = 1"]).await?;
+    }
     let mut gate = sql::connect(&replica).await?;
     gate.query_drop("SET sql_log_bin = 0; BEGIN; INSERT INTO b.gate VALUES (20, -1)").await?;
     backlog(play, &inserts.iter().map(String::as_str).collect::<Vec<_>>()).await?;
     let event = gtids_in_binlog(&source, family).await?.swap_remove(before + 17);
     let row_19 = event.split([' ', '\'']).find_map(|word| word.parse().ok()).context("no GTID")?;
     reported_while_blocked(&replica, row_19).await?;
+    kill_blocked_statement(&replica).await?;
     gate.query_drop("ROLLBACK").await?;
     wait::until("the applier stops at the conflict", SOON, async || {
         ensure!(play.words("s2-agent").contains("the applier has stopped"), "not yet");
@@ -221,6 +235,7 @@ async fn pipeline(play: &Playground, family: Family) -> Result<()> {
     let applied: Vec<u32> =
         sql::rows(&replica, "SELECT id FROM b.gate WHERE n >= 0 ORDER BY id").await?;
     ensure!(applied == (1..30).collect::<Vec<_>>(), "applied before the conflict: {applied:?}");
+    ensure!(sql::number(&replica, LAST_UPDATE).await? == 29, "half a transaction is committed");
     sql::run(&replica, &["SET sql_log_bin = 0", "DELETE FROM b.gate WHERE id = 30"]).await?;
     play.restart("s2-agent").await?;
     compare::all_equal(play).await?;
@@ -233,7 +248,45 @@ async fn pipeline(play: &Playground, family: Family) -> Result<()> {
     Ok(())
 }
 
-/// Row 19 commits in the packet that then waits for row 20. It must be reported without waiting for that.
+/// Transactions that change nothing at the replica, in the middle of a batch and at its end, leave no gap in its GTIDs.
+async fn unchanged_row(play: &Playground, family: Family) -> Result<()> {
+    let (source, replica) = (play.source()?, play.server("s2")?);
+    sql::run(&replica, &["SET sql_log_bin = 0", "UPDATE b.gate SET n = 7 WHERE id IN (3, 5)"])
+        .await?;
+    let updates = [2, 3, 4, 5].map(|id| format!("UPDATE b.gate SET n = 7 WHERE id = {id}"));
+    let refused = || play.words("s2-agent").matches("one by one").count();
+    let before = refused();
+    backlog(play, &updates.each_ref().map(String::as_str)).await?;
+    compare::all_equal(play).await?;
+    let (found, expected) =
+        (sql::gtids(&replica, family).await?, sql::gtids(&source, family).await?);
+    ensure!(found == expected, "the replica has {found}, the source {expected}");
+    ensure!(refused() == before, "the server has refused the batch");
+    Ok(())
+}
+
+/// The first half of the transaction that waits for row 20 is rolled back with the second.
+async fn kill_blocked_statement(replica: &Server) -> Result<()> {
+    let blocked = async |other_than: u64| {
+        let waiting = format!(
+            "SELECT trx_mysql_thread_id FROM information_schema.INNODB_TRX \
+             WHERE trx_state = 'LOCK WAIT' AND trx_mysql_thread_id <> {other_than}"
+        );
+        wait::until("the applier waits for the row", SOON, async || {
+            // InnoDB refreshes this table only after 100 ms without a reader.
+            tokio::time::sleep(Duration::from_millis(150)).await;
+            sql::number(replica, &waiting).await
+        })
+        .await
+    };
+    let session = blocked(0).await?;
+    sql::run(replica, &[&format!("KILL {session}")]).await?;
+    blocked(session).await?;
+    ensure!(sql::number(replica, LAST_UPDATE).await? == 19, "half a transaction is committed");
+    Ok(())
+}
+
+/// Row 19 must be reported while the rest of its batch waits for row 20.
 async fn reported_while_blocked(replica: &Server, row_19: wal::Gtid) -> Result<()> {
     wait::until("the row before the locked one is applied", SOON, async || {
         ensure!(
@@ -260,6 +313,11 @@ async fn gtids_in_binlog(server: &Server, family: Family) -> Result<Vec<String>>
     let file = end.split(':').next().context("no binlog file")?;
     let events: Vec<(String, u64, String, u64, u64, Vec<u8>)> =
         sql::rows(server, &format!("SHOW BINLOG EVENTS IN '{file}'")).await?;
+    let is_repeated = |info: &[u8]| String::from_utf8_lossy(info).contains("BINLOG '");
+    ensure!(
+        !events.iter().any(|event| is_repeated(&event.5)),
+        "rows are logged a second time, as text"
+    );
     let gtids = events.into_iter().filter(|event| event.2 == "Gtid");
     Ok(gtids.map(|event| String::from_utf8_lossy(&event.5).into_owned()).collect())
 }

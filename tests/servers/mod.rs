@@ -11,6 +11,7 @@ mod capture;
 mod changes;
 mod chaos;
 mod clocks;
+mod compaction;
 mod compose;
 mod connections;
 mod coordinators;

@@ -202,7 +202,7 @@ fn is_json(tree: &json::Json) {
 }
 
 /// Events one after another, the last one as long as there are bytes.
-fn cut(bytes: &[u8]) -> Vec<Event> {
+pub fn cut(bytes: &[u8]) -> Vec<Event> {
     let (mut events, mut rest) = (Vec::new(), bytes);
     while rest.len() >= EventHeader::LEN {
         let declared = EventHeader::decode(rest).map_or(0, |header| header.event_len as usize);

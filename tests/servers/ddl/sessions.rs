@@ -60,6 +60,8 @@ const MYSQL: &[&[u8]] = &[
     b"SET sql_generate_invisible_primary_key = 1",
     b"CREATE TABLE generated_key (a INT)",
     b"SET sql_generate_invisible_primary_key = 0",
+    b"/*!80400 SET restrict_fk_on_non_standard_key = 0 */",
+    b"CREATE TABLE loose (id INT PRIMARY KEY, a INT, b INT, KEY (a), FOREIGN KEY (b) REFERENCES loose (a))",
 ];
 
 pub async fn check(play: &Playground, family: Family) -> Result<()> {

@@ -55,13 +55,14 @@ const LONG: [&str; 9] = [
 ];
 
 /// The MySQL runs that take about 10 s of processor time or more. The default run has their MariaDB runs.
-const LONG_ON_MYSQL: [&str; 29] = [
+const LONG_ON_MYSQL: [&str; 30] = [
     "servers::adopt::mysql::",
     "servers::backlog::mysql::",
     "servers::capture::mysql::",
     "servers::changes::((charsets|snapshot)::mysql::|mysql::values)",
     "servers::changes::script::mysql::a_second_server",
     "servers::chaos::(aging::gtids_stay_exact|nothing_is_lost)_on_mysql",
+    "servers::compaction::mysql::",
     "servers::coverage::mysql::statements",
     "servers::ddl::mysql::",
     "servers::durability::mysql::",

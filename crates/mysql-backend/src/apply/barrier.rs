@@ -64,6 +64,7 @@ impl Worker<'_> {
         let done = Box::pin(done).await;
         // A DDL may have made any table another one.
         self.engines.forget();
+        self.keys.forget();
         self.programs = StoredPrograms::default();
         self.after_statements(done.map_err(|error| error.at(&apply.place))).await
     }
@@ -451,6 +452,7 @@ impl Worker<'_> {
             self.note_committed().await?;
         }
         self.engines.forget();
+        self.keys.forget();
         self.engines.learn(&mut self.session, tables.iter()).await?;
         // With a replica binlog, the rows commit before the checkpoint.
         let mut filled = (!fresh || tables.is_empty()) && self.logged_as(apply).is_some();

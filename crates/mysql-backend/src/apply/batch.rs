@@ -8,6 +8,7 @@ use wal::TransactionClass;
 
 use super::changes::{Changes, TableName};
 use super::checkpoint::{self, Origin};
+use super::compact::Tables;
 use super::ddl::default_database;
 use super::feed::{self, Apply, Work};
 use super::intent::{self, Intent};
@@ -201,7 +202,8 @@ impl Worker<'_> {
         origin: &Origin,
     ) -> (Vec<Vec<u8>>, usize) {
         let Envelope { begin, checkpoint_at, end } = self.envelope(mark, applies, also, origin);
-        (slices::encode(&begin, applies, end, self.checksum(), self.limit), checkpoint_at)
+        let (checksum, limit) = (self.checksum(), self.limit);
+        (slices::encode(&begin, applies, end, &Tables::new(), checksum, limit), checkpoint_at)
     }
 
     pub async fn send(&mut self, packets: Vec<Vec<u8>>, checkpoint_at: usize) -> Result<(), Error> {
@@ -218,12 +220,15 @@ impl Worker<'_> {
 
     /// As one server transaction that stays open, behind a statement of our own. `false`: nothing was done, since
     /// its end is not a packet of its own.
-    pub async fn share_open(&mut self, items: &[Item<Work>], first: &str) -> Result<bool, Error> {
+    pub async fn share_open(
+        &mut self,
+        items: &[Item<Work>],
+        first: Option<&str>,
+    ) -> Result<bool, Error> {
         let applies: Vec<&Apply> =
             items.iter().filter_map(apply_of).map(|(_, apply)| apply).collect();
         let (Some(last), Some(end)) = (applies.last(), items.last()) else { return Ok(false) };
-        let (mut packets, checkpoint_at) =
-            self.packets(end.mark, &applies, Some(first), &last.origin);
+        let (mut packets, checkpoint_at) = self.packets(end.mark, &applies, first, &last.origin);
         if packets.len() < 2 || packets.pop().as_deref() != Some(COMMIT.as_bytes()) {
             return Ok(false);
         }
@@ -236,7 +241,10 @@ impl Worker<'_> {
         if items.iter().filter_map(executed).any(|it| it.statements.is_some() || it.rolled_back) {
             return Ok(false);
         }
-        self.engines.learn(&mut self.session, items.iter().flat_map(tables)).await?;
+        if !items.iter().flat_map(tables).all(|table| self.engines.knows(table)) {
+            self.restore_lock_waits().await?;
+            self.engines.learn(&mut self.session, items.iter().flat_map(tables)).await?;
+        }
         Ok(items.iter().flat_map(tables).all(|table| self.engines.rolls_back(table)))
     }
 

@@ -74,8 +74,11 @@ impl Worker<'_> {
         if !self.can_take_back(&items).await? {
             return Ok(());
         }
-        match self.share_open(&items, WAIT_LITTLE).await {
+        // With temporary tables, each transaction sets its own timeout.
+        let is_set = self.short_lock_waits && !self.temporary.any_open();
+        match self.share_open(&items, (!is_set).then_some(WAIT_LITTLE)).await {
             Ok(true) => {
+                self.short_lock_waits = true;
                 let marks = items.iter().map(|item| item.mark).collect();
                 self.early = Some(Early { marks, until: Instant::now() + OPEN_MAX });
             }
@@ -96,6 +99,15 @@ impl Worker<'_> {
         self.early = None;
         self.early_from = Instant::now() + PAUSE;
         self.session.execute(format!("ROLLBACK;SET {LOCK_WAITS}")).await?;
+        self.short_lock_waits = false;
+        Ok(())
+    }
+
+    /// The short timeouts stay from one early execution to the next. Call this before any other work that takes locks.
+    pub async fn restore_lock_waits(&mut self) -> Result<(), Error> {
+        if std::mem::take(&mut self.short_lock_waits) {
+            self.session.execute(format!("SET {LOCK_WAITS}")).await?;
+        }
         Ok(())
     }
 
@@ -141,7 +153,7 @@ impl Worker<'_> {
 
     async fn commit_early(&mut self, last: Mark) -> Result<(), Error> {
         self.parts.shown.may_show(last.timestamp);
-        self.session.execute_unbounded(format!("COMMIT;SET {LOCK_WAITS}")).await?;
+        self.session.execute_unbounded("COMMIT").await?;
         self.reached(last);
         Ok(())
     }

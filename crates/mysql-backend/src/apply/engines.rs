@@ -42,6 +42,10 @@ impl Engines {
         }
     }
 
+    pub fn knows(&self, table: &TableName) -> bool {
+        self.known.contains_key(table)
+    }
+
     /// Asks the server about those of `tables` that are not known yet.
     ///
     /// # Errors
@@ -51,8 +55,7 @@ impl Engines {
         session: &mut Session,
         tables: impl Iterator<Item = &'a TableName>,
     ) -> Result<(), Error> {
-        let mut unknown: Vec<&TableName> =
-            tables.filter(|table| !self.known.contains_key(*table)).collect();
+        let mut unknown: Vec<&TableName> = tables.filter(|table| !self.knows(table)).collect();
         unknown.sort();
         unknown.dedup();
         // MariaDB looks one name up directly, but lists every database's directory for several.

@@ -102,7 +102,7 @@ impl<'a> Joined<'a> {
 
 /// The flags of a group that is as nearly all are: maps, then rows of these tables, all with the same
 /// flags, none of them peculiar, the last row event ending the statement. `None` of any other.
-fn plain(group: &Group) -> Option<u16> {
+pub fn plain(group: &Group) -> Option<u16> {
     let maps = group.iter().take_while(|event| packet::is_map(event)).count();
     let (maps, rows) = group.split_at(maps);
     let flags_of = |row: &Bytes| packet::row_flags(row).map(|flags| flags & !STMT_END);

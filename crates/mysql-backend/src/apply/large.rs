@@ -4,13 +4,13 @@
 //! statements or non-transactional tables is applied from the log once its last chunk is committed (`replay`).
 //! So is one that goes into the replica's binlog, because its intent names the last chunk.
 
-use plimsoll_mysql::server::Family;
 use wal::TransactionClass;
 
 use super::Error;
 use super::changes::Changes;
 use super::checkpoint;
 use super::feed::{Apply, Work};
+use super::logged_packets::stop_logging;
 use super::outlook::Outlook;
 use super::schedule::{Item, Kind, Mark};
 use super::worker::Worker;
@@ -95,12 +95,11 @@ impl Worker<'_> {
 
     /// The source never committed what was begun.
     pub async fn abandon(&mut self) -> Result<(), Error> {
-        let named = match self.session.family() {
-            _ if !self.parts.options.replica_binlog => "",
-            Family::Mysql => ";SET gtid_next='AUTOMATIC';SET sql_log_bin=0",
-            Family::Mariadb => ";SET sql_log_bin=0",
+        let sql = match self.parts.options.replica_binlog {
+            true => &format!("ROLLBACK;{}", stop_logging(self.session.family())),
+            false => "ROLLBACK",
         };
-        self.session.execute_unbounded(format!("ROLLBACK{named}")).await?;
+        self.session.execute_unbounded(sql).await?;
         Ok(())
     }
 

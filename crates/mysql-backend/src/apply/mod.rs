@@ -23,6 +23,7 @@ mod barrier;
 mod batch;
 mod changes;
 mod checkpoint;
+mod compact;
 pub(crate) mod context;
 pub(crate) mod ddl;
 mod early;
@@ -36,6 +37,7 @@ mod join;
 mod large;
 pub(crate) mod locate;
 mod logged_batch;
+mod logged_packets;
 mod names;
 mod nontransactional;
 mod outlook;
@@ -73,6 +75,8 @@ pub(crate) use checkpoint::UNFINISHED_SEED;
 #[doc(hidden)]
 pub use checkpoint::read_if_any as checkpoint_if_any;
 pub use checkpoint::{Checkpoint, Role, mark_source, place, read as read_checkpoint};
+#[doc(hidden)]
+pub use compact::fuzz as fuzz_compaction;
 #[doc(hidden)]
 pub use ddl::overrides::revert as revert_temporary_changes;
 #[doc(hidden)]

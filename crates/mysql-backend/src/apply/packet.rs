@@ -8,9 +8,11 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
+use plimsoll_mysql::binlog::Checksum;
 
 use super::Error;
-use super::join::{Group, join};
+use super::compact::{Tables, compact};
+use super::join::{Group, join, plain};
 use super::statements::Logged;
 
 /// One thing to send inside a server transaction.
@@ -118,6 +120,7 @@ pub fn check(group: &Group, limit: PacketLimit) -> Result<(), Error> {
 /// they may be, each text small enough for a packet.
 fn encode<'a>(
     groups: impl Iterator<Item = &'a Group>,
+    compacted: &Tables,
     checksum: bool,
     limit: PacketLimit,
 ) -> Vec<String> {
@@ -129,6 +132,8 @@ fn encode<'a>(
             take(&mut raw, &mut texts);
         }
         if size <= limit.raw() {
+            let kind = if checksum { Checksum::Crc32 } else { Checksum::None };
+            let group = compact(&group, compacted, kind).unwrap_or(group);
             group.iter().for_each(|event| raw.extend_from_slice(event));
         } else {
             cut(&group, checksum, limit, &mut texts);
@@ -191,6 +196,18 @@ pub fn packets<'a>(
     checksum: bool,
     limit: PacketLimit,
 ) -> Vec<Vec<u8>> {
+    compacted_packets(begin, parts, end, &Tables::new(), checksum, limit)
+}
+
+/// As [`packets`], with the rows of `tables` compacted.
+pub fn compacted_packets<'a>(
+    begin: &str,
+    parts: impl Iterator<Item = &'a Part>,
+    end: &str,
+    tables: &Tables,
+    checksum: bool,
+    limit: PacketLimit,
+) -> Vec<Vec<u8>> {
     let most = limit.0.max(OVERHEAD);
     let mut packets = Packets { most, done: Vec::new(), open: begin.as_bytes().to_vec() };
     let mut rows: Vec<&Group> = Vec::new();
@@ -203,16 +220,30 @@ pub fn packets<'a>(
             Part::Statement(text) => text,
             Part::Logged(_) => MISPLACED,
         };
-        packets.binlog(encode(rows.drain(..), checksum, limit));
+        packets.binlog(encode(rows.drain(..), tables, checksum, limit));
         packets.room(text.len() + 1);
         packets.open.extend_from_slice(text);
         packets.open.push(b';');
     }
-    packets.binlog(encode(rows.drain(..), checksum, limit));
+    packets.binlog(encode(rows.drain(..), tables, checksum, limit));
     packets.room(end.len());
     packets.open.extend_from_slice(end.as_bytes());
     packets.close();
     packets.done
+}
+
+/// One packet with `begin` and the parts, if they are one statement to the server, with one end. Under autocommit, that
+/// is a whole transaction.
+pub fn one_statement(
+    begin: &str,
+    parts: &[Part],
+    checksum: bool,
+    limit: PacketLimit,
+) -> Option<Vec<u8>> {
+    let [Part::Rows(groups)] = parts else { return None };
+    let [group] = &join(groups.iter(), checksum, limit.raw())[..] else { return None };
+    let raw = plain(group).map(|_| group.concat()).filter(|raw| raw.len() <= limit.raw())?;
+    Some([begin.as_bytes(), OPEN, STANDARD.encode(raw).as_bytes(), CLOSE].concat())
 }
 
 struct Packets {
@@ -300,7 +331,8 @@ mod tests {
     #[test]
     fn what_fits_goes_in_one_text() {
         let group = vec![map(1, "t", 0), zeros(1, 1, 50)];
-        let texts = encode([group.clone(), group].iter(), true, PacketLimit::new(1 << 20));
+        let texts =
+            encode([group.clone(), group].iter(), &Tables::new(), true, PacketLimit::new(1 << 20));
         assert_eq!(texts.len(), 1);
     }
 
@@ -309,7 +341,7 @@ mod tests {
         let map = map(1, "t", 0);
         let group = vec![map.clone(), zeros(1, 0, 1_500), zeros(1, 0, 1_500), zeros(1, 1, 10)];
         let limit = PacketLimit::new(OVERHEAD + 4 * 700);
-        let texts = decoded(&encode([group].iter(), true, limit));
+        let texts = decoded(&encode([group].iter(), &Tables::new(), true, limit));
         assert_eq!(texts.len(), 2);
         for text in &texts {
             assert!(text.starts_with(&map));
@@ -365,7 +397,7 @@ mod tests {
             for group in &groups {
                 prop_assert!(check(group, limit).is_ok());
             }
-            let texts = decoded(&encode(groups.iter(), true, limit));
+            let texts = decoded(&encode(groups.iter(), &Tables::new(), true, limit));
             let rows: usize = groups.iter().flatten().filter(|event| !is_map(event)).count();
             let sent: usize = texts.iter().map(|text| rows_in(text)).sum();
             prop_assert_eq!(sent, rows);

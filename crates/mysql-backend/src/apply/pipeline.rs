@@ -1,9 +1,8 @@
 //! Applies transactions at a replica that writes its own binlog. Each keeps its GTID, so each is a server transaction.
 //! The checkpoint follows outside the binlog (`logged_batch`).
 //!
-//! A transaction's COMMIT travels at the head of the next one's packet, which halves the round trips. The server
-//! stops at the first statement that fails, so nothing runs after a failed COMMIT (I12). More cannot share a packet,
-//! because a BINLOG statement must be the last of its packet.
+//! The server stops at the first statement of a packet that fails, so nothing runs after a failed COMMIT (I12). It would
+//! run a second packet regardless, so none is sent ahead.
 
 use plimsoll_mysql::server::Family;
 use plimsoll_node::cluster::ErrorClass;
@@ -11,9 +10,10 @@ use wal::{Gtid, TransactionClass};
 
 use super::batch::own_statement;
 use super::feed::Apply;
+use super::logged_packets::Encoder;
 use super::schedule::Mark;
 use super::worker::Worker;
-use super::{Error, checkpoint, intent, logged_batch, parked, slices};
+use super::{Error, checkpoint, intent, logged_batch, parked};
 use crate::gtids::server::log_empty;
 
 impl Worker<'_> {
@@ -30,49 +30,43 @@ impl Worker<'_> {
             applies.iter().filter_map(|(_, apply)| apply.origin.gtid.as_ref()).collect();
         let begun = logged_batch::begin(&mut self.session, &last_mark, &gtids).await;
         begun.map_err(|error| joined(error, last_mark))?;
-        // Executed, and waiting for its COMMIT.
-        let mut open: Option<Mark> = None;
+        if let Some(sql) = self.temporary.keep_session() {
+            self.session.execute(sql).await?;
+        }
+        let (family, retries) = (self.session.family(), self.temporary.any_open());
+        let mut encoder = Encoder::new(family, retries, self.checksum(), self.limit);
+        let mut encoded = applies.iter().map(|(_, apply)| encoder.packets(apply, &self.engines));
+        let (mut next, mut previous) = (encoded.next(), None::<Mark>);
         for &(mark, apply) in applies {
-            let (mut begin, end) = self.frame(&[apply]);
-            if open.is_some() {
-                // In place of switching the binlog on, which it still is.
-                begin[0] = "COMMIT".to_owned();
-            }
-            let begin = begin.join(";") + ";";
-            let mut packets = slices::encode(&begin, &[apply], end, self.checksum(), self.limit);
-            // With temporary tables open, a failure is retried in this session, which must know what has committed.
-            let may_wait = mark.lsn < last_mark.lsn && !self.temporary.any_open();
-            let stays_open = may_wait && packets.pop_if(|last| last == end.as_bytes()).is_some();
-            self.prefetch.advance(mark.lsn);
-            self.send_after(open, packets).await.map_err(|error| match error.class() {
+            let mut packets = next.unwrap_or_default().into_iter();
+            // At once, because this transaction may wait for a lock.
+            let report =
+                || previous.into_iter().for_each(|it| (self.reached)(Some(it.lsn), it.timestamp));
+            let executing = async {
+                self.session.execute_observed(&packets.next().unwrap_or_default(), report).await?;
+                for packet in packets {
+                    self.session.execute_unbounded(packet).await?;
+                }
+                Ok::<_, Error>(())
+            };
+            let meanwhile = async {
+                self.prefetch.advance(mark.lsn);
+                encoded.next()
+            };
+            let done;
+            (done, next) = tokio::join!(biased; executing, meanwhile);
+            done.map_err(|error| match error.class() {
                 ErrorClass::Fatal => joined(error, mark),
                 _ => error.at(&apply.place),
             })?;
-            if !stays_open {
+            previous = Some(mark);
+            if retries {
                 self.at = Some(mark.lsn);
             }
-            open = stays_open.then_some(mark);
         }
+        let ended = self.session.execute_unbounded(encoder.end()).await;
+        ended.map_err(|error| joined(error.into(), last_mark))?;
         self.end_logged(last_mark, last, logged_batch::DELETE).await
-    }
-
-    /// Sends a transaction's packets, which begin with the COMMIT of `open`. That one is reported as applied at
-    /// once, because the statements after it may wait for a lock.
-    async fn send_after(&mut self, open: Option<Mark>, packets: Vec<Vec<u8>>) -> Result<(), Error> {
-        let mut packets = packets.into_iter();
-        if let Some(open) = open {
-            let (first, at, reached) =
-                (packets.next().unwrap_or_default(), &mut self.at, self.reached);
-            let committed = || {
-                *at = Some(open.lsn);
-                reached(*at, open.timestamp);
-            };
-            self.session.execute_observed(&first, committed).await?;
-        }
-        for packet in packets {
-            self.session.execute_unbounded(packet).await?;
-        }
-        Ok(())
     }
 
     /// One transaction of any kind that has a GTID. With `has_intent`, the caller's intent covers a crash.

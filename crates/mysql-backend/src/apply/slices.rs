@@ -9,14 +9,16 @@ use wal::Lsn;
 
 use super::Error;
 use super::batch::{Envelope, own_statement};
+use super::compact::Tables;
 use super::feed::Apply;
 use super::packet::{self, PacketLimit, Part};
 use super::single_byte;
 use super::worker::Worker;
 
-/// A slice ends at this size. Smaller ones cost more round trips; larger ones leave the server idle for longer at
-/// the start of a batch.
+/// The server is idle while the first slice of a batch is encoded.
 const SLICE_BYTES: usize = 256 << 10;
+/// Each slice is four times as large as the one before, up to this size, because rows are compacted within a slice.
+const SLICE_BYTES_MAX: usize = 4 << 20;
 
 /// The packets of a server transaction, encoded when they are asked for.
 struct Slices<'a> {
@@ -25,6 +27,9 @@ struct Slices<'a> {
     /// Empty once it is in a packet.
     begin: String,
     end: &'a str,
+    /// Where the next slice ends.
+    bytes: usize,
+    compacted: &'a Tables,
     checksum: bool,
     limit: PacketLimit,
     /// Encoded packets, each with the first record of its slice.
@@ -36,12 +41,16 @@ impl Slices<'_> {
     fn next(&mut self, most: usize) -> Option<(Lsn, Vec<u8>)> {
         while self.ready.is_empty() {
             let first = self.rest.first()?.place.lsn;
-            let count = slice_len(self.rest.iter().map(|apply| apply.changes.len()), most);
+            let sizes = self.rest.iter().map(|apply| apply.changes.len());
+            let count = slice_len(sizes, most, self.bytes);
+            if !self.compacted.is_empty() {
+                self.bytes = (4 * self.bytes).min(SLICE_BYTES_MAX);
+            }
             let (slice, rest) = self.rest.split_at(count);
             self.rest = rest;
             let begin = std::mem::take(&mut self.begin);
             let end = if rest.is_empty() { self.end } else { "" };
-            let packets = encode(&begin, slice, end, self.checksum, self.limit);
+            let packets = encode(&begin, slice, end, self.compacted, self.checksum, self.limit);
             self.ready
                 .extend(packets.into_iter().filter(|it| !it.is_empty()).map(|it| (first, it)));
         }
@@ -50,12 +59,12 @@ impl Slices<'_> {
 }
 
 /// How many of the transactions with these sizes form the next slice: at least one, if there is one.
-fn slice_len(sizes: impl Iterator<Item = usize>, most: usize) -> usize {
+fn slice_len(sizes: impl Iterator<Item = usize>, most: usize, bytes_max: usize) -> usize {
     let mut bytes = 0;
     let has_room = |size: &usize| {
         let before = bytes;
         bytes += size;
-        before < SLICE_BYTES
+        before < bytes_max
     };
     sizes.take(most.max(1)).take_while(has_room).count()
 }
@@ -65,6 +74,7 @@ pub fn encode(
     begin: &str,
     applies: &[&Apply],
     end: &str,
+    compacted: &Tables,
     checksum: bool,
     limit: PacketLimit,
 ) -> Vec<Vec<u8>> {
@@ -72,7 +82,7 @@ pub fn encode(
     let own: Vec<_> = applies.iter().map(|apply| own_statement(apply).map(part)).collect();
     let parts = applies.iter().zip(&own);
     let parts = parts.flat_map(|(apply, own)| apply.changes.parts.iter().chain(own));
-    packet::packets(begin, parts, end, checksum, limit)
+    packet::compacted_packets(begin, parts, end, compacted, checksum, limit)
 }
 
 impl Worker<'_> {
@@ -94,7 +104,16 @@ impl Worker<'_> {
             end.insert_str(0, single_byte::LEAVE);
         }
         let (checksum, limit, ready) = (self.checksum(), self.limit, VecDeque::new());
-        let mut slices = Slices { rest: applies, begin, end: &end, checksum, limit, ready };
+        let compacted = match applies {
+            // As after a refused batch: the error must be about the transaction as it was logged.
+            [_] => &Tables::new(),
+            _ => {
+                let changed: Vec<_> = applies.iter().flat_map(|it| &it.changes.tables).collect();
+                Box::pin(self.keys.for_batch(&mut self.session, &changed)).await?
+            }
+        };
+        let (rest, end, bytes) = (applies, &*end, SLICE_BYTES);
+        let mut slices = Slices { rest, begin, end, bytes, compacted, checksum, limit, ready };
         let mut checkpoint_at = Some(checkpoint_at);
         let mut next = slices.next(self.prefetch.slice());
         while let Some((first, packet)) = next {
@@ -126,7 +145,11 @@ mod tests {
             (vec![half, half, 1], usize::MAX, 2),
             (vec![4 * half, 1], usize::MAX, 1),
         ] {
-            assert_eq!(slice_len(sizes.iter().copied(), most), expected, "{sizes:?}, {most}");
+            assert_eq!(
+                slice_len(sizes.iter().copied(), most, SLICE_BYTES),
+                expected,
+                "{sizes:?}, {most}"
+            );
         }
     }
 }

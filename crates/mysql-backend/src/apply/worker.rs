@@ -61,6 +61,7 @@ pub(super) struct Worker<'a> {
     pub format: Format,
     pub intent: Option<Intent>,
     pub engines: Engines,
+    pub keys: super::compact::Catalog,
     pub temporary: super::statements::TemporaryTables,
     pub programs: super::statements::StoredPrograms,
     /// Holds [`Parts::uninterrupted`] while accounts or tables are changed for statements.
@@ -76,6 +77,8 @@ pub(super) struct Worker<'a> {
     pub early: Option<Early>,
     /// Nothing is executed early before this.
     pub early_from: Instant,
+    /// The session has the lock timeouts of early execution.
+    pub short_lock_waits: bool,
 }
 
 /// Hears how far the server is.
@@ -124,6 +127,9 @@ impl Standing {
         if session.family() == Family::Mysql {
             session.execute(server::session_state::MYSQL_APPLIER).await?;
         }
+        if options.replica_binlog {
+            session.execute(server::session_state::NO_STATEMENT_TEXT).await?;
+        }
         let limit = session.value("SELECT @@max_allowed_packet").await?.unwrap_or_default();
         let limit = limit.parse().map_err(|_| server::Error::Answer {
             what: "@@max_allowed_packet",
@@ -171,6 +177,7 @@ impl Standing {
             format: format.clone(),
             intent: self.intent,
             engines: Engines::default(),
+            keys: Default::default(),
             temporary: Default::default(),
             programs: Default::default(),
             overriding: None,
@@ -180,6 +187,7 @@ impl Standing {
             at: self.applied.map(|(lsn, _)| lsn),
             early: None,
             early_from: Instant::now(),
+            short_lock_waits: false,
         };
         worker.set_format(format.clone()).await?;
         let options = FeedOptions { limit: self.limit, single: parts.options.replica_binlog };
@@ -327,6 +335,9 @@ impl Worker<'_> {
     async fn step(&mut self, step: Step<Work>) -> Result<Option<(usize, Duration)>, Error> {
         if let Some(mark) = step.shows() {
             self.parts.shown.may_show(mark.timestamp);
+        }
+        if !step.items().is_empty() {
+            self.restore_lock_waits().await?;
         }
         match step {
             Step::Advance(mark) => self.reached(mark),

@@ -42,8 +42,7 @@ pub(super) async fn configure(session: &mut Session) -> Result<(), Error> {
              /*M!101100 , explicit_defaults_for_timestamp=1, system_versioning_insert_history=1 */"
             .to_owned(),
         Family::Mysql => format!(
-            "{}, sql_require_primary_key=0, explicit_defaults_for_timestamp=1 \
-             /*!80400 , restrict_fk_on_non_standard_key=0 */",
+            "{}, sql_require_primary_key=0, explicit_defaults_for_timestamp=1",
             session_state::MYSQL_APPLIER
         ),
     };

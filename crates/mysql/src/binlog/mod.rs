@@ -32,6 +32,7 @@ mod query;
 mod query_role;
 #[doc(hidden)]
 pub mod reader;
+mod rebuild;
 mod rows;
 mod status_vars;
 mod table_map;
@@ -57,6 +58,8 @@ pub use kind::EventKind;
 pub use payload::{Payload, PayloadCompression, expand_payload};
 pub use query::QueryEvent;
 pub use query_role::QueryRole;
+#[doc(hidden)]
+pub use rebuild::with_rows;
 pub use rows::{Cell, Image, RowsEvent, decimal_len};
 pub use status_vars::{QueryCharset, StatusVars};
 pub use table_map::{ColumnType, TableMap, TableMetadata};

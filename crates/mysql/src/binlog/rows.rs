@@ -141,8 +141,20 @@ impl<'a> RowsEvent<'a> {
         Ok(self.images(table, row, offset, visit)?.map(|(_, next)| next))
     }
 
+    /// As [`RowsEvent::row`], and returns the bytes of the row's images. Only an update has a second one.
+    #[doc(hidden)]
+    pub fn row_images(
+        &self,
+        table: &TableMap,
+        offset: usize,
+        mut visit: impl FnMut(Cell<'a>),
+    ) -> Result<Option<[&'a [u8]; 2]>, Error> {
+        let ends = self.images(table, 0, offset, &mut visit)?;
+        Ok(ends.map(|(first, next)| [&self.rows[offset..first], &self.rows[first..next]]))
+    }
+
     /// As [`RowsEvent::row`]; gives where the row's first image ends, too.
-    pub(super) fn images<F>(
+    fn images<F>(
         &self,
         table: &TableMap,
         row: usize,

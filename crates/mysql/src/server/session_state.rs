@@ -29,9 +29,15 @@ const DIALECT: &str = "sql_mode='STRICT_TRANS_TABLES,NO_ENGINE_SUBSTITUTION', sq
 pub const LOCK_WAITS: &str = "lock_wait_timeout=86400, innodb_lock_wait_timeout=50";
 
 /// For the applier on MySQL, since it needs a privilege. The source logs a generated primary key with its CREATE TABLE.
+/// It does not log whether it allowed a foreign key to a non-unique key, and a native applier always does.
 #[doc(hidden)]
-pub const MYSQL_APPLIER: &str =
-    "SET gtid_next='AUTOMATIC' /*!80030 , sql_generate_invisible_primary_key=0 */";
+pub const MYSQL_APPLIER: &str = "SET gtid_next='AUTOMATIC' /*!80030 , sql_generate_invisible_primary_key=0 */ \
+    /*!80400 , restrict_fk_on_non_standard_key=0 */";
+
+/// For an applier that writes a binlog, which would otherwise hold each row a second time, in base64.
+#[doc(hidden)]
+pub const NO_STATEMENT_TEXT: &str =
+    "SET /*!50708 binlog_rows_query_log_events=0 */ /*M! binlog_annotate_row_events=0 */";
 
 /// The variables of an internal session, as one statement.
 pub(crate) fn variables() -> String {

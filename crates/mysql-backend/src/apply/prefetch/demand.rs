@@ -9,8 +9,8 @@ const ROWS_PER_READ_TO_START: u64 = 50;
 const ROWS_PER_READ_TO_STOP: u64 = 200;
 
 /// The window takes this fraction of the buffer pool. InnoDB keeps newly read pages in the old three eighths of
-/// its LRU list, and a small pool also keeps many pages free. With an eighth, more pages were read twice.
-const POOL_FRACTION: u64 = 16;
+/// its LRU list, and a small pool also keeps many pages free.
+const POOL_FRACTION: u64 = 8;
 /// Enough keys to keep every session busy for a whole batch (I14).
 const WINDOW_KEYS_MAX: u64 = 8192;
 const WINDOW_KEYS_MIN: u64 = 32;
@@ -84,7 +84,7 @@ mod tests {
 
     #[test]
     fn it_leaves_most_of_the_pool_and_of_the_connections_to_others() {
-        assert_eq!([320, 2_048, 8 << 20].map(window_keys), [32, 128, 8_192]);
+        assert_eq!([160, 2_048, 8 << 20].map(window_keys), [32, 256, 8_192]);
         let server = |open| Connections { limit: 151, open };
         let alone = [5, 130, 148, 200].map(|open| sessions(server(open), None, 0));
         assert_eq!(alone, [16, 5, 0, 0]);

@@ -7,12 +7,25 @@ use super::super::finding::{Finding, Verdict};
 
 pub(super) fn replica(facts: &Facts, inventory: &Inventory) -> Vec<Finding> {
     let mut found = vec![privileged_events(inventory)];
+    found.extend(skipped_errors(facts));
     if facts.role == Role::Source {
         return found;
     }
     found.push(writers(inventory));
     found.push(native(facts, inventory));
     found
+}
+
+/// The option also holds for the applier's BINLOG statements, and a source can become a replica.
+fn skipped_errors(facts: &Facts) -> Option<Finding> {
+    let set =
+        |name| Some((name, facts.variables.get(name).filter(|it| !["", "OFF"].contains(it))?));
+    let (name, errors) = ["replica_skip_errors", "slave_skip_errors"].into_iter().find_map(set)?;
+    let what = format!(
+        "{name}={errors}: as a replica, this server drops rows with these errors, and the agent cannot notice"
+    );
+    let mend = "remove it from the option file and restart the server; `plimsoll replica skip` skips one transaction";
+    Some(Finding::new("skip_errors", Verdict::Warning, what).by_hand(mend))
 }
 
 /// Native replication into the source, from `upstream`.
