@@ -1,5 +1,6 @@
 //! Reads the keys of this server's busy tables.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -16,7 +17,11 @@ const TRANSACTIONS_MIN: usize = 16;
 const AGE_MAX: Duration = Duration::from_secs(2);
 /// The queries take at most one part in so many of the applier's time, after a first `BURST`.
 const TIME_PARTS: u32 = 20;
-const BURST: Duration = Duration::from_millis(500);
+const BURST: Duration = Duration::from_millis(200);
+/// MySQL lists so many foreign keys in about 30 ms. A longer wait would show as lag, and delay a promotion.
+const FOREIGN_KEY_COLUMNS_MAX: usize = 2000;
+/// A server that allows no compaction is asked again after this.
+const RETRY: Duration = Duration::from_secs(60);
 
 /// Bits of InnoDB's foreign key type: ON DELETE SET NULL, ON UPDATE CASCADE and ON UPDATE SET NULL.
 const UPDATES_CHILD: u32 = 2 | 4 | 8;
@@ -51,18 +56,19 @@ impl Catalog {
         session: &mut Session,
         changed: &[&TableName],
     ) -> Result<&Tables, server::Error> {
-        if self.foreign_keys.as_ref().is_some_and(|(since, _)| since.elapsed() > AGE_MAX) {
+        if let Some((since, found)) = &self.foreign_keys
+            && since.elapsed() > if found.is_some() { AGE_MAX } else { RETRY }
+        {
             self.forget();
         }
         let mut counts = BTreeMap::<&TableName, usize>::new();
         changed.iter().for_each(|table| *counts.entry(table).or_default() += 1);
-        for (table, count) in counts {
+        let mut busy: Vec<_> = counts.into_iter().filter(|it| it.1 >= TRANSACTIONS_MIN).collect();
+        busy.sort_by_key(|&(_, count)| Reverse(count));
+        for (table, _) in busy {
             let began = Instant::now();
             let paid_at = self.paid_at.map_or(began, |at| at.max(began));
-            if count < TRANSACTIONS_MIN
-                || paid_at > began + BURST * TIME_PARTS
-                || !self.asked.insert(table.clone())
-            {
+            if paid_at > began + BURST * TIME_PARTS || !self.asked.insert(table.clone()) {
                 continue;
             }
             match self.read(session, table).await {
@@ -127,10 +133,15 @@ async fn foreign_keys(session: &mut Session) -> Result<Option<ForeignKeys>, serv
         Family::Mysql => "INNODB_FOREIGN",
         Family::Mariadb => "INNODB_SYS_FOREIGN",
     };
+    let excess =
+        format!("SELECT 1 FROM information_schema.{view}_COLS LIMIT {FOREIGN_KEY_COLUMNS_MAX}, 1");
+    if session.value(excess).await?.is_some() {
+        return Ok(None);
+    }
     let sql =
         format!("SELECT FOR_NAME, REF_NAME, TYPE & {UPDATES_CHILD} FROM information_schema.{view}");
     let mut found = ForeignKeys::new();
-    for row in session.catalog_rows(sql).await? {
+    for row in session.rows(sql).await? {
         // MariaDB appends this to the names of Windows devices.
         let name = |column| text(&row, column).replace("@@@", "").to_ascii_lowercase();
         *found.entry(name(0)).or_default() |= text(&row, 2) != "0";

@@ -13,6 +13,8 @@ use super::{Keys, Tables};
 
 /// The servers keep memory for each row until its event ends.
 const EVENT_ROWS_MAX: usize = 128;
+/// Each row takes about 500 bytes here, however small it is (I14).
+const ROWS_MAX: usize = 32 << 10;
 
 struct Table<'a> {
     map: TableMap,
@@ -110,7 +112,7 @@ fn split<'a>(
                 located[at] = Some((bytes, [primary, constrained]));
             }
             let images = 1 + usize::from(rows.kind.is_update_rows());
-            if cells.drain(..).len() != images * keys.columns {
+            if cells.drain(..).len() != images * keys.columns || found.len() >= ROWS_MAX {
                 return None;
             }
             found.push((event, located));
