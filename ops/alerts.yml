@@ -1,8 +1,10 @@
 # Prometheus alert rules for Plimsoll. Scrape every agent, coordinator and router. The rules assume that
 # the scrape job is named "plimsoll". A test checks that real processes export every metric used here.
+# Scrape more often than the shortest "for", or one sample taken during a switchover can fire an alert.
 #
 #   scrape_configs:
 #     - job_name: plimsoll
+#       scrape_interval: 10s
 #       scheme: https
 #       tls_config: { ca_file: /etc/prometheus/plimsoll-ca.pem }   # from `plimsoll config ca`
 #       authorization: { credentials_file: /etc/prometheus/plimsoll-read-token }
@@ -13,11 +15,31 @@ groups:
   - name: plimsoll
     rules:
       - alert: PlimsollUnprotected
+        # A new source reports 0 until its agent has checked the server, for about a second.
         expr: plimsoll_protected == 0
+        for: 30s
         labels: { severity: page }
         annotations:
           summary: "COMMITs at {{ $labels.instance }} can return without the quorum"
           action: "Run plimsoll status for the cause: semi-sync off, another semi-sync replica, or a changed timeout"
+
+      - alert: PlimsollCommitsUnacknowledged
+        # MySQL and MariaDB. Catches a loss of protection that is too short for PlimsollUnprotected.
+        expr: increase(plimsoll_unacknowledged_commits_total[5m]) > 0
+        labels: { severity: page }
+        annotations:
+          summary: "COMMITs at {{ $labels.instance }} have returned without the quorum"
+          action: "Run plimsoll status, and plimsoll explain PLM225"
+
+      - alert: PlimsollFailoverPaused
+        # Only the leader reports this. The aggregation keeps the timer running when the leader changes.
+        # Adjust the delay to your longest maintenance.
+        expr: max by (job) (max_over_time(plimsoll_cluster_failover_paused[2m])) == 1
+        for: 30m
+        labels: { severity: page }
+        annotations:
+          summary: "Automatic failover is still paused: a failed source would not be replaced"
+          action: "Run plimsoll resume when the maintenance is over"
 
       - alert: PlimsollNobodyLeads
         expr: sum(plimsoll_coordinator_leads) == 0

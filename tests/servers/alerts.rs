@@ -1,13 +1,29 @@
-//! `ops/alerts.yml` and `ops/grafana.json`: every metric in them is one that real processes show.
+//! `ops/alerts.yml` and `ops/grafana.json`: the rules pass their tests, and real processes export every metric used.
 
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
 
+use tokio::process::Command;
+
+use super::router::clients::cache;
 use crate::roles::authority::Authority;
 use crate::roles::process::Roles;
 use crate::support::ledger::Ledger;
-use crate::support::{Context, Family, Playground, Result, ensure, http, run, wait};
+use crate::support::{
+    Context, Family, Playground, Result, ensure, http, operator, programs, run, wait,
+};
+
+#[tokio::test]
+async fn promtool_accepts_the_rules_and_their_tests() -> Result<()> {
+    let promtool = cache()?.join("promtool/usr/bin/promtool");
+    ensure!(promtool.exists(), "{} is missing; run `cargo xtask servers`", promtool.display());
+    for (action, file) in [("check", "ops/alerts.yml"), ("test", "tests/servers/alerts.test.yml")] {
+        let file = Path::new(env!("CARGO_MANIFEST_DIR")).join(file);
+        programs::run(Command::new(&promtool).args([action, "rules"]).arg(file)).await?;
+    }
+    Ok(())
+}
 
 #[test]
 fn alerts_and_grafana_use_metrics_that_exist() {
@@ -51,6 +67,11 @@ async fn alerts(family: Family) -> Result<()> {
         Ok(())
     })
     .await?;
+    for (command, paused) in [("pause", 1), ("resume", 0)] {
+        operator::order(&play, &[command]).await?;
+        let (_, text) = http::get(&play.coordinator()?, "/metrics").await?;
+        ensure!(text.contains(&format!("\nplimsoll_cluster_failover_paused {paused}\n")), "{text}");
+    }
     play.end().await
 }
 
@@ -92,15 +113,17 @@ fn metrics_of_grafana() -> Result<BTreeSet<String>> {
 }
 
 /// Words of PromQL and Grafana, labels, and Prometheus' own metric of a scrape.
-const OTHERS: [&str; 13] = [
+const OTHERS: [&str; 15] = [
     "by",
     "count",
     "histogram_quantile",
+    "increase",
     "instance",
     "job",
     "label_values",
     "le",
     "max",
+    "max_over_time",
     "member",
     "predict_linear",
     "rate",

@@ -46,7 +46,6 @@ use super::failover::forced::{self, Outlook};
 use super::failover::veto;
 use super::history;
 use super::managed::Peers;
-use super::metrics::Metrics;
 use super::picture::Picture;
 use super::routing::{self, DatabaseEngine};
 use super::seat::{self, Seat, Term};
@@ -65,7 +64,6 @@ pub(super) struct Api {
     /// With `coordinator.managed_etcd`.
     peers: Option<Peers>,
     doors: Doors,
-    metrics: Metrics,
     turn: AtomicUsize,
     /// Another server takes over by itself.
     automatic: bool,
@@ -84,8 +82,8 @@ impl Api {
         doors: Doors,
         history: watch::Receiver<history::Current>,
     ) -> Api {
-        let (metrics, turn) = (Metrics::new(), AtomicUsize::new(0));
-        Api { name, seats, peers, doors, metrics, turn, automatic, sole, slow_failover, history }
+        let turn = AtomicUsize::new(0);
+        Api { name, seats, peers, doors, turn, automatic, sole, slow_failover, history }
     }
 }
 
@@ -214,13 +212,13 @@ fn full_status(leading: &Leading) -> (Status, Extras) {
 }
 
 /// Also where another one leads.
-async fn metrics(State(api): State<Arc<Api>>, leading: Result<Leading, Response>) -> Response {
+async fn metrics(leading: Result<Leading, Response>) -> Response {
     let text = match leading {
         Ok(leading) => {
             let (status, extras) = full_status(&leading);
-            api.metrics.render(&status, &extras)
+            super::metrics::of_leader(&status, &extras)
         }
-        Err(_) => Metrics::standing_by(),
+        Err(_) => super::metrics::of_standby(),
     };
     ([(header::CONTENT_TYPE, "text/plain; version=0.0.4")], text).into_response()
 }

@@ -1,7 +1,7 @@
 //! `/metrics`: the status as Prometheus gauges, set when they are asked for.
 
 use metrics::{Unit, describe_gauge, gauge, with_local_recorder};
-use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusRecorder};
+use metrics_exporter_prometheus::PrometheusBuilder;
 use plimsoll_node::certificate::CertificateStatus;
 use plimsoll_node::explain::Code;
 use plimsoll_node::metrics as names;
@@ -9,40 +9,32 @@ use plimsoll_replication::report::Protection;
 
 use super::status::{Extras, MemberStatus, Status};
 
-/// A recorder of this coordinator's own; nothing is installed globally.
-pub(super) struct Metrics {
-    recorder: PrometheusRecorder,
+/// A standby reports nothing about the cluster, because its view is out of date.
+pub(super) fn of_standby() -> String {
+    render(|| {
+        describe_gauge!(names::COORDINATOR_LEADS, LEADS);
+        gauge!(names::COORDINATOR_LEADS).set(flag(false));
+    })
 }
 
-impl Metrics {
-    pub(super) fn new() -> Metrics {
-        let recorder = PrometheusBuilder::new().build_recorder();
-        with_local_recorder(&recorder, describe);
-        Metrics { recorder }
-    }
+pub(super) fn of_leader(status: &Status, extras: &Extras) -> String {
+    render(|| {
+        describe();
+        set(status);
+        gauge!(names::CLUSTER_RISKS).set(number(u64::try_from(extras.risks.len()).ok()));
+        let is_slow = status.alarms.iter().any(|alarm| alarm.code == Code::SLOW_FAILOVER);
+        gauge!(names::CLUSTER_SLOW_FAILOVER).set(flag(is_slow));
+        gauge!(names::CLUSTER_FAILOVER_PAUSED).set(flag(extras.paused));
+        status.certificates.iter().for_each(set_certificate);
+        status.members.iter().for_each(set_member);
+    })
+}
 
-    /// Of a coordinator that another one leads, nothing else is said: it would be out of date.
-    pub(super) fn standing_by() -> String {
-        let recorder = PrometheusBuilder::new().build_recorder();
-        with_local_recorder(&recorder, || {
-            describe_gauge!(names::COORDINATOR_LEADS, LEADS);
-            gauge!(names::COORDINATOR_LEADS).set(flag(false));
-        });
-        recorder.handle().render()
-    }
-
-    /// Prometheus' text format.
-    pub(super) fn render(&self, status: &Status, extras: &Extras) -> String {
-        with_local_recorder(&self.recorder, || {
-            set(status);
-            gauge!(names::CLUSTER_RISKS).set(number(u64::try_from(extras.risks.len()).ok()));
-            let is_slow = status.alarms.iter().any(|alarm| alarm.code == Code::SLOW_FAILOVER);
-            gauge!(names::CLUSTER_SLOW_FAILOVER).set(flag(is_slow));
-            status.certificates.iter().for_each(set_certificate);
-            status.members.iter().for_each(set_member);
-        });
-        self.recorder.handle().render()
-    }
+/// Each scrape gets a new recorder, so that a removed member's gauges disappear and its alerts end.
+fn render(set_gauges: impl FnOnce()) -> String {
+    let recorder = PrometheusBuilder::new().build_recorder();
+    with_local_recorder(&recorder, set_gauges);
+    recorder.handle().render()
 }
 
 const LEADS: &str = "1 if this coordinator is the leader, 0 if it is a standby";
@@ -67,6 +59,7 @@ fn describe() {
     );
     describe_gauge!(names::CLUSTER_RISKS, Unit::Count, "Single failures that would stop writes");
     describe_gauge!(names::CLUSTER_SLOW_FAILOVER, "1 if a failover is slow, or would be");
+    describe_gauge!(names::CLUSTER_FAILOVER_PAUSED, "1 while automatic failover is paused");
     describe_gauge!(names::MEMBER_LIVE, "1 if the member's agent is connected and reports");
     describe_gauge!(names::MEMBER_COUNTS, "1 if the member is a voter");
     describe_gauge!(names::MEMBER_SERVING, "1 if the member's server may serve reads");

@@ -76,6 +76,9 @@ pub const CLUSTER_RISKS: &str = "plimsoll_cluster_risks";
 /// 1 if a failover is slow, or would be.
 #[doc(hidden)]
 pub const CLUSTER_SLOW_FAILOVER: &str = "plimsoll_cluster_slow_failover";
+/// 1 while `plimsoll pause` suspends automatic failover.
+#[doc(hidden)]
+pub const CLUSTER_FAILOVER_PAUSED: &str = "plimsoll_cluster_failover_paused";
 /// 1 if a COMMIT returns only when the quorum has it.
 pub const CLUSTER_PROTECTED: &str = "plimsoll_cluster_protected";
 /// 1 while the rule is one that was weakened by hand.

@@ -133,7 +133,7 @@ fn is_installed(name: &str) -> bool {
     output_of("dpkg-query", &["-W", "-f=${db:Status-Status}", name]).as_deref() == Some("installed")
 }
 
-fn is_known(name: &str) -> bool {
+pub(super) fn is_known(name: &str) -> bool {
     output_of("apt-cache", &["policy", name])
         .is_some_and(|said| said.contains("Candidate:") && !said.contains("Candidate: (none)"))
 }

@@ -133,6 +133,7 @@ pub fn install(mysql: Mysql) -> Result<()> {
     distribution.install_mysql()?;
     examples::install()?;
     browser::install_driver()?;
+    tools::promtool()?;
     libraries::install(&cache_dir()?)
 }
 

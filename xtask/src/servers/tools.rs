@@ -1,14 +1,14 @@
-//! Programs that the distribution does not package: from conda-forge or crates.io, into the servers cache.
+//! Installs tools into the servers cache, mostly from conda-forge, PyPI or crates.io.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result};
 
-use super::cache_dir;
 use super::libraries::{once, python, python_from};
+use super::{apt, cache_dir};
 use crate::cargo;
-use crate::shell::{output_of, run_quietly};
+use crate::shell::{Root, output_of, run_quietly};
 
 /// Programs that install from conda-forge, the fastest first.
 const CONDA_CLIENTS: [&str; 3] = ["micromamba", "mamba", "conda"];
@@ -89,6 +89,26 @@ pub fn compose() -> Result<bool> {
     let Some(client) = conda_client() else { return Ok(false) };
     once(&cache_dir()?, "compose", PACKAGE, |place, log| conda(client, PACKAGE, place, log))?;
     Ok(true)
+}
+
+/// Unpacks the distribution's promtool, which tests the alert rules. Installing the package would add a service.
+pub(super) fn promtool() -> Result<()> {
+    let cache = cache_dir()?;
+    once(&cache, "promtool", "promtool", |place, log| {
+        let unpack = || {
+            // Older distributions have it in the server's package.
+            let package = if apt::is_known("promtool") { "promtool" } else { "prometheus" };
+            let script = format!(
+                "rm -f ./*.deb && apt-get download {package} && \
+                 dpkg-deb --fsys-tarfile ./*.deb | tar -x ./usr/bin/promtool && rm ./*.deb"
+            );
+            run_quietly(Command::new("sh").args(["-c", &script]).current_dir(place), log)
+        };
+        std::fs::create_dir_all(place)?;
+        // The package lists may be missing or out of date.
+        let done = unpack().or_else(|_| apt::update(Root::find(), &cache).and_then(|()| unpack()));
+        done.context("cannot install promtool")
+    })
 }
 
 /// The Python linter ruff, in a virtual environment of its own.
