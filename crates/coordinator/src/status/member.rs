@@ -25,9 +25,8 @@ pub(super) fn status(
     let report = entry.and_then(|entry| entry.report.as_ref());
     let report = report.map(|(at, report)| (now.duration_since(*at), report));
     let said = report.map(|(_, report)| report);
-    // A source that died and was replaced has not reported its new role.
-    let is_current = |role: &MemberRole| live || *role != MemberRole::Source;
-    let role = said.map(|report| report.role).filter(is_current);
+    // The last report of a former source, dead or alive, may still claim that role.
+    let role = said.map(|report| report.role).filter(|role| *role != MemberRole::Source);
     let role = role.unwrap_or_else(|| expected_role(member, picture));
     let applied = said.and_then(|report| report.applied);
     let flushed = said.and_then(|report| report.flushed).map(|point| point.lsn);

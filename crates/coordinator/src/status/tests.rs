@@ -285,15 +285,26 @@ fn a_source_that_does_not_report_is_not_called_protected() {
 }
 
 #[test]
-fn a_dead_source_that_was_replaced_is_not_listed_as_a_source() {
-    let mut rig = Rig::well();
-    rig.later(5000);
+fn a_former_source_is_not_listed_as_a_source() {
     let roles =
         |rig: &Rig| rig.status().members.into_iter().map(|one| one.role).collect::<Vec<_>>();
-    assert_eq!(roles(&rig), ["source", "replica", "replica", "witness"]);
-    rig.engine.handle(Event::Succeeds { to: name("s2"), now: 1 });
-    rig.report("s2", MemberRole::Source, 100, 100);
-    assert_eq!(roles(&rig), ["replica", "source", "replica", "witness"]);
+    for (silent_ms, live) in [(0, true), (5000, false)] {
+        let mut rig = Rig::well();
+        rig.later(silent_ms);
+        assert_eq!(roles(&rig), ["source", "replica", "replica", "witness"]);
+        rig.engine.handle(Event::Succeeds { to: name("s2"), now: 1 });
+        rig.report("s2", MemberRole::Source, 100, 100);
+        assert_eq!(rig.status().members[0].live, live);
+        assert_eq!(roles(&rig), ["replica", "source", "replica", "witness"]);
+    }
+}
+
+#[test]
+fn a_removed_member_has_no_metrics() {
+    let mut status = Rig::well().status();
+    assert!(crate::metrics::of_leader(&status, &Extras::default()).contains("w1"));
+    status.members.pop();
+    assert!(!crate::metrics::of_leader(&status, &Extras::default()).contains("w1"));
 }
 
 #[test]

@@ -25,10 +25,10 @@ function address({ server, postgres, listen }) {
 
 /** @type {(member: Member, status: Status, stale: boolean) => Element} */
 function card(member, status, stale) {
-  const { name, role, seeding } = member;
+  const { name, seeding } = member;
   const isSource = name === status.source;
   return html('div', { class: isSource ? 'node source' : 'node' },
-    html('div', {}, html('b', {}, name), html('span', { class: 'tag' }, isSource ? 'source' : role === 'source' ? 'former source' : roleName(member))),
+    html('div', {}, html('b', {}, name), html('span', { class: 'tag' }, isSource ? 'source' : roleName(member))),
     html('span', { class: 'mono muted' }, address(member)),
     state(...health(member, stale)),
     !stale && status.waiting_for.includes(name) && html('span', { class: 'error' }, 'The cluster waits for it'),
