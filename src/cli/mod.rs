@@ -33,7 +33,7 @@ use self::migration::{attach, detach};
 use self::recovery::{accept, adopt, rejoin, replica, restore, rewind};
 use self::source::{durability, promote, protect, release, switchover};
 use self::terminal::failure::{Usage, coded, printed};
-use self::terminal::output;
+use self::terminal::{escape, output};
 use crate::explain::{Code, Coded};
 use crate::playground;
 
@@ -123,7 +123,13 @@ pub fn run(cli: Cli) -> Result<ExitCode, Coded> {
             output::note(format!("plimsoll: {error}"));
             Ok(ExitCode::from(2))
         }
-        ended => ended.map_err(|error| coded(&error, otherwise)),
+        Err(error) => {
+            let Coded { code, text } = coded(&error, otherwise);
+            // The playground quotes the last lines of a process's log.
+            let quotes_log = otherwise == Code::PLAYGROUND;
+            Err(Coded::new(code, if quotes_log { escape::lines(text) } else { escape::line(text) }))
+        }
+        Ok(code) => Ok(code),
     }
 }
 

@@ -5,7 +5,8 @@ use serde_json::Value;
 use super::failover::succeeded;
 use crate::support::operator::{self, SOON, order};
 use crate::support::{
-    Context, Family, Playground, Result, Signal, compare, ensure, http, on_both_families, sql, wait,
+    Context, Family, Playground, Result, Signal, compare, ensure, http, on_both_families, sql,
+    verify, wait,
 };
 
 on_both_families!(an_operator_retries_and_skips);
@@ -27,6 +28,7 @@ async fn an_operator_retries_and_skips(family: Family) -> Result<()> {
     ];
     at_source(&play, &schema).await?;
     retries(&play, family).await.context("retry")?;
+    shows_user_data_as_plain_text(&play).await.context("control characters")?;
     skips_only_the_named_transaction(&play).await.context("rows")?;
     skips_an_account_statement(&play).await.context("DDL")?;
     skips_large_and_xa_transactions(&play).await.context("large and XA")?;
@@ -150,6 +152,46 @@ async fn retries(play: &Playground, family: Family) -> Result<()> {
     counts(play, "d.altered WHERE added IS NULL", 0).await?;
     for name in REPLICAS {
         has_findings(play, name, &[]).await?;
+    }
+    Ok(())
+}
+
+async fn shows_user_data_as_plain_text(play: &Playground) -> Result<()> {
+    const TEXT: &str = "x\x1b[H\u{9b}H\nforged";
+    let (name, table) = (format!("d.{TEXT}"), format!("d.`{TEXT}`"));
+    let create = format!("CREATE TABLE {table} (k VARCHAR(40) PRIMARY KEY) CHARSET utf8mb4");
+    at_source(play, &[&create]).await?;
+    let insert = format!("INSERT INTO {table} VALUES ('{TEXT}')");
+    diverge(play, &insert).await?;
+    let mut outputs = vec![
+        fails(play, &["verify", "--table", &name], &["DIFFERENT"]).await?,
+        fails(play, &["verify", "--table", &format!("{name}2")], &["no table"]).await?,
+    ];
+    let json = verify::verify(play, &["--table", &name]).await?;
+    ensure!(json.table(&name).is_object(), "--json must keep the exact name");
+
+    at_source(play, &[&insert]).await?;
+    stopped(play, "s3", &["1062"]).await?;
+    let lsn = stopped(play, "s2", &["1062"]).await?;
+    operator::alarm(play, "PLM501", "forged").await?;
+    let log = play.server("s2")?.agent.log.display().to_string();
+    outputs.extend([
+        order(play, &["status"]).await?,
+        fails(play, &["replica", "show", "s2"], &[]).await?,
+        operator::plimsoll(&["log", "dump", &log, "--from", &lsn, "--limit", "1"]).await?,
+        operator::plimsoll(&["log", "find", &log, "--statement", "forged"]).await?,
+        play.words("s2-agent"),
+    ]);
+    for output in outputs {
+        let is_raw = output.contains(['\x1b', '\u{9b}']) || output.contains("\nforged");
+        ensure!(output.contains("forged") && !is_raw, "{output:?}");
+    }
+
+    at_replicas(play, &format!("DELETE FROM {table}")).await?;
+    at_source(play, &[&format!("DROP TABLE {table}")]).await?;
+    for replica in REPLICAS {
+        order(play, &["replica", "retry", replica]).await?;
+        order(play, &["accept", "--replica", replica]).await?;
     }
     Ok(())
 }

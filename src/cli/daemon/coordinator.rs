@@ -14,7 +14,7 @@ use crate::cli::setup::service::JoinableCoordinator;
 use crate::cli::setup::{enable_coordinator, first_port};
 use crate::cli::terminal::default_config;
 use crate::cli::terminal::failure::Usage;
-use crate::cli::terminal::output::say;
+use crate::cli::terminal::output::say_lines;
 use crate::cli::terminal::owner::KeepOwner;
 use crate::cluster::MemberName;
 use crate::explain::{Code, Coded};
@@ -91,7 +91,7 @@ pub fn run(args: CoordinatorArgs) -> anyhow::Result<ExitCode> {
     role::run(role, "coordinator", load, |config, _, stop| async move {
         let _owner = keep_owner(&config);
         if let Some(done) = plimsoll_coordinator::recover(config, lost, stop).await? {
-            say(done)?;
+            say_lines(done)?;
         }
         Ok(())
     })

@@ -1,6 +1,7 @@
 //! What the long-running roles have in common: configuration, log, signals, the runtime.
 
 use std::collections::BTreeSet;
+use std::fmt;
 use std::future::Future;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -12,7 +13,10 @@ use plimsoll_node::config::{Config, ConfigFile, Error};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 use tracing_subscriber::EnvFilter;
+use tracing_subscriber::field::RecordFields;
+use tracing_subscriber::fmt::format::{DefaultFields, FormatFields, Writer};
 
+use crate::cli::terminal::escape;
 use crate::cluster::causes;
 use crate::explain::{Code, Coded};
 use crate::renewal::{Renewals, Renewer};
@@ -82,9 +86,20 @@ pub(super) fn start_log(json: bool) -> anyhow::Result<()> {
     if json {
         builder.json().init()
     } else {
-        builder.init()
+        builder.fmt_fields(EscapedFields).init()
     }
     Ok(())
+}
+
+/// The default format of a log line's message and fields, with control characters escaped.
+struct EscapedFields;
+
+impl<'writer> FormatFields<'writer> for EscapedFields {
+    fn format_fields<R: RecordFields>(&self, mut out: Writer<'writer>, fields: R) -> fmt::Result {
+        let mut text = String::new();
+        DefaultFields::new().format_fields(Writer::new(&mut text), fields)?;
+        out.write_str(&escape::line(text))
+    }
 }
 
 /// At each SIGHUP the file is read again; one that cannot be used changes nothing.

@@ -85,7 +85,7 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
             Ok(text) => writeln!(out, "{}", text.trim_end())?,
             Err(error) => {
                 let Coded { code, text } = coded(&error, Code::SYSTEM);
-                writeln!(out, "{code} {text}")?;
+                writeln!(out, "{code} {}", clean(&text))?;
             }
         }
         out.flush()?;

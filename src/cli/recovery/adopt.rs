@@ -90,7 +90,8 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
         }
         // Such a cluster can never be verified.
         Err(error) if coded(&error, Code::SYSTEM).code == Code::VERIFY_NO_GTIDS => {
-            note(format!("warning: {error:#}\n{later}"));
+            note(format!("warning: {error:#}"));
+            note(later);
         }
         Err(error) => return Err(error.context(later)),
     }

@@ -12,7 +12,8 @@ use crate::cli::client::agents::Agents;
 use crate::cli::client::api::CoordinatorAddress;
 use crate::cli::inspect::status::clean;
 use crate::cli::terminal::confirm::confirmed;
-use crate::cli::terminal::output::say;
+use crate::cli::terminal::escape;
+use crate::cli::terminal::output::{say, say_lines};
 use crate::coordinator::MemberStatus;
 use crate::explain::{Code, Coded};
 
@@ -107,9 +108,13 @@ fn refused(text: String) -> anyhow::Error {
 
 fn show(name: &str, tail: &Summary) -> std::io::Result<()> {
     let Summary { sql, transactions, from, up_to, file, .. } = tail;
-    say(sql)?;
+    let shown = escape::sql(sql);
+    say_lines(&shown)?;
+    if shown != *sql {
+        say("-- control characters are shown escaped; the file named below has the exact SQL")?;
+    }
     if tail.sql_truncated {
-        say("-- cut short here; the file named below has the rest\n")?;
+        say_lines("-- cut short here; the file named below has the rest\n")?;
     }
     say(format!("Transactions that only {name} has: {transactions}, from {from} to {up_to}."))?;
     say(format!("Its agent has saved them in {file:?}."))?;

@@ -160,7 +160,9 @@ fn postgres(command: &Command, member: &MemberStatus) -> anyhow::Result<ExitCode
 }
 
 fn print(lines: Vec<(&str, String)>) -> std::io::Result<()> {
-    lines.into_iter().try_for_each(|(label, text)| say(format!("{label:<12} {}", printable(&text))))
+    lines
+        .into_iter()
+        .try_for_each(|(label, text)| say(format!("{label:<12} {}", on_one_line(&text))))
 }
 
 fn explain_old_agent(error: anyhow::Error, name: &str) -> anyhow::Error {
@@ -243,7 +245,7 @@ fn skipped(skip: &SkippedTransaction) -> String {
     format!("LSN {lsn}{gtid}, at {at} by {by}: {reason} ({state})")
 }
 
-/// Statements and values come from applications, and must not control the terminal.
-fn printable(text: &str) -> String {
-    text.replace(['\n', '\r', '\t'], " ").replace(char::is_control, "?")
+/// A statement reads better with spaces than with escaped line breaks.
+fn on_one_line(text: &str) -> String {
+    text.replace(['\n', '\r', '\t'], " ")
 }

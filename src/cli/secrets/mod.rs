@@ -20,7 +20,7 @@ use self::secret_file::SecretFile;
 use super::setup::{confirm, new_password, random_secret};
 use super::terminal::default_config;
 use super::terminal::failure::Usage;
-use super::terminal::output::say;
+use super::terminal::output::{say, say_lines};
 use crate::explain::{Code, Coded};
 
 /// Replace the cluster secret, the HTTP token or the agents' password on every host.
@@ -86,7 +86,7 @@ pub fn rotate(args: RotateArgs) -> anyhow::Result<ExitCode> {
     let processes = Processes::find(&file, subject)?;
     processes.run(Step::Check, "")?;
     let action = if unfinished.is_some() { "Finishing the change of" } else { "Changing" };
-    say(format!("{action} the {name} at:\n{processes}{effect}"))?;
+    say_lines(format!("{action} the {name} at:\n{processes}{effect}"))?;
     confirm(args.common.yes, "Go ahead?", "--yes")?;
 
     let generate = if subject == Subject::Password { new_password } else { random_secret };
@@ -116,7 +116,7 @@ pub fn encrypt(args: Args) -> anyhow::Result<ExitCode> {
     let file = ConfigFile::read(&default_config::or(args.config)?)?;
     let processes = Processes::find(&file, Subject::Encryption)?;
     processes.run(Step::Check, "")?;
-    say(format!(
+    say_lines(format!(
         "Requiring TLS at:\n{processes}HTTP clients on other hosts then need HTTPS, and the CA that `plimsoll config ca` prints."
     ))?;
     confirm(args.yes, "Go ahead?", "--yes")?;

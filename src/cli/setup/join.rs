@@ -33,7 +33,7 @@ use super::{
 use crate::agent::SeedOptions;
 use crate::cli::inspect::status::clean;
 use crate::cli::terminal::failure::Usage;
-use crate::cli::terminal::output::{note, say};
+use crate::cli::terminal::output::{note, say, say_lines};
 use crate::cluster::DomainName;
 use crate::explain::Coded;
 
@@ -131,7 +131,7 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
         say(format!("{file} is already set up; nothing was changed."))?;
     } else {
         super::block_on(join.join())?;
-        say(format!("\nWrote {file}."))?;
+        say_lines(format!("\nWrote {file}."))?;
     }
     let seeds = match join.role {
         Role::Replica(_) => "seeds the server, and ",

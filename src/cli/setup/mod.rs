@@ -50,7 +50,7 @@ pub(super) use self::accounts::{new_password, set_agent_password};
 use super::inspect::status::clean;
 use super::terminal::confirm::confirmed;
 use super::terminal::failure::Usage;
-use super::terminal::output::say;
+use super::terminal::output::{say, say_lines};
 use crate::cluster::MemberName;
 use crate::explain::{Code, Coded};
 
@@ -97,7 +97,7 @@ struct HostArgs {
 /// Prints `lines` under a heading, unless there are none.
 fn list(heading: &str, lines: &[impl AsRef<str>]) -> std::io::Result<()> {
     if !lines.is_empty() {
-        say(format!("\n{heading}:"))?;
+        say_lines(format!("\n{heading}:"))?;
     }
     lines.iter().try_for_each(|line| say(format!("  {}", clean(line.as_ref()))))
 }

@@ -15,7 +15,7 @@ use super::login::{PROMPTS, ask_password, given_password, password_hint};
 use super::postgres_url::PostgresUrl;
 use super::{HostArgs, config_text, server_refused};
 use crate::cli::inspect::status::clean;
-use crate::cli::terminal::output::{note, say};
+use crate::cli::terminal::output::{note, say, say_lines};
 use crate::cluster::MemberName;
 use crate::server::{Family, Variables};
 
@@ -152,7 +152,7 @@ impl Database {
             return Err(server_refused(clean(&text)).into());
         }
         say(clean(&format!("Server:  PostgreSQL {}, database {database}", self.version)))?;
-        say(
+        say_lines(
             "\nEach database of the source becomes a schema there. Existing tables are not changed.\n\
              The member stores the log and votes, as a witness does. It is never promoted.",
         )?;

@@ -15,7 +15,7 @@ use super::plan::{Needs, Plan, SourceSettings};
 use super::{HostArgs, files, gtid_trial, left_settings, list, server_refused, socket_unit};
 use crate::cli::inspect::doctor::CHECKING;
 use crate::cli::inspect::status::clean;
-use crate::cli::terminal::output::{note, say, with_progress};
+use crate::cli::terminal::output::{note, say, say_lines, with_progress};
 use crate::cluster::MemberName;
 use crate::doctor::{self, FormatChange, Role, Verdict};
 use crate::explain::{Code, Coded};
@@ -110,7 +110,7 @@ impl Preparation {
         }
         list("Warnings", &plan.warnings)?;
         if self.replica_binlog {
-            say(
+            say_lines(
                 "\nAs a replica, this server will write what it applies to its binlog (replica_binlog = true), for \
                  native replicas and CDC tools.\n  That makes it apply several times more slowly, and uses disk \
                  space. If you will have no such readers, pass --replica-binlog false.",

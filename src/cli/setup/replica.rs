@@ -10,7 +10,7 @@ use super::prepare::{Member, Preparation};
 use super::url::ServerUrl;
 use super::{HostArgs, accounts, config_text, confirm, server_refused, startup};
 use crate::cli::inspect::status::clean;
-use crate::cli::terminal::output::say;
+use crate::cli::terminal::output::{say, say_lines};
 use crate::server::{self, Session};
 
 /// Logs in to a server that is not a member yet.
@@ -45,7 +45,7 @@ impl Replica {
         preparation.show(user)?;
         let others = accounts::others(&mut admin.session, user).await?;
         if !others.is_empty() {
-            say(format!(
+            say_lines(format!(
                 "\nThis server has accounts of its own: {}\n  \
                  Those that the source also has get the source's password and grants. The others are kept.\n  \
                  Drop those here with sql_log_bin=0. Otherwise, once this server is the source, replicas that \
@@ -53,7 +53,7 @@ impl Replica {
                 clean(&others.join(", "))
             ))?;
         }
-        say("\nThe server becomes read-only, and gets the source's data and accounts.")?;
+        say_lines("\nThe server becomes read-only, and gets the source's data and accounts.")?;
         let confirmed = user_data(&mut admin.session).await?;
         if !confirmed.is_empty() {
             say(format!(

@@ -8,7 +8,7 @@ use serde::de::IgnoredAny;
 
 use crate::cli::client::api::{Api, CoordinatorAddress};
 use crate::cli::inspect::status;
-use crate::cli::terminal::output::say;
+use crate::cli::terminal::output::say_lines;
 use crate::coordinator::{Extras, MemberExtras, MemberStatus, Status};
 use crate::explain::{Code, Coded};
 
@@ -60,12 +60,15 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
             Durability::Quorum => more.not_relaxed.is_none(),
         });
         if is_done || began.elapsed() >= within {
-            let text = format!("durability: {}", describe(&status, &extras).join("\n"));
+            let lines = describe(&status, &extras);
             if !is_done && args.setting == Some(Setting::Local) {
-                let text = format!("the setting is stored, but has not taken effect yet. {text}");
+                let text = format!(
+                    "the setting is stored, but has not taken effect yet. durability: {}",
+                    lines.join("; ")
+                );
                 return Err(Coded::new(Code::POWER_LOSS, text).into());
             }
-            say(text)?;
+            say_lines(format!("durability: {}", lines.join("\n")))?;
             return Ok(ExitCode::SUCCESS);
         }
         std::thread::sleep(POLL);

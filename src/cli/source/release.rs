@@ -16,7 +16,7 @@ use self::check::claim_source;
 use crate::apply::Role;
 use crate::cli::terminal::confirm::confirmed;
 use crate::cli::terminal::default_config;
-use crate::cli::terminal::output::{note, say};
+use crate::cli::terminal::output::{note, say, say_lines};
 use crate::explain::{Code, Coded};
 use crate::server::{self, CommitGate, Session, scheduled_events};
 
@@ -74,7 +74,7 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
             false => return Err(Coded::new(Code::POWER_LOSS, text).into()),
         }
     }
-    say(format!(
+    say_lines(format!(
         "Releasing {name} ({}:{}) switches semi-sync and read_only off. You give up:\n\
          - quorum commit: waiting and later COMMITs return OK and exist only on this server until they \
          are shipped;\n\
@@ -99,7 +99,7 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     }
     runtime.block_on(release(server, session, crate::agent::scheduler_ran(&agent.data_dir)))?;
     crate::cli::setup::startup::set_on_this_host(&file, false);
-    say(format!(
+    say_lines(format!(
         "{name} is writable, and its COMMITs do not wait. When the cluster is back, it keeps this source and \
          catches up in observe mode; keep the binlogs until then.\n\
          If the server's option file sets read_only or enables semi-sync, a restart brings that back."

@@ -9,6 +9,7 @@ use plimsoll_node::config::Config;
 
 use super::{Args, PATIENCE, Report, examine_one, has_mend, server_of};
 use crate::cli::terminal::confirm::confirmed;
+use crate::cli::terminal::escape;
 use crate::doctor::{self, Facts, Finding, FormatChange, Role};
 use crate::explain::{Code, Coded};
 use crate::server::Session;
@@ -86,7 +87,7 @@ pub(super) fn agreed(args: &Args, member: &str, statements: &[String]) -> anyhow
     let mut out = std::io::stderr();
     writeln!(out, "{member}: these statements fix it:")?;
     for statement in statements {
-        writeln!(out, "    {statement};")?;
+        writeln!(out, "    {};", escape::line(statement))?;
     }
     Ok(args.yes || confirmed(&format!("Run them at the server of {member}?"))?)
 }

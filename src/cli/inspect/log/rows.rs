@@ -8,6 +8,7 @@ use wal::{Body, Epoch, LogReader, Lsn, Record, Transaction};
 use super::line;
 use crate::changes::statement::is_dml;
 use crate::changes::{Change, Changes, Dialect, Envelope, Error, Operation, RowChange};
+use crate::cli::terminal::escape;
 use crate::feed;
 use crate::token::Token;
 
@@ -96,7 +97,7 @@ impl Printer {
                 let wrong = serde_json::json!({ "lsn": lsn, "code": code, "error": error });
                 match json {
                     true => writeln!(out, "{wrong}")?,
-                    false => writeln!(out, "  {code}: {error}")?,
+                    false => writeln!(out, "  {code}: {}", escape::line(error))?,
                 }
                 Ok(())
             }
@@ -151,7 +152,7 @@ fn texts(out: &mut impl Write, changes: Changes) -> io::Result<Result<(), Error>
             Ok(Change::Statement { database, text, event }) => {
                 let kind = if is_dml(&text, &event) { "statement" } else { "ddl" };
                 let text = crate::changes::credentials::hide(&text, &event);
-                writeln!(out, "  {kind} {database:?} {}", serde_json::json!(text))?;
+                writeln!(out, "  {kind} {database:?} {}", escape::line(serde_json::json!(text)))?;
             }
             Err(error) => return Ok(Err(error)),
         }
@@ -166,11 +167,11 @@ fn write_row(out: &mut impl Write, row: &RowChange) -> io::Result<()> {
         Operation::Delete => "delete",
         Operation::Ddl => "ddl",
     };
-    write!(out, "  {verb} {}", row.table.display())?;
+    write!(out, "  {verb} {}", escape::line(row.table.display()))?;
     for (image, between) in [(&row.before, ""), (&row.after, " ->")] {
         if let Some(image) = image {
             let between = if row.before.is_some() { between } else { "" };
-            write!(out, "{between} {}", serde_json::to_string(image)?)?;
+            write!(out, "{between} {}", escape::line(serde_json::to_string(image)?))?;
         }
     }
     writeln!(out)

@@ -8,6 +8,7 @@ use serde_json::json;
 use wal::LogReader;
 
 use super::line;
+use crate::cli::terminal::escape;
 use crate::explain::{Code, Coded};
 
 /// In lower case, without name quotes, and with single spaces: the server rewrites DROP TABLE before it logs it.
@@ -37,7 +38,7 @@ pub(super) fn find(
                     writeln!(out, "{object}")?;
                 } else {
                     line::write(out, frame.header().epoch, &record, false)?;
-                    writeln!(out, "  {}", json!(text))?;
+                    writeln!(out, "  {}", escape::line(json!(text)))?;
                 }
             }
         }

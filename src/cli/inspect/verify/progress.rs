@@ -6,6 +6,7 @@ use std::time::Instant;
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 
 use super::ledger::Verdict;
+use crate::cli::terminal::escape;
 use crate::cli::terminal::output::{PROGRESS_EVERY, note};
 
 /// Counts the rows compared. The bar is cleared when this is dropped.
@@ -50,7 +51,7 @@ impl Progress {
     }
 
     pub fn table(&self, name: &str) {
-        self.bar.set_message(name.to_owned());
+        self.bar.set_message(escape::line(name));
     }
 
     pub fn rows(&self, rows: u64) {

@@ -7,6 +7,7 @@ use serde::Serialize;
 use wal::Lsn;
 
 use super::ledger::Verdict;
+use crate::cli::terminal::escape;
 use crate::explain::Code;
 use crate::verify::{ObjectDifference, Presence};
 
@@ -78,6 +79,7 @@ impl Report {
         // Writing to a String cannot fail.
         for DefinitionReport { replica, difference } in &self.definitions {
             let ObjectDifference { kind, name, presence } = difference;
+            let name = escape::line(name);
             let _ = match presence {
                 Presence::Missing => writeln!(out, "DIFFERENT {replica}: {kind} {name} is missing"),
                 Presence::Extra => {
@@ -97,7 +99,7 @@ impl Report {
             self.table(&mut out, one);
         }
         for text in &self.unproven {
-            let _ = writeln!(out, "NOT PROVEN {text}");
+            let _ = writeln!(out, "NOT PROVEN {}", escape::line(text));
         }
         if self.postgres.len() < self.replicas.len() {
             out.push_str(NOT_COMPARED);
@@ -115,6 +117,7 @@ impl Report {
 
     fn table(&self, out: &mut String, one: &TableReport) {
         let TableReport { table, replica, verdict } = one;
+        let table = escape::line(table);
         let _ = match verdict {
             Verdict::Equal { .. } => Ok(()),
             Verdict::EqualLoosely { .. } => writeln!(
@@ -123,11 +126,11 @@ impl Report {
                  engine has no snapshots"
             ),
             Verdict::Unproven { why, .. } => {
-                writeln!(out, "NOT PROVEN {replica}: table {table}: {why}")
+                writeln!(out, "NOT PROVEN {replica}: table {table}: {}", escape::line(why))
             }
             Verdict::Different(found) => {
                 let (here, there) = (found.source_rows, found.replica_rows);
-                let rows = found.rows.iter().map(|row| format!("    {row}\n"));
+                let rows = found.rows.iter().map(|row| format!("    {}\n", escape::line(row)));
                 let mut rows: String = rows.collect();
                 if found.more_rows > 0 {
                     let _ = writeln!(rows, "    and {} more rows", found.more_rows);
@@ -143,7 +146,7 @@ impl Report {
                     out,
                     "DIFFERENT {replica}: table {table}, {}: {here} rows at the source, {there} at \
                      the replica\n{rows}",
-                    found.range
+                    escape::line(&found.range)
                 )
             }
         };
@@ -187,5 +190,5 @@ fn rows(verdict: &Verdict) -> Option<u64> {
 
 fn cut(text: &str) -> String {
     const SHOWN: usize = 120;
-    text.chars().take(SHOWN).collect()
+    escape::line(text.chars().take(SHOWN).collect::<String>())
 }

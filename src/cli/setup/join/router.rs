@@ -13,7 +13,7 @@ use crate::cli::setup::channel::{Channel, Offer, Request};
 use crate::cli::setup::files::{JOIN_KEY, Layout, SECRET, TOKEN, create_role_dir, edit_config};
 use crate::cli::setup::inherited::Inherited;
 use crate::cli::setup::{block_on, config_text, host_refused, invitation_refused};
-use crate::cli::terminal::output::say;
+use crate::cli::terminal::output::say_lines;
 
 /// As MySQL Router's.
 const DEFAULT_PORT: u16 = 6446;
@@ -50,7 +50,7 @@ pub(super) fn run(args: Args) -> anyhow::Result<ExitCode> {
         }
         (Some(_), _) => unchanged,
     };
-    say(said)?;
+    say_lines(said)?;
     Ok(ExitCode::SUCCESS)
 }
 

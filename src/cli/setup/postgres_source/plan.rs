@@ -268,7 +268,8 @@ impl Plan {
         let later: Vec<&str> =
             self.changes.iter().filter(|one| one.at_restart).map(|one| one.name).collect();
         if !later.is_empty() {
-            note(format!("\nRestart the server when it suits you, for {}.", later.join(" and ")));
+            note("");
+            note(format!("Restart the server when it suits you, for {}.", later.join(" and ")));
         }
         config_text::postgres_server(&self.config)
     }

@@ -17,7 +17,7 @@ use crate::cli::inspect::status::clean;
 use crate::cli::setup::address::Address;
 use crate::cli::setup::files::{Layout, PASSWORD, cannot};
 use crate::cli::setup::{confirm, host_refused, random_secret, server_refused};
-use crate::cli::terminal::output::{note, say};
+use crate::cli::terminal::output::{note, say, say_lines};
 
 pub(in crate::cli::setup) const NOT_MYSQL: &str = "this cluster's source is PostgreSQL, so a MySQL or MariaDB server, or a \
     PostgreSQL replica of one, cannot join it: pass --server postgres://..., --data-directory or --witness";
@@ -128,7 +128,7 @@ impl Standby {
     /// Shows the changes and asks, unless the flags answer.
     pub fn confirm(&self, yes: bool, overwrite: bool) -> anyhow::Result<()> {
         self.plan.show()?;
-        say(match (&self.replaced, &self.candidate) {
+        say_lines(match (&self.replaced, &self.candidate) {
             (None, _) => {
                 "\nThe standby keeps its data. From the agent's start on, it gets its WAL from the agent."
             }

@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::{Args, claim_source};
 use crate::cli::terminal::confirm::confirmed;
-use crate::cli::terminal::output::{note, say};
+use crate::cli::terminal::output::{note, say, say_lines};
 use crate::explain::{Code, Coded};
 use crate::wall_clock::Time;
 
@@ -34,7 +34,7 @@ pub(super) async fn run(
         Err(error) if error.kind == Kind::Down && was_primary && directory.is_running() => None,
         session => Some(session?),
     };
-    say(format!(
+    say_lines(format!(
         "Releasing {name} ({}:{}) empties synchronous_standby_names, and promotes the server if it has restarted \
          as a standby. You give up:\n\
          - quorum commit: waiting and later COMMITs succeed and exist only on this server until they are \
@@ -82,7 +82,7 @@ pub(super) async fn run(
                     directory, or run this again as root on its host";
         Coded::new(Code::RELEASE, text)
     })?;
-    say(format!(
+    say_lines(format!(
         "{name} is writable, and its COMMITs do not wait. When the cluster is back, it keeps this source and catches up \
          in observe mode.\n\
          Until then, its replication slots keep all new WAL, up to max_slot_wal_keep_size. If the agent stays away, drop \

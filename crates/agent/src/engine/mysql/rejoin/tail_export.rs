@@ -63,7 +63,7 @@ fn script(rest: &Rest, special: Special) -> Vec<u8> {
     .into_bytes();
     let dialect = match Dialect::of(&rest.format) {
         Ok(dialect) => dialect,
-        Err(error) => return [text, format!("-- {error}\n").into_bytes()].concat(),
+        Err(error) => return [text, comment(&error.to_string())].concat(),
     };
     let mut speaker = speaker(special);
     for transaction in &rest.transactions {
@@ -72,7 +72,7 @@ fn script(rest: &Rest, special: Special) -> Vec<u8> {
         // Writing to memory cannot fail.
         let _ = writeln!(text, "\n-- {name}, up to {}, {time}\nBEGIN;", transaction.end);
         if let Err(error) = say(transaction, dialect, &mut speaker, &mut text) {
-            let _ = writeln!(text, "-- the rest cannot be decoded: {error}");
+            text.extend(comment(&format!("the rest cannot be decoded: {error}")));
         }
         text.extend_from_slice(b"COMMIT;\n");
     }
@@ -89,10 +89,15 @@ fn say(
         let one = one?;
         match speaker.say(&one, dialect) {
             Ok(said) => text.extend_from_slice(&said.sql),
-            Err(unsaid) => drop(writeln!(text, "-- {unsaid}: {}", plain(&one))),
+            Err(unsaid) => text.extend(comment(&format!("{unsaid}: {}", plain(&one)))),
         }
     }
     Ok(())
+}
+
+/// A line break in a table's or column's name would end the comment, and make the rest of the name SQL.
+fn comment(text: &str) -> Vec<u8> {
+    format!("-- {}\n", text.replace(char::is_control, " ")).into_bytes()
 }
 
 /// On one line, for a person.
@@ -105,4 +110,12 @@ fn plain(one: &Numbered) -> String {
         Change::Statement { text, .. } => json!(text),
     }
     .to_string()
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_name_cannot_end_a_comment() {
+        assert_eq!(super::comment("table a\nDO 1;"), b"-- table a DO 1;\n");
+    }
 }
