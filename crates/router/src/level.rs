@@ -87,7 +87,20 @@ pub struct Wish {
     pub max_wait: Option<Duration>,
 }
 
+/// Marks a `request_token` in [`Wish::after`], because the released struct cannot get another field.
+const REQUEST: &str = "request ";
+
 impl Wish {
+    /// The value of `request_token`: untrusted text from an application's client, which must cause no error.
+    pub(crate) fn request_token(&self) -> Option<&str> {
+        self.after.as_deref()?.strip_prefix(REQUEST)
+    }
+
+    /// The value of `after`.
+    pub(crate) fn own_token(&self) -> Option<&str> {
+        self.after.as_deref().filter(|text| !text.starts_with(REQUEST))
+    }
+
     /// Reads `consistency=bounded=500ms after=TOKEN max_wait=200ms`: any of them, in any order, with white
     /// space between.
     ///
@@ -105,21 +118,30 @@ impl Wish {
 
     /// What it leaves out is as `wider` says: a statement's in its session.
     pub fn or(self, wider: Wish) -> Wish {
-        Wish {
-            level: self.level.or(wider.level),
-            after: self.after.or(wider.after),
-            max_wait: self.max_wait.or(wider.max_wait),
+        let max_wait = self.max_wait.or(wider.max_wait);
+        let has_request = self.request_token().or(wider.request_token()).is_some();
+        match self.own_token().or(wider.own_token()).filter(|_| has_request) {
+            // There is room for one token. A strong read covers both.
+            Some(own) => Wish { level: Some(Level::Strong), after: Some(own.to_owned()), max_wait },
+            None => Wish {
+                level: self.level.or(wider.level),
+                after: self.after.or(wider.after),
+                max_wait,
+            },
         }
     }
 
-    /// Adds one word: `consistency`, `after` or `max_wait`.
+    /// Adds one word: `consistency`, `after`, `request_token` or `max_wait`.
     ///
     /// # Errors
     /// A name or a value that is not understood; a name that was said before.
     pub fn say(&mut self, name: &str, value: &str) -> Result<(), BadWish> {
         let again = match name {
             "consistency" => self.level.replace(value.parse()?).is_some(),
-            "after" if value.is_empty() => return Err(BadWish::NoToken),
+            "after" if value.is_empty() || value.starts_with(REQUEST) => {
+                return Err(BadWish::NoToken);
+            }
+            "request_token" => self.after.replace([REQUEST, value].concat()).is_some(),
             "after" => self.after.replace(value.to_owned()).is_some(),
             "max_wait" => {
                 let bad = |why| BadWish::Duration { name: "max_wait", why };
@@ -149,7 +171,7 @@ pub enum BadWish {
     },
     /// No such word.
     #[error(
-        "{0:?} is not a valid option; use consistency=…, after=… or max_wait=…, without spaces around ="
+        "{0:?} is not a valid option; use consistency=…, after=…, request_token=… or max_wait=…, without spaces around ="
     )]
     Name(String),
     /// One word, two values.
@@ -167,7 +189,7 @@ pub enum BadWish {
     )]
     NotAlone,
     /// No such thing to show.
-    #[error("SHOW PLIMSOLL shows STATUS and TIMESTAMP, nothing else")]
+    #[error("SHOW PLIMSOLL shows STATUS, TIMESTAMP and GLOBAL TIMESTAMP, nothing else")]
     Show,
     /// `KILL USER`, `KILL QUERY ID`, or a value that is computed.
     #[error("KILL takes a connection id: a number, or an expression without stored functions")]

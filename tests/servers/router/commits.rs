@@ -95,6 +95,7 @@ async fn an_ok_needs_the_quorum(family: Family) -> Result<()> {
     let play = start(family).await?;
     let (source, router) = (play.source()?, play.router()?);
     all_hear(&router, 100, true).await?;
+    let token = http::token(&source.agent.http).await?;
     for name in ["s2-agent", "witness-1"] {
         play.signal(name, Signal::Kill).await?;
     }
@@ -131,7 +132,26 @@ async fn an_ok_needs_the_quorum(family: Family) -> Result<()> {
     })
     .await?;
     all_hear(&router, 300, true).await?;
+    every_level_is_served(&mut connect(&router).await?, &token, 1000).await?;
     play.end().await
+}
+
+/// Without agents. A statement that waited for them would outlast the test.
+async fn every_level_is_served(conn: &mut Conn, token: &str, id: u32) -> Result<()> {
+    conn.query_drop("SET plimsoll_max_wait = '1h'").await?;
+    conn.query_drop(format!("INSERT INTO d.t VALUES ({id})")).await?;
+    for scope in ["", "GLOBAL"] {
+        let shown = conn.query_drop(format!("SHOW PLIMSOLL {scope} TIMESTAMP")).await;
+        ensure!(shown.is_err(), "no token can cover the write");
+    }
+    let [after, request] = ["after", "request_token"].map(|name| format!("{name}={token}"));
+    for hint in ["consistency=strong", "consistency=bounded=1ms", &after, &request] {
+        for lock in ["", "FOR UPDATE"] {
+            let read = format!("/* plimsoll: {hint} */ SELECT id FROM d.t WHERE id = {id} {lock}");
+            ensure!(conn.query_first(&read).await? == Some(id), "{read}");
+        }
+    }
+    Ok(())
 }
 
 async fn observe_mode_needs_no_agent(family: Family) -> Result<()> {
@@ -151,12 +171,14 @@ async fn observe_mode_needs_no_agent(family: Family) -> Result<()> {
     let paused = pools::pause_replica(&play).await?;
     pools::writes_are_seen(&router, 0).await.context("in observe mode")?;
     paused.disconnect().await?;
+    let token = http::token(&source.agent.http).await?;
     for name in ["s1-agent", "s2-agent", "witness-1", "coordinator-1"] {
         play.signal(name, Signal::Kill).await?;
     }
     conn.query_drop("INSERT INTO d.t VALUES (61)").await?;
     ensure!(conn.query_first("SELECT COUNT(*) FROM d.t").await? == Some(61), "its own write");
     pools::writes_are_seen(&router, 2).await.context("without agents")?;
+    every_level_is_served(&mut conn, &token, 1000).await?;
     all_hear(&router, 100, true).await?;
     play.end().await
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use plimsoll_node::token::Token;
 use tokio::time::Instant;
 
-use super::{Fleet, Target};
+use super::{Fleet, Target, Unserved};
 
 /// Without an answer by then, a token stays as it is.
 const CLOSED_WITHIN: Duration = Duration::from_secs(5);
@@ -20,6 +20,20 @@ impl Fleet {
             .collect()
     }
 
+    /// What a read with this `request_token` must see: the token, and all but the most recent commits. `None` for a
+    /// token that is invalid or not known to be committed. Waiting for that one would block a pooled connection.
+    pub(crate) fn for_request(&self, text: &str) -> Option<Token> {
+        let token = self.check(text).ok()?;
+        let recent = &self.shared.state().picture.recent;
+        let timestamp = token.timestamp.max(recent.settled(Instant::now())?);
+        (Some(timestamp) <= recent.newest()).then_some(Token { timestamp, ..token })
+    }
+
+    /// A token for everything committed so far.
+    pub(crate) async fn latest(&self, deadline: Instant) -> Result<Option<Token>, Unserved> {
+        Ok(self.token(self.closed_since(Instant::now(), deadline).await?))
+    }
+
     /// The token, or one for everything committed so far if that is earlier.
     pub(crate) async fn at_most_now(&self, token: Token) -> Token {
         let now = Instant::now();
@@ -27,7 +41,7 @@ impl Fleet {
             let state = self.shared.state();
             state.picture.servers.values().filter_map(|known| known.standing(now)?.up_to).max()
         };
-        let can_ask = self.shared.shipper(now).is_some();
+        let can_ask = self.shared.shipper(now).is_some() && !self.log_is_stalled();
         if applied >= Some(token.timestamp) || !can_ask {
             return token;
         }

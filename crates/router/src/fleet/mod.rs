@@ -42,7 +42,7 @@
 //! knowledge would do for less, but never for more. If it cannot say, a timestamp is closed.
 //!
 //! *In observe mode* a COMMIT returns before it has a timestamp. The agent then closes H only after the log has
-//! caught up with the server, and gives no ceiling for the source.
+//! caught up with the server, and gives no ceiling for the source. If the log is behind, the source serves the read.
 //!
 //! Does not: connect to servers, know sessions or SQL, or decide who is source.
 
@@ -61,6 +61,7 @@ mod names;
 mod observed;
 mod picture;
 mod reading;
+mod recent;
 mod route;
 mod search;
 mod server;
@@ -161,6 +162,7 @@ impl Shared {
 
     fn named(&self, names: Vec<(Timestamp, Gtid)>) {
         self.change(|state, now| {
+            state.picture.recent.note(names.iter().map(|(timestamp, _)| *timestamp).max(), now);
             state.names.add(names);
             state.picture.acknowledged.resolve(|gtid| state.names.get(gtid));
             state.picture.time_replicas(now);

@@ -21,6 +21,7 @@ use super::Unserved;
 use super::acknowledged::Acknowledged;
 use super::delay::ApplyDelay;
 use super::observed::Observed;
+use super::recent::Recent;
 use super::server::{NO_LIFE, Server, Sight, Target};
 use super::status::{Role, ServerStatus};
 
@@ -174,6 +175,7 @@ pub(super) struct Picture {
     pub servers: BTreeMap<MemberName, Known>,
     pub observed: Observed,
     pub acknowledged: Acknowledged,
+    pub recent: Recent,
     /// The newest epoch in which a write was acknowledged. An older source lacks that write.
     acknowledged_in: Option<Epoch>,
     /// When the first server was heard to show what.
@@ -195,6 +197,7 @@ impl Picture {
             servers,
             observed: Observed::default(),
             acknowledged: Acknowledged::default(),
+            recent: Recent::default(),
             acknowledged_in: None,
             shown,
             coordinators,
@@ -207,6 +210,7 @@ impl Picture {
         let recreated = self.cluster.replace(cluster).is_some_and(|before| before != cluster);
         if recreated {
             (self.acknowledged, self.acknowledged_in) = (Acknowledged::default(), None);
+            self.recent = Recent::default();
             for known in self.servers.values_mut() {
                 (known.delay, known.returned) = (ApplyDelay::default(), None);
             }
@@ -322,6 +326,7 @@ impl Picture {
         {
             self.shown.note(up_to, now);
         }
+        self.recent.note(standing.up_to.max(standing.ceiling.filter(|_| standing.source)), now);
         if standing.epoch == self.epoch {
             self.observed.heard(name, &standing, known.is_observing());
         }

@@ -21,8 +21,6 @@ pub(crate) struct Requirement {
     pub seen: Seen,
     /// Also every write that this router has acknowledged.
     pub acknowledged: bool,
-    /// The source has all of that, even if its agent cannot prove it.
-    pub source_suffices: bool,
 }
 
 impl Requirement {
@@ -42,11 +40,11 @@ impl Fleet {
         requirement: &Requirement,
         deadline: Instant,
     ) -> Result<Option<Reading>, Unserved> {
-        if !requirement.source_suffices || !self.is_observing() {
-            return self.run(requirement.need, requirement.search(deadline)).await.map(Some);
+        if !self.is_observing() {
+            return self.proven_reader(requirement, deadline).await.map(Some);
         }
         let Some(deadline) = self.observed_deadline(deadline) else { return Ok(None) };
-        let found = self.run(requirement.need, requirement.search(deadline)).await;
+        let found = self.proven_reader(requirement, deadline).await;
         if found.is_err() {
             self.shared.state().picture.acknowledged.note_timeout();
             // The answer ends the detour. The closer asks until it has one.
@@ -55,7 +53,28 @@ impl Fleet {
         Ok(found.ok())
     }
 
-    /// Until when a read that the source can serve without proof may wait for the log. `None`: not at all.
+    /// A server whose agent confirms that it meets the requirement, also in observe mode.
+    pub(crate) async fn proven_reader(
+        &self,
+        requirement: &Requirement,
+        deadline: Instant,
+    ) -> Result<Reading, Unserved> {
+        self.run(requirement.need, requirement.search(deadline)).await
+    }
+
+    /// Waits until the source may serve a read that no other server can.
+    pub(crate) async fn wait_at_source(
+        &self,
+        need: Need,
+        deadline: Instant,
+    ) -> Result<(), Unserved> {
+        let Some(deadline) = self.observed_deadline(deadline) else { return Ok(()) };
+        let shown = self.shown_by_source(need, deadline).await;
+        if self.is_observing() { Ok(()) } else { shown }
+    }
+
+    /// Until when a statement may wait for the log. `None`: not at all. In observe mode the source has every write
+    /// and is not replaced automatically, so it can serve every level without the log.
     pub(crate) fn observed_deadline(&self, deadline: Instant) -> Option<Instant> {
         let (state, now) = (self.shared.state(), Instant::now());
         if state.picture.observed.source().is_none() {

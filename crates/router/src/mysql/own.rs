@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use mysql_common::constants::CapabilityFlags;
+use tokio::time::Instant;
 
 use super::answer::Expected;
 use super::catalog::CACHED_FOR;
@@ -25,7 +26,7 @@ use crate::statement::{Facts, Own};
 /// The columns of a request's result.
 pub fn columns(request: &Request) -> &'static [&'static str] {
     match request {
-        Request::Timestamp => &["plimsoll_timestamp"],
+        Request::Timestamp | Request::GlobalTimestamp => &["plimsoll_timestamp"],
         Request::Status => &["Variable_name", "Value"],
         Request::Set(_) | Request::Kill(..) | Request::KillAtSource(_) => &[],
     }
@@ -58,6 +59,7 @@ impl Session {
     ) -> Result<(), Stopped> {
         let rows = match &request {
             Request::Timestamp => vec![vec![self.token().await?]],
+            Request::GlobalTimestamp => vec![vec![self.global_token().await?]],
             Request::Status => self.told().await,
             Request::Set(set) => return self.set_own(command, set, parameters).await,
             Request::Kill(mode, id) => {
@@ -116,8 +118,23 @@ impl Session {
         Box::pin(self.at_home(&mut command, &Errand::new(Expected::Results))).await.map(drop)
     }
 
+    /// While a released source's writes cannot reach the log, no token will come.
+    fn token_deadline(&self) -> Instant {
+        if self.shared.fleet.log_is_stalled() {
+            Instant::now()
+        } else {
+            self.deadline(&Wish::default())
+        }
+    }
+
+    async fn global_token(&mut self) -> Result<String, Error> {
+        let (fleet, deadline) = (self.shared.fleet.clone(), self.token_deadline());
+        let token = self.interruptible().wait(fleet.latest(deadline)).await??;
+        Ok(token.map(|token| token.to_string()).unwrap_or_default())
+    }
+
     async fn token(&mut self) -> Result<String, Error> {
-        let (fleet, deadline) = (self.shared.fleet.clone(), self.deadline(&Wish::default()));
+        let (fleet, deadline) = (self.shared.fleet.clone(), self.token_deadline());
         self.reads.limit_given(&fleet).await;
         let token = self.interruptible().wait(self.reads.token(&fleet, deadline)).await??;
         Ok(token.map(|token| token.to_string()).unwrap_or_default())

@@ -21,6 +21,8 @@ pub enum Request {
     Status,
     /// `SHOW PLIMSOLL TIMESTAMP`
     Timestamp,
+    /// `SHOW PLIMSOLL GLOBAL TIMESTAMP`
+    GlobalTimestamp,
     /// A SET with at least one `plimsoll_…` variable.
     Set(Assignments),
     /// `KILL [HARD | SOFT] [QUERY | CONNECTION] expression`
@@ -71,6 +73,9 @@ pub fn parse(sql: &[u8], facts: &Facts) -> Option<Request> {
         return match statement(lexer)?.get(2..)? {
             [(what, _)] if what.is("STATUS") => Some(Request::Status),
             [(what, _)] if what.is("TIMESTAMP") => Some(Request::Timestamp),
+            [(scope, _), (what, _)] if scope.is("GLOBAL") && what.is("TIMESTAMP") => {
+                Some(Request::GlobalTimestamp)
+            }
             _ => None,
         };
     }
@@ -208,7 +213,7 @@ impl Request {
         match self {
             Request::Set(set) => set.own.iter().filter(|(_, value)| value.is_none()).count(),
             Request::Kill(_, sql) | Request::KillAtSource(sql) => sql.0.len().saturating_sub(1),
-            Request::Status | Request::Timestamp => 0,
+            Request::Status | Request::Timestamp | Request::GlobalTimestamp => 0,
         }
     }
 }

@@ -9,6 +9,9 @@ use super::error::Error;
 use crate::fleet::{Fleet, Need, Requirement, Seen, Target, Unserved};
 use crate::level::{BadWish, Level, Wish};
 
+/// The `request_token` of a statement that runs outside any request.
+const NO_REQUEST: &str = "none";
+
 /// A session's knowledge of time.
 #[derive(Debug, Default)]
 pub struct Reads {
@@ -108,12 +111,21 @@ impl Reads {
         matches!(wish.level.unwrap_or(self.level()), Level::Session | Level::Strong)
     }
 
-    /// Whether the session's own connection at the source satisfies this read without any proof.
-    fn source_suffices(&self, wish: &Wish) -> bool {
-        let level = wish.level.unwrap_or(self.level());
-        matches!(level, Level::Session | Level::Eventual)
-            && self.given.is_none()
-            && wish.after.is_none()
+    /// A read's level, and the newest token that it was given.
+    fn demand(&self, wish: &Wish, fleet: &Fleet) -> Result<(Level, Option<Token>), Unserved> {
+        let chosen = wish.level.or(self.level);
+        let level = chosen.unwrap_or(self.default_level);
+        let Some(text) = wish.request_token() else {
+            let said = wish.after.as_ref().map(|text| fleet.check(text)).transpose()?;
+            return Ok((level, later(self.given, said)));
+        };
+        let is_default = chosen.is_none() && matches!(level, Level::Session | Level::Strong);
+        Ok(match fleet.for_request(text) {
+            Some(token) if is_default => (Level::Session, later(self.given, Some(token))),
+            Some(token) => (level, later(self.given, Some(token))),
+            None if text == NO_REQUEST && !is_default => (level, self.given),
+            None => (Level::Strong, self.given),
+        })
     }
 
     /// What the next read must see. In observe mode the `deadline` may become earlier, and `None` sends the read to
@@ -127,26 +139,22 @@ impl Reads {
         fleet: &Fleet,
         deadline: &mut Instant,
     ) -> Result<Option<Requirement>, Error> {
-        let source_suffices = self.source_suffices(wish);
-        if source_suffices {
-            let Some(sooner) = fleet.observed_deadline(*deadline) else { return Ok(None) };
-            *deadline = sooner;
-        }
-        let (need, seen) = self.need(wish, fleet, *deadline).await?;
-        let acknowledged = wish.level.unwrap_or(self.level()) == Level::Session;
-        Ok(Some(Requirement { need, seen, acknowledged, source_suffices }))
+        let (level, given) = self.demand(wish, fleet)?;
+        let Some(sooner) = fleet.observed_deadline(*deadline) else { return Ok(None) };
+        *deadline = sooner;
+        let (need, seen) = self.need(level, given, fleet, *deadline).await?;
+        Ok(Some(Requirement { need, seen, acknowledged: level == Level::Session }))
     }
 
     async fn need(
         &mut self,
-        wish: &Wish,
+        level: Level,
+        given: Option<Token>,
         fleet: &Fleet,
         deadline: Instant,
     ) -> Result<(Need, Seen), Error> {
-        let said = wish.after.as_ref().map(|text| fleet.check(text)).transpose()?;
-        let given = later(self.given, said);
         let after = |token: Option<Token>| token.map_or(Need::Any, |t| Need::After(t.timestamp));
-        Ok(match wish.level.unwrap_or(self.level()) {
+        Ok(match level {
             Level::Strong => (Need::Strong, Seen::default()),
             Level::Session => match self.own(fleet, deadline).await {
                 Ok(own) => (after(later(own, given)), self.seen.clone()),
@@ -167,8 +175,7 @@ impl Reads {
     /// # Errors
     /// A token that is none.
     pub fn need_at_source(&self, wish: &Wish, fleet: &Fleet) -> Result<Need, Unserved> {
-        let said = wish.after.as_ref().map(|text| fleet.check(text)).transpose()?;
-        Ok(match (wish.level.unwrap_or(self.level()), later(self.given, said)) {
+        Ok(match self.demand(wish, fleet)? {
             (Level::Strong, _) | (Level::Bounded(_), Some(_)) => Need::Strong,
             (Level::Bounded(age), None) => Need::Within(age),
             (_, Some(token)) => Need::After(token.timestamp),

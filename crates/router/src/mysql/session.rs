@@ -241,12 +241,8 @@ impl Session {
     /// What becomes of some SQL, with what its attributes wish.
     pub(super) fn judge(&self, sql: &[u8], said: Wish) -> Result<Verdict, Error> {
         let mut verdict = classify(sql, &self.facts)?;
-        let Wish { level, after, max_wait } = said;
-        let wish = &mut verdict.wish;
-        wish.level = wish.level.take().or(level);
-        wish.after = wish.after.take().or(after);
-        wish.max_wait = wish.max_wait.or(max_wait);
-        if let Some(token) = &wish.after {
+        verdict.wish = verdict.wish.or(said);
+        if let Some(token) = verdict.wish.own_token() {
             // A write waits for nothing; but what it is to follow must be here.
             self.shared.fleet.check(token)?;
         }
@@ -301,7 +297,7 @@ impl Session {
         match self.reads.need_at_source(wish, fleet)? {
             Need::Any => Ok(()),
             need => {
-                let shown = fleet.shown_by_source(need, self.deadline(wish));
+                let shown = fleet.wait_at_source(need, self.deadline(wish));
                 Ok(self.interruptible().wait(shown).await??)
             }
         }

@@ -103,17 +103,15 @@ impl Api {
             (_, None) => Need::Any,
         };
         let (seen, acknowledged) = (Seen::default(), level == Level::Session);
-        let source_suffices = acknowledged && need == Need::Any;
-        let required = Requirement { need, seen, acknowledged, source_suffices };
+        let required = Requirement { need, seen, acknowledged };
         loop {
             let routed = self.fleet.route(&required, deadline).await?;
             if let Some(reading) = routed.or_else(|| self.fleet.observed_reader()) {
                 return Ok(reading);
             }
             // In observe mode, with a source that has just failed: a replica may be fresh, or the source come back.
-            let proven = Requirement { source_suffices: false, ..required.clone() };
-            match self.fleet.route(&proven, deadline.min(Instant::now() + PAUSE)).await {
-                Ok(Some(reading)) => return Ok(reading),
+            match self.fleet.proven_reader(&required, deadline.min(Instant::now() + PAUSE)).await {
+                Ok(reading) => return Ok(reading),
                 Err(error) if Instant::now() >= deadline => return Err(error.into()),
                 _ => {}
             }

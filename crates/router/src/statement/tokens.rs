@@ -55,8 +55,12 @@ impl<'a> Tokens<'a> {
         let Some((start, wish)) = comment.trim_ascii().split_at_checked(HINT.len()) else { return };
         if start.eq_ignore_ascii_case(HINT) {
             let hint = Wish::parse(&String::from_utf8_lossy(wish));
-            let twice = || Err(BadWish::Twice("the hint".to_owned()));
-            self.hint = Some(if self.hint.is_some() { twice() } else { hint });
+            self.hint = Some(match self.hint.take() {
+                None => hint,
+                // Middleware puts its hint before a statement that may have its own.
+                Some(Ok(first)) if first.request_token().is_some() => hint.map(|own| own.or(first)),
+                Some(_) => Err(BadWish::Twice("the hint".to_owned())),
+            });
         }
     }
 

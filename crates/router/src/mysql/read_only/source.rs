@@ -81,7 +81,7 @@ impl Session {
         let fleet = self.shared.fleet.clone();
         let need = self.reads.need_at_source(wish, &fleet)?;
         if need != Need::Any {
-            fleet.shown_by_source(need, self.deadline(wish)).await?;
+            fleet.wait_at_source(need, self.deadline(wish)).await?;
         }
         let savepoints = self.read_only.open.as_ref().and_then(|open| open.savepoints.clone());
         self.start_at_source(START, &savepoints.unwrap_or_default()).await?;
