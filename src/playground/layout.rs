@@ -39,6 +39,7 @@ pub struct Layout {
     /// The cluster starts in observe mode.
     pub observe: bool,
     pub quorum_durability: bool,
+    pub strong_routers: bool,
     /// `cluster.encryption` is on.
     pub encrypt: bool,
     /// Lines for every server's option file.
@@ -177,6 +178,7 @@ impl Layout {
             bare: start.bare,
             observe: start.observe,
             quorum_durability: start.durability == "quorum",
+            strong_routers: start.consistency == "strong",
             encrypt: start.encrypt,
             server_options: start.server_option.clone(),
             agent_options: start.agent_option.clone(),

@@ -136,8 +136,9 @@ pub fn coordinator(layout: &Layout, own: &Coordinator) -> String {
 pub fn router(layout: &Layout, index: usize) -> String {
     format!(
         "{cluster}{OPEN}[router]\nlisten = {listen}\nhttp = {monitoring}\ncoordinators = [{coordinators}]\n\
-         users = [{{ name = {user}, password_file = \"{PLAYER_FILE}\" }}]\nquery = {{ http = {http} }}\n",
+         {level}users = [{{ name = {user}, password_file = \"{PLAYER_FILE}\" }}]\nquery = {{ http = {http} }}\n",
         cluster = cluster(layout),
+        level = if layout.strong_routers { "consistency = \"strong\"\n" } else { "" },
         listen = quoted(&layout.routers[index].listen.to_string()),
         http = quoted(&layout.routers[index].http.to_string()),
         monitoring = quoted(&layout.routers[index].monitoring.to_string()),

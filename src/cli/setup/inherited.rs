@@ -15,7 +15,7 @@ const CLUSTER_CA: &str = "tls-cluster-ca.pem";
 const HTTP_CA: &str = "tls-http-ca.pem";
 const CLIENT_CA: &str = "tls-http-client-ca.pem";
 pub(super) const SERVER_CA: &str = "tls-server-ca.pem";
-const READ_TOKEN: &str = "http-read-token";
+pub(super) const READ_TOKEN: &str = "http-read-token";
 const ARCHIVE_CREDENTIALS: &str = "archive-credentials";
 /// All that may be written beside the configuration.
 pub(super) const FILES: [&str; 10] = [

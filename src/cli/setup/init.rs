@@ -8,6 +8,7 @@ use super::address::Address;
 use super::config_text::{self, Host, Keys};
 use super::coordinator_table::{DEFAULT_PORT, Ports};
 use super::files::{Layout, PASSWORD, SECRET, TOKEN};
+use super::inherited::READ_TOKEN;
 use super::login::{Admin, is_same_server};
 use super::postgres_source::local_server::LocalServer;
 use super::postgres_source::source::{self, NewSource};
@@ -17,7 +18,7 @@ use super::prepare::{Member, Preparation};
 use super::url::ServerUrl;
 use super::{HostArgs, accounts, confirm, first_port, host_refused, random_secret, server_refused};
 use crate::cli::terminal::failure::Usage;
-use crate::cli::terminal::output::say;
+use crate::cli::terminal::output::{say, say_lines};
 use crate::cluster::MemberName;
 use crate::server;
 
@@ -71,7 +72,7 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
         say(format!("{} is already set up; nothing was changed.", layout.config.display()))?;
     } else {
         super::block_on(init(&args, &url, &layout))?;
-        say(format!("\nWrote {}. The cluster is in observe mode.", layout.config.display()))?;
+        say_lines(format!("\nWrote {}. The cluster is in observe mode.", layout.config.display()))?;
     }
     let start = layout.start_command();
     say(format!("Start Plimsoll with {start}. Then add hosts with `plimsoll invite`."))?;
@@ -152,7 +153,7 @@ async fn init_mysql(
         &server.option_file.path,
         server.replica_binlog,
     );
-    write_config(ports, host, layout, table)
+    write_config(ports, host, layout, table, String::new())
 }
 
 async fn init_postgres(
@@ -173,7 +174,9 @@ async fn init_postgres(
     let _lock = layout.create(true)?;
     source.apply().await?;
     let table = source.finish(&keep_secrets(layout)?).await?;
-    write_config(ports, host, layout, table)
+    // Without a router, applications ask the agents for roles and timestamps.
+    layout.keep_secret(READ_TOKEN, random_secret)?;
+    write_config(ports, host, layout, table, format!("read_token_file = \"{READ_TOKEN}\"\n"))
 }
 
 /// Checks the directories and ports, and prints who this member is.
@@ -195,19 +198,20 @@ fn keep_secrets(layout: &Layout) -> anyhow::Result<String> {
     layout.keep_secret(PASSWORD, accounts::new_password)
 }
 
-/// `server` is the table for the agent's server.
+/// `server` is the table for the agent's server, and `http` has further lines for `[http]`.
 fn write_config(
     ports: Ports,
     host: &Host<'_>,
     layout: &Layout,
     server: String,
+    http: String,
 ) -> anyhow::Result<()> {
     let coordinator = host.address.with_port(ports.first);
     let text = [
         host.agent(
             &layout.agent_dir(),
             &[coordinator],
-            &Keys::new(plimsoll_node::config::Encryption::Required),
+            &Keys { http, ..Keys::new(plimsoll_node::config::Encryption::Required) },
         ),
         server,
         ports.first_table(host, &layout.coordinator_dir()),

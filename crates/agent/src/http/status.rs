@@ -115,7 +115,8 @@ pub(super) async fn role(
         && (state.serves_reads() || state.observing && state.writable)
         && !state.gone
         && !state.stuck
-        && !state.shuts_down;
+        && !state.shuts_down
+        && state.drains_until.is_none_or(|until| until < tokio::time::Instant::now());
     let status = if right && alive { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
     (status, Json(json!({ "role": state.role, "state": state.phase }))).into_response()
 }

@@ -61,6 +61,7 @@ impl Shared {
             gone: false,
             stuck: false,
             shuts_down: false,
+            drains_until: None,
             unfit: None,
             seeding: None,
             postgres: None,
@@ -200,7 +201,7 @@ impl Shared {
         self.change(|state| {
             (state.gone, state.stuck, state.unfit) = (false, false, None);
             (state.former, state.goes_on) = (false, None);
-            state.event_scheduler = None;
+            (state.event_scheduler, state.drains_until) = (None, None);
             (state.observing, state.commits, state.acknowledges) = (false, None, true);
             (state.bypassed, state.shuts_down, state.migrating) = (false, false, false);
             (state.release_mark, state.cannot_start, state.writable) = (None, false, false);

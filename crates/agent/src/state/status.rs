@@ -33,6 +33,9 @@ pub(crate) struct AgentState {
     /// A PostgreSQL source refuses logins, while its remaining clients still commit.
     #[serde(skip)]
     pub shuts_down: bool,
+    /// A switchover is about to shut this PostgreSQL source down. It expires, in case that is called off.
+    #[serde(skip)]
+    pub drains_until: Option<tokio::time::Instant>,
     /// At a replica: why its server could not be the source.
     pub unfit: Option<Coded>,
     /// Present while the server is being seeded.

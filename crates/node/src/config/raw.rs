@@ -80,7 +80,7 @@ pub(super) struct RawHttp {
     pub token_file: Option<PathBuf>,
     /// Environment variable with the token, instead of `token_file`.
     pub token_env: Option<String>,
-    /// File with a second token that allows only status and metrics, for monitoring and for viewing the
+    /// File with a second token that allows only status, metrics and timestamps, for monitoring and for viewing the
     /// dashboard. It has the format of `token_file`, and must differ from that token.
     pub read_token_file: Option<PathBuf>,
     /// Environment variable with the read-only token, instead of `read_token_file`.

@@ -8,18 +8,21 @@ use serde_json::Value;
 use crate::explain::Code;
 
 /// For all roles. A new route is refused until it is listed here.
-const ROUTES: [&str; 11] = [
+const ROUTES: [&str; 14] = [
     "/metrics",
     "/v1/access",
     "/v1/activity",
     "/v1/consumers",
     "/v1/events",
     "/v1/quorum",
+    "/v1/replica",
     "/v1/role",
     "/v1/status",
     "/v1/successors",
     "/v1/throttle",
     "/v1/timestamps",
+    "/v1/token",
+    "/v1/wait",
 ];
 
 /// Alarms that can quote a statement, a value, or the server's answer to either.

@@ -245,7 +245,7 @@ fn authorize(door: &Door, request: &Request) -> Result<Access, Coded> {
         return Err(Coded::new(Code::CROSS_SITE, reason));
     }
     if access == Access::ReadOnly && !only_reads {
-        let text = "the read-only token allows only status and metrics: use the token in [http] token_file";
+        let text = "the read-only token allows only status, metrics and timestamps: use the token in [http] token_file";
         return Err(Coded::new(Code::READ_ONLY_TOKEN, text));
     }
     Ok(access)

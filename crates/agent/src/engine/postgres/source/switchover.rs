@@ -23,8 +23,11 @@ const POLL: Duration = Duration::from_millis(50);
 const SLOW: Duration = Duration::from_millis(250);
 /// The shutdown checkpoint waits until logical replication clients have confirmed all changes. They get this long.
 const SUBSCRIBERS: Duration = Duration::from_secs(5);
+/// `/v1/role` fails for so long before the shutdown. Clients that poll it finish their writes, and hold back new ones.
+const DRAIN: Duration = Duration::from_millis(400);
 
-struct Shutdown {
+struct Shutdown<'a> {
+    parts: &'a SourceParts,
     server: Server,
     progress: Progress,
 }
@@ -36,7 +39,7 @@ pub(super) async fn hand_over(
     shipper: Shipper,
     progress: Progress,
 ) -> Result<(), Failure> {
-    let shutdown = Shutdown { server, progress };
+    let shutdown = Shutdown { parts: &parts, server, progress };
     if Box::pin(switchover::hand_over(&parts, shipper, &shutdown)).await? {
         sleep(SUCCESSOR).await;
     }
@@ -46,7 +49,7 @@ pub(super) async fn hand_over(
     }
 }
 
-impl Shutdown {
+impl Shutdown<'_> {
     /// Returns when the log has the shutdown checkpoint. The server exits only after it has archived all its WAL, and
     /// sent it to its native standbys. `decoders` are the processes that serve logical replication.
     async fn checkpoint_is_logged(&self, mut decoders: Vec<String>) {
@@ -73,7 +76,7 @@ impl Shutdown {
     }
 }
 
-impl Writes for Shutdown {
+impl Writes for Shutdown<'_> {
     async fn close(&self) -> Result<(), Failure> {
         let (server, _watching) = (&self.server, self.progress.reached.subscribe());
         // Before anything is stopped: it proves that the programs can be run.
@@ -81,6 +84,8 @@ impl Writes for Shutdown {
         // While clients still write, so that the shutdown has little left to flush.
         let session = Session::connect(server.config()).await?;
         session.checkpoint().await?;
+        self.parts.shared.change(|state| state.drains_until = Some(Instant::now() + 4 * DRAIN));
+        sleep(DRAIN).await;
         let sql =
             "SELECT active_pid FROM pg_replication_slots WHERE slot_type='logical' AND active";
         let decoders = session.column(sql).await?;
