@@ -16,6 +16,7 @@ mod data;
 mod delays;
 mod failover;
 mod group;
+mod header;
 mod host;
 mod lag;
 mod log;

@@ -61,10 +61,11 @@ pub async fn run(bench: Bench, report: &mut Report) -> Result<()> {
     report.compare(&median, SESSION, EVENTUAL, Aim::AtMost(1.05))?;
     report.compare(&median, STRONG, SESSION, Aim::None)?;
     report.compare(CPU, STRONG, SESSION, STRONG_AIM)?;
-    report.hold(ASKED, STRONG, Aim::AtMost(0.01))
+    report.hold(ASKED, STRONG, Aim::AtMost(0.01))?;
+    Box::pin(super::header::run(bench, report)).await
 }
 
-/// Only the two ratios that matter most. Both clusters start once, and take turns.
+/// Only the ratios that matter most. Both clusters start once, and take turns.
 ///
 /// # Errors
 /// As [`run`].
@@ -82,7 +83,8 @@ pub async fn targets(bench: Bench, report: &mut Report) -> Result<()> {
     native.end().await?;
     cluster.end().await?;
     report.compare(&format!("{AFTER}, p50"), OURS, NATIVE, OWN_WRITE_AIM)?;
-    report.compare(CPU, STRONG, SESSION, STRONG_AIM)
+    report.compare(CPU, STRONG, SESSION, STRONG_AIM)?;
+    Box::pin(super::header::run(bench, report)).await
 }
 
 async fn start_ours(bench: Bench, report: &mut Report) -> Result<Cluster> {
