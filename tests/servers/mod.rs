@@ -3,6 +3,7 @@
 mod adopt;
 mod alerts;
 mod all_disks_full;
+mod applications;
 mod appliers;
 mod archive;
 mod backlog;

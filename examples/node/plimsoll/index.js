@@ -1,26 +1,31 @@
-// Read-your-writes across Plimsoll routers, for Express applications that use mysql2.
+// Read-your-writes on a Plimsoll cluster. `plimsoll/mysql2`, `plimsoll/pg` and `plimsoll/knex` connect the drivers.
 'use strict';
 
 const { instrument, waitForToken } = require('./mysql');
-const { HEADER, Timestamp, requests } = require('./timestamp');
+const { withDefaults } = require('./options');
+const { HEADER, UNKNOWN, Timestamp, requests } = require('./timestamp');
 
 /** @import { IncomingMessage, ServerResponse } from 'node:http' */
 
 /**
- * Reads the token from each request, and adds the newest one to the response: `app.use(plimsoll.middleware(pool))`.
- * @param {...import('mysql2/promise').Pool} pools
+ * Reads the token from each request, and adds the newest one to the response: `app.use(plimsoll.middleware())`.
+ * @param {...(import('./options').Options | { getConnection: Function })} settings Options, and pools of plain mysql2.
  * @returns {(request: IncomingMessage, response: ServerResponse, next: () => void) => void}
  */
-function middleware(...pools) {
-  pools.forEach(instrument);
-  return (request, response, next) => {
-    const timestamp = new Timestamp(request.headers[HEADER.toLowerCase()]?.toString(), request.headers.cookie);
+function middleware(...settings) {
+  const options = withDefaults(Object.assign({}, ...settings.filter((one) => !('getConnection' in one))));
+  settings.filter((one) => 'getConnection' in one).forEach(instrument);
+  return ({ headers, method }, response, next) => {
+    const strong = headers['plimsoll-consistency'] === 'strong';
+    const header = headers[HEADER.toLowerCase()]?.toString();
+    const timestamp = new Timestamp(header, headers.cookie, { method, strong, options });
     // Node calls writeHead before the first byte of every response, including streams and error pages.
     const writeHead = response.writeHead.bind(response);
     response.writeHead = (status, /** @type {any[]} */ ...rest) => {
       if (typeof rest.at(-1) === 'object') setHeaders(response, rest.pop() ?? {});
-      if (timestamp.newest) response.setHeader(HEADER, timestamp.newest);
-      if (timestamp.cookie) response.appendHeader('Set-Cookie', timestamp.cookie);
+      const { token, cookies } = timestamp._respond();
+      if (token) response.setHeader(HEADER, token);
+      for (const cookie of cookies) response.appendHeader('Set-Cookie', cookie);
       return writeHead(status, rest[0]);
     };
     requests.run(timestamp, next);
@@ -43,15 +48,32 @@ function setHeaders(response, headers) {
  * @type {typeof fetch}
  */
 async function fetchWithToken(input, init) {
-  const timestamp = requests.getStore();
+  const timestamp = current();
   const request = new Request(input, init);
-  if (timestamp?.newest) request.headers.set(HEADER, timestamp.newest);
+  for (const [name, value] of Object.entries(timestamp.headers())) request.headers.set(name, value);
   const response = await fetch(request);
-  timestamp?.add(response.headers.get(HEADER));
+  timestamp.add(response.headers.get(HEADER));
   return response;
 }
 
-/** The running request's timestamp. Outside a request, an empty one. */
-const current = () => requests.getStore() ?? new Timestamp();
+/** The timestamp of the running request or scope. Elsewhere an empty one, and reads are strong. */
+const current = () => requests.getStore() ?? new Timestamp('', '', { strong: true });
 
-module.exports = { HEADER, middleware, fetch: fetchWithToken, current, waitForToken };
+/**
+ * Runs a background job, whose reads see the token's writes and its own. Without a token they are strong.
+ * @template T
+ * @param {string | null | undefined} token
+ * @param {() => T | PromiseLike<T>} job
+ * @returns {Promise<T>}
+ */
+async function scope(token, job) {
+  const timestamp = new Timestamp(token || UNKNOWN);
+  try {
+    return await requests.run(timestamp, async () => await job());
+  } finally {
+    const response = timestamp._respond();
+    if (timestamp._writes || response.token === UNKNOWN) current().add(response.token);
+  }
+}
+
+module.exports = { HEADER, middleware, fetch: fetchWithToken, current, scope, waitForToken };

@@ -1,11 +1,13 @@
-// The tokens of one HTTP request. schemas/token.md has their format.
+// What the reads of one request or job must see. schemas/token.md has the format of a token.
 'use strict';
 
 const { AsyncLocalStorage } = require('node:async_hooks');
+const { DEFAULTS } = require('./options');
 
 const HEADER = 'Plimsoll-Timestamp';
-const COOKIE = 'plimsoll_timestamp';
-/** Stands for a malformed or missing token. It sorts last and routers refuse it, so the next read is a strong one. */
+/** A browser's reads are strong for so long after a request that may have written. */
+const RECENT_SECONDS = 5;
+/** Stands for a malformed or missing token. It sorts last, and a read with it is a strong one. */
 const UNKNOWN = `a${'_'.repeat(27)}`;
 const TOKEN = /^a[A-Za-z0-9_-]{27}$/;
 
@@ -20,10 +22,25 @@ class Timestamp {
   #tokens = new Set();
   #newest = '';
   #received;
+  #options;
+  #strong;
+  /**
+   * Connections that have written and have no token for that yet, with the newest token before their write.
+   * @type {Map<object, string>}
+   */
+  #writers = new Map();
+  _writes = 0;
+  _began = performance.now();
+  /** A callback that still has this context may belong to another request. */
+  _responded = false;
 
-  constructor(header = '', cookies = '') {
-    const own = cookies.split(';').filter((cookie) => cookie.trim().startsWith(`${COOKIE}=`));
-    this.add([header, ...own.map((cookie) => cookie.slice(cookie.indexOf('=') + 1))].join());
+  constructor(header = '', cookies = '', { method = '', strong = false, options = DEFAULTS } = {}) {
+    const pairs = cookies.split(';').map((cookie) => cookie.trim().split('='));
+    const own = pairs.filter(([name]) => name === options.cookieName).map(([, value]) => value);
+    this.#options = options;
+    this._mayWriteUnseen = method !== '' && !options.safeMethods.includes(method);
+    this.#strong = strong || this._mayWriteUnseen || pairs.some(([name]) => name === `${options.cookieName}_recent`);
+    this.replace('', [header, ...own].join());
     this.#received = this.#newest;
   }
 
@@ -32,35 +49,91 @@ class Timestamp {
     return this.#newest;
   }
 
+  /** What a job passes to `scope`: the newest token, or a placeholder if that may not cover every write. */
+  get token() {
+    return this._isStrong ? UNKNOWN : this.#newest;
+  }
+
   /**
    * Takes untrusted, comma-separated tokens, such as the header in another service's response.
    * @param {string | null | undefined} header
    */
   add(header) {
-    const texts = (header ?? '').split(',').map((text) => text.trim());
-    const token = texts.map((text) => (text === '' || TOKEN.test(text) ? text : UNKNOWN)).reduce(newer);
-    this.#tokens.add(token);
-    this.#newest = newer(this.#newest, token);
+    const before = this.#newest;
+    this.replace('', header ?? '');
+    if (this.#newest !== before) this._writes += 1;
   }
 
   /**
-   * Replaces a token with that of a strong read.
+   * Replaces a token with one that covers all that it could stand for.
    * @param {string} unusable
    * @param {string} fresh
    */
   replace(unusable, fresh) {
+    const texts = fresh.split(',').map((text) => text.trim());
+    const token = texts.map((text) => (text === '' || TOKEN.test(text) ? text : UNKNOWN)).reduce(newer);
     this.#tokens.delete(unusable);
-    this.#newest = [...this.#tokens].reduce(newer, '');
-    this.add(fresh);
+    this.#tokens.add(token);
+    this.#newest = (unusable ? [...this.#tokens] : [this.#newest, token]).reduce(newer);
+  }
+
+  /**
+   * The headers for a request to another service.
+   * @returns {Record<string, string>}
+   */
+  headers() {
+    return {
+      ...(this.#newest && { [HEADER]: this.#newest }),
+      ...(this._isStrong && { 'Plimsoll-Consistency': 'strong' }),
+    };
   }
 
   /** Set only if the token changed, so that a slow read does not overwrite the cookie of a later write. */
   get cookie() {
-    return this.#newest === this.#received ? '' : `${COOKIE}=${this.#newest}; Path=/; HttpOnly; SameSite=Lax`;
+    const token = this.#newest || this.#unknown;
+    return token === this.#received ? '' : this.#cookie('', token);
+  }
+
+  /** The response's header and cookies. */
+  _respond() {
+    this._responded = true;
+    const recent = this.#unknown || this._writes ? `${this.#cookie('_recent', '1')}; Max-Age=${RECENT_SECONDS}` : '';
+    return { token: this.#unknown || this.#newest, cookies: [this.cookie, recent].filter(Boolean) };
+  }
+
+  get _isStrong() {
+    return this.#strong || this._responded || this.#writers.size > 0;
+  }
+
+  /** @param {object} writer */
+  _beginWrite(writer) {
+    if (!this.#writers.has(writer)) this.#writers.set(writer, this.#newest);
+  }
+
+  /**
+   * @param {object} writer
+   * @param {string} token It covers everything that was committed before the write, so it also ends a forged one.
+   */
+  _endWrite(writer, token) {
+    this.replace(this.#writers.get(writer) ?? '', token);
+    this.#writers.delete(writer);
+    this.#strong ||= token === UNKNOWN;
+    this._writes += 1;
+  }
+
+  /** The placeholder, if the request may have written something that no token covers. */
+  get #unknown() {
+    return this.#writers.size || (this._mayWriteUnseen && !this._writes) ? UNKNOWN : '';
+  }
+
+  /** @type {(suffix: string, value: string) => string} */
+  #cookie(suffix, value) {
+    const { cookieName, cookieDomain, cookieAttributes } = this.#options;
+    return `${cookieName}${suffix}=${value}; ${cookieAttributes}${cookieDomain && `; Domain=${cookieDomain}`}`;
   }
 }
 
 /** @type {AsyncLocalStorage<Timestamp>} */
 const requests = new AsyncLocalStorage();
 
-module.exports = { HEADER, UNKNOWN, Timestamp, requests };
+module.exports = { HEADER, UNKNOWN, Timestamp, order, requests };

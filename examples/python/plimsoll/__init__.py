@@ -1,11 +1,11 @@
-"""Read-your-writes for WSGI and ASGI applications: across routers with PyMySQL, or see `plimsoll.postgres`."""
+"""Read-your-writes on a Plimsoll cluster. `plimsoll.django`, `.sqlalchemy` and `.celery` connect those frameworks."""
 
 from typing import TYPE_CHECKING
 
 from .middleware import ASGIMiddleware, WSGIMiddleware
-from .timestamp import HEADER, Timestamp, current
+from .timestamp import HEADER, Options, Timestamp, current, scope
 
-__all__ = ["HEADER", "ASGIMiddleware", "Connection", "Timestamp", "WSGIMiddleware", "current"]
+__all__ = ["HEADER", "ASGIMiddleware", "Connection", "Options", "Timestamp", "WSGIMiddleware", "current", "scope"]
 
 if TYPE_CHECKING:
     from .mysql import Connection

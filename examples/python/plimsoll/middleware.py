@@ -6,7 +6,7 @@ from collections.abc import Awaitable, Callable, Iterable, Iterator, MutableMapp
 from contextvars import copy_context
 from typing import TYPE_CHECKING, Any
 
-from .timestamp import CURRENT, Timestamp
+from .timestamp import CURRENT, Options, Timestamp
 
 if TYPE_CHECKING:
     from _typeshed.wsgi import StartResponse, WSGIApplication, WSGIEnvironment
@@ -18,14 +18,24 @@ Send = Callable[[Message], Awaitable[None]]
 _ERROR_PAGE = b"Internal Server Error"
 
 
+def from_environ(environ: WSGIEnvironment, options: Options | None) -> Timestamp:
+    return Timestamp(
+        environ.get("HTTP_PLIMSOLL_TIMESTAMP", ""),
+        environ.get("HTTP_COOKIE", ""),
+        method=environ.get("REQUEST_METHOD", "GET"),
+        strong=environ.get("HTTP_PLIMSOLL_CONSISTENCY") == "strong",
+        options=options,
+    )
+
+
 class WSGIMiddleware:
     """app.wsgi_app = WSGIMiddleware(app.wsgi_app)"""
 
-    def __init__(self, app: WSGIApplication) -> None:
-        self.app = app
+    def __init__(self, app: WSGIApplication, options: Options | None = None) -> None:
+        self.app, self._options = app, options
 
     def __call__(self, environ: WSGIEnvironment, start_response: StartResponse) -> Iterator[bytes]:
-        timestamp = Timestamp(environ.get("HTTP_PLIMSOLL_TIMESTAMP", ""), environ.get("HTTP_COOKIE", ""))
+        timestamp = from_environ(environ, self._options)
         head = _DeferredHead(start_response, timestamp)
         # A streamed body runs after the application has returned, and needs the same context.
         context = copy_context()
@@ -76,17 +86,26 @@ class _DeferredHead:
 class ASGIMiddleware:
     """app = ASGIMiddleware(app)"""
 
-    def __init__(self, app: Callable[[Message, Receive, Send], Awaitable[None]]) -> None:
-        self.app = app
+    def __init__(
+        self, app: Callable[[Message, Receive, Send], Awaitable[None]], options: Options | None = None
+    ) -> None:
+        self.app, self._options = app, options
 
     async def __call__(self, scope: Message, receive: Receive, send: Send) -> None:
         if scope["type"] != "http":
+            # A WebSocket outlives the token of its handshake. Without a timestamp, its reads are strong.
             return await self.app(scope, receive, send)
 
         def header(wanted: bytes) -> str:
             return b",".join(value for name, value in scope["headers"] if name.lower() == wanted).decode("latin-1")
 
-        timestamp = Timestamp(header(b"plimsoll-timestamp"), header(b"cookie"))
+        timestamp = Timestamp(
+            header(b"plimsoll-timestamp"),
+            header(b"cookie"),
+            method=scope.get("method", "GET"),
+            strong=header(b"plimsoll-consistency") == "strong",
+            options=self._options,
+        )
         started = False
 
         async def send_with_token(message: Message) -> None:

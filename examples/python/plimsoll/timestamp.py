@@ -1,31 +1,84 @@
-"""The tokens of one HTTP request. schemas/token.md has their format."""
+"""What the reads of one request or job must see. schemas/token.md has the format of a token."""
 
 import base64
 import re
 import threading
+import time
+from collections.abc import Collection, Iterator
+from contextlib import contextmanager
 from contextvars import ContextVar
+from dataclasses import dataclass
 
 HEADER = "Plimsoll-Timestamp"
 COOKIE = "plimsoll_timestamp"
-# Stands for a malformed or missing token. It sorts last and routers refuse it, so the next read is a strong one.
+# Stands for a malformed or missing token. It sorts last, and a read with it is a strong one.
 UNKNOWN = "a" + "_" * 27
 
 _TOKEN = re.compile(r"a[A-Za-z0-9_-]{27}")
+_READ_METHODS = ("GET", "HEAD", "OPTIONS")
+# A browser's reads are strong for so long after a request that may have written.
+_RECENT_SECONDS = 5
 
 
 def _order(token: str) -> bytes:
-    return base64.urlsafe_b64decode(token[1:] + "=")[8:16]
+    return base64.urlsafe_b64decode(token[1:] + "=")[8:16] if token else b""
+
+
+@dataclass(frozen=True, kw_only=True)
+class Options:
+    """The middleware's settings."""
+
+    cookie_name: str = COOKIE
+    cookie_domain: str | None = None
+    cookie_attributes: str = "Path=/; HttpOnly; SameSite=Lax"
+    # The methods whose requests write only through this package, if at all.
+    safe_methods: Collection[str] = _READ_METHODS
+
+    def __post_init__(self) -> None:
+        for name, pattern, example in [
+            ("cookie_name", r"[\w.-]+", COOKIE),
+            ("cookie_domain", r"[\w.-]*", "example.com"),
+            ("cookie_attributes", r"[ -~]+", "Path=/; Secure"),
+        ]:
+            value = getattr(self, name) or ""
+            if not (isinstance(value, str) and re.fullmatch(pattern, value, re.ASCII)):
+                raise ValueError(f"{name} cannot be {value!r}; use a value such as {example!r}")
+
+    def _cookie(self, suffix: str, value: str) -> str:
+        domain = f"; Domain={self.cookie_domain}" if self.cookie_domain else ""
+        return f"{self.cookie_name}{suffix}={value}; {self.cookie_attributes}{domain}"
+
+
+_DEFAULTS = Options()
 
 
 class Timestamp:
     """Tracks the newest token that a request has received or created. Its threads and tasks may share it."""
 
-    def __init__(self, header: str = "", cookies: str = "") -> None:
+    def __init__(
+        self,
+        header: str = "",
+        cookies: str = "",
+        *,
+        method: str | None = None,
+        strong: bool = False,
+        options: Options | None = None,
+    ) -> None:
+        self._options = options or _DEFAULTS
+        self._began = time.monotonic()
         self._lock = threading.Lock()
         self._tokens: set[str] = set()
         self._newest = ""
-        pairs = (cookie.partition("=") for cookie in re.split("[;,]", cookies))
-        self.add(",".join([header, *(value for name, _, value in pairs if name.strip() == COOKIE)]))
+        # Connections that have written and have no token for that yet, with the newest token before their write.
+        self._writers: dict[object, str] = {}
+        self._writes = 0
+        self._responded = False
+        self._expects_no_write = method in _READ_METHODS
+        self._may_write_unseen = method is not None and method not in self._options.safe_methods
+        pairs = [cookie.strip().partition("=") for cookie in re.split("[;,]", cookies)]
+        own = self._options.cookie_name
+        self._strong = strong or self._may_write_unseen or any(name == f"{own}_recent" for name, _, _ in pairs)
+        self.replace("", ",".join([header, *(value for name, _, value in pairs if name.strip() == own)]))
         self._received = self._newest
 
     @property
@@ -34,40 +87,77 @@ class Timestamp:
         return self._newest
 
     @property
+    def token(self) -> str:
+        """What a job passes to `scope`: the newest token, or a placeholder if that may not cover every write."""
+        return UNKNOWN if self._is_strong else self._newest
+
+    @property
     def changed(self) -> bool:
         """Whether the client needs a new token."""
         return self._newest != self._received
 
     def add(self, header: str | None) -> None:
         """Takes untrusted, comma-separated tokens, such as the header in another service's response."""
-        texts = (text.strip() for text in (header or "").split(","))
-        token = max((text if _TOKEN.fullmatch(text) else UNKNOWN for text in texts if text), key=_order, default="")
-        if token:
-            with self._lock:
-                self._tokens.add(token)
-                self._newest = max(self._newest or token, token, key=_order)
+        before = self._newest
+        self.replace("", header or "")
+        self._writes += self._newest != before
 
     def replace(self, unusable: str, fresh: str) -> None:
-        """Replaces a token with that of a strong read."""
-        self.add(fresh)
-        if unusable != fresh:
-            with self._lock:
-                self._tokens.discard(unusable)
-                self._newest = max(self._tokens, key=_order, default="")
+        """Replaces a token with one that covers all that it could stand for."""
+        texts = (text.strip() for text in fresh.split(","))
+        token = max((text if _TOKEN.fullmatch(text) else UNKNOWN for text in texts if text), key=_order, default="")
+        with self._lock:
+            self._tokens.discard(unusable)
+            self._tokens.add(token)
+            self._newest = max(self._tokens if unusable else (self._newest, token), key=_order)
 
     def headers(self) -> dict[str, str]:
         """The headers for a request to another service."""
-        return {HEADER: self._newest} if self._newest else {}
+        headers = {HEADER: self._newest, "Plimsoll-Consistency": "strong" if self._is_strong else ""}
+        return {name: value for name, value in headers.items() if value}
 
     def response_headers(self) -> list[tuple[str, str]]:
         """Sets the cookie only if it changed, so that a slow read does not overwrite the cookie of a later write."""
-        cookie = [("Set-Cookie", f"{COOKIE}={self._newest}; Path=/; HttpOnly; SameSite=Lax")]
-        return [*self.headers().items(), *(cookie if self.changed else [])]
+        self._responded = True
+        unknown = UNKNOWN if self._writers or (self._may_write_unseen and not self._writes) else ""
+        headers = [(HEADER, token)] if (token := unknown or self._newest) else []
+        if unknown or self._writes:
+            headers.append(("Set-Cookie", f"{self._options._cookie('_recent', '1')}; Max-Age={_RECENT_SECONDS}"))
+        if (token := self._newest or unknown) != self._received:
+            headers.append(("Set-Cookie", self._options._cookie("", token)))
+        return headers
+
+    @property
+    def _is_strong(self) -> bool:
+        return self._strong or self._responded or bool(self._writers)
+
+    def _begin_write(self, writer: object) -> None:
+        self._writers.setdefault(writer, self._newest)
+
+    def _end_write(self, writer: object, token: str) -> None:
+        """`token` covers everything that was committed before the write, so it also ends a forged one."""
+        self.replace(self._writers.get(writer, ""), token)
+        self._strong |= token == UNKNOWN
+        self._writes += 1
+        self._writers.pop(writer, None)
 
 
 CURRENT: ContextVar[Timestamp] = ContextVar("plimsoll_timestamp")
 
 
 def current() -> Timestamp:
-    """The running request's timestamp. Outside a request, an empty one."""
-    return CURRENT.get(None) or Timestamp()
+    """The timestamp of the running request or scope. Elsewhere an empty one, and reads are strong."""
+    return CURRENT.get(None) or Timestamp(strong=True)
+
+
+@contextmanager
+def scope(token: str | None) -> Iterator[Timestamp]:
+    """Runs a background job, whose reads see the token's writes and its own. Without a token they are strong."""
+    timestamp = Timestamp(token or UNKNOWN)
+    previous = CURRENT.set(timestamp)
+    try:
+        yield timestamp
+    finally:
+        CURRENT.reset(previous)
+        if timestamp._writes or timestamp._writers:
+            current().add(timestamp.token)

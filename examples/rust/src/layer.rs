@@ -1,14 +1,15 @@
 //! Reads the token from each request, and adds the newest one to the response.
 
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 
-use http::header::SET_COOKIE;
-use http::{HeaderValue, Request, Response};
+use http::{Request, Response};
 use tower_layer::Layer;
 use tower_service::Service;
 
-use crate::timestamp::{COOKIE_PREFIX, Timestamp};
+use crate::options::Options;
+use crate::timestamp::Timestamp;
 
 /// The middleware: `router.layer(TimestampLayer)`.
 #[derive(Debug, Clone, Copy)]
@@ -18,13 +19,21 @@ impl<S> Layer<S> for TimestampLayer {
     type Service = TimestampService<S>;
 
     fn layer(&self, inner: S) -> TimestampService<S> {
-        TimestampService(inner)
+        Options::default().layer(inner)
+    }
+}
+
+impl<S> Layer<S> for Options {
+    type Service = TimestampService<S>;
+
+    fn layer(&self, inner: S) -> TimestampService<S> {
+        TimestampService(inner, Arc::new(self.clone()))
     }
 }
 
 /// A service inside a [`TimestampLayer`].
 #[derive(Debug, Clone)]
-pub struct TimestampService<S>(S);
+pub struct TimestampService<S>(S, Arc<Options>);
 
 impl<S, In, Out> Service<Request<In>> for TimestampService<S>
 where
@@ -40,21 +49,13 @@ where
     }
 
     fn call(&mut self, mut request: Request<In>) -> Self::Future {
-        let timestamp = Timestamp::of_request(request.headers());
-        let received = timestamp.newest();
+        let options = self.1.clone();
+        let timestamp = Timestamp::of_request(request.method(), request.headers(), &options);
         request.extensions_mut().insert(timestamp.clone());
         let response = self.0.call(request);
         Box::pin(async move {
             let mut response = response.await?;
-            timestamp.send(response.headers_mut());
-            // Only if it changed, so that a slow read does not overwrite the cookie of a later write.
-            if let Some(token) = timestamp.newest().filter(|token| received.as_ref() != Some(token))
-                && let Ok(cookie) = HeaderValue::try_from(format!(
-                    "{COOKIE_PREFIX}{token}; Path=/; HttpOnly; SameSite=Lax"
-                ))
-            {
-                response.headers_mut().append(SET_COOKIE, cookie);
-            }
+            timestamp.respond(response.headers_mut(), &options);
             Ok(response)
         })
     }

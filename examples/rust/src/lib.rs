@@ -5,8 +5,10 @@
 
 mod layer;
 mod mysql;
+mod options;
 mod timestamp;
 
 pub use layer::{TimestampLayer, TimestampService};
 pub use mysql::{Connection, Output};
+pub use options::Options;
 pub use timestamp::{HEADER, Timestamp};

@@ -7,12 +7,8 @@ use mysql_async::{Conn, Error, Params, Pool, Result};
 
 use crate::timestamp::{Timestamp, UNKNOWN};
 
-/// A token from the future holds a connection for this long. After that, a strong read takes its
-/// place.
-const MAX_WAIT: &str = "500ms";
-const STRONG: &str = "/* plimsoll: consistency=strong */";
-/// The router refused the token, or no server reached it in time. The statement did not run.
-const UNUSABLE_TOKEN: [&str; 4] = ["(PLM820)", "(PLM825)", "(PLM832)", "(PLM833)"];
+const SESSION_TOKEN: &str = "SHOW PLIMSOLL TIMESTAMP";
+const GLOBAL_TOKEN: &str = "SHOW PLIMSOLL GLOBAL TIMESTAMP";
 const ER_LOCK_DEADLOCK: u16 = 1213;
 
 /// The result of a statement.
@@ -50,21 +46,10 @@ impl Connection {
 
     /// Runs a statement in the text protocol. The token travels in a comment.
     pub async fn query<T: FromRow + Send + 'static>(&mut self, sql: &str) -> Result<Output<T>> {
-        let rows = match self.timestamp.newest() {
-            None => self.conn.query(sql).await,
-            // A statement takes only one hint.
-            Some(_) if sql.to_ascii_lowercase().contains("plimsoll:") => {
-                self.driver().await?.query(sql).await
-            }
-            Some(token) => match self.conn.query(format!("{} {sql}", after(&token))).await {
-                Err(error) if is_unusable_token(&error) => {
-                    self.replace_token(&token).await?;
-                    self.conn.query(format!("{STRONG} {sql}")).await
-                }
-                rows => rows,
-            },
-        };
-        self.record(sql, rows).await
+        let hint = self.request_token().await?.as_deref().map(hint).unwrap_or_default();
+        self.note(sql);
+        let rows = self.conn.query(hint + sql).await;
+        self.record(rows).await
     }
 
     /// Runs a prepared statement. A token in its text would fill the statement cache, so a separate
@@ -74,54 +59,77 @@ impl Connection {
         sql: &str,
         params: impl Into<Params> + Send,
     ) -> Result<Output<T>> {
-        let rows = self.driver().await?.exec(sql, params).await;
-        self.record(sql, rows).await
+        let rows = match self.request_token().await?.as_deref() {
+            Some(UNKNOWN) => {
+                self.note(sql);
+                self.conn.exec(hint(UNKNOWN) + sql, params).await
+            }
+            _ => {
+                self.driver().await?;
+                self.note(sql);
+                self.conn.exec(sql, params).await
+            }
+        };
+        self.record(rows).await
     }
 
     /// Waits for the token, and returns the driver's connection for reads such as row streams. A
     /// session never reads older data than it has already read. Writes on it record no token.
     pub async fn driver(&mut self) -> Result<&mut Conn> {
-        if let Some(token) = self.timestamp.newest()
+        if let Some(token) = self.request_token().await?
             && self.covered.as_ref() != Some(&token)
         {
-            match self.conn.query_drop(format!("{} SELECT 1", after(&token))).await {
-                Ok(()) if self.in_transaction() => {}
-                Ok(()) => self.covered = Some(token),
-                Err(error) if is_unusable_token(&error) => self.replace_token(&token).await?,
-                Err(error) => return Err(error),
-            }
+            self.conn.query_drop(hint(&token) + "SELECT 1").await?;
+            self.note_covered(token);
         }
         Ok(&mut self.conn)
     }
 
-    /// A strong read sees every write that a real token could stand for.
-    async fn replace_token(&mut self, unusable: &str) -> Result<()> {
-        self.conn.query_drop(format!("{STRONG} SELECT 1")).await?;
-        let fresh = self.session_token().await?;
-        self.timestamp.replace(unusable, &fresh);
-        Ok(())
+    fn note_covered(&mut self, token: String) {
+        self.covered = Some(token).filter(|token| token != UNKNOWN && !self.in_transaction());
+    }
+
+    /// The token for the next statement. A placeholder is replaced, so that the client's later reads need not be strong.
+    async fn request_token(&mut self) -> Result<Option<String>> {
+        if self.timestamp.is_strong() {
+            return Ok(Some(UNKNOWN.to_owned()));
+        }
+        if self.timestamp.newest().as_deref() == Some(UNKNOWN) {
+            let fresh = self.show(GLOBAL_TOKEN).await?;
+            self.timestamp.replace(UNKNOWN, &fresh);
+        }
+        Ok(self.timestamp.newest())
+    }
+
+    fn note(&mut self, sql: &str) {
+        if !self.pending && !writes_nothing(sql) {
+            self.pending = true;
+            self.timestamp.begin_write();
+        }
     }
 
     /// mysql_async does not request session tracking, so a commit's token takes a round trip.
-    async fn record<T>(&mut self, sql: &str, rows: Result<Vec<T>>) -> Result<Output<T>> {
+    async fn record<T>(&mut self, rows: Result<Vec<T>>) -> Result<Output<T>> {
         let (affected_rows, last_insert_id) =
             (self.conn.affected_rows(), self.conn.last_insert_id());
-        self.pending |= !writes_nothing(sql);
         // A failed statement may have committed: a CALL, or a COMMIT whose outcome is unknown.
         if self.pending && (rows.is_err() || !self.in_transaction()) {
-            let token = self.session_token().await?;
-            self.timestamp.add([token.as_str()]);
+            let token = self.show(SESSION_TOKEN).await?;
+            self.timestamp.end_write(&token);
             self.pending = false;
+            // A forged token from the future must not hide this one.
+            if let Some(later) = self.timestamp.newest().filter(|newest| *newest != token) {
+                let fresh = self.show(GLOBAL_TOKEN).await?;
+                self.timestamp.replace(&later, &fresh);
+            }
+            self.note_covered(token);
         }
         Ok(Output { rows: rows?, affected_rows, last_insert_id })
     }
 
-    async fn session_token(&mut self) -> Result<String> {
-        match self.conn.query_first("SHOW PLIMSOLL TIMESTAMP").await {
-            Ok(token) => {
-                self.covered = token.clone().filter(|_| !self.in_transaction());
-                Ok(token.unwrap_or_default())
-            }
+    async fn show(&mut self, statement: &str) -> Result<String> {
+        match self.conn.query_first(statement).await {
+            Ok(token) => Ok(token.unwrap_or_default()),
             // The application must learn of a rollback.
             Err(Error::Server(error)) if error.code == ER_LOCK_DEADLOCK => Err(error.into()),
             // Any other error must not make a committed write look failed.
@@ -135,13 +143,8 @@ impl Connection {
     }
 }
 
-fn after(token: &str) -> String {
-    format!("/* plimsoll: after={token} max_wait={MAX_WAIT} */")
-}
-
-fn is_unusable_token(error: &Error) -> bool {
-    let Error::Server(error) = error else { return false };
-    UNUSABLE_TOKEN.iter().any(|code| error.message.ends_with(code))
+fn hint(token: &str) -> String {
+    format!("/* plimsoll: request_token={token} */ ")
 }
 
 fn writes_nothing(sql: &str) -> bool {

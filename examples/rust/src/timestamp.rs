@@ -5,14 +5,17 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use http::header::COOKIE;
-use http::{HeaderMap, HeaderName, HeaderValue};
+use http::header::{COOKIE, SET_COOKIE};
+use http::{HeaderMap, HeaderName, HeaderValue, Method};
+
+use crate::options::Options;
 
 /// The request and response header.
 pub const HEADER: HeaderName = HeaderName::from_static("plimsoll-timestamp");
-pub(crate) const COOKIE_PREFIX: &str = "plimsoll_timestamp=";
-/// Stands for a malformed or missing token. It sorts last and routers refuse it, so the next read
-/// is a strong one.
+const CONSISTENCY: HeaderName = HeaderName::from_static("plimsoll-consistency");
+/// A browser's reads are strong for so long after a request that may have written.
+const RECENT_SECONDS: u32 = 5;
+/// Stands for a malformed or missing token. It sorts last, and a read with it is a strong one.
 pub(crate) const UNKNOWN: &str = "a___________________________";
 
 /// A token's timestamp, for ordering, and its validated text.
@@ -39,21 +42,49 @@ fn joined(headers: &HeaderMap, name: &HeaderName) -> String {
 
 /// Tracks the newest token that a request has received or created. Clones share it.
 #[derive(Debug, Clone, Default)]
-pub struct Timestamp(Arc<Mutex<BTreeSet<Token>>>);
+pub struct Timestamp(Arc<Mutex<State>>);
+
+#[derive(Debug, Default)]
+struct State {
+    tokens: BTreeSet<Token>,
+    received: Option<String>,
+    /// The tokens cover all of the client's writes, so reads need not be strong.
+    complete: bool,
+    /// By its method.
+    may_write: bool,
+    wrote: bool,
+    /// Connections that have written, and have no token for that yet.
+    pending: usize,
+}
+
+impl State {
+    fn newest(&self) -> Option<String> {
+        self.tokens.last().map(|(_, text)| text.clone())
+    }
+}
 
 impl Timestamp {
-    pub(crate) fn of_request(headers: &HeaderMap) -> Timestamp {
+    pub(crate) fn of_request(method: &Method, headers: &HeaderMap, options: &Options) -> Timestamp {
         let (header, cookies) = (joined(headers, &HEADER), joined(headers, &COOKIE));
-        let cookies =
-            cookies.split([';', ',']).filter_map(|one| one.trim().strip_prefix(COOKIE_PREFIX));
-        let timestamp = Timestamp::default();
-        timestamp.add(header.split(',').chain(cookies));
-        timestamp
+        let own = cookies
+            .split([';', ','])
+            .filter_map(|one| one.trim().strip_prefix(&options.cookie_name));
+        let recent = own.clone().any(|rest| rest.starts_with("_recent="));
+        let texts = header.split(',').chain(own.filter_map(|rest| rest.strip_prefix('=')));
+        let token = texts.filter_map(parse).max();
+        let may_write = !options.safe_methods.contains(method);
+        Timestamp(Arc::new(Mutex::new(State {
+            received: token.clone().map(|(_, text)| text),
+            tokens: token.into_iter().collect(),
+            complete: !(may_write || recent || joined(headers, &CONSISTENCY) == "strong"),
+            may_write,
+            ..State::default()
+        })))
     }
 
     /// 28 characters that are safe in SQL comments and headers.
     pub fn newest(&self) -> Option<String> {
-        self.tokens().last().map(|(_, text)| text.clone())
+        self.state().newest()
     }
 
     /// Puts the newest token into the headers of a request to another service.
@@ -61,25 +92,66 @@ impl Timestamp {
         if let Some(Ok(token)) = self.newest().map(HeaderValue::try_from) {
             headers.insert(HEADER, token);
         }
+        if self.is_strong() {
+            headers.insert(CONSISTENCY, HeaderValue::from_static("strong"));
+        }
     }
 
     /// Keeps the token in the headers of another service's response.
     pub fn receive(&self, headers: &HeaderMap) {
-        self.add(joined(headers, &HEADER).split(','));
+        let token = joined(headers, &HEADER).split(',').filter_map(parse).max();
+        let mut state = self.state();
+        state.wrote |= token.as_ref() > state.tokens.last();
+        state.tokens.extend(token);
     }
 
-    pub(crate) fn add<'a>(&self, untrusted: impl IntoIterator<Item = &'a str>) {
-        self.tokens().extend(untrusted.into_iter().filter_map(parse).max());
+    pub(crate) fn respond(&self, headers: &mut HeaderMap, options: &Options) {
+        let mut state = self.state();
+        state.complete = false;
+        let in_doubt = state.pending > 0 || state.may_write && !state.wrote;
+        let unknown = in_doubt.then(|| UNKNOWN.to_owned());
+        if let Some(Ok(token)) = unknown.clone().or(state.newest()).map(HeaderValue::try_from) {
+            headers.insert(HEADER, token);
+        }
+        let Options { cookie_name: name, cookie_attributes: attributes, .. } = options;
+        // Only if it changed, so that a slow read does not overwrite the cookie of a later write.
+        let changed =
+            state.newest().or(unknown).filter(|token| state.received.as_ref() != Some(token));
+        let cookies = [
+            changed.map(|token| format!("{name}={token}; {attributes}")),
+            (in_doubt || state.wrote)
+                .then(|| format!("{name}_recent=1; {attributes}; Max-Age={RECENT_SECONDS}")),
+        ];
+        for cookie in cookies.into_iter().flatten().flat_map(HeaderValue::try_from) {
+            headers.append(SET_COOKIE, cookie);
+        }
     }
 
-    /// Replaces a token with that of a strong read.
-    pub(crate) fn replace(&self, unusable: &str, fresh: &str) {
-        let mut tokens = self.tokens();
-        tokens.retain(|(_, text)| text != unusable);
-        tokens.extend(parse(fresh));
+    pub(crate) fn is_strong(&self) -> bool {
+        let state = self.state();
+        !state.complete || state.pending > 0
     }
 
-    fn tokens(&self) -> MutexGuard<'_, BTreeSet<Token>> {
+    pub(crate) fn begin_write(&self) {
+        self.state().pending += 1;
+    }
+
+    pub(crate) fn end_write(&self, token: &str) {
+        let mut state = self.state();
+        state.pending -= 1;
+        state.wrote = true;
+        state.tokens.extend(parse(token));
+    }
+
+    /// Replaces a token with one that covers all that it could stand for.
+    pub(crate) fn replace(&self, old: &str, fresh: &str) {
+        let mut state = self.state();
+        state.tokens.retain(|(_, text)| text != old);
+        state.tokens.extend(parse(fresh));
+        state.complete &= fresh != UNKNOWN;
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -1,7 +1,8 @@
-//! `cargo xtask dist`: builds a tarball and a `.deb`. docs/start/install.md says what they contain.
+//! `cargo xtask dist`: builds a tarball, a `.deb` and the libraries for applications. docs/start/install.md says what they contain.
 
 mod deb;
 mod files;
+mod libraries;
 mod licenses;
 mod manual;
 
@@ -20,17 +21,26 @@ pub struct Args {
     /// Package this binary instead of building one in release mode.
     #[arg(long, value_name = "PATH")]
     binary: Option<PathBuf>,
+    /// Build only the packages for Python, Node and Rust applications.
+    #[arg(long, conflicts_with = "binary")]
+    libraries: bool,
     /// Where to write the packages. Default: target/dist.
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
 }
 
-/// Builds both packages, and prints their paths.
+/// Builds the packages, and prints their paths.
 ///
 /// # Errors
 /// A tool is missing and cannot be installed, or fails.
 pub fn run(args: &Args) -> Result<()> {
     let out = std::path::absolute(args.out.clone().unwrap_or(cargo::target_dir()?.join("dist")))?;
+    for path in libraries::build(&out)? {
+        println!("{}", path.display());
+    }
+    if args.libraries {
+        return Ok(());
+    }
     with_staged_files(args.binary.as_deref(), &out, |staging, name, version| {
         println!("{}", tarball(staging, name, &out)?.display());
         if has_dpkg() {

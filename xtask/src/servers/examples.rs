@@ -10,8 +10,15 @@ use super::{cache_dir, install_packages};
 use crate::cargo;
 use crate::shell::run_quietly;
 
-/// The type checker, and the ASGI server for the tests.
-const PYTHON_TOOLS: [&str; 3] = ["mypy==1.18.*", "types-PyMySQL==1.1.*", "uvicorn==0.*"];
+/// The type checker and what it reads, the wheel builder, and the ASGI server for the tests.
+const PYTHON_TOOLS: [&str; 6] = [
+    "SQLAlchemy==2.*",
+    "asgiref==3.*",
+    "flit_core==3.*",
+    "mypy==1.18.*",
+    "types-PyMySQL==1.1.*",
+    "uvicorn==0.*",
+];
 
 /// Where they are installed.
 #[derive(Debug)]

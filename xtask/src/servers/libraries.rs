@@ -19,6 +19,23 @@ const PYTHON: [&str; 5] = [
 ];
 /// The mapper that ships tests for servers, and what it needs for them.
 const ORM: [&str; 4] = ["SQLAlchemy==2.0.*", "PyMySQL==1.*", "cryptography", "pytest==9.*"];
+/// For tests/servers/applications.
+const APPLICATIONS: [&str; 13] = [
+    DJANGO,
+    "Flask==3.*",
+    "PyMySQL==1.*",
+    "SQLAlchemy[asyncio]==2.*",
+    "asyncmy==0.*",
+    "asyncpg==0.*",
+    "celery==5.*",
+    "cryptography",
+    "fastapi==0.*",
+    "mysqlclient==2.*",
+    "psycopg[binary,pool]==3.*",
+    "uvicorn==0.*",
+    "waitress==3.*",
+];
+const DJANGO: &str = "Django==5.2.*";
 /// Object storage that speaks S3, for the archive's tests: the one checks signatures, the other keeps to
 /// conditions.
 const STORAGE: [&str; 2] = ["nanio==0.1.7", "localbucket==1.2.1"];
@@ -46,7 +63,19 @@ pub fn install(cache: &Path) -> Result<()> {
     {
         once(cache, name, &libraries.join("\n"), |place, log| python(place, log, libraries))?;
     }
+    once(cache, "applications", &APPLICATIONS.join("\n"), applications)?;
     once(cache, "node", &NODE.map(|(_, text)| text).concat(), |place, log| node(place, log, &NODE))
+}
+
+/// Also unpacks Django's own tests, which only its source distribution has.
+fn applications(place: &Path, log: &Path) -> Result<()> {
+    python(place, log, &APPLICATIONS)?;
+    let script = format!(
+        "mkdir django-source && cd django-source && ../bin/pip download --no-deps --no-binary Django '{DJANGO}' \
+         && tar -xf *.tar.gz --strip-components=1 --wildcards '*/tests/*'"
+    );
+    run_quietly(Command::new("sh").args(["-c", &script]).current_dir(place), log)
+        .context("cannot fetch Django's tests")
 }
 
 /// Has `make` fill a folder, if it does not hold what is `wanted`.

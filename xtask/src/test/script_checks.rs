@@ -21,7 +21,12 @@ pub fn run() -> Result<()> {
         ensure!(status.success(), "{} found problems", program.display());
         Ok(())
     };
-    let python = ["--strict", "examples/python", "examples/services.py"];
+    let python = [
+        "--strict",
+        "--config-file=examples/python/pyproject.toml",
+        "examples/python",
+        "examples/services.py",
+    ];
     let lint = ["--config=.config/eslint.config.js", ".config", "crates", "examples", "tests"];
     in_parallel(
         || check(python_bin.join("mypy"), &python),

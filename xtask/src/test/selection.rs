@@ -15,7 +15,8 @@ pub const UPGRADE: &str = "test(/^servers::upgrade::/)";
 pub const ALL_DRIVERS: &str = "test(/^servers::router::drivers::.*::all_drivers_/)";
 
 /// Modules and tests whose subject is the same on both flavors: the log, the quorum, the coordinator, HTTP.
-const SAME_ON_BOTH_FLAVORS: [&str; 23] = [
+const SAME_ON_BOTH_FLAVORS: [&str; 24] = [
+    "applications::mysql::",
     "changes::consumers::mysql::",
     "changes::script::mysql::a_killed_client",
     "failover::mysql::the_coordinator",
@@ -42,8 +43,9 @@ const SAME_ON_BOTH_FLAVORS: [&str; 23] = [
 ];
 
 /// The tests that take about 30 s of processor time or more.
-const LONG: [&str; 9] = [
+const LONG: [&str; 10] = [
     "packaging::crates::every_package",
+    "servers::applications::.*::(all_stacks|djangos)",
     "servers::chaos::operator::",
     "servers::durability::power_loss::",
     "servers::packages::",

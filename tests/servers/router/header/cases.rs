@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use super::client::{Reply, Request, post, unique};
 use super::recorder::{PREPARE, QUERY, Recorder};
-use crate::support::{Context, Family, Result, ensure, wait};
+use crate::support::{Context, Result, ensure, wait};
 
 const HEADER: &str = "Plimsoll-Timestamp";
 const COOKIE: &str = "plimsoll_timestamp";
@@ -21,7 +21,6 @@ const UNDISTURBED: Duration = Duration::from_secs(60);
 /// A service under test.
 pub struct Service {
     pub name: &'static str,
-    pub family: Family,
     pub url: String,
     /// A service with another middleware.
     pub other_url: String,
@@ -208,8 +207,13 @@ impl Service {
             (short, "stream"),
         ] {
             let (request, cookie) = (self.reading(&[count(kind, id)]), format!("{COOKIE}={token}"));
-            let reply = self.send(&request, &[("Cookie", &cookie)]).await?;
+            let mut reply = self.send(&request, &[("Cookie", &cookie)]).await?;
             ensure!(reply.lines == ["1"], "{token} {kind}: {reply:?}");
+            // Only the router can tell that a well-formed token is unusable. The next write replaces it.
+            if token.len() == valid.len() {
+                reply =
+                    self.send(&self.writing(&[insert(unique())]), &[("Cookie", &cookie)]).await?;
+            }
             let replacement =
                 reply.cookie(COOKIE).with_context(|| format!("{token}: {reply:?}"))?;
             let real = timestamp(&valid)?..timestamp(&future)?;
@@ -251,11 +255,8 @@ impl Service {
     async fn round_trips(&self) -> Result<()> {
         let pool = self.writing(&[json!(["query", "SELECT 1"])]);
         self.send(&pool, &[]).await?;
-        // mysql_async has neither session tracking nor query attributes, and MariaDB has no attributes.
-        let per_commit = usize::from(self.name == "tower");
-        let per_token = usize::from(
-            self.name == "tower" || self.name == "express" && self.family == Family::Mariadb,
-        );
+        // mysql_async has neither session tracking nor query attributes.
+        let [per_commit, per_token] = [usize::from(self.name == "tower"); 2];
         let transaction = [json!(["begin"]), insert(unique()), insert(unique()), json!(["commit"])];
         for (steps, extra) in [
             (&[count("query", 0), count("query", 0)][..], 0),
@@ -291,7 +292,7 @@ impl Service {
         for (_, text) in self.reader.take().iter().filter(|(command, _)| *command == QUERY) {
             let number = text.split_once("SELECT ").and_then(|(_, number)| number.parse().ok());
             if let Some(number) = number {
-                let sent = text.split_once("after=").and_then(|(_, rest)| rest.get(..28));
+                let sent = text.split_once("request_token=").and_then(|(_, rest)| rest.get(..28));
                 ensure!(sent == token_of(number).map(String::as_str), "{text}");
                 checked += 1;
             }

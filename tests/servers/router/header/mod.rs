@@ -68,7 +68,6 @@ async fn middleware_carries_tokens_between_routers(family: Family) -> Result<()>
     for (index, (name, port)) in ports.into_iter().enumerate() {
         services.push(Service {
             name,
-            family,
             url: format!("http://127.0.0.1:{port}/"),
             other_url: format!("http://127.0.0.1:{}/", ports[(index + 1) % ports.len()].1),
             writer: Recorder::start(&routers[0]).await?,

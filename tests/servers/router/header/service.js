@@ -39,7 +39,8 @@ async function run(connection, [kind, text, argument]) {
 }
 
 const app = express();
-app.use(plimsoll.middleware());
+// Reads use POST too.
+app.use(plimsoll.middleware({ safeMethods: ['POST'] }));
 app.post('/', express.json(), async ({ body }, response) => {
   const pool = poolOf(body);
   const direct = body.steps.length === 1 && body.steps[0][0] !== 'stream';

@@ -16,6 +16,8 @@ import pymysql
 import uvicorn
 
 HTTP = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+# Reads use POST too.
+OPTIONS = plimsoll.Options(safe_methods=["POST"])
 POOLS = {}
 POOLS_LOCK = threading.Lock()
 
@@ -99,10 +101,11 @@ class QuietHandler(WSGIRequestHandler):
 
 
 if sys.argv[1] == "wsgi":
-    server = make_server("127.0.0.1", 0, plimsoll.WSGIMiddleware(wsgi), ThreadingServer, QuietHandler)
+    server = make_server("127.0.0.1", 0, plimsoll.WSGIMiddleware(wsgi, OPTIONS), ThreadingServer, QuietHandler)
     print(server.server_port, flush=True)
     server.serve_forever()
 else:
     listener = socket.create_server(("127.0.0.1", 0))
     print(listener.getsockname()[1], flush=True)
-    uvicorn.Server(uvicorn.Config(plimsoll.ASGIMiddleware(asgi), lifespan="off", log_level="error")).run([listener])
+    application = plimsoll.ASGIMiddleware(asgi, OPTIONS)
+    uvicorn.Server(uvicorn.Config(application, lifespan="off", log_level="error")).run([listener])

@@ -5,13 +5,13 @@ use std::sync::Arc;
 
 use axum::body::Body;
 use axum::extract::State;
-use axum::http::{HeaderMap, StatusCode};
+use axum::http::{HeaderMap, Method, StatusCode};
 use axum::response::{IntoResponse, Response};
 use axum::{Extension, Json};
 use futures_util::{StreamExt, stream};
 use mysql_async::prelude::Queryable;
 use mysql_async::{Error, OptsBuilder, Pool, PoolConstraints, PoolOpts};
-use plimsoll_tower::{Connection, HEADER, Output, Timestamp, TimestampLayer};
+use plimsoll_tower::{Connection, HEADER, Options, Output, Timestamp};
 use serde_json::Value;
 use tokio::net::TcpListener;
 use tokio::sync::Mutex;
@@ -30,7 +30,8 @@ pub async fn start(login: OptsBuilder) -> Result<u16> {
     let login = login.max_allowed_packet(Some(1 << 20)).wait_timeout(Some(600));
     let pools = Arc::new(Pools { login, by_name: Mutex::default() });
     let app = axum::Router::new().route("/", axum::routing::post(handle));
-    let app = app.layer(TimestampLayer).with_state(pools);
+    // Reads use POST too.
+    let app = app.layer(Options::default().safe_methods([Method::POST])).with_state(pools);
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     let port = listener.local_addr()?.port();
     tokio::spawn(axum::serve(listener, app).into_future());

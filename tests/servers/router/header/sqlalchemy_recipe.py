@@ -1,15 +1,11 @@
-"""Runs the SQLAlchemy snippet of examples/README.md. Arguments: two routers' URLs. The replica must be stalled."""
+"""SQLAlchemy on `plimsoll.Connection`. Arguments: two routers' URLs. The replica must be stalled."""
 
 import contextlib
-import pathlib
 import sys
 import time
 
 import plimsoll
-from sqlalchemy import Integer, String, create_engine, orm, select, text, update
-
-SECTION = pathlib.Path("examples/README.md").read_text().split("### SQLAlchemy")[1]
-SNIPPET = SECTION.split("```python")[1].split("```")[0]
+from sqlalchemy import Integer, String, create_engine, event, orm, select, text, update
 
 
 class Base(orm.DeclarativeBase):
@@ -23,9 +19,10 @@ class Item(Base):
 
 
 def recipe(url):
-    names = {"url": url}
-    exec(SNIPPET, names)
-    return names["engine"], names["replicas"]
+    engines = create_engine(url), create_engine(url, isolation_level="AUTOCOMMIT")
+    for each in engines:
+        event.listen(each, "do_connect", lambda dialect, record, args, options: plimsoll.Connection(*args, **options))
+    return engines
 
 
 def request(handler, *arguments, token=""):

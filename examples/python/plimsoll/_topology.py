@@ -1,0 +1,212 @@
+"""Chooses the server of a PostgreSQL cluster for each statement, as a router does for MySQL."""
+
+import functools
+import itertools
+import os
+import random
+import re
+import selectors
+import time
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Any, TypeVar
+from weakref import WeakKeyDictionary
+
+from ._agents import LOG, Agents, Server
+from ._statements import leaves_session_state, may_write
+from .timestamp import CURRENT, UNKNOWN, Timestamp, _order
+
+T = TypeVar("T")
+# Calls a function that may wait. In an event loop, it does so in a thread.
+Blocking = Callable[[Callable[[], Any]], Any]
+
+# All in seconds.
+_STALENESS_MAX = 1.0
+_CONNECT_WITHIN = 10.0
+# After so long without a primary, the agents may be down while a released server works.
+_AGENTS_WITHIN = 3.0
+_FIRST_REPORTS_WITHIN = 0.2
+_LAGGING_FOR = 5.0
+_PAUSE = 0.02
+# A token costs a round trip. A request with more commits gets the placeholder.
+_TOKENS_MAX = 10
+
+_ENTRY = re.compile(r"(?:\[([\w:.]+)\]|([\w.-]+))(?::(\d{1,5}))?=(https?://(?:\[[\w:.]+\]|[\w.-]+)(?::\d{1,5})?/?)")
+_REFUSED_LOGIN = re.compile("authentication|password|does not exist|pg_hba|too many|permi|certificate|invalid|SSL,")
+_QUERY_CANCELED = "57014"
+
+
+def directly(function: Callable[[], T]) -> T:
+    return function()
+
+
+@dataclass(eq=False)
+class Link:
+    """What is known of one connection."""
+
+    server: Server
+    # A token that the standby has replayed. That holds only for this connection: a restart can set a standby back.
+    replayed: str = ""
+    has_session_state: bool = False
+    # The request whose write has no token yet.
+    writer: Timestamp | None = None
+
+
+class Topology:
+    def __init__(self, agents: Agents, max_wait: float = 0.1, blocking: Blocking = directly) -> None:
+        self.agents, self._max_wait, self._blocking = agents, max_wait, blocking
+        self._last_primary: Server | None = None
+        # The primary's last token, and when that was requested.
+        self._latest = (float("-inf"), "")
+        self._lagging_until: dict[Server, float] = {}
+        # A request stays with one standby, or with the primary (None), so that its reads never go back in time.
+        self._chosen: WeakKeyDictionary[Timestamp, Server | None] = WeakKeyDictionary()
+
+    def connect(self, open_at: Callable[[Server], T]) -> tuple[T, Server]:
+        """Connects to the primary, and waits for it during a change. `open_at` must refuse a standby."""
+        deadline = time.monotonic() + _CONNECT_WITHIN
+        others = itertools.cycle(sorted(self.agents.servers, key=lambda server: server != self._last_primary))
+        while True:
+            server = self._primary() or next(others)
+            try:
+                connection = open_at(server)
+            except Exception as error:
+                if time.monotonic() > deadline or _REFUSED_LOGIN.search(str(error)):
+                    raise
+                self._pause()
+            else:
+                self._last_primary = server
+                return connection, server
+
+    def is_current(self, link: Link, connection: Any) -> bool:
+        """Whether an idle connection still leads to the primary."""
+        return self._primary() in (None, link.server) and not is_closed(connection)
+
+    def begin_at_primary(self, link: Link, sql: object) -> None:
+        link.has_session_state |= leaves_session_state(sql)
+        if timestamp := CURRENT.get(None):
+            self._chosen[timestamp] = None
+            if may_write(sql):
+                link.writer = timestamp
+                timestamp._begin_write(link)
+
+    def record(self, link: Link) -> None:
+        """Call this when a transaction may have ended."""
+        timestamp, link.writer = link.writer, None
+        if timestamp:
+            wanted = timestamp._writes < _TOKENS_MAX and not timestamp._responded
+            timestamp._end_write(link, self._token(link.server) if wanted else UNKNOWN)
+
+    def standby(self, timestamp: Timestamp, preferred: Server | None = None) -> Server | None:
+        """The standby that this request should try."""
+        if timestamp._may_write_unseen or timestamp._responded or timestamp._writers:
+            return None
+        while not (standbys := self.agents.serving("replica")):
+            if time.monotonic() > self.agents.polled_since + _FIRST_REPORTS_WITHIN:
+                return None
+            self._pause()
+        best = min(standbys, key=lambda server: (self._is_lagging(server), server != preferred, random.random()))
+        chosen = self._chosen.setdefault(timestamp, best)
+        return chosen if chosen in standbys else None
+
+    def is_fresh(self, link: Link, timestamp: Timestamp) -> bool:
+        """Whether the standby has the request's token, and all but the last second's commits."""
+        token, since = timestamp.newest, time.monotonic() - _STALENESS_MAX
+        if timestamp._is_strong or not token:
+            since = max(since, timestamp._began)
+        latest = self._token_since(since)
+        if token == UNKNOWN or (_order(token) > _order(latest) and not self._has_replayed(link, token, 0)):
+            # It may be forged, and waiting for it would block a pooled connection.
+            latest = self._token_since(time.monotonic())
+            if _order(latest) < _order(token):
+                timestamp.replace(token, latest)
+        if latest == UNKNOWN:
+            return False
+        if self._has_replayed(link, latest, 0 if self._is_lagging(link.server) else self._max_wait):
+            self._lagging_until.pop(link.server, None)
+            return True
+        self._mark_lagging(link.server)
+        return False
+
+    def standby_failed(self, standby: Server, error: Exception) -> None:
+        """Returns if the primary should repeat the read. Any error of the statement itself then comes from there."""
+        cause = error if hasattr(error, "pgcode") or hasattr(error, "sqlstate") else error.__cause__
+        state = getattr(cause, "sqlstate", None) or getattr(cause, "pgcode", None)
+        if state == _QUERY_CANCELED:
+            raise error
+        if not state and not self._is_lagging(standby):
+            LOG.warning("cannot read from the standby %s:%s: %s", standby.host, standby.port, error)
+            self._mark_lagging(standby)
+
+    def _primary(self) -> Server | None:
+        while not (primaries := self.agents.serving("source")):
+            if time.monotonic() > self.agents.primary_seen + _AGENTS_WITHIN:
+                return None
+            self._pause()
+        return primaries[0]
+
+    def _token(self, primary: Server) -> str:
+        asked, token = time.monotonic(), str(self._blocking(lambda: self.agents.token(primary)))
+        if token != UNKNOWN:
+            self._latest = max(self._latest, (asked, token))
+        return token
+
+    def _token_since(self, since: float) -> str:
+        asked, token = self._latest
+        if asked > since:
+            return token
+        return self._token(primary) if (primary := self._primary()) else UNKNOWN
+
+    def _has_replayed(self, link: Link, token: str, wait: float) -> bool:
+        if _order(token) > _order(link.replayed):
+            if not self._blocking(lambda: self.agents.has_replayed(link.server, token, wait)):
+                return False
+            link.replayed = token
+        return True
+
+    def _is_lagging(self, standby: Server) -> bool:
+        return self._lagging_until.get(standby, 0) > time.monotonic()
+
+    def _mark_lagging(self, standby: Server) -> None:
+        if not self._is_lagging(standby):
+            self._lagging_until[standby] = time.monotonic() + _LAGGING_FOR
+
+    def _pause(self) -> None:
+        self._blocking(lambda: time.sleep(_PAUSE))
+
+
+def is_closed(connection: Any) -> bool:
+    """For an idle connection of psycopg, psycopg2 or asyncpg. A server that ends one sends an error first."""
+    if hasattr(connection, "is_closed"):
+        return bool(connection.is_closed())
+    if connection.closed:
+        return True
+    with selectors.DefaultSelector() as selector:
+        selector.register(connection.fileno(), selectors.EVENT_READ)
+        return bool(selector.select(0))
+
+
+@functools.cache
+def configured(
+    hosts: str,
+    ports: str,
+    blocking: Blocking,
+    servers: str | None = None,
+    read_token: str | None = None,
+    ca: str | None = None,
+) -> Topology | None:
+    """The cluster that a connection to these hosts belongs to. None for a plain server."""
+    members = []
+    for entry in re.findall(r"[^,\s]+", os.environ.get("PLIMSOLL_SERVERS", "") if servers is None else servers):
+        if not (match := _ENTRY.fullmatch(entry)):
+            raise ValueError(f"PLIMSOLL_SERVERS has {entry!r}; list each server as db1:5432=https://db1:7002")
+        members.append(Server(match[1] or match[2], int(match[3] or 5432), match[4]))
+    own = {(host, int(port or 5432)) for host in hosts.split(",") for port in ports.split(",")}
+    if not any((member.host, member.port) in own for member in members):
+        if members:
+            LOG.warning("%s:%s is not in PLIMSOLL_SERVERS, so it is used as a plain server", hosts, ports or 5432)
+        return None
+    # A token file can have a byte order mark, and older tokens on later lines.
+    tokens = (read_token or os.environ.get("PLIMSOLL_READ_TOKEN", "")).lstrip("\ufeff").split()
+    agents = Agents(members, tokens[0] if tokens else "", ca or os.environ.get("PLIMSOLL_CA") or None)
+    return Topology(agents, blocking=blocking)

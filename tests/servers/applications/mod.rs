@@ -1,0 +1,84 @@
+//! Applications that install the built packages and follow docs/applications/frameworks.md. checks.py drives them.
+
+use std::path::Path;
+use std::time::Duration;
+
+use tokio::process::Command;
+
+use super::router::clients::{cache, run_within};
+use crate::support::playground::PLIMSOLL;
+use crate::support::postgres_source::Cluster;
+use crate::support::{Family, Playground, Result, ensure, in_turn};
+
+const TEST_MAX: Duration = Duration::from_secs(1100);
+
+macro_rules! on_engine {
+    ($engine:ident, $family:expr, $stacks:expr) => {
+        mod $engine {
+            #[test]
+            fn one_stack_a_language() {
+                super::test($family, "checks.py", &$stacks);
+            }
+
+            #[test]
+            fn all_stacks() {
+                super::test($family, "checks.py", &[]);
+            }
+
+            #[test]
+            fn djangos_transaction_tests() {
+                super::test($family, "django_suite.py", &[]);
+            }
+        }
+    };
+}
+
+on_engine!(mariadb, Some(super::Family::Mariadb), ["django", "sequelize"]);
+on_engine!(mysql, Some(super::Family::Mysql), ["flask", "mysql2"]);
+on_engine!(postgresql, None, ["fastapi", "knex"]);
+
+fn test(family: Option<Family>, script: &str, stacks: &[&str]) {
+    let test = async {
+        let options = ["--replicas", "2", "--promote", "auto"];
+        if let Some(family) = family {
+            let more = ["--routers", "2", "--server-option", "max_connections=300"];
+            let play = Playground::start_with(family, &[options, more].concat()).await?;
+            check(play.home(), script, stacks).await?;
+            play.end().await
+        } else {
+            let more = ["--postgres-option", "max_connections=100"];
+            let cluster = Cluster::start(&[&options[..], &more].concat()).await?;
+            check(cluster.home(), script, stacks).await?;
+            cluster.end().await
+        }
+    };
+    in_turn(script, TEST_MAX, Box::pin(test));
+}
+
+async fn check(home: &Path, script: &str, stacks: &[&str]) -> Result<()> {
+    let (python, installed) = (cache()?.join("applications/bin/python"), home.join("installed"));
+    let package = |suffix| home.join(format!("plimsoll-{}{suffix}", env!("CARGO_PKG_VERSION")));
+    let mut dist = Command::from(crate::packaging::cargo());
+    dist.args(["xtask", "dist", "--libraries", "--out"]).arg(home);
+    let mut pip = Command::new(&python);
+    pip.args(["-m", "pip", "install", "--no-index", "--target"]).arg(&installed);
+    pip.arg(package("-py3-none-any.whl"));
+    let mut npm = Command::new("npm");
+    npm.args(["install", "--offline", "--legacy-peer-deps", "--no-audit", "--prefix"])
+        .arg(&installed)
+        .arg(package(".tgz"));
+
+    let mut checks = Command::new(&python);
+    checks
+        .arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/servers/applications").join(script));
+    checks.arg(PLIMSOLL).arg(home.join("ready.json")).args(stacks);
+    let modules = [installed.join("node_modules"), cache()?.join("examples-node/node_modules")];
+    checks.env("NODE_PATH", std::env::join_paths(modules)?);
+    checks.env("PYTHONPATH", &installed).env("PYTHONDONTWRITEBYTECODE", "1");
+    for command in [dist, pip, npm, checks] {
+        let output = run_within(TEST_MAX, command, b"").await?;
+        ensure!(output.ends_with("exit status: 0"), "{output}");
+        println!("{output}");
+    }
+    Ok(())
+}

@@ -1,0 +1,63 @@
+//! Builds the packages for applications: a Python wheel, an npm package and the Rust crate.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::{Result, ensure};
+
+use super::{capture, files};
+use crate::cargo;
+use crate::servers::examples::{self, Installed};
+
+const VERSION: &str = env!("CARGO_PKG_VERSION");
+
+/// Returns their paths.
+pub fn build(out: &Path) -> Result<[PathBuf; 3]> {
+    let Installed { python_bin, node_modules } = examples::install()?;
+    let staging = out.join(".plimsoll-libraries");
+    if staging.exists() {
+        fs::remove_dir_all(&staging)?;
+    }
+    fs::create_dir_all(&staging)?;
+
+    let mut pip = cargo::in_workspace(python_bin.join("pip"));
+    pip.args(["wheel", "--no-index", "--no-build-isolation", "./examples/python", "--wheel-dir"]);
+    capture(pip.arg(out))?;
+
+    npm(&staging, &node_modules, out)?;
+
+    let mut package = cargo::command();
+    package.args(["package", "--package=plimsoll-tower", "--no-verify", "--exclude-lockfile"]);
+    capture(package.args(["--allow-dirty", "--target-dir"]).arg(&staging))?;
+    let name = format!("plimsoll-tower-{VERSION}.crate");
+    fs::rename(staging.join("package").join(&name), out.join(&name))?;
+    fs::remove_dir_all(staging)?;
+
+    let names =
+        [format!("plimsoll-{VERSION}-py3-none-any.whl"), format!("plimsoll-{VERSION}.tgz"), name];
+    let paths = names.map(|name| out.join(name));
+    ensure!(
+        paths.iter().all(|path| path.exists()),
+        "set the version {VERSION} in examples/python/pyproject.toml and examples/node/plimsoll/package.json"
+    );
+    Ok(paths)
+}
+
+/// The type declarations are generated from the JSDoc comments.
+fn npm(staging: &Path, node_modules: &Path, out: &Path) -> Result<()> {
+    let mut copy = cargo::in_workspace("cp");
+    capture(
+        copy.args(["-r", "examples/node/plimsoll", "examples/node/tsconfig.json"]).arg(staging),
+    )?;
+    let package = staging.join("plimsoll");
+    for license in ["LICENSE-MIT", "LICENSE-APACHE"] {
+        files::copy(license, &package.join(license))?;
+    }
+    std::os::unix::fs::symlink(node_modules, staging.join("node_modules"))?;
+    let mut tsc = Command::new(node_modules.join(".bin/tsc"));
+    tsc.args(["--noEmit", "false", "--noCheck", "--declaration", "--emitDeclarationOnly"]);
+    capture(tsc.current_dir(staging))?;
+    capture(Command::new("npm").args(["pack", "--pack-destination"]).arg(out).current_dir(package))
+        .map(drop)
+}
