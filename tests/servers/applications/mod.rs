@@ -37,6 +37,16 @@ on_engine!(mariadb, Some(super::Family::Mariadb), ["django", "sequelize"]);
 on_engine!(mysql, Some(super::Family::Mysql), ["flask", "mysql2"]);
 on_engine!(postgresql, None, ["fastapi", "knex"]);
 
+#[tokio::test]
+async fn the_packages_agree_on_statements_and_cookies() -> Result<()> {
+    let mut python = Command::new("python3");
+    python.args(["-B", "tests/servers/applications/without_servers.py"]);
+    python.current_dir(env!("CARGO_MANIFEST_DIR")).env("PYTHONPATH", "examples/python");
+    let output = run_within(TEST_MAX, python, b"").await?;
+    ensure!(output.ends_with("exit status: 0"), "{output}");
+    Ok(())
+}
+
 fn test(family: Option<Family>, script: &str, stacks: &[&str]) {
     let test = async {
         let options = ["--replicas", "2", "--promote", "auto"];

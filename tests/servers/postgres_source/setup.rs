@@ -154,6 +154,7 @@ async fn init(db1: &mut Stock<'_>) -> Result<()> {
     ensure!(written.1.ends_with(&rules) && hba.metadata()?.uid() == NOBODY);
     ensure!(db1.ok(&init).await?.contains("nothing was changed"));
     // As after an interruption.
+    ensure!(written.0.contains("read_token_file"), "applications have no token: {}", written.0);
     fs::remove_file(db1.host.config())?;
     db1.ok(&init).await?;
     ensure!((fs::read_to_string(db1.host.config())?, fs::read_to_string(&hba)?) == written);

@@ -20,6 +20,7 @@ mod read_only;
 mod own_statements;
 mod raw_client;
 mod replication;
+mod request_token;
 mod server_accounts;
 mod server_oracle;
 mod sqlx;

@@ -222,6 +222,7 @@ async fn encryption_is_turned_on(
     outsider: &Host<'_>,
 ) -> Result<()> {
     db2.run("plimsoll join --router").await?.succeeded()?;
+    ensure!(std::fs::read_to_string(db2.config())?.contains("\nconsistency = \"strong\"\n"));
     db2.signal_service(Signal::Hangup)?;
     write_through_router(db2, 1_000_001).await?;
     until_routers(db1, 1).await?;

@@ -24,9 +24,14 @@ impl Fleet {
     /// token that is invalid or not known to be committed. Waiting for that one would block a pooled connection.
     pub(crate) fn for_request(&self, text: &str) -> Option<Token> {
         let token = self.check(text).ok()?;
-        let recent = &self.shared.state().picture.recent;
-        let timestamp = token.timestamp.max(recent.settled(Instant::now())?);
-        (Some(timestamp) <= recent.newest()).then_some(Token { timestamp, ..token })
+        let (picture, now) = (&self.shared.state().picture, Instant::now());
+        let mut settled = picture.recent.settled(now);
+        if picture.source(now).is_none() {
+            // The replicas learn of a lost source's last commits only with the failover.
+            settled = settled.min(picture.most_applied(now));
+        }
+        let timestamp = token.timestamp.max(settled?);
+        (Some(timestamp) <= picture.recent.newest()).then_some(Token { timestamp, ..token })
     }
 
     /// A token for everything committed so far.
@@ -37,10 +42,7 @@ impl Fleet {
     /// The token, or one for everything committed so far if that is earlier.
     pub(crate) async fn at_most_now(&self, token: Token) -> Token {
         let now = Instant::now();
-        let applied = {
-            let state = self.shared.state();
-            state.picture.servers.values().filter_map(|known| known.standing(now)?.up_to).max()
-        };
+        let applied = self.shared.state().picture.most_applied(now);
         let can_ask = self.shared.shipper(now).is_some() && !self.log_is_stalled();
         if applied >= Some(token.timestamp) || !can_ask {
             return token;

@@ -227,10 +227,14 @@ impl Picture {
         self.time_replicas(now);
     }
 
+    /// The newest timestamp that any server has applied.
+    pub fn most_applied(&self, now: Instant) -> Option<Timestamp> {
+        self.servers.values().filter_map(|known| known.standing(now)?.up_to).max()
+    }
+
     /// Compares each replica with the newest commit that is known.
     pub fn time_replicas(&mut self, now: Instant) {
-        let shown = self.servers.values().filter_map(|known| known.standing(now)?.up_to).max();
-        let newest = shown.max(self.acknowledged.up_to());
+        let newest = self.most_applied(now).max(self.acknowledged.up_to());
         for known in self.servers.values_mut() {
             match known.said {
                 Some((standing, _)) if !standing.source => {

@@ -26,7 +26,7 @@ use super::source_connection::{keeping_alive, pick};
 use super::state::query;
 use super::statements::{ConnectionNumber, Execution};
 use crate::fleet::{Need, Seen, Target};
-use crate::level::Wish;
+use crate::level::{Level, Wish};
 use crate::statement::{Impact, Place, Trace, Transaction, is_refused_whole, stays_in_transaction};
 
 /// Between two tries to reach a server that should be there.
@@ -327,7 +327,9 @@ impl Session {
         if self.home.is_some() || self.facts.pinned {
             return self.at_home(command, errand).await;
         }
-        let wish = Wish::default();
+        // A setting reads no data. Drivers send several at login, which must not need the quorum.
+        let level = (self.reads.level() == Level::Strong).then_some(Level::Session);
+        let wish = Wish { level, ..Wish::default() };
         self.at_reader(command, errand, &wish).await
     }
 

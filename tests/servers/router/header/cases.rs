@@ -47,7 +47,7 @@ fn timestamp(token: &str) -> Result<u64> {
 }
 
 /// Flips a bit in one of the token's bytes, and corrects the checksum.
-fn forged(token: &str, byte: usize) -> Result<String> {
+pub fn forged(token: &str, byte: usize) -> Result<String> {
     let mut bytes = URL_SAFE_NO_PAD.decode(&token[1..])?;
     bytes[byte] ^= 0x40;
     let checksum = crc32fast::hash(&[b"a", &bytes[..16]].concat());

@@ -18,6 +18,7 @@ use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::{Child, Command};
 
 use self::cases::Service;
+pub use self::cases::forged;
 use self::recorder::Recorder;
 use super::clients::{cache, run};
 use crate::support::playground::Router;
