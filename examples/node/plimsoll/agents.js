@@ -8,6 +8,7 @@ const { setTimeout: sleep } = require('node:timers/promises');
 const { UNKNOWN, requests } = require('./timestamp');
 
 /** @typedef {{ host: string, port: number, agent: string }} Server */
+/** @typedef {{ server: Server, role: 'primary' | 'standby', abort(): void }} Connection */
 
 // All in milliseconds.
 const TIMEOUT = 1000;
@@ -28,6 +29,11 @@ class Agents {
   #roles = new Map();
   /** @type {Map<Server, string>} */
   #problems = new Map();
+  /**
+   * These are aborted when their server has lost its role, because a lost host would never answer.
+   * @type {Set<Connection>}
+   */
+  watched = new Set();
   /** When an agent last reported a primary, or else when the polling began. */
   primarySeen = 0;
 
@@ -53,6 +59,12 @@ class Agents {
       this.primarySeen = now;
       requests.exit(() => void this.#poll(server));
     }
+    return this.#reported(role);
+  }
+
+  /** @param {'source' | 'replica'} role */
+  #reported(role) {
+    const now = performance.now();
     const reports = [...this.#roles].filter(([, report]) => report.role === role && now - report.at < TIMEOUT);
     return reports.sort(([, one], [, other]) => other.at - one.at).map(([server]) => server);
   }
@@ -74,7 +86,7 @@ class Agents {
 
   /** @param {Server} server */
   async #poll(server) {
-    for (let role = 'source'; performance.now() - this.#used < POLL_WHILE_USED_WITHIN; ) {
+    for (let role = 'source'; this.watched.size || performance.now() - this.#used < POLL_WHILE_USED_WITHIN; ) {
       const answer = await this.#get(server, `/v1/role?is=${role}`, { background: true });
       if (answer.role !== role && (answer.role === 'source' || answer.role === 'replica')) {
         role = answer.role;
@@ -82,9 +94,17 @@ class Agents {
       }
       this.#roles.set(server, { at: performance.now(), role: answer.status === 200 ? role : '' });
       if (answer.status === 200 && role === 'source') this.primarySeen = performance.now();
+      this.#abortOutdated(server);
       await sleep(POLL_EVERY, undefined, { ref: false });
     }
     this.#polled.delete(server);
+  }
+
+  /** @param {Server} server It has just been polled. */
+  #abortOutdated(server) {
+    const [role, hasPrimary] = [this.#roles.get(server)?.role, this.#reported('source').length > 0];
+    const isOutdated = { primary: role !== 'source' && hasPrimary, standby: role !== 'replica' };
+    for (const one of this.watched) if (one.server === server && isOutdated[one.role]) one.abort();
   }
 
   /**
@@ -106,7 +126,7 @@ class Agents {
       return { ...answer, status };
     } catch (error) {
       if (request?.reusedSocket && !signal.aborted) return this.#get(server, path, { background });
-      this.#report(server, `${error}; check \`plimsoll status\`, the URL and the CA file`);
+      this.#report(server, `${signal.aborted ? 'it does not answer' : error}; check \`plimsoll status\`, the URL and the CA file`);
       return {};
     }
   }

@@ -14,6 +14,11 @@ function client(driver) {
     _driver() {
       return driver === 'pg' ? require('./pg') : require('./mysql2');
     }
+
+    /** @param {{ _cancelAtStandby?(): boolean }} [connection] */
+    async cancelQuery(connection) {
+      return connection?._cancelAtStandby?.() || Reflect.apply(super.cancelQuery, this, [connection]);
+    }
   };
 }
 

@@ -28,7 +28,7 @@ const withTokens = (Base) =>
       const command = typeof sql.once === 'function' ? sql : Base.createQuery(sql, values, callback, this.config);
       const [session, text] = [this.plimsollSession(), String(command.sql)];
       if (takesHint(text)) command.sql = hint(session.token()) + text;
-      command.onResult = session.begin(text, command.onResult);
+      command.onResult = session.begin(text, command.onResult?.bind(command));
       return super.query(command);
     }
 

@@ -3,6 +3,7 @@
 
 const pg = require('pg');
 const { Link } = require('./pg-link');
+const { settle, snapshot, withTimeout } = require('./pg-query');
 const { isRepeatable, isSetting, leavesSessionState, mayWrite, suitsStandby } = require('./statements');
 const { requests } = require('./timestamp');
 const { configured } = require('./topology');
@@ -10,20 +11,10 @@ const { configured } = require('./topology');
 /** @import { Server } from './agents' */
 /** @import { Timestamp } from './timestamp' */
 /** @import { Topology } from './topology' */
-/** @typedef {(error: any, result?: any) => void} Callback */
+/** @import { Callback } from './pg-query' */
 
 /** With more different SET statements, a client stays on the primary. */
 const SETTINGS_MAX = 32;
-
-/** @type {(result: Promise<unknown>, callback?: Callback) => any} */
-function settle(result, callback) {
-  if (!callback) return result;
-  // An exception in the callback must not become a rejection.
-  result.then(
-    (value) => process.nextTick(callback, null, value),
-    (error) => process.nextTick(callback, error),
-  );
-}
 
 /** @type {new (config: any) => any} Pools and ORMs use members that the declared type lacks. */
 const Base = pg.Client;
@@ -39,10 +30,14 @@ class Client extends Base {
   /** @type {string[]} */
   #settings = [];
   #hasSessionState = false;
+  #hasWritten = false;
   /** @type {Timestamp | undefined} The request whose write has no token yet. */
   #writer;
   /** @type {Promise<unknown>} */
   #queue = Promise.resolve();
+  #queued = 0;
+  /** @type {Map<string, string>} The text of each named statement, which another server may not have yet. */
+  #named = new Map();
 
   /** @param {string | pg.ClientConfig} [config] */
   constructor(config) {
@@ -57,6 +52,7 @@ class Client extends Base {
   /** @param {Callback} [callback] */
   connect(callback) {
     const connect = async () => {
+      if (this.#primary) throw new Error('Client has already been connected. You cannot reuse a client.');
       await this.#currentPrimary();
       this.emit('connect');
       return this;
@@ -67,20 +63,44 @@ class Client extends Base {
   /** @type {(query: any, values?: any, callback?: Callback) => any} */
   query(query, values, callback) {
     if (query == null) return super.query(query);
-    const [timestamp, sql] = [requests.getStore(), String(query.text ?? query.cursor?.text ?? query)];
-    if (typeof query.submit === 'function') {
-      // A cursor or stream, which reports its own results.
-      query.callback ??= typeof values === 'function' ? values : callback;
-      const submitted = this.#enqueue(async () => void (await this.#beginAtPrimary(sql, timestamp)).query(query));
-      submitted.catch((error) => query.handleError(error, this.connection));
-      return query;
-    }
     if (typeof values === 'function') [values, callback] = [undefined, values];
-    const own = query.callback ? Object.create(query, { callback: { writable: true } }) : query;
-    return settle(
-      this.#enqueue(() => this.#run(sql, timestamp, (link) => link.query(own, values))),
-      callback ?? query.callback,
+    if (typeof query.submit === 'function') return this.#submit(query, callback);
+    const [own, timestamp] = [snapshot(query, values), requests.getStore()];
+    if (own.name) this.#named.set(own.name, (own.text ??= this.#named.get(own.name)));
+    const result = withTimeout(own.query_timeout || this.#config.query_timeout, (check) =>
+      this.#enqueue(() => this.#run(String(own.text), timestamp, (link) => (check(), link.query({ ...own })))),
     );
+    return settle(result, callback ?? query.callback);
+  }
+
+  /**
+   * A cursor or stream, which reports its own results.
+   * @type {(query: any, callback?: Callback) => any}
+   */
+  #submit(query, callback) {
+    const [timestamp, sql] = [requests.getStore(), String(query.text ?? query.cursor?.text)];
+    query.callback ??= callback;
+    /** @param {Link} primary */
+    const send = (primary) => void this.#begin(primary, sql, timestamp).query(query);
+    // At once if possible, because a cursor ignores a `close` that comes before.
+    const idle = !this.#queued && !this._ending && !this.#primary?.lost && this.#primary;
+    if (idle) send(idle);
+    const submitted = this.#enqueue(async () => idle || send(await this.#currentPrimary()));
+    submitted.catch((error) => idle || query.handleError(error, this.connection));
+    return query;
+  }
+
+  /** @type {(client: Client, query: object) => void} */
+  cancel(client, query) {
+    if (#primary in client) client.#primary?.cancel(query);
+    else super.cancel(client, query);
+  }
+
+  /** Returns whether a read was running there. */
+  _cancelAtStandby() {
+    const running = [...this.#standbys.values()].find((link) => link.isBusy);
+    running?.cancel();
+    return Boolean(running);
   }
 
   /** @param {Callback} [callback] */
@@ -114,13 +134,15 @@ class Client extends Base {
 
   /** @param {() => Promise<unknown>} step */
   #enqueue(step) {
+    this.#queued += 1;
     const result = this.#queue.then(() => (this.#checkOpen(), step()));
     const finish = async () => {
+      this.#queued -= 1;
       for (const link of this.#links()) await link.idle;
       await this.#record();
-      if (this.#queue === finished) this.emit('drain');
+      if (!this.#queued) this.emit('drain');
     };
-    const finished = (this.#queue = result.then(finish, finish));
+    this.#queue = result.then(finish, finish);
     return result;
   }
 
@@ -136,7 +158,7 @@ class Client extends Base {
     const read = timestamp && wasFree && suitsStandby(sql) && (await this.#readAtStandby(timestamp, send));
     if (read) return read;
     for (let attempt = 1; ; attempt++) {
-      const primary = await this.#beginAtPrimary(sql, timestamp);
+      const primary = this.#begin(await this.#currentPrimary(), sql, timestamp);
       try {
         const result = await send(primary);
         if (wasFree && isSetting(sql)) {
@@ -171,12 +193,14 @@ class Client extends Base {
     }
   }
 
-  /** @type {(sql: string, timestamp: Timestamp | undefined) => Promise<Link>} */
-  async #beginAtPrimary(sql, timestamp) {
-    const primary = await this.#currentPrimary();
-    this.#hasSessionState ||= leavesSessionState(sql);
+  /** @type {(primary: Link, sql: string, timestamp: Timestamp | undefined) => Link} */
+  #begin(primary, sql, timestamp) {
+    this.#hasSessionState ||= leavesSessionState(sql) && !(this.#isFree() && isSetting(sql));
     if (timestamp && !isSetting(sql)) this.#topology.stayAtPrimary(timestamp);
-    if (timestamp && mayWrite(sql)) (this.#writer = timestamp)._beginWrite(this);
+    if (mayWrite(sql)) {
+      [this.#hasWritten, this.#writer] = [true, timestamp];
+      timestamp?._beginWrite(this);
+    }
     return primary;
   }
 
@@ -184,7 +208,7 @@ class Client extends Base {
     const old = this.#primary;
     if (old && !this.#isFree()) return old;
     if (old && ((await this.#topology.primary()) ?? old.server) === old.server && !old.lost) return old;
-    old?.client.connection.stream.destroy();
+    old?.abort();
     try {
       const within = this.#config.connectionTimeoutMillis || undefined;
       const primary = await this.#topology.connect((server) => this.#open(server, 'primary'), within);
@@ -204,17 +228,20 @@ class Client extends Base {
 
   /** @type {(server: Server, role: 'primary' | 'standby') => Promise<Link>} */
   #open(server, role) {
-    const link = new Link(server, this.#config);
+    const link = new Link(server, role, this.#config);
+    this.#topology.watched.add(link);
+    link.client.connection.once('end', () => this.#topology.watched.delete(link));
     for (const event of ['notice', 'notification']) link.client.on(event, this.emit.bind(this, event));
     link.client.connection.on('parameterStatus', this.connection.emit.bind(this.connection, 'parameterStatus'));
-    return link.connect(role);
+    return link.connect();
   }
 
   async #record() {
     const [writer, primary] = [this.#writer, this.#primary];
-    if (!writer || !primary || primary.inTransaction || primary.lost) return;
-    this.#writer = undefined;
-    writer._endWrite(this, await this.#topology.tokenOfWrite(primary.server, writer));
+    if (!this.#hasWritten || !primary || primary.inTransaction || primary.isBusy || primary.lost) return;
+    this.#hasWritten = false;
+    const token = await this.#topology.tokenOfWrite(primary.server, writer);
+    if (!this.#hasWritten || this.#writer !== writer) writer?._endWrite(this, token);
   }
 
   /**

@@ -15,15 +15,18 @@ class Link {
   settings = [];
   /** Resolves when the server is ready for another statement, which is later than an error arrives. */
   idle = Promise.resolve();
-  #wake = () => {};
+  isBusy = false;
+  #resolveIdle = () => {};
 
   /**
    * @param {import('./agents').Server} server
+   * @param {'primary' | 'standby'} role
    * @param {pg.ClientConfig} config
    */
-  constructor(server, config) {
+  constructor(server, role, config) {
     const connectionTimeoutMillis = config.connectionTimeoutMillis || CONNECT_TIMEOUT;
     this.server = server;
+    this.role = role;
     /** @type {any} The declared type lacks some of its members. */
     this.client = new pg.Client({ ...config, connectionTimeoutMillis, host: server.host, port: server.port });
     this.client.connection.on('readyForQuery', (/** @type {any} */ { status }) => (this.inTransaction = status !== 'I'));
@@ -31,19 +34,18 @@ class Link {
     for (const event of ['error', 'end']) {
       this.client.on(event, (/** @type {Error | undefined} */ error) => {
         this.lost ??= error ?? new Error('Connection terminated');
-        this.client.connection.stream.destroy();
+        this.abort();
         this.#wake();
       });
     }
   }
 
-  /** @param {'primary' | 'standby'} role */
-  async connect(role) {
+  async connect() {
     try {
       await this.client.connect();
       const { rowCount } = await this.client.query('SELECT WHERE pg_is_in_recovery()');
-      if (role === (rowCount ? 'standby' : 'primary')) return this;
-      throw new Error(`${this.server.host}:${this.server.port} is not a ${role}; see \`plimsoll status\``);
+      if (this.role === (rowCount ? 'standby' : 'primary')) return this;
+      throw new Error(`${this.server.host}:${this.server.port} is not a ${this.role}; check PLIMSOLL_POSTGRES and the cluster`);
     } catch (error) {
       void this.client.end();
       throw error;
@@ -58,10 +60,29 @@ class Link {
 
   /** @param {...any} parameters */
   query(...parameters) {
-    const idle = new Promise((resolve) => (this.#wake = () => resolve(undefined)));
     const result = this.client.query(...parameters);
-    if (!this.lost) this.idle = idle;
+    if (!this.lost && !this.isBusy) {
+      this.isBusy = true;
+      this.idle = new Promise((resolve) => (this.#resolveIdle = resolve));
+    }
     return result;
+  }
+
+  /** @param {object} [query] By default the running one. */
+  cancel(query = this.client._activeQuery ?? this.client.activeQuery) {
+    /** @type {any} */
+    const other = new pg.Client({ host: this.server.host, port: this.server.port });
+    other.connection.on('error', () => this.abort());
+    other.cancel(this.client, query);
+  }
+
+  abort() {
+    this.client.connection.stream.destroy();
+  }
+
+  #wake() {
+    this.isBusy = false;
+    this.#resolveIdle();
   }
 }
 

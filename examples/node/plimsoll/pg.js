@@ -21,5 +21,8 @@ const Pool = class extends pg.Pool {
   }
 };
 
-module.exports = { Client, Pool };
-Object.setPrototypeOf(module.exports, pg);
+// Node finds the named exports of an ES import only in an object literal.
+const { Connection, DatabaseError, Query, Result, TypeOverrides, defaults, escapeIdentifier, escapeLiteral, types } = pg;
+module.exports = {
+  Client, Connection, DatabaseError, Pool, Query, Result, TypeOverrides, defaults, escapeIdentifier, escapeLiteral, types,
+};

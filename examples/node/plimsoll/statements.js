@@ -9,7 +9,7 @@ const QUOTED = /'[^']*'|"[^"]*"|`[^`]*`|\/\*.*?(?:\*\/|$)|--[^\n]*/gs;
 const CHANGES = /\b(insert|(?<!for )update|delete|merge|into)\b/i;
 const SEVERAL = /;\s*(?!set\b)\S/i;
 const LOCKS = /\b(update|share)\b/i;
-const CATALOG = /\b(pg_(?!is_in_recovery)|information_schema\b)/i;
+const CATALOG = /\b(pg_(?!is_in_recovery)|information_schema\b|last_value\b)/i;
 const CALL = /\b(\w+)\s*\(/g;
 const SETTING = /^\s*(set\s+(?!\s|local\b|transaction\b|constraints\b)|reset\b)/i;
 const SESSION_STATE = [
@@ -67,7 +67,8 @@ function suitsStandby(sql) {
  * Whether it may run again after a lost connection.
  * @param {string} sql
  */
-const isRepeatable = (sql) => suitsStandby(sql) || (['begin', 'start'].includes(keyword(sql)) && !mayWrite(sql));
+const isRepeatable = (sql) =>
+  suitsStandby(sql) || isSetting(sql) || (['begin', 'start'].includes(keyword(sql)) && !mayWrite(sql));
 
 /**
  * Whether it only changes PostgreSQL session settings.

@@ -31,6 +31,8 @@ class Topology {
   #lastPrimary;
   /** The primary's last token, and when that was requested. */
   #latest = { asked: -Infinity, token: '' };
+  /** A write in this process may belong to any request, whose callback has lost its context. */
+  #lastWrite = -Infinity;
   /** @type {Map<Server, number>} */
   #laggingUntil = new Map();
   /**
@@ -71,14 +73,19 @@ class Topology {
     }
   }
 
+  get watched() {
+    return this.#agents.watched;
+  }
+
   /** @param {Timestamp} timestamp */
   stayAtPrimary(timestamp) {
     this.#chosen.set(timestamp, undefined);
   }
 
-  /** @type {(primary: Server, timestamp: Timestamp) => Promise<string>} */
+  /** @type {(primary: Server, timestamp?: Timestamp) => Promise<string>} */
   async tokenOfWrite(primary, timestamp) {
-    return timestamp._writes < TOKENS_MAX && !timestamp._responded ? this.#token(primary) : UNKNOWN;
+    this.#lastWrite = performance.now();
+    return timestamp && timestamp._writes < TOKENS_MAX && !timestamp._responded ? this.#token(primary) : UNKNOWN;
   }
 
   /**
@@ -102,7 +109,7 @@ class Topology {
   async isFresh(standby, timestamp) {
     const token = timestamp.newest;
     const began = timestamp._isStrong || !token ? timestamp._began : -Infinity;
-    let latest = await this.#tokenSince(Math.max(began, performance.now() - STALENESS_MAX));
+    let latest = await this.#tokenSince(Math.max(began, this.#lastWrite, performance.now() - STALENESS_MAX));
     if (token === UNKNOWN || (order(token) > order(latest) && !(await this.#hasReplayed(standby, token, 0)))) {
       // It may be forged, and waiting for it would block a pooled connection.
       latest = await this.#tokenSince(performance.now());
@@ -158,6 +165,15 @@ class Topology {
   }
 }
 
+/** @param {string} path */
+function readCa(path) {
+  try {
+    return readFileSync(path);
+  } catch (cause) {
+    throw new Error(`cannot read PLIMSOLL_CA, ${path}; write it with \`plimsoll config ca\``, { cause });
+  }
+}
+
 /** @type {Map<string, Topology | undefined>} */
 const topologies = new Map();
 
@@ -168,19 +184,24 @@ const topologies = new Map();
 function configured(host, port) {
   const address = `${host}:${port}`;
   if (topologies.has(address)) return topologies.get(address);
-  const { PLIMSOLL_SERVERS = '', PLIMSOLL_READ_TOKEN = '', PLIMSOLL_CA } = process.env;
-  const servers = (PLIMSOLL_SERVERS.match(/[^,\s]+/g) ?? []).map((entry) => {
+  const { PLIMSOLL_POSTGRES = '', PLIMSOLL_READ_TOKEN = '', PLIMSOLL_CA } = process.env;
+  const servers = (PLIMSOLL_POSTGRES.match(/[^,\s]+/g) ?? []).map((entry) => {
     const match = ENTRY.exec(entry);
-    if (!match) throw new Error(`PLIMSOLL_SERVERS has "${entry}"; list each server as db1:5432=https://db1:7002`);
+    if (!match) throw new Error(`PLIMSOLL_POSTGRES has "${entry}"; list each server as db1:5432=https://db1:7002`);
     return { host: match[1] ?? match[2], port: Number(match[3] ?? 5432), agent: match[4] };
   });
+  for (const server of servers) {
+    if (servers.some((other) => other.host !== server.host && other.host === new URL(server.agent).hostname)) {
+      throw new Error(`PLIMSOLL_POSTGRES pairs ${server.host} with ${server.agent}; give each server its own agent`);
+    }
+  }
   let topology;
   if (servers.some((server) => server.host === host && server.port === port)) {
     // A token file can have older tokens on later lines.
     const [bearer] = PLIMSOLL_READ_TOKEN.trim().split(/\s/);
-    topology = new Topology(new Agents(servers, bearer, PLIMSOLL_CA ? readFileSync(PLIMSOLL_CA) : undefined));
+    topology = new Topology(new Agents(servers, bearer, PLIMSOLL_CA ? readCa(PLIMSOLL_CA) : undefined));
   } else if (servers.length) {
-    warn(`${address} is not in PLIMSOLL_SERVERS, so it is used as a plain server`);
+    warn(`${address} is not in PLIMSOLL_POSTGRES, so it is used as a plain server`);
   }
   topologies.set(address, topology);
   return topology;

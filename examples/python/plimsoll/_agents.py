@@ -11,7 +11,9 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 from urllib.parse import urlsplit
+from weakref import WeakKeyDictionary
 
+from ._sockets import Socket
 from .timestamp import UNKNOWN
 
 LOG = logging.getLogger("plimsoll")
@@ -52,6 +54,7 @@ class Agents:
         self._idle: dict[Server, list[http.client.HTTPConnection]] = {server: [] for server in self.servers}
         self._polled: set[Server] = set()
         self._roles: dict[Server, tuple[float, str]] = {}
+        self._watched: WeakKeyDictionary[Socket, tuple[Server, str]] = WeakKeyDictionary()
         self._problems: dict[Server, str] = {}
         # When an agent last reported a primary, or else when the polling began.
         self.primary_seen = 0.0
@@ -71,6 +74,11 @@ class Agents:
                     threading.Thread(target=self._poll, args=[server], name="plimsoll", daemon=True).start()
             reports = sorted(self._roles.items(), key=lambda report: report[1], reverse=True)
         return [server for server, (at, reported) in reports if reported == role and now - at < _TIMEOUT]
+
+    def watch(self, socket: Socket, server: Server, role: str) -> None:
+        """Aborts the connection when its server has lost the role, because a lost host would never answer."""
+        with self._lock:
+            self._watched[socket] = server, role
 
     def token(self, primary: Server) -> str:
         """Covers every commit at this server so far."""
@@ -92,10 +100,19 @@ class Agents:
                 self._roles[server] = (now, role if status == 200 else "")
                 if status == 200 and role == "source":
                     self.primary_seen = now
-                if now - self._used > _POLL_WHILE_USED_WITHIN:
+                self._abort_outdated(server, now)
+                if now - self._used > _POLL_WHILE_USED_WITHIN and not self._watched:
                     self._polled.remove(server)
                     return
             time.sleep(_POLL_EVERY)
+
+    def _abort_outdated(self, server: Server, now: float) -> None:
+        """A primary is given up only for another one: it may be released, or its agent may be restarting."""
+        has_primary = any(role == "source" and now - at < _TIMEOUT for at, role in self._roles.values())
+        for socket, (at, role) in list(self._watched.items()):
+            if at == server and role != self._roles[server][1] and (has_primary or role == "replica"):
+                socket.abort()
+                del self._watched[socket]
 
     def _get(self, server: Server, path: str, wait: float = 0) -> tuple[int, dict[str, Any]]:
         """The status, which is 0 without an answer, and the body."""

@@ -67,6 +67,7 @@ class Session:
         timestamp = CURRENT.get(None)
         if timestamp and timestamp.newest == UNKNOWN and not timestamp._is_strong:
             timestamp.replace(UNKNOWN, self._show("GLOBAL TIMESTAMP"))
+            timestamp._strong |= timestamp.newest == UNKNOWN
         token = timestamp.token if timestamp else "none"
         return f"/* plimsoll: request_token={token} */ " if token else ""
 

@@ -10,7 +10,8 @@ _QUOTED = re.compile(r"""'[^']*'|"[^"]*"|`[^`]*`|/\*.*?(?:\*/|$)|--[^\n]*""", re
 _CHANGES = re.compile(r"\b(insert|(?<!for )update|delete|merge|into)\b", re.I)
 _SEVERAL = re.compile(r";\s*(?!set\b)\S", re.I)
 _NEEDS_SOURCE = re.compile(r"\b(update|share|last_insert_id)\b|_lock\s*\(|:=", re.I)
-_CATALOG = re.compile(r"\b(pg_(?!is_in_recovery)|information_schema\b)", re.I)
+_CATALOG = re.compile(r"\b(pg_(?!is_in_recovery)|information_schema\b|last_value\b)", re.I)
+_TRANSACTION_TIME = re.compile(r"\b(now\b|current_time|localtime)", re.I)
 _CALL = re.compile(r"\b(\w+)\s*\(")
 _SESSION_STATE = re.compile(
     r"(^|;)\s*(set\s+(?!\s|local\b|transaction\b|constraints\b)|(reset|discard|listen|prepare|declare|load|call|do)\b)"
@@ -59,6 +60,14 @@ def takes_hint(sql: object) -> bool:
 
 def is_plain_read(sql: object) -> bool:
     return _keyword(sql) in _READS and not may_write(sql) and not _NEEDS_SOURCE.search(_code(sql))
+
+
+def inspects_server(sql: object) -> bool:
+    return _keyword(sql) in ("show", "describe") and not may_write(sql)
+
+
+def reads_transaction_time(sql: object) -> bool:
+    return bool(_TRANSACTION_TIME.search(_code(sql)))
 
 
 def suits_standby(sql: object) -> bool:

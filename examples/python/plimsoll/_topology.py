@@ -5,14 +5,15 @@ import itertools
 import os
 import random
 import re
-import selectors
 import time
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any, TypeVar
+from urllib.parse import urlsplit
 from weakref import WeakKeyDictionary
 
 from ._agents import LOG, Agents, Server
+from ._sockets import Socket, is_closed
 from ._statements import leaves_session_state, may_write
 from .timestamp import CURRENT, UNKNOWN, Timestamp, _order
 
@@ -45,9 +46,13 @@ class Link:
     """What is known of one connection."""
 
     server: Server
+    socket: Socket
     # A token that the standby has replayed. That holds only for this connection: a restart can set a standby back.
     replayed: str = ""
     has_session_state: bool = False
+    # When the application got it. None while it is being set up, which happens on a standby too.
+    in_use_since: float | None = None
+    has_written: bool = False
     # The request whose write has no token yet.
     writer: Timestamp | None = None
 
@@ -58,6 +63,8 @@ class Topology:
         self._last_primary: Server | None = None
         # The primary's last token, and when that was requested.
         self._latest = (float("-inf"), "")
+        # A write in this process may belong to any request, whose thread has no context.
+        self._last_write = float("-inf")
         self._lagging_until: dict[Server, float] = {}
         # A request stays with one standby, or with the primary (None), so that its reads never go back in time.
         self._chosen: WeakKeyDictionary[Timestamp, Server | None] = WeakKeyDictionary()
@@ -78,20 +85,34 @@ class Topology:
                 self._last_primary = server
                 return connection, server
 
+    def link(self, connection: Any, server: Server, role: str = "source") -> Link:
+        """For a new connection of the driver."""
+        link = Link(server, Socket(connection))
+        self.agents.watch(link.socket, server, role)
+        if role == "source" and hasattr(connection, "cursor_factory"):
+            own: Any = connection.cursor_factory or type(connection.cursor())
+            connection.cursor_factory = _reporting(own)
+            _OWNERS[connection] = self, link
+        return link
+
     def is_current(self, link: Link, connection: Any) -> bool:
         """Whether an idle connection still leads to the primary."""
         return self._primary() in (None, link.server) and not is_closed(connection)
 
     def begin_at_primary(self, link: Link, sql: object) -> None:
         link.has_session_state |= leaves_session_state(sql)
+        writes = may_write(sql)
+        link.has_written |= writes
         if timestamp := CURRENT.get(None):
             self._chosen[timestamp] = None
-            if may_write(sql):
+            if writes:
                 link.writer = timestamp
                 timestamp._begin_write(link)
 
     def record(self, link: Link) -> None:
         """Call this when a transaction may have ended."""
+        if link.has_written:
+            link.has_written, self._last_write = False, time.monotonic()
         timestamp, link.writer = link.writer, None
         if timestamp:
             wanted = timestamp._writes < _TOKENS_MAX and not timestamp._responded
@@ -109,9 +130,9 @@ class Topology:
         chosen = self._chosen.setdefault(timestamp, best)
         return chosen if chosen in standbys else None
 
-    def is_fresh(self, link: Link, timestamp: Timestamp) -> bool:
-        """Whether the standby has the request's token, and all but the last second's commits."""
-        token, since = timestamp.newest, time.monotonic() - _STALENESS_MAX
+    def is_fresh(self, link: Link, timestamp: Timestamp, since: float | None = None) -> bool:
+        """Whether the standby has the request's token, and all commits before `since` or the last second."""
+        token, since = timestamp.newest, max(time.monotonic() - _STALENESS_MAX, self._last_write, since or 0)
         if timestamp._is_strong or not token:
             since = max(since, timestamp._began)
         latest = self._token_since(since)
@@ -175,15 +196,22 @@ class Topology:
         self._blocking(lambda: time.sleep(_PAUSE))
 
 
-def is_closed(connection: Any) -> bool:
-    """For an idle connection of psycopg, psycopg2 or asyncpg. A server that ends one sends an error first."""
-    if hasattr(connection, "is_closed"):
-        return bool(connection.is_closed())
-    if connection.closed:
-        return True
-    with selectors.DefaultSelector() as selector:
-        selector.register(connection.fileno(), selectors.EVENT_READ)
-        return bool(selector.select(0))
+_OWNERS: WeakKeyDictionary[Any, tuple[Topology, Link]] = WeakKeyDictionary()
+
+
+@functools.cache
+def _reporting(base: Any) -> type:
+    """A psycopg cursor that also reports what the application runs on the driver's own connection."""
+
+    class Cursor(base):  # type: ignore[misc]
+        def execute(self, query: Any, *arguments: Any, **options: Any) -> Any:
+            topology, link = _OWNERS[self.connection]
+            sql = query.as_string(self) if hasattr(query, "as_string") else query
+            if link.in_use_since and (may_write(sql) or leaves_session_state(sql)):
+                topology.begin_at_primary(link, sql)
+            return super().execute(query, *arguments, **options)
+
+    return Cursor
 
 
 @functools.cache
@@ -197,14 +225,19 @@ def configured(
 ) -> Topology | None:
     """The cluster that a connection to these hosts belongs to. None for a plain server."""
     members = []
-    for entry in re.findall(r"[^,\s]+", os.environ.get("PLIMSOLL_SERVERS", "") if servers is None else servers):
+    for entry in re.findall(r"[^,\s]+", os.environ.get("PLIMSOLL_POSTGRES", "") if servers is None else servers):
         if not (match := _ENTRY.fullmatch(entry)):
-            raise ValueError(f"PLIMSOLL_SERVERS has {entry!r}; list each server as db1:5432=https://db1:7002")
+            raise ValueError(f"PLIMSOLL_POSTGRES has {entry!r}; list each server as db1:5432=https://db1:7002")
         members.append(Server(match[1] or match[2], int(match[3] or 5432), match[4]))
+    for member in members:
+        if urlsplit(member.agent).hostname in {other.host for other in members} - {member.host}:
+            raise ValueError(
+                f"PLIMSOLL_POSTGRES pairs {member.host} with {member.agent}; give each server its own agent"
+            )
     own = {(host, int(port or 5432)) for host in hosts.split(",") for port in ports.split(",")}
     if not any((member.host, member.port) in own for member in members):
         if members:
-            LOG.warning("%s:%s is not in PLIMSOLL_SERVERS, so it is used as a plain server", hosts, ports or 5432)
+            LOG.warning("%s:%s is not in PLIMSOLL_POSTGRES, so it is used as a plain server", hosts, ports or 5432)
         return None
     # A token file can have a byte order mark, and older tokens on later lines.
     tokens = (read_token or os.environ.get("PLIMSOLL_READ_TOKEN", "")).lstrip("\ufeff").split()

@@ -9,7 +9,7 @@ from typing import Any
 import psycopg
 
 from ._agents import Agents, Server
-from ._topology import Link, Topology
+from ._topology import Topology
 from .timestamp import CURRENT, UNKNOWN, Timestamp
 
 
@@ -43,15 +43,16 @@ class Cluster:
     def write(self) -> Iterator[psycopg.Connection[Any]]:
         """A connection to the primary. Commits at the end of the block, and records the token."""
         connection, primary = self._topology.connect(self._connect)
+        link = self._topology.link(connection, primary)
         if timestamp := CURRENT.get(None):
-            timestamp._begin_write(connection)
+            timestamp._begin_write(link)
         try:
             with connection:
                 yield connection
         finally:
             # A block that fails may have committed too.
             if timestamp:
-                timestamp._end_write(connection, self._topology.agents.token(primary))
+                timestamp._end_write(link, self._topology.agents.token(primary))
 
     def read(self) -> psycopg.Connection[Any]:
         """A connection to a standby that has replayed the request's token, or else to the primary."""
@@ -69,7 +70,7 @@ class Cluster:
         with suppress(psycopg.OperationalError), ExitStack() as unused:
             connection = unused.enter_context(self._connect(standby, "standby"))
             is_anonymous = not (timestamp.newest or timestamp._is_strong)
-            if is_anonymous or self._topology.is_fresh(Link(standby), timestamp):
+            if is_anonymous or self._topology.is_fresh(self._topology.link(connection, standby, "replica"), timestamp):
                 unused.pop_all()
                 return connection
         return None

@@ -14,6 +14,9 @@ import base64
 import contextlib
 import http.client
 import json
+import os
+import pathlib
+import subprocess
 import sys
 import threading
 import uuid
@@ -21,6 +24,7 @@ import zlib
 from concurrent.futures import ThreadPoolExecutor
 
 from cluster import Cluster, until
+from common import connect
 
 HEADER = "Plimsoll-Timestamp"
 # Each has its own connection.
@@ -213,6 +217,21 @@ def switch_over(stacks):
         assert failed <= 1, f"{stack.name}: {failed} requests failed in the switchover"
 
 
+def block_writes(stacks, processes):
+    """Starts a write of each stack that waits for a lock. Returns them, and their PostgreSQL backends."""
+    connection = processes.enter_context(contextlib.closing(connect(cluster.url(cluster.source))))
+    connection.execute("BEGIN; LOCK item IN SHARE MODE")
+    writes = [threads.submit(stack.write) for stack in stacks]
+
+    def backends():
+        waiting = "SELECT pid FROM pg_locks WHERE mode = 'RowExclusiveLock' AND NOT granted"
+        pids = [pid for (pid,) in connection.execute(waiting)]
+        assert len(pids) == len(stacks), pids
+        return pids
+
+    return writes, until(backends)
+
+
 cluster = Cluster(*sys.argv[1:3])
 cluster.create_schema()
 first_token = cluster.catch_up()
@@ -223,15 +242,23 @@ with contextlib.ExitStack() as processes, ThreadPoolExecutor(20) as threads:
         stack.compare_with_stock()
         stack.doubtful_writes_are_read()
         stack.bad_tokens_are_harmless()
+    script = pathlib.Path(__file__).with_name("sqlalchemy_transactions.py")
+    subprocess.run([sys.executable, script, *sys.argv[1:3]], check=True)
+    if not cluster.routers:
+        command = ["node", pathlib.Path(__file__).with_name("pg_client.js"), cluster.url(cluster.source)]
+        subprocess.run(command, env=os.environ | cluster.environment, check=True)
     old_tokens_hide_no_write(stacks)
     with_lag(stacks, 7)
     switch_over(stacks)
     with_lag(stacks, 7)
     before = [stack.write() for stack in stacks]
     cluster.catch_up()
-    with cluster.source_lost():
+    blocked, backends = ([], []) if cluster.routers else block_writes(stacks, processes)
+    with cluster.source_lost(backends):
         # These begin while there is no source, and must wait for the next one.
         list(threads.map(Stack.write_and_read, stacks))
+        for write in blocked:
+            assert isinstance(write.exception(), Failed), "a write at the silent server must fail, not hang"
         for stack, (name, header, _) in zip(stacks, before):
             stack.read(name, header)
             until(stack.replicas_serve_reads)

@@ -39,6 +39,12 @@ def until(check):
             time.sleep(0.05)
 
 
+def send(number, pids):
+    for pid in pids:
+        with contextlib.suppress(ProcessLookupError):
+            os.kill(pid, number)
+
+
 class Cluster:
     def __init__(self, plimsoll, ready):
         self.plimsoll, self.ready_file = plimsoll, pathlib.Path(ready)
@@ -78,7 +84,7 @@ class Cluster:
         with connect(self.url(server, database)) as connection, connection.cursor() as cursor:
             for statement in statements:
                 cursor.execute(statement)
-            return cursor.rowcount
+            return cursor.description and cursor.fetchall()
 
     def catch_up(self):
         token = until(lambda: json.load(HTTP.open(f"http://{self.source['agent']['http']}/v1/token")))["token"]
@@ -110,8 +116,8 @@ class Cluster:
         until(attempt)
 
     @contextlib.contextmanager
-    def source_lost(self):
-        """Its server dies, and its agent answers nothing, as on a lost host."""
+    def source_lost(self, frozen):
+        """Its server dies. Its agent and the `frozen` backends answer nothing, as on a lost host."""
 
         def can_fail_over():
             status = json.load(HTTP.open(f"http://{self.ready['coordinators'][0]['http']}/v1/status"))
@@ -119,26 +125,27 @@ class Cluster:
 
         until(can_fail_over)
         source = self.source
-        self.dead, pid = source["name"], source["pid"]
+        self.dead, killed, frozen = source["name"], [source["pid"]], [source["agent"]["pid"], *frozen]
         if not self.routers:
-            pid = int(pathlib.Path(source["data_directory"], "postmaster.pid").read_text().split()[0])
-        os.kill(source["agent"]["pid"], signal.SIGSTOP)
-        os.kill(pid, signal.SIGKILL if self.routers else signal.SIGQUIT)
+            killed = [int(pathlib.Path(source["data_directory"], "postmaster.pid").read_text().split()[0])]
+            killed += {pid for (pid,) in self.run(source, "SELECT pid FROM pg_stat_activity")} - {*frozen}
 
-        def has_ended():
+        def has_ended(pid):
             stat = pathlib.Path(f"/proc/{pid}/stat")
             assert not stat.exists() or ") Z" in stat.read_text()
 
         try:
-            until(has_ended)
+            send(signal.SIGSTOP, frozen)
+            send(signal.SIGKILL, killed)
+            until(lambda: [has_ended(pid) for pid in killed])
             yield
         finally:
-            os.kill(source["agent"]["pid"], signal.SIGCONT)
+            send(signal.SIGKILL, frozen)
 
     @property
     def environment(self):
         entries = (f"{one['host']}:{one['port']}=http://{one['agent']['http']}" for one in self.servers)
-        return {"PLIMSOLL_SERVERS": ",".join(entries)}
+        return {"PLIMSOLL_POSTGRES": ",".join(entries)}
 
     @contextlib.contextmanager
     def application(self, command, heading, server, environment):

@@ -74,8 +74,8 @@ def engines(app, create):
     """Returns a function from the route to its engine."""
     engine = reader = create(url)
     follow_manual({"app": app, "engine": engine})
-    # Through a router, only autocommit brings the reads of a control or a job to a replica.
-    if url.startswith("mysql") and (framework == "celery" or not os.environ["SNIPPET"]):
+    # Only autocommit brings the reads of a job or a control to a replica.
+    if framework == "celery" or not os.environ["SNIPPET"]:
         reader = create(url, isolation_level="AUTOCOMMIT", skip_autocommit_rollback=True)
         if os.environ["SNIPPET"]:
             sys.modules["plimsoll.sqlalchemy"].install(reader)

@@ -73,7 +73,9 @@ async def respond(method, header, cookies, kind="http"):
         seen.extend(sorted(value.decode() for name, value in message["headers"] if name == b"set-cookie"))
 
     headers = [(b"plimsoll-timestamp", header.encode()), (b"cookie", cookies.encode())]
-    await plimsoll.ASGIMiddleware(application, OPTIONS)({"type": kind, "method": method, "headers": headers}, None, send)
+    await plimsoll.ASGIMiddleware(application, OPTIONS)(
+        {"type": kind, "method": method, "headers": headers}, None, send
+    )
     return seen
 
 

@@ -118,10 +118,13 @@ async fn an_ok_needs_the_quorum(family: Family) -> Result<()> {
     let retry = ["INSERT IGNORE INTO d.t VALUES (1)".to_owned()];
     ensure!(!acknowledged(&router, &retry).await?, "a retry vouches for the first attempt");
 
+    let mut reader = connect(&router).await?;
     // Nobody is left to tell the router of the release.
     for name in ["s1-agent", "coordinator-1"] {
         play.signal(name, Signal::Kill).await?;
     }
+    let strong = "/* plimsoll: consistency=strong max_wait=1h */ SELECT id FROM d.t";
+    let waiting = tokio::spawn(async move { reader.query_drop(strong).await });
     let mut release = tokio::process::Command::new(PLIMSOLL);
     release.args(["release", "--yes", "--config"]).arg(play.dir().join("conf/s1-agent.toml"));
     let released = release.output().await?;
@@ -132,6 +135,7 @@ async fn an_ok_needs_the_quorum(family: Family) -> Result<()> {
     })
     .await?;
     all_hear(&router, 300, true).await?;
+    waiting.await??;
     every_level_is_served(&mut connect(&router).await?, &token, 1000).await?;
     play.end().await
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use tokio::sync::OwnedSemaphorePermit;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 use wal::Timestamp;
 
 use super::delay::REPLICA_WAIT;
@@ -41,7 +41,10 @@ impl Fleet {
         deadline: Instant,
     ) -> Result<Option<Reading>, Unserved> {
         if !self.is_observing() {
-            return self.proven_reader(requirement, deadline).await.map(Some);
+            return self
+                .unless_released(self.proven_reader(requirement, deadline))
+                .await
+                .transpose();
         }
         let Some(deadline) = self.observed_deadline(deadline) else { return Ok(None) };
         let found = self.proven_reader(requirement, deadline).await;
@@ -69,8 +72,23 @@ impl Fleet {
         deadline: Instant,
     ) -> Result<(), Unserved> {
         let Some(deadline) = self.observed_deadline(deadline) else { return Ok(()) };
-        let shown = self.shown_by_source(need, deadline).await;
-        if self.is_observing() { Ok(()) } else { shown }
+        let shown = self.unless_released(self.shown_by_source(need, deadline)).await;
+        shown.filter(|_| !self.is_observing()).unwrap_or(Ok(()))
+    }
+
+    /// `None` if the source is released meanwhile.
+    async fn unless_released<T>(&self, waiting: impl Future<Output = T>) -> Option<T> {
+        let released = async {
+            sleep(OBSERVED_WAIT).await;
+            while !self.is_observing() {
+                sleep(OBSERVED_WAIT).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            done = waiting => Some(done),
+            () = released => None,
+        }
     }
 
     /// Until when a statement may wait for the log. `None`: not at all. In observe mode the source has every write

@@ -23,6 +23,9 @@ use super::table::{self, Protocol};
 use crate::level::{BadWish, Wish};
 use crate::statement::{Facts, Own};
 
+/// Middleware asks before a read, whose own wait must not be doubled.
+const GLOBAL_TOKEN_WITHIN: Duration = Duration::from_secs(1);
+
 /// The columns of a request's result.
 pub fn columns(request: &Request) -> &'static [&'static str] {
     match request {
@@ -129,6 +132,7 @@ impl Session {
 
     async fn global_token(&mut self) -> Result<String, Error> {
         let (fleet, deadline) = (self.shared.fleet.clone(), self.token_deadline());
+        let deadline = deadline.min(Instant::now() + GLOBAL_TOKEN_WITHIN);
         let token = self.interruptible().wait(fleet.latest(deadline)).await??;
         Ok(token.map(|token| token.to_string()).unwrap_or_default())
     }

@@ -30,7 +30,7 @@ def install(
 ) -> E:
     """Returns the engine. With `replicas=False` every transaction runs on the source.
 
-    The other arguments are for PostgreSQL, and default to PLIMSOLL_SERVERS, PLIMSOLL_READ_TOKEN and PLIMSOLL_CA.
+    The other arguments are for PostgreSQL, and default to PLIMSOLL_POSTGRES, PLIMSOLL_READ_TOKEN and PLIMSOLL_CA.
     """
     core = getattr(engine, "sync_engine", engine)
     if not isinstance(core, Engine):

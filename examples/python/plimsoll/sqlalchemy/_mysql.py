@@ -12,7 +12,7 @@ from sqlalchemy import Connection, Engine, PoolResetState, event
 from sqlalchemy.pool import ConnectionPoolEntry
 
 from .._router import Session, error_number, first_value
-from .._statements import is_plain_read
+from .._statements import inspects_server, is_plain_read
 from ..timestamp import current
 from ._context import Context, Run, info, isolation
 
@@ -51,7 +51,7 @@ class MySQL:
     def execute(self, context: Context, cursor: Any, sql: str, run: Run) -> bool:
         if not (session := info(context).get(_Session)):
             return False
-        if not is_plain_read(sql):
+        if not (is_plain_read(sql) or (session.is_read_only and inspects_server(sql))):
             session.allow_writes()
         elif session.is_unused and session.is_router and self._replicas and current()._expects_no_write:
             session.is_read_only = _begin_read_only(session, context)
@@ -73,8 +73,11 @@ def _begin_read_only(session: _Session, context: Context) -> bool:
         return False
     # START would commit what the application has written on the driver's connection. SET fails instead, but is slower.
     may_be_open = getattr(driver, "server_status", _SERVER_STATUS_IN_TRANS) & _SERVER_STATUS_IN_TRANS
+    hint = session.begin(_START)
+    # It may go on to write what it has read, so it must see every earlier commit.
+    current()._strong = True
     try:
-        session.run("SET TRANSACTION READ ONLY" if may_be_open else session.begin(_START) + _START)
+        session.run("SET TRANSACTION READ ONLY" if may_be_open else hint + _START)
     except Exception as error:
         if error_number(error) != _ER_CANT_CHANGE_TX_CHARACTERISTICS:
             raise

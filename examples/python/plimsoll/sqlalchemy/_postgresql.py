@@ -5,6 +5,7 @@ Under READ COMMITTED each statement has its own snapshot, so the reads with whic
 
 import asyncio
 import os
+import time
 from collections.abc import Callable
 from contextvars import ContextVar
 from typing import Any
@@ -14,8 +15,9 @@ from sqlalchemy.pool import ConnectionPoolEntry
 from sqlalchemy.util import await_only
 
 from .._agents import Server
-from .._statements import suits_standby
-from .._topology import Link, Topology, configured, directly, is_closed
+from .._sockets import is_closed
+from .._statements import reads_transaction_time, suits_standby
+from .._topology import Link, Topology, configured, directly
 from ..timestamp import CURRENT
 from ._context import Context, Run, info, isolation
 
@@ -23,6 +25,7 @@ from ._context import Context, Run, info, isolation
 _TARGET: ContextVar[Server | None] = ContextVar("plimsoll_standby", default=None)
 # The key of the standby connection that is checked out along with a connection to the primary.
 _STANDBY = "plimsoll_standby"
+_ISOLATION = "plimsoll_isolation"
 
 
 def _in_thread(function: Callable[[], Any]) -> Any:
@@ -68,9 +71,16 @@ class PostgreSQL:
         timestamp = CURRENT.get(None)
         if not (timestamp and (server := self._topology.standby(timestamp)) and suits_standby(sql)):
             return False
+        in_transaction = not context.root_connection.connection.autocommit
+        if in_transaction and (not timestamp._expects_no_write or reads_transaction_time(sql)):
+            return False
+        # A transaction may go on to write what it has read, so it must see every earlier commit.
+        since = info(context)[Link].in_use_since if in_transaction else None
         try:
             connection = self._standby_at(server, info(context))
-            if not self._topology.is_fresh(connection.info[Link], timestamp):
+            if in_transaction and connection.info[_ISOLATION] != "READ COMMITTED":
+                return False
+            if not self._topology.is_fresh(connection.info[Link], timestamp, since):
                 return False
             cursor = connection.cursor()
             run(cursor, sql)
@@ -96,9 +106,11 @@ class PostgreSQL:
         finally:
             _TARGET.reset(previous)
         primary[_STANDBY] = connection
-        # Keeps what the application's listeners have set.
+        # Keeps what the application's listeners have set, which may be the isolation level.
         connection.commit()
         self._engine.dialect.set_isolation_level(connection.dbapi_connection, "AUTOCOMMIT")
+        if _ISOLATION not in connection.info:
+            connection.info[_ISOLATION] = self._engine.dialect.get_isolation_level(connection.dbapi_connection)
         return connection
 
     def _connect(self, dialect: Dialect, entry: ConnectionPoolEntry, arguments: Any, options: Any) -> Any:
@@ -108,17 +120,21 @@ class PostgreSQL:
 
         standby = _TARGET.get()
         connection, server = (open_at(standby, "standby"), standby) if standby else self._topology.connect(open_at)
-        entry.info[Link] = Link(server)
+        driver = dialect.get_driver_connection(connection)
+        entry.info[Link] = self._topology.link(driver, server, "replica" if standby else "source")
         return connection
 
     def _checkout(self, connection: Any, entry: ConnectionPoolEntry, proxy: object) -> None:
         link, driver = entry.info.get(Link), entry.driver_connection
         if link and (is_closed(driver) if _TARGET.get() else not self._topology.is_current(link, driver)):
             raise exc.DisconnectionError("the server has closed the connection, or is no longer the primary")
+        if link:
+            link.in_use_since = time.monotonic()
 
     def _reset(self, connection: Any, entry: ConnectionPoolEntry | None, state: PoolResetState) -> None:
         """The first event after a commit: the connection returns to its pool."""
         if entry and state.asyncio_safe and (link := entry.info.get(Link)):
+            link.in_use_since = None
             _release_standby(entry.info)
             self._topology.record(link)
 

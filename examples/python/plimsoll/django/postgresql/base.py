@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import functools
+import time
 from collections.abc import Iterator
 from typing import Any
 from weakref import WeakKeyDictionary
@@ -11,8 +12,9 @@ from django.db import Error, connections
 from django.db.backends.postgresql import base
 
 from ..._agents import Server
+from ..._sockets import is_closed
 from ..._statements import suits_standby
-from ..._topology import Link, Topology, configured, directly, is_closed
+from ..._topology import Link, Topology, configured, directly
 from ...timestamp import CURRENT
 
 # By the driver's connection, which a pool passes between Django's.
@@ -46,13 +48,15 @@ class DatabaseWrapper(base.DatabaseWrapper):  # type: ignore[misc]
             return connect(conn_params)
         if not (pool := getattr(self, "pool", None)):
             connection, server = self._topology.connect(lambda server: connect(server.options(conn_params, "primary")))
-            _LINKS[connection] = Link(server)
+            _LINKS[connection] = self._topology.link(connection, server)
             return connection
         while (link := _LINKS.get(connection := connect(conn_params))) and not self._topology.is_current(
             link, connection
         ):
             connection.close()
             pool.putconn(connection)
+        if link:
+            link.in_use_since = None
         return connection
 
     def connect(self) -> None:
@@ -63,6 +67,8 @@ class DatabaseWrapper(base.DatabaseWrapper):  # type: ignore[misc]
             if own:
                 connections[self.alias] = self
             super().connect()
+            if link := self._link():
+                link.in_use_since = time.monotonic()
         finally:
             self._is_connecting = False
             if own:
@@ -122,6 +128,9 @@ class DatabaseWrapper(base.DatabaseWrapper):  # type: ignore[misc]
         """Whether the next statement depends on nothing in the connection to the primary."""
         if self.in_atomic_block or self.needs_rollback or self._is_connecting or not self.settings_dict["AUTOCOMMIT"]:
             return False
+        # A subclass may set each cursor up, as for a tenant's schema.
+        if type(self)._cursor is not base.DatabaseWrapper._cursor:
+            return False
         link = self._link()
         return self.connection is None or bool(link and not link.has_session_state and self._is_idle())
 
@@ -147,7 +156,9 @@ class DatabaseWrapper(base.DatabaseWrapper):  # type: ignore[misc]
         try:
             standby = self._standby_at(server)
             cursor = standby.cursor().cursor
-            if topology.is_fresh(_LINKS.setdefault(standby.connection, Link(server)), timestamp):
+            if standby.connection not in _LINKS:
+                _LINKS[standby.connection] = topology.link(standby.connection, server, "replica")
+            if topology.is_fresh(_LINKS[standby.connection], timestamp):
                 cursor.execute(sql, *parameters)
                 return cursor
         except (Error, self.Database.Error) as error:
@@ -219,7 +230,7 @@ def _following(topology: Topology) -> type:
             connection, server = topology.connect(
                 lambda server: connect(conninfo, **server.options(options, "primary"))
             )
-            _LINKS[connection] = Link(server)
+            _LINKS[connection] = topology.link(connection, server)
             return connection
 
     return Connection
