@@ -52,7 +52,8 @@ class Client extends Base {
   /** @param {Callback} [callback] */
   connect(callback) {
     const connect = async () => {
-      if (this.#primary) throw new Error('Client has already been connected. You cannot reuse a client.');
+      if (this._connected) throw new Error('Client has already been connected. You cannot reuse a client.');
+      this._connected = true;
       await this.#currentPrimary();
       this.emit('connect');
       return this;

@@ -85,7 +85,7 @@ class Topology {
   /** @type {(primary: Server, timestamp?: Timestamp) => Promise<string>} */
   async tokenOfWrite(primary, timestamp) {
     this.#lastWrite = performance.now();
-    return timestamp && timestamp._writes < TOKENS_MAX && !timestamp._responded ? this.#token(primary) : UNKNOWN;
+    return timestamp && timestamp._writes < TOKENS_MAX && !timestamp._responded ? this.#agents.token(primary) : UNKNOWN;
   }
 
   /**
@@ -109,12 +109,8 @@ class Topology {
   async isFresh(standby, timestamp) {
     const token = timestamp.newest;
     const began = timestamp._isStrong || !token ? timestamp._began : -Infinity;
-    let latest = await this.#tokenSince(Math.max(began, this.#lastWrite, performance.now() - STALENESS_MAX));
-    if (token === UNKNOWN || (order(token) > order(latest) && !(await this.#hasReplayed(standby, token, 0)))) {
-      // It may be forged, and waiting for it would block a pooled connection.
-      latest = await this.#tokenSince(performance.now());
-      if (order(latest) < order(token)) timestamp.replace(token, latest);
-    }
+    const latest = await this.#tokenSince(Math.max(began, this.#lastWrite, performance.now() - STALENESS_MAX), token);
+    if (order(latest) < order(token)) timestamp.replace(token, latest);
     if (latest === UNKNOWN) return false;
     const isFresh = await this.#hasReplayed(standby, latest, this.#isLagging(standby.server) ? 0 : STANDBY_WAIT);
     if (isFresh) this.#laggingUntil.delete(standby.server);
@@ -133,18 +129,16 @@ class Topology {
     this.#markLagging(standby);
   }
 
-  /** @param {Server} primary */
-  async #token(primary) {
-    const [asked, token] = [performance.now(), await this.#agents.token(primary)];
+  /**
+   * A token of the primary. The client's own may be forged, or miss a write that the package did not see.
+   * @type {(since: number, atLeast: string) => Promise<string>}
+   */
+  async #tokenSince(since, atLeast) {
+    if (this.#latest.asked > since && order(this.#latest.token) >= order(atLeast)) return this.#latest.token;
+    const [asked, primary] = [performance.now(), await this.primary()];
+    const token = primary ? await this.#agents.token(primary) : UNKNOWN;
     if (token !== UNKNOWN && asked > this.#latest.asked) this.#latest = { asked, token };
     return token;
-  }
-
-  /** @param {number} since */
-  async #tokenSince(since) {
-    if (this.#latest.asked > since) return this.#latest.token;
-    const primary = await this.primary();
-    return primary ? this.#token(primary) : UNKNOWN;
   }
 
   /** @type {(standby: Standby, token: string, wait: number) => Promise<boolean>} */

@@ -135,12 +135,9 @@ class Topology:
         token, since = timestamp.newest, max(time.monotonic() - _STALENESS_MAX, self._last_write, since or 0)
         if timestamp._is_strong or not token:
             since = max(since, timestamp._began)
-        latest = self._token_since(since)
-        if token == UNKNOWN or (_order(token) > _order(latest) and not self._has_replayed(link, token, 0)):
-            # It may be forged, and waiting for it would block a pooled connection.
-            latest = self._token_since(time.monotonic())
-            if _order(latest) < _order(token):
-                timestamp.replace(token, latest)
+        latest = self._token_since(since, token)
+        if _order(latest) < _order(token):
+            timestamp.replace(token, latest)
         if latest == UNKNOWN:
             return False
         if self._has_replayed(link, latest, 0 if self._is_lagging(link.server) else self._max_wait):
@@ -167,16 +164,17 @@ class Topology:
         return primaries[0]
 
     def _token(self, primary: Server) -> str:
-        asked, token = time.monotonic(), str(self._blocking(lambda: self.agents.token(primary)))
+        return str(self._blocking(lambda: self.agents.token(primary)))
+
+    def _token_since(self, since: float, at_least: str) -> str:
+        """A token of the primary. The client's own may be forged, or miss a write that the package did not see."""
+        asked, token = self._latest
+        if asked > since and _order(token) >= _order(at_least):
+            return token
+        asked, token = time.monotonic(), self._token(primary) if (primary := self._primary()) else UNKNOWN
         if token != UNKNOWN:
             self._latest = max(self._latest, (asked, token))
         return token
-
-    def _token_since(self, since: float) -> str:
-        asked, token = self._latest
-        if asked > since:
-            return token
-        return self._token(primary) if (primary := self._primary()) else UNKNOWN
 
     def _has_replayed(self, link: Link, token: str, wait: float) -> bool:
         if _order(token) > _order(link.replayed):

@@ -51,7 +51,6 @@ fn an_unusable_token_makes_a_read_strong_and_a_usable_one_needs_no_source() {
         })
         .await?;
         play.signal("s1-agent", Signal::Kill).await?;
-        let mut conn = connect(&router).await?;
         conn.query_drop("SET NAMES utf8mb4").await?;
         ensure!(count(&mut conn, &token, "max_wait=20s").await? == Some(strong.len()));
         let refused = count(&mut conn, "none", "max_wait=50ms").await;

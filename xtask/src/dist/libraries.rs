@@ -9,6 +9,7 @@ use anyhow::{Result, ensure};
 use super::{capture, files};
 use crate::cargo;
 use crate::servers::examples::{self, Installed};
+use crate::shell::run_quietly;
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
@@ -47,17 +48,21 @@ pub fn build(out: &Path) -> Result<[PathBuf; 3]> {
 /// The type declarations are generated from the JSDoc comments.
 fn npm(staging: &Path, node_modules: &Path, out: &Path) -> Result<()> {
     let mut copy = cargo::in_workspace("cp");
-    capture(
-        copy.args(["-r", "examples/node/plimsoll", "examples/node/tsconfig.json"]).arg(staging),
-    )?;
+    capture(copy.args(["-r", "examples/node/plimsoll"]).arg(staging))?;
     let package = staging.join("plimsoll");
     for license in ["LICENSE-MIT", "LICENSE-APACHE"] {
         files::copy(license, &package.join(license))?;
     }
+    // These stand for the drivers' modules, and have their types.
+    for driver in ["mysql2", "mysql2/promise", "pg"] {
+        let file = package.join(format!("{}.d.ts", driver.replace('/', "-")));
+        fs::write(file, format!("export * from '{driver}';\n"))?;
+    }
     std::os::unix::fs::symlink(node_modules, staging.join("node_modules"))?;
     let mut tsc = Command::new(node_modules.join(".bin/tsc"));
-    tsc.args(["--noEmit", "false", "--noCheck", "--declaration", "--emitDeclarationOnly"]);
-    capture(tsc.current_dir(staging))?;
+    tsc.args(["--allowJs", "--noCheck", "--declaration", "--emitDeclarationOnly", "--strict"]);
+    tsc.args(["--module", "node16", "plimsoll/index.js", "plimsoll/knex.js"]);
+    run_quietly(tsc.current_dir(staging), &staging.join("tsc.log"))?;
     capture(Command::new("npm").args(["pack", "--pack-destination"]).arg(out).current_dir(package))
         .map(drop)
 }

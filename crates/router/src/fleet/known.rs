@@ -20,18 +20,16 @@ impl Fleet {
             .collect()
     }
 
-    /// What a read with this `request_token` must see: the token, and all but the most recent commits. `None` for a
+    /// What a read with this `request_token` must see: the token, and every commit that agents have reported. `None` for a
     /// token that is invalid or not known to be committed. Waiting for that one would block a pooled connection.
     pub(crate) fn for_request(&self, text: &str) -> Option<Token> {
         let token = self.check(text).ok()?;
         let (picture, now) = (&self.shared.state().picture, Instant::now());
-        let mut settled = picture.recent.settled(now);
-        if picture.source(now).is_none() {
-            // The replicas learn of a lost source's last commits only with the failover.
-            settled = settled.min(picture.most_applied(now));
-        }
-        let timestamp = token.timestamp.max(settled?);
-        (Some(timestamp) <= picture.recent.newest()).then_some(Token { timestamp, ..token })
+        // The replicas learn of a lost source's last commits only with the failover.
+        let reported =
+            picture.source(now).map_or_else(|| picture.most_applied(now), |_| picture.committed);
+        let timestamp = token.timestamp.max(reported?);
+        (Some(timestamp) <= picture.committed).then_some(Token { timestamp, ..token })
     }
 
     /// A token for everything committed so far.

@@ -61,7 +61,6 @@ mod names;
 mod observed;
 mod picture;
 mod reading;
-mod recent;
 mod route;
 mod search;
 mod server;
@@ -162,7 +161,7 @@ impl Shared {
 
     fn named(&self, names: Vec<(Timestamp, Gtid)>) {
         self.change(|state, now| {
-            state.picture.recent.note(names.iter().map(|(timestamp, _)| *timestamp).max(), now);
+            state.picture.note_commit(names.iter().map(|(timestamp, _)| *timestamp).max());
             state.names.add(names);
             state.picture.acknowledged.resolve(|gtid| state.names.get(gtid));
             state.picture.time_replicas(now);

@@ -21,7 +21,6 @@ use super::Unserved;
 use super::acknowledged::Acknowledged;
 use super::delay::ApplyDelay;
 use super::observed::Observed;
-use super::recent::Recent;
 use super::server::{NO_LIFE, Server, Sight, Target};
 use super::status::{Role, ServerStatus};
 
@@ -175,7 +174,8 @@ pub(super) struct Picture {
     pub servers: BTreeMap<MemberName, Known>,
     pub observed: Observed,
     pub acknowledged: Acknowledged,
-    pub recent: Recent,
+    /// The newest commit that any agent has reported.
+    pub committed: Option<Timestamp>,
     /// The newest epoch in which a write was acknowledged. An older source lacks that write.
     acknowledged_in: Option<Epoch>,
     /// When the first server was heard to show what.
@@ -197,7 +197,7 @@ impl Picture {
             servers,
             observed: Observed::default(),
             acknowledged: Acknowledged::default(),
-            recent: Recent::default(),
+            committed: None,
             acknowledged_in: None,
             shown,
             coordinators,
@@ -210,7 +210,7 @@ impl Picture {
         let recreated = self.cluster.replace(cluster).is_some_and(|before| before != cluster);
         if recreated {
             (self.acknowledged, self.acknowledged_in) = (Acknowledged::default(), None);
-            self.recent = Recent::default();
+            self.committed = None;
             for known in self.servers.values_mut() {
                 (known.delay, known.returned) = (ApplyDelay::default(), None);
             }
@@ -225,6 +225,10 @@ impl Picture {
         let epoch = standing.filter(|standing| standing.source).and_then(|standing| standing.epoch);
         self.acknowledged_in = self.acknowledged_in.max(epoch);
         self.time_replicas(now);
+    }
+
+    pub fn note_commit(&mut self, timestamp: Option<Timestamp>) {
+        self.committed = self.committed.max(timestamp);
     }
 
     /// The newest timestamp that any server has applied.
@@ -323,6 +327,7 @@ impl Picture {
     /// An agent has said where it stands; says whether anything is new.
     pub fn said(&mut self, name: &MemberName, standing: Standing, now: Instant) -> bool {
         self.epoch = self.epoch.max(standing.epoch);
+        self.note_commit(standing.up_to.max(standing.ceiling.filter(|_| standing.source)));
         let Some(known) = self.servers.get_mut(name) else { return false };
         let standing = Standing { answers: 0, ..standing };
         if let Some(up_to) =
@@ -330,7 +335,6 @@ impl Picture {
         {
             self.shown.note(up_to, now);
         }
-        self.recent.note(standing.up_to.max(standing.ceiling.filter(|_| standing.source)), now);
         if standing.epoch == self.epoch {
             self.observed.heard(name, &standing, known.is_observing());
         }
