@@ -26,7 +26,7 @@ _STALENESS_MAX = 1.0
 _CONNECT_WITHIN = 10.0
 # After so long without a primary, the agents may be down while a released server works.
 _AGENTS_WITHIN = 3.0
-_FIRST_REPORTS_WITHIN = 0.2
+_FIRST_REPORTS_WITHIN = 0.5
 _LAGGING_FOR = 5.0
 _PAUSE = 0.02
 # A token costs a round trip. A request with more commits gets the placeholder.
@@ -122,11 +122,11 @@ class Topology:
         """The standby that this request should try."""
         if timestamp._may_write_unseen or timestamp._responded or timestamp._writers:
             return None
-        while not (standbys := self.agents.serving("replica")):
+        while not ((standbys := self.agents.serving("replica")) and self.agents.serving("source")):
             if time.monotonic() > self.agents.polled_since + _FIRST_REPORTS_WITHIN:
-                return None
+                break
             self._pause()
-        best = min(standbys, key=lambda server: (self._is_lagging(server), server != preferred, random.random()))
+        best = min(standbys, key=lambda one: (self._is_lagging(one), one != preferred, random.random()), default=None)
         chosen = self._chosen.setdefault(timestamp, best)
         return chosen if chosen in standbys else None
 
@@ -171,7 +171,9 @@ class Topology:
         asked, token = self._latest
         if asked > since and _order(token) >= _order(at_least):
             return token
-        asked, token = time.monotonic(), self._token(primary) if (primary := self._primary()) else UNKNOWN
+        # Waiting for a switchover here would outlast the caller's connection to the old primary.
+        asked, primaries = time.monotonic(), self.agents.serving("source")
+        token = self._token(primaries[0]) if primaries else UNKNOWN
         if token != UNKNOWN:
             self._latest = max(self._latest, (asked, token))
         return token

@@ -99,10 +99,12 @@ class Cluster:
         self.catch_up()
         with contextlib.ExitStack() as stack:
             for replica in self.replicas:
-                cursor = stack.enter_context(connect(self.url(replica))).cursor()
-                cursor.execute("LOCK TABLES gate READ" if self.routers else "SELECT pg_wal_replay_pause()")
-                if not self.routers:
-                    stack.callback(cursor.execute, "SELECT pg_wal_replay_resume()")
+                if self.routers:
+                    stack.enter_context(connect(self.url(replica))).cursor().execute("LOCK TABLES gate READ")
+                else:
+                    # Replay cancels only queries in the database that it changes.
+                    self.run(replica, "SELECT pg_wal_replay_pause()", database="template1")
+                    stack.callback(self.run, replica, "SELECT pg_wal_replay_resume()", database="template1")
             self.run(self.source, "INSERT INTO gate VALUES (DEFAULT)")
             yield
 

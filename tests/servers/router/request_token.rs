@@ -51,6 +51,10 @@ fn an_unusable_token_makes_a_read_strong_and_a_usable_one_needs_no_source() {
         })
         .await?;
         play.signal("s1-agent", Signal::Kill).await?;
+        // Otherwise the driver asks the source for these.
+        let login =
+            super::options(&router).max_allowed_packet(Some(1 << 20)).wait_timeout(Some(600));
+        let mut conn = Conn::new(login).await?;
         conn.query_drop("SET NAMES utf8mb4").await?;
         ensure!(count(&mut conn, &token, "max_wait=20s").await? == Some(strong.len()));
         let refused = count(&mut conn, "none", "max_wait=50ms").await;
