@@ -126,7 +126,8 @@ class Agents {
       return { ...answer, status };
     } catch (error) {
       if (request?.reusedSocket && !signal.aborted) return this.#get(server, path, { background });
-      this.#report(server, `${signal.aborted ? 'it does not answer' : error}; check \`plimsoll status\`, the URL and the CA file`);
+      const cause = signal.aborted ? 'it does not answer' : error;
+      this.#report(server, `${cause}; check \`plimsoll status\`, the URL and the CA file`);
       return {};
     }
   }

@@ -50,8 +50,8 @@ const withTokens = (Base) =>
     /** @param {any} sql */
     unprepare(sql) {
       const options = optionsOf(sql);
-      const closed = ['', 'none', UNKNOWN].map((token) => super.unprepare({ ...options, sql: hint(token) + options.sql }));
-      return closed.find(Boolean);
+      const texts = ['', 'none', UNKNOWN].map((token) => hint(token) + options.sql);
+      return texts.map((text) => super.unprepare({ ...options, sql: text })).find(Boolean);
     }
 
     plimsollSession() {

@@ -7,6 +7,8 @@ const { DEFAULTS } = require('./options');
 const HEADER = 'Plimsoll-Timestamp';
 /** A browser's reads are strong for so long after a request that may have written. */
 const RECENT_SECONDS = 5;
+/** The cookie of a browser that may have written and has no token. Its reads are strong, and `newest` stays empty. */
+const NO_TOKEN = 'none';
 /** Stands for a malformed or missing token. It sorts last, and a read with it is a strong one. */
 const UNKNOWN = `a${'_'.repeat(27)}`;
 const TOKEN = /^a[A-Za-z0-9_-]{27}$/;
@@ -39,8 +41,9 @@ class Timestamp {
     const own = pairs.filter(([name]) => name === options.cookieName).map(([, value]) => value);
     this.#options = options;
     this._mayWriteUnseen = method !== '' && !options.safeMethods.includes(method);
-    this.#strong = strong || this._mayWriteUnseen || pairs.some(([name]) => name === `${options.cookieName}_recent`);
-    this.replace('', [header, ...own].join());
+    const wrote = own.includes(NO_TOKEN) || pairs.some(([name]) => name === `${options.cookieName}_recent`);
+    this.#strong = strong || wrote || this._mayWriteUnseen;
+    this.replace('', [header, ...own.filter((value) => value !== NO_TOKEN)].join());
     this.#received = this.#newest;
   }
 
@@ -90,7 +93,7 @@ class Timestamp {
 
   /** Set only if the token changed, so that a slow read does not overwrite the cookie of a later write. */
   get cookie() {
-    const token = this.#newest || this.#unknown;
+    const token = this.#newest || (this.#unknown && NO_TOKEN);
     return token === this.#received ? '' : this.#cookie('', token);
   }
 

@@ -18,6 +18,8 @@ _TOKEN = re.compile(r"a[A-Za-z0-9_-]{27}")
 _READ_METHODS = ("GET", "HEAD", "OPTIONS")
 # A browser's reads are strong for so long after a request that may have written.
 _RECENT_SECONDS = 5
+# The cookie of a browser that may have written and has no token. Its reads are strong, and `newest` stays empty.
+_NO_TOKEN = "none"
 
 
 def _order(token: str) -> bytes:
@@ -77,8 +79,10 @@ class Timestamp:
         self._may_write_unseen = method is not None and method not in self._options.safe_methods
         pairs = [cookie.strip().partition("=") for cookie in re.split("[;,]", cookies)]
         own = self._options.cookie_name
-        self._strong = strong or self._may_write_unseen or any(name == f"{own}_recent" for name, _, _ in pairs)
-        self.replace("", ",".join([header, *(value for name, _, value in pairs if name.strip() == own)]))
+        values = {value for name, _, value in pairs if name.strip() == own}
+        wrote = _NO_TOKEN in values or any(name == f"{own}_recent" for name, _, _ in pairs)
+        self._strong = strong or wrote or self._may_write_unseen
+        self.replace("", ",".join([header, *values - {_NO_TOKEN}]))
         self._received = self._newest
 
     @property
@@ -123,7 +127,7 @@ class Timestamp:
         headers = [(HEADER, token)] if (token := unknown or self._newest) else []
         if unknown or self._writes:
             headers.append(("Set-Cookie", f"{self._options._cookie('_recent', '1')}; Max-Age={_RECENT_SECONDS}"))
-        if (token := self._newest or unknown) != self._received:
+        if (token := self._newest or (unknown and _NO_TOKEN)) != self._received:
             headers.append(("Set-Cookie", self._options._cookie("", token)))
         return headers
 

@@ -15,6 +15,8 @@ pub const HEADER: HeaderName = HeaderName::from_static("plimsoll-timestamp");
 const CONSISTENCY: HeaderName = HeaderName::from_static("plimsoll-consistency");
 /// A browser's reads are strong for so long after a request that may have written.
 const RECENT_SECONDS: u32 = 5;
+/// The cookie of a browser that may have written and has no token. Its reads are strong, and `newest` stays empty.
+const NO_TOKEN: &str = "none";
 /// Stands for a malformed or missing token. It sorts last, and a read with it is a strong one.
 pub(crate) const UNKNOWN: &str = "a___________________________";
 
@@ -66,17 +68,19 @@ impl State {
 impl Timestamp {
     pub(crate) fn of_request(method: &Method, headers: &HeaderMap, options: &Options) -> Timestamp {
         let (header, cookies) = (joined(headers, &HEADER), joined(headers, &COOKIE));
-        let own = cookies
+        let mut own = cookies
             .split([';', ','])
             .filter_map(|one| one.trim().strip_prefix(&options.cookie_name));
-        let recent = own.clone().any(|rest| rest.starts_with("_recent="));
-        let texts = header.split(',').chain(own.filter_map(|rest| rest.strip_prefix('=')));
+        let values = own.clone().filter_map(|rest| rest.strip_prefix('='));
+        let wrote = own.any(|rest| rest.starts_with("_recent="))
+            || values.clone().any(|value| value == NO_TOKEN);
+        let texts = header.split(',').chain(values.filter(|value| *value != NO_TOKEN));
         let token = texts.filter_map(parse).max();
         let may_write = !options.safe_methods.contains(method);
         Timestamp(Arc::new(Mutex::new(State {
             received: token.clone().map(|(_, text)| text),
             tokens: token.into_iter().collect(),
-            complete: !(may_write || recent || joined(headers, &CONSISTENCY) == "strong"),
+            complete: !(may_write || wrote || joined(headers, &CONSISTENCY) == "strong"),
             may_write,
             ..State::default()
         })))
@@ -110,13 +114,15 @@ impl Timestamp {
         state.complete = false;
         let in_doubt = state.pending > 0 || state.may_write && !state.wrote;
         let unknown = in_doubt.then(|| UNKNOWN.to_owned());
-        if let Some(Ok(token)) = unknown.clone().or(state.newest()).map(HeaderValue::try_from) {
+        if let Some(Ok(token)) = unknown.or(state.newest()).map(HeaderValue::try_from) {
             headers.insert(HEADER, token);
         }
         let Options { cookie_name: name, cookie_attributes: attributes, .. } = options;
         // Only if it changed, so that a slow read does not overwrite the cookie of a later write.
-        let changed =
-            state.newest().or(unknown).filter(|token| state.received.as_ref() != Some(token));
+        let changed = state
+            .newest()
+            .or(in_doubt.then(|| NO_TOKEN.to_owned()))
+            .filter(|token| state.received.as_ref() != Some(token));
         let cookies = [
             changed.map(|token| format!("{name}={token}; {attributes}")),
             (in_doubt || state.wrote)

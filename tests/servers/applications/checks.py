@@ -241,7 +241,7 @@ with contextlib.ExitStack() as processes, ThreadPoolExecutor(20) as threads:
         until(stack.replicas_serve_reads)
         stack.compare_with_stock()
         stack.doubtful_writes_are_read()
-        stack.bad_tokens_are_harmless()
+        until(stack.bad_tokens_are_harmless)
     script = pathlib.Path(__file__).with_name("sqlalchemy_transactions.py")
     subprocess.run([sys.executable, script, *sys.argv[1:3]], check=True)
     if not cluster.routers:

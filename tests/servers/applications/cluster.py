@@ -133,8 +133,9 @@ class Cluster:
             killed += {pid for (pid,) in self.run(source, "SELECT pid FROM pg_stat_activity")} - {*frozen}
 
         def has_ended(pid):
-            stat = pathlib.Path(f"/proc/{pid}/stat")
-            assert not stat.exists() or ") Z" in stat.read_text()
+            """Its sockets close with its last thread."""
+            status = pathlib.Path(f"/proc/{pid}/status")
+            assert not status.exists() or all(part in status.read_text() for part in ("zombie", "Threads:\t1\n"))
 
         try:
             send(signal.SIGSTOP, frozen)

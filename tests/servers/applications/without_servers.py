@@ -38,7 +38,8 @@ REQUESTS = {
     ("GET", "", f"a=b; ts={TOKEN}"): [TOKEN, TOKEN],
     ("GET", TOKEN, "ts_recent=1"): [UNKNOWN, TOKEN],
     ("POST", TOKEN, ""): [UNKNOWN, UNKNOWN, RECENT],
-    ("POST", "", ""): [UNKNOWN, UNKNOWN, f"ts={UNKNOWN}{COOKIE}", RECENT],
+    ("POST", "", ""): [UNKNOWN, UNKNOWN, f"ts=none{COOKIE}", RECENT],
+    ("GET", "", "ts=none"): [UNKNOWN, ""],
 }
 NODE = """
 const { mayWrite, suitsStandby, leavesSessionState } = require('./examples/node/plimsoll/statements');
