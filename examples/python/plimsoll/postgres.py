@@ -75,10 +75,16 @@ class Cluster:
                 return connection
         return None
 
-    @functools.cached_property
+    @property
     def _topology(self) -> Topology:
-        servers = [Server(member.host, member.port, member.agent) for member in self.members]
-        return Topology(Agents(servers, self.bearer, self.ca), self.max_wait)
+        return _shared_topology(tuple(self.members), self.bearer, self.ca, self.max_wait)
 
     def _connect(self, server: Server, role: str = "primary") -> psycopg.Connection[Any]:
         return psycopg.connect(**server.options(self.login, role))
+
+
+@functools.cache
+def _shared_topology(members: tuple[Member, ...], bearer: str, ca: str | None, max_wait: float) -> Topology:
+    """An application may create a Cluster for each request, and each topology has its own threads."""
+    servers = [Server(member.host, member.port, member.agent) for member in members]
+    return Topology(Agents(servers, bearer, ca), max_wait)
