@@ -6,15 +6,19 @@ use std::process::Command;
 
 use anyhow::{Result, ensure};
 
-use super::{capture, files};
+use super::{capture, files, has_dpkg};
 use crate::cargo;
 use crate::servers::examples::{self, Installed};
+use crate::servers::install_packages;
 use crate::shell::run_quietly;
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 /// Returns their paths.
 pub fn build(out: &Path) -> Result<[PathBuf; 3]> {
+    if has_dpkg() {
+        install_packages(&["python3", "python3-venv"])?;
+    }
     let Installed { python_bin, node_modules } = examples::install()?;
     let staging = out.join(".plimsoll-libraries");
     if staging.exists() {

@@ -92,6 +92,7 @@ pub(super) fn once(
         return Ok(());
     }
     println!("{name}: installing into {}", place.display());
+    std::fs::create_dir_all(cache).with_context(|| format!("create {}", cache.display()))?;
     make(&place, &cache.join(format!("{name}.log")))?;
     std::fs::write(&mark, wanted).with_context(|| format!("write {}", mark.display()))
 }
