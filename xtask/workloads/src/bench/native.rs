@@ -36,7 +36,7 @@ pub async fn follow(
     how: Follow,
 ) -> Result<()> {
     if how.semi_sync {
-        statements(source, &acknowledged_source(family)).await?;
+        wait_for_acknowledgements(family, source).await?;
     }
     for replica in replicas {
         configure(family, source, replica, how).await?;
@@ -230,7 +230,7 @@ fn status_prefix(family: Family) -> &'static str {
 }
 
 /// Every acknowledging replica is there: from now on COMMIT waits for one of them.
-async fn attached(family: Family, source: &Server, replicas: usize) -> Result<()> {
+pub async fn attached(family: Family, source: &Server, replicas: usize) -> Result<()> {
     let clients = format!("SHOW GLOBAL STATUS LIKE '{}_clients'", status_prefix(family));
     let until = Instant::now() + ATTACH_MAX;
     loop {
@@ -244,7 +244,7 @@ async fn attached(family: Family, source: &Server, replicas: usize) -> Result<()
 }
 
 /// The same demands as ours: AFTER_SYNC, and never a fall-back to asynchronous.
-fn acknowledged_source(family: Family) -> Vec<String> {
+pub async fn wait_for_acknowledgements(family: Family, source: &Server) -> Result<()> {
     let (name, alone) = match family {
         Family::Mariadb => ("rpl_semi_sync_master", "no_slave"),
         Family::Mysql => ("rpl_semi_sync_source", "no_replica"),
@@ -258,7 +258,7 @@ fn acknowledged_source(family: Family) -> Vec<String> {
     all.push(format!("SET GLOBAL {name}_wait_point=AFTER_SYNC"));
     all.push(format!("SET GLOBAL {name}_wait_{alone}=1"));
     all.push(format!("SET GLOBAL {name}_enabled=1"));
-    all
+    statements(source, &all).await
 }
 
 fn settings(family: Family, how: Follow) -> Vec<String> {

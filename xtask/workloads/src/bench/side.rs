@@ -33,6 +33,8 @@ pub enum Side {
     Asynchronous,
     /// No replica at all.
     Alone,
+    /// A source alone, to which `bench commit` attaches its minimal shipper.
+    Floor,
 }
 
 impl Side {
@@ -45,12 +47,15 @@ impl Side {
             Side::SemiSyncFlushed => "native semi-sync, relay log flushed",
             Side::Asynchronous => "native asynchronous",
             Side::Alone => "no replica",
+            Side::Floor => "floor",
         }
     }
 
     fn follow(self, workers: Option<u32>) -> Option<Follow> {
         let (semi_sync, flush_relay_log) = match self {
-            Side::Ours | Side::Encrypted | Side::QuorumDurability | Side::Alone => return None,
+            Side::Ours | Side::Encrypted | Side::QuorumDurability | Side::Alone | Side::Floor => {
+                return None;
+            }
             Side::SemiSync => (true, false),
             Side::SemiSyncFlushed => (true, true),
             Side::Asynchronous => (false, false),
@@ -78,7 +83,7 @@ impl Side {
             Side::Ours => {}
             Side::Encrypted => arguments.push("--encrypt"),
             Side::QuorumDurability => arguments.extend(["--encrypt", "--durability", "quorum"]),
-            Side::Alone => arguments.extend(["--bare", "--replicas", "0"]),
+            Side::Alone | Side::Floor => arguments.extend(["--bare", "--replicas", "0"]),
             _ => arguments.push("--bare"),
         }
         let cluster = Cluster::start_with(bench.family, &arguments, environment).await?;

@@ -1,5 +1,6 @@
 //! `commit`: single-row updates by primary key, each its own transaction, against native semi-sync.
 
+mod floor;
 mod separate_hosts;
 mod shared_host;
 

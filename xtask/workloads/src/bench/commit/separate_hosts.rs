@@ -11,7 +11,7 @@ use super::super::report::{Aim, Report};
 use super::super::side::{self, Running, Side};
 use super::super::sysbench::SCHEMA;
 use super::super::{Bench, native, ours};
-use super::{Phase, THREADS, figure, load};
+use super::{Phase, THREADS, figure, floor, load};
 use crate::cluster::{Cluster, processor_of};
 
 /// New clusters use TLS.
@@ -32,7 +32,7 @@ impl Hosts {
     pub async fn compare(&self, bench: Bench, report: &mut Report) -> Result<()> {
         // With slow flushes, the aims are for quorum durability.
         let aimed = if self.flush.is_zero() { OURS } else { Side::QuorumDurability };
-        let mut sides = vec![aimed, OURS, NATIVE];
+        let mut sides = vec![aimed, OURS, NATIVE, Side::Floor];
         sides.dedup();
         for run in 1..=bench.runs {
             for &side in &sides {
@@ -64,15 +64,21 @@ impl Hosts {
         running.caught_up().await?;
 
         match side {
+            Side::Floor => {}
             _ if self.round_trip.is_zero() => {}
             NATIVE => delays.add_link(source.port, self.round_trip).map(drop)?,
             _ => delays.add_member_links(cluster, self.round_trip)?,
         }
         let mut locks = Vec::new();
-        if side != NATIVE {
-            locks = restart_agents_and_block_appliers(&running).await?;
-        } else {
-            native::receive_only(bench.family, &source, &replicas).await?;
+        match side {
+            NATIVE => native::receive_only(bench.family, &source, &replicas).await?,
+            Side::Floor => {
+                // The source flushes as on the side that has the aims.
+                native::flush_commits(&source, self.flush.is_zero()).await?;
+                floor::attach(bench.family, &source, &mut delays, (self.round_trip, self.flush))
+                    .await?;
+            }
+            _ => locks = restart_agents_and_block_appliers(&running).await?,
         }
         delays.set_disk(Disk::Flush, self.flush)?;
         for threads in THREADS {
@@ -102,8 +108,9 @@ impl Hosts {
     ) -> Result<()> {
         let source = running.source()?;
         let (load, name, what) = (load(bench, &source, threads), side.name(), self.figure(threads));
+        let has_agents = !matches!(side, NATIVE | Side::Floor);
         let agents_cpu = || -> Result<Duration> {
-            let servers = running.cluster().servers()?.into_iter().filter(|_| side != NATIVE);
+            let servers = running.cluster().servers()?.into_iter().filter(|_| has_agents);
             servers.map(|server| processor_of(server.agent.pid)).sum()
         };
         Phase::WarmUp.run(bench, load, UNIFORM).await?;
@@ -119,7 +126,7 @@ impl Hosts {
         report.add(name, &what, "tps", outcome.per_second);
         report.add(name, &format!("{what}, p50"), "ms", outcome.p50_ms);
         report.add(name, &format!("{what}, p99"), "ms", outcome.p99_ms);
-        if side != NATIVE {
+        if has_agents {
             let each = cpu.as_secs_f64() * 1e6 / outcome.transactions as f64;
             report.add(name, &format!("{what}, three agents' CPU per commit"), "us", each);
         }
