@@ -127,6 +127,14 @@ groups:
           summary: "The replica at {{ $labels.instance }} differs from the source and cannot be promoted"
           action: "Run plimsoll status for the finding, then plimsoll explain with its code"
 
+      - alert: PlimsollCommitsDiscarded
+        expr: plimsoll_alarm{topic="discarded"} == 1
+        for: 1m
+        labels: { severity: ticket }
+        annotations:
+          summary: "A failover has discarded unacknowledged transactions at {{ $labels.instance }} that someone may have seen"
+          action: "Run plimsoll status, then plimsoll explain with the alarm's code"
+
       - alert: PlimsollReplicaBlocked
         expr: plimsoll_alarm{topic="blocked"} == 1
         for: 30m

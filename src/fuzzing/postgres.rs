@@ -66,7 +66,12 @@ fn scan(start: u64, wal: &[u8]) {
         wal.chunks(length).try_for_each(|message| scanner.feed(message)).ok()?;
         assert_eq!(scanner.position() - start, wal.len() as u64);
         assert!(scanner.complete() <= scanner.position());
-        Some((scanner.complete(), scanner.page_crc(), scanner.take_commits()))
+        Some((
+            scanner.complete(),
+            scanner.page_crc(),
+            scanner.take_commits(),
+            scanner.transactions(),
+        ))
     };
     assert_eq!(in_messages_of(PAGE as usize), in_messages_of(usize::MAX));
 }
@@ -77,7 +82,7 @@ pub fn postgres_standby(mut bytes: &[u8]) {
     let (Ok(bits), Ok(start)) = (bytes.try_get_u8(), bytes.try_get_u8()) else { return };
     let base = if bits & 0x80 == 0 { 0 } else { u64::MAX - 255 };
     let at = |offset: u8| base + u64::from(offset);
-    let fork = |timeline, end| Ancestor { timeline, end: at(end), reason: String::new() };
+    let fork = |timeline, end| Ancestor { timeline, end: at(end), ..Ancestor::default() };
     let history = timeline(4, vec![fork(1, 80), fork(2, 160)]);
     let mut stream = Stream::new(history.up_to(u32::from(bits % 4) + 1), at(start));
     let mut applied = None;
@@ -126,6 +131,13 @@ pub fn postgres_text(bytes: &[u8]) {
         assert_eq!(position(timeline, 0).file, *text, "one spelling only");
     }
     let from_history = parse_history(bytes).and_then(|lines| timeline(u32::MAX, lines).checked());
+    if let Some(timeline) = from_history.as_ref().ok().filter(|one| !one.ancestors.is_empty()) {
+        assert_eq!(timeline.history_file(u32::MAX), text);
+    }
+    let system = timeline(1, Vec::new()).system;
+    if let Some((_, start)) = system.parse_segment_name(&text) {
+        assert_eq!(system.segment_start(start), start);
+    }
     for timeline in [from_history, Timeline::decode(bytes)].into_iter().flatten() {
         assert_eq!(Timeline::decode(&timeline.encode()).ok().as_ref(), Some(&timeline));
         for number in timeline.numbers().take(8) {

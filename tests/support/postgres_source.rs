@@ -27,6 +27,9 @@ macro_rules! on_postgres {
 }
 pub(crate) use on_postgres;
 
+/// Arguments for what `init` and the playground set by default.
+pub const START_AFTER_CRASH: [&str; 2] = ["--postgres-agent-option", "start_after_crash = true"];
+
 /// A playground with the servers `s1`, `s2` and so on. `s1` is the first primary.
 pub struct Cluster {
     play: Playground,
@@ -53,6 +56,10 @@ impl Cluster {
         command.args(footprint::POSTGRES.iter().flat_map(|option| ["--postgres-option", option]));
         if !arguments.iter().any(|argument| argument.starts_with("segment =")) {
             command.args(["--agent-option", footprint::SEGMENT]);
+        }
+        // Most tests decide themselves when a killed server returns.
+        if !arguments.contains(&START_AFTER_CRASH[1]) {
+            command.args([START_AFTER_CRASH[0], "start_after_crash = false"]);
         }
         if !arguments.contains(&"--promote") {
             command.args(["--promote", "manual"]);

@@ -431,7 +431,7 @@ mod tests {
 
     fn timeline(forks: &[u64]) -> Timeline {
         let ancestor =
-            |(timeline, end): (u32, &u64)| Ancestor { timeline, end: *end, reason: String::new() };
+            |(timeline, end): (u32, &u64)| Ancestor { timeline, end: *end, ..Ancestor::default() };
         let ancestors = (1..).zip(forks).map(ancestor).collect();
         Timeline {
             system: system(),

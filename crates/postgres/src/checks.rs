@@ -186,7 +186,7 @@ pub fn retention(facts: &Facts, state: &State) -> Option<Coded> {
         ..0 => (usual, "nothing limits that, and a full disk stops the server".to_owned()),
         _ => (
             usual.min(limit / 2),
-            format!("at {limit} MB it is lost, and the standbys must be rebuilt"),
+            format!("at {limit} MB it is lost, and the standbys need the WAL archive or a rebuild"),
         ),
     };
     let text = format!(

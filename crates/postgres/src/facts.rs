@@ -134,7 +134,7 @@ pub struct State {
     pub impostors: u64,
     /// The server's `synchronous_commit` is `off` or `local`.
     pub commits_locally: bool,
-    /// Roles and databases with such a `synchronous_commit` of their own, in words.
+    /// Roles, databases and subscriptions with such a `synchronous_commit` of their own, in words.
     pub overrides: String,
     /// It refuses logins, and waits for all sessions to end.
     pub shuts_down: bool,
@@ -165,9 +165,12 @@ impl State {
                  FROM pg_stat_get_wal_senders() sender WHERE flush_lsn IS NOT NULL AND pid NOT IN \
                  (SELECT active_pid FROM pg_replication_slots WHERE slot_name='{SLOT}' AND active)), \
                current_setting('synchronous_commit') IN ({local}), \
-               (SELECT string_agg(concat_ws(' in ', 'role '||rolname, 'database '||datname), ', ') FROM pg_db_role_setting \
+               (SELECT string_agg(coalesce(nullif(whom, ''), 'all roles'), ', ') FROM ( \
+                 SELECT concat_ws(' in ', 'role '||rolname, 'database '||datname) FROM pg_db_role_setting \
                  LEFT JOIN pg_roles r ON r.oid=setrole LEFT JOIN pg_database d ON d.oid=setdatabase, unnest(setconfig) setting \
-                 WHERE split_part(setting,'=',1)='synchronous_commit' AND lower(split_part(setting,'=',2)) IN ({local})), \
+                 WHERE split_part(setting,'=',1)='synchronous_commit' AND lower(split_part(setting,'=',2)) IN ({local}) \
+                 UNION ALL SELECT 'subscription '||subname FROM pg_subscription \
+                 WHERE subenabled AND lower(subsynccommit) IN ({local})) overrides(whom)), \
                split_part(pg_read_file('postmaster.pid',0,8192,true), chr(10), 8) LIKE 'stopping%' \
              FROM pg_is_in_recovery() recovery, \
                LATERAL (SELECT CASE WHEN recovery THEN pg_last_wal_replay_lsn() ELSE pg_current_wal_flush_lsn() END lsn) wal"

@@ -1,5 +1,6 @@
 //! Logs in, with the settings that every session needs whatever the server, database and role have as defaults.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use plimsoll_node::config::ServerConfig;
@@ -29,6 +30,22 @@ pub const SETTINGS: &str = "SET statement_timeout=0; SET transaction_isolation='
 /// defaults that can fail the very first statement. A PostgreSQL replica gets none, because poolers refuse them.
 pub(crate) const OPTIONS: &str = "-c role=none -c default_transaction_isolation=read\\ committed \
     -c statement_timeout=0 -c idle_session_timeout=0";
+
+/// [`OPTIONS`], and those that only a superuser may set. A login trigger can fail, or write and so wait for the agent that
+/// is logging in. A missing library refuses every login.
+pub(crate) fn superuser_options() -> String {
+    let triggers =
+        if HAS_LOGIN_TRIGGERS.load(Ordering::Relaxed) { " -c event_triggers=off" } else { "" };
+    format!("{OPTIONS} -c session_preload_libraries= -c local_preload_libraries={triggers}")
+}
+
+/// Older servers refuse `event_triggers`, and log that. All servers of a cluster have the same major version.
+static HAS_LOGIN_TRIGGERS: AtomicBool = AtomicBool::new(false);
+
+/// Tells later logins of this process the version of the servers.
+pub fn expect_major(major: u32) {
+    HAS_LOGIN_TRIGGERS.store(major >= 17, Ordering::Relaxed);
+}
 
 /// Returns the client, and the task that runs its connection.
 pub async fn log_in(

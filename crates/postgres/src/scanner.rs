@@ -33,6 +33,7 @@ pub struct Scanner {
     unused: bool,
     complete: u64,
     commits: u64,
+    transactions: u64,
     /// The last record is a shutdown checkpoint.
     shut_down: bool,
     page_crc: crc32fast::Hasher,
@@ -59,6 +60,7 @@ impl Scanner {
             unused: false,
             complete,
             commits: 0,
+            transactions: 0,
             shut_down: false,
             page_crc: crc32fast::Hasher::new(),
         }
@@ -82,6 +84,11 @@ impl Scanner {
     /// The commit records since the last call.
     pub fn take_commits(&mut self) -> u64 {
         std::mem::take(&mut self.commits)
+    }
+
+    /// All commit and prepare records so far.
+    pub fn transactions(&self) -> u64 {
+        self.transactions
     }
 
     /// Whether the last record is a shutdown checkpoint.
@@ -141,6 +148,8 @@ impl Scanner {
             let kind = number(bytes, offset as usize, 2);
             // The transaction manager's COMMIT and COMMIT PREPARED.
             self.commits += u64::from(matches!(kind & 0xff70, 0x0100 | 0x0130));
+            // And PREPARE TRANSACTION.
+            self.transactions += u64::from(matches!(kind & 0xff70, 0x0100 | 0x0110 | 0x0130));
             // XLOG_CHECKPOINT_SHUTDOWN.
             self.shut_down = kind & 0xfff0 == 0;
         }

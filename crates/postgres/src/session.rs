@@ -8,6 +8,7 @@ use plimsoll_node::config::{PostgresServerConfig, ServerConfig};
 use plimsoll_node::explain::{Code, Coded};
 use plimsoll_node::server_tls;
 use postgres_protocol::escape::escape_literal;
+use tokio_postgres::error::SqlState;
 use tokio_postgres::{Client, SimpleQueryMessage};
 use tokio_util::task::AbortOnDropHandle;
 use wal::BinlogPosition;
@@ -15,7 +16,8 @@ use wal::postgres::{lsn_text, parse_lsn, position};
 
 use super::error::{Error, Kind, within};
 use super::{NAME, REWIND_SLOT, SLOT};
-use crate::login::{OPTIONS, SETTINGS, log_in};
+use crate::directory::programs::major_of;
+use crate::login::{OPTIONS, SETTINGS, expect_major, log_in, superuser_options};
 
 const ANSWER: Duration = Duration::from_secs(5);
 /// For statements that wait for the disk.
@@ -26,6 +28,10 @@ pub const CONFLICT: Duration = Duration::from_millis(250);
 pub const RELEASE_MARK: &str = "plimsoll.released";
 /// The smallest transaction that writes WAL and has a commit record.
 const EMPTY_COMMIT: &str = "SELECT pg_logical_emit_message(true,'plimsoll','')";
+/// The process that replays WAL, and the condition that it waits for a query.
+const REPLAY: &str = "SELECT FROM pg_stat_activity WHERE backend_type='startup'";
+const IN_CONFLICT: &str =
+    "(wait_event LIKE 'RecoveryConflict%' OR wait_event_type IN ('Lock','BufferPin'))";
 
 /// A row of texts. NULL is empty.
 pub type Row = Vec<String>;
@@ -45,6 +51,7 @@ pub struct Session {
 impl Session {
     /// Logs in at the member's own server.
     pub async fn connect(config: &PostgresServerConfig) -> Result<Session, Error> {
+        major_of(&config.data_directory).into_iter().for_each(expect_major);
         Session::connect_to(&config.connection, &config.database).await
     }
 
@@ -73,9 +80,19 @@ impl Session {
         let login = Box::pin(async {
             let tls = server_tls::connector(&server.tls)
                 .map_err(|error| Error::new(Kind::Unfit, causes(&error)))?;
-            let (client, connection) =
-                log_in(server, database, Some(OPTIONS), tls.as_ref().map(|tls| &**tls.config()))
-                    .await?;
+            let (tls, all) = (tls.as_ref().map(|tls| &**tls.config()), superuser_options());
+            let (client, connection) = match log_in(server, database, Some(&all), tls).await {
+                // The caller explains best that it needs a superuser, or another version.
+                Err(error)
+                    if error.code().is_some_and(|code| {
+                        [SqlState::INSUFFICIENT_PRIVILEGE, SqlState::UNDEFINED_OBJECT]
+                            .contains(code)
+                    }) =>
+                {
+                    log_in(server, database, Some(OPTIONS), tls).await?
+                }
+                logged_in => logged_in?,
+            };
             client.batch_execute(SETTINGS).await?;
             Ok(Session { client, _connection: connection })
         });
@@ -110,6 +127,11 @@ impl Session {
             _ => None,
         };
         Ok(messages.into_iter().filter_map(row).collect())
+    }
+
+    /// Whether the connection is known to have ended.
+    pub fn is_closed(&self) -> bool {
+        self.client.is_closed()
     }
 
     /// The rows of all statements in `sql`.
@@ -263,10 +285,12 @@ impl Session {
         self.holds(&format!("SELECT NOT EXISTS(SELECT FROM {slot})")).await
     }
 
-    /// Creates the rewind slot again while the agent streams. It is never active, so a clean-up may drop it.
+    /// Creates the rewind slot again while the agent streams. It is never active, so a clean-up may drop it, and the
+    /// server invalidates it after `max_slot_wal_keep_size` or `idle_replication_slot_timeout`.
     pub async fn keep_rewind_slot(&self) -> Result<(), Error> {
         let sql = format!(
-            "SELECT pg_create_physical_replication_slot('{REWIND_SLOT}', true) FROM pg_replication_slots \
+            "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE slot_name='{REWIND_SLOT}' AND wal_status='lost'; \
+             SELECT pg_create_physical_replication_slot('{REWIND_SLOT}', true) FROM pg_replication_slots \
              WHERE slot_name='{SLOT}' AND active AND NOT EXISTS(SELECT FROM pg_replication_slots WHERE slot_name='{REWIND_SLOT}')"
         );
         self.rows(&sql).await.map(drop)
@@ -320,11 +344,34 @@ impl Session {
 
     /// Ends the transactions on a standby, if any of them blocks replay.
     pub async fn end_conflicts(&self) -> Result<(), Error> {
-        let sql = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity \
-            WHERE backend_type='client backend' AND xact_start IS NOT NULL AND pid<>pg_backend_pid() AND EXISTS(\
-              SELECT FROM pg_stat_activity WHERE backend_type='startup' \
-              AND (wait_event LIKE 'RecoveryConflict%' OR wait_event_type IN ('Lock','BufferPin')))";
-        self.rows(sql).await.map(drop)
+        let sql = format!(
+            "SELECT pg_terminate_backend(pid) FROM pg_stat_activity \
+             WHERE backend_type='client backend' AND xact_start IS NOT NULL AND pid<>pg_backend_pid() AND EXISTS({REPLAY} AND {IN_CONFLICT})"
+        );
+        self.rows(&sql).await.map(drop)
+    }
+
+    /// Whether a standby's replay waits for a query, is paused or is delayed. It then starts no WAL receiver.
+    pub async fn is_replay_blocked(&self) -> Result<bool, Error> {
+        self.holds(&format!("SELECT EXISTS({REPLAY} AND ({IN_CONFLICT} OR wait_event IN ('RecoveryPause','RecoveryApplyDelay')))")).await
+    }
+
+    /// Whether it waits because of `recovery_min_apply_delay`.
+    pub async fn is_replay_delayed(&self) -> Result<bool, Error> {
+        self.holds(&format!("SELECT EXISTS({REPLAY} AND wait_event='RecoveryApplyDelay')")).await
+    }
+
+    /// Ends all sessions of a primary at once, so that no waiting COMMIT reports success. It needs no agent on that host.
+    ///
+    /// With a `standby.signal`, this backend exits as if it had crashed, and the postmaster restarts the server as a standby.
+    /// Any other primary is shut down in immediate mode, because its agent may not know yet that it has been promoted.
+    pub async fn close_primary(&self) -> Result<(), Error> {
+        let sql = "/* plimsoll closes this primary: PLM580 */ COPY (SELECT WHERE false) TO PROGRAM \
+                   'pid=$PPID; test -e standby.signal || read pid < postmaster.pid; kill -s QUIT $pid'";
+        match within(ANSWER, async { Ok(self.client.batch_execute(sql).await) }).await? {
+            Err(error) if error.as_db_error().is_some() => Err(error.into()),
+            _ => Ok(()),
+        }
     }
 
     /// Whether sessions wait for WAL to be written or flushed. Slow on a server with many connections.

@@ -1,7 +1,6 @@
 //! A timeline and its history. The log has this description wherever a MySQL log has a format description event.
 
 use std::collections::BTreeMap;
-use std::fmt::Write;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -34,6 +33,14 @@ impl System {
         format!("{timeline:08X}{:08X}{:08X}", lsn >> 32, (lsn & 0xffff_ffff) / self.segment_bytes)
     }
 
+    /// The timeline and the start of the WAL file `name`.
+    pub fn parse_segment_name(&self, name: &str) -> Option<(u32, u64)> {
+        let part = |index: usize| u32::from_str_radix(name.get(8 * index..8 * index + 8)?, 16).ok();
+        let (timeline, start) =
+            (part(0)?, u64::from(part(1)?) << 32 | (u64::from(part(2)?) * self.segment_bytes));
+        (self.segment_name(timeline, start) == name).then_some((timeline, start))
+    }
+
     /// Whether the sizes are ones that PostgreSQL allows.
     pub fn is_valid(&self) -> bool {
         let size = |bytes: u64, least: u64, most: u64| {
@@ -64,7 +71,7 @@ impl System {
 }
 
 /// A line of a history file.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ancestor {
     /// Its number.
     pub timeline: u32,
@@ -72,6 +79,17 @@ pub struct Ancestor {
     pub end: u64,
     /// PostgreSQL's comment.
     pub reason: String,
+    /// The line with the blank lines and comments around it, unless they are as PostgreSQL usually writes them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub text: Option<String>,
+}
+
+impl Ancestor {
+    /// As `writeTimeLineHistory` appends it to the parent's file.
+    fn usual_text(&self, is_first: bool) -> String {
+        let separator = if is_first { "" } else { "\n" };
+        format!("{separator}{}\t{}\t{}\n", self.timeline, lsn_text(self.end), self.reason)
+    }
 }
 
 /// A timeline of one system.
@@ -95,16 +113,31 @@ pub fn parse_history(text: &[u8]) -> Result<Vec<Ancestor>, Error> {
         let mut fields = line.splitn(3, '\t');
         let timeline = fields.next()?.parse().ok()?;
         let end = parse_lsn(fields.next()?.trim())?;
-        Some(Ancestor { timeline, end, reason: fields.next().unwrap_or_default().to_owned() })
-    };
-    let text = String::from_utf8_lossy(text);
-    let lines =
-        text.lines().map(str::trim_start).filter(|line| !line.is_empty() && !line.starts_with('#'));
-    lines
-        .map(|text| {
-            line(text).ok_or_else(|| Error::protocol("an invalid line in a timeline history file"))
+        Some(Ancestor {
+            timeline,
+            end,
+            reason: fields.next().unwrap_or_default().to_owned(),
+            text: None,
         })
-        .collect()
+    };
+    let (mut entries, mut pending) = (Vec::new(), String::new());
+    for text in String::from_utf8_lossy(text).split_inclusive('\n') {
+        pending += text;
+        let content = text.trim_start().lines().next();
+        if let Some(content) = content.filter(|content| !content.starts_with('#')) {
+            let ancestor = line(content)
+                .ok_or_else(|| Error::protocol("an invalid line in a timeline history file"))?;
+            entries.push((ancestor, std::mem::take(&mut pending)));
+        }
+    }
+    if let Some((_, text)) = entries.last_mut() {
+        *text += &pending;
+    }
+    let with_text = |(index, (one, text)): (usize, (Ancestor, String))| Ancestor {
+        text: (text != one.usual_text(index == 0)).then_some(text),
+        ..one
+    };
+    Ok(entries.into_iter().enumerate().map(with_text).collect())
 }
 
 impl Timeline {
@@ -162,16 +195,22 @@ impl Timeline {
         earlier
     }
 
-    /// The content of the history file of `timeline`. It is empty for a number that was skipped.
+    /// The content of the history file of `timeline`, byte for byte: an archive refuses a second file that differs. It is
+    /// empty for a number that was skipped.
     pub fn history_file(&self, timeline: u32) -> String {
-        let mut text = String::new();
-        for one in
-            self.ancestors.iter().filter(|one| one.timeline < timeline && self.contains(timeline))
-        {
-            // Writing to a string cannot fail.
-            let _ = writeln!(text, "{}\t{}\t{}", one.timeline, lsn_text(one.end), one.reason);
-        }
-        text
+        let earlier =
+            self.ancestors.iter().filter(|one| one.timeline < timeline && self.contains(timeline));
+        earlier
+            .enumerate()
+            .map(|(index, one)| one.text.clone().unwrap_or_else(|| one.usual_text(index == 0)))
+            .collect()
+    }
+
+    /// The name of the WAL file that has all of the segment with `lsn`. A timeline's first file begins with its parent's WAL.
+    pub fn segment_file(&self, lsn: u64) -> String {
+        let start = self.system.segment_start(lsn);
+        let ancestor = self.ancestors.iter().find(|one| self.system.segment_start(one.end) > start);
+        self.system.segment_name(ancestor.map_or(self.number, |one| one.timeline), lsn)
     }
 
     /// How much of this timeline's WAL the log has, if it reaches `position`. A log can have the start of a record
@@ -229,6 +268,29 @@ pub(super) mod tests {
         assert_eq!(timeline.history_file(3), "1\t0/3000100\tno recovery target specified\n");
         assert_eq!(parse_history(timeline.history_file(4).as_bytes()).unwrap(), timeline.ancestors);
         assert_eq!(timeline.up_to(3).numbers().collect::<Vec<_>>(), [1, 3]);
+    }
+
+    #[test]
+    fn a_history_file_keeps_its_bytes() {
+        for (text, is_usual) in [
+            ("1\t0/100\ta\n\n2\t0/200\tb\n", true),
+            ("1\t0/100\ta\n2\t0/200\tb\n", false),
+            ("# restored\r\n1\t0/00000100\ta\r\n\n2\t0/200\n# the end", false),
+        ] {
+            let timeline =
+                Timeline { ancestors: parse_history(text.as_bytes()).unwrap(), ..fourth() };
+            assert_eq!(Timeline::decode(&timeline.encode()).unwrap().history_file(4), text);
+            assert_eq!(timeline.ancestors.iter().all(|one| one.text.is_none()), is_usual);
+        }
+    }
+
+    #[test]
+    fn the_segment_of_a_fork_has_the_name_of_the_later_timeline() {
+        let file = |lsn| system().parse_segment_name(&fourth().segment_file(lsn)).unwrap();
+        assert_eq!(
+            [0x2ff_ffff, 0x300_0000, 1 << 32].map(file),
+            [(1, 0x2f0_0000), (3, 0x300_0000), (4, 1 << 32)]
+        );
     }
 
     #[test]

@@ -152,6 +152,7 @@ pub(super) fn postgres_server(config: &PostgresServerConfig) -> String {
         ("bin_directory", config.bin_directory.as_deref().map(path)),
         ("start_command", config.start_command.as_deref().map(string)),
         ("stop_command", config.stop_command.as_deref().map(string)),
+        ("start_after_crash", Some(config.start_after_crash.to_string())),
     ];
     let optional = optional.map(|(key, value)| value.map(|value| format!("{key} = {value}\n")));
     format!(

@@ -8,19 +8,26 @@ use wal::postgres::parse_lsn;
 use super::wal_log;
 use crate::support::operator::{self, SOON, order};
 use crate::support::playground::exists;
-use crate::support::postgres::{expect, rows};
-use crate::support::postgres_source::{Cluster, on_postgres};
+use crate::support::postgres::{connect, expect, rows};
+use crate::support::postgres_source::{Cluster, config, on_postgres};
 use crate::support::{Context, Result, Signal, ensure, wait};
 
 on_postgres!(a_commit_depends_on_the_quorum_alone);
 
 async fn a_commit_depends_on_the_quorum_alone() -> Result<()> {
-    let cluster =
-        Cluster::start_with_witness(&["--postgres-option", "hot_standby_feedback=on"]).await?;
+    let cluster = Cluster::start_with_witness(&[
+        "--postgres-option",
+        "hot_standby_feedback=on",
+        "--postgres-option",
+        "wal_level=logical",
+    ])
+    .await?;
     cluster.primary().await?.batch_execute("CREATE TABLE orders (id int)").await?;
     feedback_reaches_the_primary(&cluster).await?;
     a_lowered_synchronous_commit_is_reported(&cluster).await?;
     another_client_with_our_name_is_reported(&cluster).await?;
+    a_reset_standby_name_is_set_again(&cluster).await?;
+    a_subscription_is_made_to_wait(&cluster).await?;
     // Without the witness, the standby's agent then gets WAL that is not committed.
     order(&cluster, &["quorum", "set", "--tolerate", "2"]).await?;
     it_waits_and_is_invisible(&cluster).await?;
@@ -60,6 +67,7 @@ async fn a_lowered_synchronous_commit_is_reported(cluster: &Cluster) -> Result<(
     let client = cluster.primary().await?;
     for (scope, words) in [
         ("ROLE postgres", "role postgres"),
+        ("ROLE ALL", "all roles"),
         ("DATABASE template1", "database template1"),
         ("SYSTEM", "synchronous_commit is off or local"),
     ] {
@@ -71,6 +79,44 @@ async fn a_lowered_synchronous_commit_is_reported(cluster: &Cluster) -> Result<(
         cluster.protected("").await?;
     }
     Ok(())
+}
+
+async fn a_reset_standby_name_is_set_again(cluster: &Cluster) -> Result<()> {
+    cluster.rows("s1", "ALTER SYSTEM RESET synchronous_standby_names").await?;
+    cluster.rows("s1", "SELECT pg_reload_conf()").await?;
+    let written = "SELECT setting FROM pg_file_settings WHERE name='synchronous_standby_names'";
+    cluster.shows("s1", written, &["plimsoll"]).await?;
+    cluster.protected("").await.map(drop)
+}
+
+/// The database `postgres` of the same server is the publisher.
+async fn a_subscription_is_made_to_wait(cluster: &Cluster) -> Result<()> {
+    let (source, name) = (cluster.source()?, r#""from ""old""; shop""#);
+    let publisher = connect(config(&source)?.dbname("postgres")).await?;
+    publisher
+        .batch_execute("CREATE TABLE moved (id int); CREATE PUBLICATION everything FOR ALL TABLES")
+        .await?;
+    publisher.batch_execute("SELECT pg_create_logical_replication_slot('old', 'pgoutput')").await?;
+    let subscribe = format!(
+        "CREATE TABLE moved (id int); CREATE SUBSCRIPTION {name} CONNECTION '{}?dbname=postgres' PUBLICATION everything \
+         WITH (create_slot=false, slot_name=old, copy_data=false)",
+        source.postgres_url()
+    );
+    cluster.rows("s1", &subscribe).await?;
+    cluster.shows("s2", "SELECT subsynccommit FROM pg_subscription", &["on"]).await?;
+    operator::stop(cluster, &["witness-1", "s2-agent"], Signal::Kill).await?;
+    publisher.batch_execute("SET synchronous_commit=local; INSERT INTO moved VALUES (1)").await?;
+    let worker = "SELECT wait_event FROM pg_stat_activity JOIN pg_stat_subscription USING (pid)";
+    cluster.shows("s1", worker, &["SyncRep"]).await?;
+    operator::start(cluster, &["witness-1", "s2-agent"]).await?;
+    cluster.shows("s2", "TABLE moved", &["1"]).await?;
+
+    cluster
+        .rows("s1", &format!("ALTER SUBSCRIPTION {name} SET (synchronous_commit=local)"))
+        .await?;
+    unprotected(cluster, "subscription from").await?;
+    cluster.rows("s1", &format!("DROP SUBSCRIPTION {name}")).await?;
+    cluster.protected("").await.map(drop)
 }
 
 async fn unprotected(cluster: &Cluster, words: &str) -> Result<()> {

@@ -86,6 +86,8 @@ impl Engine {
             }
             Backend::Postgres(server) => {
                 tasks.spawn(postgres::probe::run(parts.health(), server.clone(), stop.clone()));
+                let reporting = postgres::discarded::report(parts.shared.clone(), server.clone());
+                tasks.spawn(stop.clone().run_until_cancelled_owned(reporting));
                 let own = server.config();
                 let logins = postgres::rehearsal::PostgresLogins { database: own.database.clone() };
                 let rehearsing = rehearsal::run(parts.health(), own.connection.clone(), logins);

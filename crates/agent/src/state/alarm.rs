@@ -42,7 +42,7 @@ pub(crate) enum Topic {
     Blocked,
     /// The source's executed GTID set may be incomplete.
     Gtids,
-    /// A binlog reader may hold transactions that the cluster discarded.
+    /// A binlog reader or a client may have seen transactions that the cluster discarded.
     Discarded,
     /// A binlog reader gets no changes from this server.
     BinlogReaders,

@@ -61,6 +61,7 @@ impl Shared {
             gone: false,
             stuck: false,
             shuts_down: false,
+            recovering: None,
             drains_until: None,
             unfit: None,
             seeding: None,
@@ -182,7 +183,7 @@ impl Shared {
         self.change(|state| {
             state.serving = false;
             state.shield = Shield::default();
-            state.locked = None;
+            (state.locked, state.recovering) = (None, None);
             state.waiting_for.clear();
             state.peers.clear();
         });

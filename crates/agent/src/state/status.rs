@@ -33,6 +33,9 @@ pub(crate) struct AgentState {
     /// A PostgreSQL source refuses logins, while its remaining clients still commit.
     #[serde(skip)]
     pub shuts_down: bool,
+    /// A PostgreSQL source runs crash recovery, and may accept reads before it has replayed everything.
+    #[serde(skip)]
+    pub recovering: Option<Coded>,
     /// A switchover is about to shut this PostgreSQL source down. It expires, in case that is called off.
     #[serde(skip)]
     pub drains_until: Option<tokio::time::Instant>,
@@ -119,9 +122,12 @@ impl Shield {
 }
 
 impl AgentState {
-    /// Why this replica's data must not be read.
+    /// Why this server's data must not be read.
     pub fn in_doubt(&self) -> Option<&Coded> {
-        self.eligibility.unreadable().filter(|_| self.role == MemberRole::Replica)
+        self.eligibility
+            .unreadable()
+            .filter(|_| self.role == MemberRole::Replica)
+            .or(self.recovering.as_ref())
     }
 
     /// Whether reads may be sent to the server.

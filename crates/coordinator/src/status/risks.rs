@@ -144,10 +144,12 @@ pub(super) fn differences(board: &Board, member: &MemberName, source: &MemberNam
     };
     let differ = |(name, value): (&String, &String)| {
         let other = source.settings.get(name).filter(|other| *other != value)?;
-        let effect = if name == "version" {
-            "; DDL from a newer source can stop an older replica"
-        } else {
-            ""
+        let effect = match name.as_str() {
+            "version" => "; DDL from a newer source can stop an older replica",
+            "wal_log_hints" => {
+                "; until it has restarted with 'on', a server cannot be rewound, and a failover from it needs a rebuild"
+            }
+            _ => "",
         };
         Some(format!("{name}: '{value:.200}', but '{other:.200}' at the source{effect}"))
     };

@@ -27,6 +27,8 @@ pub struct PostgresServerConfig {
     pub start_command: Option<String>,
     /// Replaces `pg_ctl stop -m fast`.
     pub stop_command: Option<String>,
+    /// The agent starts a server whose postmaster has died.
+    pub start_after_crash: bool,
 }
 
 /// The PostgreSQL server next to the agent, in a cluster whose source is PostgreSQL. In place of `[agent.server]`.
@@ -66,6 +68,9 @@ pub(super) struct RawPostgresServer {
     start_command: Option<String>,
     /// Shell command that stops the server in fast mode, for a switchover, a rewind or a rebuild. Default: pg_ctl stop.
     stop_command: Option<String>,
+    /// Start the server 5 s after its postmaster has died, unless failover is paused. `init` and `join` set it. Default: false.
+    #[serde(default)]
+    start_after_crash: bool,
 }
 
 fn default_port() -> u16 {
@@ -115,5 +120,6 @@ pub(super) fn validate(
         socket_directory: raw.socket_directory.map(|path| files.path(path)),
         start_command: at("agent.postgres_server.start_command", command(raw.start_command))?,
         stop_command: at("agent.postgres_server.stop_command", command(raw.stop_command))?,
+        start_after_crash: raw.start_after_crash,
     })
 }

@@ -1,17 +1,20 @@
 //! Does for PostgreSQL's own WAL archive what the server cannot do as a member.
 //!
 //! A standby runs no archiver, so a former primary would lose the files that it had not archived. And without its
-//! `restore_command`, a promotion would take a timeline number that the archive already has.
+//! `restore_command`, a promotion would take a timeline number that the archive already has, and a standby could not
+//! catch up from there.
 
-use std::fs;
+use std::fs::{self, File};
+use std::io::{self, Read};
 use std::path::PathBuf;
 use std::process::Stdio;
 use std::time::Duration;
 
-use super::files::{SAVED_SEGMENTS, ignore_missing};
+use super::files::{SAVED_SEGMENTS, ignore_missing, sync_parent};
 use super::programs::last_lines;
 use super::{DataDirectory, failed};
 use crate::error::{Error, Kind, within};
+use crate::timeline::{System, Timeline};
 
 /// For one file.
 const ARCHIVE: Duration = Duration::from_secs(60);
@@ -19,6 +22,8 @@ const ARCHIVE: Duration = Duration::from_secs(60);
 const RESTORE: Duration = Duration::from_secs(5);
 /// Where PostgreSQL restores history files to.
 const RESTORED: &str = "pg_wal/RECOVERYHISTORY";
+/// PostgreSQL's tools pass over this prefix. Its own `RECOVERYXLOG` is not used, because the server removes that.
+const RESTORED_SEGMENT: &str = "pg_wal/pgsql_tmp.restored";
 const UNARCHIVED: &str = "unarchived-wal";
 
 /// Fills in `%f`, `%p`, `%r` and `%%`.
@@ -31,6 +36,19 @@ fn expand(command: &str, name: &str, path: &str) -> String {
 
 fn history(timeline: u32) -> String {
     format!("{timeline:08X}.history")
+}
+
+/// Refuses a file that is not the whole segment of `system` that begins at `start`.
+fn check_segment(mut file: &File, system: &System, start: u64) -> io::Result<()> {
+    let mut header = [[0; 8]; 4];
+    file.read_exact(header.as_flattened_mut())?;
+    let [_, address, _, system_id] = header.map(u64::from_le_bytes);
+    match (file.metadata()?.len(), address) == (system.segment_bytes, start)
+        && system_id.to_string() == system.system_id
+    {
+        true => Ok(()),
+        false => Err(io::Error::other("the archived file is incomplete, or from another cluster")),
+    }
 }
 
 impl DataDirectory {
@@ -90,6 +108,29 @@ impl DataDirectory {
         Some(self.work.join(UNARCHIVED)).filter(|saved| saved.exists())
     }
 
+    /// Puts the segment of `timeline` that begins at `start` into `pg_wal`, where a standby looks whenever it cannot stream.
+    pub async fn restore_segment(
+        &self,
+        restore_command: &str,
+        timeline: &Timeline,
+        start: u64,
+    ) -> Result<(), Error> {
+        let (name, restored) = (timeline.segment_file(start), self.path().join(RESTORED_SEGMENT));
+        ignore_missing(fs::remove_file(&restored)).map_err(failed("remove", &restored))?;
+        let ran = self.run_shell(&expand(restore_command, &name, RESTORED_SEGMENT), ARCHIVE).await;
+        ran.map_err(|error| error.during(format!("restore {name}")))?;
+        let path = self.path().join("pg_wal").join(&name);
+        let install = || {
+            let file = File::open(&restored)?;
+            check_segment(&file, &timeline.system, start)?;
+            file.sync_all()?;
+            fs::rename(&restored, &path)?;
+            sync_parent(&path)
+        };
+        install().map_err(failed("restore", &path))?;
+        self.write(format!("pg_wal/archive_status/{name}.done"), b"")
+    }
+
     /// Makes the next promotion skip the timelines after `current` that `restore_command` finds, by an empty history
     /// file for each. The server cannot start while such a file is its newest: see [`DataDirectory::unreserve_timelines`].
     pub async fn reserve_archived_timelines(
@@ -113,13 +154,10 @@ impl DataDirectory {
 
     /// Removes the empty history files that an interrupted promotion has left after the newest real one.
     pub fn unreserve_timelines(&self) -> Result<(), Error> {
-        let entries = fs::read_dir(self.path().join("pg_wal")).into_iter().flatten().flatten();
-        let mut files: Vec<PathBuf> = entries.map(|entry| entry.path()).collect();
-        files.retain(|path| path.extension().is_some_and(|extension| extension == "history"));
-        files.sort();
+        let files = self.history_files();
         let mut empty = files
             .iter()
-            .rev()
+            .map(|(_, path)| path)
             .take_while(|path| path.metadata().is_ok_and(|found| found.len() == 0));
         empty.try_for_each(|path| fs::remove_file(path).map_err(failed("remove", path)))
     }

@@ -161,7 +161,7 @@ impl DataDirectory {
         command
             .env("LC_ALL", "C")
             .env("PGPASSWORD", source.last_password().reveal())
-            .env("PGOPTIONS", crate::login::OPTIONS)
+            .env("PGOPTIONS", crate::login::superuser_options())
             .arg("--progress")
             .arg("-D")
             .arg(self.path());
@@ -281,7 +281,7 @@ impl DataDirectory {
     /// the backup ends in the WAL. Dropping this ends the program.
     pub async fn base_backup(
         &self,
-        (source, major): (&ServerConfig, u32),
+        (source, major, has_free_slot): (&ServerConfig, u32, bool),
         (wal_directory, max_rate): (Option<&Path>, Option<u64>),
         mut progress: impl FnMut(u64, u64),
     ) -> Result<u64, Error> {
@@ -295,6 +295,9 @@ impl DataDirectory {
             "--dbname",
         ]);
         command.arg(conninfo(source, "plimsoll_seed")).process_group(0);
+        if !has_free_slot {
+            command.arg("--no-slot");
+        }
         if let Some(directory) = wal_directory {
             command.arg("--waldir").arg(directory);
         }

@@ -12,6 +12,8 @@ use crate::timeline::Timeline;
 
 const SIGNAL: &str = "standby.signal";
 const AUTO_CONF: &str = "postgresql.auto.conf";
+/// Ends each line of [`DataDirectory::set_temporarily`].
+const TEMPORARY: &str = " # temporary, set by plimsoll\n";
 /// The WAL files that are kept of a former primary.
 pub(super) const SAVED_SEGMENTS: usize = 64;
 /// The server's newest log files that are kept, and how much of the end of each.
@@ -69,6 +71,35 @@ impl DataDirectory {
         }
     }
 
+    /// Whether the server next starts as a standby.
+    pub fn has_standby_signal(&self) -> bool {
+        self.path().join(SIGNAL).exists()
+    }
+
+    /// Whether it is a backup that has not started yet, or is set up for point-in-time recovery.
+    pub fn is_being_restored(&self) -> bool {
+        ["backup_label", "recovery.signal"].iter().any(|name| self.path().join(name).exists())
+    }
+
+    /// Overrides these settings until the next call, without losing their values.
+    pub fn set_temporarily(&self, settings: &[(&str, i64)]) -> Result<(), Error> {
+        let old = self.read_if_present(AUTO_CONF)?;
+        let kept = old
+            .split_inclusive(|byte| *byte == b'\n')
+            .filter(|line| !line.ends_with(TEMPORARY.as_bytes()));
+        let mut content = kept.collect::<Vec<_>>().concat();
+        for (name, value) in settings {
+            let separator = if content.ends_with(b"\n") { "" } else { "\n" };
+            content.extend(format!("{separator}{name} = {value}{TEMPORARY}").bytes());
+        }
+        if content == old { Ok(()) } else { self.write(AUTO_CONF, &content) }
+    }
+
+    fn read_if_present(&self, file: &str) -> Result<Vec<u8>, Error> {
+        let path = self.path().join(file);
+        if path.exists() { fs::read(&path).map_err(failed("read", &path)) } else { Ok(Vec::new()) }
+    }
+
     /// Does what ALTER SYSTEM does, for a server that is down.
     pub fn set_offline(&self, settings: &[(&str, String)]) -> Result<(), Error> {
         self.set_in(AUTO_CONF, settings)
@@ -76,12 +107,7 @@ impl DataDirectory {
 
     /// Replaces these settings in a configuration file of the directory.
     pub fn set_in(&self, file: &str, settings: &[(&str, String)]) -> Result<(), Error> {
-        let path = self.path().join(file);
-        let old = if path.exists() {
-            fs::read(&path).map_err(failed("read", &path))?
-        } else {
-            Vec::new()
-        };
+        let old = self.read_if_present(file)?;
         let mut content = Vec::new();
         for line in old.split_inclusive(|byte| *byte == b'\n') {
             let name = line.split(|byte| b"= \t".contains(byte)).next().unwrap_or_default();
@@ -116,20 +142,15 @@ impl DataDirectory {
         Ok(())
     }
 
-    /// Copies the WAL files `names` into the agent's `diverged-wal`, in place of those from the last rewind.
-    pub fn save_wal(&self, names: impl Iterator<Item = String>) -> Result<PathBuf, Error> {
-        let saved = self.work.join("diverged-wal");
-        let save = || {
-            fresh_directory(&saved)?;
-            for name in names.take(SAVED_SEGMENTS) {
-                ignore_missing(
-                    fs::copy(self.path().join("pg_wal").join(&name), saved.join(&name)).map(drop),
-                )?;
-            }
-            Ok(())
-        };
-        save().map_err(failed("save the diverged WAL in", &saved))?;
-        Ok(saved)
+    /// The history files in `pg_wal` with their timelines, the newest first.
+    pub(super) fn history_files(&self) -> Vec<(u32, PathBuf)> {
+        let entries = fs::read_dir(self.path().join("pg_wal")).into_iter().flatten().flatten();
+        let number = |name: &str| u32::from_str_radix(name.strip_suffix(".history")?, 16).ok();
+        let mut files: Vec<_> = entries
+            .filter_map(|entry| Some((number(entry.file_name().to_str()?)?, entry.path())))
+            .collect();
+        files.sort_by(|one, other| other.cmp(one));
+        files
     }
 
     /// Copies the server's newest log files into the agent's `server-log`, if they are in the data directory.

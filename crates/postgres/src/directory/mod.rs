@@ -2,7 +2,8 @@
 //!
 //! `files` writes into the directory, `programs` finds and runs the programs, `postmaster` starts and stops the server, and
 //! `control` reads its control file. `copy` runs `pg_rewind` and `pg_basebackup`, `config` keeps the server's
-//! configuration across those, and `archive` looks after its WAL archive.
+//! configuration across those, and `archive` looks after its WAL archive. `diverged_wal` saves what a rewind removes, and
+//! `server_log` finds why the server has exited.
 //!
 //! An agent that runs as root does all of it as the directory's owner.
 
@@ -10,9 +11,11 @@ mod archive;
 mod config;
 pub mod control;
 pub mod copy;
+mod diverged_wal;
 pub mod files;
 mod postmaster;
 pub mod programs;
+mod server_log;
 mod torn_record;
 
 use std::fs;

@@ -4,7 +4,7 @@ use std::ffi::OsStr;
 use std::fs::{self, OpenOptions};
 use std::io::Write;
 use std::os::unix::ffi::OsStrExt;
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt, symlink};
 use std::path::Path;
 use std::time::Duration;
 
@@ -13,7 +13,10 @@ use tokio::process::Command;
 use tokio::time::{Instant, sleep};
 
 use super::config::OPTIONS;
+use super::control::LIMITS;
+use super::files::ignore_missing;
 use super::programs::{last_lines, read_end};
+use super::server_log::{OUTPUT, STDERR};
 use super::{DataDirectory, failed};
 use crate::error::{Error, Kind};
 
@@ -22,7 +25,7 @@ const STOP: Duration = Duration::from_secs(600);
 /// For a service manager to pass the signal on.
 const STOP_BEGINS: Duration = Duration::from_secs(3);
 const POLL: Duration = Duration::from_millis(10);
-/// The server's environment at its last stop, in the agent's `data_dir`.
+/// The server's environment when it last ran, in the agent's `data_dir`.
 const ENVIRONMENT: &str = "postgres-environment";
 /// What belongs to one start of the server.
 const NOT_KEPT: [&[u8]; 2] = [b"PG_GRANDPARENT_PID", b"NOTIFY_SOCKET"];
@@ -65,11 +68,23 @@ impl DataDirectory {
         Ok(command)
     }
 
-    fn save_environment(&self) -> std::io::Result<()> {
-        let Some(environment) = self.environment() else { return Ok(()) };
-        let mut options = OpenOptions::new();
-        options.write(true).create(true).truncate(true).mode(0o600);
-        options.open(self.work.join(ENVIRONMENT))?.write_all(&environment)
+    /// Saves the running server's environment for its next start, and where it logs. A full disk is no reason to fail.
+    pub fn remember_process(&self) {
+        let Some((pid, environment)) = self.postmaster().zip(self.environment()) else { return };
+        let save = || {
+            let (path, link) = (self.work.join(ENVIRONMENT), self.work.join(STDERR));
+            if fs::read(&path).ok().as_ref() != Some(&environment) {
+                let mut options = OpenOptions::new();
+                options.write(true).create(true).truncate(true).mode(0o600);
+                options.open(path)?.write_all(&environment)?;
+            }
+            ignore_missing(fs::remove_file(&link))?;
+            let log = fs::read_link(format!("/proc/{}/fd/2", pid.as_raw_nonzero()))?;
+            if log.is_file() { symlink(log, link) } else { Ok(()) }
+        };
+        if let Err(error) = save() {
+            tracing::info!(%error, "cannot save the server's environment for its next start");
+        }
     }
 
     fn postmaster(&self) -> Option<Pid> {
@@ -90,8 +105,18 @@ impl DataDirectory {
 
     /// Whether the server has begun to shut down.
     pub fn is_stopping(&self) -> bool {
+        self.has_status("stopping")
+    }
+
+    /// Whether the postmaster runs, has once accepted logins, and is not shutting down. If it refuses them now, it is
+    /// recovering from the crash of another process.
+    pub fn has_started(&self) -> bool {
+        self.is_running() && self.has_status("ready")
+    }
+
+    fn has_status(&self, wanted: &str) -> bool {
         let text = fs::read_to_string(self.path().join("postmaster.pid")).unwrap_or_default();
-        text.lines().nth(7).is_some_and(|status| status.trim() == "stopping")
+        text.lines().nth(7).is_some_and(|status| status.trim() == wanted)
     }
 
     /// Whether the process works in the directory, as all of the server's do. `None` if that cannot be seen.
@@ -125,10 +150,7 @@ impl DataDirectory {
         if !self.is_running() {
             return Ok(());
         }
-        // A full disk must not keep a former primary running.
-        if let Err(error) = self.save_environment() {
-            tracing::info!(%error, "cannot save the server's environment for its next start");
-        }
+        self.remember_process();
         let mut signalled = match &self.config.stop_command {
             Some(command) => self.hook("stop_command", command).await,
             None => self.signal_stop().await,
@@ -214,10 +236,49 @@ impl DataDirectory {
         if self.is_running() {
             return Ok(());
         }
+        self.set_temporarily(&[])?;
+        if self.has_standby_signal() {
+            self.set_temporarily(&self.lowered_limits().await?)?;
+        }
+        let started = self.launch().await;
+        // A postmaster reads its configuration first. A `start_command` that returns earlier leaves this to the next login.
+        if started.is_err() || self.is_running() {
+            self.set_temporarily(&[])?;
+        }
+        let Err(error) = started else { return Ok(()) };
+        let why = match self.exit_reason().await {
+            Some(reason) if self.config.start_command.is_some() => {
+                format!("{error}. It last logged {reason}")
+            }
+            reason => reason.unwrap_or(error.text),
+        };
+        Err(Error::new(Kind::Program, format!("the server does not start: {why}")))
+    }
+
+    /// The limits that are configured lower than the WAL needs, with the needed values. A standby would exit with those.
+    async fn lowered_limits(&self) -> Result<Vec<(&'static str, i64)>, Error> {
+        let mut lowered = Vec::new();
+        for ((name, _), needed) in LIMITS.into_iter().zip(self.control().await?.limits) {
+            let configured =
+                self.configured(name).await.and_then(|value| value.parse::<i64>().ok());
+            if let Some(configured) = configured.filter(|configured| *configured < needed) {
+                tracing::info!(
+                    name,
+                    configured,
+                    needed,
+                    "starting with the primary's higher limit; a restart stays pending"
+                );
+                lowered.push((name, needed));
+            }
+        }
+        Ok(lowered)
+    }
+
+    async fn launch(&self) -> Result<(), Error> {
         if let Some(command) = &self.config.start_command {
             return self.hook("start_command", command).await;
         }
-        let path = self.work.join("postgresql.log");
+        let path = self.work.join(OUTPUT);
         let log = OpenOptions::new()
             .create(true)
             .append(true)
@@ -238,10 +299,7 @@ impl DataDirectory {
         if status.success() || self.is_running() {
             return Ok(());
         }
-        Err(Error::new(
-            Kind::Program,
-            format!("the server does not start: {}", last_lines(&read_end(&path))),
-        ))
+        Err(Error::new(Kind::Program, last_lines(&read_end(&path))))
     }
 }
 

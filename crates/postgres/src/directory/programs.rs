@@ -48,10 +48,14 @@ pub(super) fn read_end(path: &Path) -> String {
     String::from_utf8_lossy(&read().unwrap_or_default()).into_owned()
 }
 
+pub(crate) fn major_of(data_directory: &Path) -> Option<u32> {
+    fs::read_to_string(data_directory.join("PG_VERSION")).ok()?.trim().parse().ok()
+}
+
 impl DataDirectory {
     /// The major version of the data. `None` in a directory without data.
     pub fn major(&self) -> Option<u32> {
-        fs::read_to_string(self.path().join("PG_VERSION")).ok()?.trim().parse().ok()
+        major_of(self.path())
     }
 
     /// Where the program `name` of version `major` is. A bare name is looked up in PATH.

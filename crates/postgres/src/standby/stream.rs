@@ -158,7 +158,7 @@ mod tests {
     use crate::timeline::tests::system;
 
     fn second() -> Timeline {
-        let ancestors = vec![Ancestor { timeline: 1, end: 200, reason: String::new() }];
+        let ancestors = vec![Ancestor { timeline: 1, end: 200, ..Ancestor::default() }];
         Timeline { system: system(), number: 2, ancestors, writers: Default::default() }
     }
 

@@ -162,6 +162,12 @@ impl Handle {
         self.state.borrow().clone()
     }
 
+    /// Whether a coordinator is connected, and has accepted this member.
+    #[doc(hidden)]
+    pub fn is_registered(&self) -> bool {
+        matches!(*self.state.borrow(), LinkState::Registered { .. })
+    }
+
     /// A watch on [`Handle::state`].
     pub fn watch_state(&self) -> watch::Receiver<LinkState> {
         self.state.clone()

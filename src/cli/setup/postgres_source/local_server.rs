@@ -109,6 +109,7 @@ pub(super) fn agent_config(data_directory: PathBuf, port: u16) -> PostgresServer
         socket_directory: None,
         start_command: None,
         stop_command: None,
+        start_after_crash: true,
     }
 }
 

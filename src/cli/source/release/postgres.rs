@@ -29,11 +29,12 @@ pub(super) async fn run(
 ) -> anyhow::Result<ExitCode> {
     let (name, was_primary) = (&agent.name, crate::agent::was_primary(&agent.data_dir));
     let directory = DataDirectory { config: server.clone(), work: agent.data_dir.clone() };
-    let session = match Session::connect(server).await {
+    let log_in = async || match Session::connect(server).await {
         // After a crash it may accept no logins as a standby.
-        Err(error) if error.kind == Kind::Down && was_primary && directory.is_running() => None,
-        session => Some(session?),
+        Err(error) if error.kind == Kind::Down && was_primary && directory.is_running() => Ok(None),
+        session => session.map(Some),
     };
+    log_in().await?;
     say_lines(format!(
         "Releasing {name} ({}:{}) empties synchronous_standby_names, and promotes the server if it has restarted \
          as a standby. You give up:\n\
@@ -47,8 +48,8 @@ pub(super) async fn run(
         say("nothing was changed")?;
         return Ok(ExitCode::FAILURE);
     }
-    // After the question: a failover may have happened while it was open.
-    let session = match session {
+    // After the question: a failover may have happened while it was open, or the agent may have closed the server.
+    let session = match log_in().await? {
         Some(session) => session,
         None => Box::pin(promote_without_login(args, file, agent, &directory)).await?,
     };
@@ -59,6 +60,10 @@ pub(super) async fn run(
         // A standby that was chosen as the next source may still lack WAL.
         let is_standby = state.in_recovery && (receives.await? || !was_primary);
         claim_source(file, agent, is_standby).await?;
+    }
+    if session.is_closed() {
+        let text = "the server has restarted just now, and nothing was changed: run this again";
+        return Err(Coded::new(Code::RELEASE, text).into());
     }
     if let Some(error) = session.reload_error().await? {
         return Err(error.into());

@@ -9,7 +9,7 @@ use tokio::sync::{RwLock, RwLockWriteGuard};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tokio_postgres::config::LoadBalanceHosts;
-use tokio_postgres::{Client, Config};
+use tokio_postgres::{Client, Config, NoTls};
 
 use crate::support::operator::SOON;
 use crate::support::playground::Server;
@@ -24,6 +24,8 @@ const TABLES: &str = "
     CREATE TABLE bulk (id int PRIMARY KEY, filler text);
     INSERT INTO totals SELECT generate_series(0, 2), 0";
 const WRITERS: usize = 3;
+/// This one cancels a statement that takes too long, as many drivers do.
+const CANCELS: usize = 2;
 /// A client leaves a server that has not answered by then.
 const PATIENCE: Duration = Duration::from_secs(1);
 const RETRY: Duration = Duration::from_millis(50);
@@ -33,6 +35,8 @@ const RETRY: Duration = Duration::from_millis(50);
 pub struct Ledger {
     attempted: i64,
     acknowledged: BTreeSet<i64>,
+    /// Commits that reported success after they were cancelled.
+    cancelled: BTreeSet<i64>,
     /// The last commit that was acknowledged to each writer.
     latest: [Option<i64>; WRITERS],
     /// Rows that a standby has shown.
@@ -46,20 +50,28 @@ impl fmt::Display for Ledger {
         let (acknowledged, shown) = (self.acknowledged.len(), self.shown.len());
         write!(
             f,
-            "{acknowledged} of {} commits acknowledged, {shown} rows seen on standbys, {} token reads",
-            self.attempted, self.token_reads
+            "{acknowledged} of {} commits acknowledged, {} more after a cancel, {shown} rows seen on standbys, {} token reads",
+            self.attempted,
+            self.cancelled.len(),
+            self.token_reads
         )
     }
 }
 
 impl Ledger {
-    /// The server has every row that was acknowledged or that a standby has shown, and no partial transaction.
-    pub async fn check(&self, client: &Client) -> Result<()> {
+    /// The server has every row that was acknowledged or that a standby has shown, and no partial transaction. It lacks
+    /// no more cancelled commits than alarms have `reported`.
+    pub async fn check(&self, client: &Client, reported: usize) -> Result<()> {
         let found = ids(client, "SELECT id FROM ledger").await?;
         for (what, known) in [("acknowledged", &self.acknowledged), ("shown", &self.shown)] {
             let lost: Vec<&i64> = known.difference(&found).collect();
             ensure!(lost.is_empty(), "rows that were {what} are missing: {lost:?}");
         }
+        let lost = self.cancelled.difference(&found).count();
+        ensure!(
+            lost <= reported,
+            "{lost} cancelled commits are missing, and PLM579 reported {reported}"
+        );
         let torn = "SELECT * FROM totals WHERE entries <> (SELECT count(*) FROM ledger WHERE writer = totals.writer)";
         expect(client, torn, &[]).await
     }
@@ -185,7 +197,17 @@ impl Shared {
             "INSERT INTO ledger VALUES ({id}, {writer}, md5('{id}'));
              UPDATE totals SET entries = entries + 1 WHERE writer = {writer}"
         );
-        patiently(rows(client, &transaction)).await?;
+        let mut running = std::pin::pin!(rows(client, &transaction));
+        match timeout(PATIENCE, &mut running).await {
+            Err(_) if writer == CANCELS => {
+                patiently(async { Ok(client.cancel_token().cancel_query(NoTls).await?) }).await?;
+                patiently(running).await?;
+                self.ledger().cancelled.insert(id);
+                // The request could still hit this session's next statement.
+                return None;
+            }
+            done => done.ok()?.ok()?,
+        };
         let mut ledger = self.ledger();
         ledger.acknowledged.insert(id);
         ledger.latest[writer] = Some(id);

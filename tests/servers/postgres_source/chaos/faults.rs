@@ -9,6 +9,7 @@ use super::clients::Clients;
 use super::plan::{Fault, PARTS, Part, Role};
 use crate::servers::postgres_source::wal_log;
 use crate::support::operator::{self, SOON, order};
+use crate::support::playground::send;
 use crate::support::postgres::rows;
 use crate::support::postgres_source::Cluster;
 use crate::support::random::Choices;
@@ -84,6 +85,13 @@ impl Injection<'_> {
             Fault::Kill(Role::Standby, part) => self.write_without(processes(&standby, part)).await,
             Fault::KillCoordinator => self.write_without(vec!["coordinator-1".to_owned()]).await,
             Fault::KillWitness => self.write_without(vec!["witness-1".to_owned()]).await,
+            Fault::KillBackend => self.kill_backend().await,
+            Fault::PromoteByHand => {
+                let client = cluster.connect(&standby).await?;
+                let stays = "SELECT pg_promote(false), pg_sleep(60)";
+                ensure!(client.batch_execute(stays).await.is_err(), "{standby} stays a primary");
+                Ok(())
+            }
             Fault::FreezePrimary(part) => self.freeze_primary(part).await,
             Fault::FreezeStandby => {
                 let frozen = processes(&standby, self.part());
@@ -179,6 +187,22 @@ impl Injection<'_> {
         let successor = operator::protected(self.cluster, primary).await?;
         self.clients.write_more(5).await?;
         Ok(successor)
+    }
+
+    async fn kill_backend(&self) -> Result<()> {
+        let (victim, other) = (
+            self.cluster.connect(&self.primary).await?,
+            self.cluster.connect(&self.primary).await?,
+        );
+        send(rows(&victim, "SELECT pg_backend_pid()").await?.concat().parse()?, Signal::Kill)?;
+        ensure!(
+            other.batch_execute("SELECT pg_sleep(60)").await.is_err(),
+            "the server has not restarted"
+        );
+        self.clients.write_more(10).await?;
+        let source = self.cluster.protected("").await?;
+        ensure!(source == self.primary, "{source} was promoted");
+        Ok(())
     }
 
     async fn freeze_primary(&mut self, part: Part) -> Result<()> {

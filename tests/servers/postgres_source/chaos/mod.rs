@@ -58,7 +58,7 @@ async fn survive(seed: u64) -> Result<()> {
     for server in cluster.ready()?.servers {
         cluster.caught_up(&server.name).await?;
         let client = cluster.connect(&server.name).await?;
-        ledger.check(&client).await.with_context(|| server.name.clone())?;
+        ledger.check(&client, repairs.discarded).await.with_context(|| server.name.clone())?;
         cluster.amcheck(&server.name).await?;
         let slots = "SELECT slot_name FROM pg_replication_slots ORDER BY 1";
         let own: &[&str] =

@@ -1,5 +1,6 @@
 //! Waits for the cluster to heal, and acts as its operator only where an alarm asks for one.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::time::Duration;
 
@@ -15,11 +16,18 @@ use crate::support::{Context, Result, ensure, http, wait};
 pub struct Repairs {
     rewinds: u32,
     rebuilds: u32,
+    /// The commits that PLM579 has reported.
+    pub discarded: usize,
+    counted: BTreeSet<String>,
 }
 
 impl fmt::Display for Repairs {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "PLM572 asked for {} rewinds and {} rebuilds", self.rewinds, self.rebuilds)
+        write!(
+            f,
+            "PLM572 asked for {} rewinds and {} rebuilds; PLM579 reported {} commits",
+            self.rewinds, self.rebuilds, self.discarded
+        )
     }
 }
 
@@ -45,10 +53,23 @@ impl Repairs {
             for standby in servers.iter().filter(|server| server.name != source.name) {
                 http::json(&standby.agent.http, "/v1/role?is=replica").await?;
                 http::applied(&standby.agent.http, &token, Duration::from_secs(1)).await?;
+                self.count_discarded(&cluster.alarms(&standby.name).await?);
             }
             Ok(())
         })
         .await
+    }
+
+    fn count_discarded(&mut self, alarms: &[Value]) {
+        let texts = alarms
+            .iter()
+            .filter(|alarm| alarm["code"] == "PLM579")
+            .filter_map(|alarm| alarm["text"].as_str());
+        for note in texts.flat_map(|text| text.split([':', ',', '.'])) {
+            let commits =
+                note.split_whitespace().next().and_then(|number| number.parse::<usize>().ok());
+            self.discarded += commits.filter(|_| self.counted.insert(note.to_owned())).unwrap_or(0);
+        }
     }
 
     async fn follow_alarm(&mut self, cluster: &Cluster, server: &Server) -> Result<()> {

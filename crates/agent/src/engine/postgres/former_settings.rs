@@ -44,6 +44,11 @@ pub(crate) async fn effective(
     session.value(&sql).await
 }
 
+/// The user's `restore_command`, which the agent has taken from the server. Empty if there is none.
+pub(crate) async fn restore_command(server: &Server, session: &Session) -> Result<String, Error> {
+    effective(session, &former(server, session).await?, "restore_command").await
+}
+
 /// Sets `name` among `settings`, and makes it the last to be written.
 pub(crate) fn set(
     settings: &mut Vec<(&'static str, Option<String>)>,

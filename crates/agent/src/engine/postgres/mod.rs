@@ -1,8 +1,11 @@
 //! A member's server in a cluster whose source is PostgreSQL (I23).
 //!
 //! `source` and `replica` are its roles, and `probe` checks another member's server. `verdict` decides whether a
-//! server must be rewound or seeded. `server`, `stored` and `former_settings` are the state that they share.
+//! server must be rewound or seeded, `discarded` reports the commits that this removes, and `crashed` starts a server that has died.
+//! `server`, `stored` and `former_settings` are the state that they share.
 
+mod crashed;
+pub(crate) mod discarded;
 pub(crate) mod former_settings;
 pub(crate) mod leave;
 pub(crate) mod native;

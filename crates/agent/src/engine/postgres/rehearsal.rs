@@ -8,12 +8,13 @@ use plimsoll_postgres::{Error, Kind};
 
 use crate::health::rehearsal::{Failure, Logins};
 
-/// The settings that change an application's results. `reset_val` is the value before this session's `SET`s.
+/// The settings that change an application's results, or a failover's. `reset_val` is the value before this session's `SET`s.
 const SETTINGS: &str = "SELECT name, reset_val FROM pg_settings WHERE name IN \
     ('TimeZone', 'DateStyle', 'IntervalStyle', 'search_path', 'bytea_output', \
     'default_text_search_config', 'standard_conforming_strings', 'lc_monetary', 'lc_numeric', 'lc_time', \
     'shared_preload_libraries', 'ssl', 'wal_level', 'archive_mode', 'max_connections', \
-    'max_prepared_transactions', 'max_locks_per_transaction', 'max_worker_processes', 'max_wal_senders')";
+    'max_prepared_transactions', 'max_locks_per_transaction', 'max_worker_processes', 'max_wal_senders') \
+    OR name='wal_log_hints' AND current_setting('data_checksums')='off'";
 
 pub(crate) struct PostgresLogins {
     pub database: String,

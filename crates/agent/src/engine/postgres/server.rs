@@ -139,6 +139,8 @@ impl Server {
         let session = Session::connect(self.config()).await?;
         let facts = Facts::read(&session).await?;
         self.directory.confirm(&facts.pid_file)?;
+        self.directory.remember_process();
+        self.directory.set_temporarily(&[])?;
         Ok((session, facts))
     }
 

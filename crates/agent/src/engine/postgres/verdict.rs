@@ -42,6 +42,22 @@ pub(super) fn judge(
     }
 }
 
+/// Where the history `own` of that server leaves the log's. `None` if it does not, or they have nothing in common.
+pub(super) fn divergence(
+    own: &Timeline,
+    first_own: u32,
+    member: &str,
+    log: &Timeline,
+) -> Option<u64> {
+    let is_shared = |number: &u32| {
+        log.contains(*number)
+            && (*number < first_own
+                || log.writers.get(number).is_none_or(|writer| writer == member))
+    };
+    let last = own.numbers().take_while(is_shared).last()?;
+    own.fork(last).into_iter().chain(log.fork(last)).map(|(fork, _)| fork).min()
+}
+
 /// The server does not replicate until an operator rebuilds it.
 pub(super) fn needs_rebuild(why: &str) -> Error {
     Error::new(Kind::Diverged, format!("{why}: run `plimsoll member rebuild` for this member"))
@@ -72,7 +88,7 @@ mod tests {
                 page_bytes: 8192,
             },
             number: 2,
-            ancestors: vec![Ancestor { timeline: 1, end: 500, reason: String::new() }],
+            ancestors: vec![Ancestor { timeline: 1, end: 500, ..Ancestor::default() }],
             writers: [(1, "s1".to_owned()), (2, "s2".to_owned())].into(),
         };
         for (member, place, first_own, verdict) in [
@@ -90,6 +106,21 @@ mod tests {
             ("s3", (3, 900), None, Follows),
         ] {
             assert_eq!(judge(place, first_own, member, &log), verdict, "{member} at {place:?}");
+        }
+
+        let promoted = |timeline, end| {
+            let mut own = Timeline { number: timeline + 1, ..log.up_to(timeline) };
+            own.ancestors.push(Ancestor { timeline, end, ..Ancestor::default() });
+            own
+        };
+        for (member, own, first_own, fork) in [
+            ("s1", log.up_to(1), 1, Some(500)),
+            ("s1", promoted(1, 700), 1, Some(500)),
+            ("s2", log.clone(), 2, None),
+            ("s3", promoted(1, 400), 2, Some(400)),
+            ("s3", promoted(2, 900), 3, Some(900)),
+        ] {
+            assert_eq!(divergence(&own, first_own, member, &log), fork, "{member} on {own:?}");
         }
     }
 }

@@ -2,12 +2,13 @@
 //!
 //! `feed` serves the committed log, and `standby` watches the server, after `rejoin` or `seed` if necessary. Both wait
 //! for `copied` WAL, and `copy_config` adapts a seeded server's configuration. `takeover` ends a standby's native
-//! replication, and `backlog` archives a former primary's last WAL.
+//! replication, and `backlog` archives a former primary's last WAL. `missing_wal` restores files from the log or the archive.
 
 mod backlog;
 mod copied;
 mod copy_config;
 pub(crate) mod feed;
+mod missing_wal;
 pub(crate) mod readiness;
 mod rejoin;
 pub(crate) mod seed;

@@ -12,8 +12,9 @@ use plimsoll_postgres::{Error, Kind, NAME};
 use plimsoll_replication::report::MemberRole;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::backlog;
 use super::copied::{becomes_committed, logged};
+use super::{backlog, missing_wal};
+use crate::engine::postgres::discarded;
 use crate::engine::postgres::server::Server;
 use crate::engine::postgres::stored::{Step, Tail, Wrote};
 use crate::engine::postgres::verdict::{Verdict, needs_rebuild, same_number};
@@ -34,6 +35,8 @@ pub(super) struct Rejoin {
     pub refusals: (u32, String),
     /// The log's timeline when the server's last WAL as a primary was archived, as far as possible.
     pub archived: Option<u32>,
+    /// The standby had the mark of `plimsoll release`, which the agent may remove before that has promoted it.
+    pub was_released: bool,
 }
 
 impl Rejoin {
@@ -52,9 +55,14 @@ impl Rejoin {
         match server.tail() {
             None => {
                 let first_timeline = server.timeline(system).await?.number;
-                server.store(|stored| {
-                    stored.wrote = Some(Wrote { first_timeline, tail: Tail::TakenOver })
-                })?;
+                // It was promoted by hand. Unless that is meant to last, its COMMITs wait for an agent that never answers.
+                let waits =
+                    state.names_agent() && !state.is_bypassed() && state.release_mark.is_none();
+                let link = &self.parts.link;
+                let is_mistake =
+                    waits && !self.was_released && link.is_registered() && !link.controls().paused;
+                let tail = if is_mistake { Tail::Unacknowledged } else { Tail::TakenOver };
+                server.store(|stored| stored.wrote = Some(Wrote { first_timeline, tail }))?;
             }
             Some(Tail::GivenUp | Tail::TakenOver) => {}
             Some(_) if state.release_mark.is_some() => server.set_tail(Tail::TakenOver)?,
@@ -75,15 +83,23 @@ impl Rejoin {
     }
 
     /// Before a former primary follows a successor or is rewound.
-    pub async fn archive_backlog(&mut self, log: &Timeline) -> Result<(), Error> {
+    pub async fn preserve_wal(&mut self, log: &Timeline) -> Result<(), Error> {
         let is_latest = log
             .writers
             .get(&log.number)
             .is_some_and(|writer| writer == self.server.member.as_str());
-        if self.server.tail().is_some()
-            && !is_latest
-            && self.archived.replace(log.number) != Some(log.number)
-        {
+        if self.server.tail().is_some() && !is_latest && self.archived != Some(log.number) {
+            // A timeline that the log lacks can still become the source's.
+            if self
+                .server
+                .stored
+                .borrow()
+                .wrote
+                .is_some_and(|wrote| wrote.first_timeline <= log.number)
+            {
+                discarded::record(&self.parts.shared, &self.server, log).await?;
+            }
+            self.archived = Some(log.number);
             Box::pin(backlog::archive(&self.parts.shared, &self.server, log)).await?;
         }
         Ok(())
@@ -120,7 +136,7 @@ impl Rejoin {
         if server.tail() == Some(Tail::Unacknowledged) && !waits {
             server.set_tail(Tail::Unprotected)?;
         }
-        self.archive_backlog(&log).await?;
+        self.preserve_wal(&log).await?;
         // Its replay can be further, so it is judged again when it has stopped.
         let control = server.directory.control().await?;
         let verdict = server.judge((control.timeline, control.reached), &log);
@@ -191,7 +207,7 @@ impl Rejoin {
         while control.shut_down && began.elapsed() < SUCCESSOR {
             let Ok(log) = timeout(SUCCESSOR, logged(&self.parts)).await else { break };
             let log = log?;
-            self.archive_backlog(&log).await?;
+            self.preserve_wal(&log).await?;
             let verdict = server.judge((control.timeline, control.reached), &log);
             self.parts.shared.change(|state| {
                 state.former = matches!(verdict, Verdict::Latest | Verdict::Unlogged)
@@ -227,6 +243,7 @@ impl Rejoin {
         let (server, directory) = (&self.server, &self.server.directory);
         self.parts.shared.change(|state| state.former = false);
         self.phase("rewinding");
+        discarded::record(&self.parts.shared, server, log).await?;
         // Before version 16, pg_rewind takes the source's timeline from its last checkpoint.
         if !session
             .holds(&format!("SELECT timeline_id >= {} FROM pg_control_checkpoint()", log.number))
@@ -237,8 +254,7 @@ impl Rejoin {
         let fork = log.fork(control.timeline).map_or(control.reached, |(fork, _)| fork);
         let segments = (log.system.segment_start(fork)..=control.reached)
             .step_by(log.system.segment_bytes as usize);
-        let saved = directory
-            .save_wal(segments.map(|lsn| log.system.segment_name(control.timeline, lsn)))?;
+        directory.save_wal(segments.map(|lsn| log.system.segment_name(control.timeline, lsn)))?;
         directory.save_server_log()?;
         if log.system.major < 16 && control.checkpoint_timeline < control.timeline {
             // And this server's too, which has had none since its promotion.
@@ -247,7 +263,7 @@ impl Rejoin {
         let database = session.value("SELECT current_database()").await?;
         directory.save_config(true)?;
         directory.clear_output().await?;
-        tracing::info!(saved_wal = %saved.display(), "running pg_rewind");
+        tracing::info!(saved_wal = %directory.diverged_wal().display(), "running pg_rewind");
         server.set_step(Some(Step::Rewinding))?;
         directory.set_startable(false)?;
         if directory.is_running() {
@@ -279,6 +295,10 @@ impl Rejoin {
             Rewound::Refused(why) => {
                 tracing::info!(why, "pg_rewind has changed nothing");
                 server.directory.restore_config()?;
+                if missing_wal::for_rewind(&self.parts, server, &why).await? {
+                    tracing::info!("restored the WAL that pg_rewind needs from the log");
+                    return server.set_step(Some(Step::Stopped));
+                }
                 self.refusals = (self.refusals.0 + 1, why);
                 server.set_step(Some(Step::Starting))
             }

@@ -28,6 +28,11 @@ const PAUSE_MAX: Duration = Duration::from_secs(15);
 const ATTEMPTS: u32 = 3;
 /// Time for the command that follows the progress to see why a request is dropped.
 const SHOW_FAILURE: Duration = Duration::from_secs(5);
+const FREE_SLOT: &str =
+    "SELECT count(*) < current_setting('max_replication_slots')::int FROM pg_replication_slots";
+/// Another member's copy, and a connection that does not stream, end by themselves.
+const FREE_SENDERS: &str = "SELECT count(*) + 2 <= current_setting('max_wal_senders')::int FROM pg_stat_replication \
+                            WHERE application_name <> 'plimsoll_seed' AND state <> 'startup'";
 
 /// The databases that hold a user's data.
 pub(crate) async fn databases(server: &Server) -> Result<Vec<String>, Error> {
@@ -88,6 +93,7 @@ struct Donor {
     facts: Facts,
     timeline: u32,
     tablespaces: Vec<PathBuf>,
+    has_free_slot: bool,
 }
 
 fn unwritable(error: std::io::Error) -> Coded {
@@ -132,6 +138,7 @@ impl Seed<'_> {
         server.directory.owner()?;
         // From here on the log has the WAL that follows the copy.
         let log = logged(self.parts).await?;
+        plimsoll_postgres::login::expect_major(log.system.major);
         let controls = self.parts.link.controls();
         self.progress.from =
             from.or(controls.source.as_ref()).map(ToString::to_string).unwrap_or_default();
@@ -145,6 +152,11 @@ impl Seed<'_> {
                 "agent.postgres_server.data_directory is the directory of the server that is to be copied",
             ));
         }
+        if !session.holds(FREE_SENDERS).await? {
+            let why = "pg_basebackup needs two free WAL senders at the server that is copied: raise max_wal_senders, or stop \
+                       other replication clients";
+            return Err(Error::new(Kind::Unfit, why));
+        }
         let mut client = Client::connect(&donor).await?;
         let timeline = client.timeline(&facts.system).await?.number;
         client.close().await;
@@ -154,7 +166,8 @@ impl Seed<'_> {
         server.directory.check_programs(facts.system.major).await?;
         let sql = "SELECT location FROM pg_tablespace, pg_tablespace_location(oid) location WHERE location LIKE '/%'";
         let tablespaces = session.rows(sql).await?.iter().map(|row| text(row, 0).into()).collect();
-        Ok(Donor { server: donor, facts, timeline, tablespaces })
+        let has_free_slot = session.holds(FREE_SLOT).await?;
+        Ok(Donor { server: donor, facts, timeline, tablespaces, has_free_slot })
     }
 
     async fn may_overwrite(&self) -> Result<(), Coded> {
@@ -228,8 +241,9 @@ impl Seed<'_> {
             (self.progress.bytes, self.progress.bytes_total) = (bytes, total);
             self.phase(SEED_COPYING);
         };
-        let end =
-            directory.base_backup((&donor.server, facts.system.major), places, progress).await?;
+        let end = directory
+            .base_backup((&donor.server, facts.system.major, donor.has_free_slot), places, progress)
+            .await?;
         self.phase("finishing");
         let own = Own {
             has_config: directory.restore_config()?,

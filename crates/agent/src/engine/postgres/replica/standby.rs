@@ -15,9 +15,11 @@ use tokio_util::sync::CancellationToken;
 
 use super::backlog;
 use super::copied::logged;
+use super::missing_wal::FromArchive;
 use super::rejoin::Rejoin;
 use super::seed;
 use super::takeover::{Stays, drop_native_slot, take_over};
+use crate::engine::postgres::crashed::Restarter;
 use crate::engine::postgres::server::Server;
 use crate::engine::postgres::stored::Tail;
 use crate::engine::postgres::verdict::Verdict;
@@ -94,8 +96,14 @@ async fn follow(parts: &ReplicaParts, server: &Server) {
         server: server.clone(),
         refusals: (0, String::new()),
         archived: None,
+        was_released: false,
     };
-    let mut watcher = Watcher { rejoin, well: Instant::now() };
+    let mut watcher = Watcher {
+        rejoin,
+        restarter: Restarter::default(),
+        archive: FromArchive::default(),
+        well: Instant::now(),
+    };
     let mut pause = Backoff::new(PAUSE_MIN, 4 * POLL);
     loop {
         let ended = Box::pin(watcher.session()).await;
@@ -119,6 +127,8 @@ async fn follow(parts: &ReplicaParts, server: &Server) {
 
 struct Watcher {
     rejoin: Rejoin,
+    restarter: Restarter,
+    archive: FromArchive,
     /// When the standby last followed, or the agent last acted on it.
     well: Instant,
 }
@@ -148,6 +158,7 @@ impl Watcher {
             // It has none if it was shut down while failover was paused.
             server.directory.set_standby_signal(true)?;
         }
+        self.restarter.check(&server, &parts.link.controls()).await?;
         let Some((session, mut facts)) = server.connect_unless_closed().await? else {
             return Box::pin(self.rejoin.closed()).await;
         };
@@ -204,7 +215,8 @@ impl Watcher {
         state: &State,
         log: &Timeline,
     ) -> Result<bool, Error> {
-        self.rejoin.archive_backlog(log).await?;
+        self.rejoin.preserve_wal(log).await?;
+        self.rejoin.was_released |= state.release_mark.is_some();
         let Rejoin { parts, server, .. } = &self.rejoin;
         if server.tail() == Some(Tail::Unacknowledged)
             && (!state.names_agent() || state.is_bypassed() || state.release_mark.is_some())
@@ -214,11 +226,9 @@ impl Watcher {
         }
         let streams = server.standby.borrow().timeline == Some(log.number);
         let verdict = if streams { Verdict::Follows } else { server.examine(session, log).await? };
-        parts
-            .shared
-            .change(|now| now.former = matches!(verdict, Verdict::Latest | Verdict::Unlogged));
         if verdict != Verdict::Follows {
-            parts.shared.change(|now| now.serving = false);
+            let former = matches!(verdict, Verdict::Latest | Verdict::Unlogged);
+            parts.shared.change(|now| (now.serving, now.former) = (false, former));
             let rewinds = self.rejoin.is_due(verdict, log).await?;
             self.show("waiting for the new source's timeline", None);
             return Ok(rewinds);
@@ -226,9 +236,31 @@ impl Watcher {
         let native = self.configure(session, state, log).await?;
         let standby = server.standby.borrow().clone();
         let serving = standby.applied.is_some() && standby.error.is_none();
-        parts.shared.change(|now| now.serving = serving);
-        let silent = if !serving && session.is_replay_paused().await? {
-            "the standby's replay is paused, so it cannot reconnect or be promoted: run SELECT pg_wal_replay_resume() there"
+        // A promotion unblocks it, so it is a candidate if there is no other.
+        let blocked = !serving
+            && native.is_none()
+            && standby.error.is_none()
+            && session.is_replay_blocked().await?;
+        parts.shared.change(|now| (now.serving, now.former) = (serving, blocked));
+        if let Some(missing) =
+            standby.error.as_ref().filter(|error| error.kind == Kind::Missing && native.is_none())
+        {
+            match self.archive.advance((parts, server), session, state.lsn).await {
+                Ok(()) => self.show("restoring WAL from the archive", None),
+                Err(error) => {
+                    let text =
+                        format!("{missing}. It cannot catch up from the WAL archive: {error}");
+                    self.show(
+                        "waiting for the standby to connect",
+                        Some(&Error::new(Kind::Missing, text)),
+                    );
+                }
+            }
+            return Ok(false);
+        }
+        let silent = if blocked {
+            "the standby cannot reconnect while its replay is paused, delayed or blocked by a query: run SELECT \
+             pg_wal_replay_resume() there, or end that query"
         } else {
             "the standby does not stream WAL from its agent yet; if this stays, see the server's log"
         };
@@ -243,6 +275,7 @@ impl Watcher {
         }
         if serving {
             (self.well, self.rejoin.refusals.0) = (Instant::now(), 0);
+            (self.archive, self.rejoin.archived) = (FromArchive::default(), None);
         }
         Ok(false)
     }

@@ -1,11 +1,15 @@
 //! A PostgreSQL primary as the source.
 //!
 //! `primary` implements the source interface, with `promote` or `without_login`, `protection`, `switchover` and the
-//! slots' `upkeep`.
+//! slots' `upkeep`. `recover` goes on after a crashed backend, `fence` closes a primary that must take no writes, and
+//! `subscriptions` makes those wait for the quorum.
 
+mod fence;
 pub(crate) mod primary;
 mod promote;
 mod protection;
+mod recover;
+mod subscriptions;
 mod switchover;
 mod upkeep;
 mod without_login;

@@ -1,6 +1,7 @@
 //! The source interface for PostgreSQL.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use plimsoll_node::cluster::{Shipper, causes};
 use plimsoll_node::explain::Code;
@@ -14,13 +15,16 @@ use plimsoll_postgres::{Error, Kind, checks};
 use plimsoll_replication::log::Standing;
 use plimsoll_replication::report::MemberRole;
 use tokio::sync::{oneshot, watch};
+use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use wal::postgres::position;
 use wal::{BinlogPosition, Body, EpochStart, Lsn};
 
 use super::promote::{admit, feed, promote, report_progress};
 use super::protection::Protection;
-use super::{switchover, upkeep, without_login};
+use super::recover::Postmaster;
+use super::{fence, subscriptions, switchover, upkeep, without_login};
+use crate::engine::postgres::crashed::Restarter;
 use crate::engine::postgres::server::Server;
 use crate::engine::postgres::stored::{Step, Wrote};
 use crate::engine::postgres::verdict::{Verdict, judge, needs_rebuild};
@@ -30,7 +34,10 @@ use crate::source::acknowledge::{Ack, Sending};
 use crate::source::interface::{Connection, Resumed, Source, Stream, Task};
 use crate::source::progress::{Progress, begun};
 use crate::source::{SourceParts, catch_up, role};
-use crate::state::Grip;
+use crate::state::{Grip, Shared};
+
+/// After the crash of one process, the postmaster ends the others within this.
+const CRASH_SPREADS: Duration = Duration::from_secs(1);
 
 /// Runs the source role until `stop`.
 pub(crate) async fn run(
@@ -46,22 +53,35 @@ pub(crate) async fn run(
     tokio::spawn(report_progress(protection.clone()));
     tokio::spawn(upkeep::follow_checkpoints(shared.clone(), server.clone()));
     tokio::spawn(upkeep::collect_feedback(parts.clone(), oldest));
-    tokio::spawn(async move { gone::watch(&shared, || check_port(&server)).await });
+    tokio::spawn(async move { gone::watch(&shared, || check_port(&shared, &server)).await });
+    tokio::spawn(subscriptions::protect(protection.clone()));
+    tokio::spawn(fence::close_when_cut_off(protection.clone()));
+    let closer = protection.clone();
+    tokio::spawn(upkeep::for_other_servers(parts.clone(), move |member| {
+        fence::close_other(closer.clone(), member)
+    }));
     let source = Primary {
-        protection,
+        protection: protection.clone(),
+        restarter: Restarter::default(),
         feedback,
         prepared: None,
         epoch: None,
         closed_standby: None,
         warned: false,
     };
-    Box::pin(role::run(parts, source, stop)).await
+    let ended = Box::pin(role::run(parts, source, stop)).await;
+    protection.leave_stopped_server();
+    ended
 }
 
-async fn check_port(server: &Server) -> Port {
+async fn check_port(shared: &Shared, server: &Server) -> Port {
     match Session::connect(server.config()).await.map_err(|error| error.kind) {
         // The agent itself has stopped it, or is starting it.
         _ if server.step().is_some() => Port::Answers,
+        // The epoch waits for crash recovery, and has this checked again when it gives up.
+        Err(Kind::Down) if server.directory.has_started() && shared.let_go().released.is_some() => {
+            Port::Answers
+        }
         Err(Kind::Down) => Port::Refuses,
         Err(Kind::Timeout) => Port::Silent,
         _ => Port::Answers,
@@ -99,6 +119,7 @@ impl Ack for Acknowledger {
 
 struct Primary {
     protection: Protection,
+    restarter: Restarter,
     feedback: watch::Receiver<Feedback>,
     /// From `prepare` until `resume`, unless the server accepts no logins as a standby.
     prepared: Option<(Session, Facts)>,
@@ -110,8 +131,7 @@ struct Primary {
 }
 
 struct Epoch {
-    /// While it answers, the server has not restarted (I17).
-    control: Arc<Session>,
+    postmaster: Postmaster,
     end: LogEnd,
     /// Where the last stream began, and whether it was passive.
     connected_at: Option<(BinlogPosition, bool)>,
@@ -165,7 +185,7 @@ impl Primary {
             // `plimsoll attach`: the standbys have had that WAL by native replication.
             tracing::info!(from = %end.position(), "the log goes on after a gap");
         } else {
-            tracing::error!(code = %Code::WAL_MISSING, from = %end.position(), "the source has removed WAL that the log lacks; its standbys must be rebuilt");
+            tracing::error!(code = %Code::WAL_MISSING, from = %end.position(), "the source has removed WAL that the log lacks; its standbys need the WAL archive or a rebuild");
         }
         fresh.timeline.writers.extend(end.timeline.writers);
         Ok(fresh)
@@ -178,7 +198,7 @@ impl Source for Primary {
     async fn prepare(&mut self) -> Result<(), Failure> {
         let server = &self.protection.server;
         match server.step() {
-            None => {}
+            None => self.restarter.check(server, &self.protection.parts.link.controls()).await?,
             Some(Step::Stopped) => {
                 // It may still be shutting down.
                 server.stop().await?;
@@ -244,7 +264,8 @@ impl Source for Primary {
         // A restarted primary ships the rest of its WAL before it takes writes again.
         let ascends = state.in_recovery && !(verdict == Verdict::Latest && state.lsn > end.lsn);
         let start = self.start(&end, facts.get("server_version"));
-        self.epoch = Some(Epoch { control: Arc::new(session), end, connected_at: None });
+        let postmaster = Postmaster::new(session, facts.pid_file);
+        self.epoch = Some(Epoch { postmaster, end, connected_at: None });
         Ok(Resumed { start, ascends })
     }
 
@@ -252,7 +273,7 @@ impl Source for Primary {
         let protection = self.protection.clone();
         let (control, end) = match &self.closed_standby {
             Some(end) => (None, end.clone()),
-            None => (Some(self.epoch().control.clone()), self.epoch().end.clone()),
+            None => (Some(self.epoch().postmaster.session()), self.epoch().end.clone()),
         };
         Box::pin(async move {
             begun(&protection.parts.log, start, committed).await?;
@@ -276,36 +297,45 @@ impl Source for Primary {
         released: oneshot::Receiver<()>,
         term: &CancellationToken,
     ) -> Task<Connection<Capture>> {
-        let (server, feedback, term) =
-            (self.protection.server.clone(), self.feedback.clone(), term.clone());
+        let (protection, feedback, term) =
+            (self.protection.clone(), self.feedback.clone(), term.clone());
         let epoch = self.epoch.as_mut().expect("an epoch has resumed");
-        let (control, end) = (epoch.control.clone(), epoch.end.clone());
+        let (postmaster, end) = (epoch.postmaster.clone(), epoch.end.clone());
         let passive = self.protection.parts.shared.now().passive_stream;
         let start = (end.position(), passive);
         let stalled = epoch.connected_at.replace(start.clone()) == Some(start);
         let open = async move {
-            released.await.map_err(|_| error::Error::RoleTask)?;
+            // That takes a quorum, and token reads must stop without one too.
+            let mut released = std::pin::pin!(released);
+            let released = tokio::select! {
+                released = &mut released => released,
+                () = postmaster.crashes(&protection) => released.await,
+            };
+            released.map_err(|_| error::Error::RoleTask)?;
+            let server = &protection.server;
             // A switchover has stopped the server, and decides how the epoch ends.
             drop(server.stored.subscribe().wait_for(|stored| stored.step.is_none()).await);
-            let state = State::read(&control).await.map_err(|_| error::Error::Restarted)?;
-            if stalled {
-                return Err(Error::new(
-                    Kind::Server,
-                    "the WAL stream was lost before it delivered anything",
-                )
-                .into());
+            let attempt = |stalled| {
+                Box::pin(attach(
+                    server,
+                    postmaster.session(),
+                    &end,
+                    feedback.clone(),
+                    (passive, stalled),
+                ))
+            };
+            let mut attached = attempt(stalled).await;
+            if attached.is_err()
+                && protection.parts.shared.now().serving
+                && timeout(CRASH_SPREADS, postmaster.crashes(&protection)).await.is_ok()
+            {
+                Box::pin(postmaster.recover(&protection, &end)).await.map_err(|error| {
+                    tracing::info!(%error, "the server has not recovered in place");
+                    error::Error::Restarted
+                })?;
+                attached = attempt(false).await;
             }
-            let streams =
-                Box::pin(stream(&server, (&control, &state), &end, feedback, passive)).await;
-            match &streams {
-                // It writes other WAL than the log has, on the same timeline.
-                Err(error) if error.kind == Kind::Diverged && !state.in_recovery => {
-                    server.set_overwrites(true)?
-                }
-                Err(_) => {}
-                Ok(_) => server.set_overwrites(false)?,
-            }
-            let (capture, ack) = streams?;
+            let (capture, ack) = attached?;
             Ok((capture, Some(Box::new(ack) as Box<dyn Ack>)))
         };
         Box::pin(async move { term.run_until_cancelled(open).await.ok_or(error::Error::RoleTask)? })
@@ -335,9 +365,13 @@ impl Source for Primary {
     }
 
     fn duties(&self, _: Shipper, _: BinlogPosition, progress: Progress) -> Vec<Task<()>> {
-        let (protection, Epoch { control, end, .. }) = (self.protection.clone(), self.epoch());
-        let opening =
-            open(protection.clone(), control.clone(), end.timeline.number, progress.clone());
+        let (protection, Epoch { postmaster, end, .. }) = (self.protection.clone(), self.epoch());
+        let opening = keep_open(
+            protection.clone(),
+            postmaster.control.subscribe(),
+            end.timeline.number,
+            progress.clone(),
+        );
         let requests = protection.parts.catch_up.clone();
         vec![
             Box::pin(opening),
@@ -357,6 +391,34 @@ impl Source for Primary {
         // A server that has restarted can accept reads before it has replayed everything.
         self.protection.parts.applied.set(None);
     }
+}
+
+/// `stalled`: the last stream began at `end` too.
+async fn attach(
+    server: &Server,
+    control: Arc<Session>,
+    end: &LogEnd,
+    feedback: watch::Receiver<Feedback>,
+    (passive, stalled): (bool, bool),
+) -> Result<(Capture, Acknowledger), Failure> {
+    let state = State::read(&control).await.map_err(|_| error::Error::Restarted)?;
+    if stalled {
+        return Err(Error::new(
+            Kind::Server,
+            "the WAL stream was lost before it delivered anything",
+        )
+        .into());
+    }
+    let streams = Box::pin(stream(server, (&control, &state), end, feedback, passive)).await;
+    match &streams {
+        // It writes other WAL than the log has, on the same timeline.
+        Err(error) if error.kind == Kind::Diverged && !state.in_recovery => {
+            server.set_overwrites(true)?
+        }
+        Err(_) => {}
+        Ok(_) => server.set_overwrites(false)?,
+    }
+    Ok(streams?)
 }
 
 async fn stream(
@@ -391,20 +453,34 @@ async fn wal_end(
     Ok((session, end))
 }
 
-/// Reports the server as the source once the log has what it had, and its timeline.
-async fn open(
+/// Opens the server, and again after each recovery in place.
+async fn keep_open(
     protection: Protection,
-    control: Arc<Session>,
+    mut control: watch::Receiver<Arc<Session>>,
     timeline: u32,
     progress: Progress,
 ) -> Result<(), Failure> {
-    let (shared, state) = (&protection.parts.shared, State::read(&control).await?);
+    loop {
+        let session = control.borrow_and_update().clone();
+        open(&protection, &session, timeline, &progress).await?;
+        control.changed().await.map_err(|_| error::Error::RoleTask)?;
+    }
+}
+
+/// Reports the server as the source once the log has what it had, and its timeline.
+async fn open(
+    protection: &Protection,
+    control: &Session,
+    timeline: u32,
+    progress: &Progress,
+) -> Result<(), Failure> {
+    let (shared, state) = (&protection.parts.shared, State::read(control).await?);
     if state.in_recovery {
         progress.committed(&position(timeline, state.lsn)).await?;
-        promote(&protection, &control, timeline).await?;
+        promote(protection, control, timeline).await?;
     }
     progress.committed(&control.wal_end(false).await?).await?;
-    protection.arm(&control).await?;
+    protection.arm(control).await?;
     shared.change(|state| {
         (state.serving, state.writable, state.cannot_start, state.gone) = (true, true, false, false)
     });

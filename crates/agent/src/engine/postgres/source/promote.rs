@@ -7,7 +7,7 @@ use plimsoll_postgres::capture::LogEnd;
 use plimsoll_postgres::facts::State;
 use plimsoll_postgres::session::{CONFLICT, Session};
 use plimsoll_postgres::{Error, Kind};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::protection::Protection;
 use crate::engine::postgres::former_settings;
@@ -96,15 +96,29 @@ pub(super) async fn feed(
             return Ok(());
         }
         // Only replay moves a standby to the next timeline, or starts its WAL receiver.
-        session.rows("SELECT pg_wal_replay_resume()").await?;
-        session.end_conflicts().await?;
+        unblock_replay(server, session).await?;
         standby.borrow().error.clone().map_or(Ok(()), Err)?;
     }
 }
 
+/// A delay stays switched off until the promotion.
+async fn unblock_replay(server: &Server, session: &Session) -> Result<(), Error> {
+    session.rows("SELECT pg_wal_replay_resume()").await?;
+    session.end_conflicts().await?;
+    if session.is_replay_delayed().await? {
+        server.directory.set_temporarily(&[("recovery_min_apply_delay", 0)])?;
+        server.directory.reload().await?;
+    }
+    Ok(())
+}
+
 /// Waits until a restarted primary has replayed what it once sent.
-async fn replays_own_wal(server: &Server, session: &Session, end: &LogEnd) -> Result<(), Error> {
-    let refused = server.refused.subscribe();
+pub(super) async fn replays_own_wal(
+    server: &Server,
+    session: &Session,
+    end: &LogEnd,
+) -> Result<(), Error> {
+    let (refused, mut unblocked) = (server.refused.subscribe(), Instant::now());
     loop {
         // It asks for more only at the end of its own WAL.
         let at_end = refused.has_changed().unwrap_or(true);
@@ -113,6 +127,10 @@ async fn replays_own_wal(server: &Server, session: &Session, end: &LogEnd) -> Re
         }
         if at_end {
             return Err(end.lost("its WAL ends before that"));
+        }
+        if unblocked.elapsed() > CONFLICT {
+            unblock_replay(server, session).await?;
+            unblocked = Instant::now();
         }
         sleep(POLL).await;
     }
@@ -125,14 +143,14 @@ pub(super) async fn promote(
     logged: u32,
 ) -> Result<(), Error> {
     let server = &protection.server;
+    server.directory.set_temporarily(&[])?;
     let wrote = Wrote { first_timeline: logged.saturating_add(1), tail: protection.tail() };
     server.store(|stored| stored.wrote = stored.wrote.or(Some(wrote)))?;
     if protection.mode() != Mode::Protect && !State::read(session).await?.standby_names.is_empty() {
         // Copied from the former primary, whose native standbys do not follow this one.
         server.set_synchronous(session, false).await?;
     }
-    let former = former_settings::former(server, session).await?;
-    let restore_command = former_settings::effective(session, &former, "restore_command").await?;
+    let restore_command = former_settings::restore_command(server, session).await?;
     if !restore_command.is_empty() {
         Box::pin(server.directory.reserve_archived_timelines(&restore_command, logged)).await?;
     }

@@ -56,6 +56,25 @@ impl Protection {
         }
     }
 
+    /// When the role ends. Without its agent, a server that was shut down during a pause could start beside a successor.
+    pub fn leave_stopped_server(&self) {
+        let directory = &self.server.directory;
+        if self.mode() == Mode::Protect
+            && self.server.tail() == Some(Tail::Unacknowledged)
+            && (!directory.is_running() || directory.is_stopping())
+            && directory.major().is_some()
+            && !directory.is_being_restored()
+            && let Err(error) = directory.set_standby_signal(true)
+        {
+            tracing::info!(%error, "the server will start as a primary");
+        }
+    }
+
+    /// Whether a record is committed from now on. No later epoch had begun at the call then (I6). Waits without a quorum.
+    pub async fn is_still_source(&self) -> bool {
+        self.parts.freshness.closings.ask().await.is_ok()
+    }
+
     /// What the server will have beyond the log, if it is replaced now.
     pub fn tail(&self) -> Tail {
         if self.parts.shared.server_may_be_ahead() {
@@ -234,8 +253,15 @@ impl Protection {
             if request.0 != controls.protect_requests {
                 *request = (controls.protect_requests, Some(Instant::now()));
             }
-            if self.mode() == Mode::Protect && shared.now().serving && self.server.step().is_none()
+            if self.mode() == Mode::Protect
+                && shared.now().serving
+                && self.server.step().is_none()
+                && !state.in_recovery
             {
+                if !state.names_agent() && !controls.paused {
+                    // It was changed by hand or by configuration management, without `plimsoll release`.
+                    request.1.get_or_insert_with(Instant::now);
+                }
                 // A record committed after the request proves that the quorum is there now.
                 let proven = request.1.is_some() && shared.let_go().at > request.1;
                 let unconfirmed =

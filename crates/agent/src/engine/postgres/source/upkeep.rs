@@ -65,10 +65,12 @@ async fn advance_unused_slot(shared: &Shared, session: &Session) -> Result<(), E
     }
 }
 
-/// Collects `hot_standby_feedback` from the other members. Runs until it is dropped with its role.
-pub(super) async fn collect_feedback(parts: SourceParts, oldest: watch::Sender<Feedback>) {
-    let (heard, mut asking) = (watch::Sender::new(BTreeMap::new()), JoinSet::new());
-    let mut members: Vec<MemberName> = Vec::new();
+/// Runs `task` for each other member that has a server. Runs until it is dropped with its role.
+pub(super) async fn for_other_servers<F>(parts: SourceParts, task: impl Fn(MemberName) -> F)
+where
+    F: Future<Output = ()> + Send + 'static,
+{
+    let (mut members, mut tasks) = (Vec::new(), JoinSet::new());
     loop {
         let now: Vec<MemberName> = {
             let view = parts.view.borrow();
@@ -79,12 +81,21 @@ pub(super) async fn collect_feedback(parts: SourceParts, oldest: watch::Sender<F
             others.map(|one| one.member.clone()).collect()
         };
         if now != members {
-            asking.shutdown().await;
+            tasks.shutdown().await;
+            tasks.extend(now.iter().cloned().map(&task));
             members = now;
-            for member in &members {
-                asking.spawn(ask(parts.clone(), member.clone(), heard.clone()));
-            }
         }
+        sleep(EVERY / 4).await;
+    }
+}
+
+/// Collects `hot_standby_feedback` from the other members. Runs until it is dropped with its role.
+pub(super) async fn collect_feedback(parts: SourceParts, oldest: watch::Sender<Feedback>) {
+    let (sender, heard) = watch::channel(BTreeMap::new());
+    tokio::spawn(for_other_servers(parts.clone(), move |member| {
+        ask(parts.clone(), member, sender.clone())
+    }));
+    loop {
         let current = |(at, feedback): &(Instant, Feedback)| {
             (at.elapsed() < FEEDBACK_FOR).then_some(*feedback)
         };

@@ -1,0 +1,61 @@
+//! Starts a server whose postmaster has died, if `start_after_crash` is set.
+
+use std::time::Duration;
+
+use plimsoll_postgres::{Error, Kind, NAME};
+use plimsoll_replication::report::Controls;
+use tokio::time::Instant;
+
+use super::former_settings::NAMES;
+use super::server::Server;
+use super::stored::{Tail, Wrote};
+
+/// Before each attempt. A service manager that restarts the server comes first, and so does a failover.
+const DELAY: Duration = Duration::from_secs(5);
+
+/// Lives as long as a role.
+#[derive(Default)]
+pub(super) struct Restarter {
+    /// When the server was first found down, or was last examined.
+    since: Option<Instant>,
+    /// An operator has shut it down or removed its data, and may be restoring it.
+    stopped: bool,
+    failure: Option<Error>,
+}
+
+impl Restarter {
+    /// Call before each login. Fails with the reason why the server is down, if that is known.
+    pub async fn check(&mut self, server: &Server, controls: &Controls) -> Result<(), Error> {
+        if server.directory.is_running() {
+            *self = Restarter::default();
+        } else if self.since.get_or_insert_with(Instant::now).elapsed() > DELAY {
+            self.failure = Box::pin(self.start(server, controls)).await.err();
+            self.since = None;
+        }
+        self.failure.clone().map_or(Ok(()), Err)
+    }
+
+    async fn start(&mut self, server: &Server, controls: &Controls) -> Result<(), Error> {
+        let directory = &server.directory;
+        let reason = directory.exit_reason().await;
+        let control = directory.control().await.ok().filter(|control| !control.shut_down);
+        self.stopped |= control.is_none() || directory.is_being_restored();
+        let is_allowed = server.config().start_after_crash && !controls.paused && !self.stopped;
+        if let Some(control) = control.filter(|_| is_allowed) {
+            if server.tail().is_none() && directory.has_standby_signal() {
+                tracing::info!("starting the crashed standby");
+                return directory.start().await;
+            }
+            // Whoever has a primary that commits by itself also decides when it starts.
+            if directory.configured(NAMES).await.as_deref() == Some(NAME) {
+                let promoted =
+                    Wrote { first_timeline: control.timeline, tail: Tail::Unacknowledged };
+                server.store(|stored| stored.wrote = stored.wrote.or(Some(promoted)))?;
+                return server.start_as_standby().await;
+            }
+        }
+        reason.map_or(Ok(()), |reason| {
+            Err(Error::new(Kind::Down, format!("the server is down, and last logged {reason}")))
+        })
+    }
+}

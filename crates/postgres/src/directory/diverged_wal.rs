@@ -1,0 +1,122 @@
+//! Keeps the WAL that a former primary has beyond the cluster's history, and finds the commits in it (I20).
+
+use std::fs::{self, File};
+use std::io::{BufReader, Read, Seek, SeekFrom};
+use std::path::PathBuf;
+
+use wal::Disk;
+use wal::postgres::lsn_text;
+
+use super::files::{SAVED_SEGMENTS, fresh_directory, ignore_missing};
+use super::{DataDirectory, failed};
+use crate::error::Error;
+use crate::scanner::Scanner;
+use crate::timeline::{System, Timeline, parse_history};
+
+const SAVED: &str = "diverged-wal";
+/// Begins the name of a file in there that describes discarded commits.
+const NOTE: &str = "discarded-after-";
+const WAL_NAME_BYTES: usize = 24;
+
+impl DataDirectory {
+    /// Where the WAL is kept.
+    pub fn diverged_wal(&self) -> PathBuf {
+        self.work.join(SAVED)
+    }
+
+    /// Copies the WAL files `names` there. They replace earlier ones, unless those have discarded commits. Then
+    /// the newest of those stay.
+    pub fn save_wal(&self, names: impl Iterator<Item = String>) -> Result<(), Error> {
+        let saved = self.diverged_wal();
+        let save = || {
+            if self.discarded_commits().is_empty() {
+                fresh_directory(&saved)?;
+            }
+            let mut earlier: Vec<PathBuf> =
+                fs::read_dir(&saved)?.flatten().map(|entry| entry.path()).collect();
+            earlier
+                .retain(|path| path.file_name().is_some_and(|name| name.len() == WAL_NAME_BYTES));
+            earlier.sort();
+            earlier.iter().rev().skip(2 * SAVED_SEGMENTS).try_for_each(fs::remove_file)?;
+            names.take(SAVED_SEGMENTS).try_for_each(|name| {
+                let (file, copy) = (self.path().join("pg_wal").join(&name), saved.join(&name));
+                ignore_missing(fs::copy(file, &copy).and_then(|_| File::open(&copy)?.sync_all()))
+            })
+        };
+        save().map_err(failed("save the diverged WAL in", &saved))
+    }
+
+    /// What [`DataDirectory::save_discarded_commits`] has found, oldest first, until an operator removes it.
+    pub fn discarded_commits(&self) -> Vec<String> {
+        let entries = fs::read_dir(self.diverged_wal()).into_iter().flatten().flatten();
+        let notes = entries.filter(|entry| entry.file_name().to_string_lossy().starts_with(NOTE));
+        let mut notes: Vec<PathBuf> = notes.map(|entry| entry.path()).collect();
+        notes.retain(|path| path.extension().is_none());
+        notes.sort();
+        notes.iter().flat_map(fs::read_to_string).map(|text| text.trim().to_owned()).collect()
+    }
+
+    /// The newest timeline that has a history file here.
+    pub fn newest_timeline(&self, system: &System) -> Result<Timeline, Error> {
+        let mut newest = Timeline {
+            system: system.clone(),
+            number: 1,
+            ancestors: Vec::new(),
+            writers: Default::default(),
+        };
+        for (number, path) in self.history_files() {
+            let ancestors = parse_history(&fs::read(&path).map_err(failed("read", &path))?)?;
+            if !ancestors.is_empty() {
+                (newest.number, newest.ancestors) = (number, ancestors);
+                break;
+            }
+        }
+        Ok(newest)
+    }
+
+    /// Saves the server's WAL on `timeline` from `fork` on, with a note, unless it is known to have no commit.
+    pub fn save_discarded_commits(&self, timeline: &Timeline, fork: u64) -> Result<(), Error> {
+        let (commits, files) = self.commits_after(timeline, fork);
+        let commits = match commits {
+            0 if files.is_empty() && !fork.is_multiple_of(timeline.system.page_bytes) => {
+                "any commits".to_owned()
+            }
+            0 => return Ok(()),
+            1 => "1 commit".to_owned(),
+            many => format!("{many} commits"),
+        };
+        self.save_wal(files.into_iter())?;
+        let note = format!("{commits} after {} on timeline {}\n", lsn_text(fork), timeline.number);
+        Ok(Disk::system()
+            .replace(&self.diverged_wal().join(format!("{NOTE}{fork:016X}")), note.as_bytes())?)
+    }
+
+    /// Counts commits and prepared transactions up to the end of the valid WAL. Also returns the files with that WAL.
+    fn commits_after(&self, timeline: &Timeline, fork: u64) -> (u64, Vec<String>) {
+        let system = &timeline.system;
+        let mut scanner = Scanner::new(system, fork - fork % system.page_bytes, fork);
+        let (mut page, mut files, mut commits) =
+            (vec![0; system.page_bytes as usize], Vec::new(), 0);
+        let mut scan_file = || {
+            let name = timeline.segment_file(scanner.position());
+            let mut file = BufReader::new(File::open(self.path().join("pg_wal").join(&name)).ok()?);
+            let first = scanner.position() % system.segment_bytes;
+            file.seek(SeekFrom::Start(first)).ok()?;
+            for offset in (first..system.segment_bytes).step_by(page.len()) {
+                file.read_exact(&mut page).ok()?;
+                let (before, after) =
+                    page.split_at(fork.saturating_sub(scanner.position()) as usize);
+                scanner.feed(before).ok()?;
+                let (earlier, fed) = (scanner.transactions(), scanner.feed(after));
+                commits += scanner.transactions() - earlier;
+                if offset == first && (fed.is_ok() || commits > 0 && files.is_empty()) {
+                    files.push(name.clone());
+                }
+                fed.ok()?;
+            }
+            Some(())
+        };
+        while scan_file().is_some() {}
+        (commits, files)
+    }
+}

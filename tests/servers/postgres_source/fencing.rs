@@ -1,0 +1,165 @@
+//! Clients never stay with a second primary, and no commit is erased without an alarm.
+
+use std::fs;
+
+use super::commit::waiting_commit;
+use crate::support::operator::{self, SOON, order};
+use crate::support::playground::exists;
+use crate::support::postgres::expect;
+use crate::support::postgres_source::{Cluster, START_AFTER_CRASH, on_postgres};
+use crate::support::{Result, Signal, ensure, http, wait};
+
+on_postgres!(a_replaced_or_cut_off_primary_is_closed, a_standby_that_was_promoted_by_hand_returns);
+
+const IS_STANDBY: &str = "SELECT pg_is_in_recovery()";
+const IDS: &str = "SELECT id FROM orders ORDER BY id";
+
+async fn a_replaced_or_cut_off_primary_is_closed() -> Result<()> {
+    let cluster =
+        Cluster::start_with_witness(&["--promote", "auto", "--postgres-option", "autovacuum=off"])
+            .await?;
+    cluster.primary().await?.batch_execute("CREATE TABLE orders (id int)").await?;
+    let timers = "promote_pause = \"100ms\"\nagent_grace = \"2s\"\nmembers = [";
+    operator::edit(&cluster, "coordinator-1", "members = [", timers)?;
+    it_closes_itself(&cluster).await?;
+    its_successor_closes_it(&cluster).await?;
+    it_boots_as_a_standby_after_a_pause(&cluster).await?;
+    cluster.end().await
+}
+
+async fn it_closes_itself(cluster: &Cluster) -> Result<()> {
+    let agent = cluster.server("s1")?.agent.http;
+    let token = http::token(&agent).await?;
+    operator::stop(cluster, &["coordinator-1", "witness-1", "s2-agent"], Signal::Kill).await?;
+    let commit = waiting_commit(cluster, "INSERT INTO orders VALUES (1)").await?;
+    cluster.shows("s1", IS_STANDBY, &["t"]).await?;
+    ensure!(commit.await?.is_err(), "a COMMIT succeeded without the quorum");
+    let waited = http::get(&agent, &format!("/v1/wait?after={token}&timeout=10ms")).await?;
+    ensure!(waited.0 == 503, "it serves token reads, and may not have replayed them: {waited:?}");
+    operator::start(cluster, &["coordinator-1", "witness-1", "s2-agent"]).await?;
+    cluster.shows("s1", IS_STANDBY, &["f"]).await?;
+    cluster.shows("s2", IDS, &["1"]).await
+}
+
+async fn its_successor_closes_it(cluster: &Cluster) -> Result<()> {
+    cluster.protected("").await?;
+    operator::promotable(cluster, "s2").await?;
+    order(cluster, &["pause"]).await?;
+    cluster.signal("s1-agent", Signal::Kill).await?;
+    let cancelled = waiting_commit(cluster, "INSERT INTO orders VALUES (-1)").await?;
+    cluster
+        .rows(
+            "s1",
+            "SELECT pg_cancel_backend(pid) FROM pg_stat_activity WHERE wait_event='SyncRep'",
+        )
+        .await?;
+    cancelled.await??;
+    let waiting =
+        waiting_commit(cluster, "SELECT pg_switch_wal(); INSERT INTO orders VALUES (-2)").await?;
+    order(cluster, &["resume"]).await?;
+    cluster.shows("s1", IS_STANDBY, &["t"]).await?;
+    ensure!(waiting.await?.is_err(), "a COMMIT succeeded at the former primary");
+    cluster.primary().await?.batch_execute("INSERT INTO orders VALUES (2)").await?;
+
+    cluster.restart("s1-agent").await?;
+    cluster.shows("s1", IDS, &["1", "2"]).await?;
+    cluster.restart("s1-agent").await?;
+    operator::alarm(cluster, "PLM579", "discarded: 2 commits after").await?;
+    let (saved, alarms) =
+        (cluster.dir().join("s1-agent/diverged-wal"), format!("{:?}", cluster.alarms("s1").await?));
+    let listed = list_as_the_manual_says(cluster, &saved, &alarms).await?;
+    ensure!(listed.matches("desc: COMMIT").count() == 2, "{listed}");
+    fs::remove_dir_all(saved)?;
+    operator::status(cluster, "no more PLM579", |now| !now.to_string().contains("PLM579"))
+        .await
+        .map(drop)
+}
+
+async fn list_as_the_manual_says(
+    cluster: &Cluster,
+    saved: &std::path::Path,
+    alarm: &str,
+) -> Result<String> {
+    let page = include_str!("../../../crates/node/src/explain/pages/PLM579.md");
+    let recipe = page
+        .split("`pg_waldump ")
+        .nth(1)
+        .and_then(|rest| rest.split('`').next())
+        .unwrap_or_default();
+    let after = |words| {
+        alarm.split(words).nth(1).and_then(|rest| rest.split([' ', '.']).next()).unwrap_or_default()
+    };
+    let recipe = recipe
+        .replace("LOCATION", after("commits after "))
+        .replace("TIMELINE", after("on timeline "));
+    let mut command = tokio::process::Command::new(cluster.program("pg_waldump"));
+    let done = command.args(recipe.split(' ')).current_dir(saved).output().await?;
+    Ok(String::from_utf8([done.stdout, done.stderr].concat())?)
+}
+
+async fn it_boots_as_a_standby_after_a_pause(cluster: &Cluster) -> Result<()> {
+    order(cluster, &["pause"]).await?;
+    operator::promotable(cluster, "s1").await?;
+    cluster.caught_up("s1").await?;
+    let postmaster = cluster.pid_of("s2")?;
+    cluster.signal("s2", Signal::Terminate).await?;
+    exits(postmaster).await?;
+    operator::stop(cluster, &["s2-agent"], Signal::Terminate).await?;
+    order(cluster, &["resume"]).await?;
+    cluster.protected("s2").await?;
+    cluster.restart("s2").await?;
+    expect(&cluster.connect("s2").await?, IS_STANDBY, &["t"]).await?;
+    cluster.restart("s2-agent").await?;
+    cluster.caught_up("s2").await?;
+    ensure!(
+        !cluster.words("s2-agent").contains("PLM579"),
+        "an alarm, although nothing was discarded"
+    );
+    Ok(())
+}
+
+async fn exits(pid: u32) -> Result<()> {
+    wait::until("the postmaster exits", SOON, async || {
+        ensure!(!exists(pid), "it still runs");
+        Ok(())
+    })
+    .await
+}
+
+async fn a_standby_that_was_promoted_by_hand_returns() -> Result<()> {
+    let small = ["--postgres-option", "wal_segment_size=1MB"];
+    let cluster = Cluster::start_with_witness(&[START_AFTER_CRASH, small].concat()).await?;
+    // Its shutdown checkpoint removes the files back to the last common checkpoint, which pg_rewind reads.
+    cluster.rows("s1", "CREATE TABLE orders AS SELECT generate_series(1, 50000) id").await?;
+    cluster.caught_up("s2").await?;
+    cluster.rows("s2", "SELECT pg_promote(false)").await?;
+    follows_after_rewinds(&cluster, 1).await?;
+    ensure!(cluster.words("s2-agent").contains("restored the WAL that pg_rewind needs"));
+
+    cluster.signal("s2-agent", Signal::Kill).await?;
+    let postmaster =
+        cluster.rows("s2", "SELECT split_part(pg_read_file('postmaster.pid'), chr(10), 1)").await?;
+    cluster.rows("s2", "SELECT pg_promote(false)").await?;
+    exits(postmaster.concat().parse()?).await?;
+    cluster.restart("s2-agent").await?;
+    follows_after_rewinds(&cluster, 2).await?;
+
+    // Its earlier timelines had the number that it takes now.
+    operator::switchover(&cluster, "s2").await?;
+    cluster.rows("s2", "INSERT INTO orders VALUES (0)").await?;
+    cluster.shows("s1", "SELECT count(*) FROM orders", &["50003"]).await?;
+    cluster.end().await
+}
+
+async fn follows_after_rewinds(cluster: &Cluster, count: usize) -> Result<()> {
+    wait::until("s2 is rewound", SOON, async || {
+        ensure!(
+            cluster.words("s2-agent").matches("the server is rewound").count() == count,
+            "not yet"
+        );
+        Ok(())
+    })
+    .await?;
+    cluster.rows("s1", "INSERT INTO orders VALUES (0)").await?;
+    cluster.shows("s2", "SELECT count(*) FROM orders WHERE id = 0", &[&count.to_string()]).await
+}
