@@ -2,6 +2,8 @@
 
 use std::fs;
 
+use serde_json::Value;
+
 use super::commit::waiting_commit;
 use crate::support::operator::{self, SOON, order};
 use crate::support::playground::exists;
@@ -136,18 +138,24 @@ async fn a_standby_that_was_promoted_by_hand_returns() -> Result<()> {
     follows_after_rewinds(&cluster, 1).await?;
     ensure!(cluster.words("s2-agent").contains("restored the WAL that pg_rewind needs"));
 
-    cluster.signal("s2-agent", Signal::Kill).await?;
-    let postmaster =
-        cluster.rows("s2", "SELECT split_part(pg_read_file('postmaster.pid'), chr(10), 1)").await?;
-    cluster.rows("s2", "SELECT pg_promote(false)").await?;
-    exits(postmaster.concat().parse()?).await?;
-    cluster.restart("s2-agent").await?;
-    follows_after_rewinds(&cluster, 2).await?;
+    // Without its agent, which the second time has died just after starting it.
+    for (rewinds, step) in [(2, Value::Null), (3, "starting".into())] {
+        cluster.signal("s2-agent", Signal::Kill).await?;
+        let file = cluster.dir().join("s2-agent/postgres.json");
+        let mut stored: Value = serde_json::from_slice(&fs::read(&file)?)?;
+        stored["step"] = step;
+        fs::write(file, stored.to_string())?;
+        let promote =
+            "SELECT split_part(pg_read_file('postmaster.pid'), chr(10), 1) WHERE pg_promote(false)";
+        exits(cluster.rows("s2", promote).await?.concat().parse()?).await?;
+        cluster.restart("s2-agent").await?;
+        follows_after_rewinds(&cluster, rewinds).await?;
+    }
 
     // Its earlier timelines had the number that it takes now.
     operator::switchover(&cluster, "s2").await?;
     cluster.rows("s2", "INSERT INTO orders VALUES (0)").await?;
-    cluster.shows("s1", "SELECT count(*) FROM orders", &["50003"]).await?;
+    cluster.shows("s1", "SELECT count(*) FROM orders", &["50004"]).await?;
     cluster.end().await
 }
 

@@ -4,7 +4,7 @@ use std::fs;
 
 use mysql_async::OptsBuilder;
 use mysql_async::prelude::Queryable;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::host::{Host, PATIENCE, READY, Site, with_logs};
 use super::until_status;
@@ -94,7 +94,8 @@ pub(super) async fn until_whole(host: &Host<'_>) -> Result<()> {
         members.clone().all(|one| one["live"] == true && one["standing"] == "counts")
             && members.any(|one| one["promotable"] == true)
             && status["timestamps"]["needed"] == 2
-            && status["alarms"] == json!([])
+            // A PostgreSQL primary that is lost under load has unacknowledged commits, and says so when it returns.
+            && status["alarms"].as_array().is_some_and(|all| all.iter().all(|one| one["code"] == "PLM579"))
     })
     .await
 }

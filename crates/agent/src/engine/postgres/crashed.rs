@@ -8,7 +8,6 @@ use tokio::time::Instant;
 
 use super::former_settings::NAMES;
 use super::server::Server;
-use super::stored::{Tail, Wrote};
 
 /// Before each attempt. A service manager that restarts the server comes first, and so does a failover.
 const DELAY: Duration = Duration::from_secs(5);
@@ -38,19 +37,15 @@ impl Restarter {
     async fn start(&mut self, server: &Server, controls: &Controls) -> Result<(), Error> {
         let directory = &server.directory;
         let reason = directory.exit_reason().await;
-        let control = directory.control().await.ok().filter(|control| !control.shut_down);
-        self.stopped |= control.is_none() || directory.is_being_restored();
-        let is_allowed = server.config().start_after_crash && !controls.paused && !self.stopped;
-        if let Some(control) = control.filter(|_| is_allowed) {
+        let has_crashed = directory.control().await.is_ok_and(|control| !control.shut_down);
+        self.stopped |= !has_crashed || directory.is_being_restored();
+        if server.config().start_after_crash && !controls.paused && !self.stopped {
             if server.tail().is_none() && directory.has_standby_signal() {
                 tracing::info!("starting the crashed standby");
                 return directory.start().await;
             }
             // Whoever has a primary that commits by itself also decides when it starts.
             if directory.configured(NAMES).await.as_deref() == Some(NAME) {
-                let promoted =
-                    Wrote { first_timeline: control.timeline, tail: Tail::Unacknowledged };
-                server.store(|stored| stored.wrote = stored.wrote.or(Some(promoted)))?;
                 return server.start_as_standby().await;
             }
         }

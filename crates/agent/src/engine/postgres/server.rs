@@ -20,7 +20,7 @@ use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, timeout};
 use wal::{Disk, Lsn};
 
-use super::stored::{FILE, Step, Stored, Tail};
+use super::stored::{FILE, Step, Stored, Tail, Wrote};
 use super::verdict::{Verdict, judge};
 use crate::health::doubted::at;
 
@@ -298,10 +298,29 @@ impl Server {
         }
     }
 
+    /// A standby without that file was promoted while the agent was away, which nothing would show afterwards.
+    async fn set_standby_signal(&self) -> Result<(), Error> {
+        let directory = &self.directory;
+        if self.tail().is_none()
+            && !directory.has_standby_signal()
+            && !directory.is_being_restored()
+        {
+            let names = directory.configured("synchronous_standby_names").await;
+            let tail = if names.as_deref() == Some(NAME) {
+                Tail::Unacknowledged
+            } else {
+                Tail::Unprotected
+            };
+            let first_timeline = directory.control().await?.timeline;
+            self.store(|stored| stored.wrote = Some(Wrote { first_timeline, tail }))?;
+        }
+        directory.set_standby_signal(true)
+    }
+
     /// Starts the stopped server as a standby, and ends the step.
     pub(super) async fn start_as_standby(&self) -> Result<(), Error> {
         if !self.directory.is_running() {
-            self.directory.set_standby_signal(true)?;
+            self.set_standby_signal().await?;
             self.directory.set_offline(&self.standby_settings())?;
             self.directory.unreserve_timelines()?;
             self.directory.set_startable(true)?;
@@ -315,7 +334,7 @@ impl Server {
     pub(super) async fn stop(&self) -> Result<(), Error> {
         self.closed.send_replace(None);
         self.set_step(Some(Step::Stopped))?;
-        self.directory.set_standby_signal(true)?;
+        self.set_standby_signal().await?;
         self.directory.stop().await
     }
 }
