@@ -135,6 +135,14 @@ groups:
           summary: "A failover has discarded unacknowledged transactions at {{ $labels.instance }} that someone may have seen"
           action: "Run plimsoll status, then plimsoll explain with the alarm's code"
 
+      - alert: PlimsollSlotMissingOrStranded
+        expr: plimsoll_alarm{topic="slots"} == 1
+        for: 5m
+        labels: { severity: ticket }
+        annotations:
+          summary: "The standby at {{ $labels.instance }} lacks a logical slot, or has an unused slot that keeps WAL"
+          action: "Run plimsoll status for the slot, and see plimsoll explain PLM581"
+
       - alert: PlimsollReplicaBlocked
         expr: plimsoll_alarm{topic="blocked"} == 1
         for: 30m

@@ -31,7 +31,7 @@ use self::manual::{completions, explain, help, man, reference};
 use self::membership::{member, quorum, timestamp, upgrade};
 use self::migration::{attach, detach};
 use self::recovery::{accept, adopt, rejoin, replica, restore, rewind};
-use self::source::{durability, promote, protect, release, switchover};
+use self::source::{durability, promote, protect, release, restart, switchover};
 use self::terminal::failure::{Usage, coded, printed};
 use self::terminal::{escape, output};
 use crate::explain::{Code, Coded};
@@ -78,6 +78,7 @@ enum Command {
     Verify(verify::Args),
     Accept(accept::Args),
     Switchover(switchover::Args),
+    Restart(restart::Args),
     Promote(promote::Args),
     Protect(protect::Args),
     Durability(durability::Args),
@@ -156,6 +157,7 @@ fn carry_out(command: Command) -> anyhow::Result<ExitCode> {
         Command::Attach(args) => printed(attach::run(args)),
         Command::Detach(args) => printed(detach::run(args)),
         Command::Switchover(args) => printed(switchover::run(args)),
+        Command::Restart(args) => printed(restart::run(args)),
         Command::Promote(args) => printed(promote::run(args)),
         Command::Protect(args) => printed(protect::run(args)),
         Command::Durability(args) => printed(durability::run(args)),

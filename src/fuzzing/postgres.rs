@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use bytes::{Buf, Bytes, BytesMut};
 use plimsoll_postgres::directory::control::Control;
 use plimsoll_postgres::directory::copy::parse_progress;
+use plimsoll_postgres::directory::server_log::fatal_message;
 use plimsoll_postgres::protocol::{Command, Streamed, data_row, error_response, take_message};
 use plimsoll_postgres::scanner::Scanner;
 use plimsoll_postgres::standby::stream::{Step, Stream};
@@ -120,10 +121,10 @@ pub fn postgres_standby(mut bytes: &[u8]) {
     }
 }
 
-/// A timeline's description or history file, a location, or the output of `pg_controldata` or `pg_basebackup`.
+/// A timeline's description or history file, a location, the server's log, or the output of `pg_controldata` or `pg_basebackup`.
 pub fn postgres_text(bytes: &[u8]) {
     let text = String::from_utf8_lossy(bytes);
-    drop((Control::parse(&text), parse_progress(&text)));
+    drop((Control::parse(&text), parse_progress(&text), fatal_message(&text)));
     if let Some(lsn) = parse_lsn(&text) {
         assert_eq!(parse_lsn(&lsn_text(lsn)), Some(lsn));
     }

@@ -78,12 +78,10 @@ fn postgres_server(layout: &Layout, server: &Server, instance: &Instance) -> Str
     if let Some(sockets) = &layout.sockets {
         text += &format!("socket_directory = {}\n", quoted_path(&sockets.join(&server.name)));
     }
-    if !layout
-        .postgres_agent_options
-        .iter()
-        .any(|line| line.trim_start().starts_with("start_after_crash"))
-    {
-        text += "start_after_crash = true\n";
+    for key in ["start_after_crash", "failover_slots"] {
+        if !layout.postgres_agent_options.iter().any(|line| line.trim_start().starts_with(key)) {
+            text += &format!("{key} = true\n");
+        }
     }
     for line in &layout.postgres_agent_options {
         text += &format!("{line}\n");

@@ -49,6 +49,7 @@ mod port_probes;
 mod postgres;
 mod postgres_ddl;
 mod postgres_source;
+mod preference;
 mod protection;
 mod purge;
 mod query;

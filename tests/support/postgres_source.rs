@@ -90,6 +90,12 @@ impl Cluster {
         self.installation.program(name)
     }
 
+    /// Such as 18.
+    pub async fn major(&self) -> Result<u32> {
+        let version = self.rows(&self.source()?.name, "SHOW server_version_num").await?;
+        Ok(version.concat().parse::<u32>()? / 10_000)
+    }
+
     /// A server's data directory.
     pub fn data(&self, name: &str) -> Result<PathBuf> {
         self.server(name)?.data_directory.context("no data directory")

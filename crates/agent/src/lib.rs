@@ -66,6 +66,10 @@ pub use engine::native::request::{Ask as NativeAsk, Done as NativeDone, Place as
 #[doc(hidden)]
 pub use engine::postgres::leave::{is_detached_standby, restore_postgres};
 #[doc(hidden)]
+pub use engine::postgres::replica::slots::missing::MissingSlot;
+#[doc(hidden)]
+pub use engine::postgres::restart::{Limit, RestartOutlook};
+#[doc(hidden)]
 pub use engine::postgres::stored::was_primary;
 pub use error::Error;
 #[doc(hidden)]

@@ -29,7 +29,7 @@ pub(crate) async fn play_role(
         let grip = *held.borrow_and_update();
         let term = stop.child_token();
         let mut playing = match source.as_ref() {
-            None => tokio::spawn(wait_for(term.clone())),
+            None => engine.await_role(term.clone()),
             Some(source) if *source == parts.config.name && grip == Grip::Gone => {
                 tokio::spawn(native::source::leave_alone(engine.native(), term.clone()))
             }
@@ -63,10 +63,4 @@ pub(crate) async fn play_role(
             return Ok(());
         }
     }
-}
-
-/// The coordinator has not said yet what to play.
-pub(crate) async fn wait_for(term: CancellationToken) -> Result<(), Error> {
-    term.cancelled().await;
-    Ok(())
 }

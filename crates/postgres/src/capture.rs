@@ -114,7 +114,9 @@ impl LogEnd {
     pub fn lost(&self, found: &str) -> Error {
         let text = format!(
             "this server has lost acknowledged WAL, and cannot be the source: the log has WAL up to {} on timeline {}, \
-             but {found}. Promote another server, and run `plimsoll member rebuild` for this one",
+             but {found}. To keep this server's data, as after a point-in-time recovery, create a new cluster from it: \
+             see `plimsoll explain PLM572`. To discard it, stop the server, run `plimsoll switchover`, and then \
+             `plimsoll member rebuild` for this member",
             lsn_text(self.complete),
             self.timeline.number
         );

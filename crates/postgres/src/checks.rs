@@ -9,6 +9,7 @@ use super::directory::control::{Control, LIMITS};
 use super::error::{Error, Kind};
 use super::facts::{Facts, State};
 use crate::login::OLDEST;
+use crate::slots::{AWAITED_SLOTS, awaited_by_user};
 
 /// The settings that the agent writes with ALTER SYSTEM.
 pub const MANAGED: [&str; 6] = [
@@ -98,7 +99,7 @@ pub fn problems(facts: &Facts) -> Vec<Problem> {
     );
     #[rustfmt::skip]
     let warnings: [Check; 6] = [
-        (!is("synchronized_standby_slots", ""), "synchronized_standby_slots", waits, "remove the members' slots from it; logical slots then do not survive a failover"),
+        (!awaited_by_user(facts.get(AWAITED_SLOTS)).is_empty(), AWAITED_SLOTS, waits, "remove the members' slots from it, and set failover_slots = true for the agents"),
         (is("sync_replication_slots", "on"), "sync_replication_slots", syncs, STOP_SYNCING),
         (is("wal_log_hints", "off") && is("data_checksums", "off"), "wal_log_hints", rebuild, enable),
         (is("full_page_writes", "off"), "full_page_writes", "so pg_rewind and pg_basebackup may refuse this server", "set it to on"),
@@ -136,7 +137,7 @@ pub fn limits(facts: &Facts, control: &Control) -> Result<(), Error> {
 /// Refuses to take over a native standby that is set up for logical failover slots (PostgreSQL 17 and later).
 pub fn free_of_failover_slots(standby: &Facts, source: &Facts) -> Result<(), Error> {
     let slot = standby.get("primary_slot_name");
-    let mut awaited = source.get("synchronized_standby_slots").split(',');
+    let mut awaited = source.get(AWAITED_SLOTS).split(',');
     let why = if !slot.is_empty()
         && awaited.any(|name| name.trim().trim_matches('"').eq_ignore_ascii_case(slot))
     {

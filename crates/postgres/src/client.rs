@@ -15,6 +15,7 @@ use tokio::net::TcpStream;
 use wal::postgres::lsn_text;
 
 use super::error::{Error, Kind, within};
+use super::login::{OPTIONS, superuser_options};
 use super::protocol::{data_row, error_response, take_message};
 use super::timeline::{System, Timeline, parse_history};
 use super::{NAME, SLOT};
@@ -71,7 +72,7 @@ impl Reader {
     }
 }
 
-/// A connection in physical replication mode, before it streams.
+/// A connection in replication mode, before it streams.
 pub struct Client {
     reader: Reader,
     writer: Writer,
@@ -80,9 +81,26 @@ pub struct Client {
 impl Client {
     /// Logs in.
     pub async fn connect(server: &ServerConfig) -> Result<Client, Error> {
+        Client::connect_with(server, &[("replication", "true"), ("options", OPTIONS)]).await
+    }
+
+    /// Logs in as a superuser for logical replication. Such a connection also takes SQL.
+    pub async fn connect_to_database(
+        server: &ServerConfig,
+        database: &str,
+    ) -> Result<Client, Error> {
+        let options = superuser_options();
+        Client::connect_with(
+            server,
+            &[("replication", "database"), ("database", database), ("options", &options)],
+        )
+        .await
+    }
+
+    async fn connect_with(server: &ServerConfig, mode: &[(&str, &str)]) -> Result<Client, Error> {
         let attempt = |server: ServerConfig| async move {
             let mut client = Client::open(&server).await?;
-            client.log_in(&server).await.map(|()| client)
+            client.log_in(&server, mode).await.map(|()| client)
         };
         let login = Box::pin(server.log_in(|error: &Error| error.kind == Kind::Login, attempt));
         let action = format!("open a replication connection to {}:{}", server.host, server.port);
@@ -120,13 +138,11 @@ impl Client {
         Ok(self.writer.flush().await?)
     }
 
-    async fn log_in(&mut self, server: &ServerConfig) -> Result<(), Error> {
+    async fn log_in(&mut self, server: &ServerConfig, mode: &[(&str, &str)]) -> Result<(), Error> {
         // With a known timeout, a request for a status means that the server is shutting down.
-        let settings =
-            [("replication", "true"), ("application_name", NAME), ("wal_sender_timeout", "60s")];
-        let settings = settings
-            .into_iter()
-            .chain([("user", &*server.user), ("options", crate::login::OPTIONS)]);
+        let common =
+            [("user", &*server.user), ("application_name", NAME), ("wal_sender_timeout", "60s")];
+        let settings = [&common[..], mode].concat();
         self.send(|out| frontend::startup_message(settings, out)).await?;
         let password = server.password.reveal().as_bytes();
         let mut scram: Option<ScramSha256> = None;
@@ -167,20 +183,22 @@ impl Client {
         }
     }
 
+    /// Runs a command, however long it takes, and returns its last row.
+    pub async fn run(&mut self, command: &str) -> Result<Vec<Bytes>, Error> {
+        self.send(|out| frontend::query(command, out)).await?;
+        let mut row = Vec::new();
+        loop {
+            match self.reader.next().await? {
+                (b'D', body) => row = data_row(body)?,
+                (b'Z', _) => return Ok(row),
+                _ => {}
+            }
+        }
+    }
+
     /// Runs a command that returns one row, and returns its first two columns.
     async fn row(&mut self, command: &str) -> Result<(Bytes, Bytes), Error> {
-        let answer = async {
-            self.send(|out| frontend::query(command, out)).await?;
-            let mut row = Vec::new();
-            loop {
-                match self.reader.next().await? {
-                    (b'D', body) => row = data_row(body)?,
-                    (b'Z', _) => return Ok(row),
-                    _ => {}
-                }
-            }
-        };
-        let mut row = within(ANSWER, answer).await?.into_iter();
+        let mut row = within(ANSWER, self.run(command)).await?.into_iter();
         row.next()
             .zip(row.next())
             .ok_or_else(|| Error::protocol(format!("{command} returned no row")))

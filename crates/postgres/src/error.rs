@@ -110,6 +110,15 @@ impl Error {
     }
 }
 
+/// Runs `work`, which waits for a disk, on a thread that may.
+pub async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, Error> + Send + 'static,
+) -> Result<T, Error> {
+    tokio::task::spawn_blocking(work)
+        .await
+        .map_err(|error| Error::new(Kind::Server, error.to_string()))?
+}
+
 impl From<io::Error> for Error {
     fn from(error: io::Error) -> Error {
         let refused = error.kind() == io::ErrorKind::ConnectionRefused;

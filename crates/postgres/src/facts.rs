@@ -8,7 +8,7 @@ use wal::postgres::parse_lsn;
 use super::error::{Error, Kind};
 use super::session::{RELEASE_MARK, Row, Session, text};
 use super::timeline::System;
-use super::{NAME, REWIND_SLOT, SLOT};
+use super::{NAME, REWIND_SLOT, SLOT, TEMPLATE_SLOT};
 
 /// For a WAL sender to exit on a busy host.
 const SENDER_EXIT: Duration = Duration::from_millis(100);
@@ -77,7 +77,7 @@ impl Facts {
             .await?;
         let sql = format!(
             "SELECT system_identifier, current_setting('server_version_num')::int/10000, bytes_per_wal_segment, wal_block_size, \
-               max_data_alignment, (SELECT count(*) FROM pg_replication_slots WHERE slot_name NOT IN ('{SLOT}','{REWIND_SLOT}')), \
+               max_data_alignment, (SELECT count(*) FROM pg_replication_slots WHERE slot_name NOT IN ('{SLOT}','{REWIND_SLOT}','{TEMPLATE_SLOT}')), \
                pg_read_file('postmaster.pid') \
              FROM pg_control_system(), pg_control_init()"
         );

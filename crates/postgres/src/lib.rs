@@ -2,7 +2,7 @@
 //!
 //! `capture` reads WAL from the primary over a `client` connection, and `scanner` finds the ends of its records.
 //! `standby` serves the committed log to a hot standby. `timeline` describes the history that the log follows.
-//! `session`, `facts` and `checks` read and set the server's state, and `directory` runs PostgreSQL's programs on its
+//! `session`, `facts`, `slots`, `drift` and `checks` read and set the server's state, and `directory` runs PostgreSQL's programs on its
 //! data directory. `admin` serves set-up and `plimsoll doctor`.
 #![doc(hidden)]
 
@@ -11,18 +11,20 @@ pub mod capture;
 pub mod checks;
 pub mod client;
 pub mod directory;
+pub mod drift;
 mod error;
 pub mod facts;
 pub mod login;
 pub mod protocol;
 pub mod scanner;
 pub mod session;
+pub mod slots;
 pub mod standby;
 pub mod timeline;
 
 use std::path::{Path, PathBuf};
 
-pub use error::{Error, Kind};
+pub use error::{Error, Kind, blocking};
 pub use postgres_protocol::escape::escape_literal as literal;
 
 /// The agent's `application_name`, and so the value of `synchronous_standby_names` at a protected source.
@@ -31,6 +33,8 @@ pub const NAME: &str = "plimsoll";
 pub const SLOT: &str = "plimsoll";
 /// The slot that keeps WAL from the last checkpoint that the quorum has, which `pg_rewind` reads after a failover.
 pub const REWIND_SLOT: &str = "plimsoll_rewind";
+/// The temporary logical slot from which a standby makes its copies of the source's.
+pub const TEMPLATE_SLOT: &str = "plimsoll_template";
 /// The port in a standby's `primary_conninfo`. It is only a part of the socket's name.
 pub const SOCKET_PORT: u16 = 7432;
 

@@ -15,13 +15,14 @@ use wal::BinlogPosition;
 use wal::postgres::{lsn_text, parse_lsn, position};
 
 use super::error::{Error, Kind, within};
-use super::{NAME, REWIND_SLOT, SLOT};
+use super::{NAME, REWIND_SLOT, SLOT, TEMPLATE_SLOT};
 use crate::directory::programs::major_of;
 use crate::login::{OPTIONS, SETTINGS, expect_major, log_in, superuser_options};
 
 const ANSWER: Duration = Duration::from_secs(5);
 /// For statements that wait for the disk.
 const SLOW: Duration = Duration::from_secs(600);
+const FILE_CHUNK: usize = 2 << 20;
 /// A promotion waits this long for queries that block replay, rather than `max_standby_streaming_delay`.
 pub const CONFLICT: Duration = Duration::from_millis(250);
 /// The setting in which `plimsoll release` leaves its mark.
@@ -118,7 +119,7 @@ impl Session {
         within(ANSWER, login).await
     }
 
-    async fn query(&self, limit: Duration, sql: &str) -> Result<Vec<Row>, Error> {
+    pub(crate) async fn query(&self, limit: Duration, sql: &str) -> Result<Vec<Row>, Error> {
         let messages = within(limit, async { Ok(self.client.simple_query(sql).await?) }).await?;
         let row = |message| match message {
             SimpleQueryMessage::Row(row) => Some(
@@ -142,6 +143,23 @@ impl Session {
     /// The last row; empty if there is none.
     pub async fn row(&self, sql: &str) -> Result<Row, Error> {
         Ok(self.rows(sql).await?.pop().unwrap_or_default())
+    }
+
+    /// A file of the server's data directory, if it exists.
+    pub async fn read_file(&self, path: &str) -> Result<Option<Vec<u8>>, Error> {
+        let (path, mut content) = (escape_literal(path), Vec::new());
+        loop {
+            let sql = format!(
+                "SELECT pg_read_binary_file({path}, {}, {FILE_CHUNK}, true)",
+                content.len()
+            );
+            let row = within(ANSWER, async { Ok(self.client.query_one(&sql, &[]).await?) }).await?;
+            let Some(chunk) = row.try_get::<_, Option<&[u8]>>(0)? else { return Ok(None) };
+            content.extend_from_slice(chunk);
+            if chunk.len() < FILE_CHUNK {
+                return Ok(Some(content));
+            }
+        }
     }
 
     /// Whether the query returns true.
@@ -229,7 +247,8 @@ impl Session {
     pub async fn create_slots(&self) -> Result<(), Error> {
         let names = format!("ARRAY['{SLOT}','{REWIND_SLOT}']");
         let sql = format!(
-            "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots \
+            "SELECT pg_terminate_backend(active_pid) FROM pg_replication_slots WHERE slot_name='{TEMPLATE_SLOT}'; \
+             SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots \
                WHERE slot_name = ANY({names}) AND wal_status = 'lost' AND NOT active; \
              SELECT pg_create_physical_replication_slot(name, true) FROM unnest({names}) name \
                WHERE name NOT IN (SELECT slot_name FROM pg_replication_slots)"
@@ -256,6 +275,7 @@ impl Session {
 
     /// Drops the agent's slots.
     pub async fn drop_slots(&self) -> Result<(), Error> {
+        self.set_decoding_waits(false).await?;
         self.free_slot().await?;
         let sql = format!(
             "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE slot_name IN ('{SLOT}','{REWIND_SLOT}')"

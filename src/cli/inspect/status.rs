@@ -5,6 +5,7 @@ use std::io::{IsTerminal, Write};
 use std::process::ExitCode;
 use std::time::Duration;
 
+use plimsoll_node::config::Promotion;
 use plimsoll_replication::report::Durability;
 use plimsoll_replication::report::phase::GONE;
 use serde::Deserialize;
@@ -197,6 +198,10 @@ fn failover(status: &Status, extras: &Extras) -> Vec<(&'static str, String)> {
     for (member, more) in status.members.iter().zip(&extras.members) {
         let differences = more.differences.iter();
         lines.extend(differences.map(|text| ("differs", format!("{} in {text}", member.name))));
+        if !more.pending_restart.is_empty() {
+            let names = more.pending_restart.join(", ");
+            lines.push(("restart", format!("pending at {} for {names}", member.name)));
+        }
     }
     lines.extend((!extras.coordinators.is_empty()).then(|| ("coordinators", coordinators(extras))));
     let routers = extras.routers.iter().map(|one| match &one.listen {
@@ -243,6 +248,7 @@ fn positions(status: &Status, extras: &Extras) -> String {
                 None => format!("no: {why}"),
             },
             (None, Some(lock)) => format!("last choice: {lock}"),
+            (None, None) if more.promotion == Promotion::Preferred => "yes, preferred".to_owned(),
             (None, None) => "yes".to_owned(),
         };
         let [gtid, position] =

@@ -153,6 +153,7 @@ pub(super) fn postgres_server(config: &PostgresServerConfig) -> String {
         ("start_command", config.start_command.as_deref().map(string)),
         ("stop_command", config.stop_command.as_deref().map(string)),
         ("start_after_crash", Some(config.start_after_crash.to_string())),
+        ("failover_slots", Some(config.failover_slots.to_string())),
     ];
     let optional = optional.map(|(key, value)| value.map(|value| format!("{key} = {value}\n")));
     format!(

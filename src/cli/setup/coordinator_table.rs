@@ -5,6 +5,7 @@ use std::path::Path;
 use plimsoll_coordinator::{SHARED_KEYS, etcd_is_installed};
 use plimsoll_node::config::{Config, ConfigFile};
 
+use super::DEFAULT_AGENT_PORT;
 use super::address::Address;
 use super::config_text::{Host, path, string};
 use crate::cli::terminal::output::note;
@@ -39,6 +40,13 @@ impl Ports {
             first,
             etcd: is_free(OWN_PORTS, host.address) && is_free(OWN_PORTS + 1, &loopback),
         })
+    }
+
+    /// For a cluster on one machine, whose members stand for hosts. The others may not run yet, so free ports are not
+    /// enough: each agent port has its own five, below the ephemeral range.
+    pub fn for_trial(host: &Host<'_>) -> Option<Ports> {
+        let first = DEFAULT_PORT + host.agent_port.abs_diff(DEFAULT_AGENT_PORT) % 4000 * 5;
+        Ports::check(host, first).ok().filter(|_| first.abs_diff(host.agent_port) >= OWN_PORTS)
     }
 
     /// Says what keeps this host from sharing the coordinator's store.

@@ -88,7 +88,8 @@ pub struct Args {
     #[arg(long, value_name = "NAME")]
     domain: Option<String>,
     /// The first of five ports for this host's coordinator, as for `plimsoll init`. Default: 7100. If
-    /// those ports are taken, or with --agent-port, the default is to run no coordinator here.
+    /// those ports are taken, or with both --agent-port and --config, the default is to run no coordinator
+    /// here. With a loopback address, each member gets a coordinator, on ports that follow from --agent-port.
     #[arg(long, value_name = "PORT", value_parser = first_port())]
     coordinator_port: Option<u16>,
     #[command(flatten)]
@@ -306,8 +307,13 @@ impl Join {
                 return Err(Usage(text.to_owned()).into());
             }
             (_, Some(port)) => Some(Ports::check(host, port)?),
-            // Another agent port means a second member here. The first has the coordinator, running or not.
-            (_, None) if host.agent_port != DEFAULT_AGENT_PORT => None,
+            (_, None) if host.address.ip.is_loopback() => Ports::for_trial(host),
+            // That is a second member here. The first has the coordinator, running or not.
+            (_, None)
+                if host.agent_port != DEFAULT_AGENT_PORT && self.args.host.config.is_some() =>
+            {
+                None
+            }
             (_, None) => Ports::check(host, DEFAULT_PORT).ok(),
         };
         match ports {

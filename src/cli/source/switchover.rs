@@ -1,5 +1,7 @@
 //! `plimsoll switchover`: another member's server becomes the source.
 
+mod slots;
+
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
@@ -17,7 +19,8 @@ const EVERY: Duration = Duration::from_millis(50);
 /// Make a replica the source, without losing writes.
 ///
 /// The old source becomes read-only, finishes its running transactions and becomes a replica. If
-/// the source is dead, the replica is promoted at once.
+/// the source is dead, the replica is promoted at once. A PostgreSQL standby is first restarted if
+/// that is the only way to give it a logical slot.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// The member to promote. Default: the one that can be writable soonest.
@@ -44,7 +47,8 @@ struct Answer {
 /// time.
 pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     let to = args.to.map(MemberName::new).transpose()?;
-    let api = Api::new(args.coordinator)?;
+    let api = Api::new(args.coordinator.clone())?;
+    let to = slots::prepare((&api, args.coordinator), to, args.wait)?;
     let path = to.map_or("/v1/switchover".to_owned(), |to| format!("/v1/switchover?to={to}"));
     let began = Instant::now();
     let Answer { from, to } = api.post_json(&path)?;

@@ -24,6 +24,7 @@ async fn a_replaced_or_cut_off_primary_is_closed() -> Result<()> {
     let timers = "promote_pause = \"100ms\"\nagent_grace = \"2s\"\nmembers = [";
     operator::edit(&cluster, "coordinator-1", "members = [", timers)?;
     it_closes_itself(&cluster).await?;
+    it_closes_itself_after_its_agents_restart(&cluster).await?;
     its_successor_closes_it(&cluster).await?;
     it_boots_as_a_standby_after_a_pause(&cluster).await?;
     cluster.end().await
@@ -41,6 +42,15 @@ async fn it_closes_itself(cluster: &Cluster) -> Result<()> {
     operator::start(cluster, &["coordinator-1", "witness-1", "s2-agent"]).await?;
     cluster.shows("s1", IS_STANDBY, &["f"]).await?;
     cluster.shows("s2", IDS, &["1"]).await
+}
+
+async fn it_closes_itself_after_its_agents_restart(cluster: &Cluster) -> Result<()> {
+    cluster.protected("").await?;
+    operator::stop(cluster, &["coordinator-1", "s1-agent"], Signal::Kill).await?;
+    cluster.restart("s1-agent").await?;
+    cluster.shows("s1", IS_STANDBY, &["t"]).await?;
+    cluster.restart("coordinator-1").await?;
+    cluster.shows("s1", IS_STANDBY, &["f"]).await
 }
 
 async fn its_successor_closes_it(cluster: &Cluster) -> Result<()> {

@@ -101,8 +101,8 @@ pub async fn restore_a_backup(db2: &Stock<'_>) -> Result<()> {
         as_copy("pg_ctl", &start).await?;
         db2.host.logs("from another server was refused").await?;
         as_copy("pg_ctl", &["stop"]).await?;
-        let manual = include_str!("../../../docs/start/postgresql.md");
-        let section = manual.split("## Restoring a backup").nth(1).unwrap_or_default();
+        let manual = include_str!("../../../docs/operate/postgresql-pitr.md");
+        let section = manual.split("## Restoring outside the cluster").nth(1).unwrap_or_default();
         let recipe = section.split("```").nth(1).unwrap_or_default().trim_start_matches("sh");
         let mut shell = std::process::Command::new("sh");
         shell.args(["-ec", recipe]).env("PGDATA", home.join("copy"));

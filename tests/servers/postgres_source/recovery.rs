@@ -151,6 +151,7 @@ async fn a_rebuild_is_the_last_resort() -> Result<()> {
     a_lost_rewind_slot_is_replaced(&cluster).await?;
     a_gap_is_filled_from_the_archive(&cluster, archive.path()).await?;
     a_rebuild_checks_the_source_first(&cluster).await?;
+    a_rebuild_checks_its_own_host_first(&cluster, archive.path()).await?;
     cluster.end().await
 }
 
@@ -230,4 +231,37 @@ async fn a_rebuild_checks_the_source_first(cluster: &Cluster) -> Result<()> {
     order(cluster, &rebuild).await?;
     ensure!(cluster.rows("s2", started).await? != before);
     expect(&cluster.connect("s2").await?, COUNT, &["200006"]).await
+}
+
+async fn a_rebuild_checks_its_own_host_first(
+    cluster: &Cluster,
+    elsewhere: &std::path::Path,
+) -> Result<()> {
+    let refused = async |words: &str| {
+        let refused = order(cluster, &["member", "rebuild", "s2", "--yes"]).await;
+        let refused = refused.err().context("it was rebuilt")?.to_string();
+        ensure!(refused.contains(words), "{refused}");
+        Ok(())
+    };
+    let sparse = cluster.data("s1")?.join("base/1/999999");
+    fs::File::create(&sparse)?.set_len(8 << 40)?;
+    refused("enlarge the disk").await?;
+    fs::remove_file(sparse)?;
+    operator::promotable(cluster, "s2").await?;
+    expect(&cluster.connect("s2").await?, COUNT, &["200006"]).await?;
+
+    let libraries =
+        cluster.rows("s1", "SELECT setting FROM pg_config WHERE name='PKGLIBDIR'").await?;
+    let library = elsewhere.join("extension.so");
+    fs::copy(format!("{}/auto_explain.so", libraries.concat()), &library)?;
+    let preload = format!("ALTER SYSTEM SET shared_preload_libraries='{}'", library.display());
+    cluster.rows("s1", &preload).await?;
+    order(cluster, &["restart", "s1"]).await?;
+    fs::remove_file(library)?;
+    // Without data of the cluster, the server would get the source's settings.
+    operator::stop(cluster, &["s2"], Signal::Terminate).await?;
+    fs::remove_file(cluster.data("s2")?.join("global/pg_control"))?;
+    refused("extension.so, which this host lacks").await?;
+    ensure!(cluster.data("s2")?.join("base").exists(), "the data is deleted");
+    Ok(())
 }

@@ -36,15 +36,18 @@ pub struct Programs {
 
 impl Programs {
     pub fn find() -> Result<Programs> {
-        let postgres =
-            Installation::find(std::env::var(VERSION).ok().as_deref())?.program("postgres");
+        Programs::with(std::env::var(VERSION).ok().as_deref(), &[])
+    }
+
+    /// This version of PostgreSQL, and the programs below `others`.
+    pub fn with(version: Option<&str>, others: &[&Path]) -> Result<Programs> {
+        let postgres = Installation::find(version)?.program("postgres");
         let bin = postgres.parent().context("no directory")?.to_owned();
         let (stage, mut steps) = (tempfile::tempdir()?, [const { BTreeSet::new() }; 3]);
         let is_closed =
             |path: &&Path| path.metadata().is_ok_and(|found| found.permissions().mode() & 1 == 0);
-        for (index, directory) in
-            [bin.parent(), Path::new(PLIMSOLL).parent()].into_iter().flatten().enumerate()
-        {
+        let own = [bin.parent(), Path::new(PLIMSOLL).parent()].into_iter().flatten();
+        for (index, directory) in own.chain(others.iter().copied()).enumerate() {
             let Some(closed) = directory.ancestors().filter(is_closed).last() else { continue };
             let (kept, directory) =
                 (quote(&stage.path().join(index.to_string())), quote(directory));
@@ -202,8 +205,18 @@ impl<'a> Stock<'a> {
     }
 
     pub fn command(&self, line: &str) -> Result<Command> {
-        let mut command = self.mounted(PLIMSOLL);
-        command.args(line.strip_prefix("plimsoll ").context(line.to_owned())?.split_whitespace());
+        let arguments = line.strip_prefix("plimsoll ").context(line.to_owned())?;
+        self.as_root(PLIMSOLL, arguments.split_whitespace())
+    }
+
+    /// The environment stands in for the standard paths.
+    pub fn as_root<'w>(
+        &self,
+        program: &str,
+        arguments: impl IntoIterator<Item = &'w str>,
+    ) -> Result<Command> {
+        let mut command = self.mounted(program);
+        command.args(arguments);
         let mut command = self.host.wrap(&command)?;
         command.current_dir(&self.host.home).env("PLIMSOLL_CONFIG", self.host.config());
         command.env("PGHOST", self.host.home.join("pg")).env("PGPORT", "5432");

@@ -89,6 +89,7 @@ const PACKAGES: &[&str] = &[
     "mariadb-client",
     "mariadb-backup",
     POSTGRESQL,
+    "pgbackrest",
     "sysbench",
     "percona-toolkit",
     // The store of several coordinators.
@@ -134,6 +135,7 @@ pub fn install(mysql: Mysql) -> Result<()> {
     examples::install()?;
     browser::install_driver()?;
     tools::promtool()?;
+    tools::patroni()?;
     libraries::install(&cache_dir()?)
 }
 

@@ -19,6 +19,8 @@ const ACTIONLINT: &str = "actionlint=1.7.12";
 const RUFF: &str = "ruff==0.14.*";
 /// It imports `pkg_resources`, which later versions of setuptools lack.
 const PG_CHAMELEON: [&str; 2] = ["pg_chameleon==2.0.21", "setuptools<80"];
+/// The distribution's Python, which every user can run.
+const SYSTEM_PYTHON: &str = "/usr/bin/python3";
 const PATRONI: [&str; 2] = ["patroni[etcd3]==4.1.5", "psycopg[binary]==3.*"];
 
 /// The test runner cargo-nextest: the machine's own, or else one that this installs.
@@ -127,20 +129,22 @@ pub fn ruff() -> Result<PathBuf> {
 /// The installation failed.
 pub fn pg_chameleon() -> Result<PathBuf> {
     let cache = cache_dir()?;
-    // The distribution's Python, which every user can run.
     once(&cache, "pg-chameleon", &PG_CHAMELEON.join("\n"), |place, log| {
-        python_from("/usr/bin/python3", place, log, &PG_CHAMELEON)
+        python_from(SYSTEM_PYTHON, place, log, &PG_CHAMELEON)
     })?;
     Ok(cache.join("pg-chameleon"))
 }
 
-/// The program of Patroni, a peer in `bench postgres-source`.
+/// The program of Patroni, for the test of a move from it, and as a peer in `bench postgres-source`.
 ///
 /// # Errors
 /// The installation failed.
 pub fn patroni() -> Result<PathBuf> {
     let cache = cache_dir()?;
-    once(&cache, "patroni", &PATRONI.join("\n"), |place, log| python(place, log, &PATRONI))?;
+    let wanted = format!("{SYSTEM_PYTHON}\n{}", PATRONI.join("\n"));
+    once(&cache, "patroni", &wanted, |place, log| {
+        python_from(SYSTEM_PYTHON, place, log, &PATRONI)
+    })?;
     Ok(cache.join("patroni/bin/patroni"))
 }
 

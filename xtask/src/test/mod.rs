@@ -163,6 +163,7 @@ fn lint_scripts() -> Result<()> {
         "ops/debian/postinst",
         "ops/debian/postrm",
         "ops/tarball/install.sh",
+        "tests/servers/postgres_source/procedures/host.sh",
         "xtask/src/test_package/boot.sh",
     ];
     for (linter, arguments) in [
@@ -230,7 +231,7 @@ fn on_other_versions(nextest: &Path, stages: &mut Stages) -> Result<()> {
             run_tests(nextest, &filter, &[("PLIMSOLL_TEST_VERSION", version.series)])
         })?;
     }
-    let filter = "test(/^servers::postgres_source::/) & not test(/_on_18$/)";
+    let filter = "test(/^servers::postgres_source::/) & not test(/_on_18$|::procedures::/)";
     stages.run("tests on a PostgreSQL 18 source", || {
         run_tests(nextest, filter, &[("PLIMSOLL_TEST_POSTGRES_VERSION", "18")])
     })

@@ -15,7 +15,7 @@ pub const UPGRADE: &str = "test(/^servers::upgrade::/)";
 pub const ALL_DRIVERS: &str = "test(/^servers::router::drivers::.*::all_drivers_/)";
 
 /// Modules and tests whose subject is the same on both flavors: the log, the quorum, the coordinator, HTTP.
-const SAME_ON_BOTH_FLAVORS: [&str; 24] = [
+const SAME_ON_BOTH_FLAVORS: [&str; 25] = [
     "applications::mysql::",
     "changes::consumers::mysql::",
     "changes::script::mysql::a_killed_client",
@@ -28,6 +28,7 @@ const SAME_ON_BOTH_FLAVORS: [&str; 24] = [
     "levels::planted::mysql::",
     "members::mysql::",
     "playground::mysql::(a_killed|restart)",
+    "preference::mysql::",
     "query::mysql::(the_description|tokens_of|transactions_hold)",
     "recompression::mysql::",
     "refusals::mysql::(a_config|an_unreachable)",

@@ -30,7 +30,7 @@ const PRIVILEGES: [(&str, &[&str], &str); 3] = [
     (
         "make network namespaces",
         &["--net", "test", "-w", "/dev/net/tun"],
-        "servers::(chaos::nothing_is_lost|setup::|postgres::join::|postgres_source::setup::)",
+        "servers::(chaos::nothing_is_lost|setup::|postgres::join::|postgres_source::(setup|procedures)::)",
     ),
     (
         "run programs as other users",

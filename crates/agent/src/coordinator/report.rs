@@ -78,7 +78,7 @@ fn report(parts: &CoordinatorParts) -> Report {
         writable && parts.shared.let_go().at.is_some_and(|at| at.elapsed() >= FRESH_FOR);
     let totals = (state.role == MemberRole::Source).then(|| parts.shared.let_go().totals);
     parts.link.details(|details| {
-        details.totals = totals;
+        (details.totals, details.promotion) = (totals, parts.config.promotion);
         details.applying = applying;
         details.promotion_steps = Some(*parts.shared.promotion_steps.borrow());
         details.findings.clone_from(&state.eligibility.reasons);

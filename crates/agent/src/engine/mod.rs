@@ -101,6 +101,18 @@ impl Engine {
         Ok(())
     }
 
+    /// Runs until `term` ends, while no coordinator has assigned a role.
+    pub fn await_role(&self, term: CancellationToken) -> JoinHandle<Result<(), Error>> {
+        let backend = self.backend.clone();
+        tokio::spawn(async move {
+            if let Backend::Postgres(server) = backend {
+                term.run_until_cancelled(postgres::source::fence::close_without_role(server)).await;
+            }
+            term.cancelled().await;
+            Ok(())
+        })
+    }
+
     /// Starts a role, which runs until `term` ends.
     pub fn start_role(
         &self,

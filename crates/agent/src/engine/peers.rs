@@ -27,7 +27,7 @@ impl LocalServer for Engine {
         match (inquiry, &self.backend) {
             (Inquiry::Hello, _) => to_vec(&()),
             (Inquiry::Feedback, Backend::Postgres(server)) => {
-                to_vec(&server.standby.borrow().feedback)
+                to_vec(&server.standby.borrow().feedback.and(*server.slot_feedback.borrow()))
             }
             (Inquiry::Feedback, _) => to_vec(&Feedback::default()),
             (Inquiry::Ready { through }, Backend::Postgres(_)) => {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use plimsoll_node::config::ServerConfig;
 use plimsoll_node::explain::Code;
-use plimsoll_replication::report::{MemberRole, Rehearsal};
+use plimsoll_replication::report::{Drift, MemberRole, Rehearsal};
 use tokio::time::{sleep, timeout};
 
 use super::HealthParts;
@@ -26,6 +26,11 @@ pub(crate) trait Logins {
 
     /// Logs in as a probe of the source does.
     async fn source(&mut self, source: &ServerConfig) -> Result<(), Failure>;
+
+    /// Compares the rest of the configuration, which is too large for reports. `source` is `None` at the source.
+    async fn drift(&self, _own: &ServerConfig, _source: Option<&ServerConfig>) -> Drift {
+        Drift::default()
+    }
 }
 
 pub(crate) enum Failure {
@@ -58,8 +63,8 @@ pub(crate) async fn run(parts: HealthParts, own: ServerConfig, mut logins: impl 
         };
         let controls = parts.link.controls();
         let source = controls.source.filter(|source| *source != parts.config.name);
+        let login = source.as_ref().and_then(|source| at(&own, controls.servers.get(source)?));
         if source != tried || round % SOURCE_ROUNDS == 0 {
-            let login = source.as_ref().and_then(|source| at(&own, controls.servers.get(source)?));
             let earlier = found.source_refusal.clone().filter(|_| source == tried);
             let refusal = match &login {
                 Some(login) => match logins.source(login).await {
@@ -78,6 +83,10 @@ pub(crate) async fn run(parts: HealthParts, own: ServerConfig, mut logins: impl 
             found.source_refusal = tried.clone().zip(refusal);
         }
         parts.link.details(|details| details.rehearsal.clone_from(&found));
+        // After that report, since a source that does not answer delays this.
+        let login = login.filter(|_| found.source_refusal.is_none());
+        let drift = Box::pin(logins.drift(&own, login.as_ref())).await;
+        parts.link.details(|details| details.drift = drift);
         until_due(&parts.shared).await;
     }
 }

@@ -34,9 +34,18 @@ fn monitoring(api: &mut Api) {
     api.get("/v1/status", "agentStatus", "Get this member's status")
         .json::<Status>(200, "The agent's status.");
     api.get("/v1/role", "role", "Check this member's role, for a load balancer")
-        .query::<Is>(&[("is", "`source` (default) or `replica`.")])
+        .query::<Is>(&[
+            ("is", "`source` (default) or `replica`."),
+            (
+                "max_lag",
+                "The highest acceptable lag of a replica, such as `5s`. Default: no limit.",
+            ),
+        ])
         .json::<RoleCheck>(200, "The server has that role and is serving.")
-        .json::<RoleCheck>(503, "It has another role, or is not serving.");
+        .json::<RoleCheck>(
+            503,
+            "It has another role, is not serving, lags too much, or is a delayed standby.",
+        );
     api.get("/v1/throttle", "throttle", "Check whether a bulk job may continue")
         .details("An agent checks its own replica's lag; the coordinator checks all replicas.")
         .query::<MaxLag>(&[("max_lag", "The highest acceptable lag. Default: `1500ms`.")])

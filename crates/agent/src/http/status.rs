@@ -6,6 +6,7 @@ use axum::extract::{Query, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use plimsoll_node::certificate::CertificateStatus;
+use plimsoll_node::config::duration;
 use plimsoll_node::explain::{Code, Coded};
 use plimsoll_replication::report::{MemberRole, Protection};
 use schemars::JsonSchema;
@@ -95,6 +96,7 @@ pub(super) async fn status(State(parts): State<Parts>) -> Json<Status> {
 pub(super) struct Is {
     /// `source` (also where nothing is said) or `replica`.
     is: Option<MemberRole>,
+    max_lag: Option<String>,
 }
 
 /// For load balancers: 200 if this member's server takes writes, or with `is=replica` if it serves reads
@@ -103,16 +105,31 @@ pub(super) async fn role(
     State(parts): State<Parts>,
     asked: Result<Query<Is>, QueryRejection>,
 ) -> Response {
-    let Ok(Query(Is { is })) = asked else {
-        let why = "pass is=source or is=replica";
+    let Ok(Query(Is { is, max_lag })) = asked else {
+        let why =
+            "pass is=source or is=replica, and for a replica optionally a limit such as max_lag=5s";
         return refuse(StatusCode::BAD_REQUEST, Code::HTTP_REQUEST, why);
     };
+    let max_lag = match max_lag.as_deref().map(duration).transpose() {
+        Ok(max_lag) => max_lag,
+        Err(error) => {
+            return refuse(
+                StatusCode::BAD_REQUEST,
+                Code::HTTP_REQUEST,
+                format!("max_lag: {error}"),
+            );
+        }
+    };
     let state = parts.shared.now();
+    let lags = max_lag
+        .is_some_and(|most| parts.committed.lag(&parts.applied).is_none_or(|lag| lag > most));
+    let is_stale = state.role == MemberRole::Replica && (lags || state.delayed);
     // One that was cut off does not know of its successor, but nothing is committed there any more.
     let alive =
         state.role != MemberRole::Source || state.observing || parts.shared.let_go().is_fresh();
     let right = state.role == is.unwrap_or(MemberRole::Source)
         && (state.serves_reads() || state.observing && state.writable)
+        && !is_stale
         && !state.gone
         && !state.stuck
         && !state.shuts_down

@@ -28,7 +28,6 @@ use crate::engine::reach::reach;
 use crate::error::Error;
 use crate::parts::Parts;
 use crate::peers::listener;
-use crate::roles::wait_for;
 use crate::source::role;
 use crate::storage::open::open_or_make;
 
@@ -113,7 +112,10 @@ async fn play(parts: Parts, server: Option<Server>, stop: CancellationToken) -> 
         let term = stop.child_token();
         let (of, at, until) = (parts.clone(), server.clone(), term.clone());
         let playing = match &source {
-            None => tokio::spawn(wait_for(until)),
+            None => tokio::spawn(async move {
+                until.cancelled().await;
+                Ok(())
+            }),
             Some(source) if *source == parts.config.name => {
                 tokio::spawn(role::run(of.source(), Simulated::new(of.source(), at), until))
             }

@@ -46,12 +46,14 @@ pub(crate) enum Topic {
     Discarded,
     /// A binlog reader gets no changes from this server.
     BinlogReaders,
+    /// A PostgreSQL standby lacks a logical slot, or has a stranded one.
+    Slots,
 }
 
 impl Topic {
     /// Raised by the checks of a replica and of binlog readers.
-    pub const OF_CHECKS: [Topic; 4] =
-        [Topic::Eligibility, Topic::Blocked, Topic::Discarded, Topic::BinlogReaders];
+    pub const OF_CHECKS: [Topic; 5] =
+        [Topic::Eligibility, Topic::Blocked, Topic::Discarded, Topic::BinlogReaders, Topic::Slots];
 
     /// All others.
     pub const ALL: [Topic; 15] = [
@@ -110,6 +112,7 @@ impl Topic {
             Topic::Gtids => "gtids",
             Topic::Discarded => "discarded",
             Topic::BinlogReaders => "binlog_readers",
+            Topic::Slots => "slots",
         }
     }
 }

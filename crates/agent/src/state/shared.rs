@@ -63,6 +63,7 @@ impl Shared {
             shuts_down: false,
             recovering: None,
             drains_until: None,
+            delayed: false,
             unfit: None,
             seeding: None,
             postgres: None,

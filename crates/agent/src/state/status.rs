@@ -39,6 +39,9 @@ pub(crate) struct AgentState {
     /// A switchover is about to shut this PostgreSQL source down. It expires, in case that is called off.
     #[serde(skip)]
     pub drains_until: Option<tokio::time::Instant>,
+    /// A PostgreSQL standby has `recovery_min_apply_delay`.
+    #[serde(skip)]
+    pub delayed: bool,
     /// At a replica: why its server could not be the source.
     pub unfit: Option<Coded>,
     /// Present while the server is being seeded.

@@ -3,6 +3,7 @@
 //! Eligible first: it counts (I16), has a server that applies without an error, and that server could be
 //! a source. Any such one is safe, because the successor adopts the greatest log whoever it is (I7).
 //! Findings against its data (`agent/eligibility`) exclude a replica; one that a lock blocks ranks last.
+//! Among those that are writable soon, logical slots and `agent.promotion` come next.
 //! Then who is writable soonest: what it has still to apply, by the pace that its agent has seen
 //! ([`plimsoll_replication::performance`]), and how fast its server answers. Then who fell less as source, where a COMMIT would take least, and the name. Where
 //! nobody is eligible, also a server that was the source before this one and waits to follow: only a source can tell
@@ -11,6 +12,7 @@
 use std::cmp::Ordering;
 
 use plimsoll_node::cluster::MemberName;
+use plimsoll_node::config::Promotion;
 use plimsoll_node::explain::Code;
 use plimsoll_replication::report::{MemberRole, Standing};
 use schemars::JsonSchema;
@@ -25,6 +27,8 @@ use crate::picture::Picture;
 
 const NEVER_PROMOTED: &str = "a PostgreSQL replica is never promoted";
 
+/// Writes wait at most so long for a member that is preferred, or has more logical slots.
+const PREFERENCE_SECONDS: f64 = 30.0;
 /// A penalty halves within so long.
 const HALF_LIFE_SECONDS: f64 = 3600.0;
 /// Half of this is as good as nothing, and a difference of less than half says nothing.
@@ -57,12 +61,22 @@ pub struct Candidate {
 
 impl Candidate {
     /// The least is the best; what is equal here is left to the next.
-    fn merits(&self, board: &Board) -> [f64; 5] {
+    fn merits(&self, board: &Board) -> [f64; 8] {
+        let details = board.member(&self.member).map(|entry| &entry.details);
+        let slots =
+            details.map_or(0, |details| u32::try_from(details.slot_copies).unwrap_or(u32::MAX));
         #[expect(clippy::cast_precision_loss, reason = "an estimate")]
         let commit = self.commit_us.map_or(f64::MAX, |micros| micros as f64);
         [
             f64::from(u8::from(self.why_not.is_some())),
             f64::from(u8::from(lock(&self.member, board).is_some())),
+            if self.seconds > PREFERENCE_SECONDS {
+                steps(self.seconds, NOISE_SECONDS)
+            } else {
+                0.0
+            },
+            -f64::from(slots),
+            f64::from(u8::from(!is_preferred(&self.member, board))),
             steps(self.seconds, NOISE_SECONDS),
             (self.falls * 10.0).round(),
             steps(commit, NOISE_MICROS),
@@ -73,6 +87,10 @@ impl Candidate {
 /// The lock that keeps the member's server from taking writes.
 fn lock<'a>(member: &MemberName, board: &'a Board) -> Option<&'a String> {
     board.member(member)?.details.locked.as_ref()
+}
+
+pub(super) fn is_preferred(member: &MemberName, board: &Board) -> bool {
+    board.member(member).is_some_and(|entry| entry.details.promotion == Promotion::Preferred)
 }
 
 fn steps(value: f64, noise: f64) -> f64 {
@@ -195,6 +213,9 @@ pub(super) fn not_ready(
     };
     if entry.is_some_and(Entry::is_postgres_replica) {
         return Some(NEVER_PROMOTED.to_owned());
+    }
+    if entry.is_some_and(|entry| entry.details.promotion == Promotion::Never) {
+        return Some("its configuration has agent.promotion = \"never\"".to_owned());
     }
     if let Some(finding) = entry.and_then(|entry| entry.details.findings.first()) {
         return Some(format!("{} ({})", finding.text, finding.code));

@@ -147,7 +147,10 @@ impl Failover {
         if veto::of_source(picture, board, now).is_some_and(|source| source.host_stopping) {
             acts.extend(evacuate(picture, board, now, wall));
         } else if self.patience.rebalance {
-            let ranking = choose::rank(picture, board, now, wall);
+            let mut ranking = choose::rank(picture, board, now, wall);
+            if choose::is_preferred(&picture.state.source, board) {
+                ranking.retain(|one| choose::is_preferred(&one.member, board));
+            }
             let delays = Delays::new(picture, board, now);
             let better = self.rebalance.look(picture, &delays, &ranking, (now, wall));
             acts.extend(better.map(|(to, why)| Act::Move { to, why }));

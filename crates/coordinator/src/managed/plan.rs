@@ -63,6 +63,15 @@ pub(super) enum Step {
     Remove(String),
 }
 
+/// What the URLs of one host's nodes have in common. A cluster on loopback is a trial, whose members stand for hosts.
+fn host(url: &str) -> String {
+    match url.rsplit_once(':') {
+        Some(("https://127.0.0.1" | "https://[::1]" | "https://localhost", _)) | None => url,
+        Some((host, _)) => host,
+    }
+    .to_owned()
+}
+
 /// What the leader sees.
 #[derive(Debug, Clone)]
 pub(super) struct Facts {
@@ -95,7 +104,6 @@ impl Facts {
 
     /// The coordinators that could get a node, each on a host that has none.
     fn spares(&self) -> Vec<&Hello> {
-        let host = |url: &str| url.rsplit_once(':').map(|(host, _)| host.to_owned());
         let urls = self.nodes.iter().flat_map(|node| node.urls.clone()).chain([self.own.url()]);
         let mut hosts: BTreeSet<_> = urls.map(|url| host(&url)).collect();
         let free = self.other_members().filter(|one| one.installed && one.node.is_none());
@@ -252,6 +260,15 @@ mod tests {
             spoil(&mut facts);
             assert!(!facts.can_be_full(), "{facts:?}");
         }
+    }
+
+    #[test]
+    fn members_on_loopback_stand_for_hosts() {
+        let mut facts = cluster(3, 0);
+        for (one, port) in facts.others.iter_mut().chain([&mut facts.own]).zip(1..) {
+            one.etcd = format!("127.0.0.1:{port}");
+        }
+        assert!(facts.can_be_full());
     }
 
     #[test]

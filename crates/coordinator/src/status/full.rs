@@ -1,5 +1,6 @@
 //! The whole body of `/v1/status`: the public [`Status`], and the fields that are not in the Rust API.
 
+use plimsoll_node::config::Promotion;
 use plimsoll_node::explain::Coded;
 use plimsoll_replication::report::{Durability, PostgresServer, Seeding};
 use schemars::JsonSchema;
@@ -86,8 +87,12 @@ pub struct MemberExtras {
     pub not_promotable: Option<String>,
     /// Findings against its data or accounts. Each excludes it from promotion.
     pub findings: Vec<Coded>,
-    /// The settings in which its server differs from the source's.
+    /// Its `agent.promotion`.
+    pub promotion: Promotion,
+    /// The settings and `pg_hba.conf` rules in which its server differs from the source's.
     pub differences: Vec<String>,
+    /// The settings of its PostgreSQL server that wait for a restart.
+    pub pending_restart: Vec<String>,
     /// The lock that keeps its server from taking writes, and the session that holds it.
     pub blocked: Option<String>,
     /// Its server does not flush at COMMIT, or has not put its earlier writes on disk yet.
@@ -137,6 +142,8 @@ impl Extras {
                 not_promotable: candidate.and_then(|candidate| candidate.why_not.clone()),
                 findings: details.findings,
                 differences: differences(board, name, &picture.state.source),
+                pending_restart: details.drift.pending_restart,
+                promotion: details.promotion,
                 blocked: details.locked,
                 seeding: details.seeding,
                 engine: postgres.is_some().then_some(DatabaseEngine::Postgresql).or(engine),

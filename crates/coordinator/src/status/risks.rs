@@ -139,6 +139,10 @@ fn rehearsal<'a>(board: &'a Board, member: &MemberName) -> Option<&'a Rehearsal>
 
 /// How the server of `member` differs from the source's.
 pub(super) fn differences(board: &Board, member: &MemberName, source: &MemberName) -> Vec<String> {
+    let more = board
+        .member(member)
+        .filter(|_| member != source)
+        .map(|entry| &entry.details.drift.differences);
     let Some((own, source)) = rehearsal(board, member).zip(rehearsal(board, source)) else {
         return Vec::new();
     };
@@ -153,5 +157,5 @@ pub(super) fn differences(board: &Board, member: &MemberName, source: &MemberNam
         };
         Some(format!("{name}: '{value:.200}', but '{other:.200}' at the source{effect}"))
     };
-    own.settings.iter().filter_map(differ).collect()
+    own.settings.iter().filter_map(differ).chain(more.into_iter().flatten().cloned()).collect()
 }

@@ -3,6 +3,9 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
 use super::error::Problem;
 use super::load::{Fault, Files, at};
 use super::raw::{RawAgent, RawServer, RawTlsMode};
@@ -42,6 +45,22 @@ pub struct AgentConfig {
     pub archive: Option<ArchiveConfig>,
     /// The server beside it.
     pub backend: Backend,
+    /// Whether that becomes the source.
+    pub promotion: Promotion,
+}
+
+/// Whether a member's server is promoted.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+#[doc(hidden)]
+pub enum Promotion {
+    /// By its ranking.
+    #[default]
+    Normal,
+    /// Before the others, unless it needs more than 30 s to become writable.
+    Preferred,
+    /// Not even on request.
+    Never,
 }
 
 /// The kind of a member's server.
@@ -172,6 +191,7 @@ pub(super) fn validate(
         http: raw.http,
         access,
         coordinators: raw.coordinators,
+        promotion: raw.promotion,
         segment_bytes: raw.segment.0,
         recompress_after: raw.recompress_after.0.map(|after| after.0),
         keep,

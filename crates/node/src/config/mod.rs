@@ -44,7 +44,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 pub use address::check as check_address;
-pub use agent::{AgentConfig, AgentServer, Backend, Keep};
+pub use agent::{AgentConfig, AgentServer, Backend, Keep, Promotion};
 pub use archive::{ArchiveConfig, ArchivePlace};
 pub use coordinator::{
     CoordinatorConfig, JoinConfig, ManagedEtcd, MemberConfig, Promote, StoreConfig,

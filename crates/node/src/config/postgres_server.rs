@@ -29,6 +29,8 @@ pub struct PostgresServerConfig {
     pub stop_command: Option<String>,
     /// The agent starts a server whose postmaster has died.
     pub start_after_crash: bool,
+    /// Standbys keep copies of the logical slots.
+    pub failover_slots: bool,
 }
 
 /// The PostgreSQL server next to the agent, in a cluster whose source is PostgreSQL. In place of `[agent.server]`.
@@ -71,6 +73,10 @@ pub(super) struct RawPostgresServer {
     /// Start the server 5 s after its postmaster has died, unless failover is paused. `init` and `join` set it. Default: false.
     #[serde(default)]
     start_after_crash: bool,
+    /// Keep logical replication slots through a failover (PostgreSQL 16 and later), and drop unused slots that a former
+    /// primary has left. `init` and `join` set it. Default: false.
+    #[serde(default)]
+    failover_slots: bool,
 }
 
 fn default_port() -> u16 {
@@ -121,5 +127,6 @@ pub(super) fn validate(
         start_command: at("agent.postgres_server.start_command", command(raw.start_command))?,
         stop_command: at("agent.postgres_server.stop_command", command(raw.stop_command))?,
         start_after_crash: raw.start_after_crash,
+        failover_slots: raw.failover_slots,
     })
 }

@@ -8,9 +8,9 @@ use std::time::Duration;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-use super::Promote;
 use super::router::DefaultLevel;
 use super::units::{DurationText, OrOff, SizeText};
+use super::{Promote, Promotion};
 use crate::cluster::{AckWhen, DomainName, MemberName};
 
 /// JSON schema of the file, pretty-printed: what `plimsoll config schema` prints.
@@ -134,6 +134,9 @@ pub(super) struct RawAgent {
     /// Size of a log segment, 64KiB to 1GiB. Default: "64MiB".
     #[serde(default = "segment")]
     pub segment: SizeText,
+    /// Whether this member's server is promoted in a failover or switchover. Default: "normal".
+    #[serde(default)]
+    pub promotion: Promotion,
     /// Age at which a sealed segment is recompressed in the background to save space. Default: "1h".
     #[serde(default = "recompress_after")]
     pub recompress_after: OrOff<DurationText>,

@@ -1,8 +1,9 @@
 //! Keeps the WAL that a former primary has beyond the cluster's history, and finds the commits in it (I20).
 
 use std::fs::{self, File};
-use std::io::{BufReader, Read, Seek, SeekFrom};
-use std::path::PathBuf;
+use std::io::ErrorKind::{NotFound, UnexpectedEof};
+use std::io::{self, BufReader, Read, Seek, SeekFrom};
+use std::path::{Path, PathBuf};
 
 use wal::Disk;
 use wal::postgres::lsn_text;
@@ -76,7 +77,7 @@ impl DataDirectory {
 
     /// Saves the server's WAL on `timeline` from `fork` on, with a note, unless it is known to have no commit.
     pub fn save_discarded_commits(&self, timeline: &Timeline, fork: u64) -> Result<(), Error> {
-        let (commits, files) = self.commits_after(timeline, fork);
+        let (commits, files) = commits_after(&self.path().join("pg_wal"), timeline, fork)?;
         let commits = match commits {
             0 if files.is_empty() && !fork.is_multiple_of(timeline.system.page_bytes) => {
                 "any commits".to_owned()
@@ -90,33 +91,65 @@ impl DataDirectory {
         Ok(Disk::system()
             .replace(&self.diverged_wal().join(format!("{NOTE}{fork:016X}")), note.as_bytes())?)
     }
+}
 
-    /// Counts commits and prepared transactions up to the end of the valid WAL. Also returns the files with that WAL.
-    fn commits_after(&self, timeline: &Timeline, fork: u64) -> (u64, Vec<String>) {
-        let system = &timeline.system;
-        let mut scanner = Scanner::new(system, fork - fork % system.page_bytes, fork);
-        let (mut page, mut files, mut commits) =
-            (vec![0; system.page_bytes as usize], Vec::new(), 0);
-        let mut scan_file = || {
-            let name = timeline.segment_file(scanner.position());
-            let mut file = BufReader::new(File::open(self.path().join("pg_wal").join(&name)).ok()?);
+/// Counts commits and prepared transactions up to the end of the valid WAL. Also returns the files with that WAL.
+fn commits_after(wal: &Path, timeline: &Timeline, fork: u64) -> Result<(u64, Vec<String>), Error> {
+    let system = &timeline.system;
+    let mut scanner = Scanner::new(system, fork - fork % system.page_bytes, fork);
+    let (mut page, mut files, mut commits) = (vec![0; system.page_bytes as usize], Vec::new(), 0);
+    loop {
+        let name = timeline.segment_file(scanner.position());
+        let path = wal.join(&name);
+        // Returns whether the valid WAL goes on in the next file.
+        let mut scan = || -> io::Result<bool> {
+            let mut file = BufReader::new(File::open(&path)?);
             let first = scanner.position() % system.segment_bytes;
-            file.seek(SeekFrom::Start(first)).ok()?;
+            file.seek(SeekFrom::Start(first))?;
             for offset in (first..system.segment_bytes).step_by(page.len()) {
-                file.read_exact(&mut page).ok()?;
+                file.read_exact(&mut page)?;
                 let (before, after) =
                     page.split_at(fork.saturating_sub(scanner.position()) as usize);
-                scanner.feed(before).ok()?;
+                if scanner.feed(before).is_err() {
+                    return Ok(false);
+                }
                 let (earlier, fed) = (scanner.transactions(), scanner.feed(after));
                 commits += scanner.transactions() - earlier;
                 if offset == first && (fed.is_ok() || commits > 0 && files.is_empty()) {
                     files.push(name.clone());
                 }
-                fed.ok()?;
+                if fed.is_err() {
+                    return Ok(false);
+                }
             }
-            Some(())
+            Ok(true)
         };
-        while scan_file().is_some() {}
-        (commits, files)
+        match scan() {
+            Ok(true) => {}
+            Err(error) if !matches!(error.kind(), NotFound | UnexpectedEof) => {
+                return Err(failed("look for discarded commits in", &path)(error));
+            }
+            _ => return Ok((commits, files)),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn unreadable_wal_is_not_taken_for_its_end() {
+        let root = tempfile::tempdir().unwrap();
+        let system = System {
+            system_id: "7".to_owned(),
+            major: 18,
+            segment_bytes: 1 << 20,
+            page_bytes: 8192,
+        };
+        let timeline = Timeline { system, number: 1, ancestors: Vec::new(), writers: [].into() };
+        assert_eq!(commits_after(root.path(), &timeline, 1 << 20), Ok((0, Vec::new())));
+        fs::create_dir(root.path().join(timeline.segment_file(1 << 20))).unwrap();
+        assert!(commits_after(root.path(), &timeline, 1 << 20).is_err());
     }
 }

@@ -3,7 +3,8 @@
 //! `files` writes into the directory, `programs` finds and runs the programs, `postmaster` starts and stops the server, and
 //! `control` reads its control file. `copy` runs `pg_rewind` and `pg_basebackup`, `config` keeps the server's
 //! configuration across those, and `archive` looks after its WAL archive. `diverged_wal` saves what a rewind removes, and
-//! `server_log` finds why the server has exited.
+//! `server_log` finds why the server has exited. `requirements` checks this host before a copy. `slots` adds logical slots
+//! to a stopped standby.
 //!
 //! An agent that runs as root does all of it as the directory's owner.
 
@@ -15,7 +16,9 @@ mod diverged_wal;
 pub mod files;
 mod postmaster;
 pub mod programs;
-mod server_log;
+mod requirements;
+pub mod server_log;
+pub mod slots;
 mod torn_record;
 
 use std::fs;

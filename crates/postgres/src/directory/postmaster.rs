@@ -188,9 +188,23 @@ impl DataDirectory {
 
     /// The value that `name` would have if the server started now, with the options of its last start.
     pub async fn configured(&self, name: &str) -> Option<String> {
+        self.read_setting(name).await.ok()
+    }
+
+    /// Whether its COMMITs would wait for the agent if it started as a primary now.
+    pub async fn commits_would_wait(&self) -> bool {
+        self.configured("synchronous_standby_names").await.as_deref() == Some(crate::NAME)
+            && !matches!(
+                self.configured("synchronous_commit").await.as_deref(),
+                Some("off" | "local")
+            )
+    }
+
+    /// As [`DataDirectory::configured`]. Fails with the server's own words if its configuration has an error.
+    pub async fn read_setting(&self, name: &str) -> Result<String, Error> {
         let options =
             self.read_own(OPTIONS).and_then(|text| start_options(&text)).unwrap_or_default();
-        let mut command = self.command("postgres", self.major()).ok()?;
+        let mut command = self.command("postgres", self.major())?;
         command.args(["-C", name]).args(
             options
                 .strip_prefix('"')
@@ -198,9 +212,13 @@ impl DataDirectory {
                 .into_iter()
                 .flat_map(|words| words.split("\" \"")),
         );
-        let output = command.env("PGDATA", self.path()).output().await.ok()?;
-        let value = String::from_utf8_lossy(&output.stdout).trim().to_owned();
-        output.status.success().then_some(value)
+        let output = command.env("PGDATA", self.path()).output().await?;
+        match output.status.success() {
+            true => Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned()),
+            false => {
+                Err(Error::new(Kind::Program, last_lines(&String::from_utf8_lossy(&output.stderr))))
+            }
+        }
     }
 
     /// Has a server that accepts no logins reload its configuration.

@@ -24,7 +24,7 @@ const OF_A_SESSION: [&str; 7] = [
 const LAST_LINES: usize = 12;
 
 /// The last FATAL or PANIC message near the end of `log`, with its detail.
-fn fatal_message(log: &str) -> Option<String> {
+pub fn fatal_message(log: &str) -> Option<String> {
     let from = |line: &str, level: &str| Some(line[line.find(level)?..].trim().to_owned());
     let mut detail = None;
     for line in log.lines().rev().take(LAST_LINES) {

@@ -16,7 +16,7 @@ use wal::{Cursor, LogReader, Lsn, Record, Timestamp};
 use super::stream::{Step, Stream, missing};
 use crate::client::Reader;
 use crate::directory::DataDirectory;
-use crate::error::{Error, Kind, within};
+use crate::error::{Error, Kind, blocking, within};
 use crate::protocol::{Command, Feedback, Streamed, put_message, put_texts};
 use crate::timeline::Timeline;
 
@@ -86,14 +86,6 @@ impl Feed {
         }
         blocking(move || directory.write_history(&logged)).await
     }
-}
-
-async fn blocking<T: Send + 'static>(
-    work: impl FnOnce() -> Result<T, Error> + Send + 'static,
-) -> Result<T, Error> {
-    tokio::task::spawn_blocking(work)
-        .await
-        .map_err(|error| Error::new(Kind::Server, error.to_string()))?
 }
 
 /// Answers the standby until it leaves. With `refusal`, it only gets that message.

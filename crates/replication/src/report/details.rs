@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use plimsoll_node::cluster::MemberName;
+use plimsoll_node::config::Promotion;
 use plimsoll_node::explain::Coded;
 use serde::{Deserialize, Serialize};
 use wal::Lsn;
@@ -58,6 +59,23 @@ pub struct Details {
     pub promotion_steps: Option<u64>,
     /// At a MySQL or MariaDB server.
     pub flushing: Flushing,
+    /// `agent.promotion`.
+    pub promotion: Promotion,
+    /// At a PostgreSQL standby: how many of the source's logical slots it has.
+    pub slot_copies: usize,
+    /// At a PostgreSQL primary or standby.
+    pub drift: Drift,
+}
+
+/// How a server's configuration differs from the source's, beyond [`Rehearsal::settings`], and from its own files.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[doc(hidden)]
+pub struct Drift {
+    /// In words.
+    pub differences: Vec<String>,
+    /// The settings that wait for a restart.
+    pub pending_restart: Vec<String>,
 }
 
 /// What quorum durability has changed at a server.

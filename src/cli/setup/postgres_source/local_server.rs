@@ -110,6 +110,7 @@ pub(super) fn agent_config(data_directory: PathBuf, port: u16) -> PostgresServer
         start_command: None,
         stop_command: None,
         start_after_crash: true,
+        failover_slots: true,
     }
 }
 

@@ -73,6 +73,7 @@ pub(super) async fn run(
     session
         .alter_system(&[(RELEASE_MARK, Some(&now)), ("synchronous_standby_names", Some(""))])
         .await?;
+    session.set_decoding_waits(false).await?;
     if !state.standby_names.is_empty() && !state.names_agent() {
         note(format!("synchronous_standby_names was {:?}", state.standby_names));
     }
@@ -91,7 +92,7 @@ pub(super) async fn run(
         "{name} is writable, and its COMMITs do not wait. When the cluster is back, it keeps this source and catches up \
          in observe mode.\n\
          Until then, its replication slots keep all new WAL, up to max_slot_wal_keep_size. If the agent stays away, drop \
-         them; the standbys must then be rebuilt:\n  \
+         them; the standbys then need the WAL archive or a rebuild:\n  \
          SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE slot_name IN ('{SLOT}', '{REWIND_SLOT}');"
     ))?;
     Ok(ExitCode::SUCCESS)

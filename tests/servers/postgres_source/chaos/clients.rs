@@ -17,15 +17,16 @@ use crate::support::postgres::{connect, expect, rows};
 use crate::support::postgres_source::{Cluster, config};
 use crate::support::{Context, Result, bail, ensure, http, wait};
 
-const TABLES: &str = "
-    CREATE TABLE ledger (id bigint PRIMARY KEY, writer int NOT NULL, note text UNIQUE);
+pub const LEDGER: &str =
+    "CREATE TABLE ledger (id bigint PRIMARY KEY, writer int NOT NULL, note text UNIQUE)";
+const OTHER_TABLES: &str = "
     CREATE TABLE totals (writer int PRIMARY KEY, entries bigint NOT NULL);
     CREATE INDEX ON totals (entries);
     CREATE TABLE bulk (id int PRIMARY KEY, filler text);
     INSERT INTO totals SELECT generate_series(0, 2), 0";
 const WRITERS: usize = 3;
-/// This one cancels a statement that takes too long, as many drivers do.
-const CANCELS: usize = 2;
+/// The writers with the multi-host URL cancel a statement after this, as many drivers do.
+const CANCEL_AFTER: Duration = Duration::from_secs(2);
 /// A client leaves a server that has not answered by then.
 const PATIENCE: Duration = Duration::from_secs(1);
 const RETRY: Duration = Duration::from_millis(50);
@@ -96,7 +97,7 @@ pub struct Clients {
 
 impl Clients {
     pub async fn start(cluster: &Cluster, pause: Duration) -> Result<Clients> {
-        cluster.primary().await?.batch_execute(TABLES).await?;
+        cluster.primary().await?.batch_execute(&format!("{LEDGER}; {OTHER_TABLES}")).await?;
         let ready = cluster.ready()?;
         let mut all_hosts: Config = ready.postgres_url("read-write").parse()?;
         // A frozen server must not always be the first.
@@ -124,6 +125,10 @@ impl Clients {
             Ok(())
         })
         .await
+    }
+
+    pub fn acknowledged(&self) -> Vec<i64> {
+        self.shared.ledger().acknowledged.iter().copied().collect()
     }
 
     /// No write is under way while the result exists.
@@ -198,8 +203,8 @@ impl Shared {
              UPDATE totals SET entries = entries + 1 WHERE writer = {writer}"
         );
         let mut running = std::pin::pin!(rows(client, &transaction));
-        match timeout(PATIENCE, &mut running).await {
-            Err(_) if writer == CANCELS => {
+        match timeout(CANCEL_AFTER, &mut running).await {
+            Err(_) if writer > 0 => {
                 patiently(async { Ok(client.cancel_token().cancel_query(NoTls).await?) }).await?;
                 patiently(running).await?;
                 self.ledger().cancelled.insert(id);

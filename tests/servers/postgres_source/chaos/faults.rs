@@ -111,6 +111,14 @@ impl Injection<'_> {
             Fault::Switchover => operator::switchover(cluster, &standby).await.map(drop),
             Fault::Restart(Role::Primary) => cluster.restart(&primary).await,
             Fault::Restart(Role::Standby) => cluster.restart(&standby).await,
+            Fault::RestartAll => self.restart_all().await,
+            Fault::CrashStandby => {
+                cluster.signal(&standby, Signal::Kill).await?;
+                self.clients.write_more(10).await?;
+                cluster.caught_up(&standby).await
+            }
+            Fault::CutOffPrimary => self.cut_off_primary().await,
+            Fault::FailoverWithBlockedReplay => self.fail_over_with_blocked_replay().await,
             Fault::PauseAndResume => {
                 order(cluster, &["pause"]).await?;
                 self.kill(vec![primary.clone()]).await?;
@@ -203,6 +211,45 @@ impl Injection<'_> {
         let source = self.cluster.protected("").await?;
         ensure!(source == self.primary, "{source} was promoted");
         Ok(())
+    }
+
+    async fn restart_all(&mut self) -> Result<()> {
+        let (cluster, connections) = (self.cluster, self.random.pick(60..140).to_string());
+        let servers = cluster.ready()?.servers;
+        for server in &servers {
+            let change = format!("ALTER SYSTEM SET max_connections = {connections}");
+            cluster.rows(&server.name, &change).await?;
+        }
+        order(cluster, &["restart"]).await?;
+        for server in &servers {
+            cluster.shows(&server.name, "SHOW max_connections", &[&connections]).await?;
+        }
+        let source = cluster.protected("").await?;
+        ensure!(source == self.primary, "{source} was promoted");
+        Ok(())
+    }
+
+    async fn cut_off_primary(&mut self) -> Result<()> {
+        let agents = self.cluster.replicas()?.into_iter().map(|one| format!("{}-agent", one.name));
+        let others: Vec<_> =
+            agents.chain(["coordinator-1", "witness-1"].map(str::to_owned)).collect();
+        self.signal(&others, Signal::Stop).await?;
+        self.cluster.shows(&self.primary, "SELECT pg_is_in_recovery()", &["t"]).await?;
+        self.signal(&others, Signal::Continue).await?;
+        self.clients.write_more(5).await
+    }
+
+    async fn fail_over_with_blocked_replay(&mut self) -> Result<()> {
+        let (cluster, primary, mut reports) = (self.cluster, self.primary.clone(), Vec::new());
+        for standby in cluster.replicas()? {
+            let report = cluster.connect(&standby.name).await?;
+            report.batch_execute("BEGIN; SELECT count(*) FROM bulk").await?;
+            reports.push(report);
+        }
+        cluster.rows(&primary, "TRUNCATE bulk").await?;
+        self.clients.write_more(10).await?;
+        let part = self.fatal_part();
+        self.fail_over(&primary, part).await.map(drop)
     }
 
     async fn freeze_primary(&mut self, part: Part) -> Result<()> {

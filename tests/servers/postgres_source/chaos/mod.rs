@@ -5,17 +5,19 @@
 
 mod clients;
 mod faults;
+mod logical;
 mod plan;
 mod repair;
 
 use std::time::{Duration, Instant};
 
 use self::clients::Clients;
+use self::logical::Logical;
 use self::plan::Fault;
 use self::repair::Repairs;
 use super::wal_log;
 use crate::support::operator;
-use crate::support::postgres_source::Cluster;
+use crate::support::postgres_source::{Cluster, START_AFTER_CRASH};
 use crate::support::random::{self, Choices};
 use crate::support::{Context, Result, ensure, in_turn};
 
@@ -35,13 +37,14 @@ async fn survive(seed: u64) -> Result<()> {
     let mut random = Choices::from_seed(seed);
     let plan = plan::plan(&mut random, count, std::env::var(KINDS).ok().as_deref())?;
     let cluster = start().await?;
-    let version = cluster.rows("s1", "SHOW server_version_num").await?.concat();
-    let label = format!("PostgreSQL {}", version.parse::<u32>()? / 10_000);
+    let label = format!("PostgreSQL {}", cluster.major().await?);
     // The short run shares the processors with other tests.
     let pause = Duration::from_millis(if count.is_some() { 10 } else { 60 });
     let clients = Clients::start(&cluster, pause).await?;
     let (began, mut repairs) = (Instant::now(), Repairs::default());
     repairs.until_whole(&cluster).await?;
+    let mut logical = Logical::start(&cluster).await?;
+    logical.check(&cluster, &clients).await?;
     for (number, fault) in (1..).zip(&plan) {
         println!("{label}, {:.1?}: fault {number}: {fault:?}", began.elapsed());
         let mut choices = random.fork();
@@ -49,18 +52,21 @@ async fn survive(seed: u64) -> Result<()> {
             clients.write_more(5).await.context("before it")?;
             Box::pin(faults::inject(*fault, &cluster, &clients, &mut choices)).await?;
             repairs.until_whole(&cluster).await?;
+            logical.check(&cluster, &clients).await?;
             clients.check_reads()
         };
         survived.await.with_context(|| format!("fault {number}, {fault:?}"))?;
     }
     clients.write_more(20).await.context("after the last fault")?;
     let ledger = clients.stop().await?;
+    logical.check_equal(&cluster).await?;
     for server in cluster.ready()?.servers {
         cluster.caught_up(&server.name).await?;
         let client = cluster.connect(&server.name).await?;
         ledger.check(&client, repairs.discarded).await.with_context(|| server.name.clone())?;
         cluster.amcheck(&server.name).await?;
-        let slots = "SELECT slot_name FROM pg_replication_slots ORDER BY 1";
+        let slots =
+            "SELECT slot_name FROM pg_replication_slots WHERE slot_type = 'physical' ORDER BY 1";
         let own: &[&str] =
             if server.role == "source" { &["plimsoll", "plimsoll_rewind"] } else { &[] };
         cluster.shows(&server.name, slots, own).await?;
@@ -72,7 +78,7 @@ async fn survive(seed: u64) -> Result<()> {
         "no timeline forked below the end of the log: {forks:?}"
     );
     println!(
-        "{label}: {} faults in {:.0?}; {ledger}; {} timelines, {inside} forked inside a WAL record; {repairs}",
+        "{label}: {} faults in {:.0?}; {ledger}; {} timelines, {inside} forked inside a WAL record; {repairs}; {logical}",
         plan.len(),
         began.elapsed(),
         forks.len() + 1
@@ -83,11 +89,18 @@ async fn survive(seed: u64) -> Result<()> {
 /// Three servers and a witness, with short timers.
 async fn start() -> Result<Cluster> {
     // Each timeline has a segment of its own, and pg_rewind copies them all.
-    let wal = ["wal_segment_size=1MB", "min_wal_size=2MB", "max_wal_size=16MB"];
+    let wal = [
+        "wal_segment_size=1MB",
+        "min_wal_size=2MB",
+        "max_wal_size=16MB",
+        "wal_level=logical",
+        "max_standby_streaming_delay=-1",
+    ];
     let wal = wal.map(|option| ["--postgres-option", option]).concat();
-    let cluster =
-        Cluster::start(&[&["--witnesses", "1", "--promote", "auto"], wal.as_slice()].concat())
-            .await?;
+    let cluster = Cluster::start(
+        &[&["--witnesses", "1", "--promote", "auto"], wal.as_slice(), &START_AFTER_CRASH].concat(),
+    )
+    .await?;
     let timers = "promote_pause = \"100ms\"\nagent_grace = \"2s\"\nmembers = [";
     operator::edit(&cluster, "coordinator-1", "members = [", timers)?;
     cluster.restart("coordinator-1").await?;

@@ -38,6 +38,14 @@ pub enum Fault {
     Switchover,
     /// A fast shutdown and a start, as `pg_ctl restart` does.
     Restart(Role),
+    /// `plimsoll restart`, for a `max_connections` that is raised or lowered.
+    RestartAll,
+    /// The standby's agent starts it again.
+    CrashStandby,
+    /// The primary's agent reaches nobody, until it has closed its server.
+    CutOffPrimary,
+    /// A query blocks the replay of each standby.
+    FailoverWithBlockedReplay,
     PauseAndResume,
     Rebuild,
     ProtectOffAndOn,
@@ -57,6 +65,10 @@ fn kinds() -> Vec<Fault> {
         Fault::FailoverAtSegmentEnd,
         Fault::FailoverDuringBulkLoad,
         Fault::Switchover,
+        Fault::RestartAll,
+        Fault::CrashStandby,
+        Fault::CutOffPrimary,
+        Fault::FailoverWithBlockedReplay,
         Fault::PauseAndResume,
         Fault::Rebuild,
         Fault::ProtectOffAndOn,

@@ -4,6 +4,7 @@ mod allow_rewind;
 pub(crate) mod mysql_only;
 pub(crate) mod native;
 pub(crate) mod openapi;
+mod postgres;
 pub(crate) mod seed;
 
 use axum::Router;
@@ -21,6 +22,8 @@ pub(crate) fn routes(engine: &Engine, common: Router) -> Router {
         .route("/v1/postgres/detach", post(postgres_replica::http::detach))
         .with_state(engine.parts.clone())
         .route("/v1/rewind", post(allow_rewind::consent))
+        .route("/v1/restart", get(postgres::outlook).post(postgres::restart))
+        .route("/v1/slots", get(postgres::missing_slots))
         .route("/v1/seed/databases", get(seed::databases))
         .route("/v1/native", post(native::native))
         .route("/v1/native/check", post(native::check))

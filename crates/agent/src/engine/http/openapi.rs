@@ -21,6 +21,8 @@ use crate::engine::mysql::http::verify::Only;
 use crate::engine::mysql::rejoin::evidence::Evidence;
 use crate::engine::mysql::rejoin::{held_tail, replay};
 use crate::engine::native::request::{Ask as NativeAsk, Done as NativeDone, Place as NativePlace};
+use crate::engine::postgres::replica::slots::missing::MissingSlot;
+use crate::engine::postgres::restart::RestartOutlook;
 use crate::http::openapi::WITNESS;
 use crate::replica::seed_request::SeedOptions;
 
@@ -32,6 +34,7 @@ pub(crate) fn describe(api: &mut Api) {
     change_feed(api);
     applier(api);
     recovery(api);
+    postgres_source(api);
     migration(api);
     verification(api);
     recovery_wording(api);
@@ -126,6 +129,33 @@ fn recovery(api: &mut Api) {
         .json::<Vec<String>>(200, "")
         .json::<Vec<replay::Step>>(200, "Depends on `do`.")
         .errors(&[(409, "The transactions have changed, or cannot be undone."), LOG_FAILED]);
+}
+
+fn postgres_source(api: &mut Api) {
+    let refused = (
+        409,
+        "This member has no PostgreSQL primary or standby, or the server has failed or is not ready.",
+    );
+    api.get(
+        "/v1/restart",
+        "restartOutlook",
+        "Show what a restart of the PostgreSQL server would change",
+    )
+    .details("Used by `plimsoll restart`. Fails if the configuration files have an error.")
+    .json::<RestartOutlook>(200, "")
+    .errors(&[refused]);
+    api.post("/v1/restart", "restart", "Restart the PostgreSQL server")
+        .details("Used by `plimsoll restart`. A protected source is restarted only while failover is paused.")
+        .json::<()>(200, "The restart is under way.")
+        .errors(&[refused]);
+    api.get(
+        "/v1/slots",
+        "missingSlots",
+        "List the logical slots that a promotion of this standby would lose",
+    )
+    .details("Used by `plimsoll switchover`.")
+    .json::<Vec<MissingSlot>>(200, "")
+    .errors(&[refused]);
 }
 
 fn migration(api: &mut Api) {

@@ -2,11 +2,10 @@
 
 use std::time::Duration;
 
-use plimsoll_postgres::{Error, Kind, NAME};
+use plimsoll_postgres::{Error, Kind};
 use plimsoll_replication::report::Controls;
 use tokio::time::Instant;
 
-use super::former_settings::NAMES;
 use super::server::Server;
 
 /// Before each attempt. A service manager that restarts the server comes first, and so does a failover.
@@ -45,7 +44,7 @@ impl Restarter {
                 return directory.start().await;
             }
             // Whoever has a primary that commits by itself also decides when it starts.
-            if directory.configured(NAMES).await.as_deref() == Some(NAME) {
+            if directory.commits_would_wait().await {
                 return server.start_as_standby().await;
             }
         }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use plimsoll_node::explain::{Code, Coded};
 use plimsoll_postgres::timeline::Timeline;
-use plimsoll_postgres::{Error, Kind};
+use plimsoll_postgres::{Error, blocking};
 use tokio::time::sleep;
 
 use super::server::Server;
@@ -30,9 +30,7 @@ pub(super) async fn record(shared: &Shared, server: &Server, log: &Timeline) -> 
     let Some(fork) = divergence(&own, first_timeline, server.member.as_str(), log) else {
         return Ok(());
     };
-    let saved =
-        tokio::task::spawn_blocking(move || directory.save_discarded_commits(&own, fork)).await;
-    saved.map_err(|error| Error::new(Kind::Program, error.to_string()))??;
+    blocking(move || directory.save_discarded_commits(&own, fork)).await?;
     show(shared, server);
     Ok(())
 }

@@ -6,6 +6,7 @@ use plimsoll_node::config::{AgentConfig, PostgresServerConfig};
 use plimsoll_postgres::session::Session;
 
 use super::former_settings::{self as settings, NAMES};
+use super::replica::slots::sync::drop_copies;
 use super::server::Server;
 use super::stored::Stored;
 
@@ -37,6 +38,8 @@ pub async fn restore_postgres(
         if !names.is_empty() && !settings::are_streaming(session, &names).await? {
             settings::set(&mut former, NAMES, String::new());
         }
+    } else if server.tail().is_none() {
+        drop_copies(&server, session).await?;
     }
     Ok(settings::restore(&server, session, &former).await?)
 }

@@ -2,7 +2,7 @@
 //!
 //! `source` and `replica` are its roles, and `probe` checks another member's server. `verdict` decides whether a
 //! server must be rewound or seeded, `discarded` reports the commits that this removes, and `crashed` starts a server that has died.
-//! `server`, `stored` and `former_settings` are the state that they share.
+//! `restart` serves `plimsoll restart`. `server`, `stored` and `former_settings` are the state that they share.
 
 mod crashed;
 pub(crate) mod discarded;
@@ -12,6 +12,7 @@ pub(crate) mod native;
 pub(crate) mod probe;
 pub(crate) mod rehearsal;
 pub(crate) mod replica;
+pub(crate) mod restart;
 pub(crate) mod server;
 pub(crate) mod source;
 pub(crate) mod stored;

@@ -3,18 +3,22 @@
 use std::collections::BTreeMap;
 
 use plimsoll_node::config::ServerConfig;
+use plimsoll_postgres::drift::Configuration;
 use plimsoll_postgres::session::{Session, text};
 use plimsoll_postgres::{Error, Kind};
+use plimsoll_replication::report::Drift;
 
 use crate::health::rehearsal::{Failure, Logins};
 
-/// The settings that change an application's results, or a failover's. `reset_val` is the value before this session's `SET`s.
-const SETTINGS: &str = "SELECT name, reset_val FROM pg_settings WHERE name IN \
-    ('TimeZone', 'DateStyle', 'IntervalStyle', 'search_path', 'bytea_output', \
-    'default_text_search_config', 'standard_conforming_strings', 'lc_monetary', 'lc_numeric', 'lc_time', \
-    'shared_preload_libraries', 'ssl', 'wal_level', 'archive_mode', 'max_connections', \
-    'max_prepared_transactions', 'max_locks_per_transaction', 'max_worker_processes', 'max_wal_senders') \
-    OR name='wal_log_hints' AND current_setting('data_checksums')='off'";
+/// The settings that change an application's results, or a failover's.
+#[rustfmt::skip]
+const REPORTED: [&str; 19] = [
+    "TimeZone", "DateStyle", "IntervalStyle", "search_path", "bytea_output", "default_text_search_config",
+    "standard_conforming_strings", "lc_monetary", "lc_numeric", "lc_time", "shared_preload_libraries", "ssl", "wal_level",
+    "archive_mode", "max_connections", "max_prepared_transactions", "max_locks_per_transaction", "max_worker_processes",
+    "max_wal_senders",
+];
+const DIFFERENCES_MAX: usize = 20;
 
 pub(crate) struct PostgresLogins {
     pub database: String,
@@ -23,12 +27,40 @@ pub(crate) struct PostgresLogins {
 impl Logins for PostgresLogins {
     async fn own_settings(&self, own: &ServerConfig) -> Result<BTreeMap<String, String>, Failure> {
         let session = Session::connect_to(own, &self.database).await.map_err(failure)?;
-        let rows = session.rows(SETTINGS).await.map_err(|_| Failure::Unavailable)?;
+        // `reset_val` is the value before this session's `SET`s.
+        let sql = format!(
+            "SELECT name, reset_val FROM pg_settings WHERE name IN ('{}') \
+             OR name='wal_log_hints' AND current_setting('data_checksums')='off'",
+            REPORTED.join("','")
+        );
+        let rows = session.rows(&sql).await.map_err(|_| Failure::Unavailable)?;
         Ok(rows.iter().map(|row| (text(row, 0).to_owned(), text(row, 1).to_owned())).collect())
     }
 
     async fn source(&mut self, source: &ServerConfig) -> Result<(), Failure> {
         Session::connect_to(source, &self.database).await.map(drop).map_err(failure)
+    }
+
+    async fn drift(&self, own: &ServerConfig, source: Option<&ServerConfig>) -> Drift {
+        let Ok(session) = Session::connect_to(own, &self.database).await else {
+            return Drift::default();
+        };
+        let compare = async {
+            let source = Session::connect_to(source?, &self.database).await.ok()?;
+            let theirs = Configuration::read(&source, &own.user).await.ok()?;
+            Some(
+                Configuration::read(&session, &own.user)
+                    .await
+                    .ok()?
+                    .differences(&theirs, &REPORTED),
+            )
+        };
+        let mut differences = compare.await.unwrap_or_default();
+        if differences.len() > DIFFERENCES_MAX {
+            let more = differences.split_off(DIFFERENCES_MAX - 1).len();
+            differences.push(format!("{more} more settings"));
+        }
+        Drift { differences, pending_restart: session.pending_restart().await.unwrap_or_default() }
     }
 }
 

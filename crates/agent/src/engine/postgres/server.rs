@@ -11,6 +11,7 @@ use plimsoll_postgres::client::Client;
 use plimsoll_postgres::directory::DataDirectory;
 use plimsoll_postgres::directory::copy::quote;
 use plimsoll_postgres::facts::{Facts, State};
+use plimsoll_postgres::protocol::Feedback;
 use plimsoll_postgres::session::Session;
 use plimsoll_postgres::standby::connection::Standby;
 use plimsoll_postgres::timeline::{System, Timeline};
@@ -20,7 +21,7 @@ use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, timeout};
 use wal::{Disk, Lsn};
 
-use super::stored::{FILE, Step, Stored, Tail, Wrote};
+use super::stored::{FILE, SlotOrigin, Step, Stored, Tail, Wrote};
 use super::verdict::{Verdict, judge};
 use crate::health::doubted::at;
 
@@ -45,6 +46,8 @@ pub(crate) struct Server {
     pub committed: watch::Sender<Option<Lsn>>,
     /// The WAL location up to which the latest promotion must replay.
     pub replay_target: watch::Sender<u64>,
+    /// What the copies of logical slots need of the source.
+    pub slot_feedback: watch::Sender<Feedback>,
     /// An operator has asked for a rewind.
     pub retry: Arc<Notify>,
     socket_directory: PathBuf,
@@ -75,6 +78,7 @@ impl Server {
             refused: watch::Sender::default(),
             replay_target: watch::Sender::new(0),
             committed: watch::Sender::default(),
+            slot_feedback: watch::Sender::default(),
             retry: Arc::default(),
             closed: watch::Sender::default(),
             socket_directory: std::path::absolute(
@@ -125,6 +129,21 @@ impl Server {
 
     pub fn set_overwrites(&self, overwrites: bool) -> Result<(), Error> {
         self.store(|stored| stored.overwrites = overwrites)
+    }
+
+    pub fn set_slot_origin(&self, name: &str, origin: SlotOrigin) -> Result<(), Error> {
+        self.store(|stored| stored.slots.extend([(name.to_owned(), origin)]))
+    }
+
+    /// The server has nothing beyond the log, and gets WAL again.
+    pub(super) fn set_following(&self, step: Option<Step>) -> Result<(), Error> {
+        let slots = self.directory.slot_names();
+        self.store(|stored| {
+            stored.step = step.or(stored.step.take());
+            if stored.wrote.take().is_some() {
+                stored.slots = slots.into_iter().map(|name| (name, SlotOrigin::Left)).collect();
+            }
+        })
     }
 
     /// The operator gives up what the server has beyond the log.
@@ -189,6 +208,10 @@ impl Server {
         server.ok_or_else(|| {
             Error::new(Kind::Server, "the coordinator has not named the source's server yet")
         })
+    }
+
+    pub async fn connect_to_source(&self, controls: &Controls) -> Result<Session, Error> {
+        Session::connect_to(&self.of_member(controls, None)?, &self.config().database).await
     }
 
     /// Where the standby connects.
@@ -277,7 +300,7 @@ impl Server {
         let verdict = self.judge(self.place(session, log).await?, log);
         if verdict == Verdict::Follows {
             self.directory.set_standby_signal(true)?;
-            self.store(|stored| stored.wrote = None)?;
+            self.set_following(None)?;
         }
         Ok(verdict)
     }
@@ -305,8 +328,7 @@ impl Server {
             && !directory.has_standby_signal()
             && !directory.is_being_restored()
         {
-            let names = directory.configured("synchronous_standby_names").await;
-            let tail = if names.as_deref() == Some(NAME) {
+            let tail = if directory.commits_would_wait().await {
                 Tail::Unacknowledged
             } else {
                 Tail::Unprotected

@@ -22,6 +22,21 @@ pub(crate) struct Stored {
     pub native_slot: Option<NativeSlot>,
     /// `plimsoll detach` has handed this standby back to native replication, so the agent leaves it alone.
     pub detached: bool,
+    /// Failover was paused when this member last ran as the source.
+    pub paused: bool,
+    /// The slots of this standby that belong to the cluster. Any other is the user's own, and is left alone.
+    pub slots: BTreeMap<String, SlotOrigin>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum SlotOrigin {
+    /// The source had it on this timeline.
+    Copy { timeline: u32 },
+    /// From this server's time as the primary.
+    Left,
+    /// The source lacks it, and a client has used it here.
+    Used,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

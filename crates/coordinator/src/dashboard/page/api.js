@@ -9,7 +9,7 @@
  * @typedef {{name: string, role: string, standing: string, live: boolean, serving: boolean, state: string,
  *   listen: string, server: {host: string, port: number} | null, flushed_lsn: number | null,
  *   applied_lsn: number | null, lag_records: number | null, lag_seconds: number | null, gtid: string | null,
- *   position: string | null, engine: string | null, differences: string[],
+ *   position: string | null, engine: string | null, differences: string[], pending_restart: string[],
  *   postgres?: {host: string, port: number, database: string, version: string | null},
  *   alarms: Coded[], seeding?: Seeding | null, performance: {flush: {most_us: number} | null}}} Member
  */

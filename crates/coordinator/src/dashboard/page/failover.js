@@ -57,9 +57,11 @@ export function failoverView(snapshot) {
   return [
     html('p', { class: 'outcome' }, outcome(snapshot, best)),
     html('ol', { class: 'ranking' }, ...candidates.map(item)),
-    best && note('Ranked by time until writable, then recent failures, commit latency and name.'),
+    best && note('Ranked by logical slots, preference and time until writable, then recent failures, commit latency and name.'),
     ...status.risks.map(({ failure, reason }) => note(`Writes stop if ${failure}: ${reason}.`)),
     ...status.members.flatMap(({ name, differences }) => differences.map((text) => note(`${name} differs in ${text}.`))),
+    ...status.members.map(({ name, pending_restart }) =>
+      pending_restart.length > 0 && note(`${name} needs a restart for ${pending_restart.join(', ')}.`)),
     status.rule && note(`Quorum policy: ${status.rule}.`),
     ...(quorum?.warnings ?? []).map((warning) => note(`\`plimsoll quorum explain\` warns: ${warning}`)),
     status.switchover_refused && note(`The last switchover was canceled: ${status.switchover_refused}`),

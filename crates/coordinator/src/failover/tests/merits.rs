@@ -1,5 +1,6 @@
 //! Whom the figures put first, and what they say of weights.
 
+use plimsoll_node::config::Promotion;
 use plimsoll_replication::performance::apply::Pace;
 use plimsoll_replication::performance::{Performance, Quantiles};
 use plimsoll_replication::quorum::weights::Weighing;
@@ -56,6 +57,24 @@ fn of_two_that_have_everything_the_one_with_the_faster_commits() {
     assert!(rig.ranking()[0].ends_with("commit latency about 21.5 ms"), "s2 alone is left to s3");
     rig.measures("s3", 1000, &Performance::default());
     assert!(rig.ranking()[0].starts_with("1. s2"), "nothing is known of one: the name decides");
+}
+
+#[test]
+fn slots_and_preference_count_unless_writes_would_wait_long() {
+    let mut rig = Rig::new(Patience::default());
+    let mut first = |answer_us, promotion, slot_copies| {
+        rig.measures("s2", 1000, &measured(100));
+        rig.measures("s3", 1000, &Performance { answer_us: Some(answer_us), ..measured(900) });
+        rig.details("s2", Details { slot_copies: 1, ..Details::default() });
+        rig.details("s3", Details { promotion, slot_copies, ..Details::default() });
+        rig.ranking()[0][3..5].to_owned()
+    };
+    assert_eq!(first(100_000, Promotion::Normal, 1), "s2");
+    assert_eq!(first(100_000, Promotion::Preferred, 1), "s3");
+    assert_eq!(first(100_000, Promotion::Preferred, 0), "s2");
+    assert_eq!(first(100_000, Promotion::Normal, 2), "s3");
+    assert_eq!(first(100_000, Promotion::Never, 2), "s2");
+    assert_eq!(first(900_000, Promotion::Preferred, 2), "s2");
 }
 
 #[test]

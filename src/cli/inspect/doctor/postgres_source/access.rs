@@ -7,7 +7,7 @@ use plimsoll_postgres::admin::check_logins;
 use plimsoll_postgres::directory::DataDirectory;
 use plimsoll_postgres::facts::Facts;
 use plimsoll_postgres::session::Session;
-use plimsoll_postgres::{Error, Kind, literal};
+use plimsoll_postgres::{Error, Kind};
 
 use crate::cli::client::api::{Api, CoordinatorAddress};
 use crate::cli::setup::postgres_source::hba;
@@ -87,12 +87,8 @@ async fn differences(
             );
         }
     }
-    let sql = format!(
-        "SELECT concat_ws(' ', type, array_to_string(database, ','), array_to_string(user_name, ','), address, netmask, auth_method) \
-         FROM pg_hba_file_rules WHERE type LIKE 'host%' AND user_name <> ARRAY[{}]",
-        literal(&own.connection.user)
-    );
-    let (rules, mut missing) = (ours.column(&sql).await?, theirs.column(&sql).await?);
+    let agent = &own.connection.user;
+    let (rules, mut missing) = (ours.hba_rules(agent).await?, theirs.hba_rules(agent).await?);
     missing.retain(|rule| !rules.contains(rule));
     if !missing.is_empty() {
         let what = format!(

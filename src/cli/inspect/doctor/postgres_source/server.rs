@@ -142,7 +142,7 @@ fn synchronous_standbys(state: &State) -> Vec<Finding> {
 pub(super) async fn replication(
     session: &Session,
     facts: &Facts,
-    state: &State,
+    (state, failover_slots): (&State, bool),
 ) -> Result<Vec<Finding>, Error> {
     let mut findings = Vec::new();
     let is_read = format!(
@@ -192,7 +192,15 @@ pub(super) async fn replication(
     );
     for row in session.rows(&foreign).await? {
         let (name, kind, size) = (text(&row, 0), text(&row, 2), text(&row, 3));
+        let moves = failover_slots && facts.system.major >= 16 && kind == "logical";
         findings.push(match text(&row, 1) {
+            // The agent knows which of them are copies, and reports the stranded ones.
+            _ if moves && state.in_recovery => {
+                Finding::good("slots", format!("the logical slot {name} holds back {size} of WAL"))
+            }
+            "t" if moves => {
+                Finding::good("slots", format!("the logical slot {name} moves with a failover"))
+            }
             "t" => Finding::new(
                 "slots",
                 Verdict::Note,

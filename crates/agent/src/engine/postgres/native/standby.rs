@@ -13,6 +13,7 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::engine::native::NativeParts;
 use crate::engine::native::request::{Upstream, refused};
 use crate::engine::postgres::former_settings as settings;
+use crate::engine::postgres::replica::slots::sync::drop_copies;
 use crate::engine::postgres::replica::standby::DETACHED;
 use crate::engine::postgres::replica::takeover::STAYS_SYNCHRONOUS;
 use crate::engine::postgres::server::Server;
@@ -148,6 +149,7 @@ async fn switch(
         server.store(|stored| stored.replaced = replaced)?;
         return Err(error);
     }
+    drop_copies(server, session).await?;
     let slot = match slot.as_str() {
         "" => "without a slot, so wal_keep_size decides how far it may fall behind".to_owned(),
         slot => format!("with the slot {slot}"),

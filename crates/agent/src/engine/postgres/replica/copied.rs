@@ -2,9 +2,8 @@
 
 use std::time::Duration;
 
-use plimsoll_postgres::session::Session;
 use plimsoll_postgres::timeline::Timeline;
-use plimsoll_postgres::{Error, Kind};
+use plimsoll_postgres::{Error, Kind, blocking};
 use tokio::time::{Instant, sleep};
 
 use crate::engine::postgres::server::Server;
@@ -20,8 +19,7 @@ pub(super) async fn logged(parts: &ReplicaParts) -> Result<Timeline, Error> {
         parts.log.visible().wait_for(Option::is_some).await.ok().and_then(|visible| *visible);
     let visible = visible.ok_or_else(|| Error::new(Kind::Server, "the log has stopped"))?;
     let log = parts.log.reader().clone();
-    let read = tokio::task::spawn_blocking(move || Timeline::at(&log, visible)).await;
-    read.map_err(|error| Error::new(Kind::Server, error.to_string()))?
+    blocking(move || Timeline::at(&log, visible)).await
 }
 
 /// Waits until `timeline` is committed up to `end`. `false`: a failover has removed some of that.
@@ -44,8 +42,7 @@ pub(super) async fn becomes_committed(
         }
         if flushed.is_none_or(|at| at.elapsed() > FLUSH_EVERY) {
             let flush = async {
-                let source = server.of_member(&parts.link.controls(), None)?;
-                Session::connect_to(&source, &server.config().database).await?.wal_end(true).await
+                server.connect_to_source(&parts.link.controls()).await?.wal_end(true).await
             };
             if let Err(error) = Box::pin(flush).await {
                 tracing::debug!(%error, "cannot have the source flush its WAL");

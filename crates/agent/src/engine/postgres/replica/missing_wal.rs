@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use plimsoll_postgres::session::Session;
 use plimsoll_postgres::standby::segment;
-use plimsoll_postgres::{Error, Kind};
+use plimsoll_postgres::{Error, Kind, blocking};
 use tokio::time::{Instant, timeout};
 
 use super::copied::logged;
@@ -50,9 +50,7 @@ pub(super) async fn for_rewind(
         }
         Ok(restored)
     };
-    tokio::task::spawn_blocking(restore)
-        .await
-        .map_err(|error| Error::new(Kind::Program, error.to_string()))?
+    blocking(restore).await
 }
 
 /// Feeds a standby from the user's WAL archive, where the log has a gap or begins too late.

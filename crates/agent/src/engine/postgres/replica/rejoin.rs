@@ -8,12 +8,12 @@ use plimsoll_postgres::directory::copy::Rewound;
 use plimsoll_postgres::facts::State;
 use plimsoll_postgres::session::Session;
 use plimsoll_postgres::timeline::{System, Timeline};
-use plimsoll_postgres::{Error, Kind, NAME};
+use plimsoll_postgres::{Error, Kind};
 use plimsoll_replication::report::MemberRole;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::copied::{becomes_committed, logged};
-use super::{backlog, missing_wal};
+use super::{backlog, missing_wal, slots};
 use crate::engine::postgres::discarded;
 use crate::engine::postgres::server::Server;
 use crate::engine::postgres::stored::{Step, Tail, Wrote};
@@ -129,10 +129,7 @@ impl Rejoin {
             sleep(CLOSED_POLL).await;
             return Ok(());
         }
-        let names = server.directory.configured("synchronous_standby_names").await;
-        let level = server.directory.configured("synchronous_commit").await;
-        let waits =
-            names.as_deref() == Some(NAME) && !matches!(level.as_deref(), Some("off" | "local"));
+        let waits = server.directory.commits_would_wait().await;
         if server.tail() == Some(Tail::Unacknowledged) && !waits {
             server.set_tail(Tail::Unprotected)?;
         }
@@ -189,6 +186,7 @@ impl Rejoin {
                 Some(Step::Rewinding) => Box::pin(self.rewound()).await?,
                 Some(Step::Starting) => {
                     self.phase("starting the server");
+                    slots::import::before_start(&self.parts, &self.server).await;
                     self.server.start_as_standby().await?;
                 }
                 Some(Step::Copying { .. }) => {
@@ -216,7 +214,7 @@ impl Rejoin {
                 Verdict::Follows => {
                     // Its data has nothing beyond the fork, and with the history it replays nothing beyond it.
                     server.directory.write_history(&log)?;
-                    server.store(|stored| stored.wrote = None)?;
+                    server.set_following(None)?;
                     break;
                 }
                 Verdict::SameNumber => break,
@@ -290,7 +288,7 @@ impl Rejoin {
                 }
                 server.directory.write_history(&logged(&self.parts).await?)?;
                 tracing::info!("the server is rewound");
-                server.store(|stored| (stored.wrote, stored.step) = (None, Some(Step::Starting)))
+                server.set_following(Some(Step::Starting))
             }
             Rewound::Refused(why) => {
                 tracing::info!(why, "pg_rewind has changed nothing");

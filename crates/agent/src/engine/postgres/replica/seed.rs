@@ -120,9 +120,7 @@ impl Seed<'_> {
             }
             self.may_overwrite().await?;
             if !matches!(self.server.step(), Some(Step::Copying { .. })) {
-                directory
-                    .check_room(&donor.tablespaces, donor.facts.system.major)
-                    .map_err(coded)?;
+                Box::pin(self.check_host(&donor, is_member)).await.map_err(coded)?;
             }
             requests.start(self.request).map_err(unwritable)?;
         }
@@ -168,6 +166,15 @@ impl Seed<'_> {
         let tablespaces = session.rows(sql).await?.iter().map(|row| text(row, 0).into()).collect();
         let has_free_slot = session.holds(FREE_SLOT).await?;
         Ok(Donor { server: donor, facts, timeline, tablespaces, has_free_slot })
+    }
+
+    async fn check_host(&self, donor: &Donor, is_member: bool) -> Result<(), Error> {
+        let (directory, major) = (&self.server.directory, donor.facts.system.major);
+        directory.check_room(&donor.tablespaces, major)?;
+        let session = Session::connect_to(&donor.server, &self.server.config().database).await?;
+        directory.check_disk_space(&session).await?;
+        // A member keeps its own settings.
+        if is_member { Ok(()) } else { directory.check_named_files(&session, major).await }
     }
 
     async fn may_overwrite(&self) -> Result<(), Coded> {

@@ -17,8 +17,8 @@ use super::backlog;
 use super::copied::logged;
 use super::missing_wal::FromArchive;
 use super::rejoin::Rejoin;
-use super::seed;
 use super::takeover::{Stays, drop_native_slot, take_over};
+use super::{seed, slots};
 use crate::engine::postgres::crashed::Restarter;
 use crate::engine::postgres::server::Server;
 use crate::engine::postgres::stored::Tail;
@@ -46,6 +46,7 @@ pub(crate) async fn run(
     // They end with this role's thread.
     tokio::spawn(drop_native_slot(parts.clone(), server.clone()));
     tokio::spawn(report_applied(parts.clone(), server.clone()));
+    tokio::spawn(slots::sync::run(parts.clone(), server.clone()));
     let requests = &parts.seed_requests;
     let role = async {
         loop {
@@ -163,7 +164,7 @@ impl Watcher {
             return Box::pin(self.rejoin.closed()).await;
         };
         let (mut read, mut log, mut paused) = (None::<Instant>, None, false);
-        loop {
+        while server.step().is_none() {
             let asked = Instant::now();
             let state = State::read(&session).await?;
             parts.measured.answered(asked.elapsed());
@@ -190,7 +191,8 @@ impl Watcher {
                 let unfit = checks::fit(&facts)
                     .err()
                     .map(|error| Coded::new(Code::NOT_A_SOURCE, error.text));
-                parts.shared.change(|state| state.unfit = unfit);
+                let delayed = facts.number("recovery_min_apply_delay") > 0;
+                parts.shared.change(|state| (state.unfit, state.delayed) = (unfit, delayed));
                 if paused {
                     checks::limits(&facts, &server.directory.control().await?)?;
                 }
@@ -206,6 +208,7 @@ impl Watcher {
                 sleep(Duration::from_millis(1)).await;
             }
         }
+        Ok(())
     }
 
     /// Looks at a server in recovery. Returns whether it is to be stopped for a rewind.

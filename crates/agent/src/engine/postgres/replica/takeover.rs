@@ -71,8 +71,7 @@ pub(super) async fn take_over(
 /// Whether the source's COMMITs or its logical replication would hang if this standby left.
 async fn is_needed_by_source(parts: &ReplicaParts, server: &Server, own: &Facts) -> Option<Stays> {
     let read = async {
-        let source = server.of_member(&parts.link.controls(), None)?;
-        let session = Session::connect_to(&source, &server.config().database).await?;
+        let session = server.connect_to_source(&parts.link.controls()).await?;
         Ok::<_, Error>((Facts::read(&session).await?, State::read(&session).await?))
     };
     match read.await {

@@ -15,6 +15,8 @@ use tokio::time::{sleep, timeout};
 
 use super::protection::Protection;
 use super::recover::refuse_token_reads;
+use crate::engine::postgres::server::Server;
+use crate::engine::postgres::stored::Tail;
 use crate::state::Mode;
 
 const POLL: Duration = Duration::from_millis(250);
@@ -34,11 +36,14 @@ pub(super) async fn close_when_cut_off(protection: Protection) {
     let mut polls = 0;
     loop {
         sleep(POLL).await;
+        let paused = parts.link.controls().paused;
+        if let Err(error) = server.store(|stored| stored.paused = paused) {
+            tracing::debug!(%error, "cannot record the pause");
+        }
         let commits = parts.shared.let_go().is_fresh();
         let is_cut_off = !commits && !parts.link.is_registered();
-        let may_be_replaced = protection.mode() == Mode::Protect
-            && !parts.shared.server_may_be_ahead()
-            && !parts.link.controls().paused;
+        let may_be_replaced =
+            protection.mode() == Mode::Protect && !parts.shared.server_may_be_ahead() && !paused;
         polls = if is_cut_off && may_be_replaced && parts.shared.now().writable {
             polls + 1
         } else {
@@ -52,22 +57,34 @@ pub(super) async fn close_when_cut_off(protection: Protection) {
         if timeout(4 * POLL, protection.is_still_source()).await == Ok(true) {
             continue;
         }
-        let close = async {
-            let session = Session::connect(server.config()).await?;
-            if is_waiting_primary(&State::read(&session).await?) {
-                tracing::warn!(code = %Code::PRIMARY_CLOSED, "no quorum and no coordinator is reachable; closing the primary");
-                server.directory.set_standby_signal(true)?;
-                session.close_primary().await?;
-                if parts.shared.now().serving {
-                    refuse_token_reads(&parts.shared);
-                }
-            }
-            Ok::<_, Error>(())
-        };
-        if let Err(error) = Box::pin(close).await {
-            tracing::info!(%error, "cannot close the primary");
+        if Box::pin(close_own(server)).await && parts.shared.now().serving {
+            refuse_token_reads(&parts.shared);
         }
     }
+}
+
+/// The same for an agent that has not reached a coordinator since its start. Runs until it is dropped.
+pub(crate) async fn close_without_role(server: Server) {
+    loop {
+        sleep(2 * CUT_OFF_POLLS * POLL).await;
+        if server.tail() == Some(Tail::Unacknowledged) && !server.stored.borrow().paused {
+            Box::pin(close_own(&server)).await;
+        }
+    }
+}
+
+/// Returns whether the server was a primary whose COMMITs wait, and is closed now.
+async fn close_own(server: &Server) -> bool {
+    let close = async {
+        let session = Session::connect(server.config()).await?;
+        if !is_waiting_primary(&State::read(&session).await?) {
+            return Ok::<_, Error>(false);
+        }
+        tracing::warn!(code = %Code::PRIMARY_CLOSED, "no quorum and no coordinator is reachable; closing the primary");
+        server.directory.set_standby_signal(true)?;
+        session.close_primary().await.map(|()| true)
+    };
+    close.await.inspect_err(|error| tracing::info!(%error, "cannot close the primary")) == Ok(true)
 }
 
 /// Closes the server of `member` if it is a primary. Looks once, and then for as long as its agent is away.

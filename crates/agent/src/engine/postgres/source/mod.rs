@@ -2,9 +2,10 @@
 //!
 //! `primary` implements the source interface, with `promote` or `without_login`, `protection`, `switchover` and the
 //! slots' `upkeep`. `recover` goes on after a crashed backend, `fence` closes a primary that must take no writes, and
-//! `subscriptions` makes those wait for the quorum.
+//! `subscriptions` and `decoding` make logical replication wait for the quorum.
 
-mod fence;
+mod decoding;
+pub(crate) mod fence;
 pub(crate) mod primary;
 mod promote;
 mod protection;

@@ -23,7 +23,7 @@ use wal::{BinlogPosition, Body, EpochStart, Lsn};
 use super::promote::{admit, feed, promote, report_progress};
 use super::protection::Protection;
 use super::recover::Postmaster;
-use super::{fence, subscriptions, switchover, upkeep, without_login};
+use super::{decoding, fence, subscriptions, switchover, upkeep, without_login};
 use crate::engine::postgres::crashed::Restarter;
 use crate::engine::postgres::server::Server;
 use crate::engine::postgres::stored::{Step, Wrote};
@@ -55,6 +55,7 @@ pub(crate) async fn run(
     tokio::spawn(upkeep::collect_feedback(parts.clone(), oldest));
     tokio::spawn(async move { gone::watch(&shared, || check_port(&shared, &server)).await });
     tokio::spawn(subscriptions::protect(protection.clone()));
+    tokio::spawn(decoding::protect(protection.clone()));
     tokio::spawn(fence::close_when_cut_off(protection.clone()));
     let closer = protection.clone();
     tokio::spawn(upkeep::for_other_servers(parts.clone(), move |member| {

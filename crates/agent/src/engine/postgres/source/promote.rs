@@ -9,6 +9,7 @@ use plimsoll_postgres::session::{CONFLICT, Session};
 use plimsoll_postgres::{Error, Kind};
 use tokio::time::{Instant, sleep, timeout};
 
+use super::decoding;
 use super::protection::Protection;
 use crate::engine::postgres::former_settings;
 use crate::engine::postgres::server::Server;
@@ -161,5 +162,9 @@ pub(super) async fn promote(
     // The promotion has removed it.
     server.directory.set_standby_signal(
         protection.mode() == Mode::Protect && !protection.parts.shared.is_asynchronous(),
-    )
+    )?;
+    if let Err(error) = Box::pin(decoding::after_promotion(protection, session)).await {
+        tracing::info!(%error, "cannot prepare the logical slots");
+    }
+    Ok(())
 }

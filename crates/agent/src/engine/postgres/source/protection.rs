@@ -99,17 +99,26 @@ impl Protection {
         Ok(())
     }
 
+    /// Whether an operator has set the server back during a pause. It then counts as unprotected, because an automatic
+    /// failover or rewind would undo that.
+    fn is_restored(&self, state: &State) -> bool {
+        let alarm = || self.parts.shared.now().alarms.get(&Topic::Source).map(|alarm| alarm.code);
+        self.parts.link.controls().paused
+            && (state.in_recovery && self.server.directory.is_being_restored()
+                || alarm() == Some(Code::WAL_DIVERGED))
+    }
+
     /// Records what the server does now, and ends its protection in observe mode.
     async fn follow(&self, session: &Session) -> Result<State, Error> {
         let (shared, _switching) = (&self.parts.shared, self.parts.custody.switches().await);
         let state = State::read(session).await?;
         shared.change(|now| now.release_mark.clone_from(&state.release_mark));
-        let mode = self.mode();
+        let (mode, is_restored) = (self.mode(), self.is_restored(&state));
         shared.change(|now| {
             let was_bypassed = std::mem::replace(&mut now.bypassed, state.is_bypassed());
             now.writable = !state.in_recovery;
             now.passive_stream = mode != Mode::Protect && state.has_wildcard();
-            if mode == Mode::Observe || !state.names_agent() || was_bypassed {
+            if mode == Mode::Observe || !state.names_agent() || was_bypassed || is_restored {
                 now.commits = Some(Commits::Asynchronous);
             }
         });

@@ -2,7 +2,6 @@
 //!
 //! By default they commit with `synchronous_commit = off`, and confirm changes to the publisher that a failover would remove.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use plimsoll_postgres::Error;
@@ -31,15 +30,17 @@ pub(super) async fn protect(protection: Protection) {
                 .wait_for(|now| now.serving && !now.shield.reasons.is_empty())
                 .await,
         );
-        let Err(error) = Box::pin(in_one_session(&protection)).await;
-        tracing::debug!(%error, "cannot check the subscriptions");
+        if let Err(error) = Box::pin(in_one_session(&protection)).await {
+            tracing::debug!(%error, "cannot check the subscriptions");
+        }
         sleep(POLL).await;
     }
 }
 
-async fn in_one_session(protection: &Protection) -> Result<Infallible, Error> {
+/// Returns `Ok` when the source is protected again.
+async fn in_one_session(protection: &Protection) -> Result<(), Error> {
     let session = Session::connect(protection.server.config()).await?;
-    loop {
+    while !protection.parts.shared.now().shield.reasons.is_empty() {
         let mut pause = POLL;
         if protection.mode() == Mode::Protect && protection.parts.shared.now().serving {
             for row in session.rows(WITH_DEFAULT).await? {
@@ -59,6 +60,7 @@ async fn in_one_session(protection: &Protection) -> Result<Infallible, Error> {
         }
         sleep(pause).await;
     }
+    Ok(())
 }
 
 async fn alter(protection: &Protection, database: &str, quoted_name: &str) -> Result<(), Error> {

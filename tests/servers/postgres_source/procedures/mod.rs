@@ -1,0 +1,7 @@
+//! Runs the commands of the pages `docs/operate/postgresql-*.md`.
+
+mod operator;
+mod patroni;
+mod pgbackrest;
+mod pitr;
+mod upgrade;

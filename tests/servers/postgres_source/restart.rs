@@ -1,0 +1,101 @@
+//! Status shows what differs and what is pending, and `plimsoll restart` applies it in an order that works.
+
+use std::fs;
+
+use serde_json::Value;
+
+use crate::support::operator::{self, SOON, order};
+use crate::support::postgres_source::{Cluster, on_postgres};
+use crate::support::{Context, Result, ensure, http, wait};
+
+on_postgres!(limits_are_raised_and_lowered, a_lagging_or_delayed_standby_is_not_offered);
+
+const STARTED: &str = "SELECT pg_postmaster_start_time()";
+
+async fn limits_are_raised_and_lowered() -> Result<()> {
+    let cluster = Cluster::start_with_witness(&["--promote", "auto"]).await?;
+    cluster.rows("s1", "CREATE UNLOGGED TABLE cache AS SELECT 7").await?;
+    cluster.protected("").await?;
+    let said = order(&cluster, &["restart", "--pending"]).await?;
+    ensure!(said.contains("no restart is pending"), "{said}");
+    differences_are_shown_and_nothing_unsafe_is_restarted(&cluster).await?;
+    for (connections, expected) in [("150", "s2, s1"), ("60", "s1, s2")] {
+        for server in ["s1", "s2"] {
+            cluster
+                .rows(server, &format!("ALTER SYSTEM SET max_connections = {connections}"))
+                .await?;
+        }
+        let said = order(&cluster, &["restart", "--pending"]).await?;
+        ensure!(said.contains(&format!("order: {expected}\n")), "{said}");
+        ensure!(!said.contains("still pending"), "{said}");
+        for server in ["s1", "s2"] {
+            ensure!(cluster.rows(server, "SHOW max_connections").await? == [connections]);
+        }
+        ensure!(cluster.protected("").await? == "s1", "there was a failover");
+        operator::promotable(&cluster, "s2").await?;
+    }
+    ensure!(cluster.rows("s1", "TABLE cache").await? == ["7"], "the unlogged table was emptied");
+    let is_over =
+        |now: &Value| now["paused"] == false && !now.to_string().contains("max_connections");
+    operator::status(&cluster, "nothing is paused or pending", is_over).await?;
+    cluster.end().await
+}
+
+async fn differences_are_shown_and_nothing_unsafe_is_restarted(cluster: &Cluster) -> Result<()> {
+    let (hba, before) =
+        (cluster.data("s1")?.join("pg_hba.conf"), cluster.rows("s2", STARTED).await?);
+    let rules = fs::read_to_string(&hba)?;
+    fs::write(&hba, format!("{rules}host all reports 10.1.0.0/16 scram-sha-256\n"))?;
+    cluster.set("s1", "work_mem", "9MB").await?;
+    cluster.set("s1", "archive_cleanup_command", "true PASSWORD=secret").await?;
+    cluster.rows("s1", "ALTER SYSTEM SET max_connections = 150").await?;
+    wait::until("status shows the differences", SOON, async || {
+        let status = order(cluster, &["status"]).await?;
+        for words in [
+            "s2 in work_mem: '4MB', but '9MB' at the source",
+            "s2 in archive_cleanup_command",
+            "lacks the source's rule 'host all reports 10.1.0.0",
+            "pending at s1 for max_connections",
+        ] {
+            ensure!(status.contains(words) && !status.contains("secret"), "{status}");
+        }
+        Ok(())
+    })
+    .await?;
+    refused(cluster, "max_connections would be 150 at the primary").await?;
+    fs::write(&hba, format!("{rules}nonsense\n"))?;
+    refused(cluster, "would not start again: pg_hba.conf").await?;
+    fs::write(&hba, rules)?;
+    ensure!(cluster.rows("s2", STARTED).await? == before, "the standby was restarted");
+    Ok(())
+}
+
+async fn refused(cluster: &Cluster, words: &str) -> Result<()> {
+    let error = order(cluster, &["restart"]).await.err().context("it has restarted")?.to_string();
+    ensure!(error.contains(words), "{error}");
+    Ok(())
+}
+
+async fn a_lagging_or_delayed_standby_is_not_offered() -> Result<()> {
+    let cluster = Cluster::start_with_witness(&[]).await?;
+    let agent = cluster.server("s2")?.agent.http;
+    let answers = async |query: &str, code: u16| {
+        wait::until(&format!("{query} gives {code}"), SOON, async || {
+            let answer = http::get(&agent, &format!("/v1/role?is=replica{query}")).await?;
+            ensure!(answer.0 == code, "{answer:?}");
+            Ok(())
+        })
+        .await
+    };
+    answers("&max_lag=2s", 200).await?;
+    answers("&max_lag=soon", 400).await?;
+    cluster.rows("s2", "SELECT pg_wal_replay_pause()").await?;
+    cluster.rows("s1", "CREATE TABLE orders ()").await?;
+    answers("&max_lag=2s", 503).await?;
+    answers("&max_lag=1h", 200).await?;
+    cluster.rows("s2", "SELECT pg_wal_replay_resume()").await?;
+    answers("&max_lag=2s", 200).await?;
+    cluster.set("s2", "recovery_min_apply_delay", "1h").await?;
+    answers("", 503).await?;
+    cluster.end().await
+}
