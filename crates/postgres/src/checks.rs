@@ -11,6 +11,15 @@ use super::facts::{Facts, State};
 use crate::login::OLDEST;
 use crate::slots::{AWAITED_SLOTS, awaited_by_user};
 
+/// The settings that end a standby's recovery.
+pub const RECOVERY_TARGETS: [&str; 5] = [
+    "recovery_target",
+    "recovery_target_lsn",
+    "recovery_target_name",
+    "recovery_target_time",
+    "recovery_target_xid",
+];
+
 /// The settings that the agent writes with ALTER SYSTEM.
 pub const MANAGED: [&str; 6] = [
     "synchronous_standby_names",
@@ -77,13 +86,7 @@ pub fn problems(facts: &Facts) -> Vec<Problem> {
             "remove it there, and restart",
         ));
     }
-    for name in [
-        "recovery_target",
-        "recovery_target_lsn",
-        "recovery_target_name",
-        "recovery_target_time",
-        "recovery_target_xid",
-    ] {
+    for name in RECOVERY_TARGETS {
         refusals.push((
             !is(name, ""),
             name,

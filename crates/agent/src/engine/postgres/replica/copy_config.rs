@@ -3,6 +3,7 @@
 use plimsoll_node::cluster::reachable;
 use plimsoll_node::config::{ServerConfig, TlsMode};
 use plimsoll_postgres::Error;
+use plimsoll_postgres::checks::RECOVERY_TARGETS;
 use plimsoll_postgres::directory::DataDirectory;
 use plimsoll_postgres::directory::control::LIMITS;
 use plimsoll_postgres::facts::Facts;
@@ -40,6 +41,13 @@ pub(super) async fn adapt(
         }
     } else if !directory.path().join("postgresql.conf").exists() {
         Box::pin(fetch_files(directory, donor)).await?;
+    }
+    // A restore leaves them behind. The copy would stop there, or promote itself.
+    let targets = RECOVERY_TARGETS.map(|name| (name, ""));
+    for (name, unset) in targets.into_iter().chain([("recovery_target_timeline", "latest")]) {
+        if directory.configured(name).await.is_some_and(|value| value != unset) {
+            settings.push((name, unset.to_owned()));
+        }
     }
     if !(own.has_config || own.is_member && is_elsewhere) {
         let listen = match facts.get("listen_addresses") {
