@@ -87,7 +87,8 @@ diverge() {
 
 give_up_restore() {
     systemctl stop "$UNIT"
-    plimsoll switchover --to db2
+    # The coordinator refuses until it has heard of the stop.
+    for _ in {1..50}; do plimsoll switchover --to db2 && break; sleep 0.2; done
     plimsoll member rebuild db1 --yes
 }
 

@@ -87,10 +87,9 @@ async fn close_own(server: &Server) -> bool {
     close.await.inspect_err(|error| tracing::info!(%error, "cannot close the primary")) == Ok(true)
 }
 
-/// Closes the server of `member` if it is a primary. Looks once, and then for as long as its agent is away.
+/// Closes the server of `member` if it is a primary. Looks once during the promotion, and then for as long as its agent is away.
 pub(super) async fn close_other(protection: Protection, member: MemberName) {
     let mut state = protection.parts.shared.watch();
-    drop(state.wait_for(|now| now.serving).await);
     loop {
         let Err(error) = Box::pin(watch(&protection, &member)).await;
         tracing::debug!(%member, %error, "not watching the member's server");
