@@ -140,7 +140,7 @@ groups:
         for: 5m
         labels: { severity: ticket }
         annotations:
-          summary: "The standby at {{ $labels.instance }} lacks a logical slot, or has an unused slot that keeps WAL"
+          summary: "A replication slot at {{ $labels.instance }} is missing, is unused and keeps WAL, or has a consumer that is past a failover"
           action: "Run plimsoll status for the slot, and see plimsoll explain PLM581"
 
       - alert: PlimsollReplicaBlocked

@@ -37,8 +37,8 @@ use self::terminal::{escape, output};
 use crate::explain::{Code, Coded};
 use crate::playground;
 
-/// Quorum-durable commits, automatic failover and read-your-writes for unmodified MySQL and
-/// MariaDB.
+/// Quorum-durable commits, automatic failover and read-your-writes for unmodified MySQL,
+/// MariaDB and PostgreSQL.
 #[derive(Debug, Parser)]
 #[command(name = "plimsoll", version, subcommand_required = true, after_long_help = help::closing_sections())]
 pub struct Cli {

@@ -22,8 +22,6 @@ use super::timeline::Timeline;
 /// Each status asks for an answer.
 const STATUS_EVERY: Duration = Duration::from_secs(1);
 const SILENCE: Duration = Duration::from_secs(5);
-/// A server that shuts down waits for our report. Without a quorum, it is let go after this time.
-const SHUTDOWN: Duration = Duration::from_secs(5);
 /// Messages that have arrived are joined into pieces of about this size.
 const PIECE_BYTES: usize = 96 << 10;
 
@@ -215,8 +213,6 @@ pub struct Capture {
     /// What ended the stream after the last piece.
     ended: Option<Error>,
     heard: Instant,
-    /// When the server began to ask for a status, and when it last did.
-    asked: Option<(Instant, Instant)>,
 }
 
 impl Capture {
@@ -255,7 +251,6 @@ impl Capture {
             position: end.position(),
             ended: None,
             heard: Instant::now(),
-            asked: None,
         };
         // No acknowledgement may reach a server whose WAL is not the log's.
         while capture.scanner.position() < capture.from.lsn {
@@ -365,7 +360,6 @@ impl Capture {
                         return Ok(Some((bytes, sent_micros)));
                     }
                 }
-                Streamed::Keepalive { reply: true, .. } => self.asked_for_status()?,
                 _ => {}
             }
         }
@@ -387,22 +381,6 @@ impl Capture {
             || whole && self.from.page_crc.is_some_and(|crc| crc != self.scanner.page_crc())
         {
             return Err(self.from.lost("its WAL differs there"));
-        }
-        Ok(())
-    }
-
-    fn asked_for_status(&mut self) -> Result<(), Error> {
-        let now = Instant::now();
-        let since = self
-            .asked
-            .filter(|(_, last)| now - *last < 3 * STATUS_EVERY)
-            .map_or(now, |(since, _)| since);
-        self.asked = Some((since, now));
-        if now - since > SHUTDOWN {
-            return Err(Error::new(
-                Kind::Down,
-                "the server is shutting down, and the quorum lacks its last WAL",
-            ));
         }
         Ok(())
     }

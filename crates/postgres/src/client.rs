@@ -72,6 +72,14 @@ impl Reader {
     }
 }
 
+/// Returns whether the server agrees.
+async fn request_tls(stream: &mut TcpStream) -> std::io::Result<bool> {
+    let mut request = BytesMut::new();
+    frontend::ssl_request(&mut request);
+    stream.write_all(&request).await?;
+    Ok(stream.read_u8().await? == b'S')
+}
+
 /// A connection in replication mode, before it streams.
 pub struct Client {
     reader: Reader,
@@ -107,6 +115,15 @@ impl Client {
         within(ANSWER, login).await.map_err(|error| error.during(action))
     }
 
+    /// Whether the postmaster starts a process for a new connection in time. Unlike a login, that waits for no lock.
+    pub async fn is_answered(server: &ServerConfig) -> bool {
+        let ask = async {
+            let mut stream = TcpStream::connect((&*server.host, server.port)).await?;
+            Ok(request_tls(&mut stream).await?)
+        };
+        within(ANSWER, ask).await.is_ok()
+    }
+
     async fn open(server: &ServerConfig) -> Result<Client, Error> {
         let tls = server_tls::connector(&server.tls)
             .map_err(|error| Error::new(Kind::Unfit, causes(&error)))?;
@@ -116,10 +133,7 @@ impl Client {
             let (reader, writer) = stream.into_split();
             return Ok(Client { reader: Reader::new(reader), writer: Box::new(writer) });
         };
-        let mut request = BytesMut::new();
-        frontend::ssl_request(&mut request);
-        stream.write_all(&request).await?;
-        if stream.read_u8().await? != b'S' {
+        if !request_tls(&mut stream).await? {
             return Err(Error::new(Kind::Login, "the server does not offer TLS"));
         }
         let name = ServerName::try_from(server.host.clone())
@@ -139,7 +153,7 @@ impl Client {
     }
 
     async fn log_in(&mut self, server: &ServerConfig, mode: &[(&str, &str)]) -> Result<(), Error> {
-        // With a known timeout, a request for a status means that the server is shutting down.
+        // A user's timeout could be shorter than the interval of the agent's reports.
         let common =
             [("user", &*server.user), ("application_name", NAME), ("wal_sender_timeout", "60s")];
         let settings = [&common[..], mode].concat();

@@ -7,8 +7,11 @@ use crate::session::{Session, text};
 use crate::{Error, literal};
 
 /// Without those that belong to one host or one role. A free text can have a password, so it is not shown.
-const SETTINGS: &str = "SELECT name, current_setting(name), source IN ('configuration file','command line'), vartype='string' \
-    FROM pg_settings WHERE name !~ '^(port|listen_addresses|cluster_name|log_filename|syslog_ident|wal_log_hints|\
+/// This session overrides some, such as the timeouts. For those the value is as the files spell it.
+const SETTINGS: &str = "WITH files AS (SELECT DISTINCT ON (1) lower(name) lowered, setting written FROM pg_file_settings ORDER BY 1, seqno DESC) \
+    SELECT name, CASE WHEN source IN ('client','session') THEN coalesce(written, boot_val) ELSE current_setting(name) END, \
+      written IS NOT NULL OR source = 'command line', vartype='string' \
+    FROM pg_settings LEFT JOIN files ON lowered = lower(name) WHERE name !~ '^(port|listen_addresses|cluster_name|log_filename|syslog_ident|wal_log_hints|\
     synchronized_standby_slots|(unix_socket|recovery_target).*|.*(file|_directory|_dir))$'";
 
 #[derive(Debug, Clone, Default)]
@@ -83,6 +86,16 @@ impl Session {
             literal(agent)
         );
         self.column(&sql).await
+    }
+
+    /// Whether `pg_hba.conf`, as it is on disk, has a rule that can let `role` replicate over TCP. Addresses are not compared.
+    pub async fn may_have_replication_rule(&self, role: &str) -> Result<bool, Error> {
+        let sql = format!(
+            "SELECT EXISTS(SELECT FROM pg_hba_file_rules, unnest(user_name) name WHERE type LIKE 'host%' \
+             AND 'replication' = ANY(database) AND auth_method <> 'reject' AND (name IN ('all', {}) OR name ~ '^[+/]'))",
+            literal(role)
+        );
+        self.holds(&sql).await
     }
 
     /// The settings that a restart would change.

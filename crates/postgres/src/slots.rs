@@ -88,6 +88,11 @@ pub fn awaited_by_user(list: &str) -> Vec<&str> {
     list.split(',').map(str::trim).filter(|name| !["", SLOT].contains(name)).collect()
 }
 
+/// Whether a value of [`AWAITED_SLOTS`] has the agent's slot.
+pub fn awaits_agent(list: &str) -> bool {
+    list.split(',').any(|name| name.trim() == SLOT)
+}
+
 /// A server's slots, and what decides about them.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 pub struct Slots {
@@ -192,7 +197,7 @@ impl Session {
     /// Adds the agent's slot to [`AWAITED_SLOTS`], or removes it. Before version 17 it can only be off.
     pub async fn set_decoding_waits(&self, on: bool) -> Result<(), Error> {
         let list = self.value(&format!("SELECT current_setting('{AWAITED_SLOTS}', true)")).await?;
-        if list.split(',').any(|name| name.trim() == SLOT) == on {
+        if awaits_agent(&list) == on {
             return Ok(());
         }
         let mut names = awaited_by_user(&list);

@@ -15,6 +15,9 @@ use crate::coordinator::{MemberStatus, Status};
 use crate::explain::{Code, Coded};
 
 const POLL: Duration = Duration::from_millis(200);
+/// Alarms that waiting does not end. One from before the restart may be reported for [`SETTLES`].
+const FATAL: [Code; 2] = [Code::POSTGRES_PROGRAM, Code::POSTGRES_UNFIT];
+const SETTLES: Duration = Duration::from_secs(10);
 const ROUTE: &str = "/v1/restart";
 
 /// Restart the PostgreSQL servers one after another, to apply settings or a minor upgrade.
@@ -215,7 +218,8 @@ impl Restarter {
             }
             let alarms = now.map(|now| now.alarms).unwrap_or_default();
             if began.elapsed() > self.within
-                || alarms.iter().any(|alarm| alarm.code == Code::POSTGRES_PROGRAM)
+                || alarms.iter().any(|alarm| FATAL.contains(&alarm.code))
+                    && began.elapsed() > SETTLES
             {
                 let causes: String =
                     alarms.iter().map(|alarm| format!(": {}", alarm.text)).collect();

@@ -8,7 +8,7 @@ use crate::support::playground::send;
 use crate::support::postgres_source::{Cluster, on_postgres};
 use crate::support::{Context, Result, Signal, ensure, http, wait};
 
-on_postgres!(commits_go_on_and_status_is_true);
+on_postgres!(commits_go_on_and_status_is_true, a_primary_that_takes_no_connections_is_replaced);
 
 async fn commits_go_on_and_status_is_true() -> Result<()> {
     let cluster = Cluster::start_with_witness(&[]).await?;
@@ -64,4 +64,27 @@ async fn a_smart_shutdown_is_reported(cluster: &Cluster) -> Result<()> {
     let role = http::get(&cluster.server("s1")?.agent.http, "/v1/role").await?;
     ensure!(role.0 == 503, "{role:?}");
     Ok(writer.batch_execute("INSERT INTO orders DEFAULT VALUES").await?)
+}
+
+async fn a_primary_that_takes_no_connections_is_replaced() -> Result<()> {
+    let cluster = Cluster::start_with_witness(&["--promote", "auto"]).await?;
+    cluster.primary().await?.batch_execute("CREATE TABLE orders ()").await?;
+    write(&cluster).await?;
+    operator::promotable(&cluster, "s2").await?;
+    // Only the postmaster: the open sessions go on.
+    let postmaster = cluster.pid_of("s1")?;
+    send(postmaster, Signal::Stop)?;
+    let replaced = operator::protected(&cluster, "s1").await;
+    send(postmaster, Signal::Continue)?;
+    replaced?;
+    cluster.caught_up("s1").await?;
+    operator::promotable(&cluster, "s1").await?;
+
+    let hba = cluster.data("s2")?.join("pg_hba.conf");
+    fs::write(&hba, format!("host replication all all reject\n{}", fs::read_to_string(&hba)?))?;
+    cluster.set("s2", "work_mem", "5MB").await?;
+    cluster.rows("s2", "SELECT pg_terminate_backend(pid) FROM pg_stat_replication").await?;
+    cluster.protected("s2").await?;
+    cluster.primary().await?.batch_execute("INSERT INTO orders DEFAULT VALUES").await?;
+    cluster.end().await
 }

@@ -12,7 +12,8 @@ use crate::support::{Context, Result, Signal, ensure, http, wait};
 on_postgres!(
     crashes_are_recovered_in_place_on_18,
     blocked_replay_prevents_no_promotion,
-    a_rebuild_is_the_last_resort
+    a_rebuild_is_the_last_resort,
+    a_standby_takes_over_when_all_but_the_primary_have_restarted
 );
 
 const COUNT: &str = "SELECT count(*) FROM orders";
@@ -248,6 +249,12 @@ async fn a_rebuild_checks_its_own_host_first(
     refused("enlarge the disk").await?;
     fs::remove_file(sparse)?;
     operator::promotable(cluster, "s2").await?;
+    let locked = cluster.data("s2")?.join("certificates");
+    fs::create_dir_all(locked.join("old"))?;
+    fs::set_permissions(&locked, fs::Permissions::from_mode(0o555))?;
+    refused("certificates: move it away").await?;
+    fs::set_permissions(&locked, fs::Permissions::from_mode(0o777))?;
+    operator::promotable(cluster, "s2").await?;
     expect(&cluster.connect("s2").await?, COUNT, &["200006"]).await?;
 
     let libraries =
@@ -264,4 +271,17 @@ async fn a_rebuild_checks_its_own_host_first(
     refused("extension.so, which this host lacks").await?;
     ensure!(cluster.data("s2")?.join("base").exists(), "the data is deleted");
     Ok(())
+}
+
+async fn a_standby_takes_over_when_all_but_the_primary_have_restarted() -> Result<()> {
+    let cluster = Cluster::start_with_witness(&["--promote", "auto"]).await?;
+    cluster.rows("s1", &format!("CREATE TABLE orders (); {INSERT}")).await?;
+    cluster.protected("").await?;
+    let others = ["witness-1", "s2-agent", "s2"];
+    operator::stop(&cluster, &others, Signal::Kill).await?;
+    operator::stop(&cluster, &["s1-agent", "s1"], Signal::Kill).await?;
+    operator::start(&cluster, &others).await?;
+    operator::protected(&cluster, "s1").await?;
+    expect(&cluster.primary().await?, COUNT, &["1"]).await?;
+    cluster.end().await
 }

@@ -38,6 +38,15 @@ async fn limits_are_raised_and_lowered() -> Result<()> {
     let is_over =
         |now: &Value| now["paused"] == false && !now.to_string().contains("max_connections");
     operator::status(&cluster, "nothing is paused or pending", is_over).await?;
+
+    // No check finds this one.
+    cluster.rows("s1", "ALTER SYSTEM SET unix_socket_directories = '/missing'").await?;
+    let failed = order(&cluster, &["restart", "s1"]).await.err().context("it has restarted")?;
+    ensure!(failed.to_string().contains("FATAL:"), "{failed}");
+    cluster.protected("s1").await?;
+    let file = cluster.data("s1")?.join("postgresql.auto.conf");
+    fs::write(&file, fs::read_to_string(&file)?.replace("unix_socket_directories", "#"))?;
+    cluster.caught_up("s1").await?;
     cluster.end().await
 }
 
@@ -47,12 +56,14 @@ async fn differences_are_shown_and_nothing_unsafe_is_restarted(cluster: &Cluster
     let rules = fs::read_to_string(&hba)?;
     fs::write(&hba, format!("{rules}host all reports 10.1.0.0/16 scram-sha-256\n"))?;
     cluster.set("s1", "work_mem", "9MB").await?;
+    cluster.set("s1", "statement_timeout", "1h").await?;
     cluster.set("s1", "archive_cleanup_command", "true PASSWORD=secret").await?;
     cluster.rows("s1", "ALTER SYSTEM SET max_connections = 150").await?;
     wait::until("status shows the differences", SOON, async || {
         let status = order(cluster, &["status"]).await?;
         for words in [
             "s2 in work_mem: '4MB', but '9MB' at the source",
+            "s2 in statement_timeout: '0', but '1h' at the source",
             "s2 in archive_cleanup_command",
             "lacks the source's rule 'host all reports 10.1.0.0",
             "pending at s1 for max_connections",
@@ -64,8 +75,22 @@ async fn differences_are_shown_and_nothing_unsafe_is_restarted(cluster: &Cluster
     .await?;
     refused(cluster, "max_connections would be 150 at the primary").await?;
     fs::write(&hba, format!("{rules}nonsense\n"))?;
-    refused(cluster, "would not start again: pg_hba.conf").await?;
+    refused(cluster, "would not come back: pg_hba.conf").await?;
+    fs::write(&hba, "host all all all scram-sha-256\n")?;
+    refused(cluster, "no `host replication` rule").await?;
     fs::write(&hba, rules)?;
+    for (name, value) in [
+        ("wal_level", "minimal"),
+        ("max_replication_slots", "0"),
+        ("shared_preload_libraries", "missing"),
+        ("ssl", "on"),
+        ("listen_addresses", ""),
+        ("port", "1"),
+    ] {
+        cluster.rows("s1", &format!("ALTER SYSTEM SET {name} = '{value}'")).await?;
+        refused(cluster, name).await?;
+        cluster.rows("s1", &format!("ALTER SYSTEM RESET {name}")).await?;
+    }
     ensure!(cluster.rows("s2", STARTED).await? == before, "the standby was restarted");
     Ok(())
 }
@@ -82,7 +107,10 @@ async fn a_lagging_or_delayed_standby_is_not_offered() -> Result<()> {
     let answers = async |query: &str, code: u16| {
         wait::until(&format!("{query} gives {code}"), SOON, async || {
             let answer = http::get(&agent, &format!("/v1/role?is=replica{query}")).await?;
-            ensure!(answer.0 == code, "{answer:?}");
+            ensure!(
+                answer.0 == code && answer.1.contains("following,") == (code == 503),
+                "{answer:?}"
+            );
             Ok(())
         })
         .await

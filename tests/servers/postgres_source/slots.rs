@@ -103,6 +103,7 @@ async fn consumers_lose_nothing_and_get_nothing_that_is_removed_on_18() -> Resul
         "SELECT count(*) FROM pg_replication_slots WHERE NOT temporary AND confirmed_flush_lsn > '{confirmed}'"
     );
     cluster.shows("s1", &passed, &["2"]).await?;
+    ensure!(!cluster.words("s2-agent").contains("PLM581"), "an alarm after a switchover");
 
     cluster.protected("s1").await?;
     operator::promotable(&cluster, "s1").await?;
@@ -127,11 +128,22 @@ async fn consumers_lose_nothing_and_get_nothing_that_is_removed_on_18() -> Resul
     let text = Vec::from_iter(expected.iter().map(i32::to_string)).join(" ");
     subscriber.shows(IDS, &[&text]).await?;
     has_received(&file, &expected).await?;
+    if !can_hold_back {
+        operator::alarm(&cluster, "PLM581", "shop had read past the failover").await?;
+    }
 
     // pg_rewind removes the slots.
     operator::start(&cluster, &["s2-agent", "s2"]).await?;
     cluster.shows("s2", IDS, &["1 2 3 4 5"]).await?;
     cluster.shows("s2", SLOTS, &["feed", "shop"]).await?;
+
+    // A shutdown does not wait for consumers that wait for the quorum.
+    order(&cluster, &["pause"]).await?;
+    operator::stop(&cluster, &["witness-1", "s2-agent"], Signal::Kill).await?;
+    cluster.rows("s1", "SET synchronous_commit=local; CREATE TABLE later ()").await?;
+    operator::stop(&cluster, &["s1"], Signal::Terminate).await?;
+    operator::start(&cluster, &["witness-1", "s2-agent", "s1"]).await?;
+    cluster.protected("").await?;
 
     // Consumers do not wait for an agent that may stay away.
     operator::stop(&cluster, &["coordinator-1", "s1-agent"], Signal::Kill).await?;
@@ -143,6 +155,7 @@ async fn consumers_lose_nothing_and_get_nothing_that_is_removed_on_18() -> Resul
 
 async fn old_two_phase_and_dropped_slots_on_18() -> Result<()> {
     let cluster = start(&["--postgres-option", "max_prepared_transactions=2"]).await?;
+    the_template_releases_catalog_rows(&cluster).await?;
     a_database_with_a_slot_can_be_dropped(&cluster).await?;
 
     // This slot is far older than the rebuilt standby.
@@ -182,6 +195,16 @@ async fn old_two_phase_and_dropped_slots_on_18() -> Result<()> {
     cluster.end().await
 }
 
+async fn the_template_releases_catalog_rows(cluster: &Cluster) -> Result<()> {
+    let held =
+        "SELECT catalog_xmin::text::bigint FROM pg_replication_slots WHERE slot_name = 'plimsoll'";
+    cluster.shows("s1", &format!("SELECT ({held}) > 0"), &["t"]).await?;
+    let xid = cluster.rows("s1", "SELECT txid_current()").await?.concat();
+    // The server writes that record only every 15 s by itself.
+    let is_past = format!("SELECT ({held}) > {xid} FROM pg_log_standby_snapshot()");
+    cluster.shows("s1", &is_past, &["t"]).await
+}
+
 async fn a_database_with_a_slot_can_be_dropped(cluster: &Cluster) -> Result<()> {
     let name = r#"it's "other""#;
     cluster.rows("s1", r#"CREATE DATABASE "it's ""other""""#).await?;
@@ -206,6 +229,9 @@ async fn slots_that_stay_behind_are_named_and_dropped() -> Result<()> {
     operator::alarm(&cluster, "PLM581", "pg_drop_replication_slot('backup')").await?;
     cluster.rows("s2", "CREATE TABLE bulk AS SELECT generate_series(1, 300000)").await?;
     cluster.shows("s1", SLOTS, if moves { &["feed"] } else { &[] }).await?;
+    if moves {
+        operator::alarm(&cluster, "PLM581", "nobody reads the logical slot feed").await?;
+    }
     ensure!(cluster.rows("s2", SLOTS).await?.contains(&"own".to_owned()));
     cluster.end().await
 }

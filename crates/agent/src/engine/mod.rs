@@ -88,8 +88,13 @@ impl Engine {
                 tasks.spawn(postgres::probe::run(parts.health(), server.clone(), stop.clone()));
                 let reporting = postgres::discarded::report(parts.shared.clone(), server.clone());
                 tasks.spawn(stop.clone().run_until_cancelled_owned(reporting));
+                let unblocking = postgres::shutdown::unblock(parts.shared.clone(), server.clone());
+                tasks.spawn(stop.clone().run_until_cancelled_owned(Box::pin(unblocking)));
                 let own = server.config();
-                let logins = postgres::rehearsal::PostgresLogins { database: own.database.clone() };
+                let logins = postgres::rehearsal::PostgresLogins {
+                    database: own.database.clone(),
+                    shared: parts.shared.clone(),
+                };
                 let rehearsing = rehearsal::run(parts.health(), own.connection.clone(), logins);
                 tasks.spawn(stop.clone().run_until_cancelled_owned(Box::pin(rehearsing)));
                 let feed =

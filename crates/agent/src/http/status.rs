@@ -135,5 +135,10 @@ pub(super) async fn role(
         && !state.shuts_down
         && state.drains_until.is_none_or(|until| until < tokio::time::Instant::now());
     let status = if right && alive { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
-    (status, Json(json!({ "role": state.role, "state": state.phase }))).into_response()
+    let why = match is_stale {
+        true if state.delayed => ", with recovery_min_apply_delay",
+        true => ", but lags by more than max_lag",
+        false => "",
+    };
+    (status, Json(json!({ "role": state.role, "state": state.phase + why }))).into_response()
 }

@@ -134,6 +134,20 @@ impl DataDirectory {
         }
     }
 
+    /// Ends the agents' WAL senders, and with `logical` all whose process title shows no physical streaming.
+    pub fn terminate_senders(&self, logical: bool) {
+        let own = format!(" walsender {} ", self.config.connection.user);
+        for entry in fs::read_dir("/proc").into_iter().flatten().flatten() {
+            let Ok(pid) = entry.file_name().to_string_lossy().parse() else { continue };
+            let title = fs::read(entry.path().join("cmdline")).unwrap_or_default();
+            let title = String::from_utf8_lossy(&title);
+            let is_logical = title.contains(" walsender ") && !title.contains(" streaming ");
+            if title.contains(&own) || logical && is_logical {
+                self.terminate(pid);
+            }
+        }
+    }
+
     async fn hook(&self, name: &'static str, command: &str) -> Result<(), Error> {
         let environment = vec![("PGDATA", self.path().to_string_lossy().into_owned())];
         match plimsoll_node::hook::run(name, command.to_owned(), environment).await {

@@ -1,15 +1,19 @@
-//! Finds what this host lacks for a copy of another server, while its own data is still there.
+//! Finds what would make a copy, a rewind or a start fail, while the server still runs and has its data.
 
 use std::fs;
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
+
+use rustix::fs::{Access, access};
+use rustix::io::Errno;
 
 use super::{DataDirectory, failed};
 use crate::error::{Error, Kind, blocking};
 use crate::session::{Session, text};
 
-/// The server looks at every file.
-const SIZE_WITHIN: Duration = Duration::from_secs(600);
+/// For a statement that looks at every file.
+const ALL_FILES: Duration = Duration::from_secs(600);
 const SIZE: &str = "SELECT pg_tablespace_size('pg_default') + pg_tablespace_size('pg_global')";
 /// Each setting that names files, and whether ALTER SYSTEM has set it. The agent does not copy TLS settings from a
 /// file outside the data directory.
@@ -18,6 +22,36 @@ const FILES: &str = "SELECT name, setting, sourcefile LIKE '%postgresql.auto.con
       name = 'shared_preload_libraries' AND current_setting('dynamic_library_path') = '$libdir' \
       OR name ~ '^ssl_(cert|key|ca|crl)_file$' AND current_setting('ssl')::bool AND starts_with(sourcefile, data) \
         AND setting LIKE '/%' AND NOT starts_with(setting, data))";
+
+/// Opens what is not PostgreSQL's own in the data directory, down to a depth. Empty files are left out, as sockets are.
+fn read_foreign_files(depth: u8) -> String {
+    format!(
+        "WITH RECURSIVE found(path, depth) AS ( \
+           SELECT name, 1 FROM pg_ls_dir('.') name WHERE name !~ '^(base|global|pg_[a-z_]+|pgsql_tmp.*)$' \
+           UNION ALL SELECT path||'/'||name, depth + 1 FROM found, \
+             pg_ls_dir(CASE WHEN depth <= {depth} AND (pg_stat_file(path, true)).isdir THEN path END, true, false) name) \
+         SELECT count(pg_read_binary_file(path, 0, 0, true)) FROM found, pg_stat_file(path, true) \
+         WHERE depth <= {depth} AND NOT isdir AND size > 0"
+    )
+}
+
+impl Session {
+    /// Checks that the server can read the files in its data directory. `pg_basebackup` and `pg_rewind` fail at one
+    /// that it cannot, when they have already changed their target. Only the latter follows symbolic links, which
+    /// SQL does not show, so for a backup this stays at the top level.
+    pub async fn check_readable(&self, for_rewind: bool) -> Result<(), Error> {
+        let read = self.query(ALL_FILES, &read_foreign_files(if for_rewind { 4 } else { 1 })).await;
+        read.map(drop).map_err(|error| match error.kind {
+            Kind::Server if !self.is_closed() => {
+                let why = format!(
+                    "the source {error}. Move that out of its data directory, or give it to the server's system user"
+                );
+                Error::new(Kind::Unfit, why)
+            }
+            _ => error,
+        })
+    }
+}
 
 /// The first of the `libraries`, as `shared_preload_libraries` lists them, that is not in `directory`.
 fn missing_library<'a>(libraries: &'a str, directory: &Path) -> Option<&'a str> {
@@ -28,18 +62,32 @@ fn missing_library<'a>(libraries: &'a str, directory: &Path) -> Option<&'a str> 
     })
 }
 
-/// Without what symbolic links lead to.
-fn size_of_files(root: PathBuf) -> u64 {
+/// What deleting all below `root` would free. Fails at a directory that the agent cannot empty.
+fn deletable_bytes(root: PathBuf) -> Result<u64, Error> {
     let (mut bytes, mut directories) = (0, vec![root]);
     while let Some(directory) = directories.pop() {
-        for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
+        let entries = fs::read_dir(&directory).map(|entries| entries.flatten().collect::<Vec<_>>());
+        let is_denied = match &entries {
+            Ok(entries) => {
+                !entries.is_empty() && access(&directory, Access::WRITE_OK) == Err(Errno::ACCESS)
+            }
+            Err(error) => error.kind() == ErrorKind::PermissionDenied,
+        };
+        if is_denied {
+            let why = format!(
+                "the agent cannot empty {}: move it away, or give it to the server's system user",
+                directory.display()
+            );
+            return Err(Error::new(Kind::Unfit, why));
+        }
+        for entry in entries.unwrap_or_default() {
             match entry.metadata() {
                 Ok(found) if found.is_dir() => directories.push(entry.path()),
                 found => bytes += found.map_or(0, |found| found.len()),
             }
         }
     }
-    bytes
+    Ok(bytes)
 }
 
 /// On the file system of `path`.
@@ -49,15 +97,15 @@ pub(super) fn free_bytes(path: &Path) -> Result<u64, Error> {
 }
 
 impl DataDirectory {
-    /// Checks that the donor's data fits in place of this server's. An empty directory has nothing to lose, and may be
+    /// Checks that this server's data can be deleted, and that the donor's fits in its place. An empty directory has nothing to lose, and may be
     /// on a file system that compresses.
     pub async fn check_disk_space(&self, donor: &Session) -> Result<(), Error> {
         if self.is_empty()? {
             return Ok(());
         }
-        let size = donor.query(SIZE_WITHIN, SIZE).await?.pop().unwrap_or_default();
+        let size = donor.query(ALL_FILES, SIZE).await?.pop().unwrap_or_default();
         let (needed, path) = (text(&size, 0).parse::<u64>().unwrap_or(0), self.path().to_owned());
-        let room = blocking(move || Ok(free_bytes(&path)? + size_of_files(path))).await?;
+        let room = blocking(move || Ok(free_bytes(&path)? + deletable_bytes(path)?)).await?;
         if needed <= room {
             return Ok(());
         }
@@ -72,27 +120,49 @@ impl DataDirectory {
     }
 
     /// For a server that gets the donor's settings: checks that the libraries and TLS files which they name are here.
-    pub async fn check_named_files(&self, donor: &Session, major: u32) -> Result<(), Error> {
-        let has_own_file = self.has_config_elsewhere();
-        for row in
-            donor.rows(FILES).await?.iter().filter(|row| !has_own_file || text(row, 2) == "t")
-        {
-            let (name, value) = (text(row, 0), text(row, 1));
-            let missing = if name.starts_with("ssl") {
-                Some(value).filter(|path| Path::new(path).try_exists().is_ok_and(|exists| !exists))
-            } else {
-                // Not every package has this program.
-                let found = self.output("pg_config", Some(major), &["--pkglibdir".as_ref()]).await;
-                found.ok().and_then(|directory| missing_library(value, directory.trim().as_ref()))
-            };
-            if let Some(missing) = missing {
-                let why = format!(
-                    "the copy would not start: the source's {name} has {missing}, which this host lacks. Install it here"
-                );
-                return Err(Error::new(Kind::Unfit, why));
-            }
+    pub async fn check_donors_files(&self, donor: &Session, major: u32) -> Result<(), Error> {
+        let (rows, has_own_file) = (donor.rows(FILES).await?, self.has_config_elsewhere());
+        for row in rows.iter().filter(|row| !has_own_file || text(row, 2) == "t") {
+            let checked = self.check_setting(text(row, 0), text(row, 1), Some(major)).await;
+            checked.map_err(|error| error.during("use the source's settings"))?;
         }
         Ok(())
+    }
+
+    /// The same for the server's own settings, as far as they can be read.
+    pub async fn check_own_files(&self) -> Result<(), Error> {
+        let is = async |name, value| self.configured(name).await.as_deref() == Some(value);
+        let libraries =
+            is("dynamic_library_path", "$libdir").await.then_some("shared_preload_libraries");
+        let tls = is("ssl", "on").await.then_some(["ssl_cert_file", "ssl_key_file", "ssl_ca_file"]);
+        for name in libraries.into_iter().chain(tls.into_iter().flatten()) {
+            let value = self.configured(name).await.unwrap_or_default();
+            self.check_setting(name, &value, self.major()).await?;
+        }
+        Ok(())
+    }
+
+    async fn check_setting(
+        &self,
+        name: &str,
+        value: &str,
+        major: Option<u32>,
+    ) -> Result<(), Error> {
+        let missing = if value.is_empty() {
+            None
+        } else if name.starts_with("ssl") {
+            self.path().join(value).try_exists().is_ok_and(|exists| !exists).then_some(value)
+        } else {
+            // Not every package has this program.
+            let found = self.output("pg_config", major, &["--pkglibdir".as_ref()]).await;
+            found.ok().and_then(|directory| missing_library(value, directory.trim().as_ref()))
+        };
+        missing.map_or(Ok(()), |missing| {
+            let why = format!(
+                "{name} has {missing}, which this host lacks: install it, or change that setting"
+            );
+            Err(Error::new(Kind::Unfit, why))
+        })
     }
 }
 

@@ -4,4 +4,5 @@ mod operator;
 mod patroni;
 mod pgbackrest;
 mod pitr;
+mod stray_file;
 mod upgrade;

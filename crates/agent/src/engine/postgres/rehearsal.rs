@@ -3,12 +3,14 @@
 use std::collections::BTreeMap;
 
 use plimsoll_node::config::ServerConfig;
+use plimsoll_postgres::client::Client;
 use plimsoll_postgres::drift::Configuration;
 use plimsoll_postgres::session::{Session, text};
 use plimsoll_postgres::{Error, Kind};
 use plimsoll_replication::report::Drift;
 
 use crate::health::rehearsal::{Failure, Logins};
+use crate::state::Shared;
 
 /// The settings that change an application's results, or a failover's.
 #[rustfmt::skip]
@@ -22,11 +24,24 @@ const DIFFERENCES_MAX: usize = 20;
 
 pub(crate) struct PostgresLogins {
     pub database: String,
+    pub shared: Shared,
 }
 
 impl Logins for PostgresLogins {
     async fn own_settings(&self, own: &ServerConfig) -> Result<BTreeMap<String, String>, Failure> {
-        let session = Session::connect_to(own, &self.database).await.map_err(failure)?;
+        let session = Session::connect_to(own, &self.database).await;
+        // Open sessions outlive a postmaster that hangs, so nothing else shows it.
+        if session.as_ref().is_err_and(|error| error.kind == Kind::Timeout)
+            && !Client::is_answered(own).await
+        {
+            self.shared.suspect();
+        }
+        let session = session.map_err(failure)?;
+        match Client::connect(own).await {
+            Ok(client) => client.close().await,
+            Err(error) if error.kind == Kind::Login => return Err(failure(error)),
+            Err(_) => {}
+        }
         // `reset_val` is the value before this session's `SET`s.
         let sql = format!(
             "SELECT name, reset_val FROM pg_settings WHERE name IN ('{}') \

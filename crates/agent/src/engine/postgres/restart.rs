@@ -3,7 +3,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use plimsoll_postgres::checks::{self, Problem};
 use plimsoll_postgres::directory::control::LIMITS;
+use plimsoll_postgres::facts::Facts;
+use plimsoll_postgres::session::Session;
+use plimsoll_postgres::slots::Slots;
 use plimsoll_postgres::{Error, Kind};
 use plimsoll_replication::report::MemberRole;
 use schemars::JsonSchema;
@@ -38,25 +42,73 @@ pub struct Limit {
     pub needed: i64,
 }
 
-/// Fails if the server would not start with its configuration files.
+/// Fails if the server would not start with its configuration files, or its agent could not use it then.
 pub(crate) async fn outlook(server: &Server) -> Result<RestartOutlook, Error> {
     let ((session, facts), directory) = (server.connect().await?, &server.directory);
-    let unfit =
-        |why: String| Error::new(Kind::Unfit, format!("the server would not start again: {why}"));
-    if let Some(error) = session.hba_errors().await?.first() {
-        return Err(unfit(format!("pg_hba.conf, {error}")));
-    }
-    let mut limits = BTreeMap::new();
-    for ((name, _), needed) in LIMITS.into_iter().zip(directory.control().await?.limits) {
-        let running = facts.number(name);
-        let configured = directory.read_setting(name).await.map_err(|error| unfit(error.text))?;
-        limits.insert(
-            name.to_owned(),
-            Limit { running, configured: configured.parse().unwrap_or(running), needed },
-        );
-    }
+    let (pending, mut limits) = (session.pending_restart().await?, BTreeMap::new());
+    let checked = async {
+        for ((name, _), needed) in LIMITS.into_iter().zip(directory.control().await?.limits) {
+            let running = facts.number(name);
+            let configured = directory.read_setting(name).await?.parse().unwrap_or(running);
+            limits.insert(name.to_owned(), Limit { running, configured, needed });
+        }
+        directory.check_own_files().await?;
+        check_logins(server, &session).await?;
+        check_pending(server, &session, facts.clone(), &pending).await
+    };
+    Box::pin(checked).await.map_err(|error| {
+        Error::new(Kind::Unfit, format!("the server would not come back: {error}"))
+    })?;
     let started = session.value("SELECT pg_postmaster_start_time()").await?;
-    Ok(RestartOutlook { started, pending: session.pending_restart().await?, limits })
+    Ok(RestartOutlook { started, pending, limits })
+}
+
+fn refuse<T>(why: impl Into<String>) -> Result<T, Error> {
+    Err(Error::new(Kind::Unfit, why.into()))
+}
+
+async fn check_logins(server: &Server, session: &Session) -> Result<(), Error> {
+    if let Some(error) = session.hba_errors().await?.first() {
+        return refuse(format!("pg_hba.conf, {error}"));
+    }
+    let user = &server.config().connection.user;
+    if !session.may_have_replication_rule(user).await? {
+        return refuse(format!("pg_hba.conf has no `host replication` rule for the role {user}"));
+    }
+    Ok(())
+}
+
+async fn check_pending(
+    server: &Server,
+    session: &Session,
+    mut facts: Facts,
+    pending: &[String],
+) -> Result<(), Error> {
+    let slots = Slots::read(session).await?;
+    let logical = slots.all.iter().find(|slot| slot.plugin.is_some() && !slot.temporary);
+    for name in pending {
+        let value = server.directory.read_setting(name).await?;
+        match (name.as_str(), logical) {
+            ("port", _) => {
+                return refuse(
+                    "its port would change: restart it by hand, and set agent.postgres_server.port",
+                );
+            }
+            ("listen_addresses", _) if value.is_empty() => {
+                return refuse("listen_addresses is empty");
+            }
+            ("wal_level", Some(slot)) if value != "logical" => {
+                return refuse(format!(
+                    "wal_level would be {value}, and the logical slot {} exists: drop that at the primary",
+                    slot.name
+                ));
+            }
+            _ => facts.settings.entry(name.clone()).or_default().value = value,
+        }
+    }
+    let is_new =
+        |problem: &Problem| problem.refuses && pending.iter().any(|name| name == problem.topic);
+    checks::problems(&facts).into_iter().find(is_new).map_or(Ok(()), |problem| refuse(problem.text))
 }
 
 /// Returns when a primary is starting, or when a standby's role has the request.
@@ -72,16 +124,20 @@ pub(crate) async fn restart(parts: ReplicaParts, server: Server) -> Result<(), E
     let (state, controls) = (parts.shared.now(), parts.link.controls());
     let is_busy =
         server.step().is_some() || state.seeding.is_some() || server.stored.borrow().detached;
-    let refuse = |why: String| Err(Error::new(Kind::Unfit, why));
     match state.role {
         MemberRole::Replica if is_standby && !is_busy => server.set_step(Some(Step::Stopped)),
-        MemberRole::Source if !controls.paused && !controls.observe => refuse(
-            "restarting the source would cause a failover: run `plimsoll pause` first".to_owned(),
-        ),
+        MemberRole::Source if !controls.paused && !controls.observe => {
+            refuse("restarting the source would cause a failover: run `plimsoll pause` first")
+        }
         MemberRole::Source if state.serving && !is_busy => {
             tracing::info!("restarting the primary");
             server.directory.stop().await?;
-            server.directory.start().await
+            let started = server.directory.start().await;
+            if !server.directory.is_running() {
+                // The role goes on trying. It starts a standby, because a failover may follow.
+                server.set_step(Some(Step::Starting))?;
+            }
+            started
         }
         _ => refuse(format!("the server cannot be restarted now: {}", state.phase)),
     }

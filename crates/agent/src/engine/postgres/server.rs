@@ -188,9 +188,17 @@ impl Server {
         if stays_closed { Ok(None) } else { Err(error) }
     }
 
+    /// Opens a replication connection. After an SQL login, a refusal comes from this server's own `pg_hba.conf`.
+    pub async fn connect_for_replication(&self) -> Result<Client, Error> {
+        Client::connect(&self.config().connection).await.map_err(|error| match error.kind {
+            Kind::Login => Error::new(Kind::Unfit, error.text),
+            _ => error,
+        })
+    }
+
     /// The timeline that the server writes or replays.
     pub async fn timeline(&self, system: &System) -> Result<Timeline, Error> {
-        let mut client = Client::connect(&self.config().connection).await?;
+        let mut client = self.connect_for_replication().await?;
         let timeline = client.timeline(system).await;
         client.close().await;
         timeline

@@ -63,8 +63,9 @@ impl<'a> Subject<'a> {
         let free_bytes = wal::free_bytes(&self.directory.path().join("pg_wal")).ok();
         let mut findings = server::settings(&session, &facts, free_bytes).await?;
         findings.extend(server::commits(&session, &facts, &state).await?);
+        findings.extend(server::replication(&session, &facts, &state).await?);
         let failover_slots = self.directory.config.failover_slots;
-        findings.extend(server::replication(&session, &facts, (&state, failover_slots)).await?);
+        findings.extend(server::other_slots(&session, &facts, &state, failover_slots).await?);
         findings.extend(server::unlogged_tables(&session, &self.login).await?);
         findings.push(access::directory(&self.directory, &facts).await);
         findings.extend(access::hba_errors(&session).await?);

@@ -138,11 +138,11 @@ fn synchronous_standbys(state: &State) -> Vec<Finding> {
     findings
 }
 
-/// Whether WAL flows, and which slots hold it back.
+/// Whether WAL flows, and how much the agent's slot holds back.
 pub(super) async fn replication(
     session: &Session,
     facts: &Facts,
-    (state, failover_slots): (&State, bool),
+    state: &State,
 ) -> Result<Vec<Finding>, Error> {
     let mut findings = Vec::new();
     let is_read = format!(
@@ -185,6 +185,17 @@ pub(super) async fn replication(
         let what = format!("the agent's slot holds back {} MB of WAL", state.retained_bytes >> 20);
         findings.push(Finding::good("retained_wal", what));
     }
+    Ok(findings)
+}
+
+/// The slots that are not the agent's.
+pub(super) async fn other_slots(
+    session: &Session,
+    facts: &Facts,
+    state: &State,
+    failover_slots: bool,
+) -> Result<Vec<Finding>, Error> {
+    let mut findings = Vec::new();
     let foreign = format!(
         "SELECT slot_name, active, slot_type, pg_size_pretty(greatest('{}' - restart_lsn, 0)) FROM pg_replication_slots \
          WHERE slot_name NOT IN ('{SLOT}','{REWIND_SLOT}') AND NOT temporary ORDER BY 1",
@@ -195,12 +206,17 @@ pub(super) async fn replication(
         let moves = failover_slots && facts.system.major >= 16 && kind == "logical";
         findings.push(match text(&row, 1) {
             // The agent knows which of them are copies, and reports the stranded ones.
-            _ if moves && state.in_recovery => {
-                Finding::good("slots", format!("the logical slot {name} holds back {size} of WAL"))
-            }
-            "t" if moves => {
-                Finding::good("slots", format!("the logical slot {name} moves with a failover"))
-            }
+            _ if moves && state.in_recovery => Finding::new(
+                "slots",
+                Verdict::Note,
+                format!("the logical slot {name} holds back {size} of WAL on this standby"),
+            ),
+            "t" if moves => Finding::good(
+                "slots",
+                format!(
+                    "the logical slot {name} moves with a failover, unless status shows PLM581"
+                ),
+            ),
             "t" => Finding::new(
                 "slots",
                 Verdict::Note,

@@ -174,6 +174,9 @@ impl Rejoin {
         let session = Session::connect_to(&source, &self.server.config().database).await?;
         let is_logged = !session.in_recovery().await?
             && wal::postgres::timeline_of(&session.wal_end(false).await?.file) == Some(log.number);
+        if is_logged {
+            session.check_readable(true).await.map_err(|error| error.during("run pg_rewind"))?;
+        }
         Ok(is_logged.then_some((source, session)))
     }
 
@@ -222,7 +225,7 @@ impl Rejoin {
                 Verdict::Unlogged | Verdict::Diverged => {
                     match self.rewind_source(&control, &log).await {
                         Ok(Some(source)) => return self.rewind(source, &control, &log).await,
-                        Err(error) if error.kind == Kind::Diverged => break,
+                        Err(error) if matches!(error.kind, Kind::Diverged | Kind::Unfit) => break,
                         Ok(None) | Err(_) => {}
                     }
                 }

@@ -173,8 +173,12 @@ impl Seed<'_> {
         directory.check_room(&donor.tablespaces, major)?;
         let session = Session::connect_to(&donor.server, &self.server.config().database).await?;
         directory.check_disk_space(&session).await?;
-        // A member keeps its own settings.
-        if is_member { Ok(()) } else { directory.check_named_files(&session, major).await }
+        session.check_readable(false).await?;
+        if is_member {
+            directory.check_own_files().await
+        } else {
+            directory.check_donors_files(&session, major).await
+        }
     }
 
     async fn may_overwrite(&self) -> Result<(), Coded> {

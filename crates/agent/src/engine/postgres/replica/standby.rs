@@ -175,6 +175,10 @@ impl Watcher {
             if server.tail().is_none() || state.in_recovery {
                 log = Some(timeout(POLL, logged(&parts)).await.ok().transpose()?).flatten().or(log);
                 let Some(log) = &log else {
+                    // After a restart, only an epoch tells what is committed. If the source stays down, that takes a promotion.
+                    let is_member =
+                        server.tail().is_none() && state.primary_conninfo == server.conninfo();
+                    parts.shared.change(|now| now.former = is_member);
                     self.show("waiting for the log", None);
                     continue;
                 };

@@ -9,6 +9,7 @@ use plimsoll_postgres::{Error, Kind, SLOT};
 use tokio::time::{sleep, timeout};
 
 use super::protection::Protection;
+use super::skipping;
 use crate::state::Mode;
 
 const POLL: Duration = Duration::from_millis(250);
@@ -88,13 +89,10 @@ pub(super) async fn after_promotion(
     match server.directory.major() {
         _ if server.stored.borrow().slots.is_empty() => Ok(()),
         Some(CAN_WAIT..) => hold_back(protection, session, &Slots::read(session).await?).await,
-        // A consumer may be past the fork, and would skip new commits up to there. So at least a segment stays empty.
-        Some(16) => session
-            .rows(
-                "SELECT pg_switch_wal(); SELECT pg_log_standby_snapshot(); SELECT pg_switch_wal()",
-            )
-            .await
-            .map(drop),
+        Some(16) => {
+            tokio::spawn(skipping::report(protection.parts.shared.clone(), server.clone()));
+            skipping::leave_gap(session).await
+        }
         _ => Ok(()),
     }
 }

@@ -6,7 +6,6 @@ use std::time::Duration;
 use plimsoll_node::cluster::{Shipper, causes};
 use plimsoll_node::explain::Code;
 use plimsoll_postgres::capture::{Acknowledger, Capture, Captured, Contents, LogEnd};
-use plimsoll_postgres::client::Client;
 use plimsoll_postgres::facts::{Facts, State};
 use plimsoll_postgres::protocol::Feedback;
 use plimsoll_postgres::session::Session;
@@ -429,8 +428,7 @@ async fn stream(
     feedback: watch::Receiver<Feedback>,
     passive: bool,
 ) -> Result<(Capture, Acknowledger), Error> {
-    let (mut client, ()) =
-        tokio::try_join!(Client::connect(&server.config().connection), control.free_slot())?;
+    let (mut client, ()) = tokio::try_join!(server.connect_for_replication(), control.free_slot())?;
     let timeline = client.timeline(&end.timeline.system).await?;
     if timeline.number == end.timeline.number && state.lsn < end.lsn {
         return Err(end.lost("its WAL ends before that"));

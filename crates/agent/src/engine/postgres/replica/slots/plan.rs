@@ -65,6 +65,10 @@ impl Seen {
     }
 }
 
+fn is_unfinished(slot: &Slot) -> bool {
+    slot.plugin.is_some() && slot.confirmed.is_none()
+}
+
 impl<'a> Situation<'a> {
     fn original(&self, slot: &Slot) -> Option<&'a Slot> {
         self.source.get(&slot.name).filter(|original| original.must_survive())
@@ -78,6 +82,14 @@ impl<'a> Situation<'a> {
     pub fn copies(&self) -> impl Iterator<Item = &'a Slot> {
         let slots = self.managed().map(|(slot, _)| slot);
         slots.filter(|slot| self.original(slot).is_some_and(|original| slot.can_replace(original)))
+    }
+
+    /// The copies that keep too much WAL, because nobody reads their slot.
+    pub fn unread(&self) -> impl Iterator<Item = &'a Slot> {
+        let is_unread =
+            |slot: &Slot| !slot.active && self.original(slot).is_some_and(|one| !one.active);
+        self.copies()
+            .filter(move |slot| is_unread(slot) && self.own.retained(slot) > self.own.max_wal_bytes)
     }
 
     /// What is to be stored about the standby's slots.
@@ -168,13 +180,26 @@ impl<'a> Situation<'a> {
             .missing(seen)
             .iter()
             .any(|(_, at)| matches!(at, Err(Obstacle::TooOld | Obstacle::Lagging)));
-        let is_unfinished = |slot: &Slot| slot.plugin.is_some() && slot.confirmed.is_none();
         let limit = match is_unfinished(template) || self.source.all.iter().any(is_unfinished) {
             true => self.own.max_wal_bytes,
             false => TEMPLATE_LAG,
         };
         // A slot that has not reached the template keeps more WAL at the source than that does here.
         !is_awaited && self.own.retained(template) > limit
+    }
+
+    /// Whether the template can move to the standby's position, which releases the source's catalog rows. A slot that
+    /// the source creates later begins after that.
+    pub fn template_can_advance(&self, seen: &Seen) -> bool {
+        let needs_it = |start: &Result<u64, Obstacle>| {
+            matches!(start, Ok(_) | Err(Obstacle::TooOld | Obstacle::Lagging))
+        };
+        let is_cheap = |template: &Slot| {
+            template.confirmed.is_some() && self.own.retained(template) <= TEMPLATE_LAG
+        };
+        self.own.get(TEMPLATE_SLOT).is_some_and(is_cheap)
+            && !self.source.all.iter().any(is_unfinished)
+            && !self.missing(seen).iter().any(|(_, start)| needs_it(start))
     }
 
     /// What the source's VACUUM must keep. The statement that advances a copy has a snapshot, which must not block replay.

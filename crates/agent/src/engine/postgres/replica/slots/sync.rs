@@ -137,6 +137,9 @@ impl<'a> SlotSync<'a> {
         let now = Situation { own, source: &source, origins: &origins };
         let problems = self.apply(&now, &seen).await?;
         if source.is_logical {
+            if now.template_can_advance(&seen) {
+                self.template.follow(own.lsn).await;
+            }
             self.template
                 .maintain(server, (&self.session, &session), own, now.template_is_stale(&seen))
                 .await?;
@@ -170,6 +173,12 @@ impl<'a> SlotSync<'a> {
             problems.extend(
                 error.as_ref().map(|error| format!("cannot synchronize the slot {name}: {error}")),
             );
+        }
+        for Slot { name, .. } in now.unread() {
+            problems.push(format!(
+                "nobody reads the logical slot {name}, which keeps more than max_wal_size of WAL on every server: start \
+                 its consumer, or drop it at the source"
+            ));
         }
         for (slot, start) in now.missing(seen) {
             let Err(obstacle) = start else { continue };

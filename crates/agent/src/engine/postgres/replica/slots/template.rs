@@ -14,6 +14,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::engine::postgres::server::Server;
 
+const FOLLOW_EVERY: Duration = Duration::from_secs(5);
 const RETRY: Duration = Duration::from_secs(1);
 /// A slot that is created while the template is replaced is copied only when its consumer has read on.
 const LIFE_MIN: Duration = Duration::from_secs(30);
@@ -24,6 +25,7 @@ pub(super) struct Template {
     creating: Option<AbortOnDropHandle<Result<Client, Error>>>,
     owner: Option<Client>,
     started: Option<Instant>,
+    followed: Option<Instant>,
     /// Of the last creation.
     pub failure: Option<Error>,
 }
@@ -61,6 +63,18 @@ impl Template {
         let Ok(created) = task.await else { return };
         self.failure = created.as_ref().err().cloned();
         self.owner = created.ok();
+    }
+
+    /// As [`Template::advance`], at most every few seconds. After a failure the slot is replaced.
+    pub async fn follow(&mut self, lsn: u64) {
+        if self.owner.is_none() || self.followed.is_some_and(|at| at.elapsed() < FOLLOW_EVERY) {
+            return;
+        }
+        self.followed = Some(Instant::now());
+        if let Err(error) = self.advance(lsn).await {
+            tracing::debug!(%error, "cannot advance the template slot");
+            *self = Template::default();
+        }
     }
 
     /// Only once the slot is listed with a position.
