@@ -23,6 +23,7 @@ const LIST: &str = "SELECT json_build_object(
         'catalog_xmin', horizon + ((catalog_xmin::text::bigint - horizon + 2147483648) & 4294967295) - 2147483648,
         'active', active, 'temporary', temporary, 'two_phase', two_phase,
         'failover', to_jsonb(slot) @> '{\"failover\":true}',
+        'synced', to_jsonb(slot) @> '{\"synced\":true}',
         'invalid', coalesce(wal_status = 'lost', false) OR to_jsonb(slot) @> '{\"conflicting\":true}') ORDER BY slot_name)
       FROM pg_replication_slots slot), '[]'),
     'timeline', CASE WHEN NOT recovery THEN ('x' || left(pg_walfile_name(pg_current_wal_lsn()), 8))::bit(32)::bigint END,
@@ -58,6 +59,8 @@ pub struct Slot {
     pub two_phase: bool,
     /// It waits for [`AWAITED_SLOTS`].
     pub failover: bool,
+    /// `sync_replication_slots` has made it. No standby can advance or drop such a slot.
+    pub synced: bool,
     /// The server has removed WAL or rows that it needs.
     pub invalid: bool,
 }

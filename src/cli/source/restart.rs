@@ -99,7 +99,7 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
             continue;
         }
         if primary_is_done {
-            restarter.until(member, "replayed the primary's restart", |now, _| {
+            restarter.until(member, "replayed the primary's restart", |now| {
                 now.limits.values().all(|limit| limit.needed <= limit.configured)
             })?;
         }
@@ -168,8 +168,8 @@ impl Restarter {
             .agents
             .post(member, ROUTE, &())
             .with_context(|| format!("cannot restart {name}"))?;
-        let after = self.until(member, "returned to service", |now, serving| {
-            now.started != before.started && (serving || !member.serving)
+        let after = self.until(member, "returned to service", |now| {
+            now.started != before.started && (now.serving || !before.serving)
         })?;
         let pending = match after.pending.join(", ") {
             names if names.is_empty() => names,
@@ -200,20 +200,27 @@ impl Restarter {
         restarted
     }
 
-    /// `is_done` also gets whether the coordinator reports the server as serving.
+    /// Returns when the coordinator has heard of it too, so that the next step is not refused.
     fn until(
         &self,
         member: &MemberStatus,
         what: &str,
-        is_done: impl Fn(&RestartOutlook, bool) -> bool,
+        is_done: impl Fn(&RestartOutlook) -> bool,
     ) -> anyhow::Result<RestartOutlook> {
         let (name, began) = (&member.name, Instant::now());
+        let mut done: Option<(RestartOutlook, Instant)> = None;
         loop {
-            let outlook = self.agents.get::<RestartOutlook>(member, ROUTE).ok();
+            if done.is_none() {
+                let outlook = self.agents.get(member, ROUTE).ok().filter(&is_done);
+                done = outlook.map(|outlook| (outlook, Instant::now()));
+            }
+            let asked = Instant::now();
             let members = self.api.get_json::<Status>("/v1/status").map(|status| status.members);
             let now = members.into_iter().flatten().find(|one| one.name == *name);
-            let serving = now.as_ref().is_some_and(|now| now.serving);
-            if let Some(outlook) = outlook.filter(|outlook| is_done(outlook, serving)) {
+            let age = now.as_ref().and_then(|now| now.report_age_ms).map(Duration::from_millis);
+            if let Some((outlook, _)) =
+                done.take_if(|(_, at)| age.is_some_and(|age| *at + age < asked))
+            {
                 return Ok(outlook);
             }
             let alarms = now.map(|now| now.alarms).unwrap_or_default();

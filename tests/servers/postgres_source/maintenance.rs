@@ -81,15 +81,7 @@ async fn a_switchover_waits_for_no_other_reader(cluster: &Cluster) -> Result<()>
     let archive = format!("while test -e {}; do sleep 0.1; done", hold.path().display());
     cluster.rows("s1", &format!("ALTER SYSTEM SET archive_command = '{archive}'")).await?;
     cluster.rows("s1", "SELECT pg_reload_conf(), pg_switch_wal()").await?;
-    let mut command = tokio::process::Command::new(cluster.program("pg_recvlogical"));
-    command.args(["--slot=changes", "--create-slot", "--plugin=pgoutput", "--start", "--file=-"]);
-    command.args(["-oproto_version=1", "-opublication_names=everything", "--dbname"]);
-    command.arg(cluster.source()?.postgres_url()).stdout(Stdio::null()).kill_on_drop(true);
-    cluster.rows("s1", "CREATE PUBLICATION everything FOR ALL TABLES").await?;
-    let subscriber = command.spawn()?;
-    let state = "SELECT state FROM pg_stat_replication WHERE application_name = 'pg_recvlogical'";
-    cluster.shows("s1", state, &["streaming"]).await?;
-    send(subscriber.id().context("pg_recvlogical has ended")?, Signal::Stop)?;
+    let _consumer = stuck_consumer(cluster).await?;
     write(cluster).await?;
 
     let postmaster = cluster.pid_of("s1")?;
@@ -103,4 +95,18 @@ async fn a_switchover_waits_for_no_other_reader(cluster: &Cluster) -> Result<()>
         "CREATE TEMP TABLE seen (value text); COPY seen FROM PROGRAM 'printenv BUCKET'; TABLE seen";
     operator::switchover(cluster, "s1").await?;
     cluster.shows("s1", environment, &["backups"]).await
+}
+
+/// A logical consumer at `s1` that confirms nothing.
+pub async fn stuck_consumer(cluster: &Cluster) -> Result<tokio::process::Child> {
+    let mut command = tokio::process::Command::new(cluster.program("pg_recvlogical"));
+    command.args(["--slot=changes", "--create-slot", "--plugin=pgoutput", "--start", "--file=-"]);
+    command.args(["-oproto_version=1", "-opublication_names=everything", "--dbname"]);
+    command.arg(cluster.source()?.postgres_url()).stdout(Stdio::null()).kill_on_drop(true);
+    cluster.rows("s1", "CREATE PUBLICATION everything FOR ALL TABLES").await?;
+    let subscriber = command.spawn()?;
+    let state = "SELECT state FROM pg_stat_replication WHERE application_name = 'pg_recvlogical'";
+    cluster.shows("s1", state, &["streaming"]).await?;
+    send(subscriber.id().context("pg_recvlogical has ended")?, Signal::Stop)?;
+    Ok(subscriber)
 }

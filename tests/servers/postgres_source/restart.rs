@@ -4,11 +4,16 @@ use std::fs;
 
 use serde_json::Value;
 
+use super::maintenance::stuck_consumer;
 use crate::support::operator::{self, SOON, order};
 use crate::support::postgres_source::{Cluster, on_postgres};
 use crate::support::{Context, Result, ensure, http, wait};
 
-on_postgres!(limits_are_raised_and_lowered, a_lagging_or_delayed_standby_is_not_offered);
+on_postgres!(
+    limits_are_raised_and_lowered,
+    a_stuck_consumer_and_a_reset_extension_setting_hold_up_no_restart,
+    a_lagging_or_delayed_standby_is_not_offered
+);
 
 const STARTED: &str = "SELECT pg_postmaster_start_time()";
 
@@ -125,5 +130,24 @@ async fn a_lagging_or_delayed_standby_is_not_offered() -> Result<()> {
     answers("&max_lag=2s", 200).await?;
     cluster.set("s2", "recovery_min_apply_delay", "1h").await?;
     answers("", 503).await?;
+    cluster.end().await
+}
+
+async fn a_stuck_consumer_and_a_reset_extension_setting_hold_up_no_restart() -> Result<()> {
+    let settings = [
+        "wal_level=logical",
+        "wal_sender_timeout=0",
+        "shared_preload_libraries='pg_stat_statements'",
+    ];
+    let settings = settings.map(|setting| ["--postgres-option", setting]).concat();
+    let cluster = Cluster::start_with_witness(&settings).await?;
+    cluster.rows("s1", "ALTER SYSTEM SET pg_stat_statements.max = 200").await?;
+    cluster.protected("").await?;
+    order(&cluster, &["restart", "s1"]).await?;
+    cluster.rows("s1", "ALTER SYSTEM RESET pg_stat_statements.max").await?;
+    let _consumer = stuck_consumer(&cluster).await?;
+    cluster.rows("s1", "CREATE TABLE orders AS SELECT 1").await?;
+    order(&cluster, &["restart", "s1", "--wait", "60"]).await?;
+    cluster.shows("s1", "SHOW pg_stat_statements.max", &["5000"]).await?;
     cluster.end().await
 }

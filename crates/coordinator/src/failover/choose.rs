@@ -89,7 +89,15 @@ fn lock<'a>(member: &MemberName, board: &'a Board) -> Option<&'a String> {
     board.member(member)?.details.locked.as_ref()
 }
 
-pub(super) fn is_preferred(member: &MemberName, board: &Board) -> bool {
+/// Whether a move from a working `source` keeps the operator's preference, and the logical slots.
+pub(super) fn gives_up_nothing(source: &MemberName, target: &MemberName, board: &Board) -> bool {
+    let report = board.member(target).and_then(|entry| entry.report.as_ref());
+    let mut alarms = report.iter().flat_map(|(_, report)| &report.alarms);
+    (is_preferred(target, board) || !is_preferred(source, board))
+        && !alarms.any(|alarm| alarm.code == Code::SLOT_FAILOVER)
+}
+
+fn is_preferred(member: &MemberName, board: &Board) -> bool {
     board.member(member).is_some_and(|entry| entry.details.promotion == Promotion::Preferred)
 }
 

@@ -148,9 +148,8 @@ impl Failover {
             acts.extend(evacuate(picture, board, now, wall));
         } else if self.patience.rebalance {
             let mut ranking = choose::rank(picture, board, now, wall);
-            if choose::is_preferred(&picture.state.source, board) {
-                ranking.retain(|one| choose::is_preferred(&one.member, board));
-            }
+            ranking
+                .retain(|one| choose::gives_up_nothing(&picture.state.source, &one.member, board));
             let delays = Delays::new(picture, board, now);
             let better = self.rebalance.look(picture, &delays, &ranking, (now, wall));
             acts.extend(better.map(|(to, why)| Act::Move { to, why }));

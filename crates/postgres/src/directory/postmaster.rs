@@ -134,15 +134,15 @@ impl DataDirectory {
         }
     }
 
-    /// Ends the agents' WAL senders, and with `logical` all whose process title shows no physical streaming.
-    pub fn terminate_senders(&self, logical: bool) {
-        let own = format!(" walsender {} ", self.config.connection.user);
+    /// Ends WAL senders: with `own` those of the agents' role, and with `logical` all whose process title shows no physical streaming.
+    pub fn terminate_senders(&self, own: bool, logical: bool) {
+        let agents = format!(" walsender {} ", self.config.connection.user);
         for entry in fs::read_dir("/proc").into_iter().flatten().flatten() {
             let Ok(pid) = entry.file_name().to_string_lossy().parse() else { continue };
             let title = fs::read(entry.path().join("cmdline")).unwrap_or_default();
             let title = String::from_utf8_lossy(&title);
             let is_logical = title.contains(" walsender ") && !title.contains(" streaming ");
-            if title.contains(&own) || logical && is_logical {
+            if own && title.contains(&agents) || logical && is_logical {
                 self.terminate(pid);
             }
         }

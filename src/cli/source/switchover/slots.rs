@@ -36,7 +36,9 @@ pub(super) fn prepare(
     let mut missing = settled(&agents, member);
     if let Some(slot) = missing.iter().find(|slot| slot.restart_helps) {
         say(format!("{name} gets the logical slot {} only by a restart", slot.name))?;
-        Restarter::new(coordinator, wait)?.restart(member)?;
+        if let Err(error) = Restarter::new(coordinator, wait)?.restart(member) {
+            note(format!("warning: {error:#}"));
+        }
         missing = settled(&agents, member);
     }
     for slot in &missing {

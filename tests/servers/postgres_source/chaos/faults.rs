@@ -112,11 +112,7 @@ impl Injection<'_> {
             Fault::Restart(Role::Primary) => cluster.restart(&primary).await,
             Fault::Restart(Role::Standby) => cluster.restart(&standby).await,
             Fault::RestartAll => self.restart_all().await,
-            Fault::CrashStandby => {
-                cluster.signal(&standby, Signal::Kill).await?;
-                self.clients.write_more(10).await?;
-                cluster.caught_up(&standby).await
-            }
+            Fault::CrashStandby => self.crash_standby().await,
             Fault::CutOffPrimary => self.cut_off_primary().await,
             Fault::FailoverWithBlockedReplay => self.fail_over_with_blocked_replay().await,
             Fault::PauseAndResume => {
@@ -211,6 +207,12 @@ impl Injection<'_> {
         let source = self.cluster.protected("").await?;
         ensure!(source == self.primary, "{source} was promoted");
         Ok(())
+    }
+
+    async fn crash_standby(&self) -> Result<()> {
+        self.cluster.signal(&self.standby, Signal::Kill).await?;
+        self.clients.write_more(10).await?;
+        self.cluster.caught_up(&self.standby).await
     }
 
     async fn restart_all(&mut self) -> Result<()> {

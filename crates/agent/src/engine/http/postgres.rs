@@ -16,7 +16,8 @@ use crate::http::response::refuse;
 use crate::replica::ReplicaParts;
 
 pub(super) async fn outlook(State(engine): State<Engine>) -> Response {
-    answer(engine, |_, server| async move { Box::pin(restart::outlook(&server)).await }).await
+    answer(engine, |parts, server| async move { Box::pin(restart::outlook(&parts, &server)).await })
+        .await
 }
 
 pub(super) async fn restart(State(engine): State<Engine>) -> Response {

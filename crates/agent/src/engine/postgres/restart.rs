@@ -14,6 +14,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::server::Server;
+use super::shutdown;
 use super::stored::Step;
 use crate::replica::ReplicaParts;
 
@@ -25,6 +26,8 @@ const PAUSE_ARRIVES: Duration = Duration::from_secs(2);
 pub struct RestartOutlook {
     /// When the server was started.
     pub started: String,
+    /// Its agent has it in service.
+    pub serving: bool,
     /// The settings that wait for a restart.
     pub pending: Vec<String>,
     /// The settings of which a standby needs at least the primary's value.
@@ -43,7 +46,10 @@ pub struct Limit {
 }
 
 /// Fails if the server would not start with its configuration files, or its agent could not use it then.
-pub(crate) async fn outlook(server: &Server) -> Result<RestartOutlook, Error> {
+pub(crate) async fn outlook(
+    parts: &ReplicaParts,
+    server: &Server,
+) -> Result<RestartOutlook, Error> {
     let ((session, facts), directory) = (server.connect().await?, &server.directory);
     let (pending, mut limits) = (session.pending_restart().await?, BTreeMap::new());
     let checked = async {
@@ -60,7 +66,7 @@ pub(crate) async fn outlook(server: &Server) -> Result<RestartOutlook, Error> {
         Error::new(Kind::Unfit, format!("the server would not come back: {error}"))
     })?;
     let started = session.value("SELECT pg_postmaster_start_time()").await?;
-    Ok(RestartOutlook { started, pending, limits })
+    Ok(RestartOutlook { started, serving: parts.shared.now().serving, pending, limits })
 }
 
 fn refuse<T>(why: impl Into<String>) -> Result<T, Error> {
@@ -86,7 +92,8 @@ async fn check_pending(
 ) -> Result<(), Error> {
     let slots = Slots::read(session).await?;
     let logical = slots.all.iter().find(|slot| slot.plugin.is_some() && !slot.temporary);
-    for name in pending {
+    // `postgres -C` does not know an extension's settings.
+    for name in pending.iter().filter(|name| !name.contains('.')) {
         let value = server.directory.read_setting(name).await?;
         match (name.as_str(), logical) {
             ("port", _) => {
@@ -117,7 +124,6 @@ pub(crate) async fn restart(parts: ReplicaParts, server: Server) -> Result<(), E
     // While clients still work, so that the shutdown has little left to flush.
     session.checkpoint().await?;
     let is_standby = session.in_recovery().await?;
-    drop(session);
     if !is_standby && !parts.link.controls().paused {
         tokio::time::sleep(PAUSE_ARRIVES).await;
     }
@@ -125,12 +131,16 @@ pub(crate) async fn restart(parts: ReplicaParts, server: Server) -> Result<(), E
     let is_busy =
         server.step().is_some() || state.seeding.is_some() || server.stored.borrow().detached;
     match state.role {
-        MemberRole::Replica if is_standby && !is_busy => server.set_step(Some(Step::Stopped)),
+        MemberRole::Replica if is_standby && !is_busy => {
+            shutdown::limit_wait_for_consumers(&server, &session).await?;
+            server.set_step(Some(Step::Stopped))
+        }
         MemberRole::Source if !controls.paused && !controls.observe => {
             refuse("restarting the source would cause a failover: run `plimsoll pause` first")
         }
         MemberRole::Source if state.serving && !is_busy => {
             tracing::info!("restarting the primary");
+            shutdown::limit_wait_for_consumers(&server, &session).await?;
             server.directory.stop().await?;
             let started = server.directory.start().await;
             if !server.directory.is_running() {

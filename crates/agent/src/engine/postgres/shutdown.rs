@@ -1,19 +1,37 @@
-//! Lets a primary shut down without the quorum.
+//! Keeps a shutdown from waiting for ever.
 //!
-//! It waits until the agent has acknowledged its last WAL, and for logical consumers, which may wait for that too.
+//! It waits until the agent has acknowledged the last WAL, and until logical consumers have confirmed all changes.
 
 use std::time::Duration;
 
+use plimsoll_postgres::Error;
+use plimsoll_postgres::session::Session;
 use plimsoll_postgres::slots::{AWAITED_SLOTS, awaits_agent};
 use tokio::time::sleep;
 
 use super::server::Server;
 use crate::state::Shared;
 
-/// Such a shutdown is left alone for at least this long.
+/// For logical consumers to confirm their last changes.
+const CONSUMERS: Duration = Duration::from_secs(5);
+/// A shutdown without the quorum is left alone for at least this long.
 const GRACE: Duration = Duration::from_secs(3);
 
-/// Runs in every role, until it is dropped.
+/// Before a shutdown that the agent begins. Debezium, for one, confirms nothing while its tables are quiet.
+pub(super) async fn limit_wait_for_consumers(
+    server: &Server,
+    session: &Session,
+) -> Result<(), Error> {
+    let sql = "SELECT active_pid FROM pg_replication_slots WHERE slot_type='logical' AND active";
+    let (senders, directory) = (session.column(sql).await?, server.directory.clone());
+    tokio::spawn(async move {
+        sleep(CONSUMERS).await;
+        senders.iter().flat_map(|pid| pid.parse()).for_each(|pid| directory.terminate(pid));
+    });
+    Ok(())
+}
+
+/// Lets a primary shut down without the quorum. Runs in every role, until it is dropped.
 pub(crate) async fn unblock(shared: Shared, server: Server) {
     let directory = &server.directory;
     let is_blocked = || {
@@ -26,9 +44,13 @@ pub(crate) async fn unblock(shared: Shared, server: Server) {
         let was_blocked = is_blocked();
         sleep(GRACE).await;
         if was_blocked && is_blocked() {
-            tracing::info!("the server is shutting down, and the quorum lacks its last WAL");
             let awaited = directory.configured(AWAITED_SLOTS).await;
-            directory.terminate_senders(awaited.is_some_and(|list| awaits_agent(&list)));
+            let (own, logical) =
+                (shared.now().shield.attached, awaited.is_some_and(|list| awaits_agent(&list)));
+            if own || logical {
+                tracing::info!("the server is shutting down, and the quorum lacks its last WAL");
+                directory.terminate_senders(own, logical);
+            }
         }
     }
 }

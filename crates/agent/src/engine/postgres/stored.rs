@@ -22,8 +22,8 @@ pub(crate) struct Stored {
     pub native_slot: Option<NativeSlot>,
     /// `plimsoll detach` has handed this standby back to native replication, so the agent leaves it alone.
     pub detached: bool,
-    /// Failover was paused when this member last ran as the source.
-    pub paused: bool,
+    /// Whether failover was paused when this member last ran as the source. An older agent did not record it.
+    pub paused: Option<bool>,
     /// The slots of this standby that belong to the cluster. Any other is the user's own, and is left alone.
     pub slots: BTreeMap<String, SlotOrigin>,
 }
@@ -35,7 +35,7 @@ pub(crate) enum SlotOrigin {
     Copy { timeline: u32 },
     /// From this server's time as the primary.
     Left,
-    /// The source lacks it, and a client has used it here.
+    /// A client has read it here, so it is not dropped with its original.
     Used,
 }
 

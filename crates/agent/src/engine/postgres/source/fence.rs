@@ -37,7 +37,7 @@ pub(super) async fn close_when_cut_off(protection: Protection) {
     loop {
         sleep(POLL).await;
         let paused = parts.link.controls().paused;
-        if let Err(error) = server.store(|stored| stored.paused = paused) {
+        if let Err(error) = server.store(|stored| stored.paused = Some(paused)) {
             tracing::debug!(%error, "cannot record the pause");
         }
         let commits = parts.shared.let_go().is_fresh();
@@ -67,7 +67,9 @@ pub(super) async fn close_when_cut_off(protection: Protection) {
 pub(crate) async fn close_without_role(server: Server) {
     loop {
         sleep(2 * CUT_OFF_POLLS * POLL).await;
-        if server.tail() == Some(Tail::Unacknowledged) && !server.stored.borrow().paused {
+        if server.tail() == Some(Tail::Unacknowledged)
+            && server.stored.borrow().paused == Some(false)
+        {
             Box::pin(close_own(&server)).await;
         }
     }

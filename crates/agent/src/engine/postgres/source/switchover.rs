@@ -9,6 +9,7 @@ use tokio::time::{Instant, sleep, timeout};
 use wal::postgres::position;
 
 use crate::engine::postgres::server::Server;
+use crate::engine::postgres::shutdown;
 use crate::error::{Error, Failure};
 use crate::source::SourceParts;
 use crate::source::progress::Progress;
@@ -21,8 +22,6 @@ const SUCCESSOR: Duration = Duration::from_secs(5);
 const POLL: Duration = Duration::from_millis(50);
 /// A shutdown that takes longer is looked at this often.
 const SLOW: Duration = Duration::from_millis(250);
-/// The shutdown checkpoint waits until logical replication clients have confirmed all changes. They get this long.
-const SUBSCRIBERS: Duration = Duration::from_secs(5);
 /// `/v1/role` fails for so long before the shutdown. Clients that poll it finish their writes, and hold back new ones.
 const DRAIN: Duration = Duration::from_millis(400);
 
@@ -51,9 +50,9 @@ pub(super) async fn hand_over(
 
 impl Shutdown<'_> {
     /// Returns when the log has the shutdown checkpoint. The server exits only after it has archived all its WAL, and
-    /// sent it to its native standbys. `decoders` are the processes that serve logical replication.
-    async fn checkpoint_is_logged(&self, mut decoders: Vec<String>) {
-        let (directory, began) = (&self.server.directory, Instant::now());
+    /// sent it to its native standbys.
+    async fn checkpoint_is_logged(&self) {
+        let directory = &self.server.directory;
         loop {
             sleep(SLOW).await;
             if let Ok(control) = directory.control().await
@@ -65,12 +64,6 @@ impl Shutdown<'_> {
                     .is_ok()
             {
                 return;
-            }
-            if began.elapsed() > SUBSCRIBERS {
-                decoders
-                    .drain(..)
-                    .flat_map(|pid| pid.parse())
-                    .for_each(|pid| directory.terminate(pid));
             }
         }
     }
@@ -86,12 +79,10 @@ impl Writes for Shutdown<'_> {
         session.checkpoint().await?;
         self.parts.shared.change(|state| state.drains_until = Some(Instant::now() + 4 * DRAIN));
         sleep(DRAIN).await;
-        let sql =
-            "SELECT active_pid FROM pg_replication_slots WHERE slot_type='logical' AND active";
-        let decoders = session.column(sql).await?;
+        shutdown::limit_wait_for_consumers(server, &session).await?;
         let stopped = tokio::select! {
             stopped = server.stop() => stopped,
-            () = Box::pin(self.checkpoint_is_logged(decoders)) => Ok(()),
+            () = Box::pin(self.checkpoint_is_logged()) => Ok(()),
         };
         if let Err(error) = stopped {
             if Session::connect(server.config()).await.is_ok() {

@@ -41,7 +41,8 @@ async fn import(parts: &ReplicaParts, server: &Server) -> Result<(), Error> {
     let capacity: usize = capacity.and_then(|value| value.parse().ok()).unwrap_or(0);
     let source = server.connect_to_source(&parts.link.controls()).await?;
     let (listed, mut slots) = (Slots::read(&source).await?, Vec::new());
-    let missing: Vec<_> = listed.surviving().filter(|slot| !own.contains(&slot.name)).collect();
+    let missing: Vec<_> =
+        listed.surviving().filter(|slot| !slot.synced && !own.contains(&slot.name)).collect();
     for slot in missing.into_iter().take(capacity.saturating_sub(own.len() + RESERVED)) {
         slots.extend(SlotFiles::read(&source, slot).await?);
     }

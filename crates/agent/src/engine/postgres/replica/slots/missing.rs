@@ -52,6 +52,10 @@ pub(super) fn describe(server: &Server, slot: &Slot, obstacle: Option<Obstacle>)
             "the standby has a slot of its own with that name; drop it there".to_owned()
         }
         Some(Obstacle::NoRoom) => "raise max_replication_slots on the standby".to_owned(),
+        Some(Obstacle::TooOld) if slot.synced => "let its consumer catch up".to_owned(),
+        Some(Obstacle::TwoPhase) if slot.synced => {
+            "it has two_phase, and sync_replication_slots has made it; create it again".to_owned()
+        }
         Some(Obstacle::TwoPhase) => format!("it has two_phase; {restart}"),
         Some(Obstacle::TooOld) => format!("let its consumer catch up, or {restart}"),
         Some(Obstacle::Lagging) => "the standby has not replayed up to its position".to_owned(),
@@ -60,7 +64,8 @@ pub(super) fn describe(server: &Server, slot: &Slot, obstacle: Option<Obstacle>)
         name: slot.name.clone(),
         reason,
         is_pending: matches!(obstacle, None | Some(Obstacle::TooOld | Obstacle::Lagging)),
-        restart_helps: matches!(obstacle, Some(Obstacle::TooOld | Obstacle::TwoPhase)),
+        restart_helps: !slot.synced
+            && matches!(obstacle, Some(Obstacle::TooOld | Obstacle::TwoPhase)),
     }
 }
 

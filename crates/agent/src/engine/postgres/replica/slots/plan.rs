@@ -12,6 +12,8 @@ use crate::engine::postgres::stored::SlotOrigin;
 pub(super) const RESERVED: usize = 2;
 /// A standby that is further behind does not hold back the source's VACUUM.
 const FEEDBACK_LAG: u64 = 1 << 30;
+/// The same for the tables other than the catalogs.
+const XMIN_LAG: u64 = 16 << 20;
 /// Until then, copying from the template decodes little.
 const TEMPLATE_LAG: u64 = 16 << 20;
 
@@ -96,8 +98,8 @@ impl<'a> Situation<'a> {
     pub fn next_origins(&self) -> BTreeMap<String, SlotOrigin> {
         let next = |(slot, origin): (&Slot, SlotOrigin)| {
             let origin = match self.original(slot).and(self.source.timeline) {
+                _ if slot.active || origin == SlotOrigin::Used => SlotOrigin::Used,
                 Some(timeline) => SlotOrigin::Copy { timeline },
-                None if slot.active => SlotOrigin::Used,
                 None => origin,
             };
             (slot.name.clone(), origin)
@@ -204,13 +206,15 @@ impl<'a> Situation<'a> {
 
     /// What the source's VACUUM must keep. The statement that advances a copy has a snapshot, which must not block replay.
     pub fn feedback(&self, is_stuck: impl Fn(&Slot) -> bool) -> Feedback {
-        if !self.source.is_logical || self.source.lsn.saturating_sub(self.own.lsn) > FEEDBACK_LAG {
+        let lag = self.source.lsn.saturating_sub(self.own.lsn);
+        if !self.source.is_logical || lag > FEEDBACK_LAG {
             return Feedback::default();
         }
         let template = self.own.get(TEMPLATE_SLOT).filter(|slot| !slot.invalid);
         let slots = self.copies().filter(|slot| !is_stuck(slot)).chain(template);
         Feedback {
-            xmin: self.source.surviving().next().map(|_| self.own.xmin),
+            xmin: (lag <= XMIN_LAG && self.source.surviving().next().is_some())
+                .then_some(self.own.xmin),
             catalog_xmin: slots.filter_map(|slot| slot.catalog_xmin).chain([self.own.xmin]).min(),
         }
     }
@@ -289,6 +293,30 @@ mod tests {
             };
             let action = now.actions(&Seen::default(), true).pop().map(|(_, action)| action);
             assert_eq!(action, expected, "{own:?} {original:?} {origin:?}");
+        }
+    }
+
+    #[test]
+    fn a_copy_that_a_client_has_read_stays_the_clients() {
+        let (source, mut origins) =
+            (server(&[slot("cdc", 600)]), [("cdc".to_owned(), COPY)].into());
+        for active in [true, false] {
+            let own = server(&[Slot { active, ..slot("cdc", 600) }]);
+            origins = Situation { own: &own, source: &source, origins: &origins }.next_origins();
+            assert_eq!(origins["cdc"], SlotOrigin::Used);
+        }
+    }
+
+    #[test]
+    fn a_lagging_standby_holds_back_less() {
+        let own = Slots { xmin: 70, ..server(&[]) };
+        for (lag, xmin, catalog_xmin) in
+            [(0, Some(70), Some(70)), (1 << 25, None, Some(70)), (1 << 31, None, None)]
+        {
+            let source =
+                Slots { is_logical: true, lsn: own.lsn + lag, ..server(&[slot("cdc", 600)]) };
+            let now = Situation { own: &own, source: &source, origins: &BTreeMap::new() };
+            assert_eq!(now.feedback(|_| false), Feedback { xmin, catalog_xmin });
         }
     }
 

@@ -72,8 +72,8 @@ async fn in_one_session(parts: &ReplicaParts, server: &Server) -> Result<(), Err
             fine = Instant::now();
         }
         problems.truncate(PROBLEMS_MAX);
-        let matters =
-            fine.elapsed() > ALARM_AFTER && (sync.source.is_some() || !stored.slots.is_empty());
+        let is_due = fine.elapsed() > ALARM_AFTER || sync.fills_disk && !problems.is_empty();
+        let matters = is_due && (sync.source.is_some() || !stored.slots.is_empty());
         parts.shared.alarm(
             Topic::Slots,
             matters.then(|| Coded::new(Code::SLOT_FAILOVER, problems.join(". "))),
@@ -90,6 +90,8 @@ struct SlotSync<'a> {
     source: Option<(Session, Seen)>,
     databases: Databases,
     template: Template,
+    /// A slot that nobody reads keeps too much WAL, which is reported at once.
+    fills_disk: bool,
     /// The slots that are left alone since then, and the error if that is why.
     resting: BTreeMap<String, (Instant, Option<Error>)>,
 }
@@ -105,7 +107,16 @@ impl Drop for SlotSync<'_> {
 impl<'a> SlotSync<'a> {
     fn new(parts: &'a ReplicaParts, server: &'a Server, session: Session) -> SlotSync<'a> {
         let (databases, template, resting) = Default::default();
-        SlotSync { parts, server, session, source: None, databases, template, resting }
+        SlotSync {
+            parts,
+            server,
+            session,
+            source: None,
+            databases,
+            template,
+            fills_disk: false,
+            resting,
+        }
     }
 
     /// Returns what an operator should know.
@@ -174,6 +185,7 @@ impl<'a> SlotSync<'a> {
                 error.as_ref().map(|error| format!("cannot synchronize the slot {name}: {error}")),
             );
         }
+        self.fills_disk = now.unread().next().is_some();
         for Slot { name, .. } in now.unread() {
             problems.push(format!(
                 "nobody reads the logical slot {name}, which keeps more than max_wal_size of WAL on every server: start \
