@@ -170,11 +170,12 @@ def show_postgres_source(stack: ExitStack, cluster: dict[str, Any]) -> tuple[int
     print(f"One shop (Flask) takes orders:                {orders}")
     print(f"Two others wait 0.1 s and 30 s for a standby: {hasty} {patient}")
 
-    delay_replay(standby, "1h")
-    without_header = count_stale_reads("Replay 1 h late, without the header", orders, hasty, "/receipts", None)
-    with_header = count_stale_reads("Replay 1 h late, with the header", orders, hasty, "/receipts", str)
+    run_in_postgres(standby, "SELECT pg_wal_replay_pause()")
+    without_header = count_stale_reads("Replay paused, without the header", orders, hasty, "/receipts", None)
+    with_header = count_stale_reads("Replay paused, with the header", orders, hasty, "/receipts", str)
     with_header += count_stale_reads("With a damaged header", orders, patient, "/receipts", lambda token: token[:-1])
     delay_replay(standby, "100ms")
+    run_in_postgres(standby, "SELECT pg_wal_replay_resume()")
     with_header += count_stale_reads("Replay 100 ms late, with the header", orders, patient, "/receipts", str)
     return without_header, with_header
 

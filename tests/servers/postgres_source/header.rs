@@ -18,7 +18,7 @@ async fn a_read_with_the_header_is_never_stale() -> Result<()> {
     // It exits with 0 only if some reads without the header were stale.
     ensure!(output.ends_with("exit status: 0"), "{output}");
     for (title, standby, primary) in [
-        ("Replay 1 h late, with the header", 0, 10),
+        ("Replay paused, with the header", 0, 10),
         ("With a damaged header", 0, 10),
         ("Replay 100 ms late, with the header", 10, 0),
     ] {

@@ -112,10 +112,7 @@ async fn a_lagging_or_delayed_standby_is_not_offered() -> Result<()> {
     let answers = async |query: &str, code: u16| {
         wait::until(&format!("{query} gives {code}"), SOON, async || {
             let answer = http::get(&agent, &format!("/v1/role?is=replica{query}")).await?;
-            ensure!(
-                answer.0 == code && answer.1.contains("following,") == (code == 503),
-                "{answer:?}"
-            );
+            ensure!(answer.0 == code && answer.1.contains("stale") == (code == 503), "{answer:?}");
             Ok(())
         })
         .await

@@ -151,6 +151,8 @@ struct RoleCheck {
     role: MemberRole,
     /// What the agent is doing.
     state: String,
+    /// Why a replica is too far behind, if it is.
+    stale: Option<String>,
 }
 
 /// The result of a lag check of one replica.

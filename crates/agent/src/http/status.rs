@@ -135,10 +135,14 @@ pub(super) async fn role(
         && !state.shuts_down
         && state.drains_until.is_none_or(|until| until < tokio::time::Instant::now());
     let status = if right && alive { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
-    let why = match is_stale {
-        true if state.delayed => ", with recovery_min_apply_delay",
-        true => ", but lags by more than max_lag",
-        false => "",
-    };
-    (status, Json(json!({ "role": state.role, "state": state.phase + why }))).into_response()
+    let mut body = json!({ "role": state.role, "state": state.phase });
+    if is_stale {
+        let why = if state.delayed {
+            "it has recovery_min_apply_delay"
+        } else {
+            "it lags by more than max_lag"
+        };
+        body["stale"] = why.into();
+    }
+    (status, Json(body)).into_response()
 }

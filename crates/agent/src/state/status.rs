@@ -39,7 +39,7 @@ pub(crate) struct AgentState {
     /// A switchover is about to shut this PostgreSQL source down. It expires, in case that is called off.
     #[serde(skip)]
     pub drains_until: Option<tokio::time::Instant>,
-    /// A PostgreSQL standby has `recovery_min_apply_delay`.
+    /// A PostgreSQL standby has a `recovery_min_apply_delay` of a second or more.
     #[serde(skip)]
     pub delayed: bool,
     /// At a replica: why its server could not be the source.

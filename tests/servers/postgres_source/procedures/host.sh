@@ -105,7 +105,7 @@ restapi: {listen: "$address:8008", connect_address: "$address:8008"}
 etcd3: {hosts: ["10.77.0.3:2379"]}
 watchdog: {mode: "off"}
 bootstrap:
-  initdb: [no-sync, wal-segsize: "1"]
+  initdb: [no-sync, encoding: UTF8, wal-segsize: "1"]
   dcs: {ttl: 120, loop_wait: 1, retry_timeout: 50, synchronous_mode: true}
 postgresql:
   listen: 0.0.0.0:5432

@@ -32,6 +32,8 @@ const PAUSE_MIN: Duration = Duration::from_millis(20);
 const FACTS_EVERY: Duration = Duration::from_secs(5);
 /// A server that starts or reconnects raises no alarm for so long.
 const PATIENCE: Duration = Duration::from_secs(2);
+/// A shorter `recovery_min_apply_delay` is like ordinary lag.
+const DELAYED_MILLIS: i64 = 1000;
 
 /// The phase of a standby that the agent leaves alone.
 pub(crate) const DETACHED: &str = "handed back to native replication";
@@ -195,7 +197,7 @@ impl Watcher {
                 let unfit = checks::fit(&facts)
                     .err()
                     .map(|error| Coded::new(Code::NOT_A_SOURCE, error.text));
-                let delayed = facts.number("recovery_min_apply_delay") > 0;
+                let delayed = facts.number("recovery_min_apply_delay") >= DELAYED_MILLIS;
                 parts.shared.change(|state| (state.unfit, state.delayed) = (unfit, delayed));
                 if paused {
                     checks::limits(&facts, &server.directory.control().await?)?;
