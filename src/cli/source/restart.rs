@@ -100,7 +100,7 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
         }
         if primary_is_done {
             restarter.until(member, "replayed the primary's restart", |now| {
-                now.limits.values().all(|limit| limit.needed <= limit.configured)
+                now.delayed || now.limits.values().all(|limit| limit.needed <= limit.configured)
             })?;
         }
         restarter.restart(member)?;
@@ -169,7 +169,7 @@ impl Restarter {
             .post(member, ROUTE, &())
             .with_context(|| format!("cannot restart {name}"))?;
         let after = self.until(member, "returned to service", |now| {
-            now.started != before.started && (now.serving || !before.serving)
+            now.started != before.started && (now.serving || now.delayed || !before.serving)
         })?;
         let pending = match after.pending.join(", ") {
             names if names.is_empty() => names,

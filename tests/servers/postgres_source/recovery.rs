@@ -270,7 +270,15 @@ async fn a_rebuild_checks_its_own_host_first(
     fs::remove_file(cluster.data("s2")?.join("global/pg_control"))?;
     refused("extension.so, which this host lacks").await?;
     ensure!(cluster.data("s2")?.join("base").exists(), "the data is deleted");
-    Ok(())
+
+    // As Patroni leaves it.
+    let hba = cluster.data("s1")?.join("pg_hba.conf");
+    cluster.rows("s1", &format!("ALTER SYSTEM SET hba_file = '{}'", hba.display())).await?;
+    cluster.rows("s1", "ALTER SYSTEM RESET shared_preload_libraries").await?;
+    order(cluster, &["restart", "s1"]).await?;
+    order(cluster, &["member", "rebuild", "s2", "--yes"]).await?;
+    let own = cluster.data("s2")?.join("pg_hba.conf");
+    cluster.shows("s2", "SHOW hba_file", &[&own.to_string_lossy()]).await
 }
 
 async fn a_standby_takes_over_when_all_but_the_primary_have_restarted() -> Result<()> {

@@ -11,7 +11,7 @@ use crate::support::{Context, Result, ensure, http, wait};
 
 on_postgres!(
     limits_are_raised_and_lowered,
-    a_stuck_consumer_and_a_reset_extension_setting_hold_up_no_restart,
+    no_consumer_archiver_or_delay_holds_up_a_restart,
     a_lagging_or_delayed_standby_is_not_offered
 );
 
@@ -130,10 +130,11 @@ async fn a_lagging_or_delayed_standby_is_not_offered() -> Result<()> {
     cluster.end().await
 }
 
-async fn a_stuck_consumer_and_a_reset_extension_setting_hold_up_no_restart() -> Result<()> {
+async fn no_consumer_archiver_or_delay_holds_up_a_restart() -> Result<()> {
     let settings = [
         "wal_level=logical",
         "wal_sender_timeout=0",
+        "archive_mode=on",
         "shared_preload_libraries='pg_stat_statements'",
     ];
     let settings = settings.map(|setting| ["--postgres-option", setting]).concat();
@@ -142,9 +143,15 @@ async fn a_stuck_consumer_and_a_reset_extension_setting_hold_up_no_restart() -> 
     cluster.protected("").await?;
     order(&cluster, &["restart", "s1"]).await?;
     cluster.rows("s1", "ALTER SYSTEM RESET pg_stat_statements.max").await?;
+    let hold = tempfile::NamedTempFile::new()?;
+    let archive = format!("while test -e {}; do sleep 0.1; done", hold.path().display());
+    cluster.set("s1", "archive_command", &archive).await?;
     let _consumer = stuck_consumer(&cluster).await?;
-    cluster.rows("s1", "CREATE TABLE orders AS SELECT 1").await?;
-    order(&cluster, &["restart", "s1", "--wait", "60"]).await?;
+    cluster.set("s2", "recovery_min_apply_delay", "1h").await?;
+    cluster.rows("s1", "CREATE TABLE orders (); CREATE UNLOGGED TABLE cache AS SELECT 7").await?;
+    order(&cluster, &["restart", "--wait", "60"]).await?;
+    cluster.shows("s1", "TABLE cache", &["7"]).await?;
     cluster.shows("s1", "SHOW pg_stat_statements.max", &["5000"]).await?;
+    drop(hold);
     cluster.end().await
 }

@@ -44,13 +44,14 @@ const SAME_ON_BOTH_FLAVORS: [&str; 25] = [
 ];
 
 /// The tests that take about 30 s of processor time or more.
-const LONG: [&str; 10] = [
+const LONG: [&str; 11] = [
     "packaging::crates::every_package",
     "servers::applications::.*::(all_stacks|djangos)",
     "servers::chaos::operator::",
     "servers::durability::power_loss::",
     "servers::packages::",
     "servers::postgres_source::chaos::nothing_is_lost",
+    "servers::postgres_source::procedures::(patroni|pgbackrest|pitr|upgrade)::",
     "servers::postgres_source::setup::from_stock_servers",
     "servers::query::mariadb::the_description_holds",
     "servers::router::orm::",

@@ -134,6 +134,14 @@ impl DataDirectory {
         }
     }
 
+    /// Asks for an immediate shutdown. After the shutdown checkpoint, the next start still needs no recovery.
+    pub fn quit(&self) {
+        if let Some(postmaster) = self.postmaster().filter(|_| self.is_running()) {
+            // It may have ended just now.
+            let _ = kill_process(postmaster, Signal::QUIT);
+        }
+    }
+
     /// Ends WAL senders: with `own` those of the agents' role, and with `logical` all whose process title shows no physical streaming.
     pub fn terminate_senders(&self, own: bool, logical: bool) {
         let agents = format!(" walsender {} ", self.config.connection.user);

@@ -28,6 +28,8 @@ pub struct RestartOutlook {
     pub started: String,
     /// Its agent has it in service.
     pub serving: bool,
+    /// It has `recovery_min_apply_delay`, and streams again only when it has replayed its own WAL.
+    pub delayed: bool,
     /// The settings that wait for a restart.
     pub pending: Vec<String>,
     /// The settings of which a standby needs at least the primary's value.
@@ -66,7 +68,9 @@ pub(crate) async fn outlook(
         Error::new(Kind::Unfit, format!("the server would not come back: {error}"))
     })?;
     let started = session.value("SELECT pg_postmaster_start_time()").await?;
-    Ok(RestartOutlook { started, serving: parts.shared.now().serving, pending, limits })
+    let state = parts.shared.now();
+    let delayed = state.delayed && state.role == MemberRole::Replica;
+    Ok(RestartOutlook { started, serving: state.serving, delayed, pending, limits })
 }
 
 fn refuse<T>(why: impl Into<String>) -> Result<T, Error> {
@@ -141,7 +145,7 @@ pub(crate) async fn restart(parts: ReplicaParts, server: Server) -> Result<(), E
         MemberRole::Source if state.serving && !is_busy => {
             tracing::info!("restarting the primary");
             shutdown::limit_wait_for_consumers(&server, &session).await?;
-            server.directory.stop().await?;
+            shutdown::stop_for_restart(&server).await?;
             let started = server.directory.start().await;
             if !server.directory.is_running() {
                 // The role goes on trying. It starts a standby, because a failover may follow.

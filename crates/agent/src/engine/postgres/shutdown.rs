@@ -12,7 +12,7 @@ use tokio::time::sleep;
 use super::server::Server;
 use crate::state::Shared;
 
-/// For logical consumers to confirm their last changes.
+/// For logical consumers to confirm their last changes, and for the archiver.
 const CONSUMERS: Duration = Duration::from_secs(5);
 /// A shutdown without the quorum is left alone for at least this long.
 const GRACE: Duration = Duration::from_secs(3);
@@ -29,6 +29,25 @@ pub(super) async fn limit_wait_for_consumers(
         senders.iter().flat_map(|pid| pid.parse()).for_each(|pid| directory.terminate(pid));
     });
     Ok(())
+}
+
+/// Stops a primary that starts again at once, and then goes on archiving. Nothing takes writes meanwhile, so a slow
+/// archiver or native standby is not waited for.
+pub(super) async fn stop_for_restart(server: &Server) -> Result<(), Error> {
+    let directory = &server.directory;
+    let hurry = async {
+        while !directory.control().await.is_ok_and(|control| control.shut_down) {
+            sleep(Duration::from_secs(1)).await;
+        }
+        sleep(CONSUMERS).await;
+        tracing::info!("not waiting any longer for the archiver or a native standby");
+        directory.quit();
+        std::future::pending().await
+    };
+    tokio::select! {
+        stopped = directory.stop() => stopped,
+        never = Box::pin(hurry) => never,
+    }
 }
 
 /// Lets a primary shut down without the quorum. Runs in every role, until it is dropped.

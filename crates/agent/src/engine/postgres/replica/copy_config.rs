@@ -1,5 +1,7 @@
 //! Makes a copy of another server start on this host, and listen where the other members connect.
 
+use std::path::Path;
+
 use plimsoll_node::cluster::reachable;
 use plimsoll_node::config::{ServerConfig, TlsMode};
 use plimsoll_postgres::Error;
@@ -7,7 +9,7 @@ use plimsoll_postgres::checks::RECOVERY_TARGETS;
 use plimsoll_postgres::directory::DataDirectory;
 use plimsoll_postgres::directory::control::LIMITS;
 use plimsoll_postgres::facts::Facts;
-use plimsoll_postgres::session::{RELEASE_MARK, Session};
+use plimsoll_postgres::session::{RELEASE_MARK, Session, text};
 
 /// What this member had before the copy.
 pub(super) struct Own<'a> {
@@ -42,6 +44,9 @@ pub(super) async fn adapt(
     } else if !directory.path().join("postgresql.conf").exists() {
         Box::pin(fetch_files(directory, donor)).await?;
     }
+    if !own.has_config && !is_elsewhere {
+        Box::pin(move_paths(directory, donor, facts)).await?;
+    }
     // A restore leaves them behind. The copy would stop there, or promote itself.
     let targets = RECOVERY_TARGETS.map(|name| (name, ""));
     for (name, unset) in targets.into_iter().chain([("recovery_target_timeline", "latest")]) {
@@ -62,6 +67,33 @@ pub(super) async fn adapt(
         settings.extend(address);
     }
     directory.set_offline(&settings)
+}
+
+/// Points the settings that name a place in the donor's data directory, as Patroni's `hba_file` does, into this one.
+async fn move_paths(
+    directory: &DataDirectory,
+    donor: &ServerConfig,
+    facts: &Facts,
+) -> Result<(), Error> {
+    let theirs = Path::new(facts.get("data_directory"));
+    if theirs == directory.path() {
+        return Ok(());
+    }
+    let session = Session::connect_to(donor, &directory.config.database).await?;
+    let sql = "SELECT name, setting, sourcefile FROM pg_file_settings WHERE name ~ '_(file|directory)$' ORDER BY seqno";
+    for row in session.rows(sql).await? {
+        let Ok(inside) = Path::new(text(&row, 1)).strip_prefix(theirs) else { continue };
+        let file = if text(&row, 2).ends_with(".auto.conf") {
+            "postgresql.auto.conf"
+        } else {
+            "postgresql.conf"
+        };
+        directory.set_in(
+            file,
+            &[(text(&row, 0), directory.path().join(inside).display().to_string())],
+        )?;
+    }
+    Ok(())
 }
 
 fn listen_addresses(host: &str, agent: &str) -> String {
@@ -88,8 +120,8 @@ async fn fetch_files(directory: &DataDirectory, donor: &ServerConfig) -> Result<
           AND name NOT IN ('data_directory','hba_file','ident_file','external_pid_file') ORDER BY seqno"
     );
     let lines = session.column(&sql).await?.join("\n");
-    let text = format!("# The settings of the server that this one was copied from.\n{lines}\n");
-    directory.write("postgresql.conf", text.as_bytes())
+    let content = format!("# The settings of the server that this one was copied from.\n{lines}\n");
+    directory.write("postgresql.conf", content.as_bytes())
 }
 
 #[cfg(test)]

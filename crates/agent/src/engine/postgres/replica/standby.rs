@@ -269,7 +269,7 @@ impl Watcher {
         }
         let silent = if blocked {
             "the standby cannot reconnect while its replay is paused, delayed or blocked by a query: run SELECT \
-             pg_wal_replay_resume() there, or end that query"
+             pg_wal_replay_resume() there, end that query, or wait for recovery_min_apply_delay to pass"
         } else {
             "the standby does not stream WAL from its agent yet; if this stays, see the server's log"
         };

@@ -35,7 +35,9 @@ struct Consumers {
 
 impl Drop for Consumers {
     fn drop(&mut self) {
-        self.shared.alarm(Topic::Slots, None);
+        if !self.ahead.is_empty() {
+            self.shared.alarm(Topic::Slots, None);
+        }
     }
 }
 
@@ -53,7 +55,7 @@ impl Consumers {
     async fn watch(&mut self, server: &Server) -> Result<(), Error> {
         let session = Session::connect(server.config()).await?;
         while !self.unread.is_empty() || !self.ahead.is_empty() {
-            let rows = session.rows(SLOTS).await?;
+            let (rows, before) = (session.rows(SLOTS).await?, self.ahead.clone());
             let slot = |name: &str| rows.iter().find(|row| text(row, 0) == name);
             let asks_past_fork = |name: &String| slot(name).is_some_and(|row| text(row, 2) == "t");
             self.ahead.extend(self.unread.extract_if(.., asks_past_fork));
@@ -64,10 +66,11 @@ impl Consumers {
                 "the consumer of the logical slot {names} had read past the failover: it may have changes that were \
                  removed, and skip later ones. Drop the slot, and give the consumer a new snapshot"
             );
-            self.shared.alarm(
-                Topic::Slots,
-                (!names.is_empty()).then(|| Coded::new(Code::SLOT_FAILOVER, why)),
-            );
+            // The task of an earlier promotion may have raised it.
+            if self.ahead != before {
+                let alarm = (!names.is_empty()).then(|| Coded::new(Code::SLOT_FAILOVER, why));
+                self.shared.alarm(Topic::Slots, alarm);
+            }
             sleep(POLL).await;
         }
         Ok(())
