@@ -33,8 +33,8 @@ plimsoll() {
     case "$*" in
         *--postgres-unit*)
             # That option needs systemd. A unit does not stop a server that was started outside it.
-            local words
-            read -ra words <<<"$(echo "$@" | sed "s/--postgres-unit $UNIT//")"
+            local line=$* words
+            read -ra words <<<"${line/--postgres-unit $UNIT/}"
             plimsoll "${words[@]}"
             sed -i "/^data_directory/a stop_command = 'true'\nstart_command = '$BIN/pg_ctl start -W -l $PGHOST/server.log'" "$PLIMSOLL_CONFIG"
             ;;
