@@ -45,8 +45,9 @@ struct Member {
 }
 
 impl Member {
-    fn engine(&self) -> Engine {
-        Engine::open(&self.parts, &CancellationToken::new()).unwrap()
+    /// `stop` also ends the applier's thread, which outlives a role.
+    fn engine(&self, stop: &CancellationToken) -> Engine {
+        Engine::open(&self.parts, stop).unwrap()
     }
 }
 
@@ -125,7 +126,7 @@ async fn what_a_source_has_told_is_gone_when_it_is_a_replica() {
     // A test that fails must not wait for the role's thread.
     let _ends = stop.clone().drop_guard();
     member.view.send_replace(led_by("s1"));
-    let playing = tokio::spawn(play_role(member.parts.clone(), member.engine(), stop.clone()));
+    let playing = tokio::spawn(play_role(member.parts.clone(), member.engine(&stop), stop.clone()));
     let shared = &member.parts.shared;
     let mut state = shared.watch();
     state.wait_for(|state| state.alarms.contains_key(&Topic::Source)).await.unwrap();
@@ -180,7 +181,7 @@ async fn a_member_proves_itself_while_the_log_is_busy() {
     let stop = CancellationToken::new();
     let serving = tokio::spawn(peers::listener::serve(
         listener,
-        member.parts.peers(Arc::new(member.engine())),
+        member.parts.peers(Arc::new(member.engine(&stop))),
         stop.clone(),
     ));
     let (go_on, held) = std::sync::mpsc::channel::<()>();
@@ -227,8 +228,8 @@ async fn a_deposed_source_that_does_not_know_it_yet_gives_no_read_index() {
         let listen = listener.local_addr().to_string();
         tokio::spawn(peers::listener::serve(
             listener,
-            other.parts.peers(Arc::new(other.engine())),
-            stop,
+            other.parts.peers(Arc::new(other.engine(&stop))),
+            stop.clone(),
         ));
 
         let shipper = |epoch| Shipper { epoch: Epoch::new(epoch).unwrap(), grant: GrantId(1) };
@@ -254,7 +255,8 @@ async fn a_deposed_source_that_does_not_know_it_yet_gives_no_read_index() {
         let end = BinlogPosition::new("binlog.000001", 4);
         source.parts.freshness.names.add(vec![Named { lsn, timestamp, gtid: None, end }]);
 
-        let (index, parts) = (ReadIndex::default(), source.parts.peers(Arc::new(source.engine())));
+        let (index, parts) =
+            (ReadIndex::default(), source.parts.peers(Arc::new(source.engine(&stop))));
         parts.shared.let_go().released = Some(Released { epoch: Epoch::FIRST, lsn, timestamp });
         let take = async || {
             parts.shared.let_go().at = Some(Instant::now());

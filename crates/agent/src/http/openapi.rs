@@ -152,6 +152,7 @@ struct RoleCheck {
     /// What the agent is doing.
     state: String,
     /// Why a replica is too far behind, if it is.
+    #[serde(skip_serializing_if = "Option::is_none")]
     stale: Option<String>,
 }
 
