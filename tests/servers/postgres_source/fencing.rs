@@ -6,12 +6,16 @@ use serde_json::Value;
 
 use super::commit::waiting_commit;
 use crate::support::operator::{self, SOON, order};
-use crate::support::playground::exists;
+use crate::support::playground::{exists, send};
 use crate::support::postgres::expect;
 use crate::support::postgres_source::{Cluster, START_AFTER_CRASH, on_postgres};
 use crate::support::{Result, Signal, ensure, http, wait};
 
-on_postgres!(a_replaced_or_cut_off_primary_is_closed, a_standby_that_was_promoted_by_hand_returns);
+on_postgres!(
+    a_former_primary_whose_shutdown_hangs_returns,
+    a_replaced_or_cut_off_primary_is_closed,
+    a_standby_that_was_promoted_by_hand_returns
+);
 
 const IS_STANDBY: &str = "SELECT pg_is_in_recovery()";
 const IDS: &str = "SELECT id FROM orders ORDER BY id";
@@ -180,4 +184,17 @@ async fn follows_after_rewinds(cluster: &Cluster, count: usize) -> Result<()> {
     .await?;
     cluster.rows("s1", "INSERT INTO orders VALUES (0)").await?;
     cluster.shows("s2", "SELECT count(*) FROM orders WHERE id = 0", &[&count.to_string()]).await
+}
+
+async fn a_former_primary_whose_shutdown_hangs_returns() -> Result<()> {
+    let cluster = Cluster::start_with_witness(&[]).await?;
+    cluster.rows("s1", "CREATE TABLE orders (id int)").await?;
+    cluster.caught_up("s2").await?;
+    operator::promotable(&cluster, "s2").await?;
+    let writer = "SELECT pid FROM pg_stat_activity WHERE backend_type = 'background writer'";
+    send(cluster.rows("s2", writer).await?.concat().parse()?, Signal::Stop)?;
+    cluster.rows("s2", "SELECT pg_promote(false)").await?;
+    follows_after_rewinds(&cluster, 1).await?;
+    ensure!(cluster.words("s2-agent").contains("stopping it in immediate mode"));
+    cluster.end().await
 }

@@ -10,12 +10,16 @@ use plimsoll_postgres::slots::{AWAITED_SLOTS, awaits_agent};
 use tokio::time::sleep;
 
 use super::server::Server;
+use super::stored::Step;
 use crate::state::Shared;
 
 /// For logical consumers to confirm their last changes, and for the archiver.
 const CONSUMERS: Duration = Duration::from_secs(5);
 /// A shutdown without the quorum is left alone for at least this long.
 const GRACE: Duration = Duration::from_secs(3);
+/// Of [`GRACE`], for a fast shutdown that the agent has begun. It can hang if it meets the restart after a crash, as
+/// when the successor has just closed this server.
+const ROUNDS_MAX: u32 = 4;
 
 /// Before a shutdown that the agent begins. Debezium, for one, confirms nothing while its tables are quiet.
 pub(super) async fn limit_wait_for_consumers(
@@ -59,10 +63,17 @@ pub(crate) async fn unblock(shared: Shared, server: Server) {
             && directory.is_running()
             && !shared.let_go().is_fresh()
     };
+    let mut rounds = 0;
     loop {
-        let was_blocked = is_blocked();
         sleep(GRACE).await;
-        if was_blocked && is_blocked() {
+        rounds = if is_blocked() { rounds + 1 } else { 0 };
+        if rounds > ROUNDS_MAX
+            && server.step() == Some(Step::Stopped)
+            && directory.control().await.is_ok_and(|control| !control.shut_down)
+        {
+            tracing::info!("the former primary does not shut down; stopping it in immediate mode");
+            directory.quit();
+        } else if rounds > 1 {
             let awaited = directory.configured(AWAITED_SLOTS).await;
             let (own, logical) =
                 (shared.now().shield.attached, awaited.is_some_and(|list| awaits_agent(&list)));
