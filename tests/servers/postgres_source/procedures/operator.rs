@@ -77,6 +77,15 @@ fn all_vote(status: &Value) -> bool {
     members(status).filter(|one| one["standing"] == "counts").count() == NAMES.len()
 }
 
+/// A coordinator that is handing over refuses commands. That happens when the third host joins, and after a new source.
+fn leadership_has_settled(status: &Value) -> bool {
+    let all = status["coordinators"].as_array().into_iter().flatten();
+    let is_settled = |one: &&Value| {
+        one["state"] == "standby" || one["state"] == "leader" && one["member"] != status["source"]
+    };
+    all.filter(is_settled).count() == NAMES.len()
+}
+
 fn follows(status: &Value, name: &str, promotable: bool) -> bool {
     let member = members(status).find(|one| one["name"] == name);
     member.is_some_and(|one| {
@@ -93,7 +102,7 @@ impl Operator<'_> {
         self.run(&script).await.context(heading.to_owned())
     }
 
-    async fn run(&mut self, script: &str) -> Result<()> {
+    pub async fn run(&mut self, script: &str) -> Result<()> {
         for part in script.strip_prefix("# on ").context("no commands")?.split("# on ") {
             let (names, lines) = part.split_once('\n').context("no commands")?;
             for name in names.split(", ") {
@@ -139,6 +148,10 @@ impl Operator<'_> {
                 standby
                     .until_status("it follows", |now| follows(now, name, goal == "promoted"))
                     .await?;
+            }
+            ["plimsoll", "protect", "on"] => {
+                stock.until_status("the leader has settled", leadership_has_settled).await?;
+                outcome(command).await?.succeeded()?;
             }
             ["plimsoll", "invite", ..] => {
                 self.invitations = outcome(command).await?.succeeded()?.out;
@@ -218,6 +231,7 @@ impl Operator<'_> {
             now["source"] == NAMES[source]
                 && now["protection"] == "protected"
                 && all_vote(now)
+                && leadership_has_settled(now)
                 && follows(now, NAMES[standby], true)
         };
         self.hosts[source].until_status("the cluster is protected", holds).await
