@@ -26,7 +26,7 @@ use plimsoll_node::config::Config;
 
 use self::client::api;
 use self::daemon::{coordinator, role, up};
-use self::inspect::{config, doctor, events, log, status, tail, verify};
+use self::inspect::{config, doctor, events, log, reader, status, tail, verify};
 use self::manual::{completions, explain, help, man, reference};
 use self::membership::{member, quorum, timestamp, upgrade};
 use self::migration::{attach, detach};
@@ -69,6 +69,7 @@ enum Command {
     Status(status::Args),
     Events(events::Args),
     Tail(tail::Args),
+    Reader(reader::Args),
     Replica(replica::Args),
     Adopt(adopt::Args),
     Restore(restore::Args),
@@ -150,6 +151,7 @@ fn carry_out(command: Command) -> anyhow::Result<ExitCode> {
         Command::Status(args) => printed(status::run(args)),
         Command::Events(args) => printed(events::run(args)),
         Command::Tail(args) => printed(tail::run(args)),
+        Command::Reader(args) => printed(reader::run(args)),
         Command::Accept(args) => printed(accept::run(args)),
         Command::Adopt(args) => printed(adopt::run(args)),
         Command::Restore(args) => printed(restore::run(args)),

@@ -17,6 +17,7 @@ mod texts;
 pub use crate::backup::fuzz as backup;
 pub use ddl::ddl;
 pub use peers::{message, packet};
+pub use plimsoll_binlog_server::fuzzing::binlog_reader;
 pub use plimsoll_mysql::fuzzing::{gtid_set, payload, stream};
 pub use postgres::{postgres_message, postgres_standby, postgres_text, postgres_wal};
 pub use router::{answer, command};
@@ -45,7 +46,7 @@ pub fn json(bytes: &[u8]) {
 pub type Target = fn(&[u8]);
 
 /// Every target by its name, which is also that of its program, its corpus and its regressions.
-pub const TARGETS: [(&str, Target); 28] = [
+pub const TARGETS: [(&str, Target); 29] = [
     ("segment", segment),
     ("frame", frame),
     ("record", record),
@@ -63,6 +64,7 @@ pub const TARGETS: [(&str, Target); 28] = [
     ("message", message),
     ("command", command),
     ("answer", answer),
+    ("binlog_reader", binlog_reader),
     ("token", token),
     ("config", config),
     ("backup", backup),

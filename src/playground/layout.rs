@@ -95,6 +95,8 @@ pub struct Agent {
     pub member: String,
     pub listen: SocketAddrV4,
     pub http: SocketAddrV4,
+    /// Only beside a MySQL or MariaDB server.
+    pub binlog: Option<SocketAddrV4>,
 }
 
 #[derive(Debug)]
@@ -135,7 +137,8 @@ impl Layout {
         let mut servers = Vec::new();
         for number in 1..=1 + start.replicas {
             let name = format!("s{number}");
-            let agent = Agent::plan(&format!("{name}-agent"), &name, &mut take)?;
+            let mut agent = Agent::plan(&format!("{name}-agent"), &name, &mut take)?;
+            agent.binlog = start.family().map(|_| take(&name)).transpose()?;
             let (listen, fallback_port) = (take(&name)?, take(&name)?.port());
             servers.push(Server { name, number, listen, fallback_port, agent });
         }
@@ -258,7 +261,13 @@ impl Agent {
         take: &mut impl FnMut(&str) -> Result<SocketAddrV4>,
     ) -> Result<Agent> {
         let (listen, http) = (take(member)?, take(member)?);
-        Ok(Agent { process: process.to_owned(), member: member.to_owned(), listen, http })
+        Ok(Agent {
+            process: process.to_owned(),
+            member: member.to_owned(),
+            listen,
+            http,
+            binlog: None,
+        })
     }
 
     /// Its data folder.

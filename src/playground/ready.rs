@@ -52,6 +52,9 @@ struct ReadyAgent {
     pid: u32,
     /// Its log folder.
     log: PathBuf,
+    /// Its binlog port, beside a MySQL or MariaDB server.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    binlog: Option<String>,
 }
 
 /// A witness is nothing but its agent: the same facts stand beside its name, too.
@@ -109,6 +112,7 @@ impl Ready {
             http: agent.http.to_string(),
             pid: pid(&agent.process),
             log: agent.log_dir(layout),
+            binlog: agent.binlog.map(|address| address.to_string()),
         };
         let server = |listen: SocketAddrV4, its: &Agent| ReadyServer {
             name: its.member.clone(),
@@ -223,7 +227,10 @@ mod tests {
         let expected = json!({
             "name": "s2", "role": "source", "host": "127.0.0.1", "port": second.listen.port(),
             "user": USER, "password": layout.password, "pid": 2,
-            "agent": { "http": second.agent.http.to_string(), "pid": 8, "log": "/d/s2-agent/log" },
+            "agent": {
+                "http": second.agent.http.to_string(), "pid": 8, "log": "/d/s2-agent/log",
+                "binlog": second.agent.binlog.expect("a binlog port").to_string(),
+            },
         });
         assert_eq!(value["servers"][1], expected);
         let postgres = &layout.postgres[0];

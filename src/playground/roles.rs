@@ -35,6 +35,9 @@ pub fn agent(
         http = quoted(&agent.http.to_string()),
         coordinators = coordinators(layout),
     );
+    if let Some(binlog) = agent.binlog {
+        text += &format!("binlog.listen = {}\n", quoted(&binlog.to_string()));
+    }
     for line in &layout.agent_options {
         text += &format!("{line}\n");
     }

@@ -77,6 +77,8 @@ pub use log::{Log, LogOptions};
 pub use lsn::Lsn;
 pub use parcel::{Frames, Label, Parcel};
 pub use position::BinlogPosition;
+#[doc(hidden)]
+pub use reader::SegmentStart;
 pub use reader::{LogReader, SegmentInfo};
 pub use recompress::{Recompressed, Recompressor};
 pub use record::{Body, EpochStart, Record, Transaction, TransactionClass};

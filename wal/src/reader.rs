@@ -40,6 +40,17 @@ pub struct SegmentInfo {
     pub indexed: bool,
 }
 
+/// The state of the log before a segment's first record.
+#[derive(Debug, Clone)]
+#[doc(hidden)]
+pub struct SegmentStart {
+    pub base: Lsn,
+    /// Its first record is an EpochStart.
+    pub starts_epoch: bool,
+    /// `None` before the first record of all.
+    pub context: Option<crate::SourceContext>,
+}
+
 impl LogReader {
     pub(crate) fn of(shared: Arc<Shared>) -> LogReader {
         LogReader { shared }
@@ -197,6 +208,21 @@ impl LogReader {
             *self.shared.known_format() = Some(known);
         }
         found.ok_or(Error::NoFormat(lsn))
+    }
+
+    /// The state before the segment that has `lsn`, from its header. `None` if the log starts later, or is empty.
+    #[doc(hidden)]
+    pub fn segment_start(&self, lsn: Lsn) -> Option<SegmentStart> {
+        let header = &self.segment_of(lsn)?.header;
+        let starts_epoch = header.before.epoch != Some(header.epoch);
+        Some(SegmentStart { base: header.base, starts_epoch, context: header.context.clone() })
+    }
+
+    /// As [`LogReader::format_at`], for the record before the segment that has `lsn`. That record may be deleted.
+    #[doc(hidden)]
+    pub fn format_before_segment(&self, lsn: Lsn) -> Result<(Lsn, Bytes), Error> {
+        let segment = self.segment_of(lsn).ok_or(Error::NoFormat(lsn))?;
+        self.format_before(&segment, lsn)?.ok_or(Error::NoFormat(lsn))
     }
 
     /// The one that was in force in front of the segment.

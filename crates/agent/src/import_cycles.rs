@@ -137,7 +137,7 @@ fn a_planted_cycle_is_found() {
 fn engine_leaks(sources: &BTreeMap<Module, String>) -> Vec<String> {
     let (mysql, postgres) = (
         ["plimsoll_mysql", "mysql_async", "mysql_common"],
-        ["plimsoll_postgres", "plimsoll_mysql_to_postgres"],
+        ["plimsoll_postgres", "plimsoll_mysql_to_postgres", "plimsoll_binlog_server"],
     );
     let mut found = Vec::new();
     for (module, code) in sources {

@@ -34,6 +34,8 @@ pub enum Inquiry {
     BinlogReaders,
     /// From a router. Answer: how the accounts with this name authenticate, or `null` without a server.
     Accounts { user: String },
+    /// From a binlog server to the source. Answer: its last committed and its last written LSN, or `null`.
+    LogEnd,
     /// From a change feed. Answer: the server's definitions once it has applied `applied`, or `null`.
     Definitions { question: serde_json::Value, applied: Option<Lsn> },
 }

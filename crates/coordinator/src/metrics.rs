@@ -5,7 +5,7 @@ use metrics_exporter_prometheus::PrometheusBuilder;
 use plimsoll_node::certificate::CertificateStatus;
 use plimsoll_node::explain::Code;
 use plimsoll_node::metrics as names;
-use plimsoll_replication::report::Protection;
+use plimsoll_replication::report::{BinlogServer, Protection};
 
 use super::status::{Extras, MemberStatus, Status};
 
@@ -27,6 +27,9 @@ pub(super) fn of_leader(status: &Status, extras: &Extras) -> String {
         gauge!(names::CLUSTER_FAILOVER_PAUSED).set(flag(extras.paused));
         status.certificates.iter().for_each(set_certificate);
         status.members.iter().for_each(set_member);
+        for (member, more) in status.members.iter().zip(&extras.members) {
+            more.binlog.iter().for_each(|binlog| set_readers(&member.name, binlog));
+        }
     })
 }
 
@@ -77,6 +80,9 @@ fn describe() {
         Unit::Seconds,
         "Age of the oldest committed record that the member lacks"
     );
+    describe_gauge!(names::READERS, Unit::Count, "Readers of the member's binlog port");
+    let unsent = "Age of the oldest committed record that the binlog reader has not been sent";
+    describe_gauge!(names::READER_LAG, Unit::Seconds, unsent);
     let expiry = "Time until the certificate expires";
     describe_gauge!(names::CERTIFICATE_EXPIRY, Unit::Seconds, expiry);
     describe_gauge!(names::MEMBER_REPORT_AGE, Unit::Seconds, "Age of the member's newest report");
@@ -116,6 +122,16 @@ fn set_member(member: &MemberStatus) {
     }
     if let Some(age) = member.report_age_ms {
         gauge!(names::MEMBER_REPORT_AGE, "member" => name()).set(number(Some(age)) / 1000.0);
+    }
+}
+
+fn set_readers(member: &str, binlog: &BinlogServer) {
+    gauge!(names::READERS, "member" => member.to_owned())
+        .set(number(u64::try_from(binlog.readers.len()).ok()));
+    // A reader without a `server_id`, such as `mysqlbinlog`, is not expected to keep up.
+    for reader in binlog.readers.iter().filter(|reader| reader.server_id != 0) {
+        let lag = gauge!(names::READER_LAG, "member" => member.to_owned(), "server_id" => reader.server_id.to_string());
+        lag.set(number(Some(reader.lag_ms)) / 1000.0);
     }
 }
 

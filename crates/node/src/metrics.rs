@@ -112,6 +112,12 @@ pub const MEMBER_APPLIED: &str = "plimsoll_member_applied_lsn";
 pub const MEMBER_LAG_RECORDS: &str = "plimsoll_member_lag_records";
 /// Since when the member lacks one.
 pub const MEMBER_LAG: &str = "plimsoll_member_lag_seconds";
+/// How long a reader of a binlog port has lacked a committed record, by `member` and `server_id`.
+#[doc(hidden)]
+pub const READER_LAG: &str = "plimsoll_binlog_reader_lag_seconds";
+/// Readers of a `member`'s binlog port.
+#[doc(hidden)]
+pub const READERS: &str = "plimsoll_binlog_readers";
 /// Age of the member's newest report.
 pub const MEMBER_REPORT_AGE: &str = "plimsoll_member_report_age_seconds";
 

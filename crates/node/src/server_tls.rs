@@ -1,14 +1,17 @@
-//! TLS to a database server of any engine: verify-ca, verify-full, or unverified.
+//! TLS to a database server of any engine: verify-ca, verify-full, one pinned certificate, or unverified.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use ring::digest::{SHA256, digest};
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::crypto::WebPkiSupportedAlgorithms;
+use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-use rustls::{ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
+use rustls::{
+    CertificateError, ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme,
+};
 use tokio_rustls::TlsConnector;
 
 use crate::certificate::read_pem;
@@ -37,50 +40,69 @@ pub fn connector(mode: &TlsMode) -> Result<Option<TlsConnector>, BadCaFile> {
 
 /// Encrypts, and accepts any certificate, as `ssl-mode=REQUIRED` of the servers' own clients.
 pub fn unverified_connector() -> Result<TlsConnector, rustls::Error> {
+    pinned_connector(None)
+}
+
+/// Accepts only the certificate with this SHA-256, or without one any.
+pub fn pinned_connector(pinned: Option<[u8; 32]>) -> Result<TlsConnector, rustls::Error> {
     let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let verifier = Arc::new(AnyCertificate(provider.signature_verification_algorithms));
+    let verifier =
+        Arc::new(WithoutCa { algorithms: provider.signature_verification_algorithms, pinned });
     let builder =
         ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;
     let config = builder.dangerous().with_custom_certificate_verifier(verifier);
     Ok(TlsConnector::from(Arc::new(config.with_no_client_auth())))
 }
 
-/// Signatures are not checked either: they prove nothing here, and rustls cannot parse a version 1 certificate.
+/// Without a pin, signatures are not checked either: they prove nothing then, and rustls cannot parse a version 1
+/// certificate.
 #[derive(Debug)]
-struct AnyCertificate(WebPkiSupportedAlgorithms);
+struct WithoutCa {
+    algorithms: WebPkiSupportedAlgorithms,
+    pinned: Option<[u8; 32]>,
+}
 
-impl ServerCertVerifier for AnyCertificate {
+impl ServerCertVerifier for WithoutCa {
     fn verify_server_cert(
         &self,
-        _: &CertificateDer<'_>,
+        certificate: &CertificateDer<'_>,
         _: &[CertificateDer<'_>],
         _: &ServerName<'_>,
         _: &[u8],
         _: UnixTime,
     ) -> Result<ServerCertVerified, rustls::Error> {
+        if self.pinned.is_some_and(|pinned| pinned != digest(&SHA256, certificate).as_ref()) {
+            return Err(CertificateError::ApplicationVerificationFailure.into());
+        }
         Ok(ServerCertVerified::assertion())
     }
 
     fn verify_tls12_signature(
         &self,
-        _: &[u8],
-        _: &CertificateDer<'_>,
-        _: &DigitallySignedStruct,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        Ok(HandshakeSignatureValid::assertion())
+        match self.pinned {
+            Some(_) => verify_tls12_signature(message, certificate, signature, &self.algorithms),
+            None => Ok(HandshakeSignatureValid::assertion()),
+        }
     }
 
     fn verify_tls13_signature(
         &self,
-        _: &[u8],
-        _: &CertificateDer<'_>,
-        _: &DigitallySignedStruct,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        Ok(HandshakeSignatureValid::assertion())
+        match self.pinned {
+            Some(_) => verify_tls13_signature(message, certificate, signature, &self.algorithms),
+            None => Ok(HandshakeSignatureValid::assertion()),
+        }
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.0.supported_schemes()
+        self.algorithms.supported_schemes()
     }
 }
 

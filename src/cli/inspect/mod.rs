@@ -8,3 +8,4 @@ pub(crate) mod seed_progress;
 pub(crate) mod status;
 pub(crate) mod tail;
 pub(crate) mod verify;
+pub(super) mod reader;

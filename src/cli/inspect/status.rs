@@ -210,6 +210,7 @@ fn failover(status: &Status, extras: &Extras) -> Vec<(&'static str, String)> {
     });
     let routers = routers.collect::<Vec<_>>().join(", ");
     lines.extend((!routers.is_empty()).then_some(("routers", routers)));
+    lines.extend(super::reader::status_lines(status, extras));
     lines
 }
 

@@ -125,6 +125,13 @@ pub(super) fn server(
     )
 }
 
+/// `[agent.binlog]`, or nothing.
+pub(super) fn binlog(listen: Option<&str>) -> String {
+    listen
+        .map(|listen| format!("\n[agent.binlog]\nlisten = {}\n", string(listen)))
+        .unwrap_or_default()
+}
+
 /// `[agent.postgres]`. The CA is the copy beside the configuration.
 pub(super) fn postgres(config: &PostgresConfig) -> String {
     let PostgresConfig { connection, database, include, exclude, .. } = config;

@@ -152,7 +152,7 @@ async fn init_mysql(
         accounts::USER,
         &server.option_file.path,
         server.replica_binlog,
-    );
+    ) + &config_text::binlog(server.binlog.as_deref());
     write_config(ports, host, layout, table, String::new())
 }
 

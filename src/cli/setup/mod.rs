@@ -9,6 +9,7 @@
 
 mod accounts;
 mod address;
+mod binlog_port;
 mod certificates;
 mod channel;
 mod config_text;
@@ -92,6 +93,10 @@ struct HostArgs {
     /// true if a native replica or CDC tool reads the binlog, or the first host has it.
     #[arg(long, value_name = "BOOL")]
     replica_binlog: Option<bool>,
+    /// MySQL and MariaDB: the port on which the agent serves the log to native replicas and CDC tools, or 0 for none.
+    /// Default: 7306, moved along with --agent-port; none if it is taken, or if the first host has none.
+    #[arg(long, value_name = "PORT")]
+    binlog_port: Option<u16>,
 }
 
 /// Prints `lines` under a heading, unless there are none.

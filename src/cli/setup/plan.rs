@@ -28,6 +28,9 @@ pub(super) struct SourceSettings {
     /// The cluster has binlog readers of its own, or is set up for them.
     #[serde(default)]
     pub replica_binlog: bool,
+    /// The inviting member has a binlog port.
+    #[serde(default)]
+    pub binlog_port: bool,
     /// The variables that a new replica copies.
     #[serde(default)]
     pub defaults: std::collections::BTreeMap<String, String>,
@@ -49,6 +52,7 @@ impl SourceSettings {
             lower_case_table_names: get("lower_case_table_names").to_owned(),
             max_allowed_packet: get("max_allowed_packet").parse().unwrap_or(0),
             replica_binlog: false,
+            binlog_port: false,
             defaults: copied()
                 .filter_map(|(name, _)| Some((name.to_owned(), variables.get(name)?.to_owned())))
                 .collect(),

@@ -44,6 +44,8 @@ pub(super) struct Preparation {
     /// Without the agent's user and password.
     pub connection: ServerConfig,
     pub replica_binlog: bool,
+    /// `agent.binlog.listen`.
+    pub binlog: Option<String>,
     has_socket_unit: bool,
 }
 
@@ -86,6 +88,11 @@ impl Preparation {
             !facts.readers.is_empty() || member.source.is_some_and(|it| it.replica_binlog);
         Ok(Preparation {
             replica_binlog: args.replica_binlog.unwrap_or(has_readers),
+            binlog: super::binlog_port::choose(
+                args,
+                member.address,
+                member.source.is_none_or(|it| it.binlog_port),
+            )?,
             has_socket_unit: socket_unit::is_enabled(&facts.variables),
             plan,
             name: member.name.as_str().to_owned(),
@@ -109,6 +116,11 @@ impl Preparation {
             self.check_restart(". If you have restarted it, it does not read that file, or a later option overrides it")?;
         }
         list("Warnings", &plan.warnings)?;
+        if let Some(listen) = &self.binlog {
+            say_lines(format!(
+                "\nThe agent will serve the binlog to native replicas and CDC tools at {listen}. --binlog-port 0 turns that off."
+            ))?;
+        }
         if self.replica_binlog {
             say_lines(
                 "\nAs a replica, this server will write what it applies to its binlog (replica_binlog = true), for \

@@ -106,7 +106,7 @@ impl Replica {
             &user,
             &preparation.option_file.path,
             preparation.replica_binlog,
-        ))
+        ) + &config_text::binlog(preparation.binlog.as_deref()))
     }
 }
 

@@ -187,6 +187,8 @@ impl JoinService {
         } else if let Some(server) = server {
             let mut settings = ask_source(&config, server, &status, SourceSettings::of)?;
             settings.replica_binlog = needs_replica_binlog(&config);
+            settings.binlog_port =
+                config.agent.as_ref().is_some_and(|agent| agent.binlog.is_some());
             offer.server = Some((server.user.clone(), settings));
         }
         if request.commit {
@@ -384,7 +386,7 @@ fn needs_replica_binlog(config: &Config) -> bool {
     };
     let readers = async {
         let mut session = Session::open(&own.connection, TIMEOUT).await?;
-        let readers = binlog_readers::list(&mut session, &own.connection.user).await;
+        let readers = binlog_readers::list(&mut session, &own.connection).await;
         session.close().await;
         readers
     };

@@ -74,8 +74,9 @@ impl Cluster {
         let layout = &self.layout;
         let server =
             self.server(name).map(|server| vec![server.listen.port(), server.fallback_port]);
-        let agent =
-            layout.agent(name).map(|(agent, _)| vec![agent.listen.port(), agent.http.port()]);
+        let agent = layout.agent(name).map(|(agent, _)| {
+            [agent.listen, agent.http].into_iter().chain(agent.binlog).map(|at| at.port()).collect()
+        });
         let router = layout.routers.iter().find(|router| router.process == name);
         let router = router
             .map(|router| vec![router.listen.port(), router.http.port(), router.monitoring.port()]);

@@ -48,6 +48,16 @@ impl Ready {
 }
 
 impl Server {
+    /// The same account at its agent's binlog port.
+    pub fn binlog_port(&self) -> Server {
+        let port = self.agent.binlog.rsplit_once(':').and_then(|(_, port)| port.parse().ok());
+        Server {
+            name: format!("the binlog port of {}", self.name),
+            port: port.unwrap_or(0),
+            ..self.clone()
+        }
+    }
+
     /// A libpq URL of this PostgreSQL server. Its user is a superuser.
     pub fn postgres_url(&self) -> String {
         self.postgres_url_at(&format!("{}:{}", self.host, self.port))
@@ -82,6 +92,9 @@ pub struct Agent {
     pub http: String,
     pub pid: u32,
     pub log: PathBuf,
+    /// Empty without a MySQL or MariaDB server, and with older releases.
+    #[serde(default)]
+    pub binlog: String,
 }
 
 #[derive(Debug, Clone, Deserialize)]

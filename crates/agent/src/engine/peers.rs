@@ -36,6 +36,7 @@ impl LocalServer for Engine {
             (Inquiry::Ready { through }, _) => {
                 to_vec(&mysql::replica::readiness::of(parts, through).await)
             }
+            (Inquiry::LogEnd, _) => to_vec(&mysql::binlog_server::log_end(parts).await),
             (Inquiry::Inventory { known }, _) => {
                 to_vec(&mysql::inquiries::inventory(parts, known).await.as_deref())
             }

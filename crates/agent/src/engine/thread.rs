@@ -6,7 +6,7 @@ use crate::error::Error;
 
 /// Runs a role on one thread: its tasks hand each commit on from one to the next, many times, and
 /// waking another thread for that costs more than what is done there.
-pub(super) fn on_own_thread(
+pub(crate) fn on_own_thread(
     role: impl Future<Output = Result<(), Error>> + Send + 'static,
 ) -> JoinHandle<Result<(), Error>> {
     tokio::task::spawn_blocking(move || {

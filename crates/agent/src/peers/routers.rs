@@ -55,7 +55,7 @@ pub(super) async fn serve(
         to,
         peer,
         at,
-        mode: None,
+        announced: None,
         named: 0,
         said: None,
         read_index,
@@ -109,8 +109,7 @@ struct Telling {
     named: u64,
     said: Option<Standing>,
     at: Server,
-    /// As last sent, with the number of the pause.
-    mode: Option<(CommitMode, u64)>,
+    announced: Option<Announcement>,
     paused: PausedRouter,
     read_index: ReadIndex,
     visibility: VisibilityRequests,
@@ -145,13 +144,13 @@ impl Telling {
     /// The standing comes last: the router interprets it by the other two.
     async fn changes(&mut self, parts: &PeerParts, pause: u64) -> Result<(), Error> {
         let standing = standing(parts, 0);
-        let commits = commit_mode(parts);
-        if self.mode != Some((commits, pause)) {
-            (self.mode, self.said) = (Some((commits, pause)), None);
-            let description = Description { server: self.at.clone(), commits: Some(commits) };
-            self.to
-                .send_json(kind::SERVER, &Announcement { description, pause: Some(pause) })
-                .await?;
+        let binlog = parts.shared.watch().borrow().binlog_port.clone();
+        let description =
+            Description { server: self.at.clone(), commits: Some(commit_mode(parts)), binlog };
+        let announcement = Announcement { description, pause: Some(pause) };
+        if self.announced.as_ref() != Some(&announcement) {
+            self.to.send_json(kind::SERVER, &announcement).await?;
+            (self.announced, self.said) = (Some(announcement), None);
         }
         self.commits(parts).await?;
         if self.said != Some(standing) {

@@ -46,14 +46,22 @@ pub(crate) enum Topic {
     Discarded,
     /// A binlog reader gets no changes from this server.
     BinlogReaders,
+    /// The binlog port cannot be opened.
+    BinlogServer,
     /// A PostgreSQL standby lacks a logical slot, or has a stranded one.
     Slots,
 }
 
 impl Topic {
     /// Raised by the checks of a replica and of binlog readers.
-    pub const OF_CHECKS: [Topic; 5] =
-        [Topic::Eligibility, Topic::Blocked, Topic::Discarded, Topic::BinlogReaders, Topic::Slots];
+    pub const OF_CHECKS: [Topic; 6] = [
+        Topic::Eligibility,
+        Topic::Blocked,
+        Topic::Discarded,
+        Topic::BinlogReaders,
+        Topic::BinlogServer,
+        Topic::Slots,
+    ];
 
     /// All others.
     pub const ALL: [Topic; 15] = [
@@ -112,6 +120,7 @@ impl Topic {
             Topic::Gtids => "gtids",
             Topic::Discarded => "discarded",
             Topic::BinlogReaders => "binlog_readers",
+            Topic::BinlogServer => "binlog_server",
             Topic::Slots => "slots",
         }
     }

@@ -38,6 +38,18 @@ impl Committed {
         }
     }
 
+    /// How long ago the record after `lsn` became committed; zero if it has not.
+    pub fn age_after(&self, lsn: Option<Lsn>) -> Duration {
+        let history = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        history.passed(lsn).map_or(Duration::ZERO, |at| at.elapsed())
+    }
+
+    /// Whether the commit point has moved as recently as it does under an idle source.
+    pub fn is_advancing(&self) -> bool {
+        let history = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        history.newest().is_some_and(|at| at.elapsed() <= SILENCE)
+    }
+
     /// How long this replica lacks the oldest committed record that it has not applied, counted from when
     /// its agent learned of it; where nothing is lacking but nothing was heard either, the silence. `None`
     /// before the first word of a shipper.

@@ -96,6 +96,7 @@ impl Shared {
             release_mark: None,
             migrating: false,
             cannot_start: false,
+            binlog_port: None,
         });
         let (let_go, damage, suspicion, readers) = Default::default();
         Shared {

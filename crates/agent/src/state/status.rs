@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use plimsoll_node::cluster::MemberName;
 use plimsoll_node::explain::{Code, Coded};
+use plimsoll_node::freshness::message::BinlogPort;
 use plimsoll_replication::report::{Commits, MemberRole, PostgresServer, Protection, Seeding};
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -100,6 +101,9 @@ pub(crate) struct AgentState {
     /// At the source: epochs keep failing, for a cause on this host.
     #[serde(skip)]
     pub cannot_start: bool,
+    /// Present once the binlog port is open.
+    #[serde(skip)]
+    pub binlog_port: Option<BinlogPort>,
 }
 
 /// What stands between a COMMIT and a return without the quorum (I3), in this reign.

@@ -2,7 +2,7 @@
 
 use plimsoll_node::config::Promotion;
 use plimsoll_node::explain::Coded;
-use plimsoll_replication::report::{Durability, PostgresServer, Seeding};
+use plimsoll_replication::report::{BinlogServer, Durability, PostgresServer, Seeding};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -107,6 +107,9 @@ pub struct MemberExtras {
     /// Present for a PostgreSQL replica of a MySQL or MariaDB source, whose `server` is `null`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub postgres: Option<PostgresServer>,
+    /// Present while its agent is live and its binlog port is open.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub binlog: Option<BinlogServer>,
 }
 
 impl Extras {
@@ -148,6 +151,9 @@ impl Extras {
                 seeding: details.seeding,
                 engine: postgres.is_some().then_some(DatabaseEngine::Postgresql).or(engine),
                 postgres,
+                binlog: details
+                    .binlog
+                    .filter(|_| board.member(name).is_some_and(|entry| entry.live(now))),
             }
         };
         let controls = &picture.controls;

@@ -89,9 +89,11 @@ pub use names::applied_gtids;
 pub use names::name_applied;
 pub(crate) use names::{add_gtids_through, remove_gtids};
 pub use parked::{Needs, needs, prepare_parked};
-pub(crate) use parked::{gtid_at, prepared_xids};
 #[doc(hidden)]
-pub use parked::{is_prepared_for_promotion, park_prepared, prepare_for_promotion};
+pub use parked::{
+    REPEATED_XA_THREAD, is_prepared_for_promotion, park_prepared, prepare_for_promotion,
+};
+pub(crate) use parked::{gtid_at, prepared_xids};
 pub use rest::{Rest, at_rest, leave};
 pub use schedule::Limits;
 #[doc(hidden)]

@@ -6,7 +6,8 @@
 //!
 //! Native replicas have the XA PREPARE from the old source, and would stop at a second one. So MariaDB prepares it
 //! without the binlog. MySQL logs an XA COMMIT only if it has logged the XA PREPARE, so it uses the original GTID,
-//! which they skip. Only a server that has that GTID already, such as a former source, logs it under a new one.
+//! which they skip. Only a server that has that GTID already, such as a former source, logs it under a new one. The
+//! binlog server recognizes that repeat by [`REPEATED_XA_THREAD`].
 
 use std::time::Duration;
 
@@ -24,6 +25,9 @@ use crate::gtids::server::{ServerGtids, log_as};
 use crate::snapshot::prepared_at;
 
 const DEADLINE: Duration = Duration::from_secs(30);
+/// The thread id in the `XA END` event of a transaction that a promotion prepares again. No connection has it.
+#[doc(hidden)]
+pub const REPEATED_XA_THREAD: u32 = 0;
 
 /// Prepares the parked transactions before the binlog position at which capture starts. They stay parked until
 /// [`prepare_parked`], in case the promotion fails.
@@ -264,10 +268,13 @@ async fn prepare_with_overrides(
     session.execute(packet::format_statement(&format.event)).await?;
     if session.family() == Family::Mysql {
         session.execute("SET gtid_next='AUTOMATIC'").await?;
+        // Compression would hide the mark below. The variable exists since 8.0.20.
+        session.execute("/*!80020 SET binlog_transaction_compression=0 */").await?;
     }
     session.execute(format!("{logging};XA START {xid}")).await?;
     Box::pin(replay::send_all(&mut session, config, reader, &[&changes], &format, limit)).await?;
-    session.execute_unbounded(format!("XA END {xid};XA PREPARE {xid}")).await?;
+    let end = format!("SET pseudo_thread_id={REPEATED_XA_THREAD};XA END {xid};XA PREPARE {xid}");
+    session.execute_unbounded(end).await?;
     session.close().await;
     Ok(())
 }

@@ -48,6 +48,8 @@ pub use error::Error;
 #[doc(hidden)]
 pub use excluded::ExcludedColumns;
 #[doc(hidden)]
+pub use past::{Older, Past};
+#[doc(hidden)]
 pub use pattern::matches;
 #[doc(hidden)]
 pub use pieces::chunked_changes;

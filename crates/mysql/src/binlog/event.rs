@@ -168,11 +168,7 @@ pub(super) fn verify_crc(header: &EventHeader, raw: &[u8], on: Checksum) -> Resu
 }
 
 /// An event made by us: right length, no position, checksum where asked for.
-pub(super) fn build(
-    header: &EventHeader,
-    body: &[&[u8]],
-    checksum: Checksum,
-) -> Result<Bytes, Error> {
+pub fn build(header: &EventHeader, body: &[&[u8]], checksum: Checksum) -> Result<Bytes, Error> {
     let len = EventHeader::LEN + body.iter().map(|part| part.len()).sum::<usize>() + checksum.len();
     let event_len = u32::try_from(len).map_err(|_| Error::TooLarge {
         what: "event",

@@ -47,6 +47,8 @@ pub use chunk::{Opening, take_chunk};
 pub use compressed::{expand_compressed, is_compressed};
 pub use control::{GtidList, Heartbeat, Rotate, XaPrepare, Xid};
 pub use error::Error;
+#[doc(hidden)]
+pub use event::build as build_event;
 pub use event::{Checksum, Event, EventFlags, EventHeader, Events, begins_transaction, events};
 pub use format_description::FormatDescription;
 pub use gtid_event::{MariadbGtidEvent, MariadbXid, MysqlGtidEvent};

@@ -237,8 +237,11 @@ impl Connection {
         let offers_tls = greeting.capabilities.contains(CapabilityFlags::CLIENT_SSL);
         let connector = match &server.tls {
             _ if transport == Transport::Socket => None,
+            _ if server.pinned_certificate.is_some() => {
+                Some(tls::connector_without_ca(&server.host, server.pinned_certificate)?)
+            }
             TlsMode::Disabled if server.unverified_tls && offers_tls => {
-                Some(tls::unverified_connector(&server.host)?)
+                Some(tls::connector_without_ca(&server.host, None)?)
             }
             mode => tls::connector(mode)?,
         };

@@ -15,8 +15,8 @@ pub fn connector(mode: &TlsMode) -> Result<Option<TlsConnector>, Error> {
         .map_err(|BadCaFile { path, source }| Error::CertificateFile { path, source })
 }
 
-/// Accepts any certificate of `host`.
-pub fn unverified_connector(host: &str) -> Result<TlsConnector, Error> {
-    server_tls::unverified_connector()
+/// Accepts only the `pinned` certificate of `host`, or without one any.
+pub fn connector_without_ca(host: &str, pinned: Option<[u8; 32]>) -> Result<TlsConnector, Error> {
+    server_tls::pinned_connector(pinned)
         .map_err(|error| Error::Tls { host: host.to_owned(), source: std::io::Error::other(error) })
 }

@@ -84,11 +84,15 @@ pub(super) async fn connect(host: &str, port: u16) -> io::Result<Box<dyn Stream>
 
 /// A machine that has vanished says no goodbye: the system finds out, whether or not something is being sent.
 fn notice_loss(stream: &TcpStream) -> io::Result<()> {
+    keep_alive(stream)?;
+    Ok(sockopt::set_tcp_user_timeout(stream, LOST_AFTER.as_millis() as u32)?)
+}
+
+/// Has the system close an idle connection whose other host has vanished.
+pub fn keep_alive(stream: &TcpStream) -> io::Result<()> {
     sockopt::set_socket_keepalive(stream, true)?;
     sockopt::set_tcp_keepidle(stream, SILENT)?;
-    sockopt::set_tcp_keepintvl(stream, SILENT)?;
-    sockopt::set_tcp_user_timeout(stream, LOST_AFTER.as_millis() as u32)?;
-    Ok(())
+    Ok(sockopt::set_tcp_keepintvl(stream, SILENT)?)
 }
 
 /// The place of a stream that is being upgraded to TLS.

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use plimsoll_node::config::ServerConfig;
+
 use super::{Error, Family, Row, Session, text};
 
 /// Columns: connection id, user, host without the port, and whether the user is this session's.
@@ -9,8 +11,13 @@ const DUMP_THREADS: &str = "SELECT ID, USER, REGEXP_REPLACE(HOST, ':[0-9]+$', ''
     USER = SUBSTRING_INDEX(USER(), '@', 1) \
     FROM information_schema.PROCESSLIST WHERE COMMAND LIKE 'Binlog Dump%'";
 
-/// Names each reader that is not an agent. `agent` is the agents' account.
-pub async fn list(session: &mut Session, agent: &str) -> Result<BTreeSet<String>, Error> {
+/// The host under which an agent registers as a replica: its server's own. Servers refuse a name over 255 bytes.
+pub(crate) fn registered_host(agent: &ServerConfig) -> &str {
+    if agent.host.len() < 255 { &agent.host } else { "localhost" }
+}
+
+/// Names each reader that is not an agent. `agent` is the agent's login at this server.
+pub async fn list(session: &mut Session, agent: &ServerConfig) -> Result<BTreeSet<String>, Error> {
     Readers::default().list(session, agent).await
 }
 
@@ -26,7 +33,7 @@ impl Readers {
     pub async fn list(
         &mut self,
         session: &mut Session,
-        agent: &str,
+        agent: &ServerConfig,
     ) -> Result<BTreeSet<String>, Error> {
         let threads = session.rows(DUMP_THREADS).await?;
         if threads != self.threads {
@@ -42,15 +49,16 @@ impl Readers {
     }
 }
 
-/// A native replica registers its `server_id`, host and port. Agents and most CDC tools register no port.
-fn names(threads: &[Row], registered: &[Row], agent: &str) -> BTreeSet<String> {
+/// A native replica registers its `server_id`, host and port. Most CDC tools and older agents register no port.
+fn names(threads: &[Row], registered: &[Row], agent: &ServerConfig) -> BTreeSet<String> {
     let replica = |row: &Row| match [0, 1, 2].map(|column| text(row, column)) {
         [_, _, port] if port == "0" => None,
+        [_, host, port] if host == registered_host(agent) && port == agent.port.to_string() => None,
         [id, host, port] if host.is_empty() => Some(format!("server_id {id} (port {port})")),
         [id, host, port] => Some(format!("server_id {id} ({}:{port})", host.escape_debug())),
     };
     let mut names: BTreeSet<String> = registered.iter().filter_map(replica).collect();
-    let others: Vec<&Row> = threads.iter().filter(|row| text(row, 1) != agent).collect();
+    let others: Vec<&Row> = threads.iter().filter(|row| text(row, 1) != agent.user).collect();
     // Nothing tells which thread belongs to which registration.
     if others.len() > names.len() {
         let account = |row: &&Row| format!("{}@{}", text(row, 1), text(row, 2));
@@ -87,11 +95,13 @@ mod tests {
 
     #[test]
     fn replicas_are_named_by_server_id_and_other_readers_by_account() {
-        let registered = rows(&["4001||0", "900|dr|3306"]);
+        let registered = rows(&["4001||0", "4002|db1|3306", "900|dr|3306"]);
+        let (host, user) = ("db1".to_owned(), "plimsoll".to_owned());
+        let agent = ServerConfig { host, port: 3306, user, ..ServerConfig::default() };
         let threads = rows(&["1|plimsoll|localhost", "2|repl|dr", "3|cdc\x1b|kafka"]);
-        let found = |count| Vec::from_iter(names(&threads[..count], &registered, "plimsoll"));
+        let found = |count| Vec::from_iter(names(&threads[..count], &registered, &agent));
         assert_eq!(found(2), ["server_id 900 (dr:3306)"]);
         assert_eq!(found(3), ["cdc\\u{1b}@kafka", "repl@dr", "server_id 900 (dr:3306)"]);
-        assert!(names(&threads[..1], &registered[..1], "plimsoll").is_empty());
+        assert!(names(&threads[..1], &registered[..2], &agent).is_empty());
     }
 }

@@ -8,6 +8,7 @@ use super::{Error, StartAt, TailOptions};
 use crate::binlog::{GtidSet, MysqlGtidSet};
 use crate::protocol;
 use crate::protocol::login::Connection;
+use crate::server::binlog_readers::registered_host;
 
 const COM_QUERY: u8 = 0x03;
 const COM_BINLOG_DUMP: u8 = 0x12;
@@ -35,7 +36,12 @@ pub async fn start_dump(connection: &mut Connection, options: &TailOptions) -> R
         connection.expect_ok().await?;
     }
     let mut payload = Vec::new();
-    ComRegisterSlave::new(options.server_id).serialize(&mut payload);
+    // Percona Toolkit connects to each address in SHOW REPLICAS. At the source's own, it finds another `server_id` than
+    // the registered one, and skips the entry.
+    ComRegisterSlave::new(options.server_id)
+        .with_hostname(registered_host(&options.server).as_bytes())
+        .with_port(options.server.port)
+        .serialize(&mut payload);
     connection.command("registering as a replica", &payload).await?;
     match connection.expect_ok().await {
         Err(

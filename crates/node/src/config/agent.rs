@@ -47,6 +47,8 @@ pub struct AgentConfig {
     pub backend: Backend,
     /// Whether that becomes the source.
     pub promotion: Promotion,
+    /// Its binlog server. Default: none.
+    pub binlog: Option<super::BinlogConfig>,
 }
 
 /// Whether a member's server is promoted.
@@ -165,6 +167,7 @@ pub(super) fn validate(
     at("agent.coordinators", address::check_list(&raw.coordinators))?;
     at("agent.segment", in_range(raw.segment, SEGMENT))?;
     let keep = keep(&raw)?;
+    let binlog = super::binlog::validate(&raw, files)?;
     let archive = archive::validate(raw.archive, raw.archive_credentials_file, files)?;
     let server_id = default_server_id(&cluster.name, &raw.name);
     let backend = match (raw.server, raw.postgres, raw.postgres_server) {
@@ -197,6 +200,7 @@ pub(super) fn validate(
         keep,
         archive,
         backend,
+        binlog,
     })
 }
 

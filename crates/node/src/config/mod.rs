@@ -16,6 +16,7 @@
 mod address;
 mod agent;
 mod archive;
+mod binlog;
 mod coordinator;
 mod error;
 mod etcd;
@@ -46,6 +47,7 @@ use serde::{Deserialize, Serialize};
 pub use address::check as check_address;
 pub use agent::{AgentConfig, AgentServer, Backend, Keep, Promotion};
 pub use archive::{ArchiveConfig, ArchivePlace};
+pub use binlog::BinlogConfig;
 pub use coordinator::{
     CoordinatorConfig, JoinConfig, ManagedEtcd, MemberConfig, Promote, StoreConfig,
 };

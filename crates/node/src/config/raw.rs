@@ -160,6 +160,8 @@ pub(super) struct RawAgent {
     pub archive_credentials_file: Option<PathBuf>,
     /// The agent's database server. Omit it for a witness.
     pub server: Option<RawServer>,
+    /// The binlog server for native replicas and CDC tools. Default: off.
+    pub binlog: Option<super::binlog::RawBinlog>,
     /// A PostgreSQL replica of a MySQL or MariaDB source, in place of `server`.
     pub postgres: Option<super::postgres::RawPostgres>,
     /// The agent's server if the cluster's source is PostgreSQL, in place of `server`.
@@ -426,11 +428,11 @@ pub(super) struct RawQuery {
     pub keep_answers: DurationText,
 }
 
-/// PEM files for client connections to the router.
+/// PEM files for TLS with MySQL clients.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct RawRouterTls {
-    /// The router's certificate chain.
+    /// The certificate chain.
     pub cert: PathBuf,
     /// The certificate's private key.
     pub key: PathBuf,

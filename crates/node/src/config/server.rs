@@ -42,6 +42,8 @@ pub struct ServerConfig {
     pub socket: Option<LocalSocket>,
     /// With [`TlsMode::Disabled`]: logins use TLS all the same, and accept any certificate.
     pub unverified_tls: bool,
+    /// Replaces `tls`: logins use TLS, and accept only the certificate with this SHA-256.
+    pub pinned_certificate: Option<[u8; 32]>,
     /// Where `password` came from, if it can change while the process runs.
     pub password_file: Option<PasswordFile>,
     /// Replaces `password` for a `mysql_native_password` login of the router.
@@ -59,6 +61,7 @@ impl Default for ServerConfig {
             tls: TlsMode::Disabled,
             socket: None,
             unverified_tls: false,
+            pinned_certificate: None,
             password_file: None,
             password_sha1: None,
         }

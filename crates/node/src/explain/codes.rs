@@ -25,7 +25,7 @@ macro_rules! codes {
 pub(super) const RANGES: [(u16, &str); 9] = [
     (1, "configuration and command line"),
     (2, "database server and commit protection"),
-    (3, "binlog capture"),
+    (3, "binlog capture and binlog server"),
     (4, "log, quorum and archive"),
     (5, "replicas"),
     (6, "timestamp service"),
@@ -119,6 +119,9 @@ codes! {
     NOT_SEMI_SYNC = 311,
     START_IMPOSSIBLE = 312,
     SERVER_PROTOCOL = 313,
+    READER_POSITION = 320,
+    BINLOG_SERVER = 321,
+    READER_REFUSED = 322,
 
     QUORUM_LACKS = 401,
     EPOCH_WAITS = 402,

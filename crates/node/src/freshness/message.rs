@@ -79,6 +79,19 @@ pub struct Description {
     /// `None` from an older agent, which cannot confirm commits.
     #[serde(default)]
     pub commits: Option<CommitMode>,
+    /// Present while the agent's binlog port is open.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub binlog: Option<BinlogPort>,
+}
+
+/// An agent's binlog server.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[doc(hidden)]
+pub struct BinlogPort {
+    pub host: String,
+    pub port: u16,
+    /// The SHA-256 of its TLS certificate.
+    pub certificate: [u8; 32],
 }
 
 /// How a member's server commits.

@@ -65,6 +65,39 @@ pub struct Details {
     pub slot_copies: usize,
     /// At a PostgreSQL primary or standby.
     pub drift: Drift,
+    /// Present while its binlog port is open.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub binlog: Option<BinlogServer>,
+}
+
+/// A member's binlog server.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
+#[serde(default)]
+#[doc(hidden)]
+pub struct BinlogServer {
+    /// Its `agent.binlog.listen`.
+    pub listen: String,
+    /// The dumps that it serves.
+    pub readers: Vec<BinlogReader>,
+}
+
+/// A native replica or CDC tool that reads from a binlog port.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
+#[serde(default)]
+#[doc(hidden)]
+pub struct BinlogReader {
+    /// The `server_id` in its request.
+    pub server_id: u32,
+    /// Its account's name.
+    pub user: String,
+    /// The address that it connects from, which may be a router's.
+    pub address: String,
+    /// How far it has been sent the binlog, as `file:position`.
+    pub position: String,
+    /// Committed records that it has not been sent.
+    pub lag_records: u64,
+    /// The age of the oldest of them, in milliseconds.
+    pub lag_ms: u64,
 }
 
 /// How a server's configuration differs from the source's, beyond [`Rehearsal::settings`], and from its own files.

@@ -28,8 +28,8 @@ pub use controls::{Controls, Durability};
 pub use coordinators::{CoordinatorList, REDIRECT, ROUTER_PORTS, Redirect, RouterPorts};
 #[doc(hidden)]
 pub use details::{
-    Applying, CommitTotals, Commits, Details, Drift, Flushing, LongTransaction, PostgresServer,
-    Probe, Rehearsal, Seeding,
+    Applying, BinlogReader, BinlogServer, CommitTotals, Commits, Details, Drift, Flushing,
+    LongTransaction, PostgresServer, Probe, Rehearsal, Seeding,
 };
 pub use error::Error;
 pub use handle::{Handle, LinkState};

@@ -49,6 +49,7 @@
 mod accounts;
 mod acknowledged;
 mod agents;
+mod binlog_servers;
 mod closed;
 mod closer;
 mod confirm;
@@ -79,6 +80,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use wal::{Gtid, Timestamp};
 
+pub(crate) use binlog_servers::BinlogServer;
 #[doc(hidden)]
 pub use confirm::Commit;
 pub use error::Unserved;

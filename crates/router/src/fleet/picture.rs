@@ -49,6 +49,8 @@ pub(super) struct Known {
     /// found out. Of this life.
     pub returned: Option<(u64, Timestamp)>,
     pub avoided: Option<Instant>,
+    /// Its agent's binlog port, at an address that this router can reach.
+    pub binlog: Option<message::BinlogPort>,
     /// `None` while an older agent is connected, or was last.
     commits: Option<CommitMode>,
     delay: ApplyDelay,
@@ -65,6 +67,7 @@ impl Known {
             heard: now,
             returned,
             avoided,
+            binlog: None,
             commits: Some(CommitMode::default()),
             delay: ApplyDelay::default(),
         }
@@ -272,6 +275,10 @@ impl Picture {
         self.placed(name, &description.server);
         if let Some(known) = self.servers.get_mut(name) {
             known.commits = description.commits;
+            known.binlog = description.binlog.clone().map(|port| message::BinlogPort {
+                host: reachable(&port.host, &known.listen).to_owned(),
+                ..port
+            });
         }
     }
 

@@ -18,6 +18,8 @@ pub const PROCESS_KILL: u8 = 0x0c;
 pub const DEBUG: u8 = 0x0d;
 pub const PING: u8 = 0x0e;
 pub const CHANGE_USER: u8 = 0x11;
+pub const BINLOG_DUMP: u8 = 0x12;
+pub const REGISTER_SLAVE: u8 = 0x15;
 pub const STMT_PREPARE: u8 = 0x16;
 pub const STMT_EXECUTE: u8 = 0x17;
 pub const STMT_SEND_LONG_DATA: u8 = 0x18;
@@ -25,22 +27,20 @@ pub const STMT_CLOSE: u8 = 0x19;
 pub const STMT_RESET: u8 = 0x1a;
 pub const SET_OPTION: u8 = 0x1b;
 pub const STMT_FETCH: u8 = 0x1c;
+pub const BINLOG_DUMP_GTID: u8 = 0x1e;
 pub const RESET_CONNECTION: u8 = 0x1f;
 /// MariaDB only.
 pub const STMT_BULK_EXECUTE: u8 = 0xfa;
 
 /// What exists, but is between one server and whoever talks to it alone.
-pub const NOT_RELAYED: [(u8, &str); 11] = [
+pub const NOT_RELAYED: [(u8, &str); 8] = [
     (0x05, "COM_CREATE_DB"),
     (0x06, "COM_DROP_DB"),
     (0x08, "COM_SHUTDOWN"),
     (0x0b, "COM_CONNECT"),
     (0x0f, "COM_TIME"),
     (0x10, "COM_DELAYED_INSERT"),
-    (0x12, "COM_BINLOG_DUMP"),
     (0x13, "COM_TABLE_DUMP"),
-    (0x15, "COM_REGISTER_SLAVE"),
-    (0x1e, "COM_BINLOG_DUMP_GTID"),
     (0x20, "COM_CLONE"),
 ];
 

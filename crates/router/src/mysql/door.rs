@@ -4,36 +4,29 @@
 //! an account in its cache. Under TLS, a wrong proof is followed by a request for the password. Other names go to
 //! `server_account`.
 
+pub mod handshake;
 mod server_account;
 
 use std::io;
 use std::net::IpAddr;
 
-use bytes::BytesMut;
 use mysql_common::auth::plugins::caching_sha2_password::scramble_sha256;
 use mysql_common::auth::plugins::mysql_native_password::scramble_native;
-use mysql_common::constants::{CapabilityFlags, StatusFlags};
-use mysql_common::io::ParseBuf;
-use mysql_common::packets::{AuthSwitchRequest, HandshakePacket, HandshakeResponse};
-use mysql_common::proto::MySerialize;
+use mysql_common::constants::StatusFlags;
 use plimsoll_mysql::binlog::reader::Reader;
-use plimsoll_mysql::protocol::login::{Manner, sha1};
-use plimsoll_node::config::PasswordSha1;
-use rand::RngExt;
+use plimsoll_mysql::protocol::login::Manner;
 use ring::{digest, hmac};
 
+pub use self::handshake::read_login;
+use self::handshake::{ASK_IN_FULL, Hello, Offer, Trial, greet, nonce, usual_plugin};
 use super::Shared;
 use super::error::Error;
 use super::face::{Face, NATIVE, SHA2};
 use super::pipe::Pipe;
-use super::users::{Credential, User};
+pub use super::users::Credential;
+use super::users::User;
 
-/// A client's program may say much of itself, and nothing else here is long.
-const LOGIN_PACKET_MAX: usize = 64 << 10;
 pub const NONCE: usize = 20;
-/// An SSL request is a response that ends before the user's name.
-const SSL_REQUEST: usize = 32;
-const ASK_IN_FULL: u8 = 4;
 const PROVEN: u8 = 3;
 
 /// Why nobody came in.
@@ -79,39 +72,10 @@ impl Door<'_> {
     /// # Errors
     /// [`Refused`].
     pub async fn admit(&self, pipe: &mut Pipe, status: StatusFlags) -> Result<Guest, Refused> {
-        let nonce = nonce();
-        let mut offered = self.face.capabilities();
-        offered.set(CapabilityFlags::CLIENT_SSL, self.shared.tls.is_some());
-        pipe.put_packet(0, &self.greeting(&nonce, offered, status));
-        pipe.flush().await?;
-        let (mut sequence, mut packet) = self.packet(pipe).await?;
-        if packet.len() == SSL_REQUEST && flags(&packet).contains(CapabilityFlags::CLIENT_SSL) {
-            let Some(tls) = &self.shared.tls else {
-                let what = "the client requested TLS, which is not configured on the router";
-                return Err(told(sequence, Error::Handshake { what }));
-            };
-            pipe.secure(&tls.acceptor).await?;
-            (sequence, packet) = self.packet(pipe).await?;
-        }
-        let response = read_login(&packet).map_err(|error| told(sequence, error))?;
-        let capabilities = response.capabilities() & offered;
-        if !capabilities.contains(NEEDED) {
-            let what = "the client uses a protocol older than MySQL 4.1";
-            return Err(told(sequence, Error::Handshake { what }));
-        }
-        let mut trial = Trial { pipe, sequence, plugin: self.face.plugin().to_vec(), nonce };
-        let named = response.auth_plugin().map(|plugin| plugin.as_bytes().to_vec());
-        let proof = (named.as_deref().unwrap_or(NATIVE) == trial.plugin)
-            .then(|| response.scramble_buf().to_vec());
-        let user = self.check(&mut trial, response.user(), named.as_deref(), proof).await?;
-        let manner = Manner {
-            capabilities,
-            mariadb_capabilities: response.mariadb_ext_capabilities()
-                & self.face.mariadb_capabilities(),
-            collation: response.collation(),
-            database: response.db_name().filter(|name| !name.is_empty()).map(<[u8]>::to_vec),
-            attributes: response.connect_attributes(),
-        };
+        let (server, tls) = (&self.face.greeting, self.shared.tls.as_ref());
+        let (hello, mut trial) = greet(pipe, Offer { server, id: self.id, status, tls }).await?;
+        let Hello { user, plugin, proof, manner } = hello;
+        let user = self.check(&mut trial, &user, plugin.as_deref(), proof).await?;
         Ok(self.guest(user, manner, &trial))
     }
 
@@ -128,7 +92,7 @@ impl Door<'_> {
         nonce: [u8; NONCE],
     ) -> Result<Guest, Refused> {
         let request = read_change(payload).map_err(|error| told(0, error))?;
-        let plugin = self.face.plugin().to_vec();
+        let plugin = usual_plugin(&self.face.greeting).to_vec();
         let mut trial = Trial { pipe, sequence: 0, plugin, nonce };
         let user = self.check(&mut trial, request.user, request.plugin, None).await?;
         let manner = Manner {
@@ -140,47 +104,8 @@ impl Door<'_> {
     }
 
     fn guest(&self, user: User, manner: Manner, trial: &Trial<'_>) -> Guest {
-        let password = match user.credential() {
-            Credential::Password(text) if text.reveal().is_empty() => None,
-            Credential::Password(text) => Some(PasswordSha1(sha1(text.reveal().as_bytes()))),
-            Credential::Sha1(known) => Some(known),
-        };
-        let tls =
-            self.shared.tls.as_ref().filter(|_| trial.pipe.is_secure() && trial.plugin == NATIVE);
-        let proof = tls.zip(password).map(|(tls, password)| tls.proof(password, &trial.nonce));
-        let message = proof.unwrap_or_default();
+        let message = trial.certificate_proof(self.shared.tls.as_ref(), &user.credential());
         Guest { user, manner, sequence: trial.sequence, nonce: trial.nonce, message }
-    }
-
-    async fn packet(&self, pipe: &mut Pipe) -> Result<(u8, BytesMut), Refused> {
-        let packet = pipe.one(LOGIN_PACKET_MAX).await?;
-        packet.ok_or_else(|| {
-            told(1, Error::Handshake { what: "the login packet exceeds the limit of 64 KiB" })
-        })
-    }
-
-    fn greeting(
-        &self,
-        nonce: &[u8; NONCE],
-        offered: CapabilityFlags,
-        status: StatusFlags,
-    ) -> Vec<u8> {
-        let (start, end) = nonce.split_first_chunk::<8>().expect("a nonce is longer");
-        let greeting = HandshakePacket::new(
-            10,
-            self.face.version().as_bytes(),
-            self.id,
-            *start,
-            Some([end, &[0]].concat()),
-            offered,
-            self.face.collation(),
-            status,
-            Some(self.face.plugin()),
-        );
-        let greeting = greeting.with_mariadb_ext_capabilities(self.face.mariadb_capabilities());
-        let mut payload = Vec::new();
-        greeting.serialize(&mut payload);
-        payload
     }
 
     /// `proof` is one that was made for the greeting's plugin.
@@ -222,55 +147,11 @@ impl Door<'_> {
     }
 }
 
-/// What a session cannot do without.
-const NEEDED: CapabilityFlags =
-    CapabilityFlags::CLIENT_PROTOCOL_41.union(CapabilityFlags::CLIENT_SECURE_CONNECTION);
-
 fn told(after: u8, error: Error) -> Refused {
     Refused::Told(after.wrapping_add(1), error)
 }
 
-/// Of a response or an SSL request.
-fn flags(packet: &[u8]) -> CapabilityFlags {
-    let bits = packet.first_chunk::<4>().map_or(0, |bytes| u32::from_le_bytes(*bytes));
-    CapabilityFlags::from_bits_truncate(bits)
-}
-
-/// Printable, so that no client takes it for a text that ends early.
-fn nonce() -> [u8; NONCE] {
-    let mut random = rand::rng();
-    std::array::from_fn(|_| random.random_range(b'%'..=b'~'))
-}
-
-/// The exchange of proofs.
-struct Trial<'a> {
-    pipe: &'a mut Pipe,
-    /// Of the last packet, whoever sent it.
-    sequence: u8,
-    plugin: Vec<u8>,
-    nonce: [u8; NONCE],
-}
-
 impl Trial<'_> {
-    /// Asks for a proof by [`Trial::plugin`].
-    async fn switch(&mut self) -> Result<Vec<u8>, Refused> {
-        let data = [&self.nonce[..], &[0]].concat();
-        let mut payload = Vec::new();
-        AuthSwitchRequest::new(&self.plugin[..], data).serialize(&mut payload);
-        self.ask(&payload).await
-    }
-
-    async fn ask(&mut self, payload: &[u8]) -> Result<Vec<u8>, Refused> {
-        self.pipe.put_packet(self.sequence.wrapping_add(1), payload);
-        self.pipe.flush().await?;
-        let answer = self.pipe.one(LOGIN_PACKET_MAX).await?;
-        let (sequence, packet) = answer.ok_or_else(|| {
-            told(self.sequence, Error::Handshake { what: "no authentication response" })
-        })?;
-        self.sequence = sequence;
-        Ok(packet.to_vec())
-    }
-
     async fn holds(&mut self, proof: &[u8], password: Option<&[u8]>) -> Result<bool, Refused> {
         // Somebody must be compared with, or the time would tell which names there are.
         let against = password.unwrap_or(b"nobody");
@@ -324,14 +205,6 @@ fn nonce_first(nonce: &[u8], password: &[u8]) -> Vec<u8> {
     let twice = hash(&[once.as_ref()]);
     let mask = hash(&[nonce, twice.as_ref()]);
     once.as_ref().iter().zip(mask.as_ref()).map(|(once, mask)| once ^ mask).collect()
-}
-
-/// A client's answer to the greeting.
-///
-/// # Errors
-/// It is none.
-pub fn read_login(packet: &[u8]) -> Result<HandshakeResponse<'_>, Error> {
-    ParseBuf(packet).parse(()).map_err(|_| Error::Handshake { what: "invalid login packet" })
 }
 
 /// `COM_CHANGE_USER` behind its first byte.

@@ -13,6 +13,8 @@ use crate::status::count;
 
 /// Marks an error in a server's form as PLM851.
 pub(super) const GUARDING_REPLICATION: &str = "checking a statement";
+/// Marks one as PLM321.
+pub(super) const HANDING_OVER: &str = "looking for a binlog server";
 
 /// Why a command, or a whole session, gets an error of the router's. What servers answer is passed on as
 /// it is.
@@ -191,6 +193,9 @@ impl Error {
                 source: protocol::Error::Server { during: GUARDING_REPLICATION, .. },
                 ..
             } => Code::ROUTER_UNREPLICATED,
+            Error::Server {
+                source: protocol::Error::Server { during: HANDING_OVER, .. }, ..
+            } => Code::BINLOG_SERVER,
             Error::Server { .. } => Code::ROUTER_SERVER,
             Error::Uncertain { .. } => Code::ROUTER_UNCERTAIN,
             Error::RolledBack { .. } => Code::ROUTER_ROLLED_BACK,

@@ -29,7 +29,7 @@ pub const NATIVE: &[u8] = b"mysql_native_password";
 /// A server's greeting, as the router repeats it.
 #[derive(Debug)]
 pub struct Face {
-    greeting: Greeting,
+    pub(super) greeting: Greeting,
     /// What a session begins with.
     sql_mode: String,
     pub status: Status,
@@ -121,31 +121,6 @@ impl Face {
         facts
     }
 
-    /// As clients see it.
-    pub fn version(&self) -> &str {
-        self.greeting.version_as_sent()
-    }
-
-    /// What a client may ask for.
-    pub fn capabilities(&self) -> CapabilityFlags {
-        self.greeting.capabilities & RELAYED
-    }
-
-    /// The same, of MariaDB's own.
-    pub fn mariadb_capabilities(&self) -> MariadbCapabilities {
-        self.greeting.mariadb_capabilities & RELAYED_MARIADB
-    }
-
-    /// The server's default.
-    pub fn collation(&self) -> u8 {
-        self.greeting.collation
-    }
-
-    /// How clients prove themselves unless they say otherwise.
-    pub fn plugin(&self) -> &'static [u8] {
-        if self.is_mariadb() { NATIVE } else { SHA2 }
-    }
-
     /// The cluster's family.
     pub fn is_mariadb(&self) -> bool {
         self.greeting.is_mariadb()
@@ -154,7 +129,7 @@ impl Face {
 
 /// What a client may ask for through the router: whatever changes only how packets look is the server's
 /// affair. Not compression, expired passwords, more than one factor, results without their columns.
-const RELAYED: CapabilityFlags = CapabilityFlags::CLIENT_LONG_PASSWORD
+pub(super) const RELAYED: CapabilityFlags = CapabilityFlags::CLIENT_LONG_PASSWORD
     .union(CapabilityFlags::CLIENT_FOUND_ROWS)
     .union(CapabilityFlags::CLIENT_LONG_FLAG)
     .union(CapabilityFlags::CLIENT_CONNECT_WITH_DB)
@@ -179,6 +154,6 @@ const RELAYED: CapabilityFlags = CapabilityFlags::CLIENT_LONG_PASSWORD
 
 /// Of MariaDB's own ones. Not metadata that is left out: what a client knows already may come from
 /// another server.
-const RELAYED_MARIADB: MariadbCapabilities =
+pub(super) const RELAYED_MARIADB: MariadbCapabilities =
     MariadbCapabilities::MARIADB_CLIENT_STMT_BULK_OPERATIONS
         .union(MariadbCapabilities::MARIADB_CLIENT_EXTENDED_METADATA);

@@ -24,7 +24,8 @@ mod backend;
 mod cancel;
 mod catalog;
 mod client;
-mod command;
+#[doc(hidden)]
+pub mod command;
 mod commits;
 #[doc(hidden)]
 pub mod door;
@@ -33,6 +34,7 @@ mod exchange;
 mod face;
 #[doc(hidden)]
 pub mod fuzzing;
+mod hand_over;
 mod held;
 mod idle;
 mod inspect;
@@ -47,7 +49,8 @@ pub mod own_sql;
 #[doc(hidden)]
 pub mod parameters;
 mod parse_context;
-mod pipe;
+#[doc(hidden)]
+pub mod pipe;
 mod places;
 mod prepared;
 mod process_list;
@@ -55,10 +58,12 @@ mod read_only;
 mod readers;
 mod reads;
 mod record;
-mod relay;
+#[doc(hidden)]
+pub mod relay;
 mod release_probe;
 mod replication;
-mod rsa_key;
+#[doc(hidden)]
+pub mod rsa_key;
 mod session;
 mod session_defaults;
 mod sessions;
@@ -66,8 +71,10 @@ mod source_connection;
 mod state;
 #[doc(hidden)]
 pub mod statements;
-mod table;
-mod tls;
+#[doc(hidden)]
+pub mod table;
+#[doc(hidden)]
+pub mod tls;
 mod tracking;
 mod users;
 

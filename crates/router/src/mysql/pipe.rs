@@ -107,6 +107,14 @@ impl Pipe {
         }
     }
 
+    /// Waits until something has been received, however long it takes.
+    ///
+    /// # Errors
+    /// As [`Pipe::more`].
+    pub async fn wait(&mut self) -> io::Result<()> {
+        if self.received.is_empty() { self.more().await } else { Ok(()) }
+    }
+
     /// Receives until there are `len` bytes: a packet that has begun.
     ///
     /// # Errors
@@ -213,6 +221,11 @@ impl Pipe {
     /// The packet that the other side sent before it broke the connection.
     pub async fn last_packet(&mut self) -> Option<BytesMut> {
         self.one(FIRST_BYTES).await.ok().flatten().map(|(_, packet)| packet)
+    }
+
+    /// The socket, for use without buffers. What was received and not used is dropped.
+    pub fn into_stream(self) -> Box<dyn Stream> {
+        self.stream
     }
 
     /// Closes the connection. From now on it reads as closed by the other side.

@@ -143,6 +143,9 @@ impl Session {
             if command.payload().first() == Some(&command::QUIT) {
                 return Ok(());
             }
+            if self.is_for_binlog_server(&command) {
+                return Box::pin(self.hand_over(command)).await;
+            }
             self.client.activity.begin();
             let done = Box::pin(self.carry_out(&mut command)).await;
             self.release_permit();
@@ -175,7 +178,7 @@ impl Session {
         }
     }
 
-    async fn refuse(&mut self, sequence: u8, error: &Error) -> io::Result<()> {
+    pub(super) async fn refuse(&mut self, sequence: u8, error: &Error) -> io::Result<()> {
         self.client.pipe.put_packet(sequence, &error.packet());
         self.client.pipe.flush().await
     }
@@ -221,6 +224,10 @@ impl Session {
             command::RESET_CONNECTION => self.reset(command).await,
             command::CHANGE_USER => self.change_user(command).await,
             command::PROCESS_KILL => self.process_kill(command).await,
+            command::REGISTER_SLAVE | command::BINLOG_DUMP | command::BINLOG_DUMP_GTID => {
+                let name = "binlog readers, because no agent has an open [agent.binlog] port";
+                Err(Error::Command { command: number, name }.into())
+            }
             command::FIELD_LIST => self.pass(command, Expected::Columns).await,
             command::PROCESS_INFO => self.pass(command, Expected::Results).await,
             command::REFRESH | command::STATISTICS | command::DEBUG => {

@@ -29,7 +29,8 @@ impl Tls {
     pub fn new(files: Option<&RouterTls>) -> anyhow::Result<Tls> {
         let (chain, key) = match files {
             Some(files) => (certificate::chain(&files.cert)?, certificate::key(&files.key)?),
-            None => self_signed().context("cannot generate a TLS certificate; set router.tls")?,
+            None => self_signed()
+                .context("cannot generate a TLS certificate; configure one with `tls`")?,
         };
         let fingerprint = digest(&SHA256, chain.first().map_or(&[][..], |own| own));
         let config = ServerConfig::builder_with_provider(Arc::new(default_provider()))
@@ -38,6 +39,11 @@ impl Tls {
             .with_single_cert(chain, key)
             .map_err(plimsoll_node::http::Error::Tls)?;
         Ok(Tls { acceptor: TlsAcceptor::from(Arc::new(config)), fingerprint })
+    }
+
+    /// The SHA-256 of the certificate.
+    pub fn fingerprint(&self) -> [u8; 32] {
+        std::array::from_fn(|index| self.fingerprint.as_ref()[index])
     }
 
     /// The message of the OK packet that binds the certificate to a `mysql_native_password` login.
@@ -55,7 +61,7 @@ impl Tls {
 fn self_signed() -> Result<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>), rcgen::Error> {
     let key = rcgen::KeyPair::generate()?;
     let mut parameters = rcgen::CertificateParams::default();
-    parameters.distinguished_name.push(rcgen::DnType::CommonName, "Plimsoll router");
+    parameters.distinguished_name.push(rcgen::DnType::CommonName, "Plimsoll");
     let certificate = parameters.self_signed(&key)?;
     Ok((vec![certificate.into()], PrivateKeyDer::Pkcs8(key.serialize_der().into())))
 }

@@ -24,6 +24,7 @@ struct Login {
 
 /// What a client has shown for an account on the servers.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[doc(hidden)]
 pub enum Credential {
     Password(Secret),
     Sha1(PasswordSha1),

@@ -44,9 +44,8 @@ impl Cleanup {
         let mut session = Session::open(&own.connection, TIMEOUT).await?;
         let checkpoint = checkpoint_if_any(&mut session).await?;
         let is_native_replica = !server::native(&mut session).await?.is_empty();
-        let has_readers =
-            !binlog_readers::list(&mut session, &own.connection.user).await?.is_empty()
-                || has_reader_account(&mut session, &own.connection.user).await?;
+        let has_readers = !binlog_readers::list(&mut session, &own.connection).await?.is_empty()
+            || has_reader_account(&mut session, &own.connection.user).await?;
         let was_source = checkpoint.as_ref().is_some_and(|found| found.role != Role::Replica);
         let is_replaced_but_writable =
             was_source && !is_source && !server::is_read_only(&mut session).await?;

@@ -15,6 +15,7 @@ use wal::Lsn;
 
 use crate::engine::mysql::eligibility::findings::Verified;
 use crate::engine::mysql::http::adopt::Adopt;
+use crate::engine::mysql::http::binlog_retention::ReaderRetention;
 use crate::engine::mysql::http::feed::Acknowledged;
 use crate::engine::mysql::http::feed_query::Asked;
 use crate::engine::mysql::http::rewind::{Rewind, RewindAnswer};
@@ -91,6 +92,14 @@ fn change_feed(api: &mut Api) {
         .name("The consumer's name.")
         .status(204, "Removed.")
         .errors(&[COORDINATOR_REFUSED, NO_COORDINATOR]);
+    api.post(
+        "/v1/binlog/retention",
+        "binlogRetention",
+        "Make retention wait for a binlog reader, or stop that",
+    )
+    .body::<ReaderRetention>(true)
+    .json::<Consumers>(200, "The reader's consumer, if it exists now.")
+    .errors(&[COORDINATOR_REFUSED, NO_COORDINATOR]);
     api.reword::<Acknowledged>("An offset.", &[("token", "The last processed change's token.")]);
     api.reword::<ConsumerName>("A consumer's name: 1 to 63 of `[A-Za-z0-9_.-]`.", &[]);
     api.reword::<Consumer>(

@@ -34,7 +34,7 @@ pub(crate) async fn ask_server(parts: &MysqlParts, inquiry: Inquiry) -> Result<V
             json!(Replica { gtids: ServerGtids::read(&mut session).await?, was_source })
         }
         Inquiry::Accounts { user } => json!(accounts(&mut session, &user).await?),
-        _ => json!(binlog_readers::list(&mut session, &server.connection.user).await?),
+        _ => json!(binlog_readers::list(&mut session, &server.connection).await?),
     };
     session.close().await;
     Ok(answer)

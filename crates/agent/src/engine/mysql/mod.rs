@@ -3,9 +3,11 @@
 //! `source` and `replica` are the roles. `capture` reads the binlog, `semi_sync` makes COMMITs wait for the quorum, and
 //! `health` detects failures. `rejoin` and `native` bring a server into or out of the cluster, `eligibility` and `verify`
 //! check its data, and `seed` fills it from another member's `snapshot`. `durability` relaxes its flushes. Periodic checks share the `monitor`.
+//! `binlog_server` serves the log to native replicas and CDC tools.
 
 pub(crate) mod applier;
 mod applier_thread;
+pub(crate) mod binlog_server;
 mod busy_tables;
 pub(crate) mod capture;
 pub(crate) mod definitions;
@@ -44,6 +46,7 @@ pub(super) async fn start_tasks(
     stop: &CancellationToken,
 ) -> anyhow::Result<()> {
     parts.rejoin.discarded.load().await?;
+    binlog_server::start(parts, stop)?;
     eligibility::checker::start(&parts.eligibility(), tasks, stop)?;
     tasks.spawn(rejoin::commit_watch::run(parts.rejoin.clone(), stop.clone()));
     let readers = rejoin::binlog_readers::watch(parts.rejoin.clone());

@@ -11,8 +11,10 @@
  *   applied_lsn: number | null, lag_records: number | null, lag_seconds: number | null, gtid: string | null,
  *   position: string | null, engine: string | null, differences: string[], pending_restart: string[],
  *   postgres?: {host: string, port: number, database: string, version: string | null},
+ *   binlog?: {listen: string, readers: Reader[]},
  *   alarms: Coded[], seeding?: Seeding | null, performance: {flush: {most_us: number} | null}}} Member
  */
+/** @typedef {{server_id: number, user: string, address: string, position: string, lag_records: number, lag_ms: number}} Reader */
 /** @typedef {{name: string, acknowledged_lsn: number | null, lag_records: number | null, lag_seconds: number}} Consumer */
 /**
  * @typedef {{name: string, healthy: boolean, protection: string, reasons: Coded[], alarms: Coded[], source: string,

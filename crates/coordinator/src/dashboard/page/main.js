@@ -10,7 +10,7 @@ import { byId, update } from './dom.js';
 import { failoverView } from './failover.js';
 import { localTime } from './format.js';
 import { historyView } from './history.js';
-import { consumersView, membersView } from './members.js';
+import { consumersView, membersView, readersView } from './members.js';
 import { topologyView } from './topology.js';
 import { factsView, judge, judgeFailure, verdictView } from './verdict.js';
 
@@ -48,6 +48,8 @@ function show(verdict, stale) {
   update(byId('rate'), ...chartView(activity, RATE));
   update(byId('latency'), ...chartView(activity, LATENCY));
   update(byId('members'), membersView(status, stale));
+  byId('readers-panel').hidden = !status.members.some(({ binlog }) => binlog);
+  update(byId('readers'), readersView(status.members));
   update(byId('history'), historyView(events));
   update(byId('consumers'), consumersView(status.consumers));
 }

@@ -1,4 +1,4 @@
-// The tables of members and consumers.
+// The tables of members, consumers and binlog readers.
 
 /** @import {Consumer, Member, Status} from './api.js' */
 import { html, note, state, table } from './dom.js';
@@ -57,5 +57,19 @@ export function consumersView(consumers) {
   return table(
     [['Name', 'text'], ['Offset, LSN', 'number'], ['Lag, records', 'number'], ['Lag, time', 'number']],
     consumers.map((one) => [one.name, count(one.acknowledged_lsn), count(one.lag_records), duration(one.lag_seconds)]),
+  );
+}
+
+/** @param {Member[]} members */
+export function readersView(members) {
+  const rows = members.flatMap(({ name, binlog }) =>
+    (binlog?.readers ?? []).map((one) => [
+      String(one.server_id), `${one.user}@${one.address}`, name, html('span', { class: 'mono' }, one.position),
+      count(one.lag_records), duration(one.lag_ms / 1000),
+    ]));
+  if (rows.length === 0) return note('None. Native replicas and CDC tools can connect to a router or to a binlog port.');
+  return table(
+    [['server_id', 'text'], ['Account', 'text'], ['Member', 'text'], ['Position', 'text'], ['Lag, records', 'number'], ['Lag, time', 'number']],
+    rows,
   );
 }

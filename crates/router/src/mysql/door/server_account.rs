@@ -8,23 +8,22 @@
 use std::time::Duration;
 
 use plimsoll_mysql::protocol;
-use plimsoll_mysql::protocol::login::{Manner, native_mask, sha1};
-use plimsoll_node::config::{PasswordSha1, Secret};
+use plimsoll_mysql::protocol::login::{Manner, sha1};
+use plimsoll_node::config::Secret;
 use plimsoll_node::freshness::message::Accounts;
 use tokio::time::{Instant, timeout};
 
-use super::{ASK_IN_FULL, Door, Refused, Trial, told};
+use super::handshake::{Trial, recover, takes_native};
+use super::{Door, Refused, told};
 use crate::fleet::Target;
 use crate::mysql::backend::Backend;
 use crate::mysql::catalog::CACHED_FOR;
 use crate::mysql::error::Error;
-use crate::mysql::face::{NATIVE, SHA2};
 use crate::mysql::statements::ConnectionNumber;
 use crate::mysql::users::{Accepted, Credential, User};
 
 /// For each server, before the next is asked.
 const ANSWER_WITHIN: Duration = Duration::from_secs(2);
-const PUBLIC_KEY_REQUEST: [u8; 1] = [2];
 /// Too many connections; shutdown in progress. Another server may still answer.
 const NOT_NOW: [u16; 2] = [1040, 1053];
 const NO_AGENT: Error = Error::Handshake {
@@ -47,17 +46,10 @@ impl Door<'_> {
         };
         let is_native = match (&known, &accounts) {
             (Some(known), _) => matches!(known, Credential::Sha1(_)),
-            (None, Some(accounts)) => self.takes_native(accounts),
+            (None, Some(accounts)) => takes_native(accounts, self.face.is_mariadb()),
             (None, None) => self.face.is_mariadb(),
         };
-        let plugin = if is_native { NATIVE } else { SHA2 };
-        let proof = match proof.filter(|_| trial.plugin == plugin) {
-            Some(proof) => proof,
-            None => {
-                trial.plugin = plugin.to_vec();
-                trial.switch().await?
-            }
-        };
+        let proof = trial.proof(is_native, proof).await?;
         let credential = match known {
             _ if proof.is_empty() || proof == [0] => Some(Credential::Password(Secret::new(""))),
             Some(Credential::Password(known))
@@ -71,7 +63,7 @@ impl Door<'_> {
                 Some(Credential::Sha1(known))
             }
             _ if is_native => Some(self.look_up(trial, name, accounts, &proof).await?),
-            _ => self.ask_password(trial).await?,
+            _ => trial.password(&self.shared.rsa_key).await?,
         };
         let denied = self.denied(name, !proof.is_empty());
         let Some(credential) = credential else { return Err(told(trial.sequence, denied)) };
@@ -81,15 +73,6 @@ impl Door<'_> {
                 Ok(login.user)
             }
             _ => Err(told(trial.sequence, denied)),
-        }
-    }
-
-    /// An unknown name gets the flavor's usual plugin.
-    fn takes_native(&self, accounts: &Accounts) -> bool {
-        let has_hash = !accounts.native_hashes.is_empty();
-        match self.face.is_mariadb() {
-            true => has_hash || !accounts.needs_password,
-            false => has_hash && !accounts.needs_password,
         }
     }
 
@@ -104,32 +87,16 @@ impl Door<'_> {
             Some(accounts) => accounts,
             None => self.shared.fleet.accounts(name).await.ok_or(told(trial.sequence, NO_AGENT))?,
         };
-        if let Some(known) =
-            self.shared.users.accepted(name).filter(|_| !self.takes_native(&accounts))
+        if let Some(known) = self
+            .shared
+            .users
+            .accepted(name)
+            .filter(|_| !takes_native(&accounts, self.face.is_mariadb()))
         {
             // The account has another plugin now.
             self.shared.users.forget(&known.user);
         }
-        let found =
-            accounts.native_hashes.iter().find_map(|hash| recover(proof, &trial.nonce, hash));
-        // A wrong password goes to the server too, which counts it.
-        Ok(Credential::Sha1(found.unwrap_or_else(|| PasswordSha1(rand::random()))))
-    }
-
-    /// `None` if the answer cannot be decrypted, or is not UTF-8.
-    async fn ask_password(&self, trial: &mut Trial<'_>) -> Result<Option<Credential>, Refused> {
-        let mut answer = trial.ask(&[1, ASK_IN_FULL]).await?;
-        if !trial.pipe.is_secure() {
-            let Some(key) = self.shared.rsa_key.get().await else { return Ok(None) };
-            if answer == PUBLIC_KEY_REQUEST {
-                answer = trial.ask(&[&[1], key.public_pem.as_bytes()].concat()).await?;
-            }
-            let Some(masked) = key.decrypt(answer).await else { return Ok(None) };
-            let mask = trial.nonce.iter().cycle();
-            answer = masked.iter().zip(mask).map(|(byte, mask)| byte ^ mask).collect();
-        }
-        let password = std::str::from_utf8(answer.strip_suffix(&[0]).unwrap_or(&answer));
-        Ok(password.ok().map(|password| Credential::Password(Secret::new(password))))
+        Ok(trial.password_sha1(proof, &accounts))
     }
 
     /// Logs in at the source, or else at a replica. `None` for an account that the router cannot use.
@@ -196,15 +163,10 @@ fn is_local(account: &[u8]) -> Option<bool> {
     Some(host == b"localhost" || host == b"::1" || host.starts_with(b"127."))
 }
 
-/// The password's SHA-1, if `proof` was made with the password whose `stored` hash this is.
-fn recover(proof: &[u8], nonce: &[u8], stored: &[u8; 20]) -> Option<PasswordSha1> {
-    let found = native_mask(proof.try_into().ok()?, nonce, stored);
-    (sha1(&found) == *stored).then_some(PasswordSha1(found))
-}
-
 #[cfg(test)]
 mod tests {
     use mysql_common::auth::plugins::mysql_native_password::scramble_native;
+    use plimsoll_node::config::PasswordSha1;
 
     use super::*;
 

@@ -2,6 +2,7 @@
 
 pub(crate) mod adopt;
 pub(crate) mod applier;
+pub(crate) mod binlog_retention;
 pub(crate) mod eligibility;
 pub(crate) mod feed;
 mod feed_catalog;
@@ -30,6 +31,7 @@ pub(crate) fn routes() -> Router<MysqlParts> {
         .route("/v1/eligibility/verified", post(eligibility::verified))
         .route("/v1/eligibility/accept", post(eligibility::accept))
         .route("/v1/changes", get(feed::changes))
+        .route("/v1/binlog/retention", post(binlog_retention::set))
         .route("/v1/consumers", get(feed::list))
         .route("/v1/consumers/{name}", post(feed::acknowledge).delete(feed::remove))
 }

@@ -51,7 +51,7 @@ async fn poll(parts: &RejoinParts, server: &AgentServer) -> Result<Infallible, E
     loop {
         let mut session = parts.monitor.quick.lock(&server.connection).await?;
         let began = Instant::now();
-        let readers = known.list(&mut session, &server.connection.user).await?;
+        let readers = known.list(&mut session, &server.connection).await?;
         drop(session);
         let state = parts.shared.now();
         let period = if state.role == MemberRole::Source { PERIOD_AT_SOURCE } else { PERIOD };

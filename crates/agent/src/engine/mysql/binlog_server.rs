@@ -1,0 +1,159 @@
+//! Runs the member's binlog server on a thread of its own, and answers its questions about the member.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use plimsoll_binlog_server::{BinlogServer, LogEnd, Member, ReplicaStatus, Role};
+use plimsoll_node::cluster::{ConsumerName, causes};
+use plimsoll_node::config::BinlogConfig;
+use plimsoll_node::explain::{Code, Coded};
+use plimsoll_node::freshness::message::BinlogPort;
+use plimsoll_node::token::Token;
+use plimsoll_replication::archive::Archive;
+use plimsoll_replication::report::{self, ConsumerAsk, MemberRole};
+use tokio::net::TcpListener;
+use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
+use wal::Lsn;
+
+use super::parts::MysqlParts;
+use super::verify::snapshot::logged;
+use crate::engine::thread::on_own_thread;
+use crate::inquiry::{Inquiry, ask_once};
+use crate::state::Topic;
+use crate::storage::archived::Archived;
+
+/// A port that is taken must not stop the agent, whose source may be waiting for it.
+const BIND_AGAIN: Duration = Duration::from_secs(2);
+const REPORT_EVERY: Duration = Duration::from_millis(250);
+const SOURCE_ANSWERS: Duration = Duration::from_secs(2);
+
+/// Does nothing without `[agent.binlog]`. Fails if its certificate cannot be used.
+pub(super) fn start(parts: &MysqlParts, stop: &CancellationToken) -> anyhow::Result<()> {
+    let (Some(config), Some(own)) = (parts.config.binlog.clone(), parts.config.server()) else {
+        return Ok(());
+    };
+    let (member, folder) =
+        (Box::new(parts.clone()), parts.config.data_dir.join("binlog-downloads"));
+    let server = BinlogServer::new((&config, &own.connection), parts.log.clone(), member, &folder)?;
+    let serving =
+        stop.clone().run_until_cancelled_owned(Box::pin(serve(parts.clone(), config, server)));
+    on_own_thread(async move {
+        serving.await;
+        Ok(())
+    });
+    Ok(())
+}
+
+async fn serve(parts: MysqlParts, config: BinlogConfig, server: Arc<BinlogServer>) {
+    let listen = config.listen;
+    let (address, listener) = loop {
+        match TcpListener::bind(&listen)
+            .await
+            .and_then(|listener| Ok((listener.local_addr()?, listener)))
+        {
+            Ok(bound) => break bound,
+            Err(error) => {
+                let text = format!("cannot listen on {listen} (agent.binlog.listen): {error}");
+                parts
+                    .shared
+                    .alarm(Topic::BinlogServer, Some(Coded::new(Code::BINLOG_SERVER, text)));
+                sleep(BIND_AGAIN).await;
+            }
+        }
+    };
+    parts.shared.alarm(Topic::BinlogServer, None);
+    tracing::info!(listen, "serving the binlog");
+    let port = BinlogPort {
+        host: address.ip().to_string(),
+        port: address.port(),
+        certificate: server.certificate(),
+    };
+    parts.shared.change(|state| state.binlog_port = Some(port));
+    tokio::spawn(server.clone().serve(listener));
+    loop {
+        let now = report::BinlogServer { listen: listen.clone(), readers: server.readers() };
+        parts.link.details(|details| details.binlog = Some(now));
+        sleep(REPORT_EVERY).await;
+    }
+}
+
+/// At a source whose epoch is running: its last committed and its last written record.
+pub(crate) async fn log_end(parts: &MysqlParts) -> Option<(Lsn, Lsn)> {
+    // In observe mode, the server is ahead of the log.
+    parts.shared.let_go().released?;
+    timeout(SOURCE_ANSWERS, parts.catch_up.wait()).await.ok()?;
+    let committed = parts.shared.let_go().released?.lsn;
+    Some((committed, parts.log.reader().written()?.lsn.max(committed)))
+}
+
+#[async_trait]
+impl Member for MysqlParts {
+    fn role(&self) -> Result<Role, String> {
+        let state = self.shared.now();
+        match state.role {
+            MemberRole::Source if state.serves_reads() => Ok(Role::Source),
+            MemberRole::Replica if state.serves_reads() => Ok(Role::Replica),
+            _ => {
+                let why = state.in_doubt().map_or(&state.phase, |finding| &finding.text);
+                Err(format!("{} cannot give a binlog position now: {why}", state.name))
+            }
+        }
+    }
+
+    fn applied(&self) -> Option<Lsn> {
+        self.applied.now().map(|(lsn, _)| lsn)
+    }
+
+    async fn logged(&self) -> Result<Lsn, String> {
+        logged(&self.verify()).await.map_err(|error| causes(&error))
+    }
+
+    async fn source_log(&self) -> Option<LogEnd> {
+        let source = self.view.borrow().as_ref()?.source.clone();
+        let (committed, written) = match source == self.config.name {
+            true => log_end(self).await?,
+            false => {
+                ask_once::<Option<_>>(&self.view, &self.identity, &source, Inquiry::LogEnd)
+                    .await??
+            }
+        };
+        Some(LogEnd { committed, written })
+    }
+
+    fn replica_status(&self) -> Option<ReplicaStatus> {
+        let state = self.shared.now();
+        let controls = self.link.controls();
+        let source = controls.source.and_then(|source| controls.servers.get(&source).cloned());
+        (state.role == MemberRole::Replica).then(|| ReplicaStatus {
+            source: source.unwrap_or_default(),
+            is_receiving: self.committed.is_advancing(),
+            is_applying: state.serving,
+            error: state.alarms.get(&Topic::Applier).map(Coded::to_string).unwrap_or_default(),
+            lag: self.committed.lag(&self.applied),
+        })
+    }
+
+    fn age_after(&self, lsn: Option<Lsn>) -> Duration {
+        self.committed.age_after(lsn)
+    }
+
+    fn archive(&self) -> Option<Archive> {
+        self.archived.as_ref().and_then(Archived::proven)
+    }
+
+    async fn acknowledge(&self, consumer: &ConsumerName, lsn: Lsn, token: Token) {
+        let exists = self
+            .view
+            .borrow()
+            .iter()
+            .flat_map(|view| &view.consumers)
+            .any(|one| one.name == *consumer);
+        let ask =
+            ConsumerAsk::Acknowledge { name: consumer.clone(), lsn, token: token.to_string() };
+        if exists && let Err(error) = self.link.consumer(ask).await {
+            tracing::info!(%consumer, error = causes(&error), "cannot store a binlog reader's offset yet");
+        }
+    }
+}

@@ -1,0 +1,71 @@
+//! Files and positions. [pure]
+
+use std::fmt;
+
+use bytes::Bytes;
+use wal::{BinlogPosition, Lsn};
+
+const PREFIX: &str = "plimsoll.";
+
+/// With 20 digits, names sort correctly as text.
+pub fn file_name(file: Lsn) -> String {
+    format!("{PREFIX}{:020}", file.get())
+}
+
+/// `None` for the name of a server's own file. A number without its leading zeros is accepted too.
+pub fn parse_file_name(name: &str) -> Option<Lsn> {
+    let name = name.strip_prefix("./").unwrap_or(name);
+    Lsn::new(name.strip_prefix(PREFIX)?.parse().ok()?)
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Position {
+    pub file: Lsn,
+    pub offset: u64,
+}
+
+impl fmt::Display for Position {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}:{}", file_name(self.file), self.offset)
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct File {
+    /// The record that starts it.
+    pub lsn: Lsn,
+    /// Its format description event, as the source logged it.
+    pub format: Bytes,
+}
+
+impl File {
+    /// Where the format description ends.
+    pub fn header_end(&self) -> u64 {
+        BinlogPosition::FIRST_OFFSET + self.format.len() as u64
+    }
+}
+
+/// A point between two transactions.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Mark {
+    pub file: File,
+    /// The end of the file's last transaction so far.
+    pub end: Option<u64>,
+    /// The record of that transaction, or else the one that starts the file.
+    pub lsn: Lsn,
+}
+
+impl Mark {
+    pub fn start_of(file: File) -> Mark {
+        Mark { lsn: file.lsn, end: None, file }
+    }
+
+    pub fn position(&self) -> Position {
+        Position { file: self.file.lsn, offset: self.end.unwrap_or(self.file.header_end()) }
+    }
+
+    /// Whether a reader at `position` needs nothing before this point.
+    pub fn is_at_or_before(&self, position: Position) -> bool {
+        Position { file: self.file.lsn, offset: self.end.unwrap_or(0) } <= position
+    }
+}

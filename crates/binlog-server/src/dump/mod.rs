@@ -1,0 +1,219 @@
+//! One reader's dump. `request` is what it asks for, and `start` finds where that is. `stream` reads records from there
+//! and skips what is `known` to the reader. `sender` adds `events` of its own, and frames all as `packets`.
+
+mod consumer;
+mod events;
+mod known;
+mod packets;
+pub mod request;
+mod sender;
+mod start;
+mod stream;
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use plimsoll_mysql::protocol::transport::{self, ReadHalf, WriteHalf};
+use plimsoll_mysql::server::Family;
+use plimsoll_node::explain::Code;
+use tokio::io::AsyncWriteExt;
+use tokio::task::spawn_blocking;
+use tokio::time::{Instant, sleep, sleep_until, timeout};
+use wal::Lsn;
+
+use self::consumer::Consumer;
+pub use self::consumer::consumer_name;
+use self::packets::Packets;
+use self::request::{Dialect, Request};
+use self::stream::Stream;
+use crate::binlog::{History, Position};
+use crate::connections::Slot;
+use crate::error::Error;
+use crate::server::BinlogServer;
+
+/// A reader that is fewer records behind reads them on the port's own thread. They are in the page cache.
+const NEAR_END: u64 = 512;
+/// How long a reader waits for this member's log to reach its position.
+const CATCH_UP: Duration = Duration::from_secs(10);
+const CATCH_UP_POLL: Duration = Duration::from_millis(50);
+/// How long a dump that does not follow waits for the source's latest commits.
+const LATEST: Duration = Duration::from_secs(2);
+/// The write timeout applies to each part of this size.
+const WRITE_BYTES: usize = 256 << 10;
+/// How long a reader may leave its last packet unread.
+const FAREWELL: Duration = Duration::from_secs(1);
+const EOF: &[u8] = &[0xfe, 0, 0, 2, 0];
+
+/// Serves `request`, and closes the connection.
+pub async fn run(
+    server: &Arc<BinlogServer>,
+    slot: &Slot,
+    client: Box<dyn transport::Stream>,
+    request: Request,
+) -> io::Result<()> {
+    slot.starts_dump(request.server_id);
+    let (from_reader, to_reader) = client.halves();
+    let packets = Packets::new(request.dialect.semi_sync);
+    let mut dump = Dump { server, slot, to_reader, packets, is_writing: false, request };
+    let ended = tokio::select! {
+        ended = dump.send_all() => ended,
+        closed = until_closed(from_reader) => return closed,
+        () = slot.replaced.cancelled() => Err(Error::Position(
+            "another reader with the same server_id has connected; give each reader its own".to_owned(),
+        )),
+    };
+    let (server_id, address) = (dump.request.server_id, slot.address);
+    match &ended {
+        Ok(()) | Err(Error::Closed(_)) => {}
+        Err(error @ Error::Unavailable(_)) => {
+            tracing::warn!(code = %Code::BINLOG_SERVER, server_id, %address, %error, "cannot serve a binlog reader");
+        }
+        Err(error) => {
+            tracing::warn!(code = %Code::READER_POSITION, server_id, %address, %error, "refused a binlog reader's position");
+        }
+    }
+    if dump.is_writing {
+        // The reader has half a packet.
+        return Ok(());
+    }
+    dump.packets
+        .last(ended.map_or_else(|error| error.packet().freeze(), |()| Bytes::from_static(EOF)));
+    if slot.replaced.is_cancelled() {
+        dump.request.write_timeout = FAREWELL;
+    }
+    dump.write().await?;
+    timeout(FAREWELL, dump.to_reader.shutdown()).await?
+}
+
+/// Discards what a reader sends during its dump.
+async fn until_closed(mut from_reader: ReadHalf) -> io::Result<()> {
+    tokio::io::copy(&mut from_reader, &mut tokio::io::sink()).await.map(drop)
+}
+
+struct Dump<'a> {
+    server: &'a Arc<BinlogServer>,
+    slot: &'a Slot,
+    request: Request,
+    to_reader: WriteHalf,
+    /// Lent to the stream for each batch, so that an error packet can follow whatever was sent.
+    packets: Packets,
+    is_writing: bool,
+}
+
+impl Dump<'_> {
+    async fn send_all(&mut self) -> Result<(), Error> {
+        let mut visible = self.server.log.visible();
+        if !self.request.follows
+            && let Some(source) = self.server.member.source_log().await
+        {
+            drop(timeout(LATEST, visible.wait_for(|now| *now >= Some(source.committed))).await);
+        }
+        let mut stream = self.open().await?;
+        let (mut consumer, mut written_at) =
+            (Consumer::new(self.request.server_id), Instant::now());
+        let mut end = self.server.visible()?;
+        loop {
+            if self.request.follows {
+                end = visible.borrow_and_update().unwrap_or(end);
+            }
+            let is_due =
+                self.request.heartbeat.is_some_and(|period| written_at.elapsed() >= period);
+            stream = self.fill(stream, end, is_due).await?;
+            self.slot.advanced(stream.progress());
+            if self.packets.bytes > 0 {
+                self.write().await?;
+                written_at = Instant::now();
+            } else if is_due {
+                written_at = Instant::now();
+            }
+            consumer.sent(self.server, &stream);
+            if stream.records_behind(end) > 0 && !stream.is_done() {
+                tokio::task::yield_now().await;
+            } else if stream.is_done() || !self.request.follows {
+                return Ok(());
+            } else {
+                let heartbeat = self.request.heartbeat.map(|period| written_at + period);
+                tokio::select! {
+                    changed = visible.changed() => changed.map_err(|_| Error::Unavailable("the agent is stopping".to_owned()))?,
+                    Some(()) = async { sleep_until(heartbeat?).await; Some(()) } => {}
+                }
+            }
+        }
+    }
+
+    /// Adds the next batch to `self.packets`, or else a heartbeat if one `is_due`.
+    async fn fill(
+        &mut self,
+        mut stream: Box<Stream>,
+        end: Lsn,
+        is_due: bool,
+    ) -> Result<Box<Stream>, Error> {
+        let behind = stream.records_behind(end);
+        stream.sender.packets = self.packets.lend();
+        let mut filled = if behind < NEAR_END { stream.fill(end, false) } else { Ok(false) };
+        if behind > 0 && matches!(filled, Ok(false)) {
+            let reading = spawn_blocking(move || (stream.fill(end, true), stream));
+            (filled, stream) = reading.await?;
+        }
+        let mut filled = filled.map(drop);
+        if filled.is_ok() && (stream.records_behind(end) == 0 || stream.is_done()) {
+            filled = stream.settle();
+        }
+        if filled.is_ok() && is_due && stream.sender.packets.bytes == 0 {
+            filled = stream.sender.heartbeat();
+        }
+        std::mem::swap(&mut self.packets, &mut stream.sender.packets);
+        filled.map(|()| stream)
+    }
+
+    async fn write(&mut self) -> io::Result<()> {
+        self.is_writing = true;
+        let limit = self.request.write_timeout;
+        for part in self.packets.take() {
+            for piece in part.chunks(WRITE_BYTES) {
+                timeout(limit, self.to_reader.write_all(piece)).await??;
+            }
+        }
+        timeout(limit, self.to_reader.flush()).await??;
+        self.is_writing = false;
+        Ok(())
+    }
+
+    /// A position that is not in this member's log is refused only once the log is known to be current: a record that the
+    /// source wrote after the request has been committed.
+    async fn open(&self) -> Result<Box<Stream>, Error> {
+        let (deadline, mut source_had) = (Instant::now() + CATCH_UP, None);
+        loop {
+            let (request, mut history) = (self.request.clone(), self.server.history());
+            let (visible, server_id) = (self.server.visible()?, self.server.server_id());
+            let opened = spawn_blocking(move || {
+                let start = start::locate(&mut history, &request, visible)?;
+                Ok(Box::new(Stream::new(history, start, request.dialect, server_id)))
+            });
+            match opened.await? {
+                Err(Error::Ahead(_)) if source_had.is_none_or(|written| visible <= written) => {}
+                opened => return opened,
+            }
+            if Instant::now() >= deadline {
+                let text = "this member's log has not reached the reader's position; retry, or use another member";
+                return Err(Error::Unavailable(text.to_owned()));
+            }
+            if source_had.is_none() {
+                source_had = self.server.member.source_log().await.map(|source| source.written);
+            }
+            sleep(CATCH_UP_POLL).await;
+        }
+    }
+}
+
+/// The last transaction before `position`, or the record that starts its file. Blocks.
+pub fn record_before(
+    mut history: History,
+    position: Position,
+    visible: Lsn,
+) -> Result<(History, Lsn), Error> {
+    let start = start::by_position(&mut history, position, visible)?;
+    Stream::new(history, start, Dialect::plain(Family::Mariadb), 0).seek(visible)
+}

@@ -1,0 +1,91 @@
+//! Frames events as the packets of a dump. [pure]
+
+use bytes::{BufMut, Bytes, BytesMut};
+use plimsoll_mysql::protocol::packets::MAX_FRAME;
+
+/// Larger events are not copied.
+const COPY_MAX: usize = 64 << 10;
+/// The OK byte, then the semi-sync header. It never asks for an ACK, so no reader counts for a commit (I3).
+const SEMI_SYNC_PREFIX: &[u8] = &[0, 0xef, 0];
+
+/// What is to be written to a reader.
+#[derive(Debug)]
+pub struct Packets {
+    parts: Vec<Bytes>,
+    /// Follows `parts`.
+    open: BytesMut,
+    pub bytes: usize,
+    sequence: u8,
+    prefix: &'static [u8],
+}
+
+impl Packets {
+    pub fn new(semi_sync: bool) -> Packets {
+        let prefix = if semi_sync { SEMI_SYNC_PREFIX } else { &[0] };
+        Packets { parts: Vec::new(), open: BytesMut::new(), bytes: 0, sequence: 1, prefix }
+    }
+
+    /// Leaves packets that go on at the same sequence number, in case the result is never written.
+    pub fn lend(&mut self) -> Packets {
+        let empty = Packets { parts: Vec::new(), open: BytesMut::new(), bytes: 0, ..*self };
+        std::mem::replace(self, empty)
+    }
+
+    pub fn event(&mut self, event: Bytes) {
+        self.packet(self.prefix, event);
+    }
+
+    /// An EOF or error packet.
+    pub fn last(&mut self, payload: Bytes) {
+        self.packet(&[], payload);
+    }
+
+    fn packet(&mut self, mut prefix: &[u8], mut rest: Bytes) {
+        loop {
+            let length = (prefix.len() + rest.len()).min(MAX_FRAME);
+            self.open.put_u32_le(length as u32 | u32::from(self.sequence) << 24);
+            self.open.put_slice(prefix);
+            let part = length - prefix.len();
+            if part > COPY_MAX {
+                self.parts.extend([self.open.split().freeze(), rest.slice(..part)]);
+            } else {
+                self.open.put_slice(&rest[..part]);
+            }
+            (self.sequence, self.bytes) = (self.sequence.wrapping_add(1), self.bytes + length);
+            if length < MAX_FRAME {
+                return;
+            }
+            (prefix, rest) = (&[], rest.slice(part..));
+        }
+    }
+
+    pub fn take(&mut self) -> Vec<Bytes> {
+        self.parts.extend((!self.open.is_empty()).then(|| self.open.split().freeze()));
+        self.bytes = 0;
+        std::mem::take(&mut self.parts)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use plimsoll_mysql::protocol::packets::PacketBuffer;
+
+    use super::*;
+
+    #[test]
+    fn events_of_any_size_come_back_whole() {
+        let sizes =
+            [0, 19, COPY_MAX + 1, MAX_FRAME - 4, MAX_FRAME - 3, MAX_FRAME - 2, 2 * MAX_FRAME];
+        let (mut packets, mut received) = (Packets::new(true), PacketBuffer::new(usize::MAX / 2));
+        for (number, size) in sizes.into_iter().enumerate() {
+            let event = vec![number as u8; size];
+            packets.event(event.clone().into());
+            packets.take().iter().for_each(|part| received.room().extend_from_slice(part));
+            assert!(
+                received.next().unwrap().unwrap()[..] == [SEMI_SYNC_PREFIX, &event].concat(),
+                "{size}"
+            );
+            assert_eq!(received.sequence, packets.sequence);
+        }
+    }
+}

@@ -1,0 +1,143 @@
+//! Sends events, and keeps the reader's idea of its position right across files and gaps. [pure]
+
+use bytes::Bytes;
+use plimsoll_mysql::binlog::{
+    Checksum, EventFlags, EventKind, FormatDescription, MariadbGtidList, events,
+};
+use plimsoll_mysql::server::Family;
+use wal::{BinlogPosition, Gtid};
+
+use super::events::Builder;
+use super::packets::Packets;
+use super::request::Dialect;
+use crate::binlog::{File, Position};
+use crate::error::Error;
+
+const SKIP_REPLICATION: EventFlags = EventFlags(0x8000);
+
+#[derive(Debug)]
+pub struct Sender {
+    pub packets: Packets,
+    dialect: Dialect,
+    builder: Builder,
+    /// The reader's file, and the offset at which it expects the next event. `None` before the first event.
+    at: Option<(File, u64)>,
+}
+
+impl Sender {
+    pub fn new(dialect: Dialect, server_id: u32) -> Sender {
+        let builder = Builder { server_id, checksum: dialect.checksum.unwrap_or(Checksum::None) };
+        Sender { packets: Packets::new(dialect.semi_sync), dialect, builder, at: None }
+    }
+
+    pub fn has_begun(&self) -> bool {
+        self.at.is_some()
+    }
+
+    /// Puts the reader at `offset` of `file`.
+    pub fn open(&mut self, file: &File, offset: u64) -> Result<(), Error> {
+        let checksum = FormatDescription::decode(&file.format)?.checksum;
+        if checksum == Checksum::Crc32 && self.dialect.checksum.is_none() {
+            let text =
+                "the binlog has checksums, and the reader has not set @master_binlog_checksum";
+            return Err(Error::Position(text.to_owned()));
+        }
+        let is_inside = offset >= file.header_end();
+        let offset = if is_inside { offset } else { BinlogPosition::FIRST_OFFSET };
+        // The ROTATE still has the checksum of what came before.
+        self.packets.event(self.builder.artificial_rotate(Position { file: file.lsn, offset })?);
+        self.builder.checksum = checksum;
+        self.packets.event(self.builder.format_description(file, is_inside)?);
+        self.at = Some((file.clone(), offset.max(file.header_end())));
+        Ok(())
+    }
+
+    /// Ends the current file at `end`, and opens `next`.
+    pub fn rotate(&mut self, end: u64, next: &File, seconds: u32) -> Result<(), Error> {
+        let start = Position { file: next.lsn, offset: BinlogPosition::FIRST_OFFSET };
+        self.packets.event(self.builder.rotate(end, start, seconds)?);
+        self.open(next, start.offset)
+    }
+
+    /// Moves the reader to `offset` of its file, over a gap or over transactions that it has. `list` is the position of
+    /// a MariaDB reader by GTID.
+    pub fn jump(
+        &mut self,
+        offset: u64,
+        by_gtid: bool,
+        list: Option<&MariadbGtidList>,
+    ) -> Result<(), Error> {
+        let Some((file, expected)) = self.at.clone().filter(|(_, expected)| *expected != offset)
+        else {
+            return Ok(());
+        };
+        let to = Position { file: file.lsn, offset };
+        let is_forward = offset > expected && u32::try_from(offset).is_ok();
+        match (self.dialect.family, is_forward, list) {
+            // MySQL adds lengths up, and ignores the offsets in events. A ROTATE would also start a new relay log.
+            (Family::Mysql, true, _) if by_gtid => self.packets.event(self.builder.heartbeat(to)?),
+            (Family::Mysql, ..) => self.packets.event(self.builder.artificial_rotate(to)?),
+            (Family::Mariadb, true, Some(list)) => {
+                self.packets.event(self.builder.gtid_list(list, offset, false)?)
+            }
+            // MariaDB takes a higher offset from the next event.
+            (Family::Mariadb, true, None) => {}
+            // After any ROTATE it expects a format description.
+            (Family::Mariadb, false, _) => return self.open(&file, offset),
+        }
+        self.at = Some((file, offset));
+        Ok(())
+    }
+
+    /// Sends whole events that start at the reader's offset.
+    pub fn events(&mut self, all: &Bytes) -> Result<(), Error> {
+        let dialect = self.dialect;
+        for event in events(all) {
+            let event = event?;
+            match event.header.kind {
+                _ if dialect.skips_marked && event.header.flags.has(SKIP_REPLICATION) => {}
+                EventKind::ANNOTATE_ROWS if !dialect.annotate_rows => {}
+                EventKind::MARIADB_GTID if !dialect.gtid_events => {
+                    self.builder
+                        .in_place_of_gtid(&event)?
+                        .into_iter()
+                        .for_each(|begin| self.packets.event(begin));
+                }
+                _ => self.packets.event(event.raw),
+            }
+        }
+        self.at.iter_mut().for_each(|(_, offset)| *offset += all.len() as u64);
+        Ok(())
+    }
+
+    /// The events of an empty transaction at `offset`.
+    pub fn empty_transaction(
+        &self,
+        gtid: Option<&Gtid>,
+        micros: u64,
+        offset: u64,
+        file: &File,
+    ) -> Result<Bytes, Error> {
+        let builder =
+            Builder { checksum: FormatDescription::decode(&file.format)?.checksum, ..self.builder };
+        Ok(builder.empty_transaction(gtid, micros, offset)?)
+    }
+
+    pub fn heartbeat(&mut self) -> Result<(), Error> {
+        // The event has 32 bits for the offset. A file passes 4 GiB only with its last transaction.
+        if let Some((file, offset)) =
+            self.at.as_ref().filter(|(_, offset)| u32::try_from(*offset).is_ok())
+        {
+            self.packets
+                .event(self.builder.heartbeat(Position { file: file.lsn, offset: *offset })?);
+        }
+        Ok(())
+    }
+
+    /// Stops a MariaDB replica whose UNTIL condition is met.
+    pub fn until_reached(&mut self, list: &MariadbGtidList) -> Result<(), Error> {
+        let offset = self.at.as_ref().map_or(0, |(_, offset)| *offset);
+        self.packets.event(self.builder.gtid_list(list, offset, true)?);
+        Ok(())
+    }
+}

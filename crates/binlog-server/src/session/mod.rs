@@ -1,0 +1,173 @@
+//! One connection to the binlog port. After `login`, it has a session at the local server under its own account
+//! (`backend`). A `statement` about binlogs gets the `answers` of the cluster's binlog, at the `snapshot` that it reads.
+
+pub mod account;
+mod answers;
+pub mod backend;
+mod login;
+mod snapshot;
+pub mod statement;
+mod variables;
+
+use std::io;
+use std::sync::Arc;
+
+use bytes::BytesMut;
+use plimsoll_mysql::server::Family;
+use plimsoll_router::mysql::answer::Expected;
+use plimsoll_router::mysql::command::{self, Command};
+use plimsoll_router::mysql::pipe::Pipe;
+use plimsoll_router::mysql::table;
+
+use self::backend::Backend;
+use self::snapshot::Pin;
+use self::statement::Statement;
+use crate::connections::Slot;
+use crate::dump;
+use crate::dump::request::{Request, settings_query};
+use crate::error::Error;
+use crate::server::BinlogServer;
+
+struct Session<'a> {
+    server: &'a Arc<BinlogServer>,
+    client: Pipe,
+    backend: Backend,
+    user: String,
+    pin: Pin,
+}
+
+/// Runs until the client leaves, or its dump ends.
+pub async fn run(server: &Arc<BinlogServer>, slot: &Slot, mut client: Pipe) -> io::Result<()> {
+    let Some((backend, user)) = login::log_in(server, slot, &mut client).await? else {
+        return Ok(());
+    };
+    let mut session = Session { server, client, backend, user, pin: Pin::default() };
+    while let Some(mut command) = session.next_command().await? {
+        let done = match command.payload().first() {
+            Some(&(command::BINLOG_DUMP | command::BINLOG_DUMP_GTID)) => {
+                match session.dump_request(&command).await {
+                    Ok(request) => {
+                        // A dump goes on while the local server is down, and holds none of its connections.
+                        session.backend.close().await;
+                        return Box::pin(dump::run(
+                            server,
+                            slot,
+                            session.client.into_stream(),
+                            request,
+                        ))
+                        .await;
+                    }
+                    Err(error) => Err(error),
+                }
+            }
+            _ => Box::pin(session.carry_out(&mut command)).await,
+        };
+        match done {
+            Ok(()) => {}
+            Err(Error::Closed(error)) => return Err(error),
+            Err(error) => {
+                if command.pass_rest(&mut session.client, None).await.is_err() {
+                    return Ok(());
+                }
+                session.client.put_packet(command.sequence.wrapping_add(1), &error.packet());
+            }
+        }
+        session.client.flush().await?;
+        session.pin.after(session.backend.status);
+    }
+    session.backend.close().await;
+    Ok(())
+}
+
+impl Session<'_> {
+    fn family(&self) -> Family {
+        self.backend.family
+    }
+
+    /// `None` if the client has left, or the server has closed its session, as it does after `wait_timeout`.
+    async fn next_command(&mut self) -> io::Result<Option<Command>> {
+        self.client.rest();
+        if self.client.received().is_empty() {
+            tokio::select! {
+                more = self.client.more() => if more.is_err() { return Ok(None) },
+                () = self.backend.closed() => return Ok(None),
+            }
+        }
+        let command = Command::take(&mut self.client).await?;
+        Ok((command.payload().first() != Some(&command::QUIT)).then_some(command))
+    }
+
+    async fn carry_out(&mut self, command: &mut Command) -> Result<(), Error> {
+        let (&kind, rest) =
+            command.payload().split_first().ok_or(Error::Malformed("an empty command"))?;
+        let expected = match kind {
+            command::QUERY if command.held => return self.query(command).await,
+            command::QUERY
+            | command::STMT_EXECUTE
+            | command::STMT_BULK_EXECUTE
+            | command::PROCESS_INFO => Some(Expected::Results),
+            command::STMT_PREPARE if Statement::of(rest, self.family()).is_about_binlogs() => {
+                return Err(Error::NotPrepared);
+            }
+            command::STMT_PREPARE => Some(Expected::Prepared),
+            command::STMT_FETCH => Some(Expected::Rows),
+            command::FIELD_LIST => Some(Expected::Columns),
+            command::STMT_CLOSE | command::STMT_SEND_LONG_DATA => None,
+            command::INIT_DB
+            | command::PING
+            | command::SET_OPTION
+            | command::STATISTICS
+            | command::STMT_RESET => Some(Expected::One),
+            command::RESET_CONNECTION => {
+                self.pin = Pin::default();
+                Some(Expected::One)
+            }
+            // The local server must not list a replica that reads nothing from it.
+            command::REGISTER_SLAVE => {
+                self.require_privilege().await?;
+                return self.say_ok(command);
+            }
+            command::PROCESS_KILL => {
+                let id = rest.first_chunk().ok_or(Error::Malformed("COM_PROCESS_KILL"))?;
+                return self.kill(command, u32::from_le_bytes(*id).into(), false).await;
+            }
+            _ => return Err(Error::Unsupported("this command")),
+        };
+        self.backend.forward(command, &mut self.client, expected).await
+    }
+
+    /// Ids are this port's own. At the local server, the same id could be a waiting COMMIT's (I3).
+    async fn kill(&mut self, command: &Command, id: u64, only_query: bool) -> Result<(), Error> {
+        let victim = self.server.connections.find(id, &self.user)?;
+        match victim.login.filter(|_| only_query && victim.server_id.is_none()) {
+            Some(login) => {
+                drop(self.backend.rows(&format!("KILL QUERY {}", login.server_connection)).await?)
+            }
+            None => victim.killed.cancel(),
+        }
+        self.say_ok(command)
+    }
+
+    fn say_ok(&mut self, command: &Command) -> Result<(), Error> {
+        let mut packet = BytesMut::new();
+        table::ok(&mut packet, 0, self.backend.status);
+        self.client.put_packet(command.sequence.wrapping_add(1), &packet);
+        Ok(())
+    }
+
+    async fn require_privilege(&mut self) -> Result<(), Error> {
+        let grants = self.backend.rows("SHOW GRANTS").await?;
+        let mut lines = grants.iter().filter_map(|row| row.first()?.as_deref());
+        if lines.any(account::grants_replication) { Ok(()) } else { Err(Error::Privilege) }
+    }
+
+    async fn dump_request(&mut self, command: &Command) -> Result<Request, Error> {
+        if !command.held {
+            return Err(Error::TooLarge);
+        }
+        self.require_privilege().await?;
+        let settings =
+            self.backend.rows(&settings_query(self.family())).await?.pop().unwrap_or_default();
+        Request::parse(command.payload(), &settings, self.family())
+    }
+}

@@ -1,0 +1,47 @@
+//! The system and status variables that describe the cluster's binlog at a binlog port, and not the local server's. [pure]
+
+use plimsoll_mysql::server::Family;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Variable {
+    ServerId,
+    ServerUuid,
+    /// Always on: the binlog has all transactions.
+    LogsUpdates,
+    Checksum,
+    Purged,
+    /// MySQL's executed set, or the last GTID of each MariaDB domain.
+    GtidPosition,
+    GtidState,
+    SnapshotFile,
+    SnapshotOffset,
+}
+
+impl Variable {
+    pub fn named(name: &[u8], family: Family) -> Option<Variable> {
+        Some(match (&name.to_ascii_lowercase()[..], family) {
+            (b"server_id", _) => Variable::ServerId,
+            (b"log_slave_updates", _) | (b"log_replica_updates", Family::Mysql) => {
+                Variable::LogsUpdates
+            }
+            (b"binlog_checksum", _) => Variable::Checksum,
+            (b"binlog_snapshot_file", _) => Variable::SnapshotFile,
+            (b"binlog_snapshot_position", _) => Variable::SnapshotOffset,
+            (b"server_uuid", Family::Mysql) => Variable::ServerUuid,
+            (b"gtid_purged", Family::Mysql) => Variable::Purged,
+            (b"gtid_executed" | b"binlog_snapshot_gtid_executed", Family::Mysql)
+            | (b"gtid_binlog_pos" | b"gtid_current_pos", Family::Mariadb) => Variable::GtidPosition,
+            (b"gtid_binlog_state", Family::Mariadb) => Variable::GtidState,
+            _ => return None,
+        })
+    }
+
+    /// For a SELECT. `value` is as SHOW gives it, and has no quotes.
+    pub fn literal(self, value: &str) -> String {
+        match self {
+            Variable::ServerId | Variable::SnapshotOffset => value.to_owned(),
+            Variable::LogsUpdates => "1".to_owned(),
+            _ => format!("'{value}'"),
+        }
+    }
+}

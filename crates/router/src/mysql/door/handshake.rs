@@ -1,0 +1,232 @@
+//! The server's side of the connection phase, for the router and for an agent's binlog port: the greeting, TLS, and
+//! obtaining a credential with which the login can be repeated at a real server.
+
+use bytes::BytesMut;
+use mysql_common::constants::{CapabilityFlags, StatusFlags};
+use mysql_common::io::ParseBuf;
+use mysql_common::packets::{AuthSwitchRequest, HandshakePacket, HandshakeResponse};
+use mysql_common::proto::MySerialize;
+use plimsoll_mysql::protocol::login::{Greeting, Manner, native_mask, sha1};
+use plimsoll_node::config::{PasswordSha1, Secret};
+use plimsoll_node::freshness::message::Accounts;
+use rand::RngExt;
+
+use super::{Credential, NONCE, Refused, told};
+use crate::mysql::error::Error;
+use crate::mysql::face::{NATIVE, RELAYED, RELAYED_MARIADB, SHA2};
+use crate::mysql::pipe::Pipe;
+use crate::mysql::rsa_key::LazyRsaKey;
+use crate::mysql::tls::Tls;
+
+/// Connection attributes may be long. Nothing else in a login is.
+const LOGIN_PACKET_MAX: usize = 64 << 10;
+/// An SSL request is a response that ends before the user's name.
+const SSL_REQUEST: usize = 32;
+pub(super) const ASK_IN_FULL: u8 = 4;
+const PUBLIC_KEY_REQUEST: [u8; 1] = [2];
+const NEEDED: CapabilityFlags =
+    CapabilityFlags::CLIENT_PROTOCOL_41.union(CapabilityFlags::CLIENT_SECURE_CONNECTION);
+
+/// What a greeting says.
+pub struct Offer<'a> {
+    /// The greeting of the server that will run the session's SQL.
+    pub server: &'a Greeting,
+    /// The connection id.
+    pub id: u32,
+    pub status: StatusFlags,
+    pub tls: Option<&'a Tls>,
+}
+
+/// A client's answer to the greeting.
+pub struct Hello {
+    pub user: Vec<u8>,
+    /// The authentication plugin that it names.
+    pub plugin: Option<Vec<u8>>,
+    /// Present if it was made for the greeting's plugin.
+    pub proof: Option<Vec<u8>>,
+    pub manner: Manner,
+}
+
+/// Sends the greeting, starts TLS if the client asks for it, and reads the client's answer.
+pub async fn greet<'a>(
+    pipe: &'a mut Pipe,
+    offer: Offer<'_>,
+) -> Result<(Hello, Trial<'a>), Refused> {
+    let (nonce, plugin) = (nonce(), usual_plugin(offer.server));
+    let mut offered = offer.server.capabilities & RELAYED;
+    offered.set(CapabilityFlags::CLIENT_SSL, offer.tls.is_some());
+    let mariadb = offer.server.mariadb_capabilities & RELAYED_MARIADB;
+    let (start, end) = nonce.split_first_chunk::<8>().expect("a nonce is longer");
+    let greeting = HandshakePacket::new(
+        10,
+        offer.server.version_as_sent().as_bytes(),
+        offer.id,
+        *start,
+        Some([end, &[0]].concat()),
+        offered,
+        offer.server.collation,
+        offer.status,
+        Some(plugin),
+    );
+    let mut payload = Vec::new();
+    greeting.with_mariadb_ext_capabilities(mariadb).serialize(&mut payload);
+    pipe.put_packet(0, &payload);
+    pipe.flush().await?;
+    let (mut sequence, mut packet) = login_packet(pipe).await?;
+    if packet.len() == SSL_REQUEST && flags(&packet).contains(CapabilityFlags::CLIENT_SSL) {
+        let Some(tls) = offer.tls else {
+            let what = "the client requested TLS, which is not configured on the router";
+            return Err(told(sequence, Error::Handshake { what }));
+        };
+        pipe.secure(&tls.acceptor).await?;
+        (sequence, packet) = login_packet(pipe).await?;
+    }
+    let response = read_login(&packet).map_err(|error| told(sequence, error))?;
+    let capabilities = response.capabilities() & offered;
+    if !capabilities.contains(NEEDED) {
+        let what = "the client uses a protocol older than MySQL 4.1";
+        return Err(told(sequence, Error::Handshake { what }));
+    }
+    let named = response.auth_plugin().map(|plugin| plugin.as_bytes().to_vec());
+    let hello = Hello {
+        user: response.user().to_vec(),
+        proof: (named.as_deref().unwrap_or(NATIVE) == plugin)
+            .then(|| response.scramble_buf().to_vec()),
+        plugin: named,
+        manner: Manner {
+            capabilities,
+            mariadb_capabilities: response.mariadb_ext_capabilities() & mariadb,
+            collation: response.collation(),
+            database: response.db_name().filter(|name| !name.is_empty()).map(<[u8]>::to_vec),
+            attributes: response.connect_attributes(),
+        },
+    };
+    Ok((hello, Trial { pipe, sequence, plugin: plugin.to_vec(), nonce }))
+}
+
+async fn login_packet(pipe: &mut Pipe) -> Result<(u8, BytesMut), Refused> {
+    let what = "the login packet exceeds the limit of 64 KiB";
+    pipe.one(LOGIN_PACKET_MAX).await?.ok_or_else(|| told(1, Error::Handshake { what }))
+}
+
+/// Parses a client's answer to the greeting.
+pub fn read_login(packet: &[u8]) -> Result<HandshakeResponse<'_>, Error> {
+    ParseBuf(packet).parse(()).map_err(|_| Error::Handshake { what: "invalid login packet" })
+}
+
+/// Of a response or an SSL request.
+fn flags(packet: &[u8]) -> CapabilityFlags {
+    let bits = packet.first_chunk::<4>().map_or(0, |bytes| u32::from_le_bytes(*bytes));
+    CapabilityFlags::from_bits_truncate(bits)
+}
+
+/// Printable, because some clients read it as a string.
+pub(super) fn nonce() -> [u8; NONCE] {
+    let mut random = rand::rng();
+    std::array::from_fn(|_| random.random_range(b'%'..=b'~'))
+}
+
+/// The plugin that this flavor's clients expect.
+pub(super) fn usual_plugin(server: &Greeting) -> &'static [u8] {
+    if server.is_mariadb() { NATIVE } else { SHA2 }
+}
+
+/// Whether a name with these accounts logs in by `mysql_native_password`. An unknown name gets the flavor's usual plugin.
+pub fn takes_native(accounts: &Accounts, is_mariadb: bool) -> bool {
+    let has_hash = !accounts.native_hashes.is_empty();
+    match is_mariadb {
+        true => has_hash || !accounts.needs_password,
+        false => has_hash && !accounts.needs_password,
+    }
+}
+
+/// The exchange of proofs.
+pub struct Trial<'a> {
+    pub(super) pipe: &'a mut Pipe,
+    /// Of the last packet, whoever sent it.
+    pub sequence: u8,
+    pub(super) plugin: Vec<u8>,
+    pub(super) nonce: [u8; NONCE],
+}
+
+impl Trial<'_> {
+    pub fn is_secure(&self) -> bool {
+        self.pipe.is_secure()
+    }
+
+    /// A proof by `mysql_native_password` or else `caching_sha2_password`. `first` is that of the [`Hello`].
+    pub async fn proof(
+        &mut self,
+        native: bool,
+        first: Option<Vec<u8>>,
+    ) -> Result<Vec<u8>, Refused> {
+        let plugin = if native { NATIVE } else { SHA2 };
+        if let Some(proof) = first.filter(|_| self.plugin == plugin) {
+            return Ok(proof);
+        }
+        self.plugin = plugin.to_vec();
+        self.switch().await
+    }
+
+    /// Asks for a proof by [`Trial::plugin`].
+    pub(super) async fn switch(&mut self) -> Result<Vec<u8>, Refused> {
+        let data = [&self.nonce[..], &[0]].concat();
+        let mut payload = Vec::new();
+        AuthSwitchRequest::new(&self.plugin[..], data).serialize(&mut payload);
+        self.ask(&payload).await
+    }
+
+    pub(super) async fn ask(&mut self, payload: &[u8]) -> Result<Vec<u8>, Refused> {
+        self.pipe.put_packet(self.sequence.wrapping_add(1), payload);
+        self.pipe.flush().await?;
+        let answer = self.pipe.one(LOGIN_PACKET_MAX).await?;
+        let (sequence, packet) = answer.ok_or_else(|| {
+            told(self.sequence, Error::Handshake { what: "no authentication response" })
+        })?;
+        self.sequence = sequence;
+        Ok(packet.to_vec())
+    }
+
+    /// The password's SHA-1, from a native proof. A wrong proof gives a random one, so that the server counts the
+    /// failed login.
+    pub fn password_sha1(&self, proof: &[u8], accounts: &Accounts) -> Credential {
+        let found =
+            accounts.native_hashes.iter().find_map(|hash| recover(proof, &self.nonce, hash));
+        Credential::Sha1(found.unwrap_or_else(|| PasswordSha1(rand::random())))
+    }
+
+    /// Asks for the password itself, under TLS or RSA. `None` if the answer cannot be decrypted, or is not UTF-8.
+    pub async fn password(&mut self, rsa_key: &LazyRsaKey) -> Result<Option<Credential>, Refused> {
+        let mut answer = self.ask(&[1, ASK_IN_FULL]).await?;
+        if !self.is_secure() {
+            let Some(key) = rsa_key.get().await else { return Ok(None) };
+            if answer == PUBLIC_KEY_REQUEST {
+                answer = self.ask(&[&[1], key.public_pem.as_bytes()].concat()).await?;
+            }
+            let Some(masked) = key.decrypt(answer).await else { return Ok(None) };
+            let mask = self.nonce.iter().cycle();
+            answer = masked.iter().zip(mask).map(|(byte, mask)| byte ^ mask).collect();
+        }
+        let password = std::str::from_utf8(answer.strip_suffix(&[0]).unwrap_or(&answer));
+        Ok(password.ok().map(|password| Credential::Password(Secret::new(password))))
+    }
+
+    /// The message of the OK packet, with which MariaDB's clients verify a self-signed certificate. Empty for others.
+    pub fn certificate_proof(&self, tls: Option<&Tls>, credential: &Credential) -> String {
+        let password = match credential {
+            Credential::Password(text) if text.reveal().is_empty() => None,
+            Credential::Password(text) => Some(PasswordSha1(sha1(text.reveal().as_bytes()))),
+            Credential::Sha1(known) => Some(*known),
+        };
+        let tls = tls.filter(|_| self.is_secure() && self.plugin == NATIVE);
+        tls.zip(password)
+            .map(|(tls, password)| tls.proof(password, &self.nonce))
+            .unwrap_or_default()
+    }
+}
+
+/// The password's SHA-1, if `proof` was made with the password whose `stored` hash this is.
+pub(super) fn recover(proof: &[u8], nonce: &[u8], stored: &[u8; 20]) -> Option<PasswordSha1> {
+    let found = native_mask(proof.try_into().ok()?, nonce, stored);
+    (sha1(&found) == *stored).then_some(PasswordSha1(found))
+}

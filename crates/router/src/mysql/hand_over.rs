@@ -1,0 +1,197 @@
+//! Hands the connection of a native replica or CDC tool over to an agent's binlog port. From then on the router only
+//! copies bytes.
+
+use std::io;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use mysql_common::constants::CapabilityFlags;
+use plimsoll_mysql::lexer::{Lexer, Token};
+use plimsoll_mysql::protocol;
+use plimsoll_mysql::protocol::login::Connection;
+use plimsoll_node::config::TlsMode;
+use plimsoll_node::explain::Code;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
+use tokio::time::{Instant, sleep, timeout};
+
+use super::backend::LOGIN_WITHIN;
+use super::command::{BINLOG_DUMP, BINLOG_DUMP_GTID, Command, QUERY, REGISTER_SLAVE};
+use super::error::{Error, HANDING_OVER};
+use super::session::Session;
+use crate::fleet::{BinlogServer, Fleet};
+use crate::statement::Transaction;
+
+/// A replication client sets one of these before it asks for a dump. The last is for a session that only asks for
+/// positions, such as Debezium's snapshot.
+const VARIABLES: [&str; 11] = [
+    "master_binlog_checksum",
+    "source_binlog_checksum",
+    "master_heartbeat_period",
+    "source_heartbeat_period",
+    "slave_uuid",
+    "replica_uuid",
+    "mariadb_slave_capability",
+    "slave_connect_state",
+    "rpl_semi_sync_slave",
+    "rpl_semi_sync_replica",
+    "plimsoll_binlog",
+];
+const COPY_BYTES: usize = 128 << 10;
+const POLL: Duration = Duration::from_millis(100);
+/// A dump moves when its member has been unhealthy for this long. That covers a switchover.
+const MOVE_AFTER: Duration = Duration::from_secs(10);
+
+impl Session {
+    /// Whether `command` shows that the client is a binlog reader, and some member can serve it.
+    pub(super) fn is_for_binlog_server(&self, command: &Command) -> bool {
+        let is_reader = match command.payload().split_first() {
+            Some((&(REGISTER_SLAVE | BINLOG_DUMP | BINLOG_DUMP_GTID), _)) => true,
+            Some((&QUERY, rest)) if self.facts.transaction == Transaction::None => {
+                self.attributes(rest).is_ok_and(|(_, sql)| sets_reader_variable(sql))
+            }
+            _ => false,
+        };
+        is_reader && self.shared.fleet.has_binlog_server()
+    }
+
+    /// Runs the rest of the session at a binlog port, beginning with `command`.
+    pub(super) async fn hand_over(mut self, mut command: Command) -> io::Result<()> {
+        let (server, connection) = match self.open_binlog_server().await {
+            Ok(opened) => opened,
+            Err(error) => return self.refuse(command.sequence.wrapping_add(1), &error).await,
+        };
+        for backend in self.backends.drain(..) {
+            backend.close().await;
+        }
+        let (mut agent, mut client) = (super::pipe::Pipe::new(connection.stream), self.client.pipe);
+        let is_dump = AtomicBool::new(starts_dump(&command.bytes));
+        if command.send(&mut client, &mut agent).await.is_err() {
+            return Ok(());
+        }
+        agent.put(client.received());
+        agent.flush().await?;
+        let (from_client, to_client) = client.into_stream().halves();
+        let (from_agent, to_agent) = agent.into_stream().halves();
+        let mut from_agent = BufReader::with_capacity(COPY_BYTES, from_agent);
+        let mut to_client = to_client;
+        tokio::select! {
+            copied = tokio::io::copy_buf(&mut from_agent, &mut to_client) => copied.map(drop),
+            copied = copy_commands(from_client, to_agent, &is_dump) => copied,
+            () = better_member(&self.shared.fleet, &server, &is_dump) => Ok(()),
+        }
+    }
+
+    /// Waits up to `router.max_wait` for a member that takes the login.
+    async fn open_binlog_server(&self) -> Result<(BinlogServer, Connection), Error> {
+        let deadline = Instant::now() + self.shared.config.max_wait;
+        loop {
+            let mut failure = None;
+            for server in self.shared.fleet.binlog_servers() {
+                let late = protocol::Error::Closed { during: "logging in" };
+                match timeout(LOGIN_WITHIN, self.log_in(&server)).await.unwrap_or(Err(late)) {
+                    Ok(connection) => return Ok((server, connection)),
+                    Err(source) => {
+                        failure =
+                            Some(Error::Server { server: server.target.name.to_string(), source });
+                    }
+                }
+            }
+            if let Some(error) = failure {
+                return Err(error);
+            }
+            if Instant::now() >= deadline {
+                let message = format!(
+                    "no member with a binlog port is in service; check `plimsoll status` ({})",
+                    Code::BINLOG_SERVER
+                );
+                let state = "08S01".to_owned();
+                let source =
+                    protocol::Error::Server { during: HANDING_OVER, code: 1053, state, message };
+                return Err(Error::Server { server: String::new(), source });
+            }
+            sleep(POLL).await;
+        }
+    }
+
+    /// Logs in as this session's user, and repeats the session's settings.
+    async fn log_in(&self, server: &BinlogServer) -> Result<Connection, protocol::Error> {
+        let mut login = self.client.user.at(&server.target, &self.shared.config.server_tls);
+        let is_encrypted = self.client.pipe.is_secure() || login.tls != TlsMode::Disabled;
+        login.pinned_certificate = is_encrypted.then_some(server.certificate);
+        let mut manner = self.client.manner.clone();
+        manner.capabilities.remove(CapabilityFlags::CLIENT_SSL);
+        let mut connection = Connection::connect(&login, &manner).await?;
+        for setting in self.state.since(0, self.client.has_attributes()) {
+            connection.command("setting the session up", &setting).await?;
+            connection.answer().await?;
+        }
+        Ok(connection)
+    }
+}
+
+/// `SET @name …` with one of [`VARIABLES`]. [pure]
+fn sets_reader_variable(sql: &[u8]) -> bool {
+    let mut tokens = Lexer::logged(sql).filter(|token| !matches!(token, Token::Comment(_)));
+    tokens.next().is_some_and(|first| first.is("SET"))
+        && tokens.next() == Some(Token::Symbol(b'@'))
+        && tokens.next().is_some_and(|name| name.is_any(&VARIABLES))
+}
+
+/// Whether these bytes begin with the first packet of a dump request.
+fn starts_dump(bytes: &[u8]) -> bool {
+    matches!(bytes, [_, _, _, 0, BINLOG_DUMP | BINLOG_DUMP_GTID, ..])
+}
+
+/// Copies the client's packets one at a time, to see when it asks for a dump.
+async fn copy_commands(
+    client: impl AsyncRead + Unpin,
+    mut agent: impl AsyncWrite + Unpin,
+    is_dump: &AtomicBool,
+) -> io::Result<()> {
+    let mut client = BufReader::new(client);
+    loop {
+        let mut start = vec![0; 4];
+        client.read_exact(&mut start).await?;
+        let length = u64::from(u32::from_le_bytes([start[0], start[1], start[2], 0]));
+        let held =
+            (&mut client).take(length.min(COPY_BYTES as u64)).read_to_end(&mut start).await?;
+        is_dump.fetch_or(starts_dump(&start), Ordering::Relaxed);
+        agent.write_all(&start).await?;
+        tokio::io::copy(&mut (&mut client).take(length - held as u64), &mut agent).await?;
+        agent.flush().await?;
+    }
+}
+
+/// Returns when a dump should reconnect, because its member may be cut off and another one is healthy. A snapshot
+/// stays: its own lock makes the replica lag.
+async fn better_member(fleet: &Fleet, server: &BinlogServer, is_dump: &AtomicBool) {
+    let mut healthy_at = Instant::now();
+    while healthy_at.elapsed() < MOVE_AFTER {
+        sleep(Duration::from_secs(1)).await;
+        let mut healthy = fleet.binlog_servers();
+        healthy.retain(|one| one.is_current);
+        let stays = healthy.is_empty() || healthy.iter().any(|one| one.target == server.target);
+        if stays || !is_dump.load(Ordering::Relaxed) {
+            healthy_at = Instant::now();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_replication_clients_variables_hand_a_session_over() {
+        for (sql, expected) in [
+            ("SET @master_binlog_checksum= @@global.binlog_checksum", true),
+            ("/* x */ set @Source_Heartbeat_Period = 1", true),
+            ("SET @plimsoll_binlog = 1", true),
+            ("SET @master_id = 7", false),
+            ("SET @@plimsoll_binlog = 1", false),
+            ("SELECT @slave_uuid", false),
+        ] {
+            assert_eq!(sets_reader_variable(sql.as_bytes()), expected, "{sql}");
+        }
+    }
+}
