@@ -97,7 +97,7 @@ async fn change(play: &Playground, ledger: &Ledger, arguments: &[&str]) -> Resul
 }
 
 /// Waits until the coordinator has noticed that the agents of s2 and s3 are gone.
-async fn replicas_are_gone(play: &Playground) -> Result<()> {
+pub async fn replicas_are_gone(play: &Playground) -> Result<()> {
     wait::until("both replicas are missed", SOON, async || {
         let now = status(play).await?;
         ensure!(now["members"][1]["live"] == false && now["members"][2]["live"] == false, "{now}");
@@ -184,7 +184,7 @@ async fn a_change_outlives_the_coordinator(play: &Playground, witness: &Witness)
 }
 
 /// The source reports its commits a moment later.
-async fn coordinator_knows_the_last_commit(play: &Playground) -> Result<()> {
+pub async fn coordinator_knows_the_last_commit(play: &Playground) -> Result<()> {
     let agent = http::json(&play.server("s1")?.agent.http, "/v1/status").await?;
     let released = agent["released"]["lsn"].as_u64().context("nothing is committed")?;
     let knows = |now: &Value| now["commit_lsn"].as_u64() >= Some(released);

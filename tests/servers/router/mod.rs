@@ -18,7 +18,7 @@ mod orm;
 mod pools;
 mod read_only;
 mod own_statements;
-mod raw_client;
+pub mod raw_client;
 mod replication;
 mod request_token;
 mod server_accounts;

@@ -22,7 +22,7 @@ pub const STATE_CHANGED: u16 = 0x4000;
 /// What the client sends for `LOAD DATA LOCAL`.
 const FILE: &[u8] = b"7\tseven\t7\n8\teight\t8\n";
 
-/// Where to log in, and as whom. MySQL must have the password in its authentication cache.
+/// Where to log in, and as whom.
 #[derive(Debug, Clone)]
 pub struct Account {
     pub host: String,
@@ -207,6 +207,14 @@ impl RawClient {
             match &packet[..] {
                 // The fast path of caching_sha2_password has succeeded.
                 [1, 3] => {}
+                // It needs the password, so the client asks for its RSA key.
+                [1, 4] => self.write(&[2]).await?,
+                [1, key @ ..] => {
+                    let password = self.account.password.bytes().chain([0]);
+                    let masked = password.zip(self.nonce.iter().cycle()).map(|(a, b)| a ^ b);
+                    let encrypted = mysql_common::crypto::encrypt(&masked.collect::<Vec<_>>(), key);
+                    self.write(&encrypted?).await?;
+                }
                 [0xfe, request @ ..] => {
                     let mut request = Cursor(request);
                     self.plugin = request.until_nul()?.to_vec();
@@ -394,7 +402,8 @@ impl RawClient {
         self.stream.write_all(&bytes).await.context("cannot send")
     }
 
-    async fn read(&mut self) -> Result<Vec<u8>> {
+    /// The next packet, whatever it is.
+    pub async fn read(&mut self) -> Result<Vec<u8>> {
         let mut packet = Vec::new();
         loop {
             let header = self.stream.read_u32_le().await.context("the connection is closed")?;

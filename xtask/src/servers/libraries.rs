@@ -8,13 +8,13 @@ use anyhow::{Context, Result, bail};
 
 use crate::shell::{output_of, run_quietly};
 
-/// Pure Python; Oracle's, with its C part; and the one on MariaDB's client library. The last asks the
-/// router's HTTP whatever its description allows.
-const PYTHON: [&str; 5] = [
+/// Three drivers, a binlog reader, and a fuzzer for the router's HTTP API.
+const PYTHON: [&str; 6] = [
     "PyMySQL==1.*",
     "mysql-connector-python==9.*",
     "mysqlclient==2.*",
     "cryptography",
+    "mysql-replication==1.0.*",
     "schemathesis==4.*",
 ];
 /// The mapper that ships tests for servers, and what it needs for them.

@@ -43,7 +43,7 @@ pub struct Args {
     #[arg(long, value_name = "RELEASE", num_args = 0..=1, value_parser = released::RELEASES)]
     #[arg(conflicts_with_all = ["quick", "areas", "all_versions"])]
     upgrade: Option<Option<String>>,
-    /// Run only the router's driver tests, with the PHP, Java and Go drivers, which this installs.
+    /// Run only the tests with the PHP, Java and Go drivers and with Debezium, which this installs.
     #[arg(long, conflicts_with_all = ["quick", "areas", "all_versions", "upgrade"])]
     drivers: bool,
 }

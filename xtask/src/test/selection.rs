@@ -12,7 +12,7 @@ pub const REAL_SERVERS: &str = "test(/^(servers|compatibility::cluster)::/)";
 /// The tests that need the released binary.
 pub const UPGRADE: &str = "test(/^servers::upgrade::/)";
 /// The tests that need PHP, Java and Go.
-pub const ALL_DRIVERS: &str = "test(/^servers::router::drivers::.*::all_drivers_/)";
+pub const ALL_DRIVERS: &str = "test(/^servers::.*::all_drivers_/)";
 
 /// Modules and tests whose subject is the same on both flavors: the log, the quorum, the coordinator, HTTP.
 const SAME_ON_BOTH_FLAVORS: [&str; 25] = [
@@ -44,9 +44,10 @@ const SAME_ON_BOTH_FLAVORS: [&str; 25] = [
 ];
 
 /// The tests that take about 30 s of processor time or more.
-const LONG: [&str; 11] = [
+const LONG: [&str; 12] = [
     "packaging::crates::every_package",
     "servers::applications::.*::(all_stacks|djangos)",
+    "servers::binlog_server::failovers::twenty",
     "servers::chaos::operator::",
     "servers::durability::power_loss::",
     "servers::packages::",

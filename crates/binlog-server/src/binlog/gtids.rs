@@ -21,11 +21,13 @@ pub fn before(history: &mut History, lsn: Lsn, visible: Lsn) -> Result<Option<Gt
     {
         return Ok(Some(set.gtids));
     }
-    // At the start of the log or of an archive object, the set is derived from the next one.
+    // At the start of the log or of an archive object, the set is derived from the next one, or from that at the end.
     let (mut records, mut between) = (Records::from(lsn), Vec::new());
-    while records.bytes_read < SEARCH_BYTES
-        && let Some(record) = records.next(history, visible)?
-    {
+    while records.bytes_read < SEARCH_BYTES {
+        let Some(record) = records.next(history, visible)? else {
+            let at_end = lookup::executed_at(history.local(), visible)?;
+            return Ok(at_end.map(|set| undo(&set.gtids, &between)));
+        };
         if let Some(set) = ExecutedSet::of(&record.body) {
             return Ok(Some(undo(&set.gtids, &between)));
         }

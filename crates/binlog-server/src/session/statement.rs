@@ -158,7 +158,12 @@ fn classify(tokens: &[Spanned<'_>], family: Family) -> Statement {
 }
 
 fn number(token: &Token<'_>) -> Option<u64> {
-    let Token::Word(digits) = token else { return None };
+    // `mariadb-dump` quotes an offset.
+    let digits: &[u8] = match token {
+        Token::Word(digits) => digits,
+        Token::Text(digits) => digits,
+        _ => return None,
+    };
     std::str::from_utf8(digits).ok()?.parse().ok()
 }
 

@@ -1,0 +1,240 @@
+//! Which positions a reader can continue from, and which are refused.
+
+use std::time::Duration;
+
+use mysql_async::prelude::Queryable;
+use tokio::time::timeout;
+
+use super::dump::{self, Dump, Event, XID};
+use super::{FIRST_FILE, ORDERS, create_shop, insert, refused};
+use crate::servers::members::{coordinator_knows_the_last_commit, replicas_are_gone};
+use crate::servers::retention::{self, begins_behind};
+use crate::support::native_replica::NativeReplica;
+use crate::support::operator::{self, SOON};
+use crate::support::playground::Server;
+use crate::support::storage::{Kind, Storage};
+use crate::support::{
+    Context, Family, Playground, Result, Signal, compare, ensure, on_both_families, sql, wait,
+};
+
+on_both_families!(
+    a_reader_continues_at_every_transaction_on_any_member,
+    nothing_uncommitted_is_served,
+    retention_waits_for_a_kept_reader_and_refuses_others,
+    the_archive_serves_what_retention_has_deleted,
+    a_position_that_a_forced_promotion_gave_up_is_refused,
+    a_replica_of_the_source_moves_to_the_binlog_port,
+);
+
+const SHORT_LOGS: [&str; 4] =
+    ["--agent-option", "segment = \"64KiB\"", "--agent-option", "keep_bytes = \"256KiB\""];
+
+fn commits(events: &[Event]) -> Vec<&Event> {
+    events.iter().filter(|event| event.kind() == XID).collect()
+}
+
+async fn a_reader_continues_at_every_transaction_on_any_member(family: Family) -> Result<()> {
+    let play = Playground::start_pair(family, &SHORT_LOGS[..2]).await?;
+    let (s1, s2) = (play.server("s1")?, play.server("s2")?);
+    create_shop(&s1).await?;
+    // The last is larger than a packet.
+    let sizes = [10, 30_000, 2_000_000, 10, 17_000_000];
+    for (round, (source, next)) in [(&s1, "s2"), (&s2, "s1")].into_iter().enumerate() {
+        sql::run(source, &["SET GLOBAL max_allowed_packet = 67108864"]).await?;
+        for (index, size) in sizes.into_iter().enumerate().take(4 + round) {
+            let id = 10 * round + index;
+            let insert = format!("INSERT INTO shop.orders VALUES ({id}, REPEAT('x', {size}))");
+            let rotate = if index == 2 { "FLUSH NO_WRITE_TO_BINLOG BINARY LOGS" } else { "DO 1" };
+            sql::run(source, &[&insert, rotate]).await?;
+        }
+        if round == 0 {
+            operator::switchover(&play, next).await?;
+        }
+    }
+    let all = dump::events(&s1.binlog_port(), FIRST_FILE).await?;
+    let all = commits(&all);
+    ensure!(all.len() == 9, "{} transactions", all.len());
+    for (index, commit) in all.iter().enumerate() {
+        let at = [&s1, &s2][index % 2].binlog_port();
+        let rest = dump::events(&at, &commit.end).await.context(commit.end.clone())?;
+        ensure!(commits(&rest) == all[index + 1..], "after {}", commit.end);
+    }
+    let (file, offset) = all[1].end.split_once(':').context("no offset")?;
+    let offset: u64 = offset.parse()?;
+    for (position, words) in [
+        (format!("{file}:{}", offset - 1), "is not the start of an event"),
+        (format!("{file}:{}", 1 << 30), "after the end of its file"),
+        ("plimsoll.00000000000000000002:4".to_owned(), "there is no file"),
+        ("plimsoll.00000000000009000000:4".to_owned(), "after the binlog's end"),
+        ("other-bin.000007:4".to_owned(), "is not in this binlog"),
+    ] {
+        refused(dump::events(&s1.binlog_port(), &position).await, &["1236", words, "PLM320"])?;
+    }
+    play.end().await
+}
+
+/// The source's log has the transaction, and then a failover discards it.
+async fn nothing_uncommitted_is_served(family: Family) -> Result<()> {
+    let play = Playground::start_with(family, &["--promote", "auto"]).await?;
+    let s1 = play.source()?;
+    create_shop(&s1).await?;
+    insert(&s1, 1).await?;
+    compare::caught_up(&play).await?;
+    let mut reader = Dump::open(&s1.binlog_port(), FIRST_FILE, 77).await?;
+    let position = reader.until(|event| event.kind() == XID).await?.pop().context("no event")?.end;
+    operator::stop(&play, &["s2-agent", "s3-agent"], Signal::Kill).await?;
+    let (written, mut writer) = (sql::binlog_end(&s1, family).await?, sql::connect(&s1).await?);
+    let large = "INSERT INTO shop.orders VALUES (2, REPEAT('x', 900000)), (3, REPEAT('x', 900000))";
+    let waiting = tokio::spawn(async move { writer.query_drop(large).await });
+    wait::until("the source has logged it", SOON, async || {
+        ensure!(sql::binlog_end(&s1, family).await? != written, "not yet");
+        Ok(())
+    })
+    .await?;
+    let early = timeout(Duration::from_secs(1), reader.next()).await;
+    ensure!(early.is_err(), "the reader got {:?}", early.map(|got| got.map(|got| got.is_some())));
+    operator::stop(&play, &["s1", "s1-agent"], Signal::Kill).await?;
+    ensure!(waiting.await?.is_err(), "it was committed without a quorum");
+    operator::start(&play, &["s2-agent", "s3-agent"]).await?;
+    let source = play.server(&operator::protected(&play, "s1").await?)?;
+    insert(&source, 4).await?;
+    let rest = dump::events(&source.binlog_port(), &position).await?;
+    ensure!(commits(&rest).len() == 1 && !rest.iter().any(|event| event.has("xxxx")), "{rest:?}");
+    play.end().await
+}
+
+async fn with_bulk_table(family: Family, arguments: &[&str]) -> Result<(Playground, Server)> {
+    let play = Playground::start_pair(family, &[&SHORT_LOGS, arguments].concat()).await?;
+    let source = play.source()?;
+    let table = "CREATE TABLE test.bulk (id INT AUTO_INCREMENT PRIMARY KEY, v BLOB)";
+    sql::run(&source, &["CREATE DATABASE IF NOT EXISTS test", table]).await?;
+    Ok((play, source))
+}
+
+const BULK: &str = "SELECT COUNT(*) FROM test.bulk";
+
+async fn retention_waits_for_a_kept_reader_and_refuses_others(family: Family) -> Result<()> {
+    let (play, source) = with_bulk_table(family, &[]).await?;
+    let (s2, native) = (play.server("s2")?, NativeReplica::start(family).await?);
+    operator::order(&play, &["reader", "keep", "900"]).await?;
+    for _ in 0..3 {
+        retention::write(&source).await?;
+    }
+    wait::until("the reader holds the log", SOON, async || {
+        let log = retention::log(&s2).await?;
+        ensure!(log["held_by"][0]["name"] == "binlog-900" && log["first"] == 1, "{log}");
+        Ok(())
+    })
+    .await?;
+    native.set_position("").await?;
+    native.follow(&s2.binlog_port()).await?;
+    native.shows(BULK, &[120]).await?;
+    // It asks for its new position.
+    native.follow(&s2.binlog_port()).await?;
+    begins_behind(&s2, 1).await?;
+    refused(dump::events(&s2.binlog_port(), FIRST_FILE).await, &["1236", "retention has deleted"])?;
+    ensure!(!commits(&dump::events(&s2.binlog_port(), "").await?).is_empty(), "from the start");
+
+    native.stop().await?;
+    operator::order(&play, &["reader", "forget", "900"]).await?;
+    refused(operator::order(&play, &["reader", "forget", "900"]).await, &["nothing is kept"])?;
+    let end = operator::status(&play, "any", |_| true).await?["commit_lsn"].as_u64();
+    for _ in 0..3 {
+        retention::write(&source).await?;
+    }
+    begins_behind(&s2, end.context("no commit LSN")? + 10).await?;
+    native.follow(&s2.binlog_port()).await?;
+    let error = native.stopped().await?;
+    ensure!(error.contains("1236") && error.contains("retention has deleted"), "{error}");
+    native.play.end().await?;
+    play.end().await
+}
+
+async fn the_archive_serves_what_retention_has_deleted(family: Family) -> Result<()> {
+    let storage = Storage::start(Kind::Folder).await?;
+    let archive = format!("archive = \"{}\"", storage.url());
+    let (play, source) = with_bulk_table(family, &["--agent-option", &archive]).await?;
+    let at = play.server("s2")?.binlog_port();
+    let mut reader = Dump::open(&at, FIRST_FILE, 77).await?;
+    let chunked =
+        format!("INSERT INTO test.bulk (v) VALUES {}", ["(REPEAT('x', 60000))"; 40].join(","));
+    retention::write(&source).await?;
+    sql::run(&source, &[&chunked, "FLUSH NO_WRITE_TO_BINLOG BINARY LOGS"]).await?;
+    for _ in 0..3 {
+        retention::write(&source).await?;
+    }
+    sql::run(&source, &["CREATE DATABASE afterwards"]).await?;
+    let live = reader.until(|event| event.has("afterwards")).await?;
+    begins_behind(&play.server("s2")?, 30).await?;
+
+    ensure!(dump::events(&at, FIRST_FILE).await? == live, "the archive has other bytes");
+    let all = commits(&live);
+    for index in [0, 9, 10, 11, 20] {
+        let rest = dump::events(&at, &all[index].end).await?;
+        ensure!(commits(&rest) == all[index + 1..], "after {}", all[index].end);
+    }
+    let native = NativeReplica::start(family).await?;
+    native.set_position("").await?;
+    native.follow(&at).await?;
+    native.shows(BULK, &[200]).await?;
+    native.play.end().await?;
+    play.end().await
+}
+
+async fn a_position_that_a_forced_promotion_gave_up_is_refused(family: Family) -> Result<()> {
+    let play = Playground::start(family).await?;
+    let (s1, s2) = (play.source()?, play.server("s2")?);
+    create_shop(&s1).await?;
+    insert(&s1, 1).await?;
+    compare::caught_up(&play).await?;
+    operator::stop(&play, &["s2-agent", "s3-agent"], Signal::Kill).await?;
+    replicas_are_gone(&play).await?;
+    operator::order(&play, &["quorum", "degrade", "--i-accept-data-loss"]).await?;
+    insert(&s1, 2).await?;
+    let events = dump::events(&s1.binlog_port(), FIRST_FILE).await?;
+    let [kept, lost] = commits(&events)[..] else { anyhow::bail!("{events:?}") };
+    let native = NativeReplica::start(family).await?;
+    native.set_position("").await?;
+    native.follow(&s1.binlog_port()).await?;
+    native.shows(ORDERS, &[1, 2]).await?;
+    coordinator_knows_the_last_commit(&play).await?;
+    operator::stop(&play, &["s1-agent", "s1"], Signal::Kill).await?;
+    operator::start(&play, &["s2-agent", "s3-agent"]).await?;
+    let force = ["promote", "--force", "--to", "s2", "--yes"];
+    wait::until("s2 takes over", SOON, async || operator::order(&play, &force).await).await?;
+    // On MariaDB, these reuse the lost transaction's sequence number.
+    insert(&s2, 3).await?;
+    insert(&s2, 4).await?;
+
+    refused(dump::events(&s2.binlog_port(), &lost.end).await, &["1236", "forced promotion"])?;
+    ensure!(commits(&dump::events(&s2.binlog_port(), &kept.end).await?).len() == 2);
+    native.follow(&s2.binlog_port()).await?;
+    let error = native.stopped().await?;
+    ensure!(error.contains("1236") && error.contains("forced promotion"), "{error}");
+    native.play.end().await?;
+    play.end().await
+}
+
+/// By file and position in the source's own binlog.
+async fn a_replica_of_the_source_moves_to_the_binlog_port(family: Family) -> Result<()> {
+    let play = Playground::start_pair(family, &[]).await?;
+    let (s1, s2, native) =
+        (play.source()?, play.server("s2")?, NativeReplica::start(family).await?);
+    let follow = sql::follow(&s1, family, &sql::binlog_end(&s1, family).await?);
+    sql::run(&native.server, &[&follow, "START REPLICA"]).await?;
+    create_shop(&s1).await?;
+    insert(&s1, 1).await?;
+    native.shows(ORDERS, &[1]).await?;
+    native.stop().await?;
+    // A new port resets the position, so the statement repeats it.
+    let follow = sql::follow(&s2.binlog_port(), family, &sql::binlog_end(&s1, family).await?);
+    insert(&s1, 2).await?;
+    sql::run(&native.server, &[&follow, "START REPLICA"]).await?;
+    native.shows(ORDERS, &[1, 2]).await?;
+    operator::switchover(&play, "s2").await?;
+    insert(&s2, 3).await?;
+    sql::run(&native.server, &["STOP REPLICA", "START REPLICA"]).await?;
+    native.shows(ORDERS, &[1, 2, 3]).await?;
+    native.play.end().await?;
+    play.end().await
+}
