@@ -158,6 +158,31 @@ groups:
         annotations:
           summary: "The replica at {{ $labels.instance }} is {{ $value | humanizeDuration }} behind"
 
+      - alert: PlimsollReplicaNotReceiving
+        # The log of an idle source grows too, with heartbeats.
+        expr: changes(plimsoll_member_written_lsn[1m]) == 0 and plimsoll_member_lag_records > 0 and plimsoll_member_live == 1
+        for: 1m
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $labels.member }} is connected to the coordinator, but receives no log from the source"
+          action: "Run plimsoll status, and check the network path to the source's agent"
+
+      - alert: PlimsollBinlogReaderLag
+        # The aggregation keeps the timer running when a reader changes members.
+        expr: max by (job, server_id) (plimsoll_binlog_reader_lag_seconds) > 30
+        for: 2m
+        labels: { severity: ticket }
+        annotations:
+          summary: "The binlog reader with server_id {{ $labels.server_id }} is {{ $value | humanizeDuration }} behind"
+
+      - alert: PlimsollBinlogPortClosed
+        expr: plimsoll_alarm{topic="binlog_server"} == 1
+        for: 1m
+        labels: { severity: ticket }
+        annotations:
+          summary: "The agent {{ $labels.instance }} cannot open its binlog port"
+          action: "Run plimsoll status for the cause, and see plimsoll explain PLM321"
+
       - alert: PlimsollTimestampsUnavailable
         expr: plimsoll_alarm{topic="timestamps"} == 1
         for: 15s

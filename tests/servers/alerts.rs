@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use tokio::process::Command;
 
+use super::binlog_server::dump::Dump;
 use super::router::clients::cache;
 use crate::roles::authority::Authority;
 use crate::roles::process::Roles;
@@ -54,6 +55,7 @@ async fn alerts(family: Family) -> Result<()> {
     let ledger = Ledger::start(&play.source()?, 1).await?;
     ledger.grows(20, Duration::from_secs(30)).await?;
     ledger.stop().await?;
+    let _reader = Dump::open(&play.source()?.binlog_port(), "", 77).await?;
     let servers = play.ready()?.servers;
     let mut ports: Vec<String> = servers.into_iter().map(|server| server.agent.http).collect();
     ports.extend([play.coordinator()?, play.router()?.monitoring]);
@@ -113,8 +115,10 @@ fn metrics_of_grafana() -> Result<BTreeSet<String>> {
 }
 
 /// Words of PromQL and Grafana, labels, and Prometheus' own metric of a scrape.
-const OTHERS: [&str; 15] = [
+const OTHERS: [&str; 18] = [
+    "and",
     "by",
+    "changes",
     "count",
     "histogram_quantile",
     "increase",
@@ -127,6 +131,7 @@ const OTHERS: [&str; 15] = [
     "member",
     "predict_linear",
     "rate",
+    "server_id",
     "sum",
     "up",
 ];

@@ -73,3 +73,24 @@ tests:
         eval_time: 30m
         exp_samples: [{ labels: '{alertname="PlimsollFailoverPaused"}', value: 1 }]
       - { expr: *pages, eval_time: 35m, exp_samples: [] }
+
+  - name: the rules that replace those on mysql_slave_status fire for db2 and the reader 7 only
+    interval: 10s
+    input_series:
+      - { series: 'plimsoll_member_written_lsn{member="db2"}', values: 5x30 }
+      - { series: 'plimsoll_member_written_lsn{member="db3"}', values: 5+10x30 }
+      - { series: 'plimsoll_member_lag_records{member="db2"}', values: 0+10x30 }
+      - { series: 'plimsoll_member_lag_records{member="db3"}', values: 3x30 }
+      - { series: 'plimsoll_member_live{member="db2"}', values: 1x30 }
+      - { series: 'plimsoll_member_live{member="db3"}', values: 1x30 }
+      - { series: 'plimsoll_binlog_reader_lag_seconds{member="db2",server_id="7"}', values: 40x8 stale }
+      - { series: 'plimsoll_binlog_reader_lag_seconds{member="db3",server_id="7"}', values: _x9 40x21 }
+      - { series: 'plimsoll_binlog_reader_lag_seconds{member="db3",server_id="8"}', values: 1x30 }
+      - { series: 'plimsoll_alarm{topic="binlog_server"}', values: 1x30 }
+    promql_expr_test:
+      - expr: 'count by (alertname, member, server_id) (ALERTS{alertstate="firing"})'
+        eval_time: 150s
+        exp_samples:
+          - { labels: '{alertname="PlimsollReplicaNotReceiving",member="db2"}', value: 1 }
+          - { labels: '{alertname="PlimsollBinlogReaderLag",server_id="7"}', value: 1 }
+          - { labels: '{alertname="PlimsollBinlogPortClosed"}', value: 1 }

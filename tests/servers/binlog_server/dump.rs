@@ -6,8 +6,10 @@ use crate::servers::router::raw_client::{Account, Login, Packet, RawClient, Repl
 use crate::support::playground::Server;
 use crate::support::{Result, bail, ensure};
 
-pub const ROTATE: u8 = 4;
+const ROTATE: u8 = 4;
+pub const FORMAT_DESCRIPTION: u8 = 15;
 pub const XID: u8 = 16;
+const GTID_LIST: u8 = 163;
 const HEADER: usize = 19;
 const NON_BLOCKING: u16 = 1;
 /// Ignored by MySQL's flavor.
@@ -23,6 +25,10 @@ pub struct Event {
 impl Event {
     pub fn kind(&self) -> u8 {
         self.bytes[4]
+    }
+
+    pub fn timestamp(&self) -> u32 {
+        self.bytes.first_chunk().copied().map_or(0, u32::from_le_bytes)
     }
 
     pub fn has(&self, text: &str) -> bool {
@@ -76,6 +82,10 @@ impl Dump {
         };
         let (body, checksum) = bytes.split_at(bytes.len() - 4);
         ensure!(crc32fast::hash(body).to_le_bytes() == checksum, "a wrong checksum: {bytes:?}");
+        // Its server ids depend on how much of the log the member still has.
+        if bytes[4] == GTID_LIST {
+            return Box::pin(self.next()).await;
+        }
         let mut offset = u32::from_le_bytes(bytes[13..17].try_into()?);
         if bytes[4] == ROTATE {
             offset = u32::from_le_bytes(bytes[HEADER..HEADER + 4].try_into()?);

@@ -1,8 +1,9 @@
 //! Real readers get each transaction once, through failovers and changes of member.
 
+use super::dump::{self, Event, FORMAT_DESCRIPTION};
 use super::readers::{BinlogTool, Process};
 use super::workload::{COMPRESSED, Workload};
-use super::{FIRST_FILE, ORDERS, as_reader, create_shop, dump, from_manual, insert, router};
+use super::{FIRST_FILE, ORDERS, as_reader, create_shop, from_manual, insert, router};
 use crate::support::native_replica::NativeReplica;
 use crate::support::playground::Server;
 use crate::support::{Context, Family, Playground, Result, compare, ensure, run, sql};
@@ -114,6 +115,10 @@ async fn all_members_serve_the_same_bytes(play: &Playground) -> Result<()> {
     for server in play.ready()?.servers {
         let events = dump::events(&server.binlog_port(), FIRST_FILE).await?;
         ensure!(events.iter().any(|event| event.has("afterwards")), "{} is behind", server.name);
+        // Flink CDC finds a point in time by a binary search over the files.
+        let headers = events.iter().filter(|event| event.kind() == FORMAT_DESCRIPTION);
+        let started: Vec<u32> = headers.map(Event::timestamp).collect();
+        ensure!(started.is_sorted(), "the files started at {started:?}");
         ensure!(*first.get_or_insert(events.clone()) == events, "{} differs", server.name);
     }
     Ok(())

@@ -2,7 +2,7 @@
 
 mod access;
 mod debezium;
-mod dump;
+pub mod dump;
 mod failovers;
 mod operating;
 mod positions;

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use mysql_async::Row;
 use mysql_async::prelude::Queryable;
 use tokio::time::timeout;
 
@@ -9,12 +10,13 @@ use super::dump::{self, Dump, Event, XID};
 use super::{FIRST_FILE, ORDERS, create_shop, insert, refused};
 use crate::servers::members::{coordinator_knows_the_last_commit, replicas_are_gone};
 use crate::servers::retention::{self, begins_behind};
-use crate::support::native_replica::NativeReplica;
+use crate::support::native_replica::{NativeReplica, change_source};
 use crate::support::operator::{self, SOON};
 use crate::support::playground::Server;
 use crate::support::storage::{Kind, Storage};
 use crate::support::{
-    Context, Family, Playground, Result, Signal, compare, ensure, on_both_families, sql, wait,
+    Context, Family, Playground, Result, Signal, compare, ensure, on_both_families, programs, run,
+    sql, wait,
 };
 
 on_both_families!(
@@ -23,7 +25,8 @@ on_both_families!(
     retention_waits_for_a_kept_reader_and_refuses_others,
     the_archive_serves_what_retention_has_deleted,
     a_position_that_a_forced_promotion_gave_up_is_refused,
-    a_replica_of_the_source_moves_to_the_binlog_port,
+    a_replica_of_the_source_moves_to_the_binlog_port;
+    mariadb: mariadb_binlog_notices_a_missing_file
 );
 
 const SHORT_LOGS: [&str; 4] =
@@ -236,5 +239,88 @@ async fn a_replica_of_the_source_moves_to_the_binlog_port(family: Family) -> Res
     sql::run(&native.server, &["STOP REPLICA", "START REPLICA"]).await?;
     native.shows(ORDERS, &[1, 2, 3]).await?;
     native.play.end().await?;
+    play.end().await
+}
+
+#[test]
+fn until_stops_where_it_does_at_a_server_on_11_8_mariadb() {
+    run(Family::Mariadb, async |family| {
+        let version = ["--server-version", "11.8"];
+        let play = Playground::start_pair(family, &version).await?;
+        let (source, native) = (play.source()?, NativeReplica::start_with(family, &version).await?);
+        let at = play.server("s2")?.binlog_port();
+        create_shop(&source).await?;
+        let mut gtids = Vec::new();
+        for id in 1..=4 {
+            insert(&source, id).await?;
+            gtids.push((sql::gtids(&source, family).await?, sql::binlog_end(&at, family).await?));
+        }
+        sql::run(&native.server, &[&change_source(&at, family)]).await?;
+        for (condition, index, orders) in [
+            ("SQL_BEFORE_GTIDS", 1, &[1][..]),
+            ("master_gtid_pos", 2, &[1, 2, 3]),
+            ("master_gtid_pos", 2, &[1, 2, 3]),
+        ] {
+            let (gtid, end) = &gtids[index];
+            sql::run(
+                &native.server,
+                &["STOP REPLICA", &format!("START REPLICA UNTIL {condition}='{gtid}'")],
+            )
+            .await?;
+            let position = wait::until("the replica stops", SOON, async || {
+                let row: Row = sql::rows(&native.server, "SHOW REPLICA STATUS")
+                    .await?
+                    .pop()
+                    .context("no row")?;
+                let field = |name: &str| row.get::<String, _>(name).unwrap_or_default();
+                ensure!(field("Slave_SQL_Running") == "No");
+                Ok(format!("{}:{}", field("Relay_Master_Log_File"), field("Exec_Master_Log_Pos")))
+            })
+            .await?;
+            native.shows(ORDERS, orders).await?;
+            ensure!(index == 1 || position == *end, "{condition}: at {position}, not at {end}");
+        }
+        native.follow(&at).await?;
+        native.shows(ORDERS, &[1, 2, 3, 4]).await?;
+        native.play.end().await?;
+        play.end().await
+    });
+}
+
+async fn mariadb_binlog_notices_a_missing_file(family: Family) -> Result<()> {
+    let play = Playground::start_pair(family, &[]).await?;
+    let (source, at) = (play.source()?, play.server("s2")?.binlog_port());
+    create_shop(&source).await?;
+    let early = sql::gtids(&source, family).await?;
+    sql::run(&source, &["SET gtid_domain_id = 5", "CREATE DATABASE idle_domain"]).await?;
+    insert(&source, 1).await?;
+    let before_file = sql::gtids(&source, family).await?;
+    sql::run(&source, &["FLUSH NO_WRITE_TO_BINLOG BINARY LOGS"]).await?;
+    insert(&source, 2).await?;
+    let end = sql::binlog_end(&at, family).await?;
+    let file = end.split(':').next().context("no file")?;
+    let remote = || {
+        let mut tool = programs::tool(&at, "", "mariadb-binlog")?;
+        tool.current_dir(play.dir()).args(["--read-from-remote-server", file]);
+        anyhow::Ok(tool)
+    };
+    programs::run(remote()?.arg("--raw")).await?;
+    let copy = async |from: &str| {
+        let mut tool = tokio::process::Command::new("mariadb-binlog");
+        programs::run(tool.current_dir(play.dir()).args([
+            "--no-defaults",
+            "--start-position",
+            from,
+            file,
+        ]))
+        .await
+    };
+    refused(copy(&early).await, &["missing data"])?;
+    ensure!(copy(&before_file).await?.contains("Write_rows"));
+    ensure!(
+        programs::run(remote()?.args(["--start-position", &before_file]))
+            .await?
+            .contains("Write_rows")
+    );
     play.end().await
 }

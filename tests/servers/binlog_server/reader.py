@@ -25,13 +25,13 @@ executed = None
 def read():
     """Prints each transaction when the next one starts, and moves the position there."""
     global executed
-    start = {"auto_position": str(executed)} if mode == "gtid" and executed else position
+    # With `is_mariadb`, the library ignores a file and position.
+    start = {"auto_position": str(executed), "is_mariadb": is_mariadb} if mode == "gtid" and executed else position
     stream = BinLogStreamReader(
         connection_settings=dict(login),
         server_id=5402 + (mode == "gtid"),
         blocking=True,
         resume_stream=True,
-        is_mariadb=is_mariadb,
         only_events=[GtidEvent, MariadbGtidEvent, RotateEvent, WriteRowsEvent],
         only_schemas=["shop"],
         **start,

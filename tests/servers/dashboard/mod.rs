@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines};
 use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 
+use super::binlog_server::dump::Dump;
 use super::router::clients::cache;
 use crate::support::ledger::Ledger;
 use crate::support::operator::{self, SOON};
@@ -71,6 +72,9 @@ fn it_follows_a_cluster_through_failures_on_mariadb() {
         let ledger = Ledger::start_following(&play.source()?, &play.ready()?.servers, 1).await?;
         browser.step("open", &[&at]).await?;
         browser.step("healthy", &["s1"]).await?;
+        let reader = Dump::open(&play.source()?.binlog_port(), "", 5400).await?;
+        browser.step("shows", &["#readers tbody tr", "5400player@127.0.0.1s1plimsoll."]).await?;
+        drop(reader);
         other_sites_cannot_act(&play, &mut browser).await?;
         risks_are_shown(&play, &mut browser).await?;
 

@@ -73,6 +73,7 @@ async fn follow_the_page(family: Family, [db1, db2, db3]: &mut [Host<'_>; 3]) ->
     let status = db1.run(page.next(db1)?).await?.succeeded()?.out;
     ensure!(status.contains("healthy") && status.contains("protected"), "{status}");
     page.finish()?;
+    binlog_ports_are_open(db1, db2).await?;
     db1.run(&format!("{init} --yes")).await?.succeeded()?;
     db2.run("plimsoll verify").await?.succeeded()?;
     ensure!(db2.value("SHOW DATABASES LIKE 'old'").await?.is_empty());
@@ -344,4 +345,18 @@ pub(super) fn files(host: &Host<'_>, directory: &str) -> Result<BTreeMap<String,
         }
     }
     Ok(found)
+}
+
+async fn binlog_ports_are_open(db1: &Host<'_>, db2: &Host<'_>) -> Result<()> {
+    db1.value("CREATE USER reader; GRANT REPLICATION CLIENT ON *.* TO reader").await?;
+    for host in ["10.77.0.1", "10.77.0.2"] {
+        let mut client = std::process::Command::new("mariadb");
+        client.args(["--no-defaults", "-ureader", "-P7306", "-h", host, "-e", "SHOW BINARY LOGS"]);
+        let files = wait::until("the member has the account", PATIENCE, async || {
+            outcome(db2.wrap(&client)?).await?.succeeded()
+        });
+        let files = files.await?.out;
+        ensure!(files.contains("plimsoll.0"), "{host}: {files}");
+    }
+    Ok(())
 }

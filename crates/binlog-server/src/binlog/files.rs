@@ -86,7 +86,12 @@ pub fn mark_at(log: &LogReader, lsn: Lsn) -> Result<Mark, Error> {
         false => log.format_at(last.lsn)?,
     };
     let end = last.is_transaction.then_some(last.source.offset);
-    Ok(Mark { file: File { lsn: file, format }, end, lsn: last.lsn })
+    let first = if end.is_none() && inside == file { log.record_at(file)? } else { None };
+    Ok(Mark {
+        file: File { lsn: file, format, stamped: first.map(|record| record.timestamp) },
+        end,
+        lsn: last.lsn,
+    })
 }
 
 /// The position before the record `lsn`. For the first record of all, the start of its file.

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::sync::{Mutex, PoisonError};
 
 use plimsoll_mysql_backend::feed::{Older, Past};
-use wal::{Cursor, Epoch, LogReader, Lsn, Record};
+use wal::{Body, Cursor, Epoch, LogReader, Lsn, Record};
 
 use crate::error::Error;
 
@@ -104,10 +104,16 @@ impl Records {
         *self = Records { bytes_read: self.bytes_read, ..Records::from(next) };
     }
 
-    /// Reads the next frame from the local log, unless one is at hand. `false` if that takes [`Records::next`].
+    /// Reads the next frame from the local log, unless one is at hand. `false` if that takes [`Records::next`], or if
+    /// the next record starts a file.
     pub fn has_next_at_hand(&mut self, visible: Lsn) -> bool {
         // `next` meets an error again, and reports it.
-        !self.frame.is_empty() || self.is_local && self.read_frame(visible).is_ok_and(|read| read)
+        if self.frame.is_empty() && self.is_local {
+            drop(self.read_frame(visible));
+        }
+        let starts_file =
+            |body: &Body| matches!(body, Body::EpochStart(_) | Body::FormatDescription { .. });
+        self.frame.front().is_some_and(|next| !starts_file(&next.body))
     }
 
     /// `None` after the record `visible`.

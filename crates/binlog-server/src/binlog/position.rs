@@ -3,7 +3,8 @@
 use std::fmt;
 
 use bytes::Bytes;
-use wal::{BinlogPosition, Lsn};
+use plimsoll_mysql::binlog::{self, EventHeader};
+use wal::{BinlogPosition, Lsn, Timestamp};
 
 const PREFIX: &str = "plimsoll.";
 
@@ -36,9 +37,20 @@ pub struct File {
     pub lsn: Lsn,
     /// Its format description event, as the source logged it.
     pub format: Bytes,
+    /// The timestamp of its first record, unless it is resumed after a transaction.
+    pub stamped: Option<Timestamp>,
 }
 
 impl File {
+    /// When it began, in Unix seconds. Tools search files by that, and a promoted server's own file may be much older.
+    pub fn started(&self) -> Result<u32, binlog::Error> {
+        // A timestamp follows the clock, except in the logs of older releases.
+        let seconds = self.stamped.map_or(0, |timestamp| timestamp.counter() / 1_000_000);
+        Ok(EventHeader::decode(&self.format)?
+            .timestamp
+            .max(u32::try_from(seconds).unwrap_or(u32::MAX)))
+    }
+
     /// Where the format description ends.
     pub fn header_end(&self) -> u64 {
         BinlogPosition::FIRST_OFFSET + self.format.len() as u64

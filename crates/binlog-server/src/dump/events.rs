@@ -69,7 +69,7 @@ impl Builder {
             EventFlags(0),
         );
         build_event(
-            &EventHeader { timestamp: event.header.timestamp, ..header },
+            &EventHeader { timestamp: file.started()?, ..header },
             &[&body],
             Checksum::Crc32,
         )
@@ -87,6 +87,26 @@ impl Builder {
         offset: u64,
         until_reached: bool,
     ) -> Result<Bytes, Error> {
+        self.list(
+            &self.header(EventKind::GTID_LIST, offset, EventFlags::ARTIFICIAL),
+            list,
+            until_reached,
+        )
+    }
+
+    /// The state at the start of a MariaDB file. It has no position, because the source's own header may be shorter.
+    /// `mariadb-binlog` checks it for gaps only if it has a timestamp.
+    pub fn previous_gtids(self, list: &MariadbGtidList, file: &File) -> Result<Bytes, Error> {
+        let header = self.header(EventKind::GTID_LIST, 0, EventFlags::ARTIFICIAL);
+        self.list(&EventHeader { timestamp: file.started()?, ..header }, list, false)
+    }
+
+    fn list(
+        self,
+        header: &EventHeader,
+        list: &MariadbGtidList,
+        until_reached: bool,
+    ) -> Result<Bytes, Error> {
         let mut entries = Vec::new();
         for gtid in list.iter() {
             let Gtid::Mariadb { domain, server, sequence } = gtid else { continue };
@@ -97,8 +117,7 @@ impl Builder {
         let count = list.iter().count() as u32 | if until_reached { UNTIL_REACHED } else { 0 };
         // MariaDB pads an empty list to the size of its smallest QUERY event.
         entries.resize(entries.len().max(2), 0);
-        let header = self.header(EventKind::GTID_LIST, offset, EventFlags::ARTIFICIAL);
-        build_event(&header, &[&count.to_le_bytes(), &entries], self.checksum)
+        build_event(header, &[&count.to_le_bytes(), &entries], self.checksum)
     }
 
     /// The events of a transaction that changes nothing, placed from `offset` on. Without a GTID, it is MySQL's.

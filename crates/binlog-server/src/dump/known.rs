@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use plimsoll_mysql::binlog::{GtidState, MariadbGtidList};
 use wal::Gtid;
 
-use super::request::Gtids;
+use super::request::{Gtids, Until};
 use crate::binlog::gtids::UNKNOWN_SERVER;
 use crate::error::Error;
 
@@ -78,26 +78,34 @@ fn reaches(list: &MariadbGtidList, gtid: &Gtid) -> bool {
     })
 }
 
+/// Whether a MariaDB state has `gtid`, if only by its sequence number.
+fn includes(executed: &GtidState, gtid: &Gtid) -> bool {
+    let (domain, _, sequence) = parts(gtid);
+    executed.contains(gtid)
+        || executed.contains(&Gtid::Mariadb { domain, server: UNKNOWN_SERVER, sequence })
+}
+
 /// Follows a reader's GTIDs through a dump.
 #[derive(Debug)]
 pub struct Known {
     has: Gtids,
-    /// MariaDB: the cluster's state so far.
-    executed: GtidState,
     /// MariaDB: the domains in which the reader's position has not been reached.
     seeking: BTreeSet<u32>,
-    /// MariaDB: the last GTID that is wanted of each domain.
-    until: Option<MariadbGtidList>,
+    until: Option<Until>,
 }
 
 impl Known {
     /// `executed` is the cluster's set where the dump starts.
-    pub fn new(has: Gtids, executed: GtidState, until: Option<MariadbGtidList>) -> Known {
+    pub fn new(has: Gtids, executed: &GtidState, until: Option<Until>) -> Known {
         let seeking = match &has {
-            Gtids::Mariadb(list) => list.iter().map(|last| parts(&last).0).collect(),
+            Gtids::Mariadb(list) => list
+                .iter()
+                .filter(|last| !includes(executed, last))
+                .map(|last| parts(&last).0)
+                .collect(),
             Gtids::Mysql(_) => BTreeSet::new(),
         };
-        Known { has, executed, seeking, until }
+        Known { has, seeking, until }
     }
 
     /// Whether the log's next transaction is to be sent.
@@ -113,20 +121,20 @@ impl Known {
         };
         let (domain, _, sequence) = parts(gtid);
         if let Some(own) = list.last(domain).filter(|_| self.seeking.contains(&domain)) {
-            let own_sequence = parts(&own).2;
-            if sequence < own_sequence || *gtid == own {
-                self.executed.add(gtid);
+            if *gtid == own {
+                self.seeking.remove(&domain);
+            }
+            if sequence < parts(&own).2 || *gtid == own {
                 return Ok(false);
             }
-            let anonymous =
-                Gtid::Mariadb { domain, server: UNKNOWN_SERVER, sequence: own_sequence };
-            if !self.executed.contains(&own) && !self.executed.contains(&anonymous) {
-                return Err(Error::Position(diverged(&own)));
-            }
-            self.seeking.remove(&domain);
+            return Err(Error::Position(diverged(&own)));
         }
         list.add(gtid);
-        Ok(self.until.as_ref().is_none_or(|until| until.contains(gtid)))
+        let is_wanted = |until: &Until| {
+            until.last.contains(gtid)
+                && !(until.is_exclusive && until.last.last(domain).as_ref() == Some(gtid))
+        };
+        Ok(self.until.as_ref().is_none_or(is_wanted))
     }
 
     /// The GTIDs of a set record that no transaction in the log has given the reader, such as those that a promoted
@@ -135,7 +143,9 @@ impl Known {
         let set = match &self.has {
             Gtids::Mysql(set) => executed.mysql().subtract(set),
             Gtids::Mariadb(list) => {
-                self.executed.merge(executed);
+                let is_ahead =
+                    |domain: &u32| list.last(*domain).is_some_and(|own| !includes(executed, &own));
+                self.seeking.retain(is_ahead);
                 return Ok(executed.domains().iter().filter(|last| !list.contains(last)).collect());
             }
         };
@@ -157,9 +167,11 @@ impl Known {
         if let Gtids::Mariadb(list) = &self.has { Some(list) } else { None }
     }
 
-    /// Whether it has all that its UNTIL condition asks for.
+    /// Whether it has all that its UNTIL condition asks for, and the dump has reached its position.
     pub fn is_done(&self) -> bool {
-        self.until.as_ref().zip(self.list()).is_some_and(|(until, list)| until.is_subset(list))
+        let is_reached = |last: Gtid| !self.seeking.contains(&parts(&last).0);
+        let until = self.until.as_ref().map(|until| &until.last).zip(self.list());
+        until.is_some_and(|(last, list)| last.is_subset(list) && last.iter().all(is_reached))
     }
 }
 
@@ -178,8 +190,8 @@ mod tests {
     fn sent(has: &str, executed: &str, log: &str, until: Option<&str>) -> String {
         let mut known = Known::new(
             mariadb(has),
-            executed.parse().unwrap(),
-            until.map(|text| text.parse().unwrap()),
+            &executed.parse().unwrap(),
+            until.map(|text| Until { last: text.parse().unwrap(), is_exclusive: false }),
         );
         let mut sent = Vec::new();
         for gtid in log.split(' ') {
@@ -230,7 +242,7 @@ mod tests {
     #[test]
     fn gtids_without_transactions_are_sent_up_to_a_limit() {
         let has = Gtids::Mysql(format!("{A}:1-9").parse().unwrap());
-        let mut known = Known::new(has, GtidState::default(), None);
+        let mut known = Known::new(has, &GtidState::default(), None);
         assert_eq!(known.missing(&format!("{A}:1-9,{B}:1-2").parse().unwrap()).unwrap().len(), 2);
         let refusal = known.missing(&format!("{B}:1-10001").parse().unwrap()).unwrap_err();
         assert!(refusal.to_string().contains(&format!("gtid_purged='+{B}:1-10001'")), "{refusal}");

@@ -56,7 +56,13 @@ pub async fn run(
     slot.starts_dump(request.server_id);
     let (from_reader, to_reader) = client.halves();
     let packets = Packets::new(request.dialect.semi_sync);
-    let mut dump = Dump { server, slot, to_reader, packets, is_writing: false, request };
+    let output = Output {
+        to_reader,
+        timeout: request.write_timeout,
+        is_writing: false,
+        written_at: Instant::now(),
+    };
+    let mut dump = Dump { server, slot, request, output, packets };
     let ended = tokio::select! {
         ended = dump.send_all() => ended,
         closed = until_closed(from_reader) => return closed,
@@ -74,17 +80,17 @@ pub async fn run(
             tracing::warn!(code = %Code::READER_POSITION, server_id, %address, %error, "refused a binlog reader's position");
         }
     }
-    if dump.is_writing {
+    if dump.output.is_writing {
         // The reader has half a packet.
         return Ok(());
     }
     dump.packets
         .last(ended.map_or_else(|error| error.packet().freeze(), |()| Bytes::from_static(EOF)));
     if slot.replaced.is_cancelled() {
-        dump.request.write_timeout = FAREWELL;
+        dump.output.timeout = FAREWELL;
     }
-    dump.write().await?;
-    timeout(FAREWELL, dump.to_reader.shutdown()).await?
+    dump.output.write(dump.packets.take()).await?;
+    timeout(FAREWELL, dump.output.to_reader.shutdown()).await?
 }
 
 /// Discards what a reader sends during its dump.
@@ -96,10 +102,33 @@ struct Dump<'a> {
     server: &'a Arc<BinlogServer>,
     slot: &'a Slot,
     request: Request,
-    to_reader: WriteHalf,
+    output: Output,
     /// Lent to the stream for each batch, so that an error packet can follow whatever was sent.
     packets: Packets,
+}
+
+struct Output {
+    to_reader: WriteHalf,
+    timeout: Duration,
     is_writing: bool,
+    written_at: Instant,
+}
+
+impl Output {
+    async fn write(&mut self, parts: Vec<Bytes>) -> io::Result<()> {
+        if parts.is_empty() {
+            return Ok(());
+        }
+        self.is_writing = true;
+        for part in parts {
+            for piece in part.chunks(WRITE_BYTES) {
+                timeout(self.timeout, self.to_reader.write_all(piece)).await??;
+            }
+        }
+        timeout(self.timeout, self.to_reader.flush()).await??;
+        (self.is_writing, self.written_at) = (false, Instant::now());
+        Ok(())
+    }
 }
 
 impl Dump<'_> {
@@ -111,30 +140,32 @@ impl Dump<'_> {
             drop(timeout(LATEST, visible.wait_for(|now| *now >= Some(source.committed))).await);
         }
         let mut stream = self.open().await?;
-        let (mut consumer, mut written_at) =
-            (Consumer::new(self.request.server_id), Instant::now());
-        let mut end = self.server.visible()?;
+        let (mut consumer, mut end) =
+            (Consumer::new(self.request.server_id), self.server.visible()?);
         loop {
             if self.request.follows {
                 end = visible.borrow_and_update().unwrap_or(end);
             }
-            let is_due =
-                self.request.heartbeat.is_some_and(|period| written_at.elapsed() >= period);
-            stream = self.fill(stream, end, is_due).await?;
+            let is_due = self.next_heartbeat().is_some_and(|at| at <= Instant::now());
+            if is_due {
+                self.output.written_at = Instant::now();
+            }
+            // In a backlog, a batch is written while the next is read.
+            let writing = self.output.write(self.packets.take());
+            let ((), filled) = tokio::try_join!(biased; writing, async { Ok(fill(&mut self.packets, stream, end, is_due).await) })?;
+            stream = filled?;
             self.slot.advanced(stream.progress());
-            if self.packets.bytes > 0 {
-                self.write().await?;
-                written_at = Instant::now();
-            } else if is_due {
-                written_at = Instant::now();
+            let is_behind = stream.records_behind(end) > 0 && !stream.is_done();
+            if !is_behind {
+                self.output.write(self.packets.take()).await?;
             }
             consumer.sent(self.server, &stream);
-            if stream.records_behind(end) > 0 && !stream.is_done() {
+            if is_behind {
                 tokio::task::yield_now().await;
             } else if stream.is_done() || !self.request.follows {
                 return Ok(());
             } else {
-                let heartbeat = self.request.heartbeat.map(|period| written_at + period);
+                let heartbeat = self.next_heartbeat();
                 tokio::select! {
                     changed = visible.changed() => changed.map_err(|_| Error::Unavailable("the agent is stopping".to_owned()))?,
                     Some(()) = async { sleep_until(heartbeat?).await; Some(()) } => {}
@@ -143,42 +174,8 @@ impl Dump<'_> {
         }
     }
 
-    /// Adds the next batch to `self.packets`, or else a heartbeat if one `is_due`.
-    async fn fill(
-        &mut self,
-        mut stream: Box<Stream>,
-        end: Lsn,
-        is_due: bool,
-    ) -> Result<Box<Stream>, Error> {
-        let behind = stream.records_behind(end);
-        stream.sender.packets = self.packets.lend();
-        let mut filled = if behind < NEAR_END { stream.fill(end, false) } else { Ok(false) };
-        if behind > 0 && matches!(filled, Ok(false)) {
-            let reading = spawn_blocking(move || (stream.fill(end, true), stream));
-            (filled, stream) = reading.await?;
-        }
-        let mut filled = filled.map(drop);
-        if filled.is_ok() && (stream.records_behind(end) == 0 || stream.is_done()) {
-            filled = stream.settle();
-        }
-        if filled.is_ok() && is_due && stream.sender.packets.bytes == 0 {
-            filled = stream.sender.heartbeat();
-        }
-        std::mem::swap(&mut self.packets, &mut stream.sender.packets);
-        filled.map(|()| stream)
-    }
-
-    async fn write(&mut self) -> io::Result<()> {
-        self.is_writing = true;
-        let limit = self.request.write_timeout;
-        for part in self.packets.take() {
-            for piece in part.chunks(WRITE_BYTES) {
-                timeout(limit, self.to_reader.write_all(piece)).await??;
-            }
-        }
-        timeout(limit, self.to_reader.flush()).await??;
-        self.is_writing = false;
-        Ok(())
+    fn next_heartbeat(&self) -> Option<Instant> {
+        self.output.written_at.checked_add(self.request.heartbeat?)
     }
 
     /// A position that is not in this member's log is refused only once the log is known to be current: a record that the
@@ -190,7 +187,8 @@ impl Dump<'_> {
             let (visible, server_id) = (self.server.visible()?, self.server.server_id());
             let opened = spawn_blocking(move || {
                 let start = start::locate(&mut history, &request, visible)?;
-                Ok(Box::new(Stream::new(history, start, request.dialect, server_id)))
+                let mut stream = Box::new(Stream::new(history, start, request.dialect, server_id));
+                stream.find_previous_gtids(visible).map(|()| stream)
             });
             match opened.await? {
                 Err(Error::Ahead(_)) if source_had.is_none_or(|written| visible <= written) => {}
@@ -208,6 +206,31 @@ impl Dump<'_> {
     }
 }
 
+/// Adds the next batch to `packets`, or else a heartbeat if one `is_due`.
+async fn fill(
+    packets: &mut Packets,
+    mut stream: Box<Stream>,
+    end: Lsn,
+    is_due: bool,
+) -> Result<Box<Stream>, Error> {
+    let behind = stream.records_behind(end);
+    stream.sender.packets = packets.lend();
+    let mut filled = if behind < NEAR_END { stream.fill(end, false) } else { Ok(false) };
+    if behind > 0 && matches!(filled, Ok(false)) {
+        let reading = spawn_blocking(move || (stream.fill(end, true), stream));
+        (filled, stream) = reading.await?;
+    }
+    let mut filled = filled.map(drop);
+    if filled.is_ok() && (stream.records_behind(end) == 0 || stream.is_done()) {
+        filled = stream.settle();
+    }
+    if filled.is_ok() && is_due && stream.sender.packets.bytes == 0 {
+        filled = stream.sender.heartbeat();
+    }
+    std::mem::swap(packets, &mut stream.sender.packets);
+    filled.map(|()| stream)
+}
+
 /// The last transaction before `position`, or the record that starts its file. Blocks.
 pub fn record_before(
     mut history: History,
@@ -215,5 +238,5 @@ pub fn record_before(
     visible: Lsn,
 ) -> Result<(History, Lsn), Error> {
     let start = start::by_position(&mut history, position, visible)?;
-    Stream::new(history, start, Dialect::plain(Family::Mariadb), 0).seek(visible)
+    Stream::new(history, start, Dialect::plain(Family::Mysql), 0).seek(visible)
 }

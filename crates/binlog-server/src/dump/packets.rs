@@ -31,6 +31,11 @@ impl Packets {
         std::mem::replace(self, empty)
     }
 
+    /// Makes room for `bytes`, and for an event that passes them.
+    pub fn reserve(&mut self, bytes: usize) {
+        self.open.reserve(bytes + COPY_MAX);
+    }
+
     pub fn event(&mut self, event: Bytes) {
         self.packet(self.prefix, event);
     }

@@ -30,6 +30,7 @@ pub fn settings_query(family: Family) -> String {
         "@slave_connect_state",
         "@slave_until_gtid",
         skip_replication,
+        "@slave_gtid_until_before_gtids",
     ];
     format!("SELECT {} LIMIT 1", values.map(|value| format!("CAST({value} AS BINARY)")).join(", "))
 }
@@ -39,6 +40,15 @@ pub fn settings_query(family: Family) -> String {
 pub enum Gtids {
     Mysql(MysqlGtidSet),
     Mariadb(MariadbGtidList),
+}
+
+/// MariaDB's `START SLAVE UNTIL`.
+#[derive(Debug, Clone)]
+pub struct Until {
+    /// Where each domain ends.
+    pub last: MariadbGtidList,
+    /// `SQL_BEFORE_GTIDS`: those transactions themselves are not wanted.
+    pub is_exclusive: bool,
 }
 
 /// How a reader wants its events.
@@ -79,8 +89,7 @@ pub struct Request {
     pub file: String,
     pub offset: u64,
     pub gtids: Option<Gtids>,
-    /// MariaDB's `START SLAVE UNTIL master_gtid_pos`.
-    pub until: Option<MariadbGtidList>,
+    pub until: Option<Until>,
     /// A MySQL replica's own `server_uuid`.
     pub uuid: String,
     /// It waits for new transactions at the end.
@@ -118,7 +127,9 @@ impl Request {
             server_id,
             file: String::from_utf8_lossy(file).trim_end_matches('\0').to_owned(),
             offset,
-            until: list(7)?.filter(|_| gtids.is_some()),
+            until: list(7)?
+                .filter(|_| gtids.is_some())
+                .map(|last| Until { last, is_exclusive: number(9) != 0 }),
             gtids,
             uuid: text(settings, 4).to_ascii_lowercase(),
             follows: flags & NON_BLOCKING == 0 && server_id != 0,

@@ -52,10 +52,20 @@ impl Sender {
         Ok(())
     }
 
+    /// Whether the reader expects [`Sender::previous_gtids`] after a file's header.
+    pub fn takes_gtid_lists(&self) -> bool {
+        self.dialect.family == Family::Mariadb && self.dialect.gtid_events
+    }
+
+    pub fn previous_gtids(&mut self, list: &MariadbGtidList, file: &File) -> Result<(), Error> {
+        self.packets.event(self.builder.previous_gtids(list, file)?);
+        Ok(())
+    }
+
     /// Ends the current file at `end`, and opens `next`.
-    pub fn rotate(&mut self, end: u64, next: &File, seconds: u32) -> Result<(), Error> {
+    pub fn rotate(&mut self, end: u64, next: &File) -> Result<(), Error> {
         let start = Position { file: next.lsn, offset: BinlogPosition::FIRST_OFFSET };
-        self.packets.event(self.builder.rotate(end, start, seconds)?);
+        self.packets.event(self.builder.rotate(end, start, next.started()?)?);
         self.open(next, start.offset)
     }
 

@@ -38,7 +38,7 @@ pub fn locate(history: &mut History, request: &Request, visible: Lsn) -> Result<
         }
         None => by_gtids(history, has, visible)?,
     };
-    Ok(Start { known: Some(Known::new(has.clone(), executed, request.until.clone())), ..start })
+    Ok(Start { known: Some(Known::new(has.clone(), &executed, request.until.clone())), ..start })
 }
 
 fn without_gtids() -> Error {

@@ -2,7 +2,8 @@
 
 use bytes::Bytes;
 use plimsoll_mysql::binlog::{
-    EventHeader, EventKind, FormatDescription, QueryEvent, QueryRole, begins_transaction, events,
+    EventHeader, EventKind, FormatDescription, MariadbGtidList, QueryEvent, QueryRole,
+    begins_transaction, events,
 };
 use plimsoll_mysql_backend::apply::REPEATED_XA_THREAD;
 use plimsoll_mysql_backend::gtids::record::ExecutedSet;
@@ -12,11 +13,11 @@ use super::known::Known;
 use super::request::Dialect;
 use super::sender::Sender;
 use super::start::Start;
-use crate::binlog::{File, History, Mark, Position, Records, file_name};
+use crate::binlog::{File, History, Mark, Position, Records, file_name, gtids};
 use crate::connections::Progress;
 use crate::error::Error;
 
-/// A reader's buffer holds this much, and at most one record more (I14).
+/// A batch has this much, and at most one record more. A reader holds two (I14).
 const BATCH_BYTES: usize = 256 << 10;
 /// While it skips, a dump pauses after this much of the log, for heartbeats and to notice that its reader has gone.
 const READ_BYTES: u64 = 8 << 20;
@@ -35,6 +36,8 @@ pub struct Stream {
     /// The position that the reader asked for, until it is reached.
     wanted: Option<Position>,
     known: Option<Known>,
+    /// MariaDB: the state at the start of the current file, if a reader by position gets that start.
+    previous_gtids: Option<MariadbGtidList>,
     /// The first chunk of a transaction whose end has not been read.
     first_chunk: Option<Lsn>,
     /// While the chunks of a committed transaction are read again, to be sent: the offset of the next one.
@@ -53,10 +56,32 @@ impl Stream {
             mark: start.mark,
             wanted: start.position,
             known: start.known,
+            previous_gtids: None,
             first_chunk: None,
             resending: None,
             passed: None,
             resumed_after: None,
+        }
+    }
+
+    /// Call it at the start of the dump and of each file. Blocks.
+    pub fn find_previous_gtids(&mut self, visible: Lsn) -> Result<(), Error> {
+        let header = Position { file: self.mark.file.lsn, offset: self.mark.file.header_end() };
+        let gets_header =
+            self.mark.end.is_none() && self.wanted.is_none_or(|wanted| wanted < header);
+        self.previous_gtids = None;
+        if gets_header && self.known.is_none() && self.sender.takes_gtid_lists() {
+            let state = gtids::before(&mut self.history, header.file.next(), visible)?;
+            self.previous_gtids = state.map(|state| state.domains());
+        }
+        Ok(())
+    }
+
+    fn send_previous_gtids(&mut self) -> Result<(), Error> {
+        let list = self.known.as_ref().and_then(Known::list).or(self.previous_gtids.as_ref());
+        match list.filter(|_| self.sender.takes_gtid_lists()) {
+            Some(list) => self.sender.previous_gtids(list, &self.mark.file),
+            None => Ok(()),
         }
     }
 
@@ -74,10 +99,13 @@ impl Stream {
         self.resending.is_none() && self.known.as_ref().is_some_and(Known::is_done)
     }
 
-    /// Adds a batch to the sender's packets. Unless it `may_block`, it stops where it would have to open a segment or
-    /// use the archive. Returns whether it has read any record.
+    /// Adds a batch to the sender's packets. Unless it `may_block`, it stops where it would have to open a segment, use
+    /// the archive or start a file. Returns whether it has read any record.
     pub fn fill(&mut self, visible: Lsn, may_block: bool) -> Result<bool, Error> {
         let (limit, mut has_read) = (self.records.bytes_read + READ_BYTES, false);
+        if may_block {
+            self.sender.packets.reserve(BATCH_BYTES);
+        }
         while self.sender.packets.bytes < BATCH_BYTES
             && self.records.bytes_read < limit
             && self.records_behind(visible) > 0
@@ -86,7 +114,7 @@ impl Stream {
             && let Some(record) = self.records.next(&mut self.history, visible)?
         {
             let point = LogPoint { epoch: self.records.epoch, lsn: record.lsn };
-            self.record(&record)?;
+            self.record(&record, visible)?;
             if self.first_chunk.is_none() {
                 self.passed = Some((point, record.timestamp));
             }
@@ -114,7 +142,7 @@ impl Stream {
             && let Some(record) = self.records.next(&mut self.history, visible)?
         {
             before = self.mark.lsn;
-            self.record(&record)?;
+            self.record(&record, visible)?;
         }
         if !self.sender.has_begun() {
             self.settle()?;
@@ -123,7 +151,7 @@ impl Stream {
         Ok((self.history, before))
     }
 
-    fn record(&mut self, record: &Record) -> Result<(), Error> {
+    fn record(&mut self, record: &Record, visible: Lsn) -> Result<(), Error> {
         match (&record.body, self.resending) {
             (Body::Chunk(events), Some(offset)) => {
                 self.resending = Some(offset + events.len() as u64);
@@ -145,9 +173,11 @@ impl Stream {
             }
             (Body::EpochStart(start), None) => {
                 self.first_chunk = None;
-                self.start_file(record, &start.format_description)?;
+                self.start_file(record, &start.format_description, visible)?;
             }
-            (Body::FormatDescription { event, .. }, None) => self.start_file(record, event)?,
+            (Body::FormatDescription { event, .. }, None) => {
+                self.start_file(record, event, visible)?
+            }
             (Body::Membership(_), None) => self.executed_set(record)?,
             (Body::Heartbeat { .. }, None) => {}
         }
@@ -217,14 +247,19 @@ impl Stream {
             let asked =
                 self.wanted.take().map_or(BinlogPosition::FIRST_OFFSET, |wanted| wanted.offset);
             self.sender.open(&self.mark.file, asked.min(offset))?;
+            self.send_previous_gtids()?;
             self.resumed_after = self.passed;
         }
         self.sender.jump(offset, self.known.is_some(), self.known.as_ref().and_then(Known::list))
     }
 
-    fn start_file(&mut self, record: &Record, format: &Bytes) -> Result<(), Error> {
+    fn start_file(&mut self, record: &Record, format: &Bytes, visible: Lsn) -> Result<(), Error> {
         let (next, end) = (
-            File { lsn: record.lsn, format: Bytes::copy_from_slice(format) },
+            File {
+                lsn: record.lsn,
+                format: Bytes::copy_from_slice(format),
+                stamped: Some(record.timestamp),
+            },
             self.mark.position(),
         );
         if let Some(wanted) = self.wanted.filter(|wanted| wanted.file < next.lsn) {
@@ -239,16 +274,12 @@ impl Stream {
             }
             self.move_to(end.offset)?;
         }
-        if self.sender.has_begun() {
-            // A timestamp follows the clock, except in the logs of older releases.
-            let seconds = u32::try_from(record.timestamp.counter() / 1_000_000).unwrap_or(u32::MAX);
-            self.sender.rotate(
-                end.offset,
-                &next,
-                seconds.max(EventHeader::decode(format)?.timestamp),
-            )?;
-        }
         self.mark = Mark::start_of(next);
+        self.find_previous_gtids(visible)?;
+        if self.sender.has_begun() {
+            self.sender.rotate(end.offset, &self.mark.file)?;
+            self.send_previous_gtids()?;
+        }
         Ok(())
     }
 

@@ -24,6 +24,8 @@ use crate::server::BinlogServer;
 
 /// As the servers' own `connect_timeout`.
 const LOGIN_WITHIN: Duration = Duration::from_secs(10);
+/// The server does not say which it is.
+const HINT: &str = ". Check the password, the account's REQUIRE options, and that its host covers both you and the agent";
 
 /// Returns the session at the local server, and the user's name. `None` if the client has been refused.
 pub async fn log_in(
@@ -114,7 +116,7 @@ async fn authenticate(
     let login = login_as(&server.agent, &name, &credential, trial.is_secure());
     let connection = match Connection::connect(&login, &manner).await {
         Err(error) if error.is_refused_login() => {
-            return Err(denied(". The account must also admit the agent's address"));
+            return Err(denied(HINT));
         }
         connected => connected?,
     };
@@ -123,7 +125,7 @@ async fn authenticate(
     let mut backend = Backend::new(connection, &manner);
     if !admits_reader(&mut backend, address).await? {
         backend.close().await;
-        return Err(denied(". The account must also admit the agent's address"));
+        return Err(denied(HINT));
     }
     Ok((backend, trial.certificate_proof(Some(&server.tls), &credential)))
 }

@@ -103,7 +103,15 @@ impl Statement {
     }
 }
 
-fn classify(tokens: &[Spanned<'_>], family: Family) -> Statement {
+fn classify(mut tokens: &[Spanned<'_>], family: Family) -> Statement {
+    while let [(set, _), (statement, _), rest @ ..] = tokens
+        && set.is("SET")
+        && statement.is("STATEMENT")
+        && let Some(end) =
+            rest[..rest.len().saturating_sub(1)].iter().position(|(token, _)| token.is("FOR"))
+    {
+        tokens = &rest[end + 1..];
+    }
     // Each entry has the alternatives for one word.
     let starts = |words: &[&str]| {
         let is = |(wanted, (token, _)): (&&str, &Spanned<'_>)| {
@@ -146,6 +154,11 @@ fn classify(tokens: &[Spanned<'_>], family: Family) -> Statement {
         }
         () if starts(&["UNLOCK", "TABLES|TABLE"]) => Statement::Unlock,
         () if starts(&["KILL"]) => kill(&tokens[1..]),
+        () if (starts(&["PREPARE"]) || starts(&["EXECUTE", "IMMEDIATE"]))
+            && quotes_binlog_statement(tokens, family) =>
+        {
+            Statement::Unsupported("preparing this statement; send it as it is")
+        }
         () => Statement::Other {
             replacements: if starts(&["SELECT|SET"]) {
                 replacements(tokens, family)
@@ -155,6 +168,13 @@ fn classify(tokens: &[Spanned<'_>], family: Family) -> Statement {
             keeps_snapshot: tokens[0].0.is_any(&READS) || starts(&["ROLLBACK"]) && has("TO"),
         },
     }
+}
+
+fn quotes_binlog_statement(tokens: &[Spanned<'_>], family: Family) -> bool {
+    let text = tokens
+        .iter()
+        .find_map(|(token, _)| if let Token::Text(sql) = token { Some(sql) } else { None });
+    text.is_some_and(|sql| Statement::of(sql, family).is_about_binlogs())
 }
 
 fn number(token: &Token<'_>) -> Option<u64> {
@@ -255,6 +275,9 @@ mod tests {
             ("START TRANSACTION /*!40100 WITH CONSISTENT SNAPSHOT */", Statement::Snapshot),
             ("FLUSH /*!40101 LOCAL */ TABLES WITH READ LOCK", Statement::GlobalLock),
             ("FLUSH TABLES `shop`.`a` WITH READ LOCK", Statement::TableLock),
+            ("SET STATEMENT max_statement_time=5 FOR SHOW MASTER STATUS", Statement::BinlogStatus),
+            ("SET STATEMENT a=1 FOR", other(true)),
+            ("PREPARE s FROM 'SELECT 1'", other(false)),
             ("KILL QUERY 7", Statement::Kill { id: 7, only_query: true }),
             ("ROLLBACK TO SAVEPOINT sp", other(true)),
             ("SELECT '@@server_id', @server_id; COMMIT", other(false)),
@@ -267,6 +290,8 @@ mod tests {
             "KILL (SELECT 1)",
             "SELECT 1; KILL 2",
             "RESET MASTER",
+            "PREPARE s FROM 'SHOW MASTER STATUS'",
+            "EXECUTE IMMEDIATE 'SELECT @@gtid_binlog_pos'",
             "KILL QUERY ID 4",
         ] {
             assert!(

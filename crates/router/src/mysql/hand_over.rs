@@ -129,12 +129,20 @@ impl Session {
     }
 }
 
-/// `SET @name …` with one of [`VARIABLES`]. [pure]
+/// A SET of one of [`VARIABLES`]. [pure]
 fn sets_reader_variable(sql: &[u8]) -> bool {
     let mut tokens = Lexer::logged(sql).filter(|token| !matches!(token, Token::Comment(_)));
-    tokens.next().is_some_and(|first| first.is("SET"))
-        && tokens.next() == Some(Token::Symbol(b'@'))
-        && tokens.next().is_some_and(|name| name.is_any(&VARIABLES))
+    if !tokens.next().is_some_and(|first| first.is("SET")) {
+        return false;
+    }
+    let mut before = [Token::Symbol(b' '), Token::Symbol(b',')];
+    tokens.any(|token| {
+        let is_target =
+            before == [Token::Symbol(b','), Token::Symbol(b'@')] && token.is_any(&VARIABLES);
+        before.swap(0, 1);
+        before[1] = token;
+        is_target
+    })
 }
 
 /// Whether these bytes begin with the first packet of a dump request.
@@ -187,6 +195,8 @@ mod tests {
             ("SET @master_binlog_checksum= @@global.binlog_checksum", true),
             ("/* x */ set @Source_Heartbeat_Period = 1", true),
             ("SET @plimsoll_binlog = 1", true),
+            ("SET @a = 1, @plimsoll_binlog = 1", true),
+            ("SET @a = @slave_uuid", false),
             ("SET @master_id = 7", false),
             ("SET @@plimsoll_binlog = 1", false),
             ("SELECT @slave_uuid", false),

@@ -8,6 +8,7 @@
 //! missed. Method and limits of each bench: `docs/reference/benchmarks.md`.
 
 mod apply;
+mod binlog;
 mod capture;
 mod clients;
 mod commit;
@@ -63,6 +64,8 @@ enum What {
     Apply,
     /// From COMMIT at the source until a replica shows it; beside native replication.
     Lag,
+    /// Readers at a binlog port: backlog, delay, the source's commit rate and memory; beside readers at the source.
+    Binlog,
     /// The log alone: appends, reading, finding, opening, bytes; beside the `raft-engine` crate.
     Log,
     /// Timestamps from 1, 3 and 5 servers, and with one of them killed.
@@ -243,6 +246,7 @@ async fn measure(args: &Args, bench: Bench) -> Result<Report> {
         What::Commit => "commit",
         What::Apply => "apply",
         What::Lag => "lag",
+        What::Binlog => "binlog",
         What::Log => "log",
         What::Timestamps => "timestamps",
         What::Router => "router",
@@ -265,6 +269,7 @@ async fn measure(args: &Args, bench: Bench) -> Result<Report> {
         What::Commit => Box::pin(commit::run(bench, &args.commit, &mut report)).await?,
         What::Apply => Box::pin(apply::run(bench, &args.apply, &mut report)).await?,
         What::Lag => Box::pin(lag::run(bench, &mut report)).await?,
+        What::Binlog => Box::pin(binlog::run(bench, &mut report)).await?,
         What::Log => Box::pin(log::run(bench, &mut report)).await?,
         What::Timestamps => Box::pin(timestamps::run(bench, &mut report)).await?,
         What::Router => Box::pin(router::run(bench, args.targets, &mut report)).await?,

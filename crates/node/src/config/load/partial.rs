@@ -138,6 +138,8 @@ impl ConfigFile {
                 true => validate_cluster(cluster, files)?,
                 false => without_secret(&cluster),
             };
+            // Only the agent opens that port, and may read its key.
+            raw.binlog = None;
             if !parts.contains(&AgentPart::Server) {
                 raw.server = None;
             }
