@@ -136,8 +136,8 @@ fn a_planted_cycle_is_found() {
 /// The paths into an engine's crates from files that must not know that engine.
 fn engine_leaks(sources: &BTreeMap<Module, String>) -> Vec<String> {
     let (mysql, postgres) = (
-        ["plimsoll_mysql", "mysql_async", "mysql_common"],
-        ["plimsoll_postgres", "plimsoll_mysql_to_postgres", "plimsoll_binlog_server"],
+        ["plimsoll_mysql", "plimsoll_binlog_server", "mysql_async", "mysql_common"],
+        ["plimsoll_postgres", "plimsoll_mysql_to_postgres"],
     );
     let mut found = Vec::new();
     for (module, code) in sources {

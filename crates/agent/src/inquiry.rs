@@ -36,6 +36,8 @@ pub enum Inquiry {
     Accounts { user: String },
     /// From a binlog server to the source. Answer: its last committed and its last written LSN, or `null`.
     LogEnd,
+    /// From a binlog server with readers to the source, which then sends commit points sooner. Answer: `null`.
+    HasReaders,
     /// From a change feed. Answer: the server's definitions once it has applied `applied`, or `null`.
     Definitions { question: serde_json::Value, applied: Option<Lsn> },
 }

@@ -43,8 +43,8 @@ async fn readers_continue(family: Family, version: &str, rounds: usize) -> Resul
         Process::python(&play, family, &at, "position")?,
         Process::mysql_cdc(&play, &at)?,
     ];
-    // Only MySQL 9's installation has `mysqlbinlog`.
-    let mut tool = (!version[1].starts_with("8.")).then(BinlogTool::new);
+    // The other versions' installations have no such tool.
+    let mut tool = ["10.11", "9"].contains(&version[1]).then(BinlogTool::new);
     let mut workload = Workload::new(&play, family)?;
     for round in 0..rounds {
         workload.round().await.with_context(|| format!("round {round}"))?;

@@ -36,6 +36,10 @@ impl LocalServer for Engine {
             (Inquiry::Ready { through }, _) => {
                 to_vec(&mysql::replica::readiness::of(parts, through).await)
             }
+            (Inquiry::HasReaders, _) => {
+                drop(parts.shared.readers.enter());
+                to_vec(&())
+            }
             (Inquiry::LogEnd, _) => to_vec(&mysql::binlog_server::log_end(parts).await),
             (Inquiry::Inventory { known }, _) => {
                 to_vec(&mysql::inquiries::inventory(parts, known).await.as_deref())

@@ -8,7 +8,7 @@ use tokio::time::Instant;
 /// Another reader is expected for this long after the last one has left.
 const EXPECTED_FOR: Duration = Duration::from_secs(1);
 
-/// Connected routers and pending `/v1/token` and `/v1/wait` requests.
+/// Connected routers, and pending `/v1/token` and `/v1/wait` requests. At the source, also any member's binlog readers.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Readers(watch::Sender<Count>);
 

@@ -129,12 +129,20 @@ impl Known {
             }
             return Err(Error::Position(diverged(&own)));
         }
-        list.add(gtid);
         let is_wanted = |until: &Until| {
             until.last.contains(gtid)
                 && !(until.is_exclusive && until.last.last(domain).as_ref() == Some(gtid))
         };
         Ok(self.until.as_ref().is_none_or(is_wanted))
+    }
+
+    /// After a transaction was sent or skipped. Until then, [`Known::list`] must not have it.
+    pub fn passed(&mut self, gtid: &Gtid) {
+        if let Gtids::Mariadb(list) = &mut self.has
+            && !self.seeking.contains(&parts(gtid).0)
+        {
+            list.add(gtid);
+        }
     }
 
     /// The GTIDs of a set record that no transaction in the log has given the reader, such as those that a promoted
@@ -195,10 +203,12 @@ mod tests {
         );
         let mut sent = Vec::new();
         for gtid in log.split(' ') {
-            match known.needs(Some(&gtid.parse().unwrap())) {
+            let parsed = gtid.parse().unwrap();
+            match known.needs(Some(&parsed)) {
                 Ok(needed) => sent.extend(needed.then_some(gtid)),
                 Err(_) => return "!".to_owned(),
             }
+            known.passed(&parsed);
         }
         sent.join(" ")
     }

@@ -225,6 +225,7 @@ impl Stream {
     fn pass(&mut self, lsn: Lsn, one: &Transaction) {
         (self.mark.lsn, self.mark.end) = (lsn, Some(one.end.offset));
         (self.first_chunk, self.resending) = (None, None);
+        self.known.iter_mut().zip(&one.gtid).for_each(|(known, gtid)| known.passed(gtid));
     }
 
     /// Sends events that start at `offset`, without those before the reader's position.
@@ -308,6 +309,7 @@ impl Stream {
             // They take no space in the file.
             self.move_to(offset)?;
         }
+        self.known.iter_mut().for_each(|known| missing.iter().for_each(|gtid| known.passed(gtid)));
         Ok(())
     }
 }

@@ -289,7 +289,9 @@ fn the_reference_on_disk_is_the_one_of_the_code() {
     );
     assert!(stored.contains(&format!("```toml\n{EXAMPLE}```")));
     let schema: serde_json::Value = serde_json::from_str(&schema()).unwrap();
-    let tables = schema["$defs"].as_object().unwrap().values();
+    // `router.tls` and `agent.binlog.tls` share one definition.
+    let tables =
+        schema["$defs"].as_object().unwrap().values().chain([&schema["$defs"]["RawRouterTls"]]);
     let keys = tables.filter_map(|table| table["properties"].as_object()).flatten();
     assert_eq!(stored.lines().filter(|line| line.starts_with("| `")).count(), keys.count());
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use plimsoll_binlog_server::{BinlogServer, LogEnd, Member, ReplicaStatus, Role};
-use plimsoll_node::cluster::{ConsumerName, causes};
+use plimsoll_node::cluster::{ConsumerName, MemberName, causes};
 use plimsoll_node::config::BinlogConfig;
 use plimsoll_node::explain::{Code, Coded};
 use plimsoll_node::freshness::message::BinlogPort;
@@ -20,7 +20,7 @@ use wal::Lsn;
 use super::parts::MysqlParts;
 use super::verify::snapshot::logged;
 use crate::engine::thread::on_own_thread;
-use crate::inquiry::{Inquiry, ask_once};
+use crate::inquiry::{Inquiry, Peer, ask_once};
 use crate::state::Topic;
 use crate::storage::archived::Archived;
 
@@ -72,10 +72,36 @@ async fn serve(parts: MysqlParts, config: BinlogConfig, server: Arc<BinlogServer
     };
     parts.shared.change(|state| state.binlog_port = Some(port));
     tokio::spawn(server.clone().serve(listener));
+    tokio::spawn(Box::pin(announce_readers(parts.clone(), server.clone())));
     loop {
         let now = report::BinlogServer { listen: listen.clone(), readers: server.readers() };
         parts.link.details(|details| details.binlog = Some(now));
         sleep(REPORT_EVERY).await;
+    }
+}
+
+/// Without this, the source would hold each commit point back for up to 5 ms.
+async fn announce_readers(parts: MysqlParts, server: Arc<BinlogServer>) {
+    let mut connected: Option<(MemberName, Peer)> = None;
+    loop {
+        sleep(REPORT_EVERY).await;
+        let source = parts.view.borrow().as_ref().map(|view| view.source.clone());
+        let source = source.filter(|_| !server.readers().is_empty());
+        connected = connected.filter(|(name, _)| Some(name) == source.as_ref());
+        match (source, &mut connected) {
+            (None, _) => {}
+            (Some(source), _) if source == parts.config.name => drop(parts.shared.readers.enter()),
+            (Some(_), Some((_, peer))) => {
+                if peer.ask::<()>(Inquiry::HasReaders).await.is_err() {
+                    connected = None;
+                    sleep(SOURCE_ANSWERS).await;
+                }
+            }
+            (Some(source), None) => {
+                let peer = Peer::connect(&parts.view, &parts.identity, &source).await;
+                connected = peer.ok().flatten().map(|peer| (source, peer));
+            }
+        }
     }
 }
 

@@ -2,6 +2,7 @@
 
 mod reader;
 
+use std::cell::Cell;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
@@ -10,7 +11,7 @@ use tokio::time::sleep;
 
 use self::reader::{Reader, Reading, Received, USER};
 use super::report::{Aim, Report};
-use super::sysbench::{Load, SCHEMA, Tables, Until};
+use super::sysbench::{Load, Outcome, SCHEMA, Tables, Until};
 use super::{Bench, capture, data, native, ours};
 use crate::cluster::{Cluster, Server};
 
@@ -48,7 +49,7 @@ pub async fn run(bench: Bench, report: &mut Report) -> Result<()> {
     Cluster::run(&source, &setup).await?;
     let sides =
         [(PEER, source.clone()), (OURS, replica.binlog_port()), (AT_SOURCE, source.binlog_port())];
-    let run = Run { bench, source, replica, sides };
+    let run = Run { bench, source, replica, sides, loads: Cell::new(0) };
 
     let starts = run.ends().await?;
     println!("making the binlog");
@@ -58,9 +59,9 @@ pub async fn run(bench: Bench, report: &mut Report) -> Result<()> {
         let commits = run.backlog(&starts, report)?;
         run.memory(&starts[1], commits, report).await?;
     }
-    run.load(None).prepare().await?;
-    run.load(None).run(Until::Seconds(bench.size(3, 1))).await?;
-    let half = run.load(None).run(Until::Seconds(bench.size(10, 2))).await?.per_second / 2.0;
+    run.sysbench(None).prepare().await?;
+    run.load(None, bench.size(3, 1)).await?;
+    let half = run.load(None, bench.size(10, 2)).await?.per_second / 2.0;
     report.add("every side", "half load", "tps", half);
     for number in 1..=bench.runs {
         println!("run {number} of {}", bench.runs);
@@ -80,12 +81,20 @@ struct Run {
     source: Server,
     replica: Server,
     sides: [Side; 3],
+    loads: Cell<u32>,
 }
 
 impl Run {
-    fn load(&self, rate: Option<u32>) -> Load<'_> {
+    fn sysbench(&self, rate: Option<u32>) -> Load<'_> {
         let tables = Tables { number: 1, rows: self.bench.size(100_000, 5_000) };
         Load { server: &self.source, tables, script: "oltp_update_non_index", threads: 16, rate }
+    }
+
+    /// With the same seed, most updates would change nothing, and would not be logged.
+    async fn load(&self, rate: Option<u32>, seconds: u32) -> Result<Outcome> {
+        self.loads.set(self.loads.get() + 1);
+        let seed = format!("--rand-seed={}", self.loads.get());
+        self.sysbench(rate).run_with(Until::Seconds(seconds), &[&seed, "--rand-type=uniform"]).await
     }
 
     async fn caught_up(&self) -> Result<()> {
@@ -165,8 +174,7 @@ impl Run {
             }
             anyhow::Ok(sent)
         };
-        let (_, sent) =
-            tokio::try_join!(self.load(Some(rate)).run(Until::Seconds(seconds)), probe)?;
+        let (_, sent) = tokio::try_join!(self.load(Some(rate), seconds), probe)?;
         let (sent, returned): (Vec<Instant>, Vec<f64>) = sent.into_iter().unzip();
         report.add_times("client", "commit returns", "ms", returned)?;
         let mut peer = None;
@@ -197,7 +205,7 @@ impl Run {
             let end = &self.ends().await?[index];
             let open = |id| Reader::open(at, end, 3000 + id)?.start(|got| !got.inserts.is_empty());
             let readers = (0..READERS).map(open).collect::<Result<Vec<_>>>()?;
-            let done = self.load(None).run(Until::Seconds(self.bench.size(10, 2))).await?;
+            let done = self.load(None, self.bench.size(10, 2)).await?;
             report.add(side, COMMITS, "tps", done.per_second);
             // A side can gain by falling behind, so that is reported.
             let ended = Instant::now();

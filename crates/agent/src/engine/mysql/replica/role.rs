@@ -71,7 +71,7 @@ async fn follow(
     stop: &CancellationToken,
 ) -> Result<(), Error> {
     while !stop.is_cancelled() {
-        let follows = stop.run_until_cancelled(follows_again(parts, server)).await;
+        let follows = stop.run_until_cancelled(Box::pin(follows_again(parts, server))).await;
         let mut stopped = parts.shared.now().alarms.remove(&Topic::Applier).map(Stop::from);
         if follows == Some(true) {
             // From here on a local write is errant, and one made while the agent was down is known.
