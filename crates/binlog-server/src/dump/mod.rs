@@ -85,7 +85,7 @@ pub async fn run(
         return Ok(());
     }
     dump.packets
-        .last(ended.map_or_else(|error| error.packet().freeze(), |()| Bytes::from_static(EOF)));
+        .last(&ended.map_or_else(|error| error.packet().freeze(), |()| Bytes::from_static(EOF)));
     if slot.replaced.is_cancelled() {
         dump.output.timeout = FAREWELL;
     }

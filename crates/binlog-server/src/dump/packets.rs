@@ -37,30 +37,35 @@ impl Packets {
     }
 
     pub fn event(&mut self, event: Bytes) {
-        self.packet(self.prefix, event);
+        self.event_within(&event, &event);
+    }
+
+    /// `event` is a slice of `all`.
+    pub fn event_within(&mut self, all: &Bytes, event: &[u8]) {
+        self.packet(self.prefix, all, event);
     }
 
     /// An EOF or error packet.
-    pub fn last(&mut self, payload: Bytes) {
-        self.packet(&[], payload);
+    pub fn last(&mut self, payload: &Bytes) {
+        self.packet(&[], payload, payload);
     }
 
-    fn packet(&mut self, mut prefix: &[u8], mut rest: Bytes) {
+    fn packet(&mut self, mut prefix: &[u8], all: &Bytes, mut rest: &[u8]) {
         loop {
             let length = (prefix.len() + rest.len()).min(MAX_FRAME);
             self.open.put_u32_le(length as u32 | u32::from(self.sequence) << 24);
-            self.open.put_slice(prefix);
-            let part = length - prefix.len();
-            if part > COPY_MAX {
-                self.parts.extend([self.open.split().freeze(), rest.slice(..part)]);
+            self.open.extend_from_slice(prefix);
+            let (part, after) = rest.split_at(length - prefix.len());
+            if part.len() > COPY_MAX {
+                self.parts.extend([self.open.split().freeze(), all.slice_ref(part)]);
             } else {
-                self.open.put_slice(&rest[..part]);
+                self.open.extend_from_slice(part);
             }
             (self.sequence, self.bytes) = (self.sequence.wrapping_add(1), self.bytes + length);
             if length < MAX_FRAME {
                 return;
             }
-            (prefix, rest) = (&[], rest.slice(part..));
+            (prefix, rest) = (&[], after);
         }
     }
 

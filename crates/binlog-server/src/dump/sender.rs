@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use plimsoll_mysql::binlog::{
-    Checksum, EventFlags, EventKind, FormatDescription, MariadbGtidList, events,
+    self, Checksum, Event, EventFlags, EventHeader, EventKind, FormatDescription, MariadbGtidList,
 };
 use plimsoll_mysql::server::Family;
 use wal::{BinlogPosition, Gtid};
@@ -101,19 +101,24 @@ impl Sender {
 
     /// Sends whole events that start at the reader's offset.
     pub fn events(&mut self, all: &Bytes) -> Result<(), Error> {
-        let dialect = self.dialect;
-        for event in events(all) {
-            let event = event?;
-            match event.header.kind {
-                _ if dialect.skips_marked && event.header.flags.has(SKIP_REPLICATION) => {}
+        // Slices, because a `Bytes` for each event costs two atomic operations.
+        let (dialect, mut rest) = (self.dialect, &all[..]);
+        while !rest.is_empty() {
+            let EventHeader { kind, flags, event_len: declared, .. } = EventHeader::decode(rest)?;
+            let split = rest
+                .split_at_checked(declared as usize)
+                .filter(|(raw, _)| raw.len() >= EventHeader::LEN);
+            let (raw, after) =
+                split.ok_or(binlog::Error::Length { kind, declared, actual: rest.len() })?;
+            rest = after;
+            match kind {
+                _ if dialect.skips_marked && flags.has(SKIP_REPLICATION) => {}
                 EventKind::ANNOTATE_ROWS if !dialect.annotate_rows => {}
                 EventKind::MARIADB_GTID if !dialect.gtid_events => {
-                    self.builder
-                        .in_place_of_gtid(&event)?
-                        .into_iter()
-                        .for_each(|begin| self.packets.event(begin));
+                    let begin = self.builder.in_place_of_gtid(&Event::new(all.slice_ref(raw))?)?;
+                    begin.into_iter().for_each(|begin| self.packets.event(begin));
                 }
-                _ => self.packets.event(event.raw),
+                _ => self.packets.event_within(all, raw),
             }
         }
         self.at.iter_mut().for_each(|(_, offset)| *offset += all.len() as u64);
