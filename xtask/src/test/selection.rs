@@ -60,9 +60,10 @@ const LONG: [&str; 12] = [
 ];
 
 /// The MySQL runs that take about 10 s of processor time or more. The default run has their MariaDB runs.
-const LONG_ON_MYSQL: [&str; 30] = [
+const LONG_ON_MYSQL: [&str; 31] = [
     "servers::adopt::mysql::",
     "servers::backlog::mysql::",
+    "servers::binlog_server::(operating::mysql::|positions::mysql::(a_pos|a_reader|nothing))",
     "servers::capture::mysql::",
     "servers::changes::((charsets|snapshot)::mysql::|mysql::values)",
     "servers::changes::script::mysql::a_second_server",
