@@ -1,4 +1,4 @@
-//! MySQL blocks every login while an account statement waits for its ACK, including the login of the agent.
+//! While an account statement waits for its ACK, MySQL blocks every login, and MariaDB every use of its grant tables.
 
 use std::path::Path;
 
@@ -10,6 +10,7 @@ use crate::support::playground::Signal;
 use crate::support::{Context, Family, Playground, Result, ensure, on_one_family, sql, wait};
 
 on_one_family!(mysql, Mysql, an_account_statement_during_an_agent_restart_ends_in_a_failover);
+on_one_family!(mariadb, Mariadb, a_restarted_agent_acknowledges_a_waiting_account_statement);
 
 async fn an_account_statement_during_an_agent_restart_ends_in_a_failover(
     family: Family,
@@ -41,5 +42,33 @@ async fn an_account_statement_during_an_agent_restart_ends_in_a_failover(
     operator::alarm(&play, "PLM205", "SIGKILL").await?;
     operator::stop(&play, &["s1"], Signal::Kill).await?;
     ensure!(statement.await?.is_err(), "the statement returned OK without a quorum");
+    play.end().await
+}
+
+async fn a_restarted_agent_acknowledges_a_waiting_account_statement(family: Family) -> Result<()> {
+    let options = ["--promote", "manual", "--durability", "quorum"];
+    let play = Playground::start_with(family, &options).await?;
+    let source = play.source()?;
+    sql::run(&source, &["CREATE DATABASE d", "CREATE TABLE d.t (id INT PRIMARY KEY)"]).await?;
+    for (signal, text) in [
+        (Signal::Kill, "CREATE USER late"),
+        (Signal::Terminate, "GRANT SELECT (id) ON d.t TO late"),
+        (Signal::Kill, "DROP USER late"),
+    ] {
+        let mut client = sql::connect(&source).await?;
+        operator::stop(&play, &["s1-agent"], signal).await?;
+        let statement = tokio::spawn(async move { client.query_drop(text).await });
+        wait::until("the statement waits for its ACK", SOON, async || {
+            let waiting = "SELECT COUNT(*) FROM information_schema.processlist WHERE state LIKE '%semi-sync ACK%'";
+            ensure!(sql::number(&source, waiting).await? == 1, "nothing waits");
+            Ok(())
+        })
+        .await?;
+        play.restart("s1-agent").await?;
+        tokio::time::timeout(SOON, statement)
+            .await
+            .with_context(|| format!("{text} hangs"))???;
+        operator::protected(&play, "").await?;
+    }
     play.end().await
 }

@@ -6,7 +6,7 @@
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use plimsoll_mysql::server::{Error, Family, Session};
+use plimsoll_mysql::server::{Error, Session, text};
 use plimsoll_node::cluster::MemberName;
 use wal::ClusterId;
 
@@ -15,6 +15,9 @@ const MISSING: [u16; 2] = [1049, 1146];
 
 /// MariaDB's errors for a table whose `.frm` file and InnoDB definition disagree: crashed, corrupted, not in the engine.
 const TORN: [u16; 3] = [1194, 1877, 1932];
+
+/// To read the time and the uptime within one second.
+const ATTEMPTS: u32 = 10;
 
 /// What to tell the operator.
 pub const CAUSE: &str = "the server stopped while its flushes were relaxed, and its agent did not outlive it, so a \
@@ -114,7 +117,11 @@ impl PowerWatch {
 
     /// Marks the present run. The session must write no binlog, and the flushes must be full.
     pub async fn mark(&self, session: &mut Session) -> Result<(), Error> {
-        let ((cluster, member), run) = (&self.owner, server_start(session).await?);
+        let ((cluster, member), (run, uptime)) = (&self.owner, start_and_uptime(session).await?);
+        if uptime == 0 {
+            // The next run could start in this same second, and would be taken for this one.
+            session.execute("DO SLEEP(1 - MICROSECOND(NOW(6)) / 1e6)").await?;
+        }
         let sql =
             format!("REPLACE INTO plimsoll.relaxed VALUES (1, '{cluster}', '{member}', {run})");
         session.execute(sql).await?;
@@ -148,17 +155,23 @@ async fn marked_run(session: &mut Session, condition: &str) -> Result<Option<i64
     }
 }
 
-/// In Unix seconds. Both terms count from the statement's start, so the difference never varies.
+/// The server's start in Unix seconds, and its uptime. Not from MariaDB's `global_status` table, which waits for any
+/// account statement.
+async fn start_and_uptime(session: &mut Session) -> Result<(i64, i64), Error> {
+    const NOW: &str = "SELECT UNIX_TIMESTAMP()";
+    let mut now = session.value(NOW).await?.unwrap_or_default();
+    for _ in 0..ATTEMPTS {
+        let uptime = parse(text(&session.row("SHOW GLOBAL STATUS LIKE 'Uptime'").await?, 1))?;
+        let before = std::mem::replace(&mut now, session.value(NOW).await?.unwrap_or_default());
+        if before == now {
+            return Ok((parse(now)? - uptime, uptime));
+        }
+    }
+    Err(Error::Answer { what: "the server's start time", found: "too slow an answer".to_owned() })
+}
+
 async fn server_start(session: &mut Session) -> Result<i64, Error> {
-    let schema = match session.family() {
-        Family::Mysql => "performance_schema",
-        Family::Mariadb => "information_schema",
-    };
-    let sql = format!(
-        "SELECT CAST(UNIX_TIMESTAMP() AS SIGNED) - CAST(VARIABLE_VALUE AS SIGNED) \
-         FROM {schema}.global_status WHERE VARIABLE_NAME='Uptime'"
-    );
-    parse(session.value(sql).await?.unwrap_or_default())
+    Ok(start_and_uptime(session).await?.0)
 }
 
 fn parse(found: String) -> Result<i64, Error> {

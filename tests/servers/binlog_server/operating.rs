@@ -14,7 +14,8 @@ use crate::support::{
 on_both_families!(
     a_stalled_reader_is_shown_and_delays_no_commit,
     pt_online_schema_change_waits_for_a_lagging_replica;
-    mariadb: a_taken_port_does_not_stop_the_agent, the_router_moves_a_dump_from_a_frozen_member
+    mariadb: a_taken_port_does_not_stop_the_agent, a_missing_certificate_does_not_stop_the_agent,
+        the_router_moves_a_dump_from_a_frozen_member
 );
 
 /// The reader with this `server_id`, and its member.
@@ -101,6 +102,22 @@ async fn a_taken_port_does_not_stop_the_agent(family: Family) -> Result<()> {
     operator::alarm(&play, "PLM321", "agent.binlog.listen").await?;
     create_shop(&play.source()?).await?;
     drop(taken);
+    wait::until("the port opens", SOON, async || dump::events(&at, FIRST_FILE).await).await?;
+    play.end().await
+}
+
+async fn a_missing_certificate_does_not_stop_the_agent(family: Family) -> Result<()> {
+    let play = Playground::start_pair(family, &[]).await?;
+    let table = "[agent.binlog.tls]\ncert = \"own.pem\"\nkey = \"own.key\"\n[agent.server]";
+    operator::edit(&play, "s1-agent", "[agent.server]", table)?;
+    play.restart("s1-agent").await?;
+    operator::alarm(&play, "PLM321", "own.pem").await?;
+    create_shop(&play.source()?).await?;
+    let own = rcgen::generate_simple_self_signed(["localhost".to_owned()])?;
+    let file = operator::config(&play, "s1-agent");
+    std::fs::write(file.with_file_name("own.key"), own.signing_key.serialize_pem())?;
+    std::fs::write(file.with_file_name("own.pem"), own.cert.pem())?;
+    let at = play.source()?.binlog_port();
     wait::until("the port opens", SOON, async || dump::events(&at, FIRST_FILE).await).await?;
     play.end().await
 }

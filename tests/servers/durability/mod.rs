@@ -126,6 +126,10 @@ async fn only_the_loss_of_a_host_makes_a_server_be_seeded(family: Family) -> Res
     let ledger = Ledger::start_following(&play.source()?, &play.ready()?.servers, 2).await?;
     let is_whole = async || {
         reach(&play, &all, RELAXED).await?;
+        for server in ["s1", "s2"] {
+            let age = "SELECT COUNT(*) FROM plimsoll.relaxed WHERE server_start = UNIX_TIMESTAMP()";
+            ensure!(sql::number(&play.server(server)?, age).await? == 0, "{server} is too young");
+        }
         ledger.grows(20, SOON).await
     };
     for (server, agent) in [("s1", "s1-agent"), ("s2", "s2-agent")] {

@@ -1,12 +1,13 @@
 //! Runs the member's binlog server on a thread of its own, and answers its questions about the member.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use plimsoll_binlog_server::{BinlogServer, LogEnd, Member, ReplicaStatus, Role};
 use plimsoll_node::cluster::{ConsumerName, MemberName, causes};
-use plimsoll_node::config::BinlogConfig;
+use plimsoll_node::config::{BinlogConfig, ServerConfig};
 use plimsoll_node::explain::{Code, Coded};
 use plimsoll_node::freshness::message::BinlogPort;
 use plimsoll_node::token::Token;
@@ -24,42 +25,47 @@ use crate::inquiry::{Inquiry, Peer, ask_once};
 use crate::state::Topic;
 use crate::storage::archived::Archived;
 
-/// A port that is taken must not stop the agent, whose source may be waiting for it.
-const BIND_AGAIN: Duration = Duration::from_secs(2);
+/// A taken port or an unusable certificate must not stop the agent, whose source may be waiting for it.
+const OPEN_AGAIN: Duration = Duration::from_secs(2);
 const REPORT_EVERY: Duration = Duration::from_millis(250);
 const SOURCE_ANSWERS: Duration = Duration::from_secs(2);
 
-/// Does nothing without `[agent.binlog]`. Fails if its certificate cannot be used.
-pub(super) fn start(parts: &MysqlParts, stop: &CancellationToken) -> anyhow::Result<()> {
+/// Does nothing without `[agent.binlog]`.
+pub(super) fn start(parts: &MysqlParts, stop: &CancellationToken) {
     let (Some(config), Some(own)) = (parts.config.binlog.clone(), parts.config.server()) else {
-        return Ok(());
+        return;
     };
-    let (member, folder) =
-        (Box::new(parts.clone()), parts.config.data_dir.join("binlog-downloads"));
-    let server = BinlogServer::new((&config, &own.connection), parts.log.clone(), member, &folder)?;
-    let serving =
-        stop.clone().run_until_cancelled_owned(Box::pin(serve(parts.clone(), config, server)));
+    let serving = serve(parts.clone(), config, own.connection.clone());
+    let serving = stop.clone().run_until_cancelled_owned(Box::pin(serving));
     on_own_thread(async move {
         serving.await;
         Ok(())
     });
-    Ok(())
 }
 
-async fn serve(parts: MysqlParts, config: BinlogConfig, server: Arc<BinlogServer>) {
-    let listen = config.listen;
-    let (address, listener) = loop {
-        match TcpListener::bind(&listen)
-            .await
-            .and_then(|listener| Ok((listener.local_addr()?, listener)))
-        {
-            Ok(bound) => break bound,
-            Err(error) => {
-                let text = format!("cannot listen on {listen} (agent.binlog.listen): {error}");
-                parts
-                    .shared
-                    .alarm(Topic::BinlogServer, Some(Coded::new(Code::BINLOG_SERVER, text)));
-                sleep(BIND_AGAIN).await;
+async fn open(
+    parts: &MysqlParts,
+    configs: (&BinlogConfig, &ServerConfig),
+) -> Result<(Arc<BinlogServer>, TcpListener, SocketAddr), String> {
+    let (listen, folder) = (&configs.0.listen, parts.config.data_dir.join("binlog-downloads"));
+    let server = BinlogServer::new(configs, parts.log.clone(), Box::new(parts.clone()), &folder)
+        .map_err(|error| format!("cannot use agent.binlog.tls: {error:#}"))?;
+    let bound = TcpListener::bind(listen).await;
+    let bound = bound.and_then(|listener| Ok((listener.local_addr()?, listener)));
+    let (address, listener) = bound
+        .map_err(|error| format!("cannot listen on {listen} (agent.binlog.listen): {error}"))?;
+    Ok((server, listener, address))
+}
+
+async fn serve(parts: MysqlParts, config: BinlogConfig, own: ServerConfig) {
+    let listen = &config.listen;
+    let (server, listener, address) = loop {
+        match open(&parts, (&config, &own)).await {
+            Ok(opened) => break opened,
+            Err(text) => {
+                let alarm = Coded::new(Code::BINLOG_SERVER, text);
+                parts.shared.alarm(Topic::BinlogServer, Some(alarm));
+                sleep(OPEN_AGAIN).await;
             }
         }
     };

@@ -46,7 +46,7 @@ pub(super) async fn start_tasks(
     stop: &CancellationToken,
 ) -> anyhow::Result<()> {
     parts.rejoin.discarded.load().await?;
-    binlog_server::start(parts, stop)?;
+    binlog_server::start(parts, stop);
     eligibility::checker::start(&parts.eligibility(), tasks, stop)?;
     tasks.spawn(rejoin::commit_watch::run(parts.rejoin.clone(), stop.clone()));
     let readers = rejoin::binlog_readers::watch(parts.rejoin.clone());
